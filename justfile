@@ -229,14 +229,14 @@ node: binary
     npm --prefix tests/node/clients ci --no-audit --no-fund --ignore-scripts
     npm --prefix tests/node run lint
     tests/node/node_modules/.bin/biome ci --error-on-warnings --indent-style=space --line-width=120 \
-        dgate/src/js/builtins/*/*.ts dgate/src/js/builtins/*.ts tests/modules \
-        dgate/src/admin/dashboard/page examples/monitoring/*.json tests/compare tests/kubernetes tests/soak \
+        dgate/js/src/builtins/*/*.ts dgate/js/src/builtins/*.ts tests/modules \
+        dgate/admin/src/dashboard/page examples/monitoring/*.json tests/compare tests/kubernetes tests/soak \
         tests/node/*.ts tests/node/clients/*.ts
-    tests/node/node_modules/.bin/tsc -p dgate/src/admin/dashboard/page
+    tests/node/node_modules/.bin/tsc -p dgate/admin/src/dashboard/page
     tests/node/node_modules/.bin/tsc -p tests/node
     tests/node/node_modules/.bin/tsc -p tests/soak
     tests/node/node_modules/.bin/tsc -p tests/compare
-    tests/node/node_modules/.bin/tsc -p dgate/src/js/builtins
+    tests/node/node_modules/.bin/tsc -p dgate/js/src/builtins
     tests/node/node_modules/.bin/esbuild tests/compare/compare.test.ts --bundle --platform=node --format=esm --log-level=warning \
         | node --input-type=module --test-reporter=spec
     "${CARGO_TARGET_DIR:-target}/debug/dgate" module test tests/modules

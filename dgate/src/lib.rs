@@ -1,7 +1,7 @@
 //! DGate: a function-native API gateway, as a library.
 //!
-//! This crate has resources, configuration, router, listeners, Admin API and command line. It also re-exports
-//! `dgate-core`, which has layers, hooks and the upstream client.
+//! This crate has the [`Builder`] and the command line. It re-exports `dgate-core`, which has layers, hooks and the
+//! upstream client, and the public parts of its inner crates. Those crates are no API: depend on `dgate` only.
 //!
 //! ```no_run
 //! use dgate::DGate;
@@ -19,10 +19,7 @@
 //! | [`snapshot`] | the compiled configuration, with the router |
 //! | [`store`], [`control`] | the storage and the control plane |
 //! | [`server`] | listeners and connections |
-//! | `gateway` | the service [`DGate`] |
-//! | [`admin`] | the Admin API |
-//! | `telemetry` | the export by OTLP |
-//! | `start` | the [`Builder`], reloads and signals |
+//! | `admin` | the Admin API |
 //! | `cli` | the command line |
 
 // The code is divided for the binary, so smaller builds do not use all of it.
@@ -30,46 +27,27 @@
 
 pub use dgate_core::*;
 
-// Tests get dgate-core without its test code.
-#[cfg(test)]
-#[path = "../core/src/fuzz.rs"]
-pub mod fuzz;
-
-mod blocking;
+#[cfg(feature = "admin")]
+pub mod admin;
+#[cfg(feature = "cli")]
+pub mod cli;
 pub mod config;
-mod input;
-pub mod resource;
-
+pub mod control;
+mod gateway;
 #[cfg(feature = "js")]
 pub mod js;
-
+mod plugins;
+pub mod resource;
+pub mod server;
 pub mod snapshot;
-
-pub mod control;
-mod ledger;
+mod start;
 pub mod store;
 
 #[cfg(feature = "admin")]
-pub mod admin;
-pub mod server;
-
-#[cfg(feature = "cli")]
-mod acme;
-#[cfg(feature = "cli")]
-pub mod cli;
-#[cfg(feature = "cluster")]
-mod cluster;
-
-mod gateway;
-#[cfg(feature = "plugins")]
-mod plugins;
-mod start;
-#[cfg(feature = "telemetry")]
-mod telemetry;
-
-#[cfg(feature = "admin")]
 pub use admin::Admin;
-pub use gateway::{DGate, Settings, StartError};
+pub use dgate_gateway::Settings;
+pub use dgate_model::StartError;
+pub use gateway::DGate;
 pub use start::{Builder, RouteMatch};
 
 /// The result of `build`, `serve` and `run`. Its error prints one line for each problem.
@@ -78,13 +56,13 @@ pub type Result<T, E = StartError> = std::result::Result<T, E>;
 /// All fuzz targets, for the program in `tests/fuzz`.
 #[cfg(dgate_fuzz)]
 pub const FUZZ_TARGETS: [fuzz::FuzzTarget; 9] = [
-    server::fuzz::TARGET,
+    dgate_server::fuzz::TARGET,
     upstream::FUZZ_TARGETS[0],
-    resource::pattern::fuzz::TARGET,
+    dgate_pattern::fuzz::TARGET,
     upstream::FUZZ_TARGETS[1],
-    config::fuzz::TARGET,
-    cluster::fuzz::TARGET,
-    js::fuzz::TARGET,
+    dgate_model::config::fuzz::TARGET,
+    dgate_cluster::fuzz::TARGET,
+    dgate_js::fuzz::TARGET,
     proxy_protocol::fuzz::TARGET,
     dgate_core::grpc::fuzz::TARGET,
 ];

@@ -3,8 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use data_encoding::BASE64;
 use dgate::consumer::Credential;
 use dgate::resource::{Key, Kind, Spec};
 use dgate_tests::client::{DEADLINE, Reply, ask, get, poll_until};
@@ -352,7 +351,7 @@ async fn rejects_missing_anonymous_consumers() {
 }
 
 fn basic(user: &str, password: &str) -> String {
-    let text = STANDARD.encode(format!("{user}:{password}"));
+    let text = BASE64.encode(format!("{user}:{password}").as_bytes());
     format!("Basic {text}")
 }
 

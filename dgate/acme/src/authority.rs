@@ -13,6 +13,8 @@ use time::OffsetDateTime;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+const LOG_TARGET: &str = "dgate::acme::authority";
+
 /// How long the directory of the authority is used before it is read again.
 const KEPT: Duration = Duration::from_secs(600);
 /// How long a failed connection counts for other names too.
@@ -51,6 +53,7 @@ impl Authority {
         if limited.0 == LIMITED.0 {
             *limited = (0, OffsetDateTime::now_utc() + LIMITED.1);
             tracing::warn!(
+                target: LOG_TARGET,
                 "the authority reports a limit for several names: all orders pause for 10 minutes"
             );
         }
@@ -78,6 +81,7 @@ impl Authority {
             return Ok(account.clone());
         }
         tracing::warn!(
+            target: LOG_TARGET,
             account = lost.id(),
             "the authority no longer accepts the account: registering a new one"
         );
@@ -126,7 +130,7 @@ impl Authority {
             {
                 Ok(()) => self.store(stored.credentials.clone()).await?,
                 Err(error) => {
-                    tracing::warn!(error = %Failure::from(error), "cannot change the e-mail address of the account")
+                    tracing::warn!(target: LOG_TARGET, error = %Failure::from(error), "cannot change the e-mail address of the account")
                 }
             }
         }
@@ -150,6 +154,7 @@ impl Authority {
             .await?;
         self.store(serde_json::json!(credentials)).await?;
         tracing::info!(
+            target: LOG_TARGET,
             account = account.id(),
             "registered at the certificate authority, and accepted its terms"
         );

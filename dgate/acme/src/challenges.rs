@@ -1,8 +1,8 @@
 //! The responses to the challenges HTTP-01 (RFC 8555 §8.3) and TLS-ALPN-01 (RFC 8737), on every node.
 
 use super::Acme;
-use crate::snapshot::certificates::PROVIDER;
 use dgate_core::BoxError;
+use dgate_model::tls::PROVIDER;
 use rcgen::{CertificateParams, CustomExtension, KeyPair};
 use rustls::ServerConfig;
 use rustls::pki_types::PrivateKeyDer;
@@ -10,14 +10,16 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use sha2::{Digest, Sha256};
 use std::sync::Arc;
 
+const LOG_TARGET: &str = "dgate::acme::challenges";
+
 /// The start of the paths of HTTP-01.
-pub(crate) const PATH: &str = "/.well-known/acme-challenge/";
+pub const PATH: &str = "/.well-known/acme-challenge/";
 /// The protocol of TLS-ALPN-01.
-pub(crate) const ALPN: &[u8] = b"acme-tls/1";
+pub const ALPN: &[u8] = b"acme-tls/1";
 
 impl Acme {
     /// The body for a token of HTTP-01. `None` if the token is not of this gateway.
-    pub(crate) fn http_challenge(&self, token: &str) -> Option<String> {
+    pub fn http_challenge(&self, token: &str) -> Option<String> {
         let has_token = |text: &str| {
             text.split_once('.')
                 .is_some_and(|(known, _)| known == token)
@@ -30,11 +32,11 @@ impl Acme {
     }
 
     /// The configuration for a handshake of TLS-ALPN-01. `None` if the name has no open challenge.
-    pub(crate) fn tls_challenge(&self, name: &str) -> Option<Arc<ServerConfig>> {
+    pub fn tls_challenge(&self, name: &str) -> Option<Arc<ServerConfig>> {
         let challenge = self.records.challenges.get(name)?;
         let make = || {
             let made = config(name, &challenge.key_authorization);
-            made.inspect_err(|error| tracing::error!(name, %error, "cannot answer a challenge"))
+            made.inspect_err(|error| tracing::error!(target: LOG_TARGET, name, %error, "cannot answer a challenge"))
                 .ok()
         };
         challenge.tls.get_or_init(make).clone()

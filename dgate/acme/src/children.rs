@@ -28,7 +28,7 @@ pub(super) async fn ended(child: &mut Child) -> io::Result<ExitStatus> {
 }
 
 /// Removes one child that has ended from the process table. Returns false if there is none.
-pub(crate) fn reap_child() -> bool {
+pub fn reap_child() -> bool {
     let mut hook = HOOK.lock();
     let Ok(Some((id, status))) = wait(WaitOptions::NOHANG) else {
         return false;

@@ -1,7 +1,7 @@
 //! Why an attempt to get a certificate has failed. The kind decides when the next one follows.
 
-use crate::config::shortened;
 use dgate_core::BoxError;
+use dgate_model::config::shortened;
 use instant_acme::{Error, Problem};
 use time::OffsetDateTime;
 

@@ -4,7 +4,7 @@ use super::Acme;
 use super::children;
 use super::failure::Failure;
 use super::settings::Hook;
-use crate::resource::Key;
+use dgate_model::resource::Key;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::path::Path;
 use std::process::Stdio;
@@ -15,6 +15,8 @@ use tokio::process::Command;
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
+
+const LOG_TARGET: &str = "dgate::acme::hook";
 
 /// The time for one call, which includes the wait for name servers.
 const TIMEOUT: Duration = Duration::from_secs(300);
@@ -70,7 +72,7 @@ impl Record {
 impl Open {
     async fn remove(self) {
         if let Err(error) = call(&self.acme, "cleanup", &self.name, &self.value).await {
-            tracing::warn!(name = self.name, %error, "cannot remove the response to a challenge");
+            tracing::warn!(target: LOG_TARGET, name = self.name, %error, "cannot remove the response to a challenge");
         }
     }
 }

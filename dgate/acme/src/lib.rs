@@ -1,11 +1,18 @@
 //! Automatic certificates (ACME, RFC 8555). Everything that must survive a restart is a record of the ledger. So one node
 //! orders, and all nodes answer challenges and serve the certificates.
 //!
+//! This is an inner crate of `dgate`, and no public API. It may use `dgate-control` and the crates below it.
+//!
 //! - `settings`, `names`: the configuration, and the names that need a certificate
 //! - `records`, `schedule`: what is stored, and when a name is due
 //! - `authority`, `transport`, `order`, `hook`, `local`: the ways to a certificate
 //! - `supervisor`: the task that starts orders
 //! - `challenges`, `status`: what listeners and the Admin API read
+
+#![allow(
+    missing_docs,
+    reason = "the API check requires them for what `dgate` exports"
+)]
 
 mod authority;
 mod challenges;
@@ -22,17 +29,17 @@ mod status;
 mod supervisor;
 mod transport;
 
-pub(crate) use challenges::{ALPN, PATH};
-pub(crate) use children::reap_child;
-pub(crate) use names::is_loopback;
-pub(crate) use settings::Settings;
-pub(crate) use status::Status;
+pub use challenges::{ALPN, PATH};
+pub use children::reap_child;
+pub use names::is_loopback;
+pub use settings::Settings;
+pub use status::Status;
 
-use crate::control::Control;
-use crate::resource::State;
-use crate::snapshot::certificates::Served;
 use arc_swap::ArcSwap;
+use dgate_control::Control;
 use dgate_core::BoxError;
+use dgate_model::resource::State;
+use dgate_model::tls::Served;
 use names::{Names, Wanted};
 use parking_lot::Mutex;
 use records::{Certificate, Records};
@@ -42,7 +49,7 @@ use time::{Duration, OffsetDateTime};
 use tokio::task::JoinHandle;
 
 /// The automatic certificates of a gateway.
-pub(crate) struct Acme {
+pub struct Acme {
     control: Arc<Control>,
     settings: Settings,
     records: Records,
@@ -73,8 +80,8 @@ impl View {
 }
 
 /// Orders and renews certificates until it is dropped.
-pub(crate) struct Running {
-    pub(crate) acme: Arc<Acme>,
+pub struct Running {
+    pub acme: Arc<Acme>,
     task: JoinHandle<()>,
 }
 
@@ -89,10 +96,7 @@ impl Acme {
     ///
     /// # Errors
     /// The storage cannot be read.
-    pub(crate) async fn start(
-        control: Arc<Control>,
-        settings: Settings,
-    ) -> Result<Running, BoxError> {
+    pub async fn start(control: Arc<Control>, settings: Settings) -> Result<Running, BoxError> {
         let acme = Arc::new(Self {
             records: Records::open(control.ledger())?,
             control,
@@ -107,7 +111,7 @@ impl Acme {
     }
 
     /// The certificate for the server name of a handshake. A local one gives way to a `default` that fits.
-    pub(crate) fn find(&self, name: &str, default: Option<&Served>) -> Option<Served> {
+    pub fn find(&self, name: &str, default: Option<&Served>) -> Option<Served> {
         let view = self.view.load();
         let name = name.trim_end_matches('.');
         let wildcard = || view.served.get(&names::wildcard_of(name)?);

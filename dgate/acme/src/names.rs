@@ -1,9 +1,9 @@
 //! The names that need a certificate: the patterns of domains, and the hosts of routes.
 
 use super::settings::{Hook, Settings};
-use crate::resource::{Domain, Key, Kind, Spec, State};
-use crate::snapshot::Snapshot;
-use crate::snapshot::domain::{DomainPattern, DomainTable};
+use dgate_model::resource::{Domain, Key, Kind, Spec, State};
+use dgate_snapshot::Snapshot;
+use dgate_snapshot::domain::{DomainPattern, DomainTable};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -126,7 +126,7 @@ pub(super) fn wildcard_of(name: &str) -> Option<String> {
 }
 
 /// Whether a host is always this machine.
-pub(crate) fn is_loopback(name: &str) -> bool {
+pub fn is_loopback(name: &str) -> bool {
     name == "localhost"
         || name.ends_with(".localhost")
         || name.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())

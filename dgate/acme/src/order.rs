@@ -13,6 +13,8 @@ use std::time::Duration;
 use time::OffsetDateTime;
 use tokio::time::{Instant, sleep};
 
+const LOG_TARGET: &str = "dgate::acme::order";
+
 /// The time that the authority has for a validation, and again for signing.
 const PATIENCE: Duration = Duration::from_secs(300);
 /// The first and the longest pause between two questions about an order.
@@ -156,7 +158,7 @@ async fn validate(
         Some(record) => record.remove().await,
         None => {
             if let Err(error) = acme.records.challenges.delete(name).await {
-                tracing::warn!(name, %error, "cannot remove the response to a challenge");
+                tracing::warn!(target: LOG_TARGET, name, %error, "cannot remove the response to a challenge");
             }
         }
     }
@@ -181,7 +183,7 @@ async fn publish(
         .await
         .map_err(Failure::of_storage)?;
     if let Some(log) = acme.control.ledger().log().cloned() {
-        let _ = crate::blocking::spawn_blocking(move || log.spread()).await;
+        let _ = dgate_model::blocking::spawn_blocking(move || log.spread()).await;
     }
     Ok(())
 }

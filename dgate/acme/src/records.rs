@@ -1,10 +1,10 @@
-//! What is stored: [records](crate::ledger::PLUGIN_RECORDS) of the ledger, with a copy in memory. The ledger encrypts the
+//! What is stored: [records](dgate_model::resource::PLUGIN_RECORDS) of the ledger, with a copy in memory. The ledger encrypts the
 //! collections whose names end with `.sealed`.
 
-use crate::control::{Ledger, PluginRecords};
-use crate::snapshot::certificates::{Facts, Served};
+use dgate_control::{Ledger, PluginRecords};
 use dgate_core::BoxError;
 use dgate_core::plugin::{Record, RecordEvent, RecordStore, RecordWatcher};
+use dgate_model::tls::{Facts, Served};
 use parking_lot::RwLock;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -290,7 +290,7 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> Table<T> {
     ) -> Result<(), BoxError> {
         let record = Record::new(id, serde_json::to_value(value)?, expires_at.map(Into::into));
         let (store, collection) = (PluginRecords(self.ledger.clone()), self.collection);
-        crate::blocking::spawn_blocking(move || store.put(collection, record)).await?
+        dgate_model::blocking::spawn_blocking(move || store.put(collection, record)).await?
     }
 
     /// Like [`Self::put`], but [`Self::get`] returns the previous value until the write has ended. The ledger announces a
@@ -314,7 +314,7 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> Table<T> {
             self.collection,
             id.to_owned(),
         );
-        crate::blocking::spawn_blocking(move || store.delete(collection, &id)).await?
+        dgate_model::blocking::spawn_blocking(move || store.delete(collection, &id)).await?
     }
 }
 

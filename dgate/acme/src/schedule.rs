@@ -4,7 +4,7 @@ use super::failure::{Failure, FailureKind};
 use super::names::Wanted;
 use super::records::{Certificate, Failed, LOCAL, Renewal};
 use super::{Acme, hook};
-use crate::snapshot::certificates::Facts;
+use dgate_model::tls::Facts;
 use std::sync::Arc;
 use time::{Duration, OffsetDateTime};
 
@@ -152,7 +152,7 @@ pub(super) fn usual_renewal(facts: &Facts, obtained: OffsetDateTime) -> OffsetDa
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resource::Key;
+    use dgate_model::resource::Key;
 
     const START: OffsetDateTime = OffsetDateTime::UNIX_EPOCH;
 

@@ -1,8 +1,8 @@
 //! `proxy.tls.acme` with the content of its files.
 
-use crate::config::{AcmeConfig, Config, ConfigError, DnsHook, text};
-use crate::resource::{Key, Kind};
 use dgate_core::upstream::{Fetcher, TlsConfig};
+use dgate_model::config::{AcmeConfig, Config, ConfigError, DnsHook, text};
+use dgate_model::resource::{Key, Kind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_RESPONSE: usize = 1024 * 1024;
 
 /// The settings of automatic certificates.
-pub(crate) struct Settings {
+pub struct Settings {
     pub(super) config: AcmeConfig,
     pub(super) client: Fetcher,
     pub(super) hook: Option<Hook>,
@@ -29,7 +29,7 @@ pub(super) enum Hook {
 
 impl Settings {
     /// Reads the files of a configuration from `source`. `None` without `proxy.tls.acme`.
-    pub(crate) fn read(
+    pub fn read(
         config: &Config,
         base: &Path,
         source: Option<&Path>,
@@ -53,6 +53,7 @@ impl Settings {
             .map_err(|e| invalid(&e))?;
         let mut tls = TlsConfig::default();
         tls.ca_cert.clone_from(&trusted);
+        #[deny(clippy::wildcard_enum_match_arm)]
         let hook = config.dns_hook.as_ref().map(|hook| match hook {
             // Without a folder, the name would be searched in PATH.
             DnsHook::Program(path) => Hook::Program(Path::new(".").join(base).join(path)),
@@ -60,6 +61,7 @@ impl Settings {
                 let (namespace, name) = module.split_once('/').unwrap_or(("default", module));
                 Hook::Module(Key::new(Kind::Module, namespace, name))
             }
+            _ => unreachable!("the inner crates have the same variants"),
         });
         Ok(Some(Self {
             client: Fetcher::new(tls, TIMEOUT, MAX_RESPONSE).map_err(|e| invalid(&e))?,
@@ -70,7 +72,7 @@ impl Settings {
     }
 
     /// Whether a running instance has these settings.
-    pub(crate) fn are_those_of(&self, acme: &super::Acme) -> bool {
+    pub fn are_those_of(&self, acme: &super::Acme) -> bool {
         self.config == acme.settings.config && self.trusted == acme.settings.trusted
     }
 }

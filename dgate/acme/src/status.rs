@@ -3,26 +3,26 @@
 use super::names::Wanted;
 use super::records::Renewal;
 use super::{Acme, hook};
-use crate::resource::Key;
-use crate::snapshot::certificates::Facts;
 use dgate_core::BoxError;
+use dgate_model::resource::Key;
+use dgate_model::tls::Facts;
 use time::{Duration, OffsetDateTime};
 
 /// The state of a name.
-pub(crate) struct Status {
-    pub(crate) name: String,
+pub struct Status {
+    pub name: String,
     /// The domain or route with the name.
-    pub(crate) owner: Key,
-    pub(crate) local: bool,
-    pub(crate) facts: Option<Facts>,
-    pub(crate) renew_at: Option<OffsetDateTime>,
-    pub(crate) error: Option<String>,
-    pub(crate) next_try: Option<OffsetDateTime>,
+    pub owner: Key,
+    pub local: bool,
+    pub facts: Option<Facts>,
+    pub renew_at: Option<OffsetDateTime>,
+    pub error: Option<String>,
+    pub next_try: Option<OffsetDateTime>,
 }
 
 impl Acme {
     /// All names in alphabetical order. The time grows with their number.
-    pub(crate) fn statuses(&self) -> Vec<Status> {
+    pub fn statuses(&self) -> Vec<Status> {
         let view = self.refresh();
         view.wanted()
             .map(|(name, wanted)| self.status(name, wanted))
@@ -49,12 +49,12 @@ impl Acme {
     }
 
     /// The certificate of a name with its chain, in PEM.
-    pub(crate) fn chain(&self, name: &str) -> Option<String> {
+    pub fn chain(&self, name: &str) -> Option<String> {
         Some(self.records.certificates.get(name)?.chain.clone())
     }
 
     /// Makes a name due now.
-    pub(crate) async fn request_renewal(&self, name: &str) -> Result<(), BoxError> {
+    pub async fn request_renewal(&self, name: &str) -> Result<(), BoxError> {
         let expires_at = OffsetDateTime::now_utc() + Duration::DAY;
         self.records
             .renewals

@@ -7,13 +7,15 @@ use super::names::Wanted;
 use super::records::{Certificate, Renewal};
 use super::schedule::usual_renewal;
 use super::{Acme, View, hook, local, order};
-use crate::resource::rfc3339;
+use dgate_model::resource::rfc3339;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 use time::OffsetDateTime;
 use tokio::task::{AbortHandle, JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
+
+const LOG_TARGET: &str = "dgate::acme::supervisor";
 
 /// How often the state and the clock are checked. A timer would be late after the machine has slept.
 const TICK: Duration = Duration::from_millis(250);
@@ -92,6 +94,7 @@ pub(super) async fn make_local_certificates(acme: &Arc<Acme>) {
             let _ = store(acme, name, &certificate).await;
         }
         tracing::warn!(
+            target: LOG_TARGET,
             name,
             "the authority cannot certify this name, so it has a local certificate that clients do not trust: \
              `dgate certificate show {name}` prints it"
@@ -146,7 +149,7 @@ impl Leader {
             let plan = acme.plan(name, wanted);
             let Some(at) = plan.due else {
                 if self.reported.insert(name.clone()) {
-                    tracing::error!(name, error = hook::MISSING, "cannot get a certificate");
+                    tracing::error!(target: LOG_TARGET, name, error = hook::MISSING, "cannot get a certificate");
                 }
                 continue;
             };
@@ -226,6 +229,7 @@ async fn attempt(authority: &Authority, name: &str, wanted: &Wanted) -> Duration
         );
         let next_try = rfc3339(failed.next_try);
         tracing::error!(
+            target: LOG_TARGET,
             name,
             error = failed.error,
             next_try,
@@ -249,7 +253,7 @@ async fn attempt(authority: &Authority, name: &str, wanted: &Wanted) -> Duration
     };
     let mut pause = WRITE_AGAIN;
     while let Err(error) = write().await {
-        tracing::error!(name, error = %Failure::of_storage(error), "cannot store the result of an order: trying again");
+        tracing::error!(target: LOG_TARGET, name, error = %Failure::of_storage(error), "cannot store the result of an order: trying again");
         sleep(pause).await;
         pause = ASK_AGAIN[1].min(2 * pause);
     }
@@ -270,8 +274,8 @@ async fn store(
     acme.records.changed.notify_one();
     let (issuer, not_after) = (&facts.issuer, rfc3339(facts.not_after));
     match certificate.is_local() {
-        true => tracing::info!(name, not_after, "made a local certificate"),
-        false => tracing::info!(name, issuer, not_after, "got a certificate"),
+        true => tracing::info!(target: LOG_TARGET, name, not_after, "made a local certificate"),
+        false => tracing::info!(target: LOG_TARGET, name, issuer, not_after, "got a certificate"),
     }
     acme.records.failures.delete(name).await
 }
@@ -288,7 +292,7 @@ async fn ask(authority: &Authority, name: &str) -> Duration {
         Ok(Some(advice)) => advice,
         Ok(None) => return ASK_AGAIN[0],
         Err(error) => {
-            tracing::debug!(name, %error, "cannot ask the authority when to renew a certificate");
+            tracing::debug!(target: LOG_TARGET, name, %error, "cannot ask the authority when to renew a certificate");
             return ASK_AGAIN[0] / 6;
         }
     };

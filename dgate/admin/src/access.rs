@@ -5,11 +5,11 @@ use super::auth::{Auth, CALLER, Denied};
 use super::endpoint::{Access, Rules};
 use super::problem::Refusal;
 use super::{Shared, audit, permission};
-use crate::config::{AdminConfig, ConfigError};
-use crate::gateway::StartError;
 use axum::extract::{DefaultBodyLimit, Request};
 use axum::response::{IntoResponse, Response};
 use dgate_core::body::patient;
+use dgate_model::StartError;
+use dgate_model::config::{AdminConfig, ConfigError};
 use http::{HeaderMap, HeaderName, StatusCode, header};
 use ipnet::IpNet;
 use std::net::SocketAddr;
@@ -21,7 +21,7 @@ use std::time::Duration;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The current configuration with its authentication.
-pub(crate) struct Policy {
+pub struct Policy {
     pub(super) config: AdminConfig,
     pub(super) auth: Arc<Auth>,
 }

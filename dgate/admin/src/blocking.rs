@@ -3,7 +3,7 @@
 use super::Shared;
 use super::auth::{Caller, caller};
 use super::problem::Refusal;
-use crate::control::{Applied, ChangeSet, Control, Op, Options, Rejection};
+use dgate_control::{Applied, ChangeSet, Control, Op, Options, Rejection};
 
 /// Waits for a read with `consistent=true` until this node has every change that the cluster has acknowledged.
 pub(super) async fn caught_up(shared: &Shared, asked: bool) -> Result<(), Refusal> {
@@ -78,7 +78,7 @@ pub(super) async fn off_the_runtime<T: Send + 'static, E: Send + 'static>(
 where
     Refusal: From<E>,
 {
-    match crate::blocking::spawn_blocking(work).await {
+    match dgate_model::blocking::spawn_blocking(work).await {
         Ok(result) => result.map_err(Refusal::from),
         Err(_) => Err(Refusal::internal("the call failed: see the log")),
     }

@@ -1,15 +1,16 @@
 //! A request as its handler gets it. Errors become problem documents.
 
 use super::endpoint::{Access, Rules};
-use super::messages::{DeleteQuery, NoQuery, WriteQuery};
 use super::problem::Refusal;
 use super::{Shared, query};
-use crate::config::{Format, Node, parse, told, typed_at};
-use crate::control::{Applied, Control};
-use axum::body::Bytes;
+use axum::body::{Body, Bytes};
 use axum::extract::rejection::BytesRejection;
 use axum::extract::{FromRequest, FromRequestParts, Path, Request};
 use axum::response::{IntoResponse, Response};
+use dgate_api::Endpoint;
+use dgate_api::messages::{DeleteQuery, NoQuery, WriteQuery};
+use dgate_control::{Applied, Control};
+use dgate_model::config::{Format, Node, parse, told, typed_at};
 use http::StatusCode;
 use http::header::{self, HeaderMap};
 use http::request::Parts;
@@ -38,25 +39,17 @@ pub(super) struct Call<Q = NoQuery, B = ()> {
 }
 
 impl<Q: DeserializeOwned + 'static, B> Call<Q, B> {
-    pub(super) async fn read(shared: Shared, request: Request, rules: Rules) -> Answer<Self> {
+    /// The endpoint determines the type of the query.
+    pub(super) async fn read(
+        _: Endpoint<Q>,
+        shared: Shared,
+        request: Request,
+        rules: Rules,
+    ) -> Answer<Self> {
         let (mut head, body) = request.into_parts();
-        if rules.access == Access::Write && !rules.has_conditions {
-            reject_conditions(&head.headers)?;
-        }
-        // A read ignores the parameters of other endpoints, because released programs may send them.
-        if let Some(own) = open_query::<Q>().filter(|_| !head.method.is_safe()) {
-            query::reject_foreign(&head.uri, own)?;
-        }
-        let path = Path::<Vec<(String, String)>>::from_request_parts(&mut head, &()).await;
-        let Path(path) = path.map_err(|error| Refusal::malformed(error.body_text()))?;
+        let path = read_head(&mut head, rules, open_query::<Q>()).await?;
         let query = query::read(&head.uri)?;
-        // The extensions contain the limit of the body.
-        let mut request = Request::new(body);
-        *request.extensions_mut() = std::mem::take(&mut head.extensions);
-        let bytes = match rules.has_body {
-            true => Bytes::from_request(request, &()).await.map_err(unread)?,
-            false => Bytes::new(),
-        };
+        let bytes = read_body(&mut head, body, rules).await?;
         Ok(Self {
             shared,
             path,
@@ -66,6 +59,36 @@ impl<Q: DeserializeOwned + 'static, B> Call<Q, B> {
             body: PhantomData,
         })
     }
+}
+
+/// Checks the head of a request, and returns the parameters of its path. It is not generic, so it is compiled once.
+async fn read_head(
+    head: &mut Parts,
+    rules: Rules,
+    open_query: Option<&[&str]>,
+) -> Answer<Vec<(String, String)>> {
+    if rules.access == Access::Write && !rules.has_conditions {
+        reject_conditions(&head.headers)?;
+    }
+    // A read ignores the parameters of other endpoints, because released programs may send them.
+    if let Some(own) = open_query
+        && !head.method.is_safe()
+    {
+        query::reject_foreign(&head.uri, own)?;
+    }
+    let path = Path::from_request_parts(head, &()).await;
+    let Path(path) = path.map_err(|error| Refusal::malformed(error.body_text()))?;
+    Ok(path)
+}
+
+async fn read_body(head: &mut Parts, body: Body, rules: Rules) -> Answer<Bytes> {
+    // The extensions contain the limit of the body.
+    let mut request = Request::new(body);
+    *request.extensions_mut() = std::mem::take(&mut head.extensions);
+    if !rules.has_body {
+        return Ok(Bytes::new());
+    }
+    Bytes::from_request(request, &()).await.map_err(unread)
 }
 
 /// Rejects the preconditions of a write that has no `ETag`, because it would ignore them. `If-Match: *` always holds.
@@ -187,7 +210,7 @@ fn format_of(media: &str) -> Format {
 
 /// Parses the body in its format.
 fn parsed(headers: &HeaderMap, bytes: &[u8]) -> Answer<Node> {
-    let text = crate::config::text::decode(bytes);
+    let text = dgate_model::config::text::decode(bytes);
     let text = text.map_err(|error| Refusal::malformed(format!("the body: {error}")))?;
     let media = media_type(headers);
     let format = format_of(media);

@@ -1,10 +1,10 @@
 //! The certificates of a gateway, automatic ones and those of domains, for the Admin API and the metrics.
 
-use super::messages::{CertificateSource, CertificateStatus};
 use super::status::Status;
-use crate::gateway::DGate;
-use crate::resource::{Kind, Spec, rfc3339};
-use crate::snapshot::certificates::{Facts, Served};
+use dgate_api::messages::{CertificateSource, CertificateStatus};
+use dgate_gateway::Gateway;
+use dgate_model::resource::{Kind, Spec, rfc3339};
+use dgate_model::tls::{Facts, Served};
 use time::OffsetDateTime;
 
 /// A certificate that expires within this time needs a successor.
@@ -27,7 +27,7 @@ fn status(name: &str, source: CertificateSource, facts: Option<&Facts>) -> Certi
 }
 
 /// Each name with a certificate or an order, in alphabetical order. The time grows with their number.
-pub(super) fn all(gateway: &DGate) -> Vec<CertificateStatus> {
+pub(super) fn all(gateway: &Gateway) -> Vec<CertificateStatus> {
     let mut all = Vec::new();
     for (domain, served) in gateway.control().snapshot().load().own_certificates() {
         all.extend(domain.patterns.iter().map(|name| CertificateStatus {
@@ -40,7 +40,7 @@ pub(super) fn all(gateway: &DGate) -> Vec<CertificateStatus> {
             )
         }));
     }
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "run")]
     all.extend(automatic(gateway).map(|one| {
         let source = if one.local {
             CertificateSource::Local
@@ -60,19 +60,19 @@ pub(super) fn all(gateway: &DGate) -> Vec<CertificateStatus> {
     all
 }
 
-#[cfg(feature = "cli")]
-pub(super) fn automatic(gateway: &DGate) -> impl Iterator<Item = crate::acme::Status> {
+#[cfg(feature = "run")]
+pub(super) fn automatic(gateway: &Gateway) -> impl Iterator<Item = dgate_acme::Status> {
     gateway.acme().into_iter().flat_map(|acme| acme.statuses())
 }
 
-#[cfg(feature = "cli")]
-fn domain_of(status: &crate::acme::Status) -> Option<&str> {
+#[cfg(feature = "run")]
+fn domain_of(status: &dgate_acme::Status) -> Option<&str> {
     (status.owner.kind == Kind::Domain).then_some(&status.owner.name)
 }
 
 /// The certificate of an item of [`all`] with its chain.
-pub(super) fn pem(gateway: &DGate, item: &CertificateStatus) -> Option<String> {
-    #[cfg(feature = "cli")]
+pub(super) fn pem(gateway: &Gateway, item: &CertificateStatus) -> Option<String> {
+    #[cfg(feature = "run")]
     if item.source != CertificateSource::Own {
         return gateway.acme()?.chain(&item.name);
     }
@@ -91,17 +91,17 @@ pub(super) fn pem(gateway: &DGate, item: &CertificateStatus) -> Option<String> {
 
 /// A certificate that the user has to replace before it expires.
 #[derive(Clone, PartialEq, Eq, Hash)]
-pub(crate) struct Configured {
+pub struct Configured {
     /// The setting, or the kind of the resource.
-    pub(crate) place: &'static str,
+    pub place: &'static str,
     /// The namespace and the name of the resource. They are empty for a setting.
-    pub(crate) namespace: String,
-    pub(crate) name: String,
-    pub(crate) not_after: OffsetDateTime,
+    pub namespace: String,
+    pub name: String,
+    pub not_after: OffsetDateTime,
 }
 
 /// The certificates of the listeners, the domains and the services.
-fn configured(gateway: &DGate, status: &Status) -> Vec<Configured> {
+fn configured(gateway: &Gateway, status: &Status) -> Vec<Configured> {
     let mut all = Vec::new();
     let mut add = |place, namespace: &str, name: &str, not_after: Option<OffsetDateTime>| {
         all.extend(not_after.map(|not_after| Configured {
@@ -134,10 +134,10 @@ fn configured(gateway: &DGate, status: &Status) -> Vec<Configured> {
 }
 
 /// Those of [`configured`] and of the cluster that expire within 30 days, or have expired.
-pub(crate) fn expiring(gateway: &DGate, status: &Status) -> Vec<Configured> {
+pub fn expiring(gateway: &Gateway, status: &Status) -> Vec<Configured> {
     let all = configured(gateway, status).into_iter();
-    #[cfg(all(feature = "cli", feature = "cluster"))]
-    let all = all.chain(gateway.cluster().and_then(|node| {
+    #[cfg(all(feature = "run", feature = "cluster"))]
+    let all = all.chain(status.cluster().and_then(|node| {
         Some(Configured {
             place: "cluster.tls",
             namespace: String::new(),
@@ -150,7 +150,7 @@ pub(crate) fn expiring(gateway: &DGate, status: &Status) -> Vec<Configured> {
 }
 
 /// Sets the time at which each certificate expires.
-pub(super) fn publish(gateway: &DGate, status: &Status) {
+pub(super) fn publish(gateway: &Gateway, status: &Status) {
     let set =
         |[namespace, domain, name]: [&str; 3], more: Option<(&'static str, &str)>, time: i64| {
             let labels = [("namespace", namespace), ("domain", domain), ("name", name)];
@@ -168,7 +168,7 @@ pub(super) fn publish(gateway: &DGate, status: &Status) {
         let time = one.not_after.unix_timestamp();
         set([&one.namespace, domain, ""], more, time);
     }
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "run")]
     for one in automatic(gateway) {
         // With 0, an alert on the expiry also finds a name that has never got a certificate.
         let time = (one.facts.as_ref()).map(|facts| facts.not_after.unix_timestamp());

@@ -1,22 +1,14 @@
-//! How an endpoint is declared. The macro [`endpoints`] turns each entry of the [table](super::endpoints) into an
-//! [`Endpoint`] for the command line, and an [`Operation`] for the router and the OpenAPI document.
+//! How an endpoint is served. The macro [`operations`] turns each entry of the [table](crate::endpoints) into an
+//! [`Operation`] for the router and the OpenAPI document.
 
 use super::Shared;
 use super::problem::Refusal;
 use axum::extract::Request;
 use axum::response::Response;
+use dgate_api::Endpoint;
 use futures_util::future::BoxFuture;
 use http::Method;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
-use std::marker::PhantomData;
-
-/// The method and the path of an endpoint whose query is a `Q`.
-pub(crate) struct Endpoint<Q> {
-    pub(crate) method: Method,
-    /// Parameters are in braces. `{key}` stands for all segments of the key of a resource.
-    pub(crate) path: &'static str,
-    pub(super) query: PhantomData<Q>,
-}
 
 /// The access that an endpoint requires.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -72,6 +64,7 @@ impl Rules {
     }
 }
 
+/// Reads the query of a request, and answers it.
 pub(super) type Handler =
     fn(Shared, Request, Rules) -> BoxFuture<'static, Result<Response, Refusal>>;
 
@@ -127,6 +120,27 @@ pub(super) struct Operation {
 }
 
 impl Operation {
+    pub(super) fn new<Q: JsonSchema>(
+        endpoint: Endpoint<Q>,
+        rules: Rules,
+        handler: Handler,
+    ) -> Self {
+        Self {
+            name: endpoint.name,
+            summary: endpoint.summary,
+            method: endpoint.method,
+            any_method: false,
+            path: endpoint.path,
+            aliases: &[],
+            rules,
+            handler,
+            query: Q::json_schema,
+            body: Content::Empty,
+            responses: Vec::new(),
+            errors: None,
+        }
+    }
+
     pub(super) fn takes(mut self, body: Content) -> Self {
         (self.body, self.rules.has_body) = (body, true);
         self
@@ -169,50 +183,29 @@ impl Operation {
     }
 }
 
-/// Declares a constant for each entry, and `operations()` with all of them. The compiler checks the types of an entry
-/// against its handler.
-macro_rules! endpoints {
+/// Declares `operations()` with all entries. The compiler checks the query of an endpoint and the types of its entry
+/// against the handler.
+macro_rules! operations {
     ($(
-        $(#[doc = $summary:literal])?
-        $name:ident $(if $feature:literal)? = $method:ident $path:literal, $access:ident($rule:ident),
-        $($handler:ident)::+($query:ty $(, $body:ty)?) $(-> $response:ty)? $({ $($more:tt)* })?;
+        $name:ident $(if $feature:literal)? = $access:ident($rule:ident),
+        $($handler:ident)::+($($body:ty)?) $(-> $response:ty)? $({ $($more:tt)* })?;
     )*) => {
-        $(
-            $(#[doc = $summary])?
-            $(#[cfg(feature = $feature)])?
-            pub(crate) const $name: Endpoint<$query> = Endpoint {
-                method: http::Method::$method,
-                path: $path,
-                query: std::marker::PhantomData,
-            };
-        )*
-
         /// All endpoints.
+        #[allow(clippy::vec_init_then_push, reason = "some entries depend on features")]
         pub(super) fn operations() -> Vec<Operation> {
             let mut all = Vec::new();
             $(
                 $(#[cfg(feature = $feature)])?
                 {
                     let handler: Handler = |shared, request, rules| Box::pin(async move {
-                        let call = Call::<$query $(, $body)?>::read(shared, request, rules).await?;
+                        let endpoint = dgate_api::endpoints::$name;
+                        let call = Call::<_ $(, $body)?>::read(endpoint, shared, request, rules).await?;
                         let response = $($handler)::+(call).await?;
                         $(let response = json_response::<$response>(&response);)?
                         Answer::Ok(response)
                     });
-                    let operation = Operation {
-                        name: stringify!($name),
-                        summary: concat!($($summary)?).trim(),
-                        method: $name.method,
-                        any_method: false,
-                        path: $name.path,
-                        aliases: &[],
-                        rules: Rules::new(Access::$access, Rule::$rule),
-                        handler,
-                        query: <$query as schemars::JsonSchema>::json_schema,
-                        body: Content::Empty,
-                        responses: Vec::new(),
-                        errors: None,
-                    }
+                    let rules = Rules::new(Access::$access, Rule::$rule);
+                    let operation = Operation::new(dgate_api::endpoints::$name, rules, handler)
                         $(.takes(Content::Json(typed::<$body>())))?
                         $(.gives(200, Content::Json(typed::<$response>())))?
                         $($($more)*)?;
@@ -223,4 +216,4 @@ macro_rules! endpoints {
         }
     };
 }
-pub(super) use endpoints;
+pub(super) use operations;

@@ -5,7 +5,7 @@
 //! because programs build it from the field `revision`.
 
 use super::problem::Refusal;
-use crate::control::Control;
+use dgate_control::Control;
 use http::header::{self, HeaderMap, HeaderName};
 
 /// Creates and compares the tags of one gateway.

@@ -1,5 +1,13 @@
-//! The Admin API. All changes go through [`Control`](crate::control::Control), and this module stores no
+//! The Admin API. All changes go through [`Control`](dgate_control::Control), and this module stores no
 //! state.
+//!
+//! This is an inner crate of `dgate`, and no public API. It may use all other inner crates except `dgate-client`. It
+//! gets the native plugins as an argument.
+
+#![allow(
+    missing_docs,
+    reason = "the API check requires them for what `dgate` exports"
+)]
 
 mod access;
 mod audit;
@@ -16,7 +24,6 @@ mod etag;
 mod figures;
 mod listener;
 mod logs;
-pub(crate) mod messages;
 mod metrics;
 mod openapi;
 mod permission;
@@ -29,34 +36,28 @@ mod running;
 #[cfg(feature = "js")]
 mod sandbox;
 mod status;
-#[cfg(feature = "cli")]
+#[cfg(feature = "run")]
 mod status_listener;
 mod stream;
 
-#[cfg(feature = "cli")]
-pub(crate) use certificates::{Configured, expiring as expiring_certificates};
-#[cfg(feature = "cli")]
-pub(crate) use endpoint::Endpoint;
-#[cfg(feature = "cli")]
-pub(crate) use logs::Line as LogLine;
-#[cfg(feature = "cli")]
-pub use logs::LogLayer;
-pub use logs::LogRing;
-pub use metrics::Metrics;
-#[cfg(feature = "telemetry")]
-pub(crate) use metrics::{MetricSource, Reading, Sample};
+#[cfg(feature = "run")]
+pub use certificates::{Configured, expiring as expiring_certificates};
+pub use metrics::publish as publish_metrics;
 pub use running::Running;
-pub(crate) use status::{Role, Status};
-#[cfg(feature = "cli")]
-pub(crate) use status_listener::StatusListener;
+pub use status::{Role, Status};
+#[cfg(feature = "run")]
+pub use status_listener::StatusListener;
 
-use crate::config::{AdminAuth, AdminConfig, AdminKey, AdminTlsConfig, ConfigError, ListenAddr};
-use crate::gateway::{DGate, StartError};
-use crate::server::acceptor::Listener;
-use crate::server::{Inherited, Listen};
 use access::Policy;
 use arc_swap::ArcSwap;
-use ipnet::IpNet;
+use dgate_core::Registry;
+use dgate_gateway::Gateway;
+use dgate_model::StartError;
+use dgate_model::config::{AdminConfig, AdminTlsConfig, ConfigError, ListenAddr};
+use dgate_server::acceptor::Listener;
+use dgate_server::{Inherited, Listen};
+use dgate_telemetry::metrics::Metrics;
+use dgate_telemetry::ring::LogRing;
 use listener::Keys;
 use router::router;
 use running::warn;
@@ -65,27 +66,20 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use tokio::sync::watch;
 
-/// The start of all paths, except those for monitoring and the OpenAPI document.
-pub(crate) const API: &str = "/api/v1";
-
-/// The OpenAPI document.
-pub fn openapi() -> serde_json::Value {
-    openapi::document(&endpoints::operations())
+/// The OpenAPI document, with the configurations of these plugins.
+pub fn openapi(plugins: &Registry) -> serde_json::Value {
+    openapi::document(&endpoints::operations(), plugins)
 }
 
-/// The Admin API of a gateway. Without authentication, it listens on loopback addresses only.
-///
-/// ```
-/// use dgate::Admin;
-///
-/// let admin = Admin::on("0.0.0.0:9080").token("a secret of 16 characters or more");
-/// assert!(!format!("{admin:?}").contains("secret"));
-/// ```
+/// The settings of an Admin API that has not started yet.
 #[derive(Clone, Debug)]
 pub struct Admin {
     address: String,
-    config: AdminConfig,
-    logs: Option<LogRing>,
+    pub config: AdminConfig,
+    /// The lines of `/api/v1/logs`.
+    pub logs: Option<LogRing>,
+    /// The plugins that the OpenAPI document describes.
+    built_in_plugins: fn() -> Registry,
     /// The configuration file, for errors in its values.
     source: Option<PathBuf>,
     /// Whether the proxy holds all requests at the start.
@@ -94,9 +88,10 @@ pub struct Admin {
 
 impl Admin {
     /// Sets the address. `127.0.0.1:0` selects a free port.
-    pub fn on(address: impl Into<String>) -> Self {
+    pub fn new(address: String, built_in_plugins: fn() -> Registry) -> Self {
         Self {
-            address: address.into(),
+            address,
+            built_in_plugins,
             config: AdminConfig::default(),
             logs: None,
             source: None,
@@ -104,63 +99,19 @@ impl Admin {
         }
     }
 
-    /// Requires this key, as a bearer token or in `X-DGate-Key`. It has at least 16 characters.
-    pub fn token(self, key: impl Into<String>) -> Self {
-        let keys = vec![AdminKey::new("admin", key)];
-        self.auth(AdminAuth::Key { keys })
-    }
-
-    /// Sets the authentication method.
-    pub fn auth(mut self, auth: AdminAuth) -> Self {
-        self.config.auth = auth;
-        self
-    }
-
-    /// Serves HTTPS, with a certificate chain and its key from PEM files.
-    pub fn tls(mut self, cert_file: impl Into<PathBuf>, key_file: impl Into<PathBuf>) -> Self {
-        self.config.tls = Some(AdminTlsConfig {
-            cert_file: cert_file.into(),
-            key_file: key_file.into(),
-        });
-        self
-    }
-
-    /// Limits access to these networks.
-    pub fn allow(mut self, networks: impl IntoIterator<Item = IpNet>) -> Self {
-        self.config.allow = networks.into_iter().collect();
-        self
-    }
-
-    /// Rejects all writes.
-    pub fn watch_only(mut self) -> Self {
-        self.config.watch_only = true;
-        self
-    }
-
-    /// Sets the maximum size of a request body; 64MiB by default.
-    pub fn max_body(mut self, size: dgate_core::units::Size) -> Self {
-        self.config.max_body = size;
-        self
-    }
-
-    /// Returns these lines at `/api/v1/logs`. Without them, it has the log of `Builder::run`, or is empty.
-    pub fn logs(mut self, lines: LogRing) -> Self {
-        self.logs = Some(lines);
-        self
-    }
-
-    /// Like [`Self::logs`], unless the program has set its own lines.
-    pub(crate) fn logs_by_default(mut self, lines: LogRing) -> Self {
+    /// Serves these lines, unless the program has set its own.
+    pub fn logs_by_default(mut self, lines: LogRing) -> Self {
         self.logs.get_or_insert(lines);
         self
     }
 
     /// Creates the Admin API from a configuration. Relative paths in it start at `base`.
-    pub(crate) fn configured(
+    pub fn configured(
         address: ListenAddr,
         mut config: AdminConfig,
         base: &Path,
         source: Option<&Path>,
+        built_in_plugins: fn() -> Registry,
     ) -> Self {
         if let Some(tls) = &mut config.tls {
             tls.cert_file = base.join(&tls.cert_file);
@@ -169,26 +120,26 @@ impl Admin {
         Self {
             config,
             source: source.map(Path::to_owned),
-            ..Self::on(address.to_string())
+            ..Self::new(address.to_string(), built_in_plugins)
         }
     }
 
     /// Makes `/readyz` answer 503 until [`Running::release`].
-    #[cfg(all(feature = "cli", feature = "js"))]
-    pub(crate) fn held(mut self) -> Self {
+    #[cfg(all(feature = "run", feature = "js"))]
+    pub fn held(mut self) -> Self {
         self.held = true;
         self
     }
 
     /// Checks the configuration and its files for errors that a schema cannot express. Opens no listener.
-    pub(crate) fn check(&self) -> Result<(), StartError> {
+    pub fn check(&self) -> Result<(), StartError> {
         let source = self.source.as_deref();
         Policy::new(self.config.clone(), None, source)?;
         certificate(&self.config, source).map(drop)
     }
 
     /// Takes the inherited listener for the address, or opens one.
-    pub(crate) fn bind(&self, inherited: &mut Inherited) -> Result<Listener, StartError> {
+    pub fn bind(&self, inherited: &mut Inherited) -> Result<Listener, StartError> {
         let address = Listen::parse(&self.address)?.address;
         let listener = inherited
             .take(&address)
@@ -196,19 +147,10 @@ impl Admin {
         listener.map_err(StartError::io(format!("Admin API on {address}")))
     }
 
-    /// Starts the Admin API.
-    ///
-    /// # Errors
-    /// The address is invalid, cannot be bound, or is not a loopback address although there is no authentication. Or a
-    /// file cannot be read.
-    pub async fn start(self, gateway: &DGate) -> Result<Running, StartError> {
-        self.start_on(gateway, None, Arc::default()).await
-    }
-
     /// Starts the Admin API, on an existing listener if there is one.
-    pub(crate) async fn start_on(
+    pub async fn start_on(
         self,
-        gateway: &DGate,
+        gateway: &Gateway,
         listener: Option<Listener>,
         status: Arc<Status>,
     ) -> Result<Running, StartError> {
@@ -251,6 +193,7 @@ impl Admin {
             refusals: Arc::default(),
             metrics: Metrics::install(),
             logs: self.logs.unwrap_or_default(),
+            built_in_plugins: self.built_in_plugins,
             followers: Default::default(),
             closed,
         };
@@ -265,7 +208,7 @@ impl Admin {
             address,
             status,
             policy,
-            #[cfg(feature = "cli")]
+            #[cfg(feature = "run")]
             tls: (tls, self.config, self.source),
             task,
             _open: open,
@@ -284,7 +227,7 @@ fn certificate(config: &AdminConfig, source: Option<&Path>) -> Result<Option<Key
 
 #[cfg(feature = "tls")]
 fn keys(tls: &AdminTlsConfig) -> Result<Keys, dgate_core::BoxError> {
-    let keys = crate::server::TlsKeys::read(&tls.cert_file, &tls.key_file)?;
+    let keys = dgate_server::TlsKeys::read(&tls.cert_file, &tls.key_file)?;
     let not_after = keys.not_after();
     Ok((keys.config(), not_after))
 }
@@ -299,7 +242,7 @@ type Closed = watch::Receiver<()>;
 
 #[derive(Clone)]
 struct Shared {
-    gateway: DGate,
+    gateway: Gateway,
     status: Arc<Status>,
     /// Whether this is the status listener, which anybody can ask.
     is_public: bool,
@@ -307,6 +250,7 @@ struct Shared {
     refusals: Arc<audit::Refusals>,
     metrics: Metrics,
     logs: LogRing,
+    built_in_plugins: fn() -> Registry,
     followers: stream::Followers,
     closed: Closed,
 }

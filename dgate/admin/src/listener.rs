@@ -2,9 +2,9 @@
 //! because anybody can connect, and each connection uses a file descriptor that the proxy may need.
 
 use super::rest;
-use crate::server::acceptor::{Accepted, Bounds, Listener, TlsConfig, secure};
 use axum::Router;
 use axum::extract::ConnectInfo;
+use dgate_server::acceptor::{Accepted, Bounds, Listener, TlsConfig, secure};
 use http::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -14,6 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use time::OffsetDateTime;
 use tower_service::Service;
+
+const LOG_TARGET: &str = "dgate::admin::listener";
 
 /// Timeout for the head of a request, also for the next one on the same connection. It is longer than the usual
 /// interval of monitoring systems, so that they can reuse a connection.
@@ -113,6 +115,6 @@ async fn connection(accepted: Accepted, tls: Option<TlsConfig>, app: Router) {
         }
     };
     if let Err(error) = result {
-        tracing::trace!(%peer, %error, "a connection to the Admin API failed");
+        tracing::trace!(target: LOG_TARGET, %peer, %error, "a connection to the Admin API failed");
     }
 }

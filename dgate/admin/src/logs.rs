@@ -1,28 +1,13 @@
 //! `GET /api/v1/logs`: the newest log lines of the process, or a stream of new ones (server-sent events).
-//!
-//! A [`LogRing`] stores the lines. A tracing layer (`LogRing::layer`, feature `cli`) fills it.
-
-#[cfg(feature = "cli")]
-mod fields;
-mod json;
-#[cfg(feature = "cli")]
-mod layer;
-mod ring;
-
-#[cfg(feature = "cli")]
-pub use layer::LogLayer;
-#[cfg(feature = "cli")]
-pub(crate) use ring::Line;
-pub use ring::LogRing;
 
 use super::auth::caller;
 use super::call::{Answer, Call, raw_page};
-use super::messages::{LogQuery, MAX_LIMIT, page_size};
 use super::problem::Refusal;
 use super::stream;
 use axum::response::sse::Event;
+use dgate_api::messages::{LogQuery, MAX_LIMIT, page_size};
+use dgate_telemetry::ring::{Filter, Tail};
 use futures_util::stream::{Stream, unfold};
-use ring::{Filter, Tail};
 
 pub(super) async fn logs(call: Call<LogQuery>) -> Answer {
     let (shared, query) = (call.shared, call.query);

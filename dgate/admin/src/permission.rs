@@ -5,8 +5,8 @@ use super::auth::Caller;
 use super::call::Answer;
 use super::endpoint::Rule;
 use super::problem::Refusal;
-use crate::resource::Kind;
 use axum::extract::{FromRequestParts, Path, Query};
+use dgate_model::resource::Kind;
 use http::request::Parts;
 
 type Pairs = Vec<(String, String)>;

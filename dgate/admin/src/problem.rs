@@ -1,11 +1,11 @@
 //! Error responses of the Admin API: problem documents (RFC 9457), with a JSON pointer for each error.
 
-use crate::config::{Diagnostic, Span, shortened, told};
-use crate::control::{LedgerError, Rejection};
-use crate::store::StoreError;
 use axum::response::{IntoResponse, Response};
+use dgate_control::{LedgerError, Rejection};
 use dgate_core::exchange::random_id;
 use dgate_core::reply::PROBLEM_JSON;
+use dgate_model::config::{Diagnostic, Span, shortened, told};
+use dgate_store::StoreError;
 use http::{HeaderValue, StatusCode, header};
 use serde_json::{Value as Json, json};
 
@@ -106,6 +106,7 @@ impl Refusal {
 impl From<Rejection> for Refusal {
     fn from(rejection: Rejection) -> Self {
         let detail = rejection.to_string();
+        #[deny(clippy::wildcard_enum_match_arm)]
         match rejection {
             Rejection::Invalid(errors) => Self::invalid(errors),
             Rejection::Conflict(errors) => Self {
@@ -147,6 +148,7 @@ impl From<Rejection> for Refusal {
                     .collect();
                 Self::conflict("referenced", detail).with("referrers", by.into())
             }
+            _ => Self::internal(detail),
         }
     }
 }

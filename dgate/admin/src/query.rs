@@ -4,10 +4,10 @@
 //! returns an old value or makes a change that should only be tried.
 
 use super::problem::Refusal;
+use dgate_api::parse_flag;
 use http::Uri;
 use percent_encoding::percent_decode_str;
-use serde::de::{DeserializeOwned, Error as _};
-use serde::{Deserialize, Deserializer};
+use serde::de::DeserializeOwned;
 use std::borrow::Cow;
 
 const CONSISTENT: &str = "consistent";
@@ -74,19 +74,6 @@ fn find_flag(uri: &Uri, flag: &str) -> Result<bool, Refusal> {
 fn is_misspelt(name: &str, flag: &str) -> bool {
     let name = name.trim_start_matches("amp;").trim_start_matches('-');
     name.len() < 2 * flag.len() && strsim::osa_distance(&name.to_lowercase(), flag) <= 2
-}
-
-fn parse_flag(value: &str) -> Result<bool, &'static str> {
-    match &*value.to_ascii_lowercase() {
-        "true" | "1" => Ok(true),
-        "false" | "0" => Ok(false),
-        _ => Err("expected `true` or `false`"),
-    }
-}
-
-/// Reads a flag of one endpoint, for `#[serde(deserialize_with)]`.
-pub(super) fn flag<'de, D: Deserializer<'de>>(input: D) -> Result<bool, D::Error> {
-    parse_flag(&String::deserialize(input)?).map_err(D::Error::custom)
 }
 
 /// Reads the parameters of an endpoint, without `consistent`.

@@ -6,13 +6,14 @@ use super::blocking::caught_up;
 use super::endpoint::{Access, Handler, Operation, Rule, Rules};
 use super::problem::Refusal;
 use super::query::Flags;
-use super::{API, Shared, access, audit, endpoints};
-use crate::config::AdminConfig;
-use crate::resource::Kind;
+use super::{Shared, access, audit, endpoints};
 use axum::Router;
 use axum::extract::{ConnectInfo, Request, State};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, MethodRouter, any};
+use dgate_api::API;
+use dgate_model::config::AdminConfig;
+use dgate_model::resource::Kind;
 use http::{HeaderValue, StatusCode, header};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -193,7 +194,7 @@ fn refused(config: &AdminConfig, rules: Rules, req: &Request, dry_run: bool) -> 
 /// The error while this node has no state. Responses would say that nothing exists, and a backup would be empty.
 #[cfg(feature = "cluster")]
 fn without_state(shared: &Shared) -> Option<Refusal> {
-    let cluster = shared.gateway.cluster().filter(|c| !c.has_state())?;
+    let cluster = shared.status.cluster().filter(|c| !c.has_state())?;
     let reason = cluster.why_not_ready().unwrap_or_default();
     let detail = format!("this node has no state yet, so ask another node: {reason}");
     Some(Refusal::unavailable("no_quorum", detail))

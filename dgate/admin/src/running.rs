@@ -2,14 +2,16 @@
 
 use super::Status;
 use super::access::Policy;
-use crate::config::{AdminConfig, ConfigError};
-use crate::gateway::StartError;
 use arc_swap::ArcSwap;
+use dgate_model::StartError;
+use dgate_model::config::{AdminConfig, ConfigError};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+
+const LOG_TARGET: &str = "dgate::admin::running";
 
 /// A running Admin API. Dropping it closes the listener.
 pub struct Running {
@@ -17,7 +19,7 @@ pub struct Running {
     pub(super) status: Arc<Status>,
     pub(super) policy: Arc<ArcSwap<Policy>>,
     /// The certificate, with the configuration that names its files and the file of that configuration.
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "run")]
     pub(super) tls: (
         Arc<super::listener::Certificate>,
         AdminConfig,
@@ -40,14 +42,14 @@ impl Running {
     }
 
     /// Makes `/readyz` report that the proxy has begun to answer.
-    #[cfg(all(feature = "cli", feature = "js"))]
-    pub(crate) fn release(&self) {
+    #[cfg(all(feature = "run", feature = "js"))]
+    pub fn release(&self) {
         use std::sync::atomic::Ordering::Relaxed;
         self.status.held.store(false, Relaxed);
     }
 
     /// Closes the listener and all connections, and waits until they are closed.
-    pub(crate) async fn end(mut self) {
+    pub async fn end(mut self) {
         self.task.abort();
         let _ = (&mut self.task).await;
     }
@@ -56,11 +58,7 @@ impl Running {
     ///
     /// # Errors
     /// The configuration is invalid, or has no authentication although the listener is not on a loopback address.
-    pub(crate) fn policy(
-        &self,
-        config: AdminConfig,
-        source: Option<&Path>,
-    ) -> Result<Policy, StartError> {
+    pub fn policy(&self, config: AdminConfig, source: Option<&Path>) -> Result<Policy, StartError> {
         let policy = Policy::new(config, Some(&self.policy.load()), source)?;
         if policy.auth.is_none() && !self.address.ip().to_canonical().is_loopback() {
             let detail = format!(
@@ -73,7 +71,7 @@ impl Running {
     }
 
     /// Applies a new configuration to all later requests. The listener stays the same.
-    pub(crate) fn set_policy(&self, policy: Policy) {
+    pub fn set_policy(&self, policy: Policy) {
         if policy.config != self.policy.load().config {
             warn(&policy.config, self.address);
         }
@@ -86,8 +84,8 @@ impl Running {
     }
 
     /// Reads the files of `admin.tls` again. The function makes new connections use them.
-    #[cfg(feature = "cli")]
-    pub(crate) fn read_certificate(&self) -> Result<impl FnOnce(), StartError> {
+    #[cfg(feature = "run")]
+    pub fn read_certificate(&self) -> Result<impl FnOnce(), StartError> {
         let (current, config, source) = &self.tls;
         let new = super::certificate(config, source.as_deref())?;
         Ok(move || current.set(new))
@@ -97,7 +95,7 @@ impl Running {
 /// Logs warnings about unsafe settings.
 pub(super) fn warn(config: &AdminConfig, address: SocketAddr) {
     for caution in config.cautions(!address.ip().to_canonical().is_loopback()) {
-        tracing::warn!("{}", caution.detail);
+        tracing::warn!(target: LOG_TARGET, "{}", caution.detail);
     }
 }
 

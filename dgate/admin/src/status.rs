@@ -2,14 +2,16 @@
 
 use super::figures::History;
 use super::listener::Certificate;
-use super::messages::{
+use super::pollers::Pollers;
+use super::problem::Refusal;
+use axum::extract::Request;
+use dgate_api::messages::{
     CertificateAlert, EndpointDown, OpenCircuit, OpenListener, ResourceCounts, Shortened,
     StatusProblem,
 };
-use super::pollers::Pollers;
-use super::problem::Refusal;
-use crate::server::Server;
-use axum::extract::Request;
+#[cfg(feature = "cluster")]
+use dgate_cluster::{Cluster, Node};
+use dgate_server::Server;
 use http::StatusCode;
 use parking_lot::Mutex;
 use std::fmt::Display;
@@ -19,7 +21,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 #[derive(Default)]
-pub(crate) struct Status {
+pub struct Status {
     pub(super) draining: AtomicBool,
     /// The proxy holds all requests, because it has nothing to serve yet.
     pub(super) held: AtomicBool,
@@ -34,6 +36,9 @@ pub(crate) struct Status {
     http3: Vec<String>,
     history: OnceLock<Arc<History>>,
     pollers: Pollers,
+    /// Set once if the process is part of a cluster.
+    #[cfg(feature = "cluster")]
+    node: OnceLock<Arc<Node>>,
 }
 
 /// The parts of the status whose cost grows with the configuration.
@@ -50,18 +55,18 @@ pub(super) struct Survey {
 
 /// What a listener serves.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Role {
+pub enum Role {
     Proxy,
     Admin,
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "run")]
     Status,
-    #[cfg(all(feature = "cli", feature = "cluster"))]
+    #[cfg(all(feature = "run", feature = "cluster"))]
     Cluster,
 }
 
 impl Status {
     /// The status of a process with this proxy.
-    pub(crate) fn of(server: &Server) -> Arc<Self> {
+    pub fn of(server: &Server) -> Arc<Self> {
         let status = Arc::new(Self {
             http3: server.with_http3().map(ToString::to_string).collect(),
             ..Self::default()
@@ -72,7 +77,19 @@ impl Status {
         status
     }
 
-    pub(crate) fn add_listener(&self, role: Role, address: impl Display, tls: bool) {
+    /// Makes the Admin API report on this node, and change its cluster.
+    #[cfg(feature = "cluster")]
+    pub fn set_node(&self, node: Arc<Node>) {
+        let _ = self.node.set(node);
+    }
+
+    /// The cluster that the process is part of.
+    #[cfg(feature = "cluster")]
+    pub fn cluster(&self) -> Option<Arc<Cluster>> {
+        self.node.get().map(|node| node.cluster())
+    }
+
+    pub fn add_listener(&self, role: Role, address: impl Display, tls: bool) {
         let mut listeners = self.listeners.lock();
         listeners.push((role, address.to_string(), tls));
         listeners.sort_by_key(|(role, ..)| *role);
@@ -85,9 +102,9 @@ impl Status {
                 Role::Proxy if self.http3.contains(address) => ("proxy", vec![one, two, "h3"]),
                 Role::Proxy => ("proxy", vec![one, two]),
                 Role::Admin => ("admin", vec![one]),
-                #[cfg(feature = "cli")]
+                #[cfg(feature = "run")]
                 Role::Status => ("status", vec![one]),
-                #[cfg(all(feature = "cli", feature = "cluster"))]
+                #[cfg(all(feature = "run", feature = "cluster"))]
                 Role::Cluster => ("cluster", vec![two]),
             };
             OpenListener {
@@ -112,17 +129,17 @@ impl Status {
     }
 
     /// Makes `/readyz` report that the gateway is shutting down.
-    pub(crate) fn set_draining(&self) {
+    pub fn set_draining(&self) {
         self.draining.store(true, Relaxed);
     }
 
     /// Sets the result of the last reload of the configuration file.
-    pub(crate) fn set_reload(&self, result: Result<(), String>) {
+    pub fn set_reload(&self, result: Result<(), String>) {
         *self.reload.lock() = result.err();
     }
 
     /// The number of addresses that polled `/readyz` at the time `at`, and still think that the gateway is ready.
-    pub(crate) fn unaware_pollers(&self, at: Instant) -> usize {
+    pub fn unaware_pollers(&self, at: Instant) -> usize {
         self.pollers.unaware(at)
     }
 

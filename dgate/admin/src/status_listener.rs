@@ -4,28 +4,33 @@
 use super::access::Policy;
 use super::call::json_response;
 use super::endpoint::{Handler, Rules};
-use super::messages::Ready;
 use super::problem::Refusal;
-use super::{LogRing, Metrics, Shared, Status, endpoints, listener};
-use crate::config::AdminConfig;
-use crate::gateway::{DGate, StartError};
-use crate::server::acceptor::Listener;
+use super::{Shared, Status, endpoints, listener};
 use arc_swap::ArcSwap;
 use axum::Router;
 use axum::extract::{ConnectInfo, Request};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use dgate_api::messages::Ready;
+use dgate_gateway::Gateway;
+use dgate_model::StartError;
+use dgate_model::config::AdminConfig;
+use dgate_server::acceptor::Listener;
+use dgate_telemetry::metrics::Metrics;
+use dgate_telemetry::ring::LogRing;
 use http::StatusCode;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+const LOG_TARGET: &str = "dgate::admin::status_listener";
+
 const PATHS: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
 
 /// The status endpoints. Dropping them closes the listener.
 #[derive(Default)]
-pub(crate) struct StatusListener {
+pub struct StatusListener {
     /// Empty until the gateway has started.
     shared: Arc<OnceLock<Shared>>,
     task: Option<JoinHandle<()>>,
@@ -34,8 +39,8 @@ pub(crate) struct StatusListener {
 
 impl StatusListener {
     /// Begins to answer. The gateway is alive and not ready until [`Self::report`].
-    pub(crate) fn listen(&mut self, listener: Listener) {
-        tracing::info!(address = %listener.address(), "status endpoints listen");
+    pub fn listen(&mut self, listener: Listener) {
+        tracing::info!(target: LOG_TARGET, address = %listener.address(), "status endpoints listen");
         let shared = &self.shared;
         let mut router = Router::new();
         for operation in endpoints::operations() {
@@ -54,15 +59,15 @@ impl StatusListener {
             listener,
             Arc::default(),
             // Anybody can connect, and must not take the descriptors of upstreams.
-            crate::server::status_connections(),
+            dgate_server::status_connections(),
             router,
         )));
     }
 
     /// Reports the state of this gateway from now on.
-    pub(crate) fn report(
+    pub fn report(
         &self,
-        gateway: &DGate,
+        gateway: &Gateway,
         status: Arc<Status>,
         logs: LogRing,
     ) -> Result<(), StartError> {
@@ -76,6 +81,7 @@ impl StatusListener {
             refusals: Arc::default(),
             metrics: Metrics::install(),
             logs,
+            built_in_plugins: dgate_core::Registry::default,
             followers: Default::default(),
             closed: self.open.subscribe(),
         });
@@ -83,7 +89,7 @@ impl StatusListener {
     }
 
     /// Closes the listener, and waits until its port is free.
-    pub(crate) async fn end(mut self) {
+    pub async fn end(mut self) {
         if let Some(task) = self.task.take() {
             task.abort();
             let _ = task.await;

@@ -8,49 +8,49 @@ use std::collections::BTreeMap;
 
 /// What the gateway would do with a request. Fields that do not apply are absent.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct Explanation {
+pub struct Explanation {
     /// The revision that serves requests on this node.
-    pub(crate) revision: u64,
-    pub(crate) outcome: Outcome,
+    pub revision: u64,
+    pub outcome: Outcome,
     /// The outcome as a sentence.
-    pub(crate) summary: String,
+    pub summary: String,
     /// The response, if the gateway creates it itself.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) response: Option<ExplainedResponse>,
-    pub(crate) request: ExplainedRequest,
+    pub response: Option<ExplainedResponse>,
+    pub request: ExplainedRequest,
     /// The domain that matches the host.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) domain: Option<ExplainedDomain>,
+    pub domain: Option<ExplainedDomain>,
     /// The namespace of the domain, or else `default` if it exists.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) namespace: Option<String>,
+    pub namespace: Option<String>,
     /// The version that serves the request, if the namespace has a rollout.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) rollout: Option<ExplainedRollout>,
+    pub rollout: Option<ExplainedRollout>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) route: Option<ExplainedRoute>,
+    pub route: Option<ExplainedRoute>,
     /// Routes that match too or nearly match, nearest first. At most 20, and at most 5 for each reason.
-    pub(crate) other_routes: Vec<OtherRoute>,
+    pub other_routes: Vec<OtherRoute>,
     /// The number of such routes that are not listed.
-    pub(crate) other_routes_omitted: usize,
+    pub other_routes_omitted: usize,
     /// The plugins that the request passes, outermost first.
-    pub(crate) plugins: Vec<ExplainedHooks>,
+    pub plugins: Vec<ExplainedHooks>,
     /// The modules that the request passes after the plugins, outermost first.
-    pub(crate) modules: Vec<ExplainedHooks>,
+    pub modules: Vec<ExplainedHooks>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) service: Option<ExplainedService>,
+    pub service: Option<ExplainedService>,
     /// Maximum size of the request body, such as `10MiB`, or `none`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) max_body: Option<String>,
+    pub max_body: Option<String>,
     /// What is decided only at run time, and what the explanation assumes.
-    pub(crate) notes: Vec<String>,
+    pub notes: Vec<String>,
 }
 
 /// Who responds: a service (`proxy`), a plugin, module or program (`handler`), `cors` (`preflight`), or the gateway.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(inline)]
-pub(crate) enum Outcome {
+pub enum Outcome {
     Proxy,
     Handler,
     Preflight,
@@ -64,90 +64,90 @@ pub(crate) enum Outcome {
 /// The request as the router sees it.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
-pub(crate) struct ExplainedRequest {
-    pub(crate) method: String,
+pub struct ExplainedRequest {
+    pub method: String,
     /// `http` or `https`, of the connection to the gateway.
-    pub(crate) scheme: String,
-    pub(crate) host: String,
-    pub(crate) path: String,
+    pub scheme: String,
+    pub host: String,
+    pub path: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) query: Option<String>,
+    pub query: Option<String>,
     /// The path that routes are matched against, if it differs from `path`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) normalized_path: Option<String>,
+    pub normalized_path: Option<String>,
     /// The address of the client. Absent if a trusted proxy reports an invalid one.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) client_ip: Option<String>,
+    pub client_ip: Option<String>,
     /// Whether the address that connects is in `proxy.trusted_proxies`.
-    pub(crate) trusted_proxy: bool,
+    pub trusted_proxy: bool,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
-pub(crate) struct ExplainedResponse {
-    pub(crate) status: u16,
+pub struct ExplainedResponse {
+    pub status: u16,
     /// The `code` of the problem document.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) code: Option<String>,
+    pub code: Option<String>,
     /// The `detail` of the problem document.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) detail: Option<String>,
+    pub detail: Option<String>,
     /// The cause, which the client does not learn.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) reason: Option<String>,
+    pub reason: Option<String>,
     /// Headers that belong to the status, such as `allow` and `location`.
-    pub(crate) headers: BTreeMap<String, String>,
+    pub headers: BTreeMap<String, String>,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
-pub(crate) struct ExplainedDomain {
-    pub(crate) name: String,
+pub struct ExplainedDomain {
+    pub name: String,
     /// The pattern that matches.
-    pub(crate) pattern: String,
-    pub(crate) priority: i32,
+    pub pattern: String,
+    pub priority: i32,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
-pub(crate) struct ExplainedRollout {
-    pub(crate) id: u64,
+pub struct ExplainedRollout {
+    pub id: u64,
     /// `live` or `candidate`: the version that the other fields describe.
-    pub(crate) version: String,
+    pub version: String,
     /// The share of the candidate, in percent.
-    pub(crate) share: f64,
+    pub share: f64,
     /// False if chance or the authenticated consumer decides.
-    pub(crate) certain: bool,
+    pub certain: bool,
     /// The reason for the version.
-    pub(crate) detail: String,
+    pub detail: String,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
-pub(crate) struct ExplainedRoute {
-    pub(crate) name: String,
+pub struct ExplainedRoute {
+    pub name: String,
     /// The path pattern that matches.
-    pub(crate) path: String,
+    pub path: String,
     /// The host pattern that matches, if the route has hosts.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) host: Option<String>,
+    pub host: Option<String>,
     /// Empty if the route takes all methods.
-    pub(crate) methods: Vec<String>,
-    pub(crate) priority: i32,
+    pub methods: Vec<String>,
+    pub priority: i32,
     /// The parameters of the path, decoded.
-    pub(crate) params: BTreeMap<String, String>,
+    pub params: BTreeMap<String, String>,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
-pub(crate) struct OtherRoute {
-    pub(crate) namespace: String,
-    pub(crate) name: String,
+pub struct OtherRoute {
+    pub namespace: String,
+    pub name: String,
     /// Its path pattern that is nearest to the request.
-    pub(crate) path: String,
-    pub(crate) reason: Reason,
+    pub path: String,
+    pub reason: Reason,
     /// The reason as a sentence. It never has the value that a condition expects.
-    pub(crate) detail: String,
+    pub detail: String,
 }
 
 /// Why a route does not get the request.
@@ -155,7 +155,7 @@ pub(crate) struct OtherRoute {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(inline)]
-pub(crate) enum Reason {
+pub enum Reason {
     Rollout,
     Method,
     Header,
@@ -172,93 +172,93 @@ pub(crate) enum Reason {
 /// A plugin or a module, without its settings.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
-pub(crate) struct ExplainedHooks {
-    pub(crate) name: String,
+pub struct ExplainedHooks {
+    pub name: String,
     /// Where it is listed: `global`, `namespace`, `service` or `route`.
-    pub(crate) origin: String,
+    pub origin: String,
     /// Empty for a plugin that is only a layer.
-    pub(crate) hooks: Vec<String>,
+    pub hooks: Vec<String>,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
-pub(crate) struct ExplainedService {
-    pub(crate) name: String,
+pub struct ExplainedService {
+    pub name: String,
     /// The policy of its load balancer.
-    pub(crate) load_balancer: String,
+    pub load_balancer: String,
     /// The name of its sticky cookie.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) sticky: Option<String>,
+    pub sticky: Option<String>,
     /// The time of its slow start, such as `30s`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) slow_start: Option<String>,
+    pub slow_start: Option<String>,
     /// The state of its circuit breaker with scope `service`: `closed`, `half_open` or `open`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) breaker: Option<String>,
+    pub breaker: Option<String>,
     /// The service that gets the request while the circuit is open.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) fallback: Option<String>,
+    pub fallback: Option<String>,
     /// At most 50. A host name has one for each address whose state is known.
-    pub(crate) endpoints: Vec<ExplainedEndpoint>,
+    pub endpoints: Vec<ExplainedEndpoint>,
     /// The number of endpoints that are not listed.
-    pub(crate) endpoints_omitted: usize,
-    pub(crate) timeouts: ExplainedTimeouts,
-    pub(crate) retries: ExplainedRetries,
+    pub endpoints_omitted: usize,
+    pub timeouts: ExplainedTimeouts,
+    pub retries: ExplainedRetries,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
-pub(crate) struct ExplainedEndpoint {
+pub struct ExplainedEndpoint {
     /// As in the statistics.
-    pub(crate) url: String,
+    pub url: String,
     /// The weight of the URL, or of the SRV record.
-    pub(crate) weight: u32,
+    pub weight: u32,
     /// The priority of the SRV record. The lowest number serves first.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) priority: Option<u16>,
+    pub priority: Option<u16>,
     /// During a slow start, the percentage of its weight that it has.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) slow_start_percent: Option<u8>,
+    pub slow_start_percent: Option<u8>,
     /// `healthy`, `unhealthy`, `ejected`, `unreachable` or `unresolved`. Absent if nothing is known.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) health: Option<String>,
+    pub health: Option<String>,
     /// `closed`, `half_open` or `open`. Absent without a circuit breaker.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) breaker: Option<String>,
+    pub breaker: Option<String>,
     /// The URL that it would get, unless a plugin or module changes the request.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) upstream_url: Option<String>,
+    pub upstream_url: Option<String>,
     /// The `Host` header that it would get.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) host: Option<String>,
+    pub host: Option<String>,
 }
 
 /// The timeouts of the route and its service, with their defaults. Each is a duration such as `5s`, or `none`.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
-pub(crate) struct ExplainedTimeouts {
-    pub(crate) connect: String,
-    pub(crate) request: String,
-    pub(crate) attempt: String,
-    pub(crate) idle: String,
+pub struct ExplainedTimeouts {
+    pub connect: String,
+    pub request: String,
+    pub attempt: String,
+    pub idle: String,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
-pub(crate) struct ExplainedRetries {
+pub struct ExplainedRetries {
     /// Maximum number of retries of this request.
-    pub(crate) attempts: u32,
+    pub attempts: u32,
     /// When it is retried.
-    pub(crate) detail: String,
+    pub detail: String,
 }
 
 impl Explanation {
-    pub(crate) fn conclude(&mut self, outcome: Outcome, summary: impl Into<String>) {
+    pub fn conclude(&mut self, outcome: Outcome, summary: impl Into<String>) {
         (self.outcome, self.summary, self.response) = (outcome, summary.into(), None);
     }
 
     /// Concludes that the request gets this error.
-    pub(crate) fn reject(&mut self, error: &Error) {
+    pub fn reject(&mut self, error: &Error) {
         let detail = error.detail();
         match error.kind() {
             ErrorKind::NoRoute => self.conclude(Outcome::NoRoute, detail),
@@ -278,7 +278,7 @@ impl Explanation {
     }
 
     /// Concludes that the request gets this redirect, because of a `setting`.
-    pub(crate) fn redirect(&mut self, response: &Response, setting: &str) {
+    pub fn redirect(&mut self, response: &Response, setting: &str) {
         let headers = texts(response.headers().iter());
         let location = headers.get("location").map_or("", String::as_str);
         let summary = format!("{setting} redirects the request to {location}");

@@ -5,7 +5,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::admin::Endpoint;
+use crate::Endpoint;
 
 /// All characters except unreserved ones (RFC 3986, 2.3), so that none can end a path segment.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
@@ -16,14 +16,14 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
 
 /// The method of a request, and its path with the query.
 #[derive(Clone)]
-pub(in crate::cli) struct RequestLine {
-    pub(super) method: Method,
-    pub(super) path: String,
+pub struct RequestLine {
+    pub method: Method,
+    pub path: String,
 }
 
 impl RequestLine {
     /// Adds a query parameter.
-    pub(super) fn and(mut self, name: &str, value: &str) -> Self {
+    pub fn and(mut self, name: &str, value: &str) -> Self {
         let separator = if self.path.contains('?') { '&' } else { '?' };
         let value = utf8_percent_encode(value, RESERVED);
         self.path += &format!("{separator}{name}={value}");
@@ -31,25 +31,25 @@ impl RequestLine {
     }
 
     /// Whether this is a request for the endpoint with a fixed path.
-    pub(super) fn is_for(&self, path: &str) -> bool {
+    pub fn is_for(&self, path: &str) -> bool {
         self.path.split('?').next() == Some(path)
     }
 
     /// Whether the query has a parameter. Flags are only sent if they are true.
-    pub(super) fn has(&self, name: &str) -> bool {
+    pub fn has(&self, name: &str) -> bool {
         let mut parameters = self.path.split(['?', '&']).skip(1);
         parameters.any(|parameter| parameter.split('=').next() == Some(name))
     }
 
     /// Whether the request can change something.
-    pub(super) fn is_write(&self) -> bool {
+    pub fn is_write(&self) -> bool {
         !self.method.is_safe() && !self.has("dry_run")
     }
 }
 
 impl<Q: Serialize + Default> Endpoint<Q> {
     /// A request with these values for the parameters of the path, in their order, and with a query.
-    pub(in crate::cli) fn line(&self, values: &[&str], query: &Q) -> RequestLine {
+    pub fn line(&self, values: &[&str], query: &Q) -> RequestLine {
         let mut values =
             (values.iter()).map(|value| utf8_percent_encode(value, RESERVED).to_string());
         let segments = self.path.split('/').map(|segment| match segment {
@@ -72,20 +72,20 @@ impl<Q: Serialize + Default> Endpoint<Q> {
     }
 
     /// A request without a query.
-    pub(in crate::cli) fn at(&self, values: &[&str]) -> RequestLine {
+    pub fn at(&self, values: &[&str]) -> RequestLine {
         self.line(values, &Q::default())
     }
 
     /// A request for a path without parameters.
-    pub(in crate::cli) fn with(&self, query: &Q) -> RequestLine {
+    pub fn with(&self, query: &Q) -> RequestLine {
         self.line(&[], query)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::admin::endpoints::{APPLY, GET_RESOURCE};
-    use crate::admin::messages::ApplyQuery;
+    use crate::endpoints::{APPLY, GET_RESOURCE};
+    use crate::messages::ApplyQuery;
 
     #[test]
     fn encodes_values_and_leaves_out_defaults() {

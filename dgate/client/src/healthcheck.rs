@@ -1,18 +1,18 @@
 //! `dgate healthcheck`: for containers and load balancers.
 
-use super::client::{Connection, Failure};
-use super::{ConfigFile, complain};
-use crate::admin::endpoints::READYZ;
-use crate::config::{AdminConfig, ConfigError, Environment, ListenAddr, Preview};
+use crate::commands::{Connection, Failure};
+use crate::{ConfigFile, complain};
 use clap::ArgMatches;
 use clap::parser::ValueSource;
+use dgate_api::endpoints::READYZ;
+use dgate_model::config::{AdminConfig, ConfigError, Environment, ListenAddr, Preview};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 /// Arguments of `dgate healthcheck`.
 #[derive(clap::Args)]
-pub(super) struct Healthcheck {
+pub struct Healthcheck {
     #[command(flatten)]
     file: ConfigFile,
     /// Timeout in seconds
@@ -24,7 +24,7 @@ pub(super) struct Healthcheck {
 
 impl Healthcheck {
     /// `arguments` are those of this command. They tell where `--admin` comes from.
-    pub(super) fn run(self, arguments: Option<&ArgMatches>) -> ExitCode {
+    pub fn run(self, arguments: Option<&ArgMatches>) -> ExitCode {
         let limit = Duration::from_secs(self.timeout.max(1));
         let is_given = match arguments.and_then(|all| all.value_source("admin")) {
             Some(ValueSource::CommandLine) => true,

@@ -1,10 +1,10 @@
 //! Finds `--output` for any command, so that all failures can be JSON, also those of the arguments.
 
-use super::client::{Failure, Form};
+use crate::commands::{Failure, Form};
 use clap::ArgMatches;
 
 /// The value of `--output` of the innermost subcommand.
-pub(super) fn of(arguments: &ArgMatches) -> Form {
+pub fn of(arguments: &ArgMatches) -> Form {
     if let Some((_, inner)) = arguments.subcommand() {
         return of(inner);
     }
@@ -13,7 +13,7 @@ pub(super) fn of(arguments: &ArgMatches) -> Form {
 }
 
 /// Ends the process with an error of clap, or with its help text.
-pub(super) fn exit(error: &clap::Error) -> ! {
+pub fn exit(error: &clap::Error) -> ! {
     if error.use_stderr() && asks_for_json() {
         let text = error.to_string();
         let cause = text.split("\n\n").next().unwrap_or_default();

@@ -6,7 +6,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 /// Accepts any text except the name of an option. In that case, the text was probably forgotten, and the option would
 /// be lost.
 #[derive(Clone)]
-pub(super) struct Words;
+pub struct Words;
 
 impl TypedValueParser for Words {
     type Value = String;
@@ -32,7 +32,7 @@ impl TypedValueParser for Words {
 }
 
 /// The error of clap for an invalid value of an argument.
-pub(super) fn invalid_value(
+pub(crate) fn invalid_value(
     cmd: &clap::Command,
     arg: Option<&clap::Arg>,
     text: &str,

@@ -1,6 +1,6 @@
 //! The addresses of this node and of its seeds.
 
-use crate::config::ClusterConfig;
+use dgate_model::config::ClusterConfig;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;

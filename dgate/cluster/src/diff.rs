@@ -1,11 +1,11 @@
 //! Collects the diff of a rollout from the other nodes.
 
 use super::{Cluster, wire};
-use crate::snapshot::split::shadow::diff::Diff;
+use dgate_snapshot::split::shadow::diff::Diff;
 
 impl Cluster {
     /// Adds the diffs of all other nodes to `diff`. Returns the ids of the nodes that did not respond.
-    pub(crate) async fn add_diffs(&self, rollout: u64, diff: &mut Diff) -> Vec<u64> {
+    pub async fn add_diffs(&self, rollout: u64, diff: &mut Diff) -> Vec<u64> {
         let asked = self.ask_others("diff", wire::message(&rollout), self.times.answer);
         let mut missing = Vec::new();
         for (node, answer) in asked.await {

@@ -6,11 +6,13 @@
 use super::peers::{CallError, Peers, Recipient};
 use super::wire::NodeStatus;
 use super::{Cluster, address};
-use crate::config::ClusterConfig;
+use dgate_model::config::ClusterConfig;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
+
+const LOG_TARGET: &str = "dgate::cluster::discovery";
 
 /// Maximum number of addresses from other nodes.
 const HINTS: usize = 256;
@@ -168,6 +170,7 @@ impl Cluster {
             {
                 let (node, address) = (status.id, &contact.address);
                 tracing::info!(
+                    target: LOG_TARGET,
                     node,
                     address,
                     "a node of the cluster answers at another address"

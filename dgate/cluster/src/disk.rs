@@ -1,10 +1,12 @@
 //! A full or read-only disk pauses a node instead of stopping it. openraft treats every error of the storage as final,
 //! so writes wait until the disk accepts them.
 
-use crate::store::{Batch, Store, StoreError};
+use dgate_store::{Batch, Store, StoreError};
 use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
+
+const LOG_TARGET: &str = "dgate::cluster::disk";
 
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -58,6 +60,7 @@ impl Disk {
             false => ("full", "space is freed"),
         };
         tracing::error!(
+            target: LOG_TARGET,
             error,
             "the disk is {state}: this node cannot take part in the cluster until {end}"
         );

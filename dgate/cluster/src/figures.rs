@@ -1,7 +1,7 @@
 //! Collects the figures of rollouts from the other nodes.
 
 use super::{Cluster, wire};
-use crate::snapshot::split::Figures;
+use dgate_model::figures::Figures;
 
 impl Cluster {
     /// The figures of all other nodes, by id and round of their rollout. Slow nodes are left out.

@@ -5,7 +5,7 @@
 //! - Applied documents are synced a moment later. After a crash, the node applies them again from its log.
 
 use super::host;
-use crate::ledger::Ledger;
+use dgate_ledger::Ledger;
 use parking_lot::Mutex;
 use std::io;
 use std::sync::{Arc, OnceLock};

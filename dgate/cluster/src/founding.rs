@@ -10,8 +10,8 @@ use super::discovery::{Answer, Contact};
 use super::peers::Recipient;
 use super::types::{LogPosition, Member, Members, Origin, Position, Roster};
 use super::{Cluster, host, snapshot, start, voters, wire};
-use crate::store::Batch;
 use bytes::BytesMut;
+use dgate_store::Batch;
 use futures_util::future::join_all;
 use openraft::Vote;
 use serde::{Deserialize, Serialize};
@@ -19,6 +19,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 use tokio::time::Instant;
+
+const LOG_TARGET: &str = "dgate::cluster::founding";
 
 /// Under this key, the storage has the proposal to which this node has agreed.
 const AGREED: &[u8] = b"raft/founding";
@@ -53,7 +55,7 @@ pub(super) struct Founding {
 }
 
 impl Founding {
-    pub(super) fn load(ledger: &crate::ledger::Ledger) -> io::Result<Self> {
+    pub(super) fn load(ledger: &dgate_ledger::Ledger) -> io::Result<Self> {
         let agreed = start::read(ledger, AGREED)?;
         Ok(Self {
             found: Err("it is still looking for the other nodes".to_owned()),
@@ -224,6 +226,7 @@ impl Cluster {
         wire::frame(&mut message, b"");
         snapshot::receive(self, wire::whole(message.freeze())).await?;
         tracing::info!(
+            target: LOG_TARGET,
             voters = members.voter_ids().count(),
             "this node has created the cluster"
         );

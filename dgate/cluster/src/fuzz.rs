@@ -3,13 +3,13 @@
 
 use super::types::{Command, Position, Work};
 use super::wire;
-use crate::fuzz::{FuzzTarget, cuts};
 use bytes::{Bytes, BytesMut};
+use dgate_core::fuzz::{FuzzTarget, cuts};
 use dgate_core::quota::{Claim, Grant};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub(crate) const TARGET: FuzzTarget = FuzzTarget {
+pub const TARGET: FuzzTarget = FuzzTarget {
     name: "messages",
     check,
     seeds: &[

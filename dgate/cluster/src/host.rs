@@ -47,5 +47,5 @@ pub(super) async fn blocking<T: Send + 'static>(
     if scheduler::is_running() {
         return scheduler::blocking(work).await.map_err(io::Error::other);
     }
-    Ok(crate::blocking::spawn_blocking(work).await?)
+    Ok(dgate_model::blocking::spawn_blocking(work).await?)
 }

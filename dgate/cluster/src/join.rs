@@ -4,11 +4,13 @@
 use super::Cluster;
 use super::discovery::{Answer, Contact};
 use super::wire::{Change, Changed};
-use crate::store::Batch;
+use dgate_store::Batch;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
+
+const LOG_TARGET: &str = "dgate::cluster::join";
 
 /// Set until a node that joined by `seeds` has got its vote.
 const JOINING: &[u8] = b"raft/joining";
@@ -51,6 +53,7 @@ impl Cluster {
         if self.config.seeds.is_empty() {
             let (id, address) = (self.id, &self.me.address);
             tracing::info!(
+                target: LOG_TARGET,
                 id,
                 address,
                 "waiting until `dgate cluster add` adds this node"
@@ -91,7 +94,7 @@ impl Cluster {
         let seeds = contacts.iter().filter(|contact| contact.is_seed);
         let found: BTreeSet<_> = seeds.filter_map(reason).collect();
         for error in found.difference(known).filter(|_| self.machine.has_state()) {
-            tracing::error!(error, "a seed does not accept this node");
+            tracing::error!(target: LOG_TARGET, error, "a seed does not accept this node");
         }
         *known = found;
     }
@@ -150,7 +153,7 @@ impl Cluster {
         if self.is_new() {
             return false;
         }
-        tracing::info!(id = self.id, "this node is a member of the cluster");
+        tracing::info!(target: LOG_TARGET, id = self.id, "this node is a member of the cluster");
         true
     }
 
@@ -169,7 +172,7 @@ impl Cluster {
         let now = self.found(expect, contacts).await.err();
         let mut waiting = self.waiting.lock();
         if let Some(reason) = now.as_ref().filter(|_| now != *waiting) {
-            tracing::warn!(reason, "waiting for the cluster to form");
+            tracing::warn!(target: LOG_TARGET, reason, "waiting for the cluster to form");
         }
         *waiting = now;
     }

@@ -1,6 +1,9 @@
 //! A cluster of gateways that share one state. Every change goes through a replicated log (Raft, by openraft),
 //! and each node applies the log to its own [`Control`].
 //!
+//! This is an inner crate of `dgate`, and no public API. It may use `dgate-control`, `dgate-server` and the crates
+//! below them. It does not know the gateway.
+//!
 //! - `node`, `running`: this process as a node, with its runtime
 //! - `types`: commands, positions and members; the only types that openraft shares with us
 //! - `log`, `records`, `retention`, `machine`, `disk`, `flush`: the log on disk, and the state machine with its snapshots
@@ -15,6 +18,10 @@
 //!
 //! Traffic never waits for the log: each node serves the last state that it has applied.
 
+#![allow(
+    missing_docs,
+    reason = "the API check requires them for what `dgate` exports"
+)]
 #![expect(
     clippy::result_large_err,
     reason = "the traits of openraft prescribe the error types"
@@ -32,7 +39,7 @@ mod flush;
 mod formats;
 mod founding;
 #[cfg(any(test, dgate_fuzz))]
-pub(crate) mod fuzz;
+pub mod fuzz;
 mod host;
 mod join;
 mod listen;
@@ -44,7 +51,6 @@ mod peers;
 mod quota;
 mod readiness;
 mod records;
-#[cfg(feature = "cli")]
 mod recovery;
 mod releases;
 mod retention;
@@ -66,15 +72,14 @@ mod voters;
 mod wire;
 mod write;
 
-pub(crate) use members::MembersError;
-pub(crate) use node::Node;
-#[cfg(feature = "cli")]
-pub(crate) use recovery::{Condition, Recovery};
-pub(crate) use running::Running;
-pub(crate) use wire::Change;
+pub use members::MembersError;
+pub use node::Node;
+pub use recovery::{Condition, Recovery};
+pub use running::Running;
+pub use wire::Change;
 
-use crate::config::ClusterConfig;
-use crate::control::Control;
+use dgate_control::Control;
+use dgate_model::config::ClusterConfig;
 use log::LogStore;
 use machine::Machine;
 use parking_lot::Mutex;
@@ -91,7 +96,7 @@ use tokio::runtime::Handle;
 use types::{Member, Members, Origin, Raft};
 
 /// This node's part of the cluster.
-pub(crate) struct Cluster {
+pub struct Cluster {
     id: u64,
     me: Member,
     config: ClusterConfig,
@@ -238,7 +243,7 @@ impl Cluster {
     }
 
     /// Whether this node has left this cluster, or ends.
-    pub(crate) fn is_stopped(&self) -> bool {
+    pub fn is_stopped(&self) -> bool {
         self.stopped.load(Relaxed)
     }
 
@@ -250,12 +255,12 @@ impl Cluster {
     }
 
     /// The id of this node, and the address that it advertises.
-    pub(crate) fn identity(&self) -> (u64, &str) {
+    pub fn identity(&self) -> (u64, &str) {
         (self.id, &self.me.address)
     }
 
     /// Reads the certificates of a configuration for new connections.
-    pub(crate) fn reload(&self, config: &ClusterConfig, base: &Path) -> io::Result<()> {
+    pub fn reload(&self, config: &ClusterConfig, base: &Path) -> io::Result<()> {
         self.peers.set_trust(Trust::read(config, base)?);
         Ok(())
     }

@@ -5,8 +5,8 @@ use super::tls::Trust;
 use super::types::Command;
 use super::wire::{self, Appended, Body, Change, Election, PREFIX};
 use super::{Cluster, Node};
-use crate::server::acceptor::{Accepted, Bounds, Listener, secure};
 use bytes::Bytes;
+use dgate_server::acceptor::{Accepted, Bounds, Listener, secure};
 use http::{Request, Response, StatusCode, header};
 use http_body_util::Full;
 use hyper::body::Incoming;
@@ -17,6 +17,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+
+const LOG_TARGET: &str = "dgate::cluster::listen";
 
 /// The shortest limit for a handshake.
 const HANDSHAKE: Duration = Duration::from_secs(5);
@@ -80,7 +82,7 @@ async fn connection(accepted: Accepted, node: Arc<Node>) {
         .auto_date_header(false)
         .serve_connection(TokioIo::new(stream), service);
     if let Err(error) = served.await {
-        tracing::debug!(peer = %accepted.peer, %error, "a connection of the cluster ended");
+        tracing::debug!(target: LOG_TARGET, peer = %accepted.peer, %error, "a connection of the cluster ended");
     }
 }
 

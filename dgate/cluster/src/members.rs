@@ -18,7 +18,7 @@ const WITHIN: Duration = Duration::from_secs(5);
 
 /// Why a change of the members was not made.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum MembersError {
+pub enum MembersError {
     #[error("{0}")]
     Refused(String),
     #[error("too few nodes of the cluster can be reached: nothing was changed")]
@@ -70,7 +70,7 @@ impl Drop for SilentLeader<'_> {
 
 impl Cluster {
     /// Changes the members, on any node.
-    pub(crate) async fn change(&self, change: Change) -> Result<(), MembersError> {
+    pub async fn change(&self, change: Change) -> Result<(), MembersError> {
         let deadline = Instant::now() + WITHIN + self.leader_timeout();
         while Instant::now() < deadline {
             let changed = match self.leader() {
@@ -265,7 +265,7 @@ impl Cluster {
 
     /// Checks that a node answers at an address.
     async fn greet(&self, id: u64, address: &str) -> Result<NodeStatus, Changed> {
-        if !crate::config::ClusterConfig::is_address(address) {
+        if !dgate_model::config::ClusterConfig::is_address(address) {
             return refuse(format!("invalid address `{address}`: expected host:port"));
         }
         match self.status_of(id, &Recipient::any(address)).await? {

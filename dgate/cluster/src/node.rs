@@ -3,15 +3,17 @@
 use super::tls::Trust;
 use super::wire::Change;
 use super::{Cluster, host, start};
-use crate::config::ClusterConfig;
-use crate::control::Control;
 use arc_swap::ArcSwap;
+use dgate_control::Control;
+use dgate_model::config::ClusterConfig;
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::timeout;
+
+const LOG_TARGET: &str = "dgate::cluster::node";
 
 /// What a node starts from.
 #[derive(Clone)]
@@ -27,7 +29,7 @@ pub(super) struct Setup {
     pub(super) kept: u64,
 }
 
-pub(crate) struct Node {
+pub struct Node {
     setup: Setup,
     cluster: ArcSwap<Cluster>,
     after_restart: OnceLock<Box<dyn Fn() + Send + Sync>>,
@@ -47,12 +49,12 @@ impl Node {
     }
 
     /// The cluster to which this node belongs now.
-    pub(crate) fn cluster(&self) -> Arc<Cluster> {
+    pub fn cluster(&self) -> Arc<Cluster> {
         self.cluster.load_full()
     }
 
     /// Sets what happens when this node has left its cluster for another one.
-    pub(crate) fn after_restart(&self, work: impl Fn() + Send + Sync + 'static) {
+    pub fn after_restart(&self, work: impl Fn() + Send + Sync + 'static) {
         let _ = self.after_restart.set(Box::new(work));
     }
 
@@ -61,7 +63,7 @@ impl Node {
             let old = self.cluster();
             old.gives_way.notified().await;
             if let Err(error) = self.restart(&old).await {
-                tracing::error!(%error, "this node cannot leave its cluster for the older one: restart it");
+                tracing::error!(target: LOG_TARGET, %error, "this node cannot leave its cluster for the older one: restart it");
                 return;
             }
             if let Some(work) = self.after_restart.get() {
@@ -75,6 +77,7 @@ impl Node {
         // A write may have arrived since the decision.
         if old.has_only_files().await {
             tracing::warn!(
+                target: LOG_TARGET,
                 "this node had created a second cluster: it forgets it, and joins the older one"
             );
             let ledger = old.control.ledger().clone();
@@ -97,7 +100,7 @@ impl Cluster {
             let _ = timeout(within, self.change(Change::Stop { id: self.id })).await;
         }
         if timeout(within, self.leave()).await.is_err() {
-            tracing::debug!("no other node took over leadership in time");
+            tracing::debug!(target: LOG_TARGET, "no other node took over leadership in time");
         }
     }
 }

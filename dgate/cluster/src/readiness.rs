@@ -5,7 +5,7 @@
 //! - A node that will get no further changes is not ready.
 
 use super::{Cluster, host, start};
-use crate::store::Batch;
+use dgate_store::Batch;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -32,7 +32,7 @@ impl Progress {
 
 impl Cluster {
     /// Notes that the resources of the configuration file are applied, or rejected.
-    pub(crate) fn file_is_done(&self) {
+    pub fn file_is_done(&self) {
         self.progress.file_is_done.store(true, Relaxed);
     }
 
@@ -51,17 +51,17 @@ impl Cluster {
     }
 
     /// Whether this node has the state of the cluster, however old.
-    pub(crate) fn has_state(&self) -> bool {
+    pub fn has_state(&self) -> bool {
         self.machine.has_state()
     }
 
     /// Whether a route that this node does not know may exist nevertheless. Takes no lock.
-    pub(crate) fn lacks_routes(&self) -> bool {
+    pub fn lacks_routes(&self) -> bool {
         self.is_new() || self.control.stale().is_some_and(|stale| stale.serving == 0)
     }
 
     /// Why this node should get no traffic.
-    pub(crate) fn why_not_ready(&self) -> Option<String> {
+    pub fn why_not_ready(&self) -> Option<String> {
         let waits = if !self.machine.has_state() {
             match &*self.waiting.lock() {
                 Some(reason) => format!("waiting for the cluster to form: {reason}"),

@@ -13,9 +13,9 @@ use super::tls::Trust;
 use super::types::{LogEntry, LogPosition, Member, Members};
 use super::wire::NodeStatus;
 use super::{address, random_id, start, types};
-use crate::config::ClusterConfig;
-use crate::control::{Control, Ledger};
-use crate::snapshot::{Compiler, Globals};
+use dgate_control::{Control, Ledger};
+use dgate_model::config::ClusterConfig;
+use dgate_snapshot::{Compiler, Globals};
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use openraft::{EntryPayload, Vote};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,14 +24,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// A recovery that has not changed anything yet.
-pub(crate) struct Recovery {
-    pub(crate) id: u64,
-    pub(crate) revision: u64,
+pub struct Recovery {
+    pub id: u64,
+    pub revision: u64,
     /// The number of entries in the log that this node has not applied.
-    pub(crate) pending: u64,
-    pub(crate) others: Vec<FormerMember>,
+    pub pending: u64,
+    pub others: Vec<FormerMember>,
     /// Whether the cluster can work without a recovery, at least once this node runs again.
-    pub(crate) has_majority: bool,
+    pub has_majority: bool,
     me: Member,
     last: LogPosition,
     machine: Machine,
@@ -39,14 +39,14 @@ pub(crate) struct Recovery {
 }
 
 /// Another member of the cluster.
-pub(crate) struct FormerMember {
-    pub(crate) id: u64,
-    pub(crate) address: String,
-    pub(crate) condition: Condition,
+pub struct FormerMember {
+    pub id: u64,
+    pub address: String,
+    pub condition: Condition,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Condition {
+pub enum Condition {
     Silent,
     /// It runs, and has no changes that this node lacks.
     Runs,
@@ -58,7 +58,7 @@ pub(crate) enum Condition {
 
 impl Recovery {
     /// Reads the storage in `folder`, and asks the other members. `base` is the directory of the configuration file.
-    pub(crate) async fn prepare(
+    pub async fn prepare(
         config: &ClusterConfig,
         base: &Path,
         folder: &Path,
@@ -154,7 +154,7 @@ impl Recovery {
     }
 
     /// Changes the storage. If this is interrupted, the node has no majority as before, and it can be repeated.
-    pub(crate) async fn finish(mut self) -> io::Result<()> {
+    pub async fn finish(mut self) -> io::Result<()> {
         self.machine.edit(|position| {
             let former = std::mem::replace(&mut position.cluster, random_id());
             position.origin.replaces.push(former);

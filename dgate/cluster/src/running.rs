@@ -3,9 +3,9 @@
 use super::node::{Node, Setup};
 use super::tls::Trust;
 use super::{listen, retention, write};
-use crate::config::ClusterConfig;
-use crate::control::Control;
-use crate::server::acceptor::{Address, Listener};
+use dgate_control::Control;
+use dgate_model::config::ClusterConfig;
+use dgate_server::acceptor::{Address, Listener};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
 /// A running node. It has its own runtime, because signs of life must not wait for anything else.
-pub(crate) struct Running {
+pub struct Running {
     node: Arc<Node>,
     _runtime: OwnRuntime,
 }
@@ -32,7 +32,7 @@ impl Drop for OwnRuntime {
 
 impl Running {
     /// Starts this node. `base` is the directory of the configuration file, and `storage` the storage directory.
-    pub(crate) async fn start(
+    pub async fn start(
         id: u64,
         config: ClusterConfig,
         base: &Path,
@@ -70,17 +70,17 @@ impl Running {
         })
     }
 
-    pub(crate) fn node(&self) -> &Arc<Node> {
+    pub fn node(&self) -> &Arc<Node> {
         &self.node
     }
 
     /// Prepares the cluster for the end of this node.
-    pub(crate) async fn hand_over(&self) {
+    pub async fn hand_over(&self) {
         self.node.cluster().step_back().await;
     }
 
     /// Stops this node.
-    pub(crate) async fn end(self) {
+    pub async fn end(self) {
         // With a full disk, openraft waits for a write that nobody has acknowledged.
         let _ = timeout(Duration::from_secs(1), self.node.cluster().stop()).await;
     }

@@ -8,8 +8,8 @@ use super::spool::{Lines, SnapshotFile, Spool};
 use super::types::{Ballot, Position, Types};
 use super::wire::{self, Body, SnapshotHead};
 use super::{Cluster, host};
-use crate::ledger::{Ledger, LedgerError};
 use bytes::{Bytes, BytesMut};
+use dgate_ledger::{Ledger, LedgerError};
 use futures_util::{TryStreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
@@ -18,6 +18,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
+
+const LOG_TARGET: &str = "dgate::cluster::snapshot";
 
 /// The number of bytes that are read from the file at once.
 const PART: usize = 256 << 10;
@@ -43,7 +45,7 @@ pub(super) fn body(vote: Ballot, file: &Arc<Spool>) -> io::Result<Body> {
 }
 
 /// The lines of a small state, without its position. Blocks.
-pub(super) fn lines_of(ledger: &crate::ledger::Ledger) -> io::Result<Vec<String>> {
+pub(super) fn lines_of(ledger: &dgate_ledger::Ledger) -> io::Result<Vec<String>> {
     let mut lines = Vec::new();
     let copied = ledger.copy(&mut |line| {
         lines.push(line.to_owned());
@@ -101,8 +103,9 @@ pub(super) async fn receive(cluster: &Cluster, mut body: Body) -> io::Result<Byt
         return Err(io::Error::other(BUSY));
     }
     let stored = store(&cluster.machine, first, body).await;
-    let (vote, snapshot) =
-        stored.inspect_err(|error| tracing::warn!(%error, "cannot receive a snapshot"))?;
+    let (vote, snapshot) = stored.inspect_err(
+        |error| tracing::warn!(target: LOG_TARGET, %error, "cannot receive a snapshot"),
+    )?;
     let installed = cluster
         .raft
         .install_full_snapshot(vote.into(), snapshot)
@@ -118,19 +121,19 @@ async fn store(
 ) -> io::Result<(Ballot, Snapshot<Types>)> {
     let own = machine.clone();
     let (mut bytes, mut reported) = (first.len(), Instant::now());
-    tracing::info!("receiving the state of the cluster");
+    tracing::info!(target: LOG_TARGET, "receiving the state of the cluster");
     let mut incoming = host::blocking(move || Incoming::new(&own)?.write(&first)).await??;
     while let Some(part) = next_part(&mut body).await? {
         machine.step();
         bytes += part.len();
         if reported.elapsed() >= REPORT {
             reported = Instant::now();
-            tracing::info!(bytes, "receiving the state of the cluster");
+            tracing::info!(target: LOG_TARGET, bytes, "receiving the state of the cluster");
         }
         incoming = host::blocking(move || incoming.write(&part)).await??;
     }
     let received = host::blocking(move || incoming.finish()).await??;
-    tracing::info!(bytes, "installing the state of the cluster");
+    tracing::info!(target: LOG_TARGET, bytes, "installing the state of the cluster");
     Ok(received)
 }
 

@@ -1,9 +1,9 @@
 //! The file of a snapshot in the storage directory. Each line is encrypted with the key of this node. The file is
 //! deleted with its last owner, however the transfer ends.
 
-use crate::cluster::random_id;
-use crate::ledger::Ledger;
-use crate::store::StoreError;
+use crate::random_id;
+use dgate_ledger::Ledger;
+use dgate_store::StoreError;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::os::unix::fs::FileExt;

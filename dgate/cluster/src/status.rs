@@ -114,7 +114,7 @@ impl Cluster {
     }
 
     /// The number of voters that answer and can write their log, and the number of all voters.
-    pub(crate) fn voters(&self) -> (usize, usize) {
+    pub fn voters(&self) -> (usize, usize) {
         let voters: Vec<u64> = self.members().voter_ids().collect();
         let (is_halted, seen) = (self.is_halted(), self.seen.lock());
         let works = |id: &&u64| match **id == self.id {
@@ -159,7 +159,7 @@ impl Cluster {
     }
 
     /// What `/readyz` says about the cluster while this node is ready.
-    pub(crate) fn warning(&self) -> Option<String> {
+    pub fn warning(&self) -> Option<String> {
         self.problem().or_else(|| self.quorum_problem())
     }
 
@@ -173,23 +173,23 @@ impl Cluster {
     }
 
     /// The role of this node.
-    pub(crate) fn role(&self) -> String {
+    pub fn role(&self) -> String {
         self.own_status().role
     }
 
     /// The number of nodes.
-    pub(crate) fn node_count(&self) -> usize {
+    pub fn node_count(&self) -> usize {
         self.members().nodes().count()
     }
 
     /// The id of the leader, if it has a majority.
-    pub(crate) fn working_leader(&self) -> Option<u64> {
+    pub fn working_leader(&self) -> Option<u64> {
         let leader = self.leader().map(|(id, _)| id);
         leader.filter(|_| self.has_leader())
     }
 
     /// This node, for `/readyz`.
-    pub(crate) fn summary(&self) -> Json {
+    pub fn summary(&self) -> Json {
         let own = self.own_status();
         json!({
             "role": own.role,
@@ -200,14 +200,13 @@ impl Cluster {
     }
 
     /// When the certificate of this node or of its authority expires, in seconds since 1970.
-    #[cfg(feature = "cli")]
-    pub(crate) fn first_expiry(&self) -> Option<i64> {
+    pub fn first_expiry(&self) -> Option<i64> {
         let trust = self.peers.trust();
         trust.expiries().iter().map(|(_, time)| *time).min()
     }
 
     /// Updates the metrics of this node.
-    pub(crate) fn publish(&self) {
+    pub fn publish(&self) {
         let own = self.own_status();
         let is = |role| f64::from(u8::from(own.role == role));
         for role in ["leader", "follower", "learner", "new", "removed"] {
@@ -239,7 +238,7 @@ impl Cluster {
     }
 
     /// All nodes: `{nodes: […], leader, problem}`.
-    pub(crate) async fn status(&self) -> Json {
+    pub async fn status(&self) -> Json {
         let mut known = self.survey(self.times.report).await;
         known.entry(self.id).or_default().status = Some(self.own_status());
         let members = self.members();
@@ -277,7 +276,7 @@ impl Cluster {
     }
 
     /// Why the cluster accepts no changes, as far as this node can tell.
-    pub(crate) fn why_no_changes(&self) -> Option<String> {
+    pub fn why_no_changes(&self) -> Option<String> {
         if !self.machine.has_state() || !self.belongs() {
             return self.why_not_ready();
         }

@@ -11,6 +11,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::time::Instant;
 
+const LOG_TARGET: &str = "dgate::cluster::survey";
+
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// What this node knows about another one.
@@ -230,6 +232,7 @@ impl Cluster {
             let now = self.problem();
             if let Some(reason) = now.as_ref().filter(|_| now != problem) {
                 tracing::error!(
+                    target: LOG_TARGET,
                     id = self.id,
                     reason,
                     "this node has a problem in the cluster"
@@ -241,11 +244,11 @@ impl Cluster {
                 Some(reason) => {
                     rounds_without = rounds_without.saturating_add(1);
                     if rounds_without == 2 {
-                        tracing::error!(reason, "the cluster has lost its majority");
+                        tracing::error!(target: LOG_TARGET, reason, "the cluster has lost its majority");
                     }
                 }
                 None if std::mem::take(&mut rounds_without) >= 2 => {
-                    tracing::info!("the cluster has a majority again");
+                    tracing::info!(target: LOG_TARGET, "the cluster has a majority again");
                 }
                 None => {}
             }
@@ -268,7 +271,7 @@ impl Cluster {
                 if known.replace(vote).is_some() {
                     self.leader_changes.fetch_add(1, Relaxed);
                 }
-                tracing::info!(leader, "a node leads the cluster");
+                tracing::info!(target: LOG_TARGET, leader, "a node leads the cluster");
             }
             if metrics.changed().await.is_err() {
                 return;
@@ -284,9 +287,11 @@ fn log_changes(before: &BTreeMap<u64, PeerView>, now: &BTreeMap<u64, PeerView>) 
             before.get(node).and_then(|seen| seen.error.as_ref()),
         ) {
             (Some(error), known) if known != Some(error) => {
-                tracing::warn!(node, error, "a node of the cluster is unavailable");
+                tracing::warn!(target: LOG_TARGET, node, error, "a node of the cluster is unavailable");
             }
-            (None, Some(_)) => tracing::info!(node, "a node of the cluster is available again"),
+            (None, Some(_)) => {
+                tracing::info!(target: LOG_TARGET, node, "a node of the cluster is available again")
+            }
             _ => {}
         }
     }

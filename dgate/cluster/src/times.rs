@@ -1,7 +1,7 @@
 //! How long a node waits for the others. All times follow `heartbeat` and `election_timeout`, so that these two settings
 //! are enough for a slow line or a busy machine.
 
-use crate::config::ClusterConfig;
+use dgate_model::config::ClusterConfig;
 use std::time::Duration;
 
 #[derive(Clone, Copy)]

@@ -1,7 +1,7 @@
 //! How nodes recognize each other: by certificates of one authority, or by a shared secret on loopback.
 
-use crate::config::{ClusterConfig, ClusterTlsConfig};
 use dgate_core::pem;
+use dgate_model::config::{ClusterConfig, ClusterTlsConfig};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
@@ -27,7 +27,7 @@ pub(super) enum Trust {
 }
 
 fn read(path: &Path) -> io::Result<Vec<u8>> {
-    crate::config::text::read_bytes(path)
+    dgate_model::config::text::read_bytes(path)
         .map_err(|e| io::Error::new(e.kind(), format!("{}: {e}", path.display())))
 }
 

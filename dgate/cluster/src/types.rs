@@ -2,7 +2,7 @@
 //! here, so that a later release of it can follow without new messages or another storage format.
 
 use super::spool::SnapshotFile;
-use crate::ledger::Entry;
+use dgate_ledger::Entry;
 use openraft::{EntryPayload, LeaderId, LogId, Membership, SnapshotMeta, StoredMembership, Vote};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +28,7 @@ pub(super) type StorageError = openraft::StorageError<u64>;
 
 /// A node of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Member {
+pub struct Member {
     /// Host and port.
     pub(crate) address: String,
     /// The random id of its storage. With another storage, the node has forgotten its votes and its log.

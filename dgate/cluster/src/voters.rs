@@ -10,6 +10,8 @@ use openraft::ChangeMembers;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+const LOG_TARGET: &str = "dgate::cluster::voters";
+
 /// A voter loses its vote after this time. A restart is shorter.
 const VOTE: Duration = Duration::from_secs(60);
 
@@ -168,11 +170,11 @@ impl Cluster {
             Some(Step::Voters(voters)) => {
                 self.apply(ChangeMembers::ReplaceAllVoters(voters.clone()), true)
                     .await?;
-                tracing::info!(?voters, "the cluster has other voters");
+                tracing::info!(target: LOG_TARGET, ?voters, "the cluster has other voters");
             }
             Some(Step::Drop(node)) => {
                 self.remove(node).await?;
-                tracing::info!(node, "a dead node was dropped from the cluster");
+                tracing::info!(target: LOG_TARGET, node, "a dead node was dropped from the cluster");
             }
         }
         Ok(())

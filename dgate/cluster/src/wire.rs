@@ -357,7 +357,7 @@ impl NodeStatus {
 /// A change of the members.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Change {
+pub enum Change {
     /// A node asks to take part.
     Join {
         id: u64,

@@ -5,15 +5,17 @@ use super::peers::Recipient;
 use super::types::{Command, Work};
 use super::wire::{self, ReadFrom, Taken};
 use super::{Cluster, Node, host, random_id, releases};
-use crate::control::{Applied, Rejection};
-use crate::ledger::{Entry, Log};
-use crate::snapshot::split::Figures;
+use dgate_control::{Applied, Rejection};
+use dgate_ledger::{Entry, Log};
+use dgate_model::figures::Figures;
 use openraft::ServerState;
 use openraft::error::{CheckIsLeaderError, RaftError};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+const LOG_TARGET: &str = "dgate::cluster::write";
 
 /// How long the leader waits for a majority that does not answer.
 const WRITE: Duration = Duration::from_millis(2500);
@@ -76,7 +78,6 @@ impl Log for ClusterLog {
             .all(|(_, member)| member.commands.contains(kind))
     }
 
-    #[cfg(feature = "admin")]
     fn accepts(&self, entry: &Entry) -> Result<(), Rejection> {
         let command = command_for(&random_id(), entry)?;
         releases::all_know(&self.0.cluster().members(), &command).map_err(invalid)
@@ -195,7 +196,7 @@ impl Cluster {
                         Ok(taken) => return taken,
                         Err(super::peers::CallError::Lost(..)) => return Taken::Unconfirmed,
                         Err(error) => {
-                            tracing::debug!(%error, "cannot forward a change to the leader")
+                            tracing::debug!(target: LOG_TARGET, %error, "cannot forward a change to the leader")
                         }
                     }
                 }

@@ -8,23 +8,25 @@
 use super::item::{AUTHOR, Item, of_put};
 use super::outdated::{Outdated, Parts};
 use super::{Applied, ChangeSet, Control, LedgerError, Op, Options, Rejection};
-use crate::config::Node;
-use crate::ledger::{
+use dgate_ledger::{
     Command, Declaration, Entry, FileMark, FormerFile, Ledger, references, secrets,
 };
-use crate::resource::{FileDigest, Key, Kind, Spec, State, is_read_only, read_bundle};
-use crate::snapshot::Globals;
+use dgate_model::config::Node;
+use dgate_model::resource::{FileDigest, Key, Kind, Spec, State, is_read_only, read_bundle};
+use dgate_snapshot::Globals;
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use time::OffsetDateTime;
+
+const LOG_TARGET: &str = "dgate::control::file";
 
 /// Maximum number of attempts if other writers change the state at the same time.
 const TRIES: usize = 8;
 
 impl Control {
     /// Whether a configuration file has declared resources before.
-    pub(crate) fn knows_a_file(&self) -> bool {
+    pub fn knows_a_file(&self) -> bool {
         !self.ledger.file().is_empty() || self.ledger.former_file().is_some()
     }
 
@@ -32,7 +34,7 @@ impl Control {
     ///
     /// # Errors
     /// A [`Rejection`] with pointers from the root of the bundle, and nothing has changed.
-    pub(crate) fn apply_file(
+    pub fn apply_file(
         &self,
         bundle: &Node,
         globals: Option<Globals>,
@@ -44,12 +46,12 @@ impl Control {
     ///
     /// # Errors
     /// As for [`Self::apply_file`].
-    pub(crate) fn try_file(&self, bundle: &Node) -> Result<Applied, Rejection> {
+    pub fn try_file(&self, bundle: &Node) -> Result<Applied, Rejection> {
         self.take_file(bundle, None, true)
     }
 
     /// Whether a file is valid without anything that is stored.
-    pub(crate) fn compiles_alone(&self, bundle: &Node) -> bool {
+    pub fn compiles_alone(&self, bundle: &Node) -> bool {
         let (Ok(read), Ok(ledger)) = (read_bundle(bundle), Ledger::in_memory()) else {
             return false;
         };
@@ -335,6 +337,7 @@ fn name_undeclared(state: &State, former: &FormerFile, declares: &BTreeMap<Key, 
         return;
     }
     tracing::warn!(
+        target: LOG_TARGET,
         resources = besides.len(),
         named = super::item::named(besides.iter().copied()),
         "the configuration file does not declare these resources: they are kept, and managed over the Admin API"

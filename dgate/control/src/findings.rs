@@ -2,10 +2,10 @@
 //! of a cluster decide alike, however many revisions each one keeps.
 
 use super::{Control, Op, Options, Rejection};
-use crate::config::{Node, PluginUse};
-use crate::ledger::{Entry, Holder};
-use crate::resource::{Key, Kind, Spec, State};
 use dgate_core::Registry;
+use dgate_ledger::{Entry, Holder};
+use dgate_model::config::{Node, PluginUse};
+use dgate_model::resource::{Key, Kind, Spec, State};
 
 impl Control {
     /// Notes the digests of the `credentials` and `data` in the files of an owner. Passwords must not be hashed yet,
@@ -133,20 +133,21 @@ fn has_nulls(usage: &PluginUse, registry: &Registry) -> bool {
     registry.get(&usage.name).is_some_and(|plugin| {
         let mut node = Node::from_json(&usage.config);
         let written = node.to_json();
-        crate::input::drop_nulls(&mut node, plugin.schema());
+        dgate_model::input::drop_nulls(&mut node, plugin.schema());
         node.to_json() != written
     })
 }
 
-#[cfg(all(test, feature = "plugins"))]
+#[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ledger::ChangeSet;
+    use dgate_ledger::ChangeSet;
     use serde_json::json;
 
     #[test]
     fn only_a_null_that_was_invalid_needs_the_new_release() {
-        let registry = crate::plugins::built_in();
+        let mut registry = Registry::default();
+        registry.add::<dgate_plugin_mock::Mock>();
         for (config, kind) in [
             (json!({"status": 200}), 'c'),
             (json!({"body": null}), 'c'),

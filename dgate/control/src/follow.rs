@@ -2,7 +2,7 @@
 
 use super::writer::Outcome;
 use super::{Applied, Control, Globals, Rejection, log};
-use crate::ledger::{Command, Entry, Log};
+use dgate_ledger::{Command, Entry, Log};
 use std::sync::Arc;
 
 impl Control {
@@ -41,13 +41,12 @@ impl Control {
     }
 
     /// The token buckets of the plugins.
-    pub(crate) fn quota(&self) -> dgate_core::quota::Quota {
+    pub fn quota(&self) -> dgate_core::quota::Quota {
         self.writer.lock().compiler.quota.clone()
     }
 
     /// The DNS servers of the services.
-    #[cfg(any(feature = "cli", all(feature = "admin", feature = "js")))]
-    pub(crate) fn resolvers(&self) -> Arc<dgate_core::upstream::Resolvers> {
+    pub fn resolvers(&self) -> Arc<dgate_core::upstream::Resolvers> {
         self.writer.lock().compiler.resolvers.clone()
     }
 
@@ -64,7 +63,7 @@ impl Control {
 
     /// Checks whether an entry compiles, without applying it. What the plan rejects, every node rejects in the same way
     /// when it applies the entry.
-    pub(crate) fn check(&self, entry: Entry) -> Result<(), Rejection> {
+    pub fn check(&self, entry: Entry) -> Result<(), Rejection> {
         let deletes = entry.change.deletes();
         let writer = self.writer.lock();
         let Ok(mut planned) = self.ledger.plan(entry) else {
@@ -79,7 +78,7 @@ impl Control {
     ///
     /// # Errors
     /// The same [`Rejection`] on every node, or an error of the store.
-    pub(crate) fn follow(&self, mut entry: Entry) -> Result<Applied, Rejection> {
+    pub fn follow(&self, mut entry: Entry) -> Result<Applied, Rejection> {
         let index = self.ledger.last_applied() + 1;
         entry.index = Some(index);
         let (position, author) = (entry.position.clone(), entry.change.author.clone());
@@ -98,7 +97,7 @@ impl Control {
     }
 
     /// Replaces the whole state by that of another node.
-    pub(crate) fn replace(
+    pub fn replace(
         &self,
         lines: &mut dyn Iterator<Item = std::io::Result<String>>,
         position: Vec<u8>,
@@ -111,7 +110,7 @@ impl Control {
     }
 
     /// Goes on with the current snapshot, although the committed state does not compile.
-    pub(crate) fn keep_serving(&self, error: Rejection) {
+    pub fn keep_serving(&self, error: Rejection) {
         let mut writer = self.writer.lock();
         self.activate(writer.advance(self.committed(), error.into()));
     }

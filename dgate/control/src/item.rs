@@ -1,7 +1,7 @@
 //! A resource of the configuration file, for the modules that decide whether it is written.
 
 use super::Op;
-use crate::resource::{FileDigest, Holder, Key, Spec, State};
+use dgate_model::resource::{FileDigest, Holder, Key, Spec, State};
 use std::collections::BTreeSet;
 
 /// The author of the revisions that a file creates.

@@ -1,5 +1,8 @@
 //! The only module that changes the state. [`Control::apply`] takes every change through the same steps:
 //!
+//! This is an inner crate of `dgate`, and no public API. It may use `dgate-ledger`, `dgate-snapshot` and the crates
+//! below them. It knows a cluster only as a `Log`.
+//!
 //! 1. **Plan**: the [`Ledger`] computes the new state from the [`ChangeSet`]. This is a pure function.
 //! 2. **Compile**: the new state becomes a snapshot. An error rejects the change, and nothing has changed.
 //! 3. **Commit**: the ledger writes the change as one batch, with its number.
@@ -7,6 +10,11 @@
 //! 5. **Activate**: the new snapshot serves requests. Changes from a cluster and the start end in the same function.
 //!
 //! The modules `file`, `outdated`, `withheld`, `pipeline`, `rollback` and `rollout` only create the changeset.
+
+#![allow(
+    missing_docs,
+    reason = "the API check requires them for what `dgate` exports"
+)]
 
 mod file;
 mod findings;
@@ -19,8 +27,7 @@ mod outdated;
 mod overlap;
 #[cfg(feature = "seal")]
 pub(crate) mod passwords;
-#[cfg(feature = "admin")]
-pub(crate) mod pipeline;
+pub mod pipeline;
 mod plugins;
 mod rollback;
 mod rollout;
@@ -31,23 +38,22 @@ mod taken;
 mod withheld;
 mod writer;
 
-pub use crate::ledger::{
+pub use dgate_ledger::{
     Applied, Change, ChangeSet, Changed, Codec, Ledger, LedgerError, Op, Options, Rejection,
     Revision, Unreadable,
 };
-pub(crate) use crate::ledger::{DocumentPage, DocumentQuery, PAGE_BYTES, StoredDocument};
+pub use dgate_ledger::{DocumentPage, DocumentQuery, PAGE_BYTES, StoredDocument};
 #[cfg(feature = "js")]
-pub(crate) use modules::ModuleStores;
-pub(crate) use plugins::PluginRecords;
-#[cfg(feature = "admin")]
-pub(crate) use rollout::AllFigures;
+pub use modules::ModuleStores;
+pub use plugins::PluginRecords;
+pub use rollout::AllFigures;
 pub use stale::Stale;
 
-use crate::ledger::Entry;
-use crate::resource::State;
-use crate::snapshot::{Compiler, Globals, Snapshot};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use dgate_core::Registry;
+use dgate_ledger::Entry;
+use dgate_model::resource::State;
+use dgate_snapshot::{Compiler, Globals, Snapshot};
 use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
@@ -94,15 +100,14 @@ impl Control {
     }
 
     /// Adds to the counter in a document. Blocks.
-    #[cfg(feature = "admin")]
-    pub(crate) fn increment_by(
+    pub fn increment_by(
         &self,
         author: String,
-        key: crate::resource::Key,
-        increment: crate::resource::Increment,
+        key: dgate_model::resource::Key,
+        increment: dgate_model::resource::Increment,
         options: Options,
     ) -> Result<Applied, Rejection> {
-        let command = crate::ledger::Command::Increment(Box::new((key, increment)));
+        let command = dgate_ledger::Command::Increment(Box::new((key, increment)));
         let change = ChangeSet {
             author,
             ..ChangeSet::default()
@@ -204,7 +209,7 @@ impl Control {
 
     /// Opens a ledger without serving its state. The configuration file can then repair the state before
     /// [`Self::serve_stored`] is called.
-    pub(crate) fn unserved(mut compiler: Compiler, ledger: Arc<Ledger>) -> Self {
+    pub fn unserved(mut compiler: Compiler, ledger: Arc<Ledger>) -> Self {
         compiler.plugin_host.records = Some(Arc::new(PluginRecords(ledger.clone())));
         let nothing = Arc::new(Snapshot::default());
         Self {
@@ -229,7 +234,7 @@ impl Control {
     ///
     /// # Errors
     /// As for [`Self::open`].
-    pub(crate) fn serve_stored(&self) -> Result<(), Rejection> {
+    pub fn serve_stored(&self) -> Result<(), Rejection> {
         let mut writer = self.writer.lock();
         if writer.has_compiled {
             return Ok(());
@@ -249,7 +254,7 @@ impl Control {
 
     /// Logs the warnings about the resources that the storage had at this revision. They may depend on settings that have
     /// changed since the resources were written.
-    pub(crate) fn warn_of_stored(&self, revision: u64) {
+    pub fn warn_of_stored(&self, revision: u64) {
         log::stored(&self.snapshot().load(), &self.state(), revision);
     }
 
@@ -260,13 +265,12 @@ impl Control {
 
     /// The state after the last commit, which may not be durable yet. Read-modify-write operations start from it. Their
     /// own write becomes durable together with it.
-    pub(crate) fn committed(&self) -> Arc<State> {
+    pub fn committed(&self) -> Arc<State> {
         self.ledger.committed()
     }
 
     /// Follows the revision of [`Self::state`].
-    #[cfg(feature = "admin")]
-    pub(crate) fn revisions(&self) -> watch::Receiver<u64> {
+    pub fn revisions(&self) -> watch::Receiver<u64> {
         self.revisions.subscribe()
     }
 
@@ -281,11 +285,11 @@ impl Control {
     }
 
     /// Why the configuration file was not applied at the start.
-    pub(crate) fn conflict(&self) -> Option<&String> {
+    pub fn conflict(&self) -> Option<&String> {
         self.conflict.get()
     }
 
-    pub(crate) fn set_conflict(&self, reason: String) {
+    pub fn set_conflict(&self, reason: String) {
         let _ = self.conflict.set(reason);
     }
 

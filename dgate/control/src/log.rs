@@ -1,9 +1,12 @@
 //! The log records of a change, and of the stored resources at the start.
 
 use super::Applied;
-use crate::resource::{Kind, State};
-use crate::snapshot::{Snapshot, Warning};
+use dgate_model::problem::Warning;
+use dgate_model::resource::{Kind, State};
+use dgate_snapshot::Snapshot;
 use std::collections::BTreeSet;
+
+const LOG_TARGET: &str = "dgate::control::log";
 
 /// Maximum number of warnings about stored resources in the log.
 const STORED_WARNINGS: usize = 100;
@@ -12,6 +15,7 @@ const STORED_WARNINGS: usize = 100;
 pub(super) fn applied(applied: &Applied, author: &str) {
     if applied.changes.iter().any(|c| c.key.kind != Kind::Document) {
         tracing::info!(
+            target: LOG_TARGET,
             revision = applied.revision,
             author,
             changes = applied.changes.len(),
@@ -22,7 +26,7 @@ pub(super) fn applied(applied: &Applied, author: &str) {
     let (kept, compiled) = applied.warnings.split_at(applied.kept);
     for Warning { key, detail, .. } in kept {
         let (namespace, kind, name) = (&key.namespace, key.kind, &key.name);
-        tracing::warn!(namespace, %kind, name, %detail, "a resource was not deleted");
+        tracing::warn!(target: LOG_TARGET, namespace, %kind, name, %detail, "a resource was not deleted");
     }
     possible_errors(compiled);
 }
@@ -44,6 +48,7 @@ pub(super) fn stored(snapshot: &Snapshot, state: &State, revision: u64) {
     let count = warnings.count();
     if count > 0 {
         tracing::warn!(
+            target: LOG_TARGET,
             count,
             "further warnings about stored resources are not shown"
         );
@@ -55,16 +60,16 @@ pub(super) fn possible_errors<'a>(warnings: impl IntoIterator<Item = &'a Warning
         let (namespace, name) = (&key.namespace, &key.name);
         match key.kind {
             Kind::Module => {
-                tracing::warn!(namespace, module = name, %detail, "possible error in a module");
+                tracing::warn!(target: LOG_TARGET, namespace, module = name, %detail, "possible error in a module");
             }
             Kind::Domain => {
-                tracing::warn!(namespace, domain = name, %detail, "possible error in a domain");
+                tracing::warn!(target: LOG_TARGET, namespace, domain = name, %detail, "possible error in a domain");
             }
             Kind::Route => {
-                tracing::warn!(namespace, route = name, %detail, "possible error in a route");
+                tracing::warn!(target: LOG_TARGET, namespace, route = name, %detail, "possible error in a route");
             }
             kind => {
-                tracing::warn!(namespace, %kind, name, %detail, "possible error in a resource");
+                tracing::warn!(target: LOG_TARGET, namespace, %kind, name, %detail, "possible error in a resource");
             }
         }
     }

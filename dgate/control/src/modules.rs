@@ -4,17 +4,17 @@ use super::write_documents;
 use super::{
     Applied, ChangeSet, DocumentQuery, Ledger, LedgerError, Options, Rejection, StoredDocument,
 };
-use crate::js::{self, Page, Query, SecretStore, StateStore, StoreError};
-use crate::ledger::{Command, Entry, MAX_DATA};
-use crate::resource::{self, Increment, Key, Kind, Spec, Visibility};
 use async_trait::async_trait;
+use dgate_js::{self as js, Page, Query, SecretStore, StateStore, StoreError};
+use dgate_ledger::{Command, Entry, MAX_DATA};
+use dgate_model::resource::{self, Increment, Key, Kind, Spec, Visibility};
 use std::sync::Arc;
 use std::time::Duration;
 use time::OffsetDateTime;
 
 /// The documents and secrets of a ledger.
 #[derive(Clone)]
-pub(crate) struct ModuleStores(pub(crate) Arc<Ledger>);
+pub struct ModuleStores(pub Arc<Ledger>);
 
 impl ModuleStores {
     fn collection(&self, namespace: &str, name: &str) -> Option<Arc<resource::Stored>> {
@@ -53,8 +53,7 @@ impl ModuleStores {
     }
 
     /// Validates the write of a document, and changes nothing.
-    #[cfg(feature = "admin")]
-    pub(crate) async fn check(&self, key: &Key, data: &str) -> Result<(), StoreError> {
+    pub async fn check(&self, key: &Key, data: &str) -> Result<(), StoreError> {
         let (collection, id) = key.place();
         let document = self.document(&key.namespace, collection, id, data)?;
         let options = Options {
@@ -69,7 +68,7 @@ impl ModuleStores {
     async fn write(&self, entry: Entry) -> Result<Applied, StoreError> {
         let ledger = self.0.clone();
         let write = move || write_documents(&ledger, entry);
-        match crate::blocking::spawn_blocking(write).await {
+        match dgate_model::blocking::spawn_blocking(write).await {
             Ok(Ok(applied)) => Ok(applied),
             Ok(Err(rejection)) => Err(refused(rejection)),
             Err(_) => Err(StoreError::new("unavailable", "the write failed")),
@@ -169,7 +168,7 @@ impl StateStore for ModuleStores {
                 owner: None,
             })
         };
-        let page = match crate::blocking::spawn_blocking(read).await {
+        let page = match dgate_model::blocking::spawn_blocking(read).await {
             Ok(page) => page.map_err(unread)?,
             Err(_) => return Err(StoreError::new("unavailable", "the read failed")),
         };
@@ -183,7 +182,7 @@ impl StateStore for ModuleStores {
         let Some(log) = self.0.log().cloned() else {
             return Ok(());
         };
-        match crate::blocking::spawn_blocking(move || log.catch_up()).await {
+        match dgate_model::blocking::spawn_blocking(move || log.catch_up()).await {
             Ok(done) => done.map_err(refused),
             Err(_) => Err(StoreError::new("unavailable", "the read failed")),
         }

@@ -10,11 +10,13 @@
 
 use super::item::{AUTHOR, Item};
 use super::{Control, LedgerError, Op};
-use crate::ledger::{Declaration, Declarations, FileMark};
-use crate::resource::{FileDigest, Key, Kind, State};
-use crate::snapshot::Warning;
+use dgate_ledger::{Declaration, Declarations, FileMark};
+use dgate_model::problem::Warning;
+use dgate_model::resource::{FileDigest, Key, Kind, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+const LOG_TARGET: &str = "dgate::control::outdated";
 
 /// Number of replaced declarations that a document remembers, and the length of the digest of each.
 const REMEMBERED: usize = 32;
@@ -268,6 +270,7 @@ impl Outdated {
             return;
         }
         tracing::warn!(
+            target: LOG_TARGET,
             resources = self.named.len(),
             named = super::item::named(&self.named),
             "the configuration file of this node is older than the state of the cluster, so these resources were not \

@@ -1,9 +1,9 @@
 //! Ordinary changes that name the resources of a rollout in progress.
 
 use super::{Applied, ChangeSet, Control, Op};
-use crate::ledger::{Command, Entry};
-use crate::resource::Key;
-use crate::snapshot::Warning;
+use dgate_ledger::{Command, Entry};
+use dgate_model::problem::Warning;
+use dgate_model::resource::Key;
 use std::collections::BTreeSet;
 
 impl Control {

@@ -2,9 +2,9 @@
 //! creation. This happens before the changeset is recorded, so that all copies of the ledger are equal.
 
 use super::{ChangeSet, Op, Rejection};
-use crate::resource::{Consumer, Spec, State};
 use dgate_core::consumer::{BasicCredential, Credential};
 use dgate_core::password::{self, Digests, fits};
+use dgate_model::resource::{Consumer, Spec, State};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashSet};
 use time::OffsetDateTime;
@@ -150,7 +150,7 @@ fn date(change: &mut ChangeSet, current: &State, now: OffsetDateTime) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resource::{Key, Kind};
+    use dgate_model::resource::{Key, Kind};
 
     fn put(name: &str, credentials: Vec<Credential>) -> Op {
         let spec = serde_json::from_value(serde_json::json!({ "name": name }));

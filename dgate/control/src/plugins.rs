@@ -1,18 +1,19 @@
-//! Gives plugins access to their records, which are [documents](crate::ledger::PLUGIN_RECORDS) of the ledger.
+//! Gives plugins access to their records, which are [documents](dgate_model::resource::PLUGIN_RECORDS) of the ledger.
 
 use super::{ChangeSet, Ledger, Options, Rejection, write_documents};
-use crate::config::Node;
-use crate::ledger::{Entry, PLUGIN_RECORDS};
-use crate::resource::{Document, Key, Kind, Spec, id_problem};
 use dgate_core::BoxError;
 use dgate_core::plugin::{Record, RecordStore, RecordWatcher};
+use dgate_ledger::Entry;
+use dgate_model::config::Node;
+use dgate_model::resource::PLUGIN_RECORDS;
+use dgate_model::resource::{Document, Key, Kind, Spec, id_problem};
 use serde_json::json;
 use std::sync::{Arc, Weak};
 use std::time::{SystemTime, UNIX_EPOCH};
 use time::OffsetDateTime;
 
 /// The records in a ledger.
-pub(crate) struct PluginRecords(pub(crate) Arc<Ledger>);
+pub struct PluginRecords(pub Arc<Ledger>);
 
 impl PluginRecords {
     fn write(&self, change: ChangeSet) -> Result<(), Rejection> {

@@ -4,9 +4,9 @@
 //! writer in between makes it fail, on every node of a cluster. They then compute it again.
 
 use super::{Applied, ChangeSet, Control, Op, Options, Rejection};
-use crate::ledger::Holder;
-use crate::resource::{Key, Kind, Spec, State, Stored};
-use crate::snapshot::Warning;
+use dgate_ledger::Holder;
+use dgate_model::problem::Warning;
+use dgate_model::resource::{Key, Kind, Spec, State, Stored};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of attempts if other writers change the state at the same time.
@@ -50,7 +50,7 @@ impl Control {
     }
 
     /// Like [`Self::rollback`], with conditions or as a dry run.
-    pub(crate) fn rollback_with(
+    pub fn rollback_with(
         &self,
         to: u64,
         author: &str,
@@ -61,8 +61,7 @@ impl Control {
     }
 
     /// Reverts the changes of revision `id`, with the same exceptions as [`Self::rollback`]. Blocks.
-    #[cfg_attr(not(feature = "admin"), allow(dead_code))]
-    pub(crate) fn undo(
+    pub fn undo(
         &self,
         id: u64,
         author: &str,

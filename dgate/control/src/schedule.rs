@@ -4,9 +4,10 @@
 //! the others a little later, so a run also happens while the leader changes.
 
 use super::{ChangeSet, Control, Options, Rejection, write_documents};
-use crate::js::{JsModule, ModuleMetrics};
-use crate::ledger::{Entry, Ledger, PLUGIN_RECORDS};
-use crate::resource::{Document, Key, Spec};
+use dgate_js::{JsModule, ModuleMetrics};
+use dgate_ledger::{Entry, Ledger};
+use dgate_model::resource::PLUGIN_RECORDS;
+use dgate_model::resource::{Document, Key, Spec};
 use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
@@ -14,6 +15,8 @@ use std::sync::{Arc, Weak};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 use time::OffsetDateTime;
+
+const LOG_TARGET: &str = "dgate::control::schedule";
 
 /// The most runs of one module at a time. Further ones are skipped.
 const OVERLAP: usize = 8;
@@ -56,7 +59,7 @@ struct Run {
 }
 
 /// Counts a run that has a thread, until it is dropped.
-pub(crate) struct Running(Arc<Shared>);
+pub struct Running(Arc<Shared>);
 
 impl Drop for Running {
     fn drop(&mut self) {
@@ -76,14 +79,13 @@ impl Drop for Run {
 
 impl Control {
     /// From now on, schedules run. A node of a cluster calls this after it has its log.
-    pub(crate) fn run_schedules(self: &Arc<Self>) {
+    pub fn run_schedules(self: &Arc<Self>) {
         self.scheduler.thread.lock().0 = Arc::downgrade(self);
         self.wake_scheduler();
     }
 
     /// Starts no further runs. The future is ready when the running ones have ended.
-    #[cfg(feature = "cli")]
-    pub(crate) fn end_schedules(&self) -> impl Future<Output = ()> + use<> {
+    pub fn end_schedules(&self) -> impl Future<Output = ()> + use<> {
         let shared = self.scheduler.shared.clone();
         shared.stopped.store(true, SeqCst);
         async move {
@@ -94,7 +96,7 @@ impl Control {
     }
 
     /// Counts a run, so that a shutdown waits for it.
-    pub(crate) fn count_run(&self) -> Running {
+    pub fn count_run(&self) -> Running {
         self.scheduler.shared.running.fetch_add(1, SeqCst);
         Running(self.scheduler.shared.clone())
     }
@@ -108,7 +110,9 @@ impl Control {
         let thread = std::thread::Builder::new().name("dgate-schedule".to_owned());
         match thread.spawn(move || watch(&control)) {
             Ok(_) => *exists = true,
-            Err(error) => tracing::error!(%error, "cannot start the thread for schedules"),
+            Err(error) => {
+                tracing::error!(target: LOG_TARGET, %error, "cannot start the thread for schedules")
+            }
         }
     }
 
@@ -155,7 +159,7 @@ fn skip(key: &Key, reason: &str) {
         namespace, name, ..
     } = key;
     ModuleMetrics::of(namespace, name).skipped_a_run();
-    tracing::warn!(namespace, module = name, reason, "skipped a scheduled run");
+    tracing::warn!(target: LOG_TARGET, namespace, module = name, reason, "skipped a scheduled run");
 }
 
 /// The thread. It reads the clock every second, because a timer would be late after the machine has slept.

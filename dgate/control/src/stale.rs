@@ -5,10 +5,13 @@
 //! older revision would restore resources that were removed since, and the file can be corrected.
 
 use super::{Ledger, Rejection};
-use crate::config::{Diagnostic, Span};
-use crate::resource::{Key, Kind, Spec, State};
-use crate::snapshot::{Compiler, Globals, Problem, Snapshot};
+use dgate_model::config::{Diagnostic, Span};
+use dgate_model::problem::Problem;
+use dgate_model::resource::{Key, Kind, Spec, State};
+use dgate_snapshot::{Compiler, Globals, Snapshot};
 use time::OffsetDateTime;
+
+const LOG_TARGET: &str = "dgate::control::stale";
 
 /// Maximum number of earlier revisions to try before the empty state.
 const TRIED: u64 = 50;
@@ -87,6 +90,7 @@ pub(super) fn last_good(
         reason: reason.to_string(),
     };
     tracing::error!(
+        target: LOG_TARGET,
         newest,
         serving,
         reason = stale.reason,

@@ -2,9 +2,11 @@
 
 use super::item::{named, of_put};
 use super::{Control, LedgerError, Op};
-use crate::resource::{Holder, Key, Kind, State};
-use crate::snapshot::Warning;
+use dgate_model::problem::Warning;
+use dgate_model::resource::{Holder, Key, Kind, State};
 use std::collections::BTreeMap;
+
+const LOG_TARGET: &str = "dgate::control::taken";
 
 /// The resources that have changed in the file and are not written, with the names of their owners.
 #[derive(Default)]
@@ -18,7 +20,7 @@ impl Control {
             let key = spec.key();
             let owner = match key.kind {
                 Kind::Document => self.ledger.document(&key)?.and_then(|known| known.owner),
-                _ if crate::ledger::is_reference(spec) => None,
+                _ if dgate_ledger::is_reference(spec) => None,
                 _ => current
                     .get(&key)
                     .and_then(|known| known.owner().map(str::to_owned)),
@@ -42,6 +44,7 @@ impl Taken {
     pub(super) fn log(&self) {
         if !self.0.is_empty() {
             tracing::warn!(
+                target: LOG_TARGET,
                 resources = self.0.len(),
                 named = named(self.0.keys()),
                 "these resources of the configuration file were not applied, because they have another owner: remove \

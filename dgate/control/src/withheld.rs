@@ -6,12 +6,14 @@
 
 use super::item::{AUTHOR, Item};
 use super::{Control, LedgerError};
-use crate::ledger::references;
-use crate::resource::rollout::{Rollout, Status, has_versions};
-use crate::resource::{Key, State};
-use crate::snapshot::Warning;
+use dgate_ledger::references;
+use dgate_model::problem::Warning;
+use dgate_model::resource::rollout::{Rollout, Status, has_versions};
+use dgate_model::resource::{Key, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+const LOG_TARGET: &str = "dgate::control::withheld";
 
 /// The rollouts by id, each with the resources that are not changed because of it.
 #[derive(Default)]
@@ -165,6 +167,7 @@ impl Withheld {
     pub(super) fn log(&self) {
         for (id, (rollout, keys)) in &self.0 {
             tracing::warn!(
+                target: LOG_TARGET,
                 rollout = id,
                 resources = keys.len(),
                 named = super::item::named(keys),

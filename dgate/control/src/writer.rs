@@ -2,11 +2,15 @@
 
 use super::rollout;
 use super::stale::Stale;
-use crate::ledger::{PLUGIN_RECORDS, Planned, Rejection};
-use crate::resource::{Key, State};
-use crate::snapshot::{Compiler, Globals, Problem, Snapshot, Warning};
+use dgate_ledger::{Planned, Rejection};
+use dgate_model::problem::{Problem, Warning};
+use dgate_model::resource::PLUGIN_RECORDS;
+use dgate_model::resource::{Key, State};
+use dgate_snapshot::{Compiler, Globals, Snapshot};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+
+const LOG_TARGET: &str = "dgate::control::writer";
 
 /// The starting point of the next change.
 pub(super) struct Writer {
@@ -171,6 +175,7 @@ impl Writer {
             Outcome::Failed(reason) => {
                 let (newest, serving) = (state.revision(), self.compiled.revision());
                 tracing::error!(
+                    target: LOG_TARGET,
                     newest,
                     serving,
                     reason,

@@ -1,7 +1,7 @@
 //! What all fuzz targets share. A target is a function that checks the properties of a parser for any input. The unit
 //! tests give it seeded mutations of its examples, and `just fuzz` gives it the inputs of libFuzzer.
 //!
-//! This module exists only in those two builds. The tests of `dgate` include the same file.
+//! The tests of other crates use it too, so it is in every build. No binary links it.
 
 use fastrand::Rng;
 

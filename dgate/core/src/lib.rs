@@ -24,8 +24,10 @@ pub mod content;
 pub mod error;
 pub mod exchange;
 #[doc(hidden)]
+pub mod expiring;
+#[doc(hidden)]
 pub mod frames;
-#[cfg(any(test, dgate_fuzz))]
+#[doc(hidden)]
 pub mod fuzz;
 #[doc(hidden)]
 pub mod grpc;

@@ -1,11 +1,12 @@
 //! Applies the access rules of domains: redirects plain HTTP to `https`, and rejects requests without the required
 //! client certificate or over a connection for another name. This happens before routes and hooks see the request.
 
-use crate::snapshot::certificates::{Access, ClientAuth};
 use dgate_core::pipeline::Answer;
 use dgate_core::{
     Body, BoxError, BoxFuture, Error, ErrorKind, Exchange, Pipeline, Request, Response,
 };
+use dgate_model::tls::ClientAuth;
+use dgate_snapshot::certificates::Access;
 use http::{HeaderValue, StatusCode, header};
 use std::future::ready;
 use std::sync::Arc;
@@ -51,7 +52,6 @@ impl Https {
     }
 
     /// Whether the gateway has a TLS listener.
-    #[cfg(feature = "admin")]
     pub(super) fn is_served(&self) -> bool {
         self.listener.load(Ordering::Relaxed) != 0
     }

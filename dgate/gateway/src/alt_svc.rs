@@ -3,8 +3,8 @@
 //! The port is that of `Host` and not that of the listener, so that port mappings need no setting.
 
 use super::access::Https;
-use crate::server::ConnInfo;
 use dgate_core::Exchange;
+use dgate_server::ConnInfo;
 use http::header::ALT_SVC;
 use http::{HeaderMap, HeaderValue};
 use std::cell::RefCell;

@@ -1,18 +1,19 @@
-//! Connects a gateway to its [automatic certificates](crate::acme), and answers their challenges over HTTP.
+//! Connects a gateway to its [automatic certificates](dgate_acme), and answers their challenges over HTTP.
 
-use super::{DGate, Edge};
-use crate::acme::{self, Acme};
+use super::Edge;
+use crate::Gateway;
+use dgate_acme::{self as acme, Acme};
 use dgate_core::{Body, Pipeline, Request, Response};
 use http::{HeaderValue, header};
 use std::sync::Arc;
 
-impl DGate {
+impl Gateway {
     /// The automatic certificates, if they are on.
-    pub(crate) fn acme(&self) -> Option<Arc<Acme>> {
+    pub fn acme(&self) -> Option<Arc<Acme>> {
         self.0.edge.acme.load_full()
     }
 
-    pub(crate) fn set_acme(&self, acme: Option<Arc<Acme>>) {
+    pub fn set_acme(&self, acme: Option<Arc<Acme>>) {
         self.0.edge.acme.store(acme);
     }
 }

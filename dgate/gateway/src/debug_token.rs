@@ -3,24 +3,25 @@
 //! A token is its end in seconds since 1970, a dot, and a signature of that text. The key derives from the state, so all
 //! nodes of a cluster accept the token, and none has to store it.
 
-use crate::resource::State;
 use data_encoding::BASE64URL_NOPAD;
 use dgate_core::Exchange;
 use dgate_core::rate::Rate;
+use dgate_model::resource::State;
 use hmac::{Hmac, KeyInit, Mac};
 use http::{HeaderName, HeaderValue};
 use sha2::Sha256;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+const LOG_TARGET: &str = "dgate::gateway::debug_token";
+
 /// The request header with the token.
-pub(crate) const HEADER: HeaderName = HeaderName::from_static("x-dgate-debug");
+pub const HEADER: HeaderName = HeaderName::from_static("x-dgate-debug");
 
 /// More than any token has.
 const LONGEST: usize = 80;
 
 /// Creates a token that is valid before the second `end`.
-#[cfg(feature = "admin")]
-pub(crate) fn issue(state: &State, end: u64) -> String {
+pub fn issue(state: &State, end: u64) -> String {
     let end = end.to_string();
     let signature = signer(state, &end).finalize().into_bytes();
     format!("{end}.{}", BASE64URL_NOPAD.encode(&signature))
@@ -48,7 +49,9 @@ pub(super) fn check(state: &State, token: &HeaderValue) -> Result<(), &'static s
 pub(super) fn report(ctx: &Exchange, reason: &'static str) {
     static RATE: Rate = Rate::new(1);
     if let Some(suppressed) = RATE.admit() {
-        tracing::warn!(
+        tracing::event!(
+            target: LOG_TARGET,
+            tracing::Level::WARN,
             exchange.id = ctx.id(),
             trace_id = ctx.trace(),
             client = ctx.client_ip().map(tracing::field::display),

@@ -1,21 +1,23 @@
 //! Applies the resources of a file, and finds the positions of their errors in it.
 
-use super::StartError;
-use crate::config::{ConfigError, Diagnostic, Files, Node, Problem, place_in};
-use crate::control::{Applied, ChangeSet, Control, Options, Rejection};
-use crate::resource::read_bundle;
-use crate::snapshot::Globals;
+use dgate_control::{Applied, ChangeSet, Control, Options, Rejection};
+use dgate_model::StartError;
+use dgate_model::config::{ConfigError, Diagnostic, Files, Node, Problem, place_in};
+use dgate_model::resource::read_bundle;
+use dgate_snapshot::Globals;
 use std::path::Path;
 
+const LOG_TARGET: &str = "dgate::gateway::declared";
+
 /// A bundle in a configuration file.
-pub(crate) struct Declared<'a> {
-    pub(crate) bundle: &'a Node,
+pub struct Declared<'a> {
+    pub bundle: &'a Node,
     /// The files whose texts the bundle includes.
-    pub(crate) files: &'a Files,
+    pub files: &'a Files,
     /// The file that contains the bundle.
-    pub(crate) source: Option<&'a Path>,
+    pub source: Option<&'a Path>,
     /// The JSON pointer of the bundle in that file.
-    pub(crate) prefix: &'static str,
+    pub prefix: &'static str,
 }
 
 impl Declared<'_> {
@@ -26,7 +28,7 @@ impl Declared<'_> {
             let text = text.get_or_insert_with(|| {
                 // A pipe has already been read, and reading it again would block forever.
                 let file = self.source.filter(|path| path.is_file());
-                let read = |path| crate::config::text::read(path).unwrap_or_default();
+                let read = |path| dgate_model::config::text::read(path).unwrap_or_default();
                 file.map(read).unwrap_or_default()
             });
             self.place(diagnostic, text)
@@ -78,7 +80,7 @@ impl Declared<'_> {
 /// Applies what a configuration file declares; a file without resources declares none. See `control/file.rs`.
 ///
 /// `globals` are applied together with the bundle, because each may need the other.
-pub(crate) fn take_declared(
+pub fn take_declared(
     control: &Control,
     declared: Option<&Declared<'_>>,
     globals: Option<Globals>,
@@ -105,7 +107,7 @@ pub(crate) fn take_declared(
                 && control.ledger().storage().0.disk().is_some() =>
         {
             let what = "the resources of the configuration file have changed and cannot be stored, so the stored ones stay in effect: reload when the disk is writable";
-            tracing::error!(%error, "{what}");
+            tracing::error!(target: LOG_TARGET, %error, "{what}");
             control.set_conflict(format!("{what}: {error}"));
             Ok(())
         }
@@ -114,7 +116,7 @@ pub(crate) fn take_declared(
 }
 
 /// Applies a bundle as one changeset. Other resources in its namespaces are deleted.
-pub(crate) fn apply_bundle(control: &Control, declared: &Declared<'_>) -> Result<(), StartError> {
+pub fn apply_bundle(control: &Control, declared: &Declared<'_>) -> Result<(), StartError> {
     let read = read_bundle(declared.bundle).map_err(|found| declared.invalid(found))?;
     let change = ChangeSet {
         author: "config file".to_owned(),

@@ -2,21 +2,22 @@
 //! that does not exist, and writes no record. `snapshot/explain` continues from there.
 
 use super::origin::tells_origin;
-use super::{DGate, access, debug_token, ingress};
-use crate::server::{ConnInfo, TlsInfo};
-use crate::snapshot::explain::Inquiry;
-use crate::snapshot::explain::report::{ExplainedRequest, Explanation};
-use crate::snapshot::{Site, Snapshot};
+use super::{access, debug_token, ingress};
+use crate::Gateway;
+use dgate_api::explanation::{ExplainedRequest, Explanation};
 use dgate_core::Request;
 use dgate_core::layer::trace;
+use dgate_server::{ConnInfo, TlsInfo};
+use dgate_snapshot::explain::Inquiry;
+use dgate_snapshot::{Site, Snapshot};
 use futures_util::FutureExt;
 use http::HeaderName;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-impl DGate {
+impl Gateway {
     /// Explains a request from `peer` to `port`. `server_name` is that of the TLS handshake, if there is one.
-    pub(crate) fn explain(
+    pub fn explain(
         &self,
         mut req: Request,
         peer: IpAddr,
@@ -78,9 +79,9 @@ impl DGate {
             }
             access::let_in(&ctx, auth);
         }
-        #[cfg(feature = "cli")]
+        #[cfg(feature = "acme")]
         if edge.challenge(&req).is_some() {
-            let outcome = crate::snapshot::explain::report::Outcome::Handler;
+            let outcome = dgate_api::explanation::Outcome::Handler;
             report.conclude(
                 outcome,
                 "the gateway responds to this ACME challenge itself",
@@ -92,9 +93,9 @@ impl DGate {
             report.notes.push(note.to_owned());
         }
         snapshot.explain_host(host, &mut report);
-        #[cfg(feature = "cli")]
+        #[cfg(feature = "acme")]
         let stays_plain = || edge.is_challenge(&req);
-        #[cfg(not(feature = "cli"))]
+        #[cfg(not(feature = "acme"))]
         let stays_plain = || false;
         let rules = snapshot.site(host).and_then(Site::access);
         match rules.map(|rules| access::check(rules, &ctx, &req, host, &edge.https, stays_plain)) {
@@ -118,9 +119,8 @@ impl DGate {
                 snapshot.explain_route(&inquiry, req, &mut report);
             }
         }
-        #[cfg(feature = "cluster")]
         if matches!(report.response.as_ref().map(|r| r.status), Some(404 | 405))
-            && self.cluster().is_some_and(|cluster| cluster.lacks_routes())
+            && self.0.edge.lacks_routes()
         {
             report.reject(&dgate_core::ErrorKind::NotReady.into());
         }

@@ -1,7 +1,7 @@
 //! The country and the network of client addresses, from the MaxMind databases of `proxy.geoip_file`.
 
-use crate::config::{Config, ConfigError};
 use dgate_core::placeholder::Locate;
+use dgate_model::config::{Config, ConfigError};
 use maxminddb::{PathElement, Reader};
 use serde::de::DeserializeOwned;
 use std::net::IpAddr;

@@ -8,7 +8,6 @@ use super::origin::{
     reported_address, settle_scheme, tells_origin,
 };
 use super::{client_ip, debug_token, trailers};
-use crate::server::{ConnInfo, check_limits};
 use bytes::Bytes;
 use dgate_core::authenticate::{claims_identity, drop_all};
 use dgate_core::exchange::{Client, Connection, PublicAddress};
@@ -16,11 +15,14 @@ use dgate_core::layer::trace::Record;
 use dgate_core::reply::problem_json;
 use dgate_core::upstream::join_cookies;
 use dgate_core::{Error, ErrorKind, Request};
+use dgate_server::{ConnInfo, check_limits};
 use http::uri::Authority;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version, header};
 use std::cell::RefCell;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Once};
+
+const LOG_TARGET: &str = "dgate::gateway::ingress";
 
 /// Determines the client and sets `X-Forwarded-*` accordingly. Also returns whether the request has a debug token.
 pub(super) fn client(
@@ -232,7 +234,7 @@ fn embedded_peer(req: &Request) -> Option<SocketAddr> {
     }
     static WARNED: Once = Once::new();
     WARNED.call_once(|| {
-        tracing::warn!("no peer address: X-Forwarded-For is not sent; serve the router with `into_make_service_with_connect_info::<SocketAddr>()`");
+        tracing::warn!(target: LOG_TARGET, "no peer address: X-Forwarded-For is not sent; serve the router with `into_make_service_with_connect_info::<SocketAddr>()`");
     });
     None
 }
@@ -379,7 +381,7 @@ pub(super) fn reject(peer: Option<SocketAddr>, head: &[u8], status: StatusCode) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::TlsInfo;
+    use dgate_server::TlsInfo;
 
     #[test]
     fn hooks_see_the_tls_session() {

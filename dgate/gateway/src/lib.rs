@@ -1,20 +1,20 @@
-//! The gateway, which programs mount, call or serve.
+//! The service that answers requests: it checks a request, finds its route in the snapshot, and runs the stack.
 //!
-//! ```no_run
-//! # async fn run() -> dgate::Result<()> {
-//! dgate::DGate::builder().proxy("/**", "http://127.0.0.1:9000").serve("0.0.0.0:8080").await
-//! # }
-//! ```
+//! This is an inner crate of `dgate`, and no public API. It may use `dgate-control`, `dgate-acme`, `dgate-server` and
+//! the crates below them. It does not know the cluster or the Admin API.
+
+#![allow(
+    missing_docs,
+    reason = "the API check requires them for what `dgate` exports"
+)]
 
 mod access;
 mod alt_svc;
-#[cfg(feature = "cli")]
+#[cfg(feature = "acme")]
 mod certificates;
 mod client_ip;
-pub(crate) mod debug_token;
+pub mod debug_token;
 mod declared;
-mod error;
-#[cfg(feature = "admin")]
 mod explain;
 mod geoip;
 mod ingress;
@@ -23,20 +23,14 @@ mod listen;
 mod origin;
 mod recording;
 mod settings;
-mod storage;
 mod trailers;
 
-pub(crate) use declared::{Declared, apply_bundle, take_declared};
-pub use error::StartError;
+pub use declared::{Declared, apply_bundle, take_declared};
 pub use settings::Settings;
-pub(crate) use storage::open as open_storage;
 
-use crate::control::Control;
-use crate::server::{ConnInfo, WebSocketHandshake};
-use crate::snapshot::extractors::add_connect_info;
-use crate::snapshot::{Current, Resolved, Site, no_route, wrong_method};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use dgate_control::Control;
 use dgate_core::body::boxed;
 use dgate_core::error::catch_panic;
 use dgate_core::layer::trace;
@@ -44,6 +38,9 @@ use dgate_core::upstream::TunnelGuard;
 use dgate_core::{
     BoxError, BoxFuture, Error, ErrorKind, Exchange, Pipeline, PipelineLayer, Request, Response,
 };
+use dgate_server::{ConnInfo, WebSocketHandshake};
+use dgate_snapshot::extractors::add_connect_info;
+use dgate_snapshot::{Current, Resolved, Site, no_route, wrong_method};
 use http::HeaderValue;
 use std::convert::Infallible;
 use std::future::Future;
@@ -55,7 +52,7 @@ use tower_service::Service;
 /// A gateway. Cloning it costs one reference count. It is a tower `Service` with the error type `Infallible`, so it can
 /// be an axum `fallback_service`, and tests need no socket.
 #[derive(Clone)]
-pub struct DGate(Arc<Shared>);
+pub struct Gateway(Arc<Shared>);
 
 struct Shared {
     edge: Arc<Edge>,
@@ -71,18 +68,17 @@ struct Edge {
     recording: recording::Recording,
     /// The target port of `redirect_https`.
     https: access::Https,
-    #[cfg(feature = "cli")]
-    acme: arc_swap::ArcSwapOption<crate::acme::Acme>,
+    #[cfg(feature = "acme")]
+    acme: arc_swap::ArcSwapOption<dgate_acme::Acme>,
     /// The default certificate of the listeners, for its metric.
     #[cfg(feature = "tls")]
-    default_certificate: std::sync::OnceLock<crate::server::DefaultCertificate>,
-    /// Set once if this gateway is part of a cluster.
-    #[cfg(feature = "cluster")]
-    node: std::sync::OnceLock<Arc<crate::cluster::Node>>,
+    default_certificate: std::sync::OnceLock<dgate_server::DefaultCertificate>,
+    /// Set once if this gateway is part of a cluster. It tells whether the routes are yet to arrive.
+    lacks_routes: std::sync::OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
 }
 
-impl DGate {
-    pub(crate) fn new(settings: Settings, control: Control, layers: &[PipelineLayer]) -> Self {
+impl Gateway {
+    pub fn new(settings: Settings, control: Control, layers: &[PipelineLayer]) -> Self {
         let https = access::Https::default();
         https.set_public(settings.public_https_port);
         let edge = Arc::new(Edge {
@@ -90,12 +86,11 @@ impl DGate {
             snapshot: control.snapshot().clone(),
             recording: recording::Recording::default(),
             https,
-            #[cfg(feature = "cli")]
+            #[cfg(feature = "acme")]
             acme: arc_swap::ArcSwapOption::empty(),
             #[cfg(feature = "tls")]
             default_certificate: std::sync::OnceLock::new(),
-            #[cfg(feature = "cluster")]
-            node: std::sync::OnceLock::new(),
+            lacks_routes: std::sync::OnceLock::new(),
         });
         let layered = layers::stack(&edge, layers);
         Self(Arc::new(Shared {
@@ -110,15 +105,9 @@ impl DGate {
         &self.0.control
     }
 
-    /// The cluster that this gateway is part of.
-    #[cfg(feature = "cluster")]
-    pub(crate) fn cluster(&self) -> Option<Arc<crate::cluster::Cluster>> {
-        self.0.edge.node.get().map(|node| node.cluster())
-    }
-
-    #[cfg(feature = "cluster")]
-    pub(crate) fn set_node(&self, node: Arc<crate::cluster::Node>) {
-        let _ = self.0.edge.node.set(node);
+    /// Makes this gateway a node of a cluster. While `lacks_routes` is true, a request without a route gets 503.
+    pub fn join_cluster(&self, lacks_routes: impl Fn() -> bool + Send + Sync + 'static) {
+        let _ = self.0.edge.lacks_routes.set(Box::new(lacks_routes));
         self.0.control.supervise_rollouts();
     }
 
@@ -134,7 +123,6 @@ impl DGate {
     }
 
     /// Starts, changes or ends the export of traces, for new requests.
-    #[doc(hidden)]
     pub fn set_tracer(&self, tracer: Option<dgate_core::timeline::Tracer>) {
         self.0.edge.recording.set_tracer(tracer);
     }
@@ -183,7 +171,7 @@ impl DGate {
                     handshake = WebSocketHandshake::of(&ctx, &req);
                 }
                 match &self.0.layered {
-                    #[cfg(feature = "cli")]
+                    #[cfg(feature = "acme")]
                     _ if let Some(challenge) = edge.challenge(&req) => {
                         Ok(challenge.answer_in(ctx, req))
                     }
@@ -210,7 +198,7 @@ impl DGate {
 }
 
 /// The future of a request. It is a named type, so that a server can store it without a box.
-pub(crate) struct Handling {
+pub struct Handling {
     /// Set if the response gets additional headers.
     decorated: Option<Arc<Edge>>,
     record: Option<trace::Record>,
@@ -256,6 +244,11 @@ impl Future for Handling {
 }
 
 impl Edge {
+    /// Whether this is a node that has not got the state of its cluster yet.
+    fn lacks_routes(&self) -> bool {
+        self.lacks_routes.get().is_some_and(|lacks| lacks())
+    }
+
     /// Responds to a head that is too large through the `cors` of its route, so that a page can read the status.
     #[cold]
     fn refuse(
@@ -288,9 +281,9 @@ impl Edge {
         ctx.set_max_body(max_body.unwrap_or(u64::MAX));
         let host = host.and_then(|h| h.to_str().ok()).unwrap_or("");
         let site = snapshot.site(host);
-        #[cfg(feature = "cli")]
+        #[cfg(feature = "acme")]
         let stays_plain = || self.is_challenge(req);
-        #[cfg(not(feature = "cli"))]
+        #[cfg(not(feature = "acme"))]
         let stays_plain = || false;
         if let Some(access) = site.and_then(Site::access)
             && let Some(redirect) = access::check(access, ctx, req, host, &self.https, stays_plain)?
@@ -328,15 +321,7 @@ impl Edge {
                 return Ok(route.pipeline.clone());
             }
             // Clients and caches take 404 and 405 as final.
-            #[cfg(feature = "cluster")]
-            Ok(_)
-                if self
-                    .node
-                    .get()
-                    .is_some_and(|node| node.cluster().lacks_routes()) =>
-            {
-                ingress::not_ready()
-            }
+            Ok(_) if self.lacks_routes() => ingress::not_ready(),
             Ok(Resolved::MethodNotAllowed(methods)) => wrong_method(&methods),
             Ok(Resolved::NotFound) => no_route(req),
             Err(error) => error,
@@ -349,7 +334,7 @@ impl Edge {
     }
 }
 
-impl<B> Service<http::Request<B>> for DGate
+impl<B> Service<http::Request<B>> for Gateway
 where
     B: http_body::Body<Data = Bytes> + Send + 'static,
     B::Error: Into<BoxError>,
@@ -368,7 +353,7 @@ where
     }
 }
 
-impl std::fmt::Debug for DGate {
+impl std::fmt::Debug for Gateway {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("DGate")
             .field("revision", &self.0.edge.snapshot.load().revision())

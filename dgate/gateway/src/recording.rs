@@ -2,8 +2,8 @@
 //! gateway exports traces.
 
 use super::debug_token;
-use crate::control::Control;
 use arc_swap::ArcSwapOption;
+use dgate_control::Control;
 use dgate_core::exchange::Client;
 use dgate_core::layer::trace;
 use dgate_core::timeline::Tracer;

@@ -2,13 +2,13 @@
 
 use super::geoip::Geoip;
 use super::origin::FOR;
-use crate::config::{Config, ConfigError, LimitsConfig, Size};
-use crate::server::ConnLimits;
-use crate::snapshot::Globals;
 use dgate_core::layer::headers;
 use dgate_core::placeholder::{self, Escape, Template};
 use dgate_core::upstream::{HeaderCase, Via};
 use dgate_core::{Exchange, Request, reply};
+use dgate_model::config::{Config, ConfigError, LimitsConfig, Size};
+use dgate_server::ConnLimits;
+use dgate_snapshot::Globals;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use ipnet::IpNet;
 use std::path::Path;
@@ -50,7 +50,7 @@ pub struct Settings {
     /// The port for redirects to HTTPS, if the configuration names one.
     pub(super) public_https_port: Option<u16>,
     /// Why `dgate dev` has nothing to serve yet. All requests then get 503 with this text.
-    pub(crate) not_ready: Option<Arc<str>>,
+    pub not_ready: Option<Arc<str>>,
     /// The headers for every response that have placeholders. They are not in `response_headers`.
     header_templates: Vec<(HeaderName, Template)>,
     geoip: Option<Arc<Geoip>>,
@@ -118,11 +118,7 @@ impl Settings {
     }
 
     /// Like [`Self::new`], with the files of the configuration from `source`.
-    pub(crate) fn read(
-        config: &Config,
-        base: &Path,
-        source: Option<&Path>,
-    ) -> Result<Self, ConfigError> {
+    pub fn read(config: &Config, base: &Path, source: Option<&Path>) -> Result<Self, ConfigError> {
         let geoip = Geoip::read(config, base, source)?.map(Arc::new);
         Ok(Self {
             geoip,

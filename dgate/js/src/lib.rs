@@ -1,14 +1,8 @@
 //! The JavaScript engine for modules. A module implements the five hooks, so [`dgate_core::ModuleLayer`] runs
 //! it like a native plugin.
 //!
-//! ```no_run
-//! use dgate::{ModuleLayer, Pipeline, Upstream};
-//! # async fn run() -> Result<(), dgate::BoxError> {
-//! let orders = Pipeline::builder()
-//!     .layer(ModuleLayer::new(dgate::js::JsModule::load("enrich.ts").await?))
-//!     .service(Upstream::builder().endpoint("http://10.0.0.1:8080").build()?);
-//! # Ok(()) }
-//! ```
+//! This is an inner crate of `dgate`, and no public API. It may use `dgate-core`, `dgate-model` and `dgate-typescript`.
+//! It reaches documents and secrets through traits only.
 //!
 //! Each part uses only those before it:
 //!
@@ -19,41 +13,43 @@
 //! 5. `hooks`: [`JsModule`] and its five hooks.
 //! 6. `compile` creates modules from sources, and `testing` runs their tests.
 
+#![allow(
+    missing_docs,
+    reason = "the API check requires them for what `dgate` exports"
+)]
+
 mod bridge;
 mod builtins;
 mod compile;
 mod engine;
 mod hooks;
 mod invocation;
-#[cfg(feature = "cli")]
-pub(crate) mod testing;
+#[cfg(feature = "testing")]
+pub mod testing;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use bridge::coding::decoded;
+pub use bridge::coding::decoded;
 #[cfg(dgate_fuzz)]
-pub(crate) use builtins::fuzz;
-#[cfg(feature = "cli")]
-pub(crate) use builtins::node_modules;
-#[cfg(feature = "cli")]
-pub(crate) use compile::compile_alone;
+pub use builtins::fuzz;
+#[cfg(feature = "testing")]
+pub use builtins::node_modules;
+#[cfg(feature = "testing")]
+pub use compile::compile_alone;
 pub use compile::files::LoadError;
-#[cfg(feature = "cli")]
-pub(crate) use compile::files::{InFile, beside, family, read_module, unnameable};
-#[cfg(feature = "admin")]
-pub(crate) use compile::siblings;
+#[cfg(feature = "testing")]
+pub use compile::files::{InFile, beside, family, read_module, unnameable};
+pub use compile::siblings;
 pub use compile::{Engine, Fault, Modules, Source};
 pub use engine::failure::Limit;
-pub(crate) use engine::metrics::ModuleMetrics;
-#[cfg(feature = "admin")]
-pub(crate) use engine::metrics::publish_metrics;
-#[cfg(feature = "admin")]
-pub(crate) use engine::outside::{Outside, Said, quietly};
-pub(crate) use engine::store::check_id;
+pub use engine::metrics::ModuleMetrics;
+pub use engine::metrics::publish_metrics;
+pub use engine::outside::{Outside, Said, quietly};
+pub use engine::store::check_id;
 pub use engine::store::{
     Document, MemorySecrets, MemoryState, Page, Query, SecretStore, StateStore, StoreError,
 };
-pub(crate) use engine::turns::enter_worker;
+pub use engine::turns::enter_worker;
 pub use hooks::JsModule;
 
 /// `dgate.d.ts`, the types of the module API for editors.

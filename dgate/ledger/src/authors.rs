@@ -1,7 +1,7 @@
 //! Earlier releases did not store `updated_by`. The history still knows the authors of their last revisions.
 
 use super::{Ledger, layout};
-use crate::resource::{Key, State};
+use dgate_model::resource::{Key, State};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;

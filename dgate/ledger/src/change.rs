@@ -3,8 +3,8 @@
 use super::Scope;
 use super::documents::StoredDocument;
 use super::dry_run::DryRun;
-use crate::resource::{Bundle, Document, Holder, Key, Kind, Spec, State};
-use crate::snapshot::Warning;
+use dgate_model::problem::Warning;
+use dgate_model::resource::{Bundle, Document, Holder, Key, Kind, Spec, State};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,7 +40,7 @@ pub enum Op {
 
 impl Op {
     /// The resource or document that it names.
-    pub(crate) fn key(&self) -> Key {
+    pub fn key(&self) -> Key {
         match self {
             Self::Put(spec, _) | Self::Restore(spec) => spec.key(),
             Self::Write(new) => Key::document(&new.namespace, &new.collection, &new.id),
@@ -79,7 +79,7 @@ impl ChangeSet {
     }
 
     /// The key of the deleted resource, if the changeset only deletes one.
-    pub(crate) fn deletes(&self) -> Option<Key> {
+    pub fn deletes(&self) -> Option<Key> {
         match self.ops.as_slice() {
             [Op::Delete(key)] => Some(key.clone()),
             _ => None,
@@ -129,34 +129,34 @@ pub struct Options {
     /// have changed after the documents were written.
     pub bypass_document_validation: bool,
     /// Names of credentials that are removed permanently. A rollback does not restore them.
-    pub(crate) revoked: Vec<String>,
+    pub revoked: Vec<String>,
     /// Rejects what only gets a warning in files and stored data. New writes of the Admin API set it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) strict: bool,
+    pub strict: bool,
     /// The pipeline whose files the changeset has. It gets what they declare, and loses what they no longer do.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) owner: Option<String>,
+    pub owner: Option<String>,
     /// With `owner`: takes resources of other owners, and accepts files without any of its own.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) take: bool,
+    pub take: bool,
     /// With `owner`: the changeset has only this part of the files.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) part: Option<Part>,
+    pub part: Option<Part>,
     /// No resource that the changeset changes may have changed after this revision.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) unchanged_since: Option<u64>,
+    pub unchanged_since: Option<u64>,
     /// What the author may change, unless that is everything.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) scope: Option<Scope>,
+    pub scope: Option<Scope>,
     /// What the proposing node has found out for the options above.
     #[serde(skip_serializing_if = "Findings::is_empty")]
-    pub(crate) findings: Findings,
+    pub findings: Findings,
 }
 
 /// A part of files that are too large for one change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Part {
+pub enum Part {
     /// All resources. Further documents follow.
     Resources,
     /// Some of the documents.
@@ -167,15 +167,15 @@ pub(crate) enum Part {
 /// are those of resources, as [`Key`] displays them.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Findings {
+pub struct Findings {
     /// With `owner`: the digests of `credentials` and `data` in the files.
-    pub(crate) declared: BTreeMap<String, Box<str>>,
+    pub declared: BTreeMap<String, Box<str>>,
     /// With `unchanged_since`: the resources that have been missing since then.
-    pub(crate) missing: BTreeSet<String>,
+    pub missing: BTreeSet<String>,
     /// The owners that restored resources get back.
-    pub(crate) holders: BTreeMap<String, Holder>,
+    pub holders: BTreeMap<String, Holder>,
     /// Whether the configuration of a plugin has `null` for a field that is left out. Earlier releases cannot compile that.
-    pub(crate) has_nulls: bool,
+    pub has_nulls: bool,
 }
 
 impl Findings {
@@ -214,16 +214,15 @@ pub struct Applied {
     /// certificates of the changeset.
     pub warnings: Vec<Warning>,
     /// How many of the warnings are about resources that were not deleted.
-    pub(crate) kept: usize,
+    pub kept: usize,
     /// The state after the changeset. It becomes durable together with the changeset.
-    pub(crate) state: Arc<State>,
+    pub state: Arc<State>,
     /// The document that was written last.
-    pub(crate) document: Option<StoredDocument>,
+    pub document: Option<StoredDocument>,
     /// The value of the counter after an increment.
-    #[cfg_attr(not(any(feature = "js", feature = "admin")), allow(dead_code))]
-    pub(crate) counter: Option<i64>,
+    pub counter: Option<i64>,
     /// Whether more documents were deleted than `changes` lists.
-    pub(crate) unlisted: bool,
+    pub unlisted: bool,
     /// Set for a dry run.
     pub(super) dry_run: Option<Arc<DryRun>>,
 }
@@ -245,7 +244,7 @@ impl Change {
 
 impl Applied {
     /// The result of a change without effect.
-    pub(crate) fn unchanged(state: Arc<State>) -> Self {
+    pub fn unchanged(state: Arc<State>) -> Self {
         Self {
             revision: state.revision(),
             state,
@@ -254,7 +253,7 @@ impl Applied {
     }
 
     /// The deleted resources for the log: the first ten, and the number of further ones.
-    pub(crate) fn deleted(&self) -> Option<String> {
+    pub fn deleted(&self) -> Option<String> {
         let gone: Vec<_> = self
             .changes
             .iter()
@@ -278,8 +277,7 @@ impl Applied {
     }
 
     /// [`Self::to_json`] as text, which takes a tenth of the memory.
-    #[cfg(feature = "admin")]
-    pub(crate) fn to_text(&self) -> String {
+    pub fn to_text(&self) -> String {
         let mut text = String::from(r#"{"changes":["#);
         for (at, change) in self.changes.iter().enumerate() {
             text += if at == 0 { "" } else { "," };

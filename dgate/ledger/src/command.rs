@@ -1,15 +1,15 @@
 //! The commands of the ledger. Each [`Entry`](super::Entry) has one, which says what becomes of its operations.
 
 use super::file::Declaration;
-use crate::resource::rollout::Settings;
-use crate::resource::{Increment, Key};
+use dgate_model::resource::rollout::Settings;
+use dgate_model::resource::{Increment, Key};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use std::sync::Arc;
 
 /// What an entry does.
 #[derive(Clone, Debug)]
-pub(crate) enum Command {
+pub enum Command {
     /// Applies the operations.
     Change {
         /// The declarations of the configuration file, if the operations come from one.
@@ -25,13 +25,13 @@ pub(crate) enum Command {
 
 impl Command {
     /// Applies the operations, which come from the Admin API or a program.
-    pub(crate) const CHANGE: Self = Self::Change {
+    pub const CHANGE: Self = Self::Change {
         file: None,
         completes_rollouts: false,
     };
 
     /// The declarations of the configuration file, if the command comes from one.
-    pub(crate) fn file(&self) -> Option<&Declaration> {
+    pub fn file(&self) -> Option<&Declaration> {
         match self {
             Self::Change { file, .. } => file.as_ref(),
             Self::Increment(_) | Self::Rollout(_) => None,
@@ -48,7 +48,7 @@ impl From<RolloutCommand> for Command {
 /// What an entry does with a rollout.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum RolloutCommand {
+pub enum RolloutCommand {
     /// The operations of the entry become a candidate.
     Start(Settings),
     /// Like `Start`, but the operations may delete resources.
@@ -72,7 +72,7 @@ pub(crate) enum RolloutCommand {
 /// Decisions of the gateway name what they are based on. They are rejected if that has changed in the meantime.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Action {
+pub enum Action {
     Pause,
     Resume,
     Promote,
@@ -128,8 +128,8 @@ impl RolloutCommand {
 
 /// The end of the attempts to deliver an event.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Receipt {
-    pub(crate) rollout: u64,
-    pub(crate) sequence: u64,
-    pub(crate) delivered: bool,
+pub struct Receipt {
+    pub rollout: u64,
+    pub sequence: u64,
+    pub delivered: bool,
 }

@@ -8,8 +8,8 @@ use super::writes::Writes;
 use super::{
     Applied, Ledger, LedgerError, Planned, Rejection, Revision, Unreadable, layout, to_bytes,
 };
-use crate::resource::{Key, Kind, State};
-use crate::store::Batch;
+use dgate_model::resource::{Key, Kind, State};
+use dgate_store::Batch;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ impl Ledger {
     ///
     /// # Errors
     /// Invalid documents, and errors of the store.
-    pub(crate) fn commit(&self, planned: Planned) -> Result<Applied, Rejection> {
+    pub fn commit(&self, planned: Planned) -> Result<Applied, Rejection> {
         let mut inner = self.inner.lock();
         let turn = self.removal.turn()?;
         let (entry, mut warnings) = (planned.entry, planned.kept);

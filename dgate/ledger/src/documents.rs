@@ -3,59 +3,59 @@
 use super::record::DocumentRecord;
 use super::removal::Portion;
 use super::{Ledger, LedgerError, PAGE_BYTES, layout};
-use crate::resource::{Document, FileDigest, Key, Spec};
+use dgate_model::resource::{Document, FileDigest, Key, Spec};
 use serde_json::Value as Json;
 use std::sync::Arc;
 use time::OffsetDateTime;
 
 /// Maximum size of a document in bytes of JSON.
-pub(crate) const MAX_DATA: usize = 1024 * 1024;
+pub const MAX_DATA: usize = 1024 * 1024;
 
 /// Gets the key, the metadata and the stored form of each document. `false` ends the scan.
 type ScanDocuments<'a> = &'a mut dyn FnMut(Key, DocumentRecord, &[u8]) -> Result<bool, LedgerError>;
 
 /// A document with its metadata.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct StoredDocument {
-    pub(crate) key: Key,
+pub struct StoredDocument {
+    pub key: Key,
     /// JSON.
-    pub(crate) data: String,
+    pub data: String,
     /// Counts the writes, starting at 1.
-    pub(crate) version: u64,
+    pub version: u64,
     /// The number of the changeset that wrote it last. Revisions have other numbers.
     pub(crate) revision: u64,
     pub(crate) created_at: OffsetDateTime,
     pub(crate) updated_at: OffsetDateTime,
-    pub(crate) expires_at: Option<OffsetDateTime>,
+    pub expires_at: Option<OffsetDateTime>,
     pub(crate) updated_by: Option<Arc<str>>,
     /// The name of its owner, which may be the configuration file.
-    pub(crate) owner: Option<String>,
+    pub owner: Option<String>,
 }
 
 /// The filter and the position of a list of documents.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct DocumentQuery<'a> {
-    pub(crate) namespace: Option<&'a str>,
+pub struct DocumentQuery<'a> {
+    pub namespace: Option<&'a str>,
     /// Requires `namespace`.
-    pub(crate) collection: Option<&'a str>,
+    pub collection: Option<&'a str>,
     /// The prefix of the ids. Requires `collection`.
-    pub(crate) prefix: &'a str,
+    pub prefix: &'a str,
     /// `next` of the previous page.
-    pub(crate) after: Option<Key>,
-    pub(crate) limit: usize,
+    pub after: Option<Key>,
+    pub limit: usize,
     /// A namespace whose documents are left out.
-    pub(crate) except: Option<&'a str>,
+    pub except: Option<&'a str>,
     /// Only the documents of this owner. `Some(None)` selects those of nobody.
-    pub(crate) owner: Option<Option<&'a str>>,
+    pub owner: Option<Option<&'a str>>,
 }
 
 /// A page of documents.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct DocumentPage {
+pub struct DocumentPage {
     /// In key order.
-    pub(crate) items: Vec<StoredDocument>,
+    pub items: Vec<StoredDocument>,
     /// The key of the last item, if there are more.
-    pub(crate) next: Option<Key>,
+    pub next: Option<Key>,
 }
 
 impl StoredDocument {
@@ -75,7 +75,7 @@ impl StoredDocument {
     }
 
     /// The declared document.
-    pub(crate) fn document(&self) -> Document {
+    pub fn document(&self) -> Document {
         let (collection, id) = self.key.place();
         let data = serde_json::from_str(&self.data).unwrap_or_default();
         let mut document = Document::new(&*self.key.namespace, collection, id, data);
@@ -84,12 +84,12 @@ impl StoredDocument {
     }
 
     /// The document as in the Admin API.
-    pub(crate) fn to_json(&self) -> Json {
+    pub fn to_json(&self) -> Json {
         let mut json = Spec::Document(Box::new(self.document())).to_json();
         json["version"] = self.version.into();
         json["revision"] = self.revision.into();
-        json["created_at"] = crate::resource::rfc3339(self.created_at).into();
-        json["updated_at"] = crate::resource::rfc3339(self.updated_at).into();
+        json["created_at"] = dgate_model::resource::rfc3339(self.created_at).into();
+        json["updated_at"] = dgate_model::resource::rfc3339(self.updated_at).into();
         if let Some(author) = self.updated_by.as_deref() {
             json["updated_by"] = author.into();
         }
@@ -105,7 +105,7 @@ impl Ledger {
     ///
     /// # Errors
     /// The store cannot be read.
-    pub(crate) fn document(&self, key: &Key) -> Result<Option<StoredDocument>, LedgerError> {
+    pub fn document(&self, key: &Key) -> Result<Option<StoredDocument>, LedgerError> {
         let record = self.living(key, OffsetDateTime::now_utc())?;
         Ok(record.map(|record| StoredDocument::of(key.clone(), record)))
     }
@@ -168,7 +168,7 @@ impl Ledger {
     ///
     /// # Errors
     /// The store cannot be read.
-    pub(crate) fn document_file(
+    pub fn document_file(
         &self,
         key: &Key,
         now: OffsetDateTime,
@@ -198,7 +198,7 @@ impl Ledger {
     ///
     /// # Errors
     /// The store cannot be read.
-    pub(crate) fn documents(&self, query: &DocumentQuery<'_>) -> Result<DocumentPage, LedgerError> {
+    pub fn documents(&self, query: &DocumentQuery<'_>) -> Result<DocumentPage, LedgerError> {
         let mut prefix = layout::documents(query.namespace, query.collection);
         if query.collection.is_some() {
             prefix.extend(query.prefix.as_bytes());

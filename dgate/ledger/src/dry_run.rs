@@ -2,7 +2,7 @@
 
 use super::documents::StoredDocument;
 use super::record::{DocumentRecord, Versions};
-use crate::resource::{Key, Spec, State};
+use dgate_model::resource::{Key, Spec, State};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::fmt;

@@ -7,10 +7,10 @@ use super::change::{ChangeSet, Op, Options};
 use super::command::{Command, RolloutCommand};
 use super::file::Declaration;
 use super::novelties::{needs_protocols, needs_routing};
-use super::plugin_records::{PLUGIN_RECORDS, is_plugin_record};
 use super::{Unreadable, layout};
-use crate::config::Node;
-use crate::resource::{FileDigest, Increment, Key, Kind, Spec};
+use dgate_model::config::Node;
+use dgate_model::resource::{FileDigest, Increment, Key, Kind, Spec};
+use dgate_model::resource::{PLUGIN_RECORDS, is_plugin_record};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
@@ -23,15 +23,15 @@ const VERSION: u32 = 1;
 /// A command with its time and number. Applying it needs neither a clock nor random numbers, so every copy of the
 /// ledger gets the same result.
 #[derive(Clone, Debug)]
-pub(crate) struct Entry {
+pub struct Entry {
     /// The number of the changeset. `None` means the next one, for a ledger without copies.
-    pub(crate) index: Option<u64>,
-    pub(crate) at: OffsetDateTime,
-    pub(crate) command: Command,
-    pub(crate) change: ChangeSet,
-    pub(crate) options: Options,
+    pub index: Option<u64>,
+    pub at: OffsetDateTime,
+    pub command: Command,
+    pub change: ChangeSet,
+    pub options: Options,
     /// Stored in the same batch as the result. A cluster notes the position in its log here.
-    pub(crate) position: Option<Vec<u8>>,
+    pub position: Option<Vec<u8>>,
 }
 
 /// The written form of an entry.
@@ -83,10 +83,10 @@ struct WrittenFile {
 
 impl Entry {
     /// The letters of all kinds of entries. Commands of the cluster itself use `r` and `n`.
-    pub(crate) const KINDS: &str = "ciopuhwg";
+    pub const KINDS: &str = "ciopuhwg";
 
     /// The letter of its kind. An entry needs a new letter if the previous release would apply it differently.
-    pub(crate) fn kind(&self) -> char {
+    pub fn kind(&self) -> char {
         let sets_connections = |op: &Op| match op {
             Op::Put(spec, _) | Op::Restore(spec) => {
                 matches!(&**spec, Spec::Service(service) if service.connections.is_some())
@@ -124,12 +124,12 @@ impl Entry {
     }
 
     /// An entry that applies a changeset at the current time.
-    pub(crate) fn now(change: ChangeSet, options: Options) -> Self {
+    pub fn now(change: ChangeSet, options: Options) -> Self {
         Self::of(Command::CHANGE, change, options)
     }
 
     /// An entry with any command and the current time.
-    pub(crate) fn of(command: Command, change: ChangeSet, options: Options) -> Self {
+    pub fn of(command: Command, change: ChangeSet, options: Options) -> Self {
         Self {
             index: None,
             at: now(),
@@ -145,12 +145,12 @@ impl Entry {
     }
 
     /// Sets the current time.
-    pub(crate) fn stamp(&mut self) {
+    pub fn stamp(&mut self) {
         self.at = now();
     }
 
     /// Whether it changes only documents, which needs no compiler.
-    pub(crate) fn only_documents(&self) -> bool {
+    pub fn only_documents(&self) -> bool {
         matches!(
             self.command,
             Command::Change { file: None, .. } | Command::Increment(_)
@@ -160,7 +160,7 @@ impl Entry {
     }
 
     /// The written form, with sensitive fields. The number and the position are not part of it.
-    pub(crate) fn to_bytes(&self) -> Vec<u8> {
+    pub fn to_bytes(&self) -> Vec<u8> {
         let kind = |spec: &Spec| spec.key().kind.singular().to_owned();
         let ops = self.change.ops.iter().map(|op| match op {
             Op::Put(spec, pointer) => WrittenOp::Put {
@@ -205,7 +205,7 @@ impl Entry {
     }
 
     /// Reads the written form.
-    pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, Unreadable> {
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, Unreadable> {
         let unreadable = |why: String| Unreadable::new("entry", why);
         let written: Written =
             serde_json::from_slice(bytes).map_err(|e| unreadable(e.to_string()))?;
@@ -333,7 +333,8 @@ mod tests {
     #[test]
     fn the_record_of_a_plugin_needs_a_release_that_accepts_it() {
         let kind = |namespace: &str| {
-            let document = crate::resource::Document::new(namespace, "cache", "id", Json::Null);
+            let document =
+                dgate_model::resource::Document::new(namespace, "cache", "id", Json::Null);
             let change = ChangeSet::put(Spec::Document(Box::new(document)));
             Entry::now(change, Options::default()).kind()
         };

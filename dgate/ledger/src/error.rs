@@ -1,7 +1,7 @@
 //! Errors while reading or writing the stored state.
 
 use super::layout::FORMAT;
-use crate::store::StoreError;
+use dgate_store::StoreError;
 
 /// Why the stored state cannot be loaded.
 #[derive(Debug, thiserror::Error)]

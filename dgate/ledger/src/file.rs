@@ -2,19 +2,19 @@
 //! last applied. Resources contain digests too, and those are the same on all nodes.
 
 use super::{Ledger, LedgerError, Unreadable, layout, to_bytes};
-use crate::resource::{FileDigest, Key};
-use crate::store::Batch;
+use dgate_model::resource::{FileDigest, Key};
+use dgate_store::Batch;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The declarations of the configuration file that belong to a changeset.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Declaration {
+pub struct Declaration {
     /// All resources and documents in the file.
-    pub(crate) declares: Arc<BTreeMap<Key, FileDigest>>,
+    pub declares: Arc<BTreeMap<Key, FileDigest>>,
     /// Resources that the file no longer declares. They are deleted unless something else needs them.
-    pub(crate) dropped: Vec<Key>,
+    pub dropped: Vec<Key>,
 }
 
 /// The key of the [`FileMark`]. Other nodes have no copy.
@@ -22,39 +22,39 @@ const MARK: &[u8] = b"file_mark";
 
 /// The last change of the configuration file of a cluster node.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct FileMark {
+pub struct FileMark {
     /// The revision of the cluster after the file was applied.
-    pub(crate) revision: u64,
+    pub revision: u64,
     /// Whether the node had a file, and nothing in it was outdated.
-    pub(crate) current: bool,
+    pub current: bool,
 }
 
 /// What configuration files have declared for a resource, as far as the history reaches.
 #[derive(Debug, Default)]
-pub(crate) struct Declarations {
+pub struct Declarations {
     /// Each declaration with the last revision that has it, before or after its change. The oldest is first.
-    pub(crate) digests: Vec<(u64, FileDigest)>,
+    pub digests: Vec<(u64, FileDigest)>,
     /// The last revision that created the resource, or 0.
-    pub(crate) created: u64,
+    pub created: u64,
 }
 
 /// The data that format 1 stored about a configuration file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct FormerFile {
+pub struct FormerFile {
     /// A keyed digest of the resources in the file.
-    pub(crate) digest: String,
+    pub digest: String,
     /// The namespaces in the file.
-    pub(crate) namespaces: Vec<String>,
+    pub namespaces: Vec<String>,
 }
 
 impl Ledger {
     /// The digests of the configuration file that was last applied on this node.
-    pub(crate) fn file(&self) -> Arc<BTreeMap<Key, FileDigest>> {
+    pub fn file(&self) -> Arc<BTreeMap<Key, FileDigest>> {
         self.inner.lock().file.clone()
     }
 
     /// When the configuration file of this cluster node last changed.
-    pub(crate) fn file_mark(&self) -> Result<FileMark, LedgerError> {
+    pub fn file_mark(&self) -> Result<FileMark, LedgerError> {
         if let Some(bytes) = self.store.get(MARK)? {
             let unreadable = |error| Unreadable::new("mark of the configuration file", error);
             return Ok(serde_json::from_slice(&bytes).map_err(unreadable)?);
@@ -69,7 +69,7 @@ impl Ledger {
 
     /// Notes what the configuration file of this cluster node declares. `mark` counts if that has changed, or if the file
     /// has no mark yet.
-    pub(crate) fn set_file(
+    pub fn set_file(
         &self,
         declares: Arc<BTreeMap<Key, FileDigest>>,
         mark: FileMark,
@@ -92,13 +92,13 @@ impl Ledger {
     }
 
     /// Set until the configuration file is applied for the first time after an upgrade from format 1.
-    pub(crate) fn former_file(&self) -> Option<FormerFile> {
+    pub fn former_file(&self) -> Option<FormerFile> {
         self.inner.lock().meta.former_file.clone()
     }
 
     /// Adds to a batch that this node has no place in a cluster and has never applied a file, and writes it durably.
     /// The next cluster has another key for digests.
-    pub(crate) fn leave_cluster(&self, mut batch: Batch) -> Result<(), LedgerError> {
+    pub fn leave_cluster(&self, mut batch: Batch) -> Result<(), LedgerError> {
         let mut inner = self.inner.lock();
         write(&mut batch, &inner.file, &BTreeMap::new());
         batch

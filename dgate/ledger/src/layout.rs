@@ -1,7 +1,7 @@
 //! The keys in the store. `NUL` separates their parts, because names and ids do not contain it. Numbers are big-endian,
 //! so that keys are sorted by number.
 
-use crate::resource::{Key, Kind};
+use dgate_model::resource::{Key, Kind};
 
 /// The format of all types in [`record`](super::record). [`migrate`](super::migrate) converts older formats.
 pub(super) const FORMAT: u32 = 2;

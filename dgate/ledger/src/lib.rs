@@ -1,9 +1,17 @@
 //! The state machine of the control plane. Applying an [`Entry`] to a state always gives the same new state,
 //! on every machine.
 //!
+//! This is an inner crate of `dgate`, and no public API. It may use `dgate-core`, `dgate-model` and `dgate-store`. It
+//! compiles no snapshot, and has no network.
+//!
 //! [`Ledger::plan`] computes the changes of an entry. [`Ledger::commit`] writes them and the number of the entry as one
 //! batch, so a crash leaves all of them or none. [`Ledger::sync`] makes them durable. The whole configuration is in
 //! memory ([`State`]). Documents and the history are read from the store.
+
+#![allow(
+    missing_docs,
+    reason = "the API check requires them for what `dgate` exports"
+)]
 
 mod authors;
 mod change;
@@ -26,7 +34,7 @@ mod referrers;
 mod rejection;
 mod removal;
 mod revisions;
-pub(crate) mod rollouts;
+pub mod rollouts;
 mod scope;
 #[cfg(feature = "seal")]
 pub(crate) mod sealed_records;
@@ -36,29 +44,27 @@ mod transfer;
 mod view;
 mod writes;
 
-pub(crate) use change::Part;
+pub use change::Part;
 pub use change::{Applied, Change, ChangeSet, Op, Options};
-pub(crate) use command::{Command, Receipt, RolloutCommand};
-pub(crate) use documents::{DocumentPage, DocumentQuery, MAX_DATA, StoredDocument};
-pub(crate) use entry::Entry;
+pub use command::{Command, Receipt, RolloutCommand};
+pub use documents::{DocumentPage, DocumentQuery, MAX_DATA, StoredDocument};
+pub use entry::Entry;
 pub use error::{LedgerError, Unreadable};
-pub(crate) use file::{Declaration, Declarations, FileMark, FormerFile};
-pub(crate) use plan::{Planned, is_reference};
-pub(crate) use plugin_records::{PLUGIN_RECORDS, is_plugin_record};
+pub use file::{Declaration, Declarations, FileMark, FormerFile};
+pub use plan::{Planned, is_reference};
 pub use record::Codec;
-pub(crate) use referrers::{references, secrets};
+pub use referrers::{references, secrets};
 pub use rejection::Rejection;
 pub use revisions::{Changed, Revision};
 
-pub(crate) use crate::resource::Holder;
-#[cfg(feature = "admin")]
-pub(crate) use scope::Grant;
-pub(crate) use scope::Scope;
+pub use dgate_model::resource::Holder;
+pub use scope::Grant;
+pub use scope::Scope;
 
-use crate::resource::{DigestKey, FileDigest, Key, State, Stored};
-use crate::snapshot::split::Figures;
-use crate::store::{Batch, MemoryStore, Store, StoreError};
 use arc_swap::ArcSwap;
+use dgate_model::figures::Figures;
+use dgate_model::resource::{DigestKey, FileDigest, Key, State, Stored};
+use dgate_store::{Batch, MemoryStore, Store, StoreError};
 use jsonschema::Validator;
 use layout::{FORMAT, META, RESOURCES};
 use parking_lot::Mutex;
@@ -69,9 +75,11 @@ use std::sync::{Arc, OnceLock};
 use time::OffsetDateTime;
 use view::Viewable;
 
+const LOG_TARGET: &str = "dgate::ledger";
+
 /// Maximum size in bytes of a page of resources, documents or revisions, regardless of its limit. It is about the
 /// maximum size of a body.
-pub(crate) const PAGE_BYTES: usize = 8 << 20;
+pub const PAGE_BYTES: usize = 8 << 20;
 
 /// Default number of stored revisions.
 const HISTORY: u64 = 1000;
@@ -113,18 +121,18 @@ type ScanAll<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), LedgerError>;
 type ScanWhile<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<bool, LedgerError>;
 
 /// The keys of the entries in the log of a cluster, before their numbers.
-pub(crate) const CLUSTER_LOG: &[u8] = b"raft/log/";
+pub const CLUSTER_LOG: &[u8] = b"raft/log/";
 
 /// The key with the name of a snapshot file, while a node of a cluster installs it. The store has parts of two states then.
-pub(crate) const CLUSTER_INSTALLING: &[u8] = b"raft/installing";
+pub const CLUSTER_INSTALLING: &[u8] = b"raft/installing";
 
 /// The place for which a command in the log of a cluster is encrypted.
-pub(crate) fn cluster_log_place(index: u64) -> String {
+pub fn cluster_log_place(index: u64) -> String {
     format!("raft/log/{index}")
 }
 
 /// The log of a cluster, which every change of a node goes through.
-pub(crate) trait Log: Send + Sync {
+pub trait Log: Send + Sync {
     /// Proposes an entry, and returns when this node has applied it. Blocks.
     fn propose(&self, entry: Entry) -> Result<Applied, Rejection>;
 
@@ -144,7 +152,6 @@ pub(crate) trait Log: Send + Sync {
     fn all_know(&self, kind: char) -> bool;
 
     /// Checks that an entry is small enough, and that all members know its kind.
-    #[cfg(feature = "admin")]
     fn accepts(&self, entry: &Entry) -> Result<(), Rejection>;
 
     /// The figures of rollouts on the other nodes, by id and round. Blocks.
@@ -163,17 +170,12 @@ impl Ledger {
     }
 
     /// Whether the numbers of revisions start again after a restart.
-    #[cfg_attr(
-        not(feature = "admin"),
-        allow(dead_code, reason = "only the Admin API asks")
-    )]
-    pub(crate) fn is_in_memory(&self) -> bool {
+    pub fn is_in_memory(&self) -> bool {
         self.is_in_memory
     }
 
     /// Whether a pipeline owns a resource or a document. A deleted document may still count.
-    #[cfg(feature = "cluster")]
-    pub(crate) fn has_owners(&self) -> Result<bool, LedgerError> {
+    pub fn has_owners(&self) -> Result<bool, LedgerError> {
         let mut found = self.committed().all().any(|(_, s)| s.owner.is_some());
         let prefix = layout::OWNED.as_bytes();
         scan(
@@ -189,7 +191,7 @@ impl Ledger {
     }
 
     /// Whether all revisions after this one are still stored.
-    pub(crate) fn has_history_after(&self, revision: u64) -> bool {
+    pub fn has_history_after(&self, revision: u64) -> bool {
         self.inner.lock().meta.oldest <= revision.saturating_add(1)
     }
 
@@ -198,7 +200,7 @@ impl Ledger {
     /// # Errors
     /// The store cannot be read.
     #[cfg(feature = "sled")]
-    pub(crate) fn is_kept_in(store: &dyn Store) -> Result<bool, StoreError> {
+    pub fn is_kept_in(store: &dyn Store) -> Result<bool, StoreError> {
         Ok(store.get(META)?.is_some())
     }
 
@@ -250,7 +252,7 @@ impl Ledger {
         match ledger.reseal() {
             Err(LedgerError::Store(error)) if error.is_refusal() => {
                 // Administrators search the log for the message of a success, so this one must not contain it.
-                tracing::warn!(%error, "the key rotation is incomplete: keep the old key, and restart when the disk is writable");
+                tracing::warn!(target: LOG_TARGET, %error, "the key rotation is incomplete: keep the old key, and restart when the disk is writable");
                 ledger.needs_old_keys = true;
             }
             other => other?,
@@ -264,7 +266,7 @@ impl Ledger {
     }
 
     /// Adds the initial resources of a new gateway, if nothing was committed yet. The first change stores them.
-    pub(crate) fn begin(&self, now: OffsetDateTime) {
+    pub fn begin(&self, now: OffsetDateTime) {
         let mut state = (*self.committed()).clone();
         if state.revision() == 0 {
             state.begin(now);
@@ -303,7 +305,11 @@ impl Ledger {
     }
 
     /// Reads the resource of a record.
-    fn spec(&self, key: &Key, mut record: Record) -> Result<crate::resource::Spec, LedgerError> {
+    fn spec(
+        &self,
+        key: &Key,
+        mut record: Record,
+    ) -> Result<dgate_model::resource::Spec, LedgerError> {
         sources::put_back(&*self.store, &mut record)?;
         Ok(self.codec.spec(key, &record)?)
     }
@@ -342,6 +348,7 @@ impl Ledger {
             self.store.write(batch)?;
             self.store.sync()?;
             tracing::info!(
+                target: LOG_TARGET,
                 records,
                 "sealed with the new key; the old key is no longer needed"
             );
@@ -367,16 +374,12 @@ impl Ledger {
     }
 
     /// Whether values are still sealed with an older key, because the disk refused the new ones.
-    #[cfg_attr(
-        not(all(feature = "cli", feature = "sled")),
-        allow(dead_code, reason = "only a command asks")
-    )]
-    pub(crate) fn needs_old_keys(&self) -> bool {
+    pub fn needs_old_keys(&self) -> bool {
         self.needs_old_keys
     }
 
     /// The revision that the store had when it was opened.
-    pub(crate) fn revision_at_start(&self) -> u64 {
+    pub fn revision_at_start(&self) -> u64 {
         self.revision_at_start
     }
 
@@ -385,27 +388,27 @@ impl Ledger {
         self.published.load_full()
     }
 
-    pub(crate) fn publish(&self, state: Arc<State>) {
+    pub fn publish(&self, state: Arc<State>) {
         self.published.store(state);
     }
 
     /// The state after the last commit, which may not be durable yet. The next change starts from it.
-    pub(crate) fn committed(&self) -> Arc<State> {
+    pub fn committed(&self) -> Arc<State> {
         self.committed.load_full()
     }
 
     /// The log of the cluster, if this node is part of one.
-    pub(crate) fn log(&self) -> Option<&Arc<dyn Log>> {
+    pub fn log(&self) -> Option<&Arc<dyn Log>> {
         self.log.get()
     }
 
     /// From now on, all changes go through the log of a cluster.
-    pub(crate) fn set_log(&self, log: Arc<dyn Log>) {
+    pub fn set_log(&self, log: Arc<dyn Log>) {
         let _ = self.log.set(log);
     }
 
     /// The store, where a cluster keeps its log too, and the codec for sensitive texts.
-    pub(crate) fn storage(&self) -> (&Arc<dyn Store>, &Codec) {
+    pub fn storage(&self) -> (&Arc<dyn Store>, &Codec) {
         (&self.store, &self.codec)
     }
 
@@ -451,12 +454,7 @@ impl Ledger {
     }
 
     /// Counts a rejected changeset as applied, unless the store has failed.
-    pub(crate) fn refused(
-        &self,
-        index: u64,
-        position: Option<Vec<u8>>,
-        refused: Rejection,
-    ) -> Rejection {
+    pub fn refused(&self, index: u64, position: Option<Vec<u8>>, refused: Rejection) -> Rejection {
         match refused {
             Rejection::Storage(_) | Rejection::Unreadable(_) => refused,
             _ => self.pass(index, position).err().unwrap_or(refused),
@@ -467,12 +465,12 @@ impl Ledger {
     ///
     /// # Errors
     /// The changeset is invalid.
-    pub(crate) fn plan(&self, entry: Entry) -> Result<Planned, Rejection> {
+    pub fn plan(&self, entry: Entry) -> Result<Planned, Rejection> {
         self.plan_on(&self.committed(), entry)
     }
 
     /// Like [`Self::plan`], but for any state.
-    pub(crate) fn plan_on(&self, current: &State, entry: Entry) -> Result<Planned, Rejection> {
+    pub fn plan_on(&self, current: &State, entry: Entry) -> Result<Planned, Rejection> {
         let at = entry.at;
         let holds = |collection: &Key| self.holds_documents(collection, at);
         notifications::announce(current, rollouts::plan(current, entry, &holds)?)

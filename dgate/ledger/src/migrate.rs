@@ -9,7 +9,9 @@ use super::record::Record;
 use super::revisions::ChangeRecord;
 use super::sources::Sources;
 use super::{Ledger, LedgerError, layout, to_bytes};
-use crate::store::Batch;
+use dgate_store::Batch;
+
+const LOG_TARGET: &str = "dgate::ledger::migrate";
 
 /// Maximum size in bytes of the records that are read before their sources are written. The history may not fit into
 /// memory.
@@ -24,6 +26,7 @@ impl Ledger {
         // With a wrong key, the migrated store would be unreadable for older releases too.
         self.digest_key(&meta)?;
         tracing::info!(
+            target: LOG_TARGET,
             from = meta.format,
             to = FORMAT,
             "migrating the storage to the format of this release"

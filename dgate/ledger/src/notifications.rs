@@ -4,8 +4,8 @@
 use super::command::Receipt;
 use super::plan::{self, Deletions, Holds};
 use super::{Entry, Planned, Rejection};
-use crate::resource::State;
-use crate::resource::rollout::{Outbox, Rollout};
+use dgate_model::resource::State;
+use dgate_model::resource::rollout::{Outbox, Rollout};
 
 /// Adds the events for all rollouts whose state a plan changes. The webhook of a new rollout moves from its settings,
 /// which the Admin API shows, to its outbox.

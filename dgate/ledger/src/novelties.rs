@@ -1,9 +1,9 @@
 //! Finds what an earlier release cannot compile in a resource. A cluster accepts it only after all its nodes are upgraded.
 
-use crate::config::PluginUse;
-use crate::resource::pattern::path_regex::has_regex;
-use crate::resource::{ModuleApi, Spec};
 use dgate_core::consumer::Credential;
+use dgate_model::config::PluginUse;
+use dgate_model::resource::{ModuleApi, Spec};
+use dgate_pattern::path_regex::has_regex;
 
 /// Whether a resource needs a release that knows the letter `h`.
 pub(super) fn needs_routing(spec: &Spec) -> bool {
@@ -73,8 +73,8 @@ fn is_new(plugin: &PluginUse) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Node;
-    use crate::resource::Kind;
+    use dgate_model::config::Node;
+    use dgate_model::resource::Kind;
     use serde_json::json;
 
     #[test]

@@ -1,7 +1,7 @@
 //! Reads many records with little memory. It reads pages, because nobody can write to the store during a scan.
 
-use crate::ledger::layout;
-use crate::store::{Store, StoreError};
+use crate::layout;
+use dgate_store::{Store, StoreError};
 use std::collections::VecDeque;
 use std::sync::Arc;
 

@@ -3,36 +3,27 @@
 
 use super::documents::{DocumentQuery, StoredDocument};
 use super::{Change, Ledger, LedgerError};
-use crate::resource::{Key, Kind};
 use dgate_core::error::catch_panic;
 use dgate_core::plugin::{Record, RecordEvent, RecordWatcher};
+use dgate_model::resource::Key;
+use dgate_model::resource::{PLUGIN_RECORDS, is_plugin_record};
 use parking_lot::Mutex;
 use std::sync::Weak;
 
-/// The namespace of the records. It is a valid name, so that a bundle can restore them.
-pub(crate) const PLUGIN_RECORDS: &str = "plugins.dgate.internal";
+const LOG_TARGET: &str = "dgate::ledger::plugin_records";
 
 /// The watchers with the names of their plugins. Records are read under this lock, so the last event has the last value.
 #[derive(Default)]
 pub(super) struct Watchers(Mutex<Vec<(&'static str, Weak<RecordWatcher>)>>);
 
-/// Whether a key belongs to the record of a plugin.
-pub(crate) fn is_plugin_record(key: &Key) -> bool {
-    key.kind == Kind::Document && key.namespace == PLUGIN_RECORDS
-}
-
 impl Ledger {
-    pub(crate) fn plugin_record(
-        &self,
-        plugin: &str,
-        id: &str,
-    ) -> Result<Option<Record>, LedgerError> {
+    pub fn plugin_record(&self, plugin: &str, id: &str) -> Result<Option<Record>, LedgerError> {
         let stored = self.document(&Key::document(PLUGIN_RECORDS, plugin, id))?;
         Ok(stored.map(|stored| self.record_of(stored)))
     }
 
     /// Sends all records of a plugin to a watcher, and from then on their changes.
-    pub(crate) fn watch_plugin_records(
+    pub fn watch_plugin_records(
         &self,
         plugin: &'static str,
         watcher: Weak<RecordWatcher>,
@@ -53,7 +44,7 @@ impl Ledger {
                 Ok(Some(record)) => RecordEvent::Put(record),
                 Ok(None) => RecordEvent::Deleted(id.to_owned()),
                 Err(error) => {
-                    tracing::error!(plugin, %error, "cannot read a record of a plugin");
+                    tracing::error!(target: LOG_TARGET, plugin, %error, "cannot read a record of a plugin");
                     continue;
                 }
             };
@@ -64,7 +55,7 @@ impl Ledger {
     }
 
     /// Sends all records again, after the whole state was replaced.
-    pub(crate) fn announce_all_records(&self) -> Result<(), LedgerError> {
+    pub fn announce_all_records(&self) -> Result<(), LedgerError> {
         for (plugin, watcher) in self.watchers.0.lock().iter() {
             send(plugin, watcher, &self.all_records(plugin)?);
         }
@@ -106,6 +97,7 @@ fn send(plugin: &str, watcher: &Weak<RecordWatcher>, event: &RecordEvent) {
     {
         let cause = error.cause_text();
         tracing::error!(
+            target: LOG_TARGET,
             plugin,
             error.source = cause,
             "a plugin failed at an event of its records"

@@ -2,10 +2,10 @@
 //! they are written, and opened after they are read. Without a sealer they are stored in plain text.
 
 use super::{FormerFile, Unreadable, layout};
-use crate::config::Node;
-use crate::resource::{FileDigest, Holder, Key, Owner, Spec, Stored};
+use dgate_model::config::Node;
+use dgate_model::resource::{FileDigest, Holder, Key, Owner, Spec, Stored};
 #[cfg(feature = "seal")]
-use crate::store::Sealer;
+use dgate_store::Sealer;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
 use std::sync::Arc;
@@ -80,7 +80,7 @@ impl Codec {
         }
     }
 
-    pub(crate) fn seal(&self, place: &str, text: &str) -> String {
+    pub fn seal(&self, place: &str, text: &str) -> String {
         #[cfg(feature = "seal")]
         if let Some(sealer) = &self.sealer {
             return sealer.seal(place, text.as_bytes());
@@ -89,7 +89,7 @@ impl Codec {
         text.to_owned()
     }
 
-    pub(crate) fn open(&self, place: &str, text: &str) -> Result<String, Unreadable> {
+    pub fn open(&self, place: &str, text: &str) -> Result<String, Unreadable> {
         #[cfg(feature = "seal")]
         if let Some(sealer) = &self.sealer {
             let plain = sealer

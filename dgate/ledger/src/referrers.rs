@@ -1,6 +1,6 @@
 //! Finds references between resources. A resource that others refer to cannot be deleted.
 
-use crate::resource::{Key, Kind, Service, Spec, State};
+use dgate_model::resource::{Key, Kind, Service, Spec, State};
 use std::collections::BTreeSet;
 
 /// The resources that prevent the deletion of another one. Documents are not included.
@@ -57,7 +57,7 @@ fn fallback(service: &Service) -> Option<&str> {
 
 /// All resources that another one needs, also its namespace and the modules that it may import. Imports are searched in
 /// the source text, so one in a comment counts too.
-pub(crate) fn references(spec: &Spec) -> BTreeSet<Key> {
+pub fn references(spec: &Spec) -> BTreeSet<Key> {
     let from = spec.key();
     let key = |kind, name: &str| Key::new(kind, &*from.namespace, name);
     let mut needs = BTreeSet::new();
@@ -96,7 +96,7 @@ pub(crate) fn references(spec: &Spec) -> BTreeSet<Key> {
 }
 
 /// The names in `${secret:NAME}`.
-pub(crate) fn secrets(text: &str) -> impl Iterator<Item = &str> {
+pub fn secrets(text: &str) -> impl Iterator<Item = &str> {
     let names = text.split("${secret:").skip(1);
     names.filter_map(|rest| Some(&rest[..rest.find('}')?]))
 }

@@ -2,10 +2,13 @@
 
 use super::LedgerError;
 use super::change::NAMED;
-use crate::config::{Diagnostic, Span, told};
-use crate::resource::{Key, Kind};
-use crate::snapshot::{Problem, ProblemKind};
-use crate::store::StoreError;
+use dgate_model::StartError;
+use dgate_model::config::ConfigError;
+use dgate_model::config::{Diagnostic, Span, told};
+use dgate_model::problem::{Problem, ProblemKind};
+use dgate_model::resource::{Key, Kind};
+use dgate_store::StoreError;
+use std::path::Path;
 
 /// Why a changeset was rejected. Nothing has changed.
 #[derive(Debug, thiserror::Error)]
@@ -144,8 +147,13 @@ pub(super) fn names(keys: &[Key]) -> String {
 }
 
 impl Rejection {
+    /// The error of a start whose configuration file `source` is rejected.
+    pub fn into_start_error(self, source: Option<&Path>) -> StartError {
+        StartError::Config(ConfigError::invalid(source, self.into_diagnostics()))
+    }
+
     /// A single error at a JSON pointer of the input.
-    pub(crate) fn invalid(pointer: impl Into<String>, detail: impl Into<String>) -> Self {
+    pub fn invalid(pointer: impl Into<String>, detail: impl Into<String>) -> Self {
         Self::Invalid(vec![Diagnostic::new(pointer, Span::NONE, detail)])
     }
 
@@ -173,10 +181,7 @@ impl Rejection {
     }
 
     /// Converts the errors of the compiler. `locate` returns the JSON pointer of a resource in the input.
-    pub(crate) fn from_problems(
-        problems: Vec<Problem>,
-        locate: &dyn Fn(&Key) -> Option<String>,
-    ) -> Self {
+    pub fn from_problems(problems: Vec<Problem>, locate: &dyn Fn(&Key) -> Option<String>) -> Self {
         let conflict = problems.iter().all(|p| p.kind == ProblemKind::Conflict);
         let diagnostics = problems
             .into_iter()

@@ -11,14 +11,16 @@
 use super::record::{DocumentHead, DocumentRecord, millis};
 use super::view::Viewable;
 use super::{Inner, Ledger, LedgerError, Unreadable, layout};
-use crate::resource::Key;
-use crate::store::{Batch, Store, StoreError};
+use dgate_model::resource::Key;
+use dgate_store::{Batch, Store, StoreError};
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
+
+const LOG_TARGET: &str = "dgate::ledger::removal";
 
 /// Maximum number of marks. Above it, commits help with the removal.
 const MAX_MARKS: usize = 4096;
@@ -154,7 +156,9 @@ impl Removal {
         {
             Ok(started) => *running = Some(started),
             // The next mark tries again.
-            Err(error) => tracing::warn!(%error, "cannot start to remove deleted documents"),
+            Err(error) => {
+                tracing::warn!(target: LOG_TARGET, %error, "cannot start to remove deleted documents")
+            }
         }
     }
 }
@@ -214,7 +218,7 @@ impl Shared {
                 Err(LedgerError::Store(StoreError::Closed)) => return,
                 Err(error) => {
                     if !std::mem::replace(&mut warned, true) {
-                        tracing::warn!(%error, "the removal of deleted documents is paused");
+                        tracing::warn!(target: LOG_TARGET, %error, "the removal of deleted documents is paused");
                     }
                     thread::park_timeout(PAUSE);
                 }
@@ -303,7 +307,7 @@ impl Ledger {
 
     /// Removes dead documents for at most this time, while other writers go on. The thread does the rest, and reports
     /// errors. Blocks.
-    pub(crate) fn remove_deleted(&self, within: Duration) {
+    pub fn remove_deleted(&self, within: Duration) {
         let (shared, started) = (&self.removal.shared, std::time::Instant::now());
         while started.elapsed() < within
             && !shared.store.is_viewed()

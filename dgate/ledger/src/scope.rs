@@ -1,36 +1,36 @@
 //! What a change may touch. A [`Scope`] is part of the entry, so the planner applies it to the state that the change
 //! really meets, and also to the deletions that it implies.
 
-use crate::config::AdminRole;
-use crate::resource::pattern::host::DomainPattern;
-use crate::resource::{Key, Kind, Spec};
+use dgate_model::config::AdminRole;
+use dgate_model::resource::{Key, Kind, Spec};
+use dgate_pattern::host::DomainPattern;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
 
 /// A role in some or all namespaces.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Grant {
-    pub(crate) role: AdminRole,
+pub struct Grant {
+    pub role: AdminRole,
     /// `None` stands for all namespaces.
-    pub(crate) namespaces: Option<BTreeSet<String>>,
+    pub namespaces: Option<BTreeSet<String>>,
     /// The hosts that domains of `namespaces` may have.
-    pub(crate) hosts: Vec<String>,
+    pub hosts: Vec<String>,
 }
 
 impl Grant {
-    pub(crate) fn covers(&self, namespace: &str) -> bool {
+    pub fn covers(&self, namespace: &str) -> bool {
         (self.namespaces.as_ref()).is_none_or(|own| own.contains(namespace))
     }
 }
 
 /// The grants of an author who is no admin. Only the scope of a dry run has those of viewers.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Scope(pub(crate) Vec<Grant>);
+pub struct Scope(pub Vec<Grant>);
 
 impl Scope {
     /// Checks a key that a change names, also if the resource is missing or stays the same. Errors are complete sentences.
-    pub(crate) fn may_name(&self, key: &Key) -> Result<(), String> {
+    pub fn may_name(&self, key: &Key) -> Result<(), String> {
         match self.0.iter().any(|grant| grant.covers(&key.namespace)) {
             true => Ok(()),
             false => Err(format!(

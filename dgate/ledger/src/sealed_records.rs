@@ -5,21 +5,13 @@
 
 use super::Ledger;
 use super::documents::StoredDocument;
-use super::plugin_records::is_plugin_record;
-use crate::resource::{Key, State};
 use aws_lc_rs::aead::{AES_256_GCM_SIV, Aad, LessSafeKey, Nonce, UnboundKey};
 use data_encoding::BASE64;
-
-/// The end of the names of collections with encrypted records. Names of plugins have no dots.
-const SUFFIX: &str = ".sealed";
+use dgate_model::resource::is_sealed_record;
+use dgate_model::resource::{Key, State};
 
 /// The start of encrypted data, which is a JSON string.
 const MARK: &str = "\"sealed:";
-
-/// Whether the data of a document is encrypted in the store.
-pub(crate) fn is_sealed(key: &Key) -> bool {
-    is_plugin_record(key) && key.place().0.ends_with(SUFFIX)
-}
 
 /// AES-GCM-SIV (RFC 8452) with a fixed nonce reveals only whether two versions of one record are equal.
 fn cipher(state: &State, key: &Key) -> (LessSafeKey, Nonce) {
@@ -33,7 +25,7 @@ fn cipher(state: &State, key: &Key) -> (LessSafeKey, Nonce) {
 
 /// The stored form of the JSON of a document. Data that a client has read and writes back stays as it is.
 pub(super) fn seal(state: &State, key: &Key, data: String) -> String {
-    if !is_sealed(key) || data.starts_with(MARK) {
+    if !is_sealed_record(key) || data.starts_with(MARK) {
         return data;
     }
     let ((cipher, nonce), mut bytes) = (cipher(state, key), data.into_bytes());
@@ -45,7 +37,7 @@ pub(super) fn seal(state: &State, key: &Key, data: String) -> String {
 
 /// The plain JSON of an encrypted document. `None` for all other documents, and for those of another state.
 fn open(state: &State, key: &Key, data: &str) -> Option<String> {
-    let text = data.strip_prefix(MARK).filter(|_| is_sealed(key))?;
+    let text = data.strip_prefix(MARK).filter(|_| is_sealed_record(key))?;
     let mut bytes = BASE64.decode(text.strip_suffix('"')?.as_bytes()).ok()?;
     let (cipher, nonce) = cipher(state, key);
     let plain = cipher.open_in_place(nonce, Aad::empty(), &mut bytes).ok()?;
@@ -54,7 +46,7 @@ fn open(state: &State, key: &Key, data: &str) -> Option<String> {
 
 impl Ledger {
     /// Decrypts a document if it is an encrypted record.
-    pub(crate) fn reveal(&self, stored: &mut StoredDocument) {
+    pub fn reveal(&self, stored: &mut StoredDocument) {
         if let Some(plain) = open(&self.committed(), &stored.key, &stored.data) {
             stored.data = plain;
         }
@@ -64,8 +56,8 @@ impl Ledger {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ledger::PLUGIN_RECORDS;
-    use crate::resource::DigestKey;
+    use dgate_model::resource::DigestKey;
+    use dgate_model::resource::PLUGIN_RECORDS;
 
     #[test]
     fn a_record_opens_only_in_its_place_and_its_state() {

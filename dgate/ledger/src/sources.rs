@@ -2,7 +2,7 @@
 
 use super::record::Record;
 use super::{LedgerError, Unreadable, layout};
-use crate::store::{Batch, Store};
+use dgate_store::{Batch, Store};
 use serde_json::Value as Json;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;

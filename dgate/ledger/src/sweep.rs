@@ -7,7 +7,7 @@ use super::record::{DocumentRecord, millis};
 use super::removal::{self, Portion};
 use super::writes::Written;
 use super::{Ledger, LedgerError, layout};
-use crate::store::Batch;
+use dgate_store::Batch;
 use time::OffsetDateTime;
 
 /// Maximum number of expired documents that each commit deletes.

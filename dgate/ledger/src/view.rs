@@ -4,8 +4,8 @@
 //! those records back. If they take too much memory, writers wait until the view is closed.
 
 use super::pages::{Page, Records};
-use crate::ledger::layout;
-use crate::store::{Batch, DiskStatus, Store, StoreError, Visit};
+use crate::layout;
+use dgate_store::{Batch, DiskStatus, Store, StoreError, Visit};
 use parking_lot::{Condvar, Mutex};
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -154,10 +154,10 @@ impl Drop for View<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Node;
-    use crate::ledger::{ChangeSet, Codec, Ledger, Options};
-    use crate::resource::{Document, Key, Kind, Spec};
-    use crate::store::MemoryStore;
+    use crate::{ChangeSet, Codec, Ledger, Options};
+    use dgate_model::config::Node;
+    use dgate_model::resource::{Document, Key, Kind, Spec};
+    use dgate_store::MemoryStore;
     use serde_json::json;
 
     #[test]

@@ -7,7 +7,7 @@ type Output = Box<dyn Any + Send>;
 
 /// Like tokio's `spawn_blocking`, but all callers share one type of task. tokio compiles its whole task machinery for
 /// each closure, which slows down the build.
-pub(crate) fn spawn_blocking<T: Send + 'static>(
+pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = Result<T, JoinError>> + Send {
     let task = spawn(Box::new(|| Box::new(work())));

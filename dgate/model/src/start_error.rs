@@ -1,8 +1,6 @@
 //! The error of building and starting a gateway.
 
 use crate::config::ConfigError;
-use crate::control::Rejection;
-use std::path::Path;
 
 /// Why a gateway does not start. The message has one line per error.
 #[derive(thiserror::Error)]
@@ -35,12 +33,9 @@ impl std::fmt::Debug for StartError {
 }
 
 impl StartError {
-    pub(crate) fn io(what: impl Into<String>) -> impl FnOnce(std::io::Error) -> Self {
+    /// For `map_err`: the action `what` has failed.
+    pub fn io(what: impl Into<String>) -> impl FnOnce(std::io::Error) -> Self {
         let what = what.into();
         move |source| Self::Io { what, source }
-    }
-
-    pub(crate) fn refused(rejection: Rejection, source: Option<&Path>) -> Self {
-        Self::Config(ConfigError::invalid(source, rejection.into_diagnostics()))
     }
 }

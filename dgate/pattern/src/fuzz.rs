@@ -2,11 +2,11 @@
 
 use super::path::{decode, decode_query, has_dot_segments, is_plain, normalize};
 use super::reading::{climbs, is_ambiguous, literal, others, read, with_normal_start};
-use crate::fuzz::FuzzTarget;
 use dgate_core::Target;
+use dgate_core::fuzz::FuzzTarget;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
-pub(crate) const TARGET: FuzzTarget = FuzzTarget {
+pub const TARGET: FuzzTarget = FuzzTarget {
     name: "paths",
     check,
     seeds: &[

@@ -11,13 +11,13 @@ use super::matcher::{self, PatternError};
 #[derive(Debug, Clone)]
 pub struct DomainPattern {
     /// The pattern in lower case. A regex is unchanged.
-    pub(crate) text: String,
-    pub(crate) kind: Kind,
+    pub text: String,
+    pub kind: Kind,
 }
 
 /// The kinds of patterns in order of precedence.
 #[derive(Debug, Clone)]
-pub(crate) enum Kind {
+pub enum Kind {
     Exact,
     /// The literal text, and whether there is a wildcard before and after it.
     Wildcard {
@@ -90,7 +90,7 @@ impl DomainPattern {
     }
 
     /// Whether a certificate can name it: `example.com`, `*.example.com` or an IP address.
-    pub(crate) fn is_certificate_name(&self) -> bool {
+    pub fn is_certificate_name(&self) -> bool {
         let name = self.text.strip_prefix("*.").unwrap_or(&self.text);
         let is_label = |label: &str| {
             (1..=63).contains(&label.len())
@@ -102,7 +102,7 @@ impl DomainPattern {
             || self.text.len() <= 253 && name.split('.').all(is_label)
     }
 
-    pub(crate) fn takes(&self, host: &str) -> bool {
+    pub fn takes(&self, host: &str) -> bool {
         match &self.kind {
             Kind::Exact => self.text == host,
             Kind::Wildcard {
@@ -118,7 +118,7 @@ impl DomainPattern {
         }
     }
 
-    pub(crate) fn rank(&self) -> (u8, Reverse<usize>) {
+    pub fn rank(&self) -> (u8, Reverse<usize>) {
         let kind = match self.kind {
             Kind::Exact => 0,
             Kind::Wildcard { .. } => 1,
@@ -129,7 +129,7 @@ impl DomainPattern {
 }
 
 /// Removes the port, brackets and the trailing dot of a host, and converts it to lower case.
-pub(crate) fn plain(host: &str) -> Cow<'_, str> {
+pub fn plain(host: &str) -> Cow<'_, str> {
     let host = match host.strip_prefix('[') {
         Some(rest) => rest.split(']').next().unwrap_or(rest),
         // With more than one colon, this is an IPv6 address without brackets and port.

@@ -53,7 +53,7 @@ pub fn normalize(path: &str) -> Cow<'_, str> {
 }
 
 /// Whether all servers interpret a path in the same way: it is normalized, and contains neither escapes nor `;`.
-pub(crate) fn is_plain(path: &str) -> bool {
+pub fn is_plain(path: &str) -> bool {
     let mut before = b'/';
     for &byte in path.as_bytes() {
         if !PLAIN[byte as usize] || byte == b';' || (byte == b'.' && before == b'/') {
@@ -79,7 +79,7 @@ pub fn decode(segment: &str) -> Cow<'_, str> {
 }
 
 /// The part of the path `sent` that has become `part` of `normal`. It has no dot segments.
-pub(crate) fn as_sent<'s>(sent: &'s str, normal: &str, part: &str) -> Option<&'s str> {
+pub fn as_sent<'s>(sent: &'s str, normal: &str, part: &str) -> Option<&'s str> {
     let start = part.as_ptr().addr().checked_sub(normal.as_ptr().addr())?;
     let (mut at, mut normal_at) = (0, 0);
     let [start, end] = [start, start + part.len()].map(|goal| {

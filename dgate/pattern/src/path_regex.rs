@@ -12,7 +12,7 @@ use super::path::escape;
 
 /// A compiled regex. Two are equal if their texts are.
 #[derive(Debug, Clone)]
-pub(crate) struct PathRegex {
+pub struct PathRegex {
     regex: Regex,
     /// The numbers of the groups that are parameters. Without any, the whole subject is one.
     groups: Vec<usize>,
@@ -68,7 +68,7 @@ impl PathRegex {
     }
 
     /// Compiles several into one automaton. `None` if that would be too large.
-    pub(crate) fn set<'r>(all: impl Iterator<Item = &'r Self>) -> Option<RegexSet> {
+    pub fn set<'r>(all: impl Iterator<Item = &'r Self>) -> Option<RegexSet> {
         let mut builder = RegexSetBuilder::new(all.map(Self::as_str));
         builder
             .unicode(false)
@@ -77,7 +77,7 @@ impl PathRegex {
             .ok()
     }
 
-    pub(crate) fn as_str(&self) -> &str {
+    pub fn as_str(&self) -> &str {
         self.regex.as_str()
     }
 
@@ -86,19 +86,16 @@ impl PathRegex {
         self.regex.capture_names().flatten()
     }
 
-    pub(crate) fn has_groups(&self) -> bool {
+    pub fn has_groups(&self) -> bool {
         !self.groups.is_empty()
     }
 
-    pub(crate) fn is_match(&self, subject: &Subject<'_>) -> bool {
+    pub fn is_match(&self, subject: &Subject<'_>) -> bool {
         self.regex.is_match(&subject.bytes)
     }
 
     /// The values of the parameters, still encoded. That of a group which took no part is empty.
-    pub(crate) fn capture<'p>(
-        &self,
-        subject: &Subject<'p>,
-    ) -> Option<impl Iterator<Item = &'p str>> {
+    pub fn capture<'p>(&self, subject: &Subject<'p>) -> Option<impl Iterator<Item = &'p str>> {
         let found = self.regex.captures(&subject.bytes)?;
         let at = |at: usize| subject.offsets.get(at).copied().unwrap_or(at);
         let value = move |group: &usize| {
@@ -115,15 +112,15 @@ impl PathRegex {
 }
 
 /// A normalized path, or a part of one, as a regex sees it.
-pub(crate) struct Subject<'p> {
+pub struct Subject<'p> {
     path: &'p str,
-    pub(crate) bytes: Cow<'p, [u8]>,
+    pub bytes: Cow<'p, [u8]>,
     /// The position in `path` of each byte and of the end. Empty if they are the same.
     offsets: Vec<usize>,
 }
 
 impl<'p> Subject<'p> {
-    pub(crate) fn of(path: &'p str) -> Self {
+    pub fn of(path: &'p str) -> Self {
         let mut subject = Self {
             path,
             bytes: path.as_bytes().into(),
@@ -200,7 +197,7 @@ fn compile(text: &str, column: usize) -> Result<Regex, PatternError> {
 }
 
 /// Whether the text of a path pattern has a regular expression.
-pub(crate) fn has_regex(pattern: &str) -> bool {
+pub fn has_regex(pattern: &str) -> bool {
     let mut parameters = pattern
         .split('{')
         .skip(1)

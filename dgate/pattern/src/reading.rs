@@ -16,31 +16,31 @@ use std::borrow::Cow;
 use super::path::{escape, is_dot_segment, normalize, push_normal};
 
 /// An encoded slash separates segments.
-pub(crate) const SLASH: u8 = 1;
+pub const SLASH: u8 = 1;
 /// A backslash separates segments, as on Windows.
 pub(crate) const BACKSLASH: u8 = 2;
 /// The text after a `;` does not belong to the segment, as in Java.
-pub(crate) const PARAMETERS: u8 = 4;
+pub const PARAMETERS: u8 = 4;
 /// Escapes are decoded twice.
 pub(crate) const TWICE: u8 = 8;
 /// The escape of a character that is also valid without one means that character.
-pub(crate) const RESERVED: u8 = 16;
+pub const RESERVED: u8 = 16;
 
 /// The characters for [`RESERVED`]: those of `pchar` (RFC 3986 §3.3) that normalizing does not decode, except `;`.
 const DELIMITERS: &str = "!$&'()*+,=:@";
 
 /// A possible interpretation of a path.
-pub(crate) struct Reading {
+pub struct Reading {
     /// The normalized path.
-    pub(crate) path: String,
+    pub path: String,
     /// Whether it contained dot segments.
-    pub(crate) dots: bool,
+    pub dots: bool,
     /// Whether the dot segments lead above the root or are [ambiguous](is_ambiguous).
-    pub(crate) lost: bool,
+    pub lost: bool,
 }
 
 /// The alternative readings of a path, each as a combination of the flags above.
-pub(crate) fn others(path: &str) -> impl Iterator<Item = u8> {
+pub fn others(path: &str) -> impl Iterator<Item = u8> {
     let once = undone(path);
     let mut all = if once.len() < path.len() { TWICE } else { 0 };
     for (at, byte) in once.bytes().enumerate() {
@@ -56,7 +56,7 @@ pub(crate) fn others(path: &str) -> impl Iterator<Item = u8> {
 }
 
 /// Interprets the path in one of its [alternative readings](others).
-pub(crate) fn read(path: &str, reading: u8) -> Reading {
+pub fn read(path: &str, reading: u8) -> Reading {
     let path = match reading & TWICE {
         0 => Cow::Borrowed(path),
         _ => undone(path),
@@ -95,7 +95,7 @@ pub(crate) fn read(path: &str, reading: u8) -> Reading {
 
 /// Whether servers interpret the dot segments of a path differently. This concerns `..` after a double slash, which
 /// removes either the empty segment or the one before it, and `..;`, which is either a name or `..`.
-pub(crate) fn is_ambiguous(path: &str) -> bool {
+pub fn is_ambiguous(path: &str) -> bool {
     // Two encoded dots have six bytes.
     let hidden = |segment: &str| {
         let ends = |at: usize| {
@@ -113,7 +113,7 @@ pub(crate) fn is_ambiguous(path: &str) -> bool {
 }
 
 /// Whether dot segments lead above the root.
-pub(crate) fn climbs(path: &str) -> bool {
+pub fn climbs(path: &str) -> bool {
     let mut depth = 0_usize;
     for segment in path.split('/').filter(|segment| !segment.is_empty()) {
         match (is_dot_segment(segment), segment.len()) {
@@ -129,7 +129,7 @@ pub(crate) fn climbs(path: &str) -> bool {
 
 /// Normalizes a path whose dot segments are ordinary names, as in keys of S3. Dot segments at the start are removed,
 /// because no name starts with them.
-pub(crate) fn literal(path: &str) -> String {
+pub fn literal(path: &str) -> String {
     let mut segments = path.split('/').filter(|segment| !segment.is_empty());
     let mut out = String::with_capacity(path.len());
     let first = segments.by_ref().find(|segment| !is_dot_segment(segment));
@@ -144,7 +144,7 @@ pub(crate) fn literal(path: &str) -> String {
 }
 
 /// Normalizes the first segments of a path, and merges repeated slashes between them. The rest is unchanged.
-pub(crate) fn with_normal_start(path: &str, segments: usize) -> Cow<'_, str> {
+pub fn with_normal_start(path: &str, segments: usize) -> Cow<'_, str> {
     let mut out = String::new();
     let mut left = path;
     for _ in 0..segments {

@@ -2,15 +2,12 @@
 //!
 //! The rest is for upstreams, health checks, storage and the Admin API, which must also work while the proxy is full.
 
-#[cfg(feature = "cli")]
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// The highest soft limit that the gateway sets. Containers often have a hard limit of 2³⁰, and child processes such as
 /// `dns_hook` inherit the limit. Some of them close every possible descriptor, which then takes minutes.
-#[cfg(feature = "cli")]
 const HIGHEST: u64 = 1 << 20;
 /// `OPEN_MAX` of macOS, which may reject a higher limit although its hard limit is "unlimited".
-#[cfg(feature = "cli")]
 const OPEN_MAX: u64 = 10_240;
 /// Descriptors of the process itself: standard streams, storage, the Admin API and its clients.
 const OF_PROCESS: usize = 32;
@@ -20,13 +17,11 @@ const OF_WORKER: usize = 8;
 const PAIRED: usize = 4096;
 
 /// Whether the gateway manages the descriptors of the process. A program that embeds it may do that itself.
-#[cfg(feature = "cli")]
 static MANAGED: AtomicBool = AtomicBool::new(false);
 
 /// Raises the soft limit of open files to the hard one, and makes listeners keep to their shares. Call it before they
 /// start.
-#[cfg(feature = "cli")]
-pub(crate) fn raise_descriptor_limit() {
+pub fn raise_descriptor_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
     MANAGED.store(true, Relaxed);
@@ -46,16 +41,9 @@ pub(crate) fn raise_descriptor_limit() {
 }
 
 /// The soft limit, if there is one and the gateway manages it.
-#[cfg(feature = "cli")]
 fn limit() -> Option<usize> {
     let soft = rustix::process::getrlimit(rustix::process::Resource::Nofile).current?;
     usize::try_from(soft).ok().filter(|_| MANAGED.load(Relaxed))
-}
-
-/// A program without the command line manages its descriptors itself.
-#[cfg(not(feature = "cli"))]
-fn limit() -> Option<usize> {
-    None
 }
 
 /// The number of client connections that the current limit allows.
@@ -64,8 +52,7 @@ pub(super) fn for_clients(workers: usize) -> Option<usize> {
 }
 
 /// The number of connections to `admin.status_listen` that the current limit allows.
-#[cfg(feature = "cli")]
-pub(crate) fn status_connections() -> Option<usize> {
+pub fn status_connections() -> Option<usize> {
     limit().map(|limit| (limit / 16).max(32))
 }
 

@@ -97,7 +97,7 @@ impl Drain {
     }
 
     /// Makes HTTP/1 connections end after their next response.
-    pub(crate) fn announce(&self) {
+    pub fn announce(&self) {
         self.inner.raise(Level::Leaving);
     }
 
@@ -160,7 +160,7 @@ impl Drain {
 
 impl super::Server {
     /// The switch of this server, with which another task can end its shutdown early.
-    pub(crate) fn drain(&self) -> Drain {
+    pub fn drain(&self) -> Drain {
         self.drain.clone()
     }
 }

@@ -9,9 +9,9 @@ use super::handler::Handler;
 use super::info::{ConnInfo, ConnLimits};
 use super::upload::Upload;
 use super::wire::Transport;
-use crate::fuzz::{FuzzTarget, cuts, find};
 use axum_core::body::Body;
 use bytes::Bytes;
+use dgate_core::fuzz::{FuzzTarget, cuts, find};
 use http::{HeaderMap, Method, Request, Response, StatusCode, Version};
 use http_body_util::BodyExt;
 use hyper_util::rt::TokioIo;
@@ -29,7 +29,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Runtime};
 
-pub(crate) const TARGET: FuzzTarget = FuzzTarget {
+pub const TARGET: FuzzTarget = FuzzTarget {
     name: "requests",
     check,
     seeds: &[

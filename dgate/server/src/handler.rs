@@ -35,6 +35,6 @@ pub trait Handler: Clone + Send + Sync + 'static {
     /// The maximum number of concurrent requests on a new HTTP/2 connection.
     #[doc(hidden)]
     fn max_http2_streams(&self) -> u32 {
-        crate::config::LimitsConfig::MAX_HTTP2_STREAMS
+        dgate_model::config::LimitsConfig::MAX_HTTP2_STREAMS
     }
 }

@@ -3,8 +3,8 @@
 use super::acceptor::{Address, Permit};
 use super::protocol::Expect;
 use super::state::ConnState;
-use crate::snapshot::certificates::ClientAuth;
 use dgate_core::exchange::{Belongings, ClientCert, ClientTls, Link};
+use dgate_model::tls::ClientAuth;
 use http::header::COOKIE;
 use http::{HeaderMap, HeaderValue, Request, StatusCode};
 use std::fmt;
@@ -45,7 +45,7 @@ pub struct TlsInfo {
     /// The domain settings that requested a client certificate in the handshake.
     pub client_auth: Option<Arc<ClientAuth>>,
     /// Whether the port of the connection serves HTTP/3.
-    pub(crate) http3: bool,
+    pub http3: bool,
 }
 
 /// The limits of a connection. They are read when it is accepted.

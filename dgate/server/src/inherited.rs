@@ -7,7 +7,7 @@ use std::io;
 use std::net::{SocketAddr, UdpSocket};
 
 /// Inherited listeners that are not in use yet.
-pub(crate) struct Inherited {
+pub struct Inherited {
     listeners: Vec<(Address, Socket)>,
     /// For HTTP/3.
     udp: Vec<(SocketAddr, UdpSocket)>,
@@ -15,7 +15,7 @@ pub(crate) struct Inherited {
 
 impl Inherited {
     /// No listeners.
-    pub(crate) fn none() -> Self {
+    pub fn none() -> Self {
         Self {
             listeners: Vec::new(),
             udp: Vec::new(),
@@ -23,7 +23,7 @@ impl Inherited {
     }
 
     /// The listeners that the environment passes to this process. Sockets of other types are ignored.
-    pub(crate) fn of_process() -> Self {
+    pub fn of_process() -> Self {
         let mut given = listenfd::ListenFd::from_env();
         let udp = (0..given.len()).filter_map(|at| {
             let socket = given.take_udp_socket(at).ok()??;
@@ -47,7 +47,7 @@ impl Inherited {
     }
 
     /// Takes the listener for an address. A unix socket keeps its permissions.
-    pub(crate) fn take(&mut self, address: &Address) -> Option<io::Result<Listener>> {
+    pub fn take(&mut self, address: &Address) -> Option<io::Result<Listener>> {
         let file = |address: &Address| address.path()?.canonicalize().ok();
         let at = self.listeners.iter().position(|(known, _)| {
             known == address || file(known).is_some_and(|known| Some(known) == file(address))
@@ -66,12 +66,12 @@ impl Inherited {
     }
 
     /// The addresses of unused UDP sockets.
-    pub(crate) fn unused_udp(&self) -> impl Iterator<Item = SocketAddr> {
+    pub fn unused_udp(&self) -> impl Iterator<Item = SocketAddr> {
         self.udp.iter().map(|(address, _)| *address)
     }
 
     /// The addresses of unused listeners.
-    pub(crate) fn unused(&self) -> impl Iterator<Item = &Address> {
+    pub fn unused(&self) -> impl Iterator<Item = &Address> {
         self.listeners.iter().map(|(address, _)| address)
     }
 }

@@ -1,10 +1,18 @@
 //! Listeners, protocols and workers: `acceptor` accepts a connection, `conn` serves its protocol, and a [`Handler`]
 //! answers its requests.
 //!
+//! This is an inner crate of `dgate`, and no public API. It may use `dgate-core` and `dgate-model`. It knows no routes:
+//! a `Host` provides handlers, limits and certificates.
+//!
 //! Each worker is a thread with its own runtime, listening socket (`SO_REUSEPORT`) and upstream connections, so that all
 //! work for a connection stays on its core. One multi-threaded runtime needs a quarter more CPU per request.
 
-pub(crate) mod acceptor;
+#![allow(
+    missing_docs,
+    reason = "the API check requires them for what `dgate` exports"
+)]
+
+pub mod acceptor;
 mod ahead;
 mod call;
 mod conn;
@@ -13,7 +21,7 @@ mod descriptors;
 mod direct;
 mod drain;
 #[cfg(any(test, dgate_fuzz))]
-pub(crate) mod fuzz;
+pub mod fuzz;
 mod handler;
 mod http2;
 #[cfg(feature = "http3")]
@@ -38,33 +46,36 @@ mod upload;
 mod watchdog;
 mod wire;
 
-#[cfg(feature = "cli")]
-pub(crate) use descriptors::{raise_descriptor_limit, status_connections};
+pub use descriptors::{raise_descriptor_limit, status_connections};
 pub use drain::{Drain, Guard};
 pub use handler::Handler;
-pub(crate) use http2::WebSocketHandshake;
+pub use http2::WebSocketHandshake;
 pub use info::{ConnInfo, ConnLimits, TlsInfo, check_limits};
-#[cfg(feature = "admin")]
-pub(crate) use scrape::publish_metrics;
+pub use scrape::publish_metrics;
 #[cfg(feature = "tls")]
 pub use tls::TlsKeys;
 #[cfg(feature = "tls")]
-pub(crate) use tls::{DefaultCertificate, Tls};
+pub use tls::{DefaultCertificate, Tls};
 pub use upload::Upload;
 
-#[cfg(feature = "tls")]
-use crate::snapshot::certificates::{Handshake, Served};
 use acceptor::{Accepted, Address, Bounds, Listener, SocketFile};
 use dgate_core::batch::{self, BatchedStream};
 use dgate_core::upstream;
+use dgate_model::StartError;
+use dgate_model::config::ListenAddr;
+#[cfg(feature = "tls")]
+use dgate_model::tls::{Handshake, Served};
 use drain::Level;
-pub(crate) use inherited::Inherited;
+pub use inherited::Inherited;
 use std::io;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 use watchdog::{Watchdog, Workers};
+
+const LOG_TARGET: &str = "dgate::server";
 
 /// A listening gateway. Dropping it ends its workers immediately. Use [`Server::shutdown`] to let them finish.
 pub struct Server {
@@ -73,10 +84,8 @@ pub struct Server {
     addresses: Vec<SocketAddr>,
     bound: Vec<Address>,
     /// Whether each of them has TLS.
-    #[cfg(feature = "admin")]
     secure: Vec<bool>,
     /// Whether each of them has HTTP/3.
-    #[cfg(feature = "admin")]
     http3: Vec<bool>,
     /// The files of the unix sockets that this server has created.
     files: Vec<SocketFile>,
@@ -88,10 +97,12 @@ pub struct Server {
 }
 
 /// What a server serves.
-pub(crate) trait Host: Clone + Send + Sync + 'static {
+pub trait Host: Clone + Send + Sync + 'static {
     /// Answers requests.
     type Handler: Handler;
 
+    /// Prepares the current thread, which becomes a worker.
+    fn enter_worker(&self) {}
     /// The handler for one listener of one worker.
     fn handler(&self, drain: Drain) -> Self::Handler;
     /// The limits of a new connection.
@@ -116,14 +127,26 @@ pub(crate) trait Host: Clone + Send + Sync + 'static {
 
 /// An address and its protocol.
 #[derive(Clone)]
-pub(crate) struct Listen {
-    pub(crate) address: Address,
+pub struct Listen {
+    pub address: Address,
     #[cfg(feature = "tls")]
-    pub(crate) tls: Option<Tls>,
+    pub tls: Option<Tls>,
 }
 
-#[cfg(feature = "admin")]
 impl Listen {
+    /// A listener for plain HTTP.
+    pub fn parse(text: &str) -> Result<Self, StartError> {
+        let address = ListenAddr::with_sockets(text).map_err(|e| StartError::Io {
+            what: format!("listen on {text}"),
+            source: std::io::Error::new(std::io::ErrorKind::InvalidInput, e.to_string()),
+        })?;
+        Ok(Self {
+            address: Address::of(address, Path::new(""), None),
+            #[cfg(feature = "tls")]
+            tls: None,
+        })
+    }
+
     fn has_tls(&self) -> bool {
         #[cfg(feature = "tls")]
         return self.tls.is_some();
@@ -180,7 +203,7 @@ impl Listen {
 
 impl Server {
     /// Listens, but does not answer before [`Self::release`]: clients can connect and wait.
-    pub(crate) fn open(
+    pub fn open(
         host: &impl Host,
         listen: Vec<Listen>,
         workers: usize,
@@ -199,9 +222,7 @@ impl Server {
         let mut ports = Vec::new();
         let mut sockets: Vec<Vec<_>> = (0..workers).map(|_| Vec::new()).collect();
         let wanted: Vec<_> = listen.iter().map(|one| one.address.socket_addr()).collect();
-        #[cfg(feature = "admin")]
         let secure = listen.iter().map(Listen::has_tls).collect();
-        #[cfg(feature = "admin")]
         let http3 = listen.iter().map(Listen::has_http3).collect();
         for one in listen {
             let only_v6 = beside_v4(one.address.socket_addr(), &wanted);
@@ -254,9 +275,7 @@ impl Server {
             bounds,
             addresses: addresses.iter().map(Address::socket_addr).collect(),
             bound: addresses,
-            #[cfg(feature = "admin")]
             secure,
-            #[cfg(feature = "admin")]
             http3,
             files,
             workers: threads,
@@ -267,7 +286,7 @@ impl Server {
     }
 
     /// Begins to answer.
-    pub(crate) fn release(&self) {
+    pub fn release(&self) {
         self.bounds.release();
     }
 
@@ -277,19 +296,17 @@ impl Server {
     }
 
     /// Like [`Self::addresses`], with the paths of unix sockets.
-    pub(crate) fn bound(&self) -> &[Address] {
+    pub fn bound(&self) -> &[Address] {
         &self.bound
     }
 
     /// Each of [`Self::bound`], and whether it has TLS.
-    #[cfg(feature = "admin")]
-    pub(crate) fn listeners(&self) -> impl Iterator<Item = (&Address, bool)> {
+    pub fn listeners(&self) -> impl Iterator<Item = (&Address, bool)> {
         self.bound.iter().zip(self.secure.iter().copied())
     }
 
     /// Those of [`Self::bound`] that have HTTP/3.
-    #[cfg(feature = "admin")]
-    pub(crate) fn with_http3(&self) -> impl Iterator<Item = &Address> {
+    pub fn with_http3(&self) -> impl Iterator<Item = &Address> {
         let all = self.bound.iter().zip(&self.http3);
         all.filter_map(|(address, http3)| http3.then_some(address))
     }
@@ -300,7 +317,7 @@ impl Server {
     }
 
     /// Applies new connection limits after a reload. Open connections keep their limits.
-    pub(crate) fn reload(&self, host: &impl Host) {
+    pub fn reload(&self, host: &impl Host) {
         let (max, per_ip) = host.max_connections();
         self.bounds.set(max, per_ip);
         let share = descriptors::for_clients(self.workers.len());
@@ -324,6 +341,7 @@ impl Server {
             .is_err()
         {
             tracing::warn!(
+                target: LOG_TARGET,
                 connections = self.drain.open(),
                 ?limit,
                 "closing unfinished connections"
@@ -331,7 +349,7 @@ impl Server {
             self.drain.force();
         }
         let workers = std::mem::take(&mut self.workers);
-        let _ = crate::blocking::spawn_blocking(move || {
+        let _ = dgate_model::blocking::spawn_blocking(move || {
             workers.into_iter().for_each(|w| drop(w.join()))
         })
         .await;
@@ -352,7 +370,7 @@ fn beside_v4(address: SocketAddr, all: &[SocketAddr]) -> bool {
 }
 
 /// The number of workers. 0 means one per core.
-pub(crate) fn worker_count(workers: usize) -> usize {
+pub fn worker_count(workers: usize) -> usize {
     match workers {
         0 => std::thread::available_parallelism().map_or(1, Into::into),
         n => n,
@@ -378,15 +396,14 @@ impl<H: Host> Worker<H> {
         upstream::enter_worker(self.index);
         let drain = self.drain.clone();
         dgate_core::layer::trace::shutdown::enter_worker(move || drain.level() == Level::Forced);
-        #[cfg(feature = "js")]
-        crate::js::enter_worker();
+        self.host.enter_worker();
         let runtime = match tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
         {
             Ok(runtime) => runtime,
             Err(error) => {
-                tracing::error!(%error, worker = self.index, "cannot start a worker");
+                tracing::error!(target: LOG_TARGET, %error, worker = self.index, "cannot start a worker");
                 return;
             }
         };

@@ -16,8 +16,7 @@ pub(super) fn include(bounds: &Arc<Bounds>, workers: &Arc<Workers>) {
 }
 
 /// Sets the metrics.
-#[cfg_attr(not(feature = "admin"), allow(dead_code))]
-pub(crate) fn publish_metrics() {
+pub fn publish_metrics() {
     report::publish();
     let (mut open, mut limit) = (0, 0.0);
     for (bounds, workers) in SERVERS.lock().iter() {

@@ -11,6 +11,8 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 use tokio::runtime::RuntimeMetrics;
 
+const LOG_TARGET: &str = "dgate::server::watchdog";
+
 /// A worker stands still if it has not looked for I/O for this long.
 const STALL: Duration = Duration::from_secs(1);
 /// The time between two samples while all workers sleep.
@@ -121,7 +123,7 @@ impl Worker {
         if (turns, finished) != (self.turns, self.finished) {
             if std::mem::take(&mut self.is_stalled) {
                 let stalled_ms = finished.saturating_sub(self.finished).as_millis() as u64;
-                tracing::warn!(worker = self.index, stalled_ms, "a worker runs again");
+                tracing::warn!(target: LOG_TARGET, worker = self.index, stalled_ms, "a worker runs again");
             }
             (self.turns, self.finished, self.since) = (turns, finished, now);
         }
@@ -136,6 +138,7 @@ impl Worker {
         if running >= STALL && !std::mem::replace(&mut self.is_stalled, true) {
             self.stalls += 1;
             tracing::warn!(
+                target: LOG_TARGET,
                 worker = self.index,
                 hint = "look for a plugin or module that blocks, and for a lack of CPU or memory",
                 "a worker stands still: its connections wait"

@@ -10,12 +10,13 @@
 //!
 //! Most paths are [plain](path::is_plain) and need no check.
 
+use super::CompiledRoute;
 use super::router::Match;
 use super::table::{Lookup, Table};
-use super::{CompiledRoute, path};
-use crate::resource::pattern::reading::{self, SLASH};
-use crate::resource::{Spec, Stored};
 use dgate_core::{Error, ErrorKind};
+use dgate_model::resource::{Spec, Stored};
+use dgate_pattern::path;
+use dgate_pattern::reading::{self, SLASH};
 use std::sync::Arc;
 
 /// The resources whose plugins and modules protect a route: the route and its service. Those of the namespace apply to
@@ -40,7 +41,7 @@ impl Guards {
         self.plugins().all(|p| other.plugins().any(|q| p == q)) && route.modules.iter().all(known)
     }
 
-    fn plugins(&self) -> impl Iterator<Item = &crate::config::PluginUse> {
+    fn plugins(&self) -> impl Iterator<Item = &dgate_model::config::PluginUse> {
         let both = [Some(&self.route), self.service.as_ref()];
         both.into_iter().flatten().flat_map(|s| match &s.spec {
             Spec::Route(route) => &*route.plugins,

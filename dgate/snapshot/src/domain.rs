@@ -15,8 +15,8 @@
 
 use std::collections::HashMap;
 
-pub use crate::resource::pattern::host::DomainPattern;
-use crate::resource::pattern::host::{Kind, plain};
+pub use dgate_pattern::host::DomainPattern;
+use dgate_pattern::host::{Kind, plain};
 
 /// All domain patterns of a snapshot.
 ///

@@ -3,11 +3,11 @@
 //! Only an axum `Router` can create the last two. Each route therefore has a router with its one pattern, which gets a
 //! path made of the parameters that DGate has found. The real path might not match there, because DGate normalizes it.
 
-use crate::resource::pattern::route::{Pattern, Rest, Segment};
 use axum::Router;
 use axum::extract::{ConnectInfo, OriginalUri};
 use dgate_core::exchange::Extractors;
 use dgate_core::{Body, Exchange, Request};
+use dgate_pattern::route::{Pattern, Rest, Segment};
 use futures_util::FutureExt;
 use http::Extensions;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -19,7 +19,7 @@ use tower_service::Service;
 const MAX_PARAMETERS: usize = 25;
 
 /// Adds the address of the peer, as `axum::serve` does.
-pub(crate) fn add_connect_info(ctx: &Exchange, req: &mut Request) {
+pub fn add_connect_info(ctx: &Exchange, req: &mut Request) {
     if let Some(peer) = ctx.client().peer
         && req.extensions().get::<ConnectInfo<SocketAddr>>().is_none()
     {

@@ -1,26 +1,31 @@
 //! The compiled configuration. A [`Snapshot`] is immutable, and each request loads the current one once.
 //! Nothing in this module writes to the storage, and the router never waits. The first request of a route after a change
 //! of the consumers takes a short lock of its namespace.
+//!
+//! This is an inner crate of `dgate`, and no public API. It may use `dgate-core`, `dgate-pattern`, `dgate-model`,
+//! `dgate-api` and `dgate-js`.
+
+#![allow(
+    missing_docs,
+    reason = "the API check requires them for what `dgate` exports"
+)]
 
 mod ambiguity;
 pub mod certificates;
 mod compile;
 mod consumers;
 pub mod domain;
-#[cfg(feature = "admin")]
-pub(crate) mod explain;
-pub(crate) mod extractors;
+pub mod explain;
+pub mod extractors;
 pub mod router;
-pub(crate) mod split;
+pub mod split;
 mod stack;
 mod table;
 
-pub use crate::resource::pattern::{matcher, path};
-pub use compile::{Compiler, Globals, Problem, ProblemKind, Warning};
-pub(crate) use compile::{Matching, Unfit};
+pub use compile::{Compiler, Globals};
+pub use compile::{Matching, Unfit};
+use dgate_pattern::path;
 
-use crate::resource::TrailingSlash;
-use crate::resource::pattern::reading;
 use ambiguity::{Dots, Guards};
 use arc_swap::ArcSwap;
 use certificates::Access;
@@ -32,6 +37,9 @@ use dgate_core::placeholder::spell_parameter;
 use dgate_core::plugin::Plugged;
 use dgate_core::rate::Rate;
 use dgate_core::{Error, ErrorKind, Exchange, Pipeline, Request};
+use dgate_model::problem::Warning;
+use dgate_model::resource::TrailingSlash;
+use dgate_pattern::reading;
 use http::{HeaderValue, Method, Uri, header};
 use router::Methods;
 use split::Split;
@@ -41,12 +49,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use table::Table;
 
+const LOG_TARGET: &str = "dgate::snapshot";
+
 /// The compiled configuration of one revision, in which requests find their routes. The default has no routes.
 #[derive(Default)]
 pub struct Snapshot {
     revision: u64,
     /// The name in `Via`, for explanations.
-    #[cfg(feature = "admin")]
     via: Option<dgate_core::upstream::Via>,
     domains: Arc<Domains>,
     /// One for each pattern of a domain.
@@ -58,9 +67,9 @@ pub struct Snapshot {
     kept_of_candidates: BTreeMap<u64, compile::Kept>,
     /// The candidates of rollouts, sorted by the address of their live table.
     splits: Vec<Arc<Split>>,
-    pub(crate) shadows: split::shadow::Shadows,
+    pub shadows: split::shadow::Shadows,
     /// The rollouts whose candidates cannot serve requests, by id.
-    pub(crate) unfit: BTreeMap<u64, Unfit>,
+    pub unfit: BTreeMap<u64, Unfit>,
 }
 
 /// The namespace of a host, with the access rules of its domain.
@@ -70,7 +79,6 @@ pub struct Site {
     #[cfg(feature = "tls")]
     tls: Option<Arc<certificates::DomainTls>>,
     /// `None` for the hosts without a domain.
-    #[cfg_attr(not(feature = "admin"), allow(dead_code, reason = "for explanations"))]
     domain: Option<Arc<MatchedDomain>>,
 }
 
@@ -85,12 +93,12 @@ pub struct Route {
 }
 
 /// A [`Route`] with the parts that only the gateway needs.
-pub(crate) struct CompiledRoute {
+pub struct CompiledRoute {
     /// Without the consumers. Requests get [`Site::info_of`].
-    pub(crate) info: Arc<RouteInfo>,
+    pub info: Arc<RouteInfo>,
     /// Present if a plugin of the route needs the consumers.
     latest: Option<Arc<LatestInfo>>,
-    pub(crate) pipeline: Pipeline,
+    pub pipeline: Pipeline,
     pub(crate) max_body: Option<u64>,
     /// Created when a program asks for it.
     public: OnceLock<Arc<Route>>,
@@ -176,14 +184,14 @@ pub enum Routed {
 }
 
 /// [`Routed`] with a [`CompiledRoute`].
-pub(crate) enum Resolved {
+pub enum Resolved {
     Route(Arc<CompiledRoute>, Params),
     MethodNotAllowed(Methods),
     NotFound,
 }
 
 /// The error for [`Resolved::MethodNotAllowed`].
-pub(crate) fn wrong_method(methods: &Methods) -> Error {
+pub fn wrong_method(methods: &Methods) -> Error {
     let mut methods = methods.clone();
     if methods.contains(&Method::GET) {
         methods.insert(Method::HEAD);
@@ -198,7 +206,7 @@ pub(crate) fn wrong_method(methods: &Methods) -> Error {
 }
 
 /// The error for [`Resolved::NotFound`].
-pub(crate) fn no_route(req: &Request) -> Error {
+pub fn no_route(req: &Request) -> Error {
     let detail = format!("no route matches {} {}", req.method(), req.uri().path());
     Error::new(ErrorKind::NoRoute).with_detail(detail)
 }
@@ -215,25 +223,24 @@ impl Snapshot {
     }
 
     /// Whether neither this gateway nor a trusted proxy serves the target of `redirect_https`.
-    #[cfg(feature = "admin")]
-    pub(crate) fn lacks_https(&self) -> bool {
+    pub fn lacks_https(&self) -> bool {
         self.kept.lacks_https
     }
 
     /// Warnings about the candidate of a rollout, or else about the live version.
-    pub(crate) fn warnings_of(&self, rollout: Option<u64>) -> impl Iterator<Item = &Warning> {
+    pub fn warnings_of(&self, rollout: Option<u64>) -> impl Iterator<Item = &Warning> {
         self.kept_of(rollout).warnings()
     }
 
     /// The JSON pointer in its resource, for one of the [warnings](Self::warnings) that have a place.
-    pub(crate) fn pointer_of(&self, warning: &Warning) -> Option<&str> {
+    pub fn pointer_of(&self, warning: &Warning) -> Option<&str> {
         let mut all = self.kept.notices.iter();
         all.find(|(known, _)| std::ptr::eq(known, warning))
             .map(|(_, pointer)| &**pointer)
     }
 
     /// The modules without hooks on the routes of a rollout's candidate, or else of the live version.
-    pub(crate) fn hookless(&self, rollout: Option<u64>) -> &[compile::Hookless] {
+    pub fn hookless(&self, rollout: Option<u64>) -> &[compile::Hookless] {
         &self.kept_of(rollout).hookless
     }
 
@@ -244,12 +251,12 @@ impl Snapshot {
     }
 
     /// The candidates of all rollouts.
-    pub(crate) fn splits(&self) -> impl Iterator<Item = &Arc<Split>> {
+    pub fn splits(&self) -> impl Iterator<Item = &Arc<Split>> {
         self.splits.iter()
     }
 
     /// The candidate for a namespace, if it has a rollout.
-    pub(crate) fn split(&self, site: &Site) -> Option<&Arc<Split>> {
+    pub fn split(&self, site: &Site) -> Option<&Arc<Split>> {
         let live = |split: &Arc<Split>| Arc::as_ptr(&split.live);
         let at = self
             .splits
@@ -294,23 +301,23 @@ impl Site {
     }
 
     /// Responds to an error of a request without a route, through the plugins that cover errors.
-    pub(crate) fn refuse(&self, error: Error) -> Result<Pipeline, Error> {
+    pub fn refuse(&self, error: Error) -> Result<Pipeline, Error> {
         stack::refuse(&self.table.first, &self.table.outer, error)
     }
 
     /// What hooks and logs see of one of its routes.
     #[inline]
-    pub(crate) fn info_of(&self, route: &CompiledRoute) -> Arc<RouteInfo> {
+    pub fn info_of(&self, route: &CompiledRoute) -> Arc<RouteInfo> {
         self.table.info_of(route)
     }
 
     /// The name of its namespace.
-    pub(crate) fn namespace(&self) -> &Arc<str> {
+    pub fn namespace(&self) -> &Arc<str> {
         &self.table.namespace
     }
 
     /// Like [`refuse`](Self::refuse), but with the plugins of the request's route if it has one.
-    pub(crate) fn refuse_request(&self, error: Error, req: &Request) -> Result<Pipeline, Error> {
+    pub fn refuse_request(&self, error: Error, req: &Request) -> Result<Pipeline, Error> {
         match self.table.route_of(req) {
             Some(route) => route.refuse(error),
             None => self.refuse(error),
@@ -337,7 +344,7 @@ impl Site {
     ///
     /// # Errors
     /// The path is ambiguous, and one interpretation leads to a protected route.
-    pub(crate) fn resolve(&self, ctx: &Exchange, req: &mut Request) -> Result<Resolved, Error> {
+    pub fn resolve(&self, ctx: &Exchange, req: &mut Request) -> Result<Resolved, Error> {
         self.resolve_at(None, ctx, req)
     }
 
@@ -350,7 +357,6 @@ impl Site {
         let found = self.look(host, ctx, req);
         let (routed, seen) = found.inspect_err(|error| {
             static RATE: Rate = Rate::new(100);
-            #[cfg(feature = "admin")]
             if ctx.vars().get::<explain::Uncounted>().is_some() {
                 return;
             }
@@ -359,7 +365,9 @@ impl Site {
             };
             // At this level, since the client does not learn which other route is meant.
             let reason = error.cause_text().unwrap_or_default();
-            tracing::info!(
+            tracing::event!(
+                target: LOG_TARGET,
+                tracing::Level::INFO,
                 exchange.id = ctx.id(),
                 trace_id = ctx.trace(),
                 path = req.uri().path(),

@@ -1,13 +1,14 @@
 //! The routes of one namespace, with the rules for HEAD requests and CORS preflights.
 
 use super::consumers::ConsumerVersion;
-use super::matcher::Matchers;
 use super::router::{HostRouter, Match, Methods};
-use super::{CompiledRoute, path, stack};
-use crate::resource::SharedMap;
+use super::{CompiledRoute, stack};
 use dgate_core::Request;
 use dgate_core::exchange::RouteInfo;
 use dgate_core::plugin::Plugged;
+use dgate_model::resource::SharedMap;
+use dgate_pattern::matcher::Matchers;
+use dgate_pattern::path;
 use http::{HeaderMap, Method, header};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

@@ -1,28 +1,26 @@
 //! The command line. Data goes to stdout, everything else to stderr.
 
-#[cfg(feature = "js")]
-mod bundler;
 mod check;
-mod client;
 #[cfg(feature = "js")]
 mod dev;
-mod healthcheck;
-mod import;
 #[cfg(feature = "js")]
 mod module;
-mod output_form;
+#[cfg(feature = "cluster")]
+mod recover;
 mod reload;
 mod schema;
 mod serve;
 #[cfg(feature = "sled")]
 mod storage;
-mod translate;
-mod words;
 
-use crate::config::{self, ConfigError, Environment, LogFormat, Preview};
-use crate::gateway::StartError;
-use crate::start::{Builder, in_thread, logging};
+use crate::start::{Builder, in_thread};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueHint};
+use dgate_client::{
+    ConfigFile, Program, commands as client, complain, healthcheck, import, output_form,
+};
+use dgate_model::StartError;
+use dgate_model::config::{self, ConfigError, Environment, LogFormat, Preview};
+use dgate_telemetry::logging;
 use serde_json::json;
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -30,8 +28,7 @@ use std::process::ExitCode;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// Exit code of an invalid configuration (`EX_CONFIG` of sysexits.h).
-pub const INVALID: u8 = 78;
+pub use dgate_client::INVALID;
 
 /// A function-native API gateway.
 ///
@@ -123,14 +120,6 @@ enum Command {
     },
 }
 
-/// A configuration file, as an option of commands.
-#[derive(clap::Args)]
-struct ConfigFile {
-    /// Configuration file (YAML, JSON or TOML by its extension)
-    #[arg(short, long, value_name = "FILE", value_hint = ValueHint::FilePath)]
-    config: Option<PathBuf>,
-}
-
 /// Arguments of `dgate serve`.
 #[derive(clap::Args)]
 struct Serve {
@@ -178,6 +167,13 @@ impl Builder {
 pub fn run() -> ExitCode {
     run_with(Builder::default())
 }
+
+/// What the commands for a running gateway get from this crate.
+const PROGRAM: Program = Program {
+    built_in_plugins: crate::plugins::built_in,
+    #[cfg(feature = "cluster")]
+    recover: recover::run,
+};
 
 fn run_with(program: Builder) -> ExitCode {
     if let Some(code) = client::old_command::run() {
@@ -227,12 +223,12 @@ fn run_with(program: Builder) -> ExitCode {
         Command::Reload(reload) => reload.run(),
         Command::Schema(schema) => schema.run(&program),
         Command::Check(check) => check.run(&program),
-        Command::Import(import) => import.run(&program),
+        Command::Import(import) => import.run(&|file, text| check::errors(&program, file, text)),
         #[cfg(feature = "js")]
         Command::Module { command } => command.run(&program),
         #[cfg(feature = "js")]
         Command::Dev(dev) => dev.run(program.for_dev()),
-        Command::Client(command) => command.run(output_form::of(&arguments)),
+        Command::Client(command) => command.run(&PROGRAM, output_form::of(&arguments)),
         #[cfg(feature = "sled")]
         Command::Storage { command } => command.run(),
         Command::Healthcheck(healthcheck) => {
@@ -359,14 +355,6 @@ fn unbundled(error: &StartError) -> Option<&'static str> {
     of_files.any(|problem| is_import(&problem.diagnostic.detail)).then_some(
         "`dgate serve` does not bundle: for imports of files and packages, run `dgate module build FILE --out OUT`, and name OUT in `source_file`",
     )
-}
-
-/// Prints an error and a hint.
-fn complain(what: &str, hint: Option<&str>) {
-    eprintln!("dgate: {what}");
-    if let Some(hint) = hint {
-        eprintln!("hint: {hint}");
-    }
 }
 
 #[cfg(test)]

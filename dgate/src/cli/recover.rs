@@ -1,10 +1,11 @@
 //! `dgate cluster recover`: makes a stopped node a cluster of one, after it has said what may be lost.
 
-use crate::cli::client::{Failure, print};
-use crate::cli::{ConfigFile, refused};
-use crate::cluster::{Condition, Recovery};
-use crate::config::{self, Environment};
-use crate::gateway::open_storage;
+use crate::cli::refused;
+use crate::start::open_storage;
+use dgate_client::commands::Recover;
+use dgate_client::commands::{Failure, print};
+use dgate_cluster::{Condition, Recovery};
+use dgate_model::config::{self, Environment};
 use std::fmt::Write as _;
 use std::path::Path;
 use std::process::ExitCode;
@@ -15,70 +16,60 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 const UNCHANGED: &str = "nothing was changed";
 
-/// Arguments of `dgate cluster recover`.
-#[derive(clap::Args)]
-pub(in crate::cli) struct Recover {
-    #[command(flatten)]
-    file: ConfigFile,
-    /// Do not ask for confirmation
-    #[arg(short, long)]
-    yes: bool,
-}
-
 fn failure(cause: impl std::fmt::Display, hint: &str) -> Failure {
     Failure::new("cluster recover", cause, hint)
 }
 
-impl Recover {
-    pub(super) fn run(&self) -> Result<ExitCode, Failure> {
-        let environment = Environment::of_process();
-        let loaded = match config::load(self.file.config.as_deref(), &environment, Path::new("")) {
-            Ok(loaded) => loaded,
-            Err(error) => return Ok(refused(&error.into())),
-        };
-        let select = "use -c FILE to select the configuration of the surviving node";
-        let (Some(cluster), Some(mut storage)) = (loaded.config.cluster, loaded.config.storage)
-        else {
-            return Err(failure("this configuration has no `cluster`", select));
-        };
-        let (base, folder) = (&loaded.base_dir, loaded.base_dir.join(&storage.path));
-        // Opening the storage would create it.
-        if !folder
-            .read_dir()
-            .is_ok_and(|mut files| files.next().is_some())
-        {
-            return Err(failure(
-                format_args!("{} has no storage", folder.display()),
-                select,
-            ));
-        }
-        storage.lock_timeout = LOCK_TIMEOUT.into();
-        let ledger = open_storage(Some(&storage), base);
-        let ledger =
-            ledger.map_err(|e| failure(e, "nothing was changed; the node must be stopped"))?;
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build();
-        let runtime = runtime.map_err(|e| failure(e, UNCHANGED))?;
-        let recovery = runtime.block_on(Recovery::prepare(&cluster, base, &folder, ledger.clone()));
-        let recovery = recovery.map_err(|e| failure(e, select))?;
-        check(&recovery)?;
-        eprint!("{}", consequences(&recovery));
-        if !self.yes && !is_confirmed() {
-            return Err(failure(
-                "not confirmed",
-                "nothing was changed; answer `yes`, or use --yes",
-            ));
-        }
-        let (id, again) = (recovery.id, "correct the cause, and repeat the command");
-        runtime
-            .block_on(recovery.finish())
-            .map_err(|e| failure(e, again))?;
-        ledger.close().map_err(|e| failure(e, again))?;
-        let printed = print(&format!("node {id} is now a cluster of one\n"));
-        eprintln!("hint: start it, and let the other nodes join with an empty storage.path");
-        Ok(printed)
+pub(super) fn run(arguments: &Recover) -> Result<ExitCode, Failure> {
+    let environment = Environment::of_process();
+    let loaded = match config::load(
+        arguments.file.config.as_deref(),
+        &environment,
+        Path::new(""),
+    ) {
+        Ok(loaded) => loaded,
+        Err(error) => return Ok(refused(&error.into())),
+    };
+    let select = "use -c FILE to select the configuration of the surviving node";
+    let (Some(cluster), Some(mut storage)) = (loaded.config.cluster, loaded.config.storage) else {
+        return Err(failure("this configuration has no `cluster`", select));
+    };
+    let (base, folder) = (&loaded.base_dir, loaded.base_dir.join(&storage.path));
+    // Opening the storage would create it.
+    if !folder
+        .read_dir()
+        .is_ok_and(|mut files| files.next().is_some())
+    {
+        return Err(failure(
+            format_args!("{} has no storage", folder.display()),
+            select,
+        ));
     }
+    storage.lock_timeout = LOCK_TIMEOUT.into();
+    let ledger = open_storage(Some(&storage), base);
+    let ledger = ledger.map_err(|e| failure(e, "nothing was changed; the node must be stopped"))?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    let runtime = runtime.map_err(|e| failure(e, UNCHANGED))?;
+    let recovery = runtime.block_on(Recovery::prepare(&cluster, base, &folder, ledger.clone()));
+    let recovery = recovery.map_err(|e| failure(e, select))?;
+    check(&recovery)?;
+    eprint!("{}", consequences(&recovery));
+    if !arguments.yes && !is_confirmed() {
+        return Err(failure(
+            "not confirmed",
+            "nothing was changed; answer `yes`, or use --yes",
+        ));
+    }
+    let (id, again) = (recovery.id, "correct the cause, and repeat the command");
+    runtime
+        .block_on(recovery.finish())
+        .map_err(|e| failure(e, again))?;
+    ledger.close().map_err(|e| failure(e, again))?;
+    let printed = print(&format!("node {id} is now a cluster of one\n"));
+    eprintln!("hint: start it, and let the other nodes join with an empty storage.path");
+    Ok(printed)
 }
 
 /// Refuses a recovery that would create a second working cluster.

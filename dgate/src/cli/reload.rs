@@ -1,7 +1,8 @@
 //! `dgate reload`: reloads the configuration file of a running gateway, and fails if the gateway rejects it.
 
-use super::{INVALID, complain};
+use super::complain;
 use crate::start::reload_socket::{Outcome, ask};
+use dgate_client::INVALID;
 use std::io;
 use std::process::ExitCode;
 use std::time::Duration;

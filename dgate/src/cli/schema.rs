@@ -1,8 +1,8 @@
 //! `dgate schema`: prints the JSON Schema of a file, for editors.
 
-use super::client;
-use crate::config::schema;
 use crate::start::Builder;
+use dgate_client::commands as client;
+use dgate_model::config::schema;
 use std::process::ExitCode;
 
 /// Arguments of `dgate schema`.

@@ -1,10 +1,12 @@
 //! `dgate storage`: works directly on the storage of a gateway on disk.
 
-use super::{ConfigFile, client, complain, refused};
-use crate::config::{self, Environment, StorageConfig};
-use crate::gateway::{StartError, open_storage};
-use crate::store::seal::{KEY_FILE, SealError};
-use crate::store::{Sealer, SledStore, StoreError};
+use super::{ConfigFile, complain, refused};
+use crate::start::open_storage;
+use dgate_client::commands as client;
+use dgate_model::StartError;
+use dgate_model::config::{self, Environment, StorageConfig};
+use dgate_store::seal::{KEY_FILE, SealError};
+use dgate_store::{Sealer, SledStore, StoreError};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

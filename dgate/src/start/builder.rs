@@ -2,15 +2,18 @@
 
 use super::in_thread;
 use super::route_match::RouteMatch;
-use crate::config::{self, Config, ConfigError, Environment, Files, Loaded, Node};
-use crate::control::Control;
-use crate::gateway::{DGate, Declared, Settings, StartError, open_storage, take_declared};
-use crate::server::{self, Listen};
-use crate::snapshot::Compiler;
+use crate::gateway::DGate;
+use crate::start::open_storage;
+use dgate_control::Control;
 use dgate_core::layer::RetryConfig;
 use dgate_core::pipeline::Inner;
 use dgate_core::registry::{Factory, Mode};
 use dgate_core::{Pipeline, PipelineLayer, Plugin, Registry, Upstream};
+use dgate_gateway::{Declared, Gateway, Settings, take_declared};
+use dgate_model::StartError;
+use dgate_model::config::{self, Config, ConfigError, Environment, Files, Loaded, Node};
+use dgate_server::{self as server, Listen};
+use dgate_snapshot::Compiler;
 use std::any::Any;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -41,11 +44,11 @@ pub struct Builder {
     #[cfg(feature = "cli")]
     pub(super) site: Option<super::site::Flags>,
     #[cfg(all(feature = "cli", feature = "js"))]
-    engine: Option<crate::js::Engine>,
+    engine: Option<dgate_js::Engine>,
     #[cfg(all(feature = "cli", feature = "js"))]
-    outside: Option<Arc<dyn crate::js::Outside>>,
+    outside: Option<Arc<dyn dgate_js::Outside>>,
     #[cfg(feature = "admin")]
-    pub(super) admin: Option<crate::admin::Admin>,
+    pub(super) admin: Option<dgate_admin::Admin>,
 }
 
 /// The file that has the configuration.
@@ -277,9 +280,7 @@ impl Builder {
     /// The plugins that a gateway of this builder has.
     #[cfg(feature = "cli")]
     pub(crate) fn all_plugins(&self) -> Registry {
-        #[cfg_attr(not(feature = "plugins"), expect(unused_mut))]
         let mut all = self.registry.clone();
-        #[cfg(feature = "plugins")]
         all.add_defaults(crate::plugins::built_in());
         all
     }
@@ -315,14 +316,14 @@ impl Builder {
 
     /// Sets the engine for modules.
     #[cfg(all(feature = "cli", feature = "js"))]
-    pub(crate) fn engine(mut self, engine: crate::js::Engine) -> Self {
+    pub(crate) fn engine(mut self, engine: dgate_js::Engine) -> Self {
         self.engine = Some(engine);
         self
     }
 
     /// Passes on the log output and exceptions of modules, in addition to logging them.
     #[cfg(all(feature = "cli", feature = "js"))]
-    pub(crate) fn outside(mut self, outside: Arc<dyn crate::js::Outside>) -> Self {
+    pub(crate) fn outside(mut self, outside: Arc<dyn dgate_js::Outside>) -> Self {
         self.outside = Some(outside);
         self
     }
@@ -330,7 +331,7 @@ impl Builder {
     /// Adds an Admin API, which starts when the gateway serves. It replaces that of the configuration.
     #[cfg(feature = "admin")]
     pub fn admin(mut self, admin: crate::admin::Admin) -> Self {
-        self.admin = Some(admin);
+        self.admin = Some(admin.0);
         self
     }
 
@@ -345,11 +346,11 @@ impl Builder {
         }?;
         #[cfg(feature = "js")]
         gateway.control().run_schedules();
-        Ok(gateway)
+        Ok(DGate(gateway))
     }
 
     /// Builds without blocking the caller's runtime.
-    pub(super) async fn build_in_thread(self) -> Result<DGate, StartError> {
+    pub(super) async fn build_in_thread(self) -> Result<Gateway, StartError> {
         let runtime = tokio::runtime::Handle::try_current().ok();
         let build = move || {
             let _within = runtime.as_ref().map(|runtime| runtime.enter());
@@ -358,7 +359,7 @@ impl Builder {
         in_thread("dgate-start", build).await?
     }
 
-    pub(crate) fn build_now(mut self) -> Result<DGate, StartError> {
+    pub(crate) fn build_now(mut self) -> Result<Gateway, StartError> {
         #[cfg(feature = "tls")]
         let _random = super::random::WarmUp::start();
         self = self.load()?;
@@ -375,13 +376,12 @@ impl Builder {
         }
         // Connection pools have one part per worker, so the number must be known first.
         dgate_core::upstream::set_workers(server::worker_count(config.proxy.workers));
-        #[cfg(feature = "plugins")]
         self.registry.add_defaults(crate::plugins::built_in());
         config.type_variables(self.resources.as_mut(), &self.registry);
         let globals = Settings::globals(&config);
         let settings = Settings::read(&config, &self.base, self.source.as_deref())?;
         let ledger = open_storage(config.storage.as_ref(), &self.base)?;
-        let installing = ledger.storage().0.get(crate::ledger::CLUSTER_INSTALLING);
+        let installing = ledger.storage().0.get(dgate_ledger::CLUSTER_INSTALLING);
         if config.cluster.is_none() && matches!(installing, Ok(Some(_))) {
             return Err(StartError::Storage(
                 "this storage has only a part of a snapshot of its cluster: start it with `cluster` to complete it".to_owned(),
@@ -401,16 +401,16 @@ impl Builder {
         compiler.has_acme = config.proxy.acme().is_some();
         #[cfg(feature = "js")]
         {
-            let stores = Arc::new(crate::control::ModuleStores(ledger.clone()));
+            let stores = Arc::new(dgate_control::ModuleStores(ledger.clone()));
             #[cfg(feature = "cli")]
             let engine = match self.outside {
                 Some(outside) => {
-                    crate::js::Engine::within(outside, Some(stores.clone()), Some(stores))
+                    dgate_js::Engine::within(outside, Some(stores.clone()), Some(stores))
                 }
-                None => crate::js::Engine::with_stores(Some(stores.clone()), Some(stores)),
+                None => dgate_js::Engine::with_stores(Some(stores.clone()), Some(stores)),
             };
             #[cfg(not(feature = "cli"))]
-            let engine = crate::js::Engine::with_stores(Some(stores.clone()), Some(stores));
+            let engine = dgate_js::Engine::with_stores(Some(stores.clone()), Some(stores));
             compiler = compiler.with_engine(engine);
         }
         #[cfg(all(feature = "cli", feature = "js"))]
@@ -469,7 +469,7 @@ impl Builder {
             let is_new = control.state().revision() == 0
                 && config.cluster.as_ref().is_some_and(|c| !c.bootstrap);
             let has_secret = |plugin: &config::PluginUse| {
-                crate::ledger::secrets(&plugin.config.to_string())
+                dgate_ledger::secrets(&plugin.config.to_string())
                     .next()
                     .is_some()
             };
@@ -482,7 +482,7 @@ impl Builder {
             control.keep_serving(rejection);
         }
         control.warn_of_stored(opened);
-        let gateway = DGate::new(settings, control, &self.layers);
+        let gateway = Gateway::new(settings, control, &self.layers);
         if config.cluster.is_none() {
             gateway.control().supervise_rollouts();
         }

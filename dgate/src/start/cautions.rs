@@ -1,7 +1,7 @@
 //! Warnings about a configuration that depend on what is stored.
 
-use crate::config::{Config, StorageConfig};
-use crate::resource::{Kind, Spec, State};
+use dgate_model::config::{Config, StorageConfig};
+use dgate_model::resource::{Kind, Spec, State};
 use std::path::Path;
 
 /// A warning if the configuration does not use the storage that a gateway without a file has left, in the working

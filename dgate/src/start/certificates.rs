@@ -1,7 +1,8 @@
 //! Starts, replaces and stops the automatic certificates of a running gateway.
 
-use crate::acme::{Acme, Running, Settings};
-use crate::gateway::{DGate, StartError};
+use dgate_acme::{Acme, Running, Settings};
+use dgate_gateway::Gateway;
+use dgate_model::StartError;
 
 /// The automatic certificates of a process. Dropping it ends all orders.
 #[derive(Default)]
@@ -11,7 +12,7 @@ impl Automatic {
     /// Uses these settings from now on. With unchanged ones, orders continue.
     pub(super) async fn configure(
         &mut self,
-        gateway: &DGate,
+        gateway: &Gateway,
         settings: Option<Settings>,
     ) -> Result<(), StartError> {
         self.0 = match (settings, &self.0) {

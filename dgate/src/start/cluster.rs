@@ -1,10 +1,11 @@
 //! Makes a starting gateway a node of its cluster.
 
 use super::builder::ConfigFile;
-use crate::admin::Status;
-use crate::cluster::{Cluster, Node};
-use crate::config::{Config, Loaded};
-use crate::gateway::{DGate, Declared, StartError, take_declared};
+use dgate_admin::Status;
+use dgate_cluster::{Cluster, Node};
+use dgate_gateway::{Declared, Gateway, take_declared};
+use dgate_model::StartError;
+use dgate_model::config::{Config, Loaded};
 use parking_lot::Mutex;
 use std::path::Path;
 use std::sync::Arc;
@@ -12,19 +13,20 @@ use std::time::Duration;
 
 /// Takes part in the cluster of the configuration.
 pub(super) async fn start_cluster(
-    gateway: &DGate,
+    gateway: &Gateway,
     config: &Config,
     base: &Path,
-) -> Result<Option<crate::cluster::Running>, StartError> {
+) -> Result<Option<dgate_cluster::Running>, StartError> {
     let (Some(cluster), Some(storage)) = (&config.cluster, &config.storage) else {
         return Ok(None);
     };
     let (folder, control) = (base.join(&storage.path), gateway.control().clone());
     let what = format!("cluster on {}", cluster.listen);
     let start =
-        crate::cluster::Running::start(config.node.id, cluster.clone(), base, &folder, control);
+        dgate_cluster::Running::start(config.node.id, cluster.clone(), base, &folder, control);
     let running = start.await.map_err(StartError::io(what))?;
-    gateway.set_node(running.node().clone());
+    let node = running.node().clone();
+    gateway.join_cluster(move || node.cluster().lacks_routes());
     if let Some(caution) = cluster.caution(config.node.id) {
         tracing::warn!("{}", caution.detail);
     }
@@ -42,7 +44,7 @@ pub(super) type Pending = Arc<Mutex<Option<Loaded>>>;
 /// leader. It does so again if the node leaves its cluster for an older one.
 pub(super) fn declare_in_cluster(
     node: &Node,
-    gateway: DGate,
+    gateway: Gateway,
     file: Option<ConfigFile>,
     pending: Pending,
     status: Arc<Status>,
@@ -59,7 +61,7 @@ pub(super) fn declare_in_cluster(
                 let mut pending = pending.lock();
                 *pending = pending.take().or_else(|| file?.load().ok());
             }
-            let Some(cluster) = gateway.cluster() else {
+            let Some(cluster) = status.cluster() else {
                 return;
             };
             if let Err(error) = declare(&gateway, &cluster, &pending) {
@@ -75,7 +77,7 @@ pub(super) fn declare_in_cluster(
 }
 
 /// Blocks until the file is applied or rejected, or the node has left this cluster.
-fn declare(gateway: &DGate, cluster: &Cluster, pending: &Pending) -> Result<(), StartError> {
+fn declare(gateway: &Gateway, cluster: &Cluster, pending: &Pending) -> Result<(), StartError> {
     while !cluster.is_stopped() {
         if cluster.has_state() {
             let mut pending = pending.lock();

@@ -1,9 +1,9 @@
 //! Reports certificates that expire soon, once a day. Automatic ones are left out, because their renewal reports its
 //! own failures, and some never last 30 days.
 
-use crate::admin::{Configured, Status, expiring_certificates};
-use crate::gateway::DGate;
-use crate::resource::rfc3339;
+use dgate_admin::{Configured, Status, expiring_certificates};
+use dgate_gateway::Gateway;
+use dgate_model::resource::rfc3339;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,7 +22,7 @@ struct Expiring {
 }
 
 /// Watches until the result is dropped.
-pub(super) fn watch(gateway: DGate, status: Arc<Status>) -> JoinSet<()> {
+pub(super) fn watch(gateway: Gateway, status: Arc<Status>) -> JoinSet<()> {
     let mut task = JoinSet::new();
     task.spawn(async move {
         let mut told = HashMap::<Expiring, Instant>::new();
@@ -40,7 +40,7 @@ pub(super) fn watch(gateway: DGate, status: Arc<Status>) -> JoinSet<()> {
     task
 }
 
-fn expiring(gateway: &DGate, status: &Status) -> Vec<Expiring> {
+fn expiring(gateway: &Gateway, status: &Status) -> Vec<Expiring> {
     let now = OffsetDateTime::now_utc();
     expiring_certificates(gateway, status)
         .into_iter()

@@ -1,10 +1,10 @@
 //! The listeners of a configuration, with their default certificate.
 
-use crate::config::{Config, ConfigError, ListenAddr};
-use crate::gateway::StartError;
-use crate::server::acceptor::Address;
-use crate::server::{DefaultCertificate, Listen, Tls, TlsKeys};
 use dgate_core::BoxError;
+use dgate_model::StartError;
+use dgate_model::config::{Config, ConfigError, ListenAddr};
+use dgate_server::acceptor::Address;
+use dgate_server::{DefaultCertificate, Listen, Tls, TlsKeys};
 use std::path::Path;
 
 /// The listeners of `proxy.listen` and `proxy.tls.listen`.

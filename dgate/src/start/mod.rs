@@ -14,8 +14,6 @@ mod expiry;
 #[cfg(feature = "cli")]
 pub(crate) mod listeners;
 #[cfg(feature = "cli")]
-pub(crate) mod logging;
-#[cfg(feature = "cli")]
 mod notify;
 #[cfg(feature = "cli")]
 mod orphans;
@@ -35,6 +33,7 @@ mod shutdown;
 pub(crate) mod signals;
 #[cfg(feature = "cli")]
 mod site;
+mod storage;
 #[cfg(feature = "telemetry")]
 mod telemetry;
 #[cfg(feature = "cli")]
@@ -42,8 +41,9 @@ mod watch;
 
 pub use builder::Builder;
 pub use route_match::RouteMatch;
+pub(crate) use storage::open as open_storage;
 
-use crate::gateway::StartError;
+use dgate_model::StartError;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 /// The usual size for a main thread. Compiling modules needs more than other threads get.

@@ -1,7 +1,7 @@
 //! Reaps orphans if the gateway is process 1 of a container. Probes and `exec` leave them behind, and as zombies they
 //! would use up the process ids.
 
-use crate::acme::reap_child;
+use dgate_acme::reap_child;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 

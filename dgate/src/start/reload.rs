@@ -1,12 +1,14 @@
 //! Applies a changed configuration file to a running gateway.
 
 use super::listeners::default_certificate;
-use super::logging;
-use crate::acme;
-use crate::admin::Running;
-use crate::config::{Config, ListenAddr, Loaded};
-use crate::gateway::{DGate, Declared, Settings, StartError, take_declared};
-use crate::server::Server;
+use dgate_acme::{self as acme};
+use dgate_admin::Running;
+use dgate_admin::Status;
+use dgate_gateway::{Declared, Gateway, Settings, take_declared};
+use dgate_model::StartError;
+use dgate_model::config::{Config, ListenAddr, Loaded};
+use dgate_server::Server;
+use dgate_telemetry::logging;
 
 /// Applies the file completely or not at all. Returns the changed settings that need a restart,
 /// and those for automatic certificates.
@@ -14,8 +16,9 @@ pub(super) fn reload(
     loaded: &Loaded,
     demo: bool,
     started: &Config,
-    gateway: &DGate,
+    gateway: &Gateway,
     server: &Server,
+    status: &Status,
     admin: Option<&Running>,
 ) -> Result<(Vec<&'static str>, Option<acme::Settings>), StartError> {
     let apply = || {
@@ -30,7 +33,7 @@ pub(super) fn reload(
             acme::Settings::read(&loaded.config, &loaded.base_dir, loaded.source.as_deref())?;
         // Certificates need the storage and the listener, which only a restart opens.
         let of_acme = of_acme.filter(|_| started.storage.is_some() && started.proxy.tls.is_some());
-        take_over(gateway, server, loaded)?;
+        take_over(gateway, server, status, loaded)?;
         if let Some((admin, policy)) = policy {
             admin.set_policy(policy);
         }
@@ -107,8 +110,9 @@ fn waits_for_a_restart(started: &Config, now: &Config) -> impl Iterator<Item = &
 
 /// Applies a loaded configuration completely or not at all.
 pub(crate) fn take_over(
-    gateway: &DGate,
+    gateway: &Gateway,
     server: &Server,
+    #[cfg_attr(not(feature = "cluster"), expect(unused_variables))] status: &Status,
     loaded: &Loaded,
 ) -> Result<(), StartError> {
     let mut loaded = loaded.clone();
@@ -129,7 +133,7 @@ pub(crate) fn take_over(
     let globals = Settings::globals(&loaded.config);
     let control = gateway.control();
     #[cfg(feature = "cluster")]
-    if let (Some(cluster), Some(config)) = (gateway.cluster(), &loaded.config.cluster) {
+    if let (Some(cluster), Some(config)) = (status.cluster(), &loaded.config.cluster) {
         cluster
             .reload(config, &loaded.base_dir)
             .map_err(StartError::io("cluster"))?;
@@ -138,7 +142,7 @@ pub(crate) fn take_over(
     // If the declared resources are unchanged, the global settings are applied alone.
     control
         .set_globals(globals)
-        .map_err(|e| StartError::refused(e, source))?;
+        .map_err(|e| e.into_start_error(source))?;
     control.resolvers().set(&loaded.config.proxy.resolvers);
     gateway.set_settings(settings);
     server.reload(gateway);

@@ -5,7 +5,7 @@
 //! with a signal.
 
 use super::notify::abstract_address;
-use crate::gateway::StartError;
+use dgate_model::StartError;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::os::unix::fs::MetadataExt;

@@ -11,10 +11,11 @@ use super::reload_socket::Outcome;
 #[cfg(feature = "telemetry")]
 use super::telemetry::{self, Telemetry};
 use super::watch::Watch;
-use crate::admin::{Running, Status};
-use crate::config::{Config, Loaded, Reload};
-use crate::gateway::{DGate, StartError};
-use crate::server::Server;
+use dgate_admin::{Running, Status};
+use dgate_gateway::Gateway;
+use dgate_model::StartError;
+use dgate_model::config::{Config, Loaded, Reload};
+use dgate_server::Server;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
@@ -26,7 +27,7 @@ pub(super) struct Reloader<'a> {
     pub(super) is_demo: bool,
     /// The configuration of the start.
     pub(super) started: &'a Config,
-    pub(super) gateway: &'a DGate,
+    pub(super) gateway: &'a Gateway,
     pub(super) server: &'a Server,
     /// The Admin API, unless the program has set it. The file must not replace its authentication then.
     pub(super) admin: Option<&'a Running>,
@@ -111,7 +112,15 @@ impl Reloader<'_> {
             let mut pending = self.pending.lock();
             let (gateway, server) = (self.gateway, self.server);
             let result = notify::while_reloading(|| {
-                reload(&loaded, self.is_demo, old, gateway, server, self.admin)
+                reload(
+                    &loaded,
+                    self.is_demo,
+                    old,
+                    gateway,
+                    server,
+                    self.status,
+                    self.admin,
+                )
             });
             #[cfg(feature = "cluster")]
             pending.take_if(|_| result.is_ok());

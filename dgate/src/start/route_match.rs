@@ -1,9 +1,9 @@
 //! The requests that a route of a program gets.
 
-use crate::resource::TrailingSlash;
-use crate::snapshot::Matching;
-use crate::snapshot::domain::DomainPattern;
-use crate::snapshot::router::Pattern;
+use dgate_model::resource::TrailingSlash;
+use dgate_snapshot::Matching;
+use dgate_snapshot::domain::DomainPattern;
+use dgate_snapshot::router::Pattern;
 use http::Method;
 
 /// A path with further conditions, for [`Builder::route_matching`](crate::Builder::route_matching). They mean the same

@@ -12,14 +12,17 @@ use super::signals::Signals;
 use super::site::{self, Site};
 use super::watch::Watch;
 use super::{
-    Builder, cautions, control_runtime, demo, in_scoped_thread, in_thread, logging, notify, orphans,
+    Builder, cautions, control_runtime, demo, in_scoped_thread, in_thread, notify, orphans,
 };
-use crate::acme;
-use crate::admin::{Admin, LogRing, Role, Status, StatusListener};
-use crate::config::{Config, Files, Limit, Loaded, Node};
-use crate::gateway::{Declared, StartError, apply_bundle};
-use crate::server::acceptor::{Address, Listener};
-use crate::server::{Inherited, Server};
+use dgate_acme::{self as acme};
+use dgate_admin::{Admin, Role, Status, StatusListener};
+use dgate_gateway::{Declared, apply_bundle};
+use dgate_model::StartError;
+use dgate_model::config::{Config, Files, Limit, Loaded, Node};
+use dgate_server::Inherited;
+use dgate_server::acceptor::{Address, Listener};
+use dgate_telemetry::logging;
+use dgate_telemetry::ring::LogRing;
 use sd_notify::NotifyState;
 use std::path::PathBuf;
 use std::sync::mpsc;
@@ -52,7 +55,7 @@ impl Builder {
             let loaded = in_scoped_thread("dgate-load", || self.take_config())??;
             let mut loaded = loaded.unwrap_or_else(|| self.default_config());
             let (log, lines) = logging::init(&loaded.config.log)?;
-            crate::server::raise_descriptor_limit();
+            dgate_server::raise_descriptor_limit();
             let watch = file.as_ref().and_then(|_| watch_of(&loaded, began));
             // Only the watch reads this copy of `loaded.resources`.
             loaded.config.resources = None;
@@ -220,6 +223,7 @@ impl Builder {
                 config.admin.clone(),
                 &base,
                 source.as_deref(),
+                crate::plugins::built_in,
             ))
         });
         let admin = match admin {
@@ -233,18 +237,22 @@ impl Builder {
         };
         // A route takes its handles at its first request, and they would count nothing without the recorder.
         if admin.is_some() || status_listener.is_some() {
-            crate::admin::Metrics::install();
+            dgate_telemetry::metrics::Metrics::install();
         }
         // Before the first request, which may write documents.
         #[cfg(feature = "cluster")]
         let cluster = start_cluster(&gateway, &config, &base).await?;
         let unused = inherited.unused().count();
-        let server = Server::start_held(&gateway, listen, config.proxy.workers, &mut inherited)?;
+        let server = gateway.listen_held(listen, config.proxy.workers, &mut inherited)?;
         let is_activated = unused - inherited.unused().count() == server.bound().len();
         // After the ports are open, because the authority connects to them. Before the first handshake.
         let mut automatic = Automatic::default();
         automatic.configure(&gateway, of_acme).await?;
         let status = Status::of(&server);
+        #[cfg(feature = "cluster")]
+        if let Some(cluster) = &cluster {
+            status.set_node(cluster.node().clone());
+        }
         #[cfg(feature = "telemetry")]
         let mut telemetry =
             super::telemetry::Telemetry::start(of_telemetry, &gateway, &status, &lines);

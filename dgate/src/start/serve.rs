@@ -2,9 +2,10 @@
 
 use super::shutdown::Shutdown;
 use super::{Builder, signals};
-use crate::config::{Config, ListenAddr};
-use crate::gateway::StartError;
-use crate::server::{Inherited, Server};
+use crate::gateway::DGate;
+use dgate_model::StartError;
+use dgate_model::config::{Config, ListenAddr};
+use dgate_server::Inherited;
 
 impl Builder {
     /// Builds, listens and serves until SIGTERM or SIGINT, then lets requests in flight finish. A further SIGINT ends
@@ -26,12 +27,12 @@ impl Builder {
         #[cfg(feature = "admin")]
         let admin = builder.admin.clone();
         let delay = builder.config.as_ref().and_then(|c| c.proxy.drain_delay);
-        let gateway = builder.build().await?;
+        let DGate(gateway) = builder.build().await?;
         let terminated = signals::terminated().map_err(StartError::io("signal handler"))?;
         let workers = gateway.settings().workers;
-        let server = Server::start_all(&gateway, listen, workers, &mut Inherited::none())?;
+        let server = gateway.listen(listen, workers, &mut Inherited::none())?;
         #[cfg(feature = "admin")]
-        let status = crate::admin::Status::of(&server);
+        let status = dgate_admin::Status::of(&server);
         #[cfg(feature = "admin")]
         let admin = match admin {
             Some(admin) => Some(admin.start_on(&gateway, None, status.clone()).await?),

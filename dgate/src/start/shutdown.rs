@@ -8,13 +8,13 @@
 //! SIGINT ends all waiting.
 
 #[cfg(feature = "cli")]
-use crate::admin::StatusListener;
+use dgate_admin::StatusListener;
 #[cfg(feature = "admin")]
-use crate::admin::{Running, Status};
-use crate::config::ProxyConfig;
-use crate::control::Ledger;
-use crate::gateway::DGate;
-use crate::server::Server;
+use dgate_admin::{Running, Status};
+use dgate_control::Ledger;
+use dgate_gateway::Gateway;
+use dgate_model::config::ProxyConfig;
+use dgate_server::Server;
 use futures_util::FutureExt;
 use std::future::pending;
 use std::pin::pin;
@@ -42,7 +42,7 @@ const POLL: Duration = Duration::from_millis(50);
 
 /// The parts of a running gateway.
 pub(super) struct Shutdown {
-    pub(super) gateway: DGate,
+    pub(super) gateway: Gateway,
     pub(super) server: Server,
     /// How long connections are still accepted. `None`: until the clients that poll `/readyz` have seen the 503.
     pub(super) delay: Option<Duration>,
@@ -53,7 +53,7 @@ pub(super) struct Shutdown {
     #[cfg(feature = "cli")]
     pub(super) status_listener: Option<StatusListener>,
     #[cfg(all(feature = "cli", feature = "cluster"))]
-    pub(super) cluster: Option<crate::cluster::Running>,
+    pub(super) cluster: Option<dgate_cluster::Running>,
 }
 
 /// Whether SIGINT has arrived during the shutdown.

@@ -3,12 +3,12 @@
 //! The flags change the defaults of the configuration, and write resources as the Admin API does. So a plugin that was added
 //! later, such as a login, survives every start, with other flags and without them.
 
-use crate::acme::is_loopback;
-use crate::config::{ConfigError, Diagnostic, Node, Span};
-use crate::control::{ChangeSet, Control, Options};
-use crate::gateway::StartError;
-use crate::resource::pattern::host::DomainPattern;
-use crate::resource::{Key, Kind, read_bundle};
+use dgate_acme::is_loopback;
+use dgate_control::{ChangeSet, Control, Options};
+use dgate_model::StartError;
+use dgate_model::config::{ConfigError, Diagnostic, Node, Span};
+use dgate_model::resource::{Key, Kind, read_bundle};
+use dgate_pattern::host::DomainPattern;
 use serde_json::{Value as Json, json};
 
 /// The name of the namespace, and of the domain, the service and the route in it. Other hosts do not reach the namespace.
@@ -144,7 +144,7 @@ impl Site {
         };
         control
             .apply(change, &Options::default())
-            .map_err(|rejection| StartError::refused(rejection, None))?;
+            .map_err(|rejection| rejection.into_start_error(None))?;
         let port = self.port.map(|port| format!(":{port}")).unwrap_or_default();
         let host = self.hosts.last().map_or("", String::as_str);
         tracing::info!("serving https://{host}{port} with the route {NAME}/{NAME}");

@@ -1,10 +1,12 @@
 //! Opens the storage of a gateway according to its configuration.
 
-use super::StartError;
-use crate::config::StorageConfig;
-use crate::control::Ledger;
+use dgate_control::Ledger;
+use dgate_model::StartError;
+use dgate_model::config::StorageConfig;
 use std::path::Path;
 use std::sync::Arc;
+
+const LOG_TARGET: &str = "dgate::gateway::storage";
 
 /// Opens the configured storage, relative to `base`. Without a configuration, everything is in memory.
 pub(crate) fn open(config: Option<&StorageConfig>, base: &Path) -> Result<Arc<Ledger>, StartError> {
@@ -17,10 +19,10 @@ pub(crate) fn open(config: Option<&StorageConfig>, base: &Path) -> Result<Arc<Le
 
 #[cfg(feature = "sled")]
 fn on_disk(config: &StorageConfig, base: &Path) -> Result<Ledger, StartError> {
-    use crate::config::Environment;
-    use crate::control::Codec;
-    use crate::store::seal::KEY_FILE;
-    use crate::store::{Sealer, StoreError, open_or_defer};
+    use dgate_control::Codec;
+    use dgate_model::config::Environment;
+    use dgate_store::seal::KEY_FILE;
+    use dgate_store::{Sealer, StoreError, open_or_defer};
 
     let path = base.join(&config.path);
     let failed = |error: String| StartError::Storage(error);
@@ -48,11 +50,11 @@ fn on_disk(config: &StorageConfig, base: &Path) -> Result<Ledger, StartError> {
     let sealer = Sealer::load(key_file.as_deref(), variable.as_deref(), &path)
         .map_err(|e| failed(e.to_string()))?;
     if let Some(made) = sealer.made() {
-        tracing::info!(path = %made.display(), "created an encryption key for sensitive fields: keep a copy of it elsewhere");
+        tracing::info!(target: LOG_TARGET, path = %made.display(), "created an encryption key for sensitive fields: keep a copy of it elsewhere");
     }
     let ledger = Ledger::open(store, Codec::sealed(sealer), config.history)
         .map_err(|e| failed(format!("storage {}: {e}", path.display())))?;
-    tracing::info!(path = %path.display(), revision = ledger.published().revision(), "storage opened");
+    tracing::info!(target: LOG_TARGET, path = %path.display(), revision = ledger.published().revision(), "storage opened");
     // The check logs a disk that refuses writes.
     ledger.storage().0.disk();
     Ok(ledger)

@@ -1,9 +1,14 @@
 //! Starts, changes and ends the export of telemetry in a running gateway.
 
-use crate::admin::{LogRing, MetricSource, Metrics, Status};
-use crate::config::{Environment, Loaded};
-use crate::gateway::{DGate, StartError};
-use crate::telemetry::{Exporter, Settings};
+use dgate_admin::Status;
+use dgate_core::timeline::Tracer;
+use dgate_gateway::Gateway;
+use dgate_model::StartError;
+use dgate_model::config::{Environment, Loaded};
+use dgate_model::resource::State;
+use dgate_telemetry::metrics::Metrics;
+use dgate_telemetry::otlp::{Exporter, Settings, Source};
+use dgate_telemetry::ring::LogRing;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
@@ -13,10 +18,35 @@ const FLUSH: Duration = Duration::from_secs(2);
 
 /// The export of a process, which a reload can turn on and off.
 pub(super) struct Telemetry {
-    source: MetricSource,
+    source: Arc<dyn Source>,
     exporter: Option<Exporter>,
     /// Exporters that a reload has turned off, and that still send what waits.
     ending: JoinSet<()>,
+}
+
+/// The parts of the process that the telemetry describes.
+struct Observed {
+    gateway: Gateway,
+    status: Arc<Status>,
+    logs: LogRing,
+}
+
+impl Source for Observed {
+    fn state(&self) -> Arc<State> {
+        self.gateway.control().state()
+    }
+
+    fn publish_metrics(&self) {
+        dgate_admin::publish_metrics(&self.gateway, &self.status, &self.logs);
+    }
+
+    fn set_tracer(&self, tracer: Option<Tracer>) {
+        self.gateway.set_tracer(tracer);
+    }
+
+    fn collect_logs(&self) {
+        self.logs.collect();
+    }
 }
 
 /// Reads the section `telemetry` with its files and variables.
@@ -34,7 +64,7 @@ impl Telemetry {
     /// Call it before the first request, because routes take the handles of their metrics then.
     pub(super) fn start(
         settings: Option<Settings>,
-        gateway: &DGate,
+        gateway: &Gateway,
         status: &Arc<Status>,
         logs: &LogRing,
     ) -> Self {
@@ -42,11 +72,11 @@ impl Telemetry {
             Metrics::install();
         }
         let mut telemetry = Self {
-            source: MetricSource {
+            source: Arc::new(Observed {
                 gateway: gateway.clone(),
                 status: status.clone(),
                 logs: logs.clone(),
-            },
+            }),
             exporter: None,
             ending: JoinSet::new(),
         };

@@ -3,7 +3,7 @@
 //! It polls the metadata behind each path. Unlike the events that `dgate dev` uses for its speed, that also works for
 //! swapped links (`..data` in Kubernetes), single mounted files and network file systems.
 
-use crate::config::{self, Environment, Loaded};
+use dgate_model::config::{self, Environment, Loaded};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -154,7 +154,7 @@ impl Watch {
             tokio::time::sleep(INTERVAL).await;
             let mut now = self.read.clone();
             // A network file system may block, and signals must still work.
-            let look = crate::blocking::spawn_blocking(move || {
+            let look = dgate_model::blocking::spawn_blocking(move || {
                 now.iter_mut().for_each(|(path, new)| *new = stamp(path));
                 now
             });

@@ -2,18 +2,12 @@
 //! explicit [`sync`](Store::sync). The callers define the meaning of the bytes. [`MemoryStore`] is in memory, and
 //! `SledStore` is on disk. `Sealer` encrypts sensitive fields before they reach a store.
 //!
-//! ```
-//! use dgate::store::{Batch, MemoryStore, Store};
-//!
-//! let store = MemoryStore::new();
-//! let mut batch = Batch::new();
-//! batch.put("route/default/a", "{}");
-//! batch.put("revision", "1");
-//! store.write(batch)?;
-//! store.sync()?;
-//! assert_eq!(store.get(b"revision")?, Some(b"1".to_vec()));
-//! # Ok::<(), dgate::store::StoreError>(())
-//! ```
+//! This is an inner crate of `dgate`, and no public API. It may use `dgate-model`, and knows no resources.
+
+#![allow(
+    missing_docs,
+    reason = "the API check requires them for what `dgate` exports"
+)]
 
 #[cfg(feature = "seal")]
 mod folder;
@@ -29,7 +23,7 @@ pub use seal::{SealError, Sealer};
 #[cfg(feature = "sled")]
 pub use sled::SledStore;
 #[cfg(feature = "sled")]
-pub(crate) use sled::open_or_defer;
+pub use sled::open_or_defer;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -277,7 +271,7 @@ pub enum StoreError {
 
 impl StoreError {
     /// Whether a full or read-only disk has refused a write. Nothing has changed then.
-    pub(crate) fn is_refusal(&self) -> bool {
+    pub fn is_refusal(&self) -> bool {
         matches!(self, Self::Full { .. } | Self::ReadOnly { .. })
     }
 }

@@ -2,8 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use data_encoding::BASE64;
 use dgate_core::consumer::{BasicCredential, Consumer, Consumers, Credential};
 use dgate_core::{Body, BoxError, BoxFuture, Error, FieldError, ModuleLayer, Pipeline, Registry};
 use dgate_core::{Request, Response, Setup, pipeline::Answer};
@@ -46,7 +45,10 @@ async fn ask(config: Value, all: Arc<Consumers>, values: &[&str]) -> Result<Resp
 }
 
 fn basic(user: &str, password: &str) -> String {
-    format!("Basic {}", STANDARD.encode(format!("{user}:{password}")))
+    format!(
+        "Basic {}",
+        BASE64.encode(format!("{user}:{password}").as_bytes())
+    )
 }
 
 fn header<'a>(answer: &'a Response, name: &str) -> Option<&'a str> {

@@ -2,8 +2,8 @@
 
 use crate::signed::{Message, Signed};
 use crate::standard::{bytes, dictionary};
-use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
+use data_encoding::BASE64;
 use dgate_core::{Body, Error};
 use http::HeaderMap;
 use http_body::{Body as _, Frame, SizeHint};
@@ -47,7 +47,7 @@ impl Digest {
                     let (name, value) = entry.trim().split_once('=')?;
                     Self::new(
                         &name.to_ascii_lowercase(),
-                        BASE64_STANDARD.decode(value).ok()?,
+                        BASE64.decode(value.as_bytes()).ok()?,
                     )
                 });
             return Ok(Some(

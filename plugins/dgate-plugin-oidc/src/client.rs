@@ -4,14 +4,15 @@
 use crate::config::OidcConfig;
 use crate::cookies::{self, Jar, MAX_IN_PARTS};
 use crate::history::History;
+use crate::history::MAX_WEIGHT;
 use crate::provider::{Discovered, Failure, Provider};
 use crate::seal::Seal;
 use crate::session::{Content, Session, SessionId, id_of, now};
 use crate::site::Site;
 use aws_lc_rs::digest::{SHA256, digest};
+use dgate_core::expiring::{Entry, ExpiringCache};
 use dgate_core::{BoxError, Setup};
 use http::HeaderValue;
-use moka::sync::Cache;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::atomic::AtomicBool;
@@ -39,7 +40,7 @@ pub(crate) struct Client {
     /// Whether the provider accepts the secret only in the way that its discovery document does not suggest.
     pub(crate) swaps_method: AtomicBool,
     pub(crate) history: Arc<History>,
-    opened: Cache<SessionId, Arc<Session>>,
+    opened: ExpiringCache<SessionId, Arc<Session>>,
 }
 
 impl Clients {
@@ -97,9 +98,7 @@ impl Clients {
             swaps_method: AtomicBool::new(false),
             history: sibling
                 .map_or_else(|| Arc::new(History::new()), |client| client.history.clone()),
-            opened: (Cache::builder().max_capacity(MAX_OPENED))
-                .weigher(|_, session: &Arc<Session>| session.weight)
-                .build(),
+            opened: ExpiringCache::with_weight(MAX_OPENED, MAX_WEIGHT),
             config,
         });
         known.insert(all, Arc::downgrade(&client));
@@ -155,7 +154,8 @@ impl Client {
 
     fn keep(&self, cookie: String, host: &str, content: Content) -> Option<Arc<Session>> {
         let session = Arc::new(Session::new(cookie, host, content, &self.config)?);
-        self.opened.insert(session.id, session.clone());
+        let entry = Entry::new(session.clone()).weighing(session.weight.into());
+        self.opened.insert(session.id, entry);
         Some(session)
     }
 

@@ -11,8 +11,7 @@ use crate::session::now;
 use crate::site::Site;
 use crate::tokens::{self, error_code, is_outage};
 use aws_lc_rs::digest::{SHA256, digest};
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use data_encoding::BASE64URL_NOPAD;
 use dgate_core::authenticate::refusal;
 use dgate_core::pipeline::Answer;
 use dgate_core::{BoxError, BoxFuture, Error, ErrorKind, Exchange, Request, Response};
@@ -126,7 +125,7 @@ pub(crate) async fn begin(
         ("nonce", &attempt.nonce),
         (
             "code_challenge",
-            &URL_SAFE_NO_PAD.encode(digest(&SHA256, attempt.verifier.as_bytes())),
+            &BASE64URL_NOPAD.encode(digest(&SHA256, attempt.verifier.as_bytes()).as_ref()),
         ),
         ("code_challenge_method", "S256"),
     ];

@@ -6,6 +6,7 @@ use crate::history::Flight;
 use crate::provider::Failure;
 use crate::session::{Session, SessionId, now};
 use crate::tokens;
+use dgate_core::expiring::Entry;
 use futures_util::FutureExt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,10 +40,9 @@ pub(crate) async fn current(client: &Arc<Client>, mut session: Arc<Session>) -> 
             }
             break;
         }
-        let flight = client
-            .history
-            .recent
-            .get_with(session.id, || begin(client.clone(), session.clone()));
+        let flight = client.history.recent.get_or_insert_with(&session.id, || {
+            begin(client.clone(), session.clone()).into_entry()
+        });
         let left = Duration::from_millis((flight.began + PATIENCE).saturating_sub(now()));
         let Ok(result) = timeout(left, flight.result).await else {
             break;
@@ -84,7 +84,7 @@ fn begin(client: Arc<Client>, session: Arc<Session>) -> Flight {
             reason,
             "a session ends, because its refresh was refused"
         );
-        client.history.refused.insert(session.id, now());
+        client.history.refused.insert(session.id, Entry::new(now()));
         client.history.settle(&session.id);
         None
     });

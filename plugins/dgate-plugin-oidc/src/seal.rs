@@ -1,8 +1,7 @@
 //! Encrypts values that the browser keeps: compressed JSON under AES-256-GCM-SIV, as URL-safe Base64.
 
 use aws_lc_rs::aead::{AES_256_GCM_SIV, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use data_encoding::BASE64URL_NOPAD;
 use dgate_core::plugin::SecretKey;
 use dgate_core::{Error, ErrorKind};
 use flate2::Compression;
@@ -35,7 +34,7 @@ pub(crate) fn random<const N: usize>() -> Result<[u8; N], Error> {
 
 /// 256 random bits as 43 characters.
 pub(crate) fn random_text() -> Result<String, Error> {
-    random::<32>().map(|bytes| URL_SAFE_NO_PAD.encode(bytes))
+    random::<32>().map(|bytes| BASE64URL_NOPAD.encode(&bytes))
 }
 
 impl Seal {
@@ -71,7 +70,7 @@ impl Seal {
             self.key()?
                 .seal_in_place_append_tag(unique, place(kind, host), &mut bytes)
                 .ok()?;
-            Some(URL_SAFE_NO_PAD.encode([&nonce[..], &bytes].concat()))
+            Some(BASE64URL_NOPAD.encode(&[&nonce[..], &bytes].concat()))
         };
         sealed().ok_or_else(|| internal("cannot encrypt a cookie"))
     }
@@ -83,7 +82,7 @@ impl Seal {
         host: &str,
         text: &[u8],
     ) -> Option<T> {
-        let mut bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
+        let mut bytes = BASE64URL_NOPAD.decode(text).ok()?;
         let (nonce, sealed) = bytes.split_first_chunk_mut::<NONCE_LEN>()?;
         let plain = self
             .key()?

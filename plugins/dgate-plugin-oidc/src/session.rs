@@ -2,8 +2,7 @@
 
 use crate::claims::{put_groups, verified_email};
 use crate::config::{ForwardToken, OidcConfig};
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use data_encoding::BASE64URL_NOPAD;
 use dgate_core::authenticate::Proof;
 use dgate_core::jwt::{Claims, proof_of};
 use http::HeaderValue;
@@ -46,12 +45,17 @@ impl IdToken {
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (head, rest) = text.split_once('.')?;
         let (claims, signature) = rest.split_once('.')?;
-        let claims = String::from_utf8(URL_SAFE_NO_PAD.decode(claims).ok()?).ok()?;
+        let claims = String::from_utf8(BASE64URL_NOPAD.decode(claims.as_bytes()).ok()?).ok()?;
         Some(Self(head.to_owned(), claims, signature.to_owned()))
     }
 
     pub(crate) fn text(&self) -> String {
-        format!("{}.{}.{}", self.0, URL_SAFE_NO_PAD.encode(&self.1), self.2)
+        format!(
+            "{}.{}.{}",
+            self.0,
+            BASE64URL_NOPAD.encode(self.1.as_bytes()),
+            self.2
+        )
     }
 
     pub(crate) fn claims(&self) -> Claims {

@@ -6,9 +6,8 @@ use crate::config::ForwardToken;
 use crate::provider::{Discovered, Failure};
 use crate::seal::random;
 use crate::session::{Content, IdToken, now};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use data_encoding::BASE64;
 use dgate_core::jwt::Claims;
 use http::{Request, StatusCode, header};
 use serde::Deserialize;
@@ -251,7 +250,10 @@ async fn post(
                 .map(|text| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>());
             request = request.header(
                 header::AUTHORIZATION,
-                format!("Basic {}", STANDARD.encode(format!("{id}:{secret}"))),
+                format!(
+                    "Basic {}",
+                    BASE64.encode(format!("{id}:{secret}").as_bytes())
+                ),
             );
         }
         _ => fields.extend(

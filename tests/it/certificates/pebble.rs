@@ -2,9 +2,8 @@
 //! records the orders, and can behave like other authorities.
 
 use crate::tls::client::Authority;
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
+use data_encoding::BASE64URL_NOPAD;
 use dgate::upstream::{Fetcher, TlsConfig};
 use dgate::{Body, Upstream};
 use dgate_tests::client::{DEADLINE, poll_until};
@@ -187,7 +186,12 @@ impl Drop for Pebble {
 
 fn payload(req: &RecordedRequest) -> Option<Value> {
     let signed: Value = serde_json::from_slice(&req.body).ok()?;
-    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(signed["payload"].as_str()?).ok()?).ok()
+    serde_json::from_slice(
+        &BASE64URL_NOPAD
+            .decode(signed["payload"].as_str()?.as_bytes())
+            .ok()?,
+    )
+    .ok()
 }
 
 fn front(api: &str, trust: TlsConfig, script: Arc<Mutex<Script>>) -> TestUpstream {

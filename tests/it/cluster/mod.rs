@@ -7,7 +7,7 @@ mod counters;
 mod faults;
 mod files;
 mod forming;
-#[path = "../../../dgate/src/cluster/simulation/history.rs"]
+#[path = "../../../dgate/cluster/src/simulation/history.rs"]
 mod history;
 #[cfg(target_os = "linux")]
 mod load;

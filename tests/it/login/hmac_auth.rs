@@ -1,7 +1,7 @@
 //! Tests of `hmac-auth`.
 
 use crate::tables::{responds, send};
-use base64::prelude::{BASE64_STANDARD, Engine};
+use data_encoding::BASE64;
 use dgate_tests::client::{DEADLINE, poll_until};
 use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::upstream::TestUpstream;
@@ -37,7 +37,7 @@ fn now() -> u64 {
 
 fn mac(text: &str) -> String {
     let mac = Hmac::<Sha256>::new_from_slice(SECRET.as_bytes()).unwrap();
-    BASE64_STANDARD.encode(mac.chain_update(text).finalize().into_bytes())
+    BASE64.encode(&mac.chain_update(text).finalize().into_bytes())
 }
 
 /// The headers of RFC 9421.
@@ -76,7 +76,7 @@ fn drafted(parts: &[Part], more: &str) -> String {
 fn upload(body: &str) -> String {
     let digest = format!(
         "md5=:AAAA:, sha-512=:{}:",
-        BASE64_STANDARD.encode(Sha512::digest(body))
+        BASE64.encode(&Sha512::digest(body))
     );
     let signature = signed(&[
         ("@method", "PUT"),
@@ -262,7 +262,7 @@ async fn a_body_needs_a_signed_digest_that_matches() {
     assert!(upstream.requests().is_empty());
     let (date, digest) = (
         httpdate::fmt_http_date(SystemTime::now()),
-        format!("SHA-256={}", BASE64_STANDARD.encode(Sha256::digest("body"))),
+        format!("SHA-256={}", BASE64.encode(&Sha256::digest("body"))),
     );
     let older = drafted(
         &[

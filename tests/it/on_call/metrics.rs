@@ -417,7 +417,7 @@ fn the_manual_lists_each_metric() {
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let read = |path: &str| std::fs::read_to_string(root.join(path)).unwrap();
     let (catalog, manual) = (
-        read("dgate/src/admin/metrics/catalog.rs"),
+        read("dgate/telemetry/src/metrics/catalog.rs"),
         read("docs/metrics.md"),
     );
     let words = catalog

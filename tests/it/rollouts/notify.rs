@@ -4,8 +4,7 @@ use super::nodes::{cluster, insist};
 use super::restart::leader;
 use super::*;
 use crate::cli::{client, does, fails};
-use base64::Engine;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use data_encoding::{BASE64, BASE64URL_NOPAD};
 use dgate_tests::upstream::{ClosedPort, RecordedRequest, TestUpstream};
 use jsonwebtoken::{Algorithm, EncodingKey};
 use std::sync::Arc;
@@ -83,9 +82,9 @@ fn verified(request: &RecordedRequest) -> Value {
         header("webhook-id"),
         header("webhook-timestamp")
     );
-    let key = EncodingKey::from_secret(&STANDARD.decode(&KEY["whsec_".len()..]).unwrap());
+    let key = EncodingKey::from_secret(&BASE64.decode(KEY["whsec_".len()..].as_bytes()).unwrap());
     let mac = jsonwebtoken::crypto::sign(signed.as_bytes(), &key, Algorithm::HS256).unwrap();
-    let mac = STANDARD.encode(URL_SAFE_NO_PAD.decode(mac).unwrap());
+    let mac = BASE64.encode(&BASE64URL_NOPAD.decode(mac.as_bytes()).unwrap());
     assert_eq!(header("webhook-signature"), format!("v1,{mac}"));
     assert_eq!(header("content-type"), "application/json");
     assert_eq!(

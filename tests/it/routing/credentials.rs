@@ -2,7 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use base64::prelude::{BASE64_STANDARD, Engine};
+use data_encoding::BASE64;
 use dgate_tests::client::{DEADLINE, poll_until};
 use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::process::Place;
@@ -40,7 +40,7 @@ fn users_file(place: &Place) -> Value {
 }
 
 fn login(user: &str, password: &str) -> String {
-    let encoded = BASE64_STANDARD.encode(format!("{user}:{password}"));
+    let encoded = BASE64.encode(format!("{user}:{password}").as_bytes());
     format!("GET /\nAuthorization: Basic {encoded}")
 }
 

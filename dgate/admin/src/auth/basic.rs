@@ -1,9 +1,9 @@
 //! Authentication by user name and password.
 
 use super::{Caller, Denied, credential};
-use crate::config::{AdminUser, Diagnostic, Span};
-use crate::ledger::Grant;
 use dgate_core::password::{self, Limits, Verdict, Verifier};
+use dgate_ledger::Grant;
+use dgate_model::config::{AdminUser, Diagnostic, Span};
 use http::HeaderMap;
 use std::collections::HashMap;
 
@@ -17,7 +17,7 @@ const LIMITS: Limits = Limits {
 const MAX_PASSWORD: usize = 1024;
 
 /// The users of the Admin API.
-pub(in crate::admin) struct Basic {
+pub(crate) struct Basic {
     /// The password hashes and callers by user name.
     users: HashMap<String, (String, Caller)>,
     /// Verified for unknown users, so that they take the same time as known ones.

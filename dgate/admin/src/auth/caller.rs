@@ -1,19 +1,19 @@
-//! Who sends a request, and what they may do. The router applies the [rule](crate::admin::endpoint::Rule) of an endpoint, and
+//! Who sends a request, and what they may do. The router applies the [rule](crate::endpoint::Rule) of an endpoint, and
 //! handlers ask the [`Caller`] for the rest.
 
 use super::{secrets, veil};
-use crate::admin::call::Answer;
-use crate::admin::problem::Refusal;
-use crate::config::AdminRole;
-use crate::ledger::{Grant, Scope};
-use crate::resource::{Key, Spec, State};
+use crate::call::Answer;
+use crate::problem::Refusal;
+use dgate_ledger::{Grant, Scope};
+use dgate_model::config::AdminRole;
+use dgate_model::resource::{Key, Spec, State};
 use http::StatusCode;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// An authenticated caller. Clones are cheap.
 #[derive(Clone, Debug)]
-pub(in crate::admin) struct Caller {
+pub(crate) struct Caller {
     name: Arc<str>,
     grants: Arc<[Grant]>,
     /// Whether the request changes nothing, so that the grants of a viewer apply to its changes.
@@ -49,7 +49,7 @@ impl Caller {
     }
 
     /// The caller within one request.
-    pub(in crate::admin) fn asking(self, is_dry: bool, is_watching: bool) -> Self {
+    pub(crate) fn asking(self, is_dry: bool, is_watching: bool) -> Self {
         Self {
             is_dry,
             is_watching,
@@ -58,33 +58,33 @@ impl Caller {
     }
 
     /// The name of a user or key, or the `sub` of a token.
-    pub(in crate::admin) fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.name
     }
 
-    pub(in crate::admin) fn grants(&self) -> &[Grant] {
+    pub(crate) fn grants(&self) -> &[Grant] {
         &self.grants
     }
 
     /// The highest role in any namespace. `None` for a token that matches no grant.
-    pub(in crate::admin) fn role(&self) -> Option<AdminRole> {
+    pub(crate) fn role(&self) -> Option<AdminRole> {
         self.grants.iter().map(|grant| grant.role).max()
     }
 
-    pub(in crate::admin) fn sees_all(&self) -> bool {
+    pub(crate) fn sees_all(&self) -> bool {
         self.grants.iter().any(|grant| grant.namespaces.is_none())
     }
 
-    pub(in crate::admin) fn sees_namespace(&self, namespace: &str) -> bool {
+    pub(crate) fn sees_namespace(&self, namespace: &str) -> bool {
         self.grants.iter().any(|grant| grant.covers(namespace))
     }
 
-    pub(in crate::admin) fn sees(&self, key: &Key) -> bool {
+    pub(crate) fn sees(&self, key: &Key) -> bool {
         self.sees_namespace(&key.namespace)
     }
 
     /// The namespaces that the caller can read. `None` stands for all.
-    pub(in crate::admin) fn visible(&self) -> Option<BTreeSet<String>> {
+    pub(crate) fn visible(&self) -> Option<BTreeSet<String>> {
         let lists = self.grants.iter().map(|grant| grant.namespaces.clone());
         let lists: Vec<_> = lists.collect::<Option<_>>()?;
         Some(lists.into_iter().flatten().collect())
@@ -96,12 +96,12 @@ impl Caller {
     }
 
     /// What the changes of this request may touch. `None` for an admin.
-    pub(in crate::admin) fn scope(&self) -> Option<Scope> {
+    pub(crate) fn scope(&self) -> Option<Scope> {
         (self.role() != Some(AdminRole::Admin)).then(|| Scope(self.active().cloned().collect()))
     }
 
     /// Requires any grant that applies to this request.
-    pub(in crate::admin) fn require_grant(&self) -> Answer<()> {
+    pub(crate) fn require_grant(&self) -> Answer<()> {
         match self.active().next() {
             Some(_) => Ok(()),
             None if self.grants.is_empty() => Err(Refusal::forbidden(
@@ -115,7 +115,7 @@ impl Caller {
     }
 
     /// Requires a grant for the namespace of `what`: to read it, or in a write to change it.
-    pub(in crate::admin) fn require_namespace(
+    pub(crate) fn require_namespace(
         &self,
         namespace: &str,
         what: impl std::fmt::Display,
@@ -134,12 +134,12 @@ impl Caller {
     }
 
     /// Like [`Self::require_namespace`] for a resource.
-    pub(in crate::admin) fn require_sight(&self, key: &Key) -> Answer<()> {
+    pub(crate) fn require_sight(&self, key: &Key) -> Answer<()> {
         self.require_namespace(&key.namespace, key)
     }
 
     /// Requires a grant without `namespaces`.
-    pub(in crate::admin) fn require_all(&self, what: &str) -> Answer<()> {
+    pub(crate) fn require_all(&self, what: &str) -> Answer<()> {
         match self.active().any(|grant| grant.namespaces.is_none()) {
             true => Ok(()),
             false => Err(Refusal::forbidden(format!(
@@ -149,7 +149,7 @@ impl Caller {
         }
     }
 
-    pub(in crate::admin) fn require_admin(&self, what: &str) -> Answer<()> {
+    pub(crate) fn require_admin(&self, what: &str) -> Answer<()> {
         match self.role() == Some(AdminRole::Admin) {
             true => Ok(()),
             false => Err(Refusal::forbidden(format!(
@@ -160,7 +160,7 @@ impl Caller {
     }
 
     /// Refuses the dry run of a reader if it would run code of the reader's choice with secrets. This may take long.
-    pub(in crate::admin) fn keep_secrets<'a>(
+    pub(crate) fn keep_secrets<'a>(
         &self,
         specs: impl IntoIterator<Item = &'a Spec>,
         state: &'a State,
@@ -194,7 +194,7 @@ impl Caller {
     }
 
     /// Removes the names of other namespaces and of their resources from an error or a warning.
-    pub(in crate::admin) fn veil(&self, text: &mut String) {
+    pub(crate) fn veil(&self, text: &mut String) {
         if !self.sees_all() {
             *text = veil::without_others(text, |namespace| self.sees_namespace(namespace));
         }

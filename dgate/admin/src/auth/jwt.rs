@@ -2,10 +2,10 @@
 //! is never used as a shared secret (RFC 8725 §3.1).
 
 use super::{Caller, Denied, credential};
-use crate::config::{AdminGrant, Diagnostic, Jwt, JwtAlgorithm, Span};
-use crate::ledger::Grant;
 use dgate_core::jwt::{Algorithm, Issuer, Key, Refresh, Refused, Rules};
 use dgate_core::units;
+use dgate_ledger::Grant;
+use dgate_model::config::{AdminGrant, Diagnostic, Jwt, JwtAlgorithm, Span};
 use http::HeaderMap;
 use serde_json::{Map, Value};
 use std::time::Duration;
@@ -21,7 +21,7 @@ const REFRESH: Refresh = Refresh {
 const MAX_NAME: usize = 256;
 
 /// The accepted tokens.
-pub(in crate::admin) struct Tokens {
+pub(crate) struct Tokens {
     issuer: Issuer,
     /// Each grant with its condition. `None` makes every token an admin.
     grants: Option<Vec<(AdminGrant, Grant)>>,
@@ -116,6 +116,7 @@ fn has(claims: &Map<String, Value>, AdminGrant { claim, value, .. }: &AdminGrant
     }
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn named(algorithm: JwtAlgorithm) -> Algorithm {
     match algorithm {
         JwtAlgorithm::HS256 => Algorithm::HS256,
@@ -130,5 +131,6 @@ fn named(algorithm: JwtAlgorithm) -> Algorithm {
         JwtAlgorithm::ES256 => Algorithm::ES256,
         JwtAlgorithm::ES384 => Algorithm::ES384,
         JwtAlgorithm::EdDsa => Algorithm::EdDSA,
+        _ => unreachable!("the inner crates have the same variants"),
     }
 }

@@ -2,17 +2,17 @@
 //! time, so the duration reveals nothing about them.
 
 use super::{Caller, Denied, credential};
-use crate::config::{AdminKey, Diagnostic, Span};
-use crate::ledger::Grant;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::digest::{Digest, SHA256, digest};
+use dgate_ledger::Grant;
+use dgate_model::config::{AdminKey, Diagnostic, Span};
 use http::HeaderMap;
 
 /// Shorter keys could be guessed.
 const MIN_LENGTH: usize = 16;
 
 /// The callers, with the digests of their keys.
-pub(in crate::admin) struct Keys(Vec<(Caller, Digest)>);
+pub(crate) struct Keys(Vec<(Caller, Digest)>);
 
 impl Keys {
     /// `grants` has one item for each key.

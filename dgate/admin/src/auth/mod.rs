@@ -13,9 +13,9 @@ mod veil;
 pub(super) use caller::Caller;
 
 use super::problem::Refusal;
-use crate::config::{AdminAuth, Diagnostic, Span};
-use crate::ledger::Grant;
 use axum::response::{IntoResponse, Response};
+use dgate_ledger::Grant;
+use dgate_model::config::{AdminAuth, Diagnostic, Span};
 use http::{HeaderMap, StatusCode, header};
 
 /// The author of changes without authentication.
@@ -72,6 +72,7 @@ impl Auth {
             hosts: rights.hosts.to_vec(),
         });
         let grants = grants.collect();
+        #[deny(clippy::wildcard_enum_match_arm)]
         match config {
             AdminAuth::None => Ok(Self::None),
             AdminAuth::Basic { users } => {
@@ -81,6 +82,7 @@ impl Auth {
             AdminAuth::Jwt(jwt) => jwt::Tokens::new(jwt, grants)
                 .map(|t| Self::Jwt(Box::new(t)))
                 .map_err(|e| vec![e]),
+            _ => unreachable!("the inner crates have the same variants"),
         }
     }
 

@@ -3,7 +3,7 @@
 //! A dry run executes the top level of a changed module with the secrets of its `env`, and returns its error. Modules that
 //! import each other share an engine, so the secrets of one are within reach of all.
 
-use crate::resource::{EnvValue, Key, Kind, Module, Spec, State};
+use dgate_model::resource::{EnvValue, Key, Kind, Module, Spec, State};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The first of these modules whose code or `env` has changed, and that would run with a secret.
@@ -70,7 +70,7 @@ fn near_secrets<'a>(all: &[&'a Module]) -> BTreeSet<&'a str> {
 
 #[cfg(feature = "js")]
 fn imports(module: &Module) -> Vec<String> {
-    crate::js::siblings(module)
+    dgate_js::siblings(module)
 }
 
 #[cfg(not(feature = "js"))]

@@ -1,8 +1,8 @@
 //! Hides other namespaces in errors and warnings, which the compiler writes without knowing their reader.
 
-use crate::resource::Kind;
+use dgate_model::resource::Kind;
 
-/// Replaces each resource of another namespace, as a [`Key`](crate::resource::Key) is written. A text that starts with one is
+/// Replaces each resource of another namespace, as a [`Key`](dgate_model::resource::Key) is written. A text that starts with one is
 /// about that resource, and is replaced as a whole.
 pub(super) fn without_others(text: &str, sees: impl Fn(&str) -> bool) -> String {
     let (mut shown, mut rest) = (String::new(), text);

@@ -8,9 +8,9 @@ mod files;
 use super::blocking::off_the_runtime;
 use super::call::Answer;
 use super::problem::Refusal;
-use crate::config::AdminConfig;
 use axum::response::IntoResponse;
 use bytes::Bytes;
+use dgate_model::config::AdminConfig;
 use dgate_typescript::{Language, transpile};
 use files::{FILES, PAGE};
 use flate2::{Compression, write::GzEncoder};
@@ -19,6 +19,8 @@ use sha2::{Digest, Sha256};
 use std::io::Write;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{LazyLock, OnceLock};
+
+const LOG_TARGET: &str = "dgate::admin::dashboard";
 
 /// The routes of the dashboard.
 pub(super) const PATHS: [&str; 2] = ["/", "/dashboard/{*file}"];
@@ -59,7 +61,7 @@ pub(super) fn announce(config: &AdminConfig, mut address: SocketAddr) {
         "http"
     };
     let url = (config.public_url.clone()).unwrap_or_else(|| format!("{scheme}://{address}/"));
-    tracing::info!(%url, "dashboard is available");
+    tracing::info!(target: LOG_TARGET, %url, "dashboard is available");
 }
 
 /// The response to a `GET` of one of the [`PATHS`].

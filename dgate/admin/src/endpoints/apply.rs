@@ -1,14 +1,14 @@
 //! Applies a bundle as one change, or shows what it or a reload would change.
 
-use crate::admin::auth::caller;
-use crate::admin::blocking::{change_by, commit, off_the_runtime};
-use crate::admin::call::{Answer, Call, raw_json};
-use crate::admin::messages::{ApplyQuery, Part};
-use crate::admin::problem::Refusal;
-use crate::config::Format;
-use crate::control::{Applied, ChangeSet, Options};
-use crate::ledger;
-use crate::resource::{Bundle, read_bundle, read_json_bundle};
+use crate::auth::caller;
+use crate::blocking::{change_by, commit, off_the_runtime};
+use crate::call::{Answer, Call, raw_json};
+use crate::problem::Refusal;
+use dgate_api::messages::{ApplyQuery, Part};
+use dgate_control::{Applied, ChangeSet, Options};
+use dgate_ledger::{self as ledger};
+use dgate_model::config::Format;
+use dgate_model::resource::{Bundle, read_bundle, read_json_bundle};
 
 /// Maximum length of the name of an owner.
 const MAX_OWNER: usize = 128;

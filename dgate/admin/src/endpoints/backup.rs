@@ -4,16 +4,16 @@
 //! then one line for each document.
 
 use super::export::{Contents, json_of, streamed};
-use crate::admin::blocking::off_the_runtime;
-use crate::admin::call::{Answer, Call};
-use crate::admin::messages::{Backup, BackupQuery};
-use crate::admin::problem::Refusal;
-use crate::control::LedgerError;
-use crate::resource::Spec;
-use crate::store::seal::seal_with_passphrase;
-use crate::store::seal::stream::{SMALL, Writer};
+use crate::blocking::off_the_runtime;
+use crate::call::{Answer, Call};
+use crate::problem::Refusal;
 use axum::body::Body;
 use axum::response::IntoResponse;
+use dgate_api::messages::{Backup, BackupQuery};
+use dgate_control::LedgerError;
+use dgate_model::resource::Spec;
+use dgate_store::seal::seal_with_passphrase;
+use dgate_store::seal::stream::{SMALL, Writer};
 use http::header;
 use std::iter::{from_fn, once};
 use tokio::sync::{Semaphore, SemaphorePermit};

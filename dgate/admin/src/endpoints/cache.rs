@@ -1,11 +1,11 @@
 //! `/api/v1/cache`: checks the names of a purge, and passes it to the plugin `cache`.
 
 use super::plugins;
-use crate::admin::call::{Answer, Call};
-use crate::admin::messages::PurgeQuery;
-use crate::admin::problem::Refusal;
-use crate::control::Rejection;
-use crate::resource::{Key, Kind};
+use crate::call::{Answer, Call};
+use crate::problem::Refusal;
+use dgate_api::messages::PurgeQuery;
+use dgate_control::Rejection;
+use dgate_model::resource::{Key, Kind};
 use http::{Method, Request, Uri};
 
 pub(super) async fn of_namespace(call: Call<PurgeQuery>) -> Answer {

@@ -1,14 +1,14 @@
 //! What this build of the gateway offers: the schemas of the kinds and files, the plugins, and the OpenAPI document.
 
-use crate::admin::blocking::off_the_runtime;
-use crate::admin::call::{Answer, Call, json_response, raw_json};
-use crate::admin::messages::{Plugin, Plugins};
-use crate::admin::problem::Refusal;
-use crate::config::schema;
-use crate::resource::Kind;
+use crate::blocking::off_the_runtime;
+use crate::call::{Answer, Call, json_response, raw_json};
+use crate::problem::Refusal;
 use bytes::Bytes;
+use dgate_api::messages::{Plugin, Plugins};
+use dgate_model::config::schema;
+use dgate_model::resource::Kind;
 use serde_json::json;
-use std::sync::LazyLock;
+use std::sync::OnceLock;
 
 pub(super) async fn schema(call: Call) -> Answer {
     let of_file = match call.parameter("kind") {
@@ -42,7 +42,11 @@ pub(super) async fn plugins(call: Call) -> Answer<Plugins> {
     Ok(Plugins { items })
 }
 
-pub(super) async fn openapi(_: Call) -> Answer {
-    static TEXT: LazyLock<Bytes> = LazyLock::new(|| crate::admin::openapi().to_string().into());
-    Ok(raw_json(TEXT.clone()))
+pub(super) async fn openapi(call: Call) -> Answer {
+    static TEXT: OnceLock<Bytes> = OnceLock::new();
+    let text = TEXT.get_or_init(|| {
+        let plugins = (call.shared.built_in_plugins)();
+        crate::openapi(&plugins).to_string().into()
+    });
+    Ok(raw_json(text.clone()))
 }

@@ -1,11 +1,11 @@
 //! The endpoints for certificates: their state, and renewals on request.
 
-use crate::admin::auth::caller;
-use crate::admin::blocking::off_the_runtime;
-use crate::admin::call::{Answer, Call};
-use crate::admin::certificates::{all, pem};
-use crate::admin::messages::{CertificateStatus, Certificates};
-use crate::admin::problem::Refusal;
+use crate::auth::caller;
+use crate::blocking::off_the_runtime;
+use crate::call::{Answer, Call};
+use crate::certificates::{all, pem};
+use crate::problem::Refusal;
+use dgate_api::messages::{CertificateStatus, Certificates};
 
 pub(super) async fn list(call: Call) -> Answer<Certificates> {
     let mut items = off_the_runtime(move || Answer::Ok(all(&call.shared.gateway))).await?;
@@ -44,10 +44,10 @@ pub(super) async fn get(call: Call) -> Answer<CertificateStatus> {
     })
 }
 
-#[cfg(feature = "cli")]
+#[cfg(feature = "run")]
 pub(super) async fn renew(call: Call) -> Answer {
-    use crate::admin::messages::CertificateSource;
     use axum::response::IntoResponse;
+    use dgate_api::messages::CertificateSource;
 
     let item = named(&call).await?;
     let Some(acme) = call
@@ -66,14 +66,14 @@ pub(super) async fn renew(call: Call) -> Answer {
         return Err(Refusal::conflict("conflict", error));
     }
     acme.request_renewal(&item.name).await.map_err(|error| {
-        match error.downcast::<crate::control::Rejection>() {
+        match error.downcast::<dgate_control::Rejection>() {
             Ok(rejection) => Refusal::from(*rejection),
             Err(other) => Refusal::internal(other.to_string()),
         }
     })?;
     Ok((
         http::StatusCode::ACCEPTED,
-        crate::admin::call::json_response(&item),
+        crate::call::json_response(&item),
     )
         .into_response())
 }

@@ -1,15 +1,15 @@
 //! `/api/v1/check/{kind}`: a dry run of one resource that reports each error at its line, for editors.
 
 use super::resources::kind;
-use crate::admin::auth::{Caller, caller};
-use crate::admin::blocking::{off_the_runtime, veiled};
-use crate::admin::call::{Answer, Call};
-use crate::admin::messages::{Checked, Finding, Position};
-use crate::admin::problem::Refusal;
-use crate::config::{Diagnostic, Format, Node, Span, parse, text, told};
-use crate::control::{ChangeSet, Control, Options, Rejection};
-use crate::resource::{Key, Kind, Spec, State};
-use crate::snapshot::Warning;
+use crate::auth::{Caller, caller};
+use crate::blocking::{off_the_runtime, veiled};
+use crate::call::{Answer, Call};
+use crate::problem::Refusal;
+use dgate_api::messages::{Checked, Finding, Position};
+use dgate_control::{ChangeSet, Control, Options, Rejection};
+use dgate_model::config::{Diagnostic, Format, Node, Span, parse, text, told};
+use dgate_model::problem::Warning;
+use dgate_model::resource::{Key, Kind, Spec, State};
 use http::StatusCode;
 use tokio::sync::Semaphore;
 
@@ -71,7 +71,7 @@ fn checked(
     let apply = || control.apply(ChangeSet::put(spec), &options);
     // The top level of a half-written module may print a secret of its `env`, and would do so at each pause in typing.
     #[cfg(feature = "js")]
-    let apply = || crate::js::quietly(apply);
+    let apply = || dgate_js::quietly(apply);
     match veiled(caller, apply()) {
         Ok(applied) => {
             let warnings = applied.warnings.iter();

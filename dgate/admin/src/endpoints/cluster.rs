@@ -1,12 +1,12 @@
 //! The endpoints for the cluster: what its nodes do, and who belongs to it.
 
-use crate::admin::auth::caller;
-use crate::admin::call::{Answer, Call};
-use crate::admin::messages::{ClusterNode, NoQuery};
-use crate::admin::problem::Refusal;
-use crate::cluster::{Change, MembersError};
+use crate::auth::caller;
+use crate::call::{Answer, Call};
+use crate::problem::Refusal;
 use axum::Json;
 use axum::response::IntoResponse;
+use dgate_api::messages::{ClusterNode, NoQuery};
+use dgate_cluster::{Change, MembersError};
 
 fn none() -> Refusal {
     Refusal::not_found(
@@ -15,7 +15,7 @@ fn none() -> Refusal {
 }
 
 pub(super) async fn status(call: Call) -> Answer {
-    let cluster = call.shared.gateway.cluster().ok_or_else(none)?;
+    let cluster = call.shared.status.cluster().ok_or_else(none)?;
     let (mut status, caller) = (cluster.status().await, caller());
     // A node that cannot compile the state names the resource.
     let nodes = status["nodes"].as_array_mut().into_iter().flatten();
@@ -26,7 +26,7 @@ pub(super) async fn status(call: Call) -> Answer {
 }
 
 pub(super) async fn change(call: Call<NoQuery, ClusterNode>) -> Answer {
-    let cluster = call.shared.gateway.cluster().ok_or_else(none)?;
+    let cluster = call.shared.status.cluster().ok_or_else(none)?;
     let ClusterNode { id, address } = call.body()?;
     let change = match (call.parameter("change"), address) {
         ("add", Some(address)) => Change::Add { id, address },

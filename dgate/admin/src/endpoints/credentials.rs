@@ -1,17 +1,15 @@
 //! Adds and removes single credentials of a consumer, so that callers do not need to know the others.
 
 use super::resources::conditions;
-use crate::admin::blocking::{caught_up, commit, off_the_runtime};
-use crate::admin::call::{Answer, Call, dry_run_response, json_response};
-use crate::admin::messages::{
-    CREDENTIAL_TYPES, CredentialQuery, Page, StoredCredential, WriteQuery,
-};
-use crate::admin::problem::Refusal;
-use crate::control::{Applied, ChangeSet, Control, Options, Rejection};
-use crate::resource::{Consumer, Key, Kind, Spec, State, rfc3339};
+use crate::blocking::{caught_up, commit, off_the_runtime};
+use crate::call::{Answer, Call, dry_run_response, json_response};
+use crate::problem::Refusal;
 use axum::response::IntoResponse;
+use dgate_api::messages::{CREDENTIAL_TYPES, CredentialQuery, Page, StoredCredential, WriteQuery};
+use dgate_control::{Applied, ChangeSet, Control, Options, Rejection};
 use dgate_core::consumer::{Credential, CredentialId};
 use dgate_core::password;
+use dgate_model::resource::{Consumer, Key, Kind, Spec, State, rfc3339};
 use http::StatusCode;
 use time::OffsetDateTime;
 

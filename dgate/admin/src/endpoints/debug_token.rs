@@ -1,9 +1,9 @@
 //! `/api/v1/explain/token`: creates a debug token. The gateway stores nothing, so this is a read.
 
-use crate::admin::call::{Answer, Call};
-use crate::admin::messages::{DebugToken, DebugTokenQuery};
-use crate::admin::problem::Refusal;
-use crate::gateway::debug_token::{HEADER, issue};
+use crate::call::{Answer, Call};
+use crate::problem::Refusal;
+use dgate_api::messages::{DebugToken, DebugTokenQuery};
+use dgate_gateway::debug_token::{HEADER, issue};
 use std::time::Duration;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;

@@ -1,16 +1,16 @@
 //! The endpoint for the diff of a rollout: how the responses of its two versions differ in the step `shadow`.
 
 use super::rollouts;
-use crate::admin::auth::caller;
-use crate::admin::blocking::off_the_runtime;
-use crate::admin::call::{Answer, Call};
-use crate::admin::messages::{
+use crate::auth::caller;
+use crate::blocking::off_the_runtime;
+use crate::call::{Answer, Call};
+use crate::problem::Refusal;
+use dgate_api::messages::{
     DiffQuery, HeaderDifference, PathDifference, RolloutDiff, RouteDifferences, StatusDifference,
 };
-use crate::admin::problem::Refusal;
-use crate::resource::rollout::Step;
-use crate::snapshot::split::shadow::diff::{ITEMS, RouteDiff};
 use dgate_core::shadow::SKIPS;
+use dgate_model::resource::rollout::Step;
+use dgate_snapshot::split::shadow::diff::{ITEMS, RouteDiff};
 use std::cmp::Reverse;
 
 pub(super) async fn get(call: Call<DiffQuery>) -> Answer<RolloutDiff> {
@@ -24,7 +24,7 @@ pub(super) async fn get(call: Call<DiffQuery>) -> Answer<RolloutDiff> {
     let diff = call.control().snapshot().load().shadows.diff(id);
     let missing = Vec::<u64>::new();
     #[cfg(feature = "cluster")]
-    let (diff, missing) = match call.shared.gateway.cluster() {
+    let (diff, missing) = match call.shared.status.cluster() {
         Some(cluster) => {
             let mut all = diff;
             let missing = cluster.add_diffs(id, &mut all).await;

@@ -1,12 +1,12 @@
 //! Says what the gateway would do with a request. This file turns the URL into the request that a client would send.
 
-use crate::admin::auth::{Caller, caller};
-use crate::admin::blocking::off_the_runtime;
-use crate::admin::call::{Answer, Call};
-use crate::admin::messages::{Explain, Explanation, NoQuery};
-use crate::admin::problem::Refusal;
-use crate::config::join;
+use crate::auth::{Caller, caller};
+use crate::blocking::off_the_runtime;
+use crate::call::{Answer, Call};
+use crate::problem::Refusal;
+use dgate_api::messages::{Explain, Explanation, NoQuery};
 use dgate_core::{Body, Request};
+use dgate_model::config::join;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};

@@ -2,23 +2,25 @@
 //! documents in pages, also for a [backup](super::backup), so that a large response needs little memory.
 
 use super::lists::{documents_in, is_among, namespaces};
-use crate::admin::blocking::off_the_runtime;
-use crate::admin::call::{Answer, Call};
-use crate::admin::messages::{ExportFormat, ExportQuery, MAX_LIMIT};
-use crate::admin::problem::Refusal;
-use crate::config::to_yaml;
-use crate::control::{Control, DocumentQuery, LedgerError, PAGE_BYTES, StoredDocument};
-use crate::ledger::is_plugin_record;
-use crate::resource::{self, Document, Key, Kind, Spec};
+use crate::blocking::off_the_runtime;
+use crate::call::{Answer, Call};
+use crate::problem::Refusal;
 use axum::body::Body;
 use axum::response::IntoResponse;
+use dgate_api::messages::{ExportFormat, ExportQuery, MAX_LIMIT};
+use dgate_control::{Control, DocumentQuery, LedgerError, PAGE_BYTES, StoredDocument};
 use dgate_core::BoxError;
+use dgate_model::config::to_yaml;
+use dgate_model::resource::is_plugin_record;
+use dgate_model::resource::{self, Document, Key, Kind, Spec};
 use futures_util::stream;
 use http::header;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeSet, VecDeque};
 use std::iter::once;
 use std::sync::Arc;
+
+const LOG_TARGET: &str = "dgate::admin::endpoints::export";
 
 pub(super) async fn export(call: Call<ExportQuery>) -> Answer {
     let (control, query) = (call.control(), call.query);
@@ -56,10 +58,10 @@ pub(super) fn streamed<T: Into<Vec<u8>> + Send + 'static>(
 ) -> Body {
     Body::from_stream(stream::try_unfold(pieces, |mut pieces| async move {
         let (piece, pieces) =
-            crate::blocking::spawn_blocking(move || (pieces.next(), pieces)).await?;
+            dgate_model::blocking::spawn_blocking(move || (pieces.next(), pieces)).await?;
         let piece = piece
             .transpose()
-            .inspect_err(|error| tracing::error!(%error, "an export or a backup was aborted"))?;
+            .inspect_err(|error| tracing::error!(target: LOG_TARGET, %error, "an export or a backup was aborted"))?;
         Ok::<_, BoxError>(piece.map(|piece| (Into::<Vec<u8>>::into(piece), pieces)))
     }))
 }

@@ -1,8 +1,8 @@
 //! The checks of load balancers and containers: whether the gateway runs, and whether it accepts requests.
 
-use crate::admin::call::{Answer, Call, json_response};
-use crate::admin::messages::Ready;
+use crate::call::{Answer, Call, json_response};
 use axum::response::IntoResponse;
+use dgate_api::messages::Ready;
 use http::StatusCode;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -48,7 +48,7 @@ pub(super) async fn ready(Call { shared, .. }: Call) -> Answer {
     }
     let (not_ready, warning, cluster): (Option<String>, _, _) = (None, None, None);
     #[cfg(feature = "cluster")]
-    let (not_ready, warning, cluster) = match shared.gateway.cluster() {
+    let (not_ready, warning, cluster) = match shared.status.cluster() {
         Some(node) => (node.why_not_ready(), node.warning(), Some(node.summary())),
         None => (not_ready, warning, cluster),
     };

@@ -1,16 +1,16 @@
 //! Adds to a counter in a document as one change.
 
 use super::resources::{absent, conditions, document_key};
-use crate::admin::auth::{author, caller};
-use crate::admin::blocking::change_by;
-use crate::admin::call::{Answer, Call, dry_run_response};
-use crate::admin::etag::Tags;
-use crate::admin::messages::WriteQuery;
-use crate::admin::problem::Refusal;
-use crate::control::Options;
-use crate::resource::{Increment, id_problem};
+use crate::auth::{author, caller};
+use crate::blocking::change_by;
+use crate::call::{Answer, Call, dry_run_response};
+use crate::etag::Tags;
+use crate::problem::Refusal;
 use axum::Json;
 use axum::response::IntoResponse;
+use dgate_api::messages::WriteQuery;
+use dgate_control::Options;
+use dgate_model::resource::{Increment, id_problem};
 use http::header;
 
 /// Returns the document, and the new value of the counter as `value`. The body is optional.

@@ -1,15 +1,15 @@
 //! Lists of resources and documents, in pages.
 
 use super::resources::kind;
-use crate::admin::Shared;
-use crate::admin::auth::caller;
-use crate::admin::blocking::off_the_runtime;
-use crate::admin::call::{Answer, Call, raw_page};
-use crate::admin::messages::{ListQuery, page_size};
-use crate::admin::problem::Refusal;
-use crate::control::{DocumentPage, DocumentQuery, Ledger, LedgerError, PAGE_BYTES};
-use crate::ledger::PLUGIN_RECORDS;
-use crate::resource::{Key, Kind};
+use crate::Shared;
+use crate::auth::caller;
+use crate::blocking::off_the_runtime;
+use crate::call::{Answer, Call, raw_page};
+use crate::problem::Refusal;
+use dgate_api::messages::{ListQuery, page_size};
+use dgate_control::{DocumentPage, DocumentQuery, Ledger, LedgerError, PAGE_BYTES};
+use dgate_model::resource::PLUGIN_RECORDS;
+use dgate_model::resource::{Key, Kind};
 use std::collections::BTreeSet;
 
 pub(super) async fn list(call: Call<ListQuery>) -> Answer {

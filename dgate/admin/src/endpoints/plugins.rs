@@ -1,17 +1,19 @@
 //! `/api/v1/plugin/{name}/…`: the endpoints that plugins declare with `Setup::admin`. Access rules, authentication, the
 //! audit log and the body limit apply as for any other endpoint.
 
-use crate::admin::call::{Answer, Call};
-use crate::admin::messages::AnyQuery;
-use crate::admin::problem::Refusal;
-use crate::control::Rejection;
+use crate::call::{Answer, Call};
+use crate::problem::Refusal;
 use bytes::Bytes;
+use dgate_api::messages::AnyQuery;
+use dgate_control::Rejection;
 use dgate_core::plugin::AdminHandler;
 use dgate_core::{BoxError, Error, ErrorKind, FieldError};
 use futures_util::FutureExt;
 use http::Uri;
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
+
+const LOG_TARGET: &str = "dgate::admin::endpoints::plugins";
 
 /// Time limit for the handler of a plugin. It is longer than that of a write in a cluster.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -62,6 +64,7 @@ fn refusal(plugin: &str, error: BoxError) -> Refusal {
     if !error.status().is_client_error() {
         let cause = error.cause_text().unwrap_or_else(|| error.to_string());
         tracing::error!(
+            target: LOG_TARGET,
             plugin,
             error.source = cause,
             "an Admin endpoint of a plugin failed"

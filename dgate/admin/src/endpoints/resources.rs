@@ -1,16 +1,16 @@
 //! Reads and writes single resources and documents.
 
-use crate::admin::Shared;
-use crate::admin::blocking::{caught_up, commit};
-use crate::admin::call::{Answer, Call, dry_run_response};
-use crate::admin::etag::{IfMatch, Tags};
-use crate::admin::messages::{DeleteQuery, WriteQuery};
-use crate::admin::problem::Refusal;
-use crate::config::Node;
-use crate::control::{Applied, ChangeSet, Options, StoredDocument};
-use crate::resource::{Key, Kind, Spec, State, Stored};
+use crate::Shared;
+use crate::blocking::{caught_up, commit};
+use crate::call::{Answer, Call, dry_run_response};
+use crate::etag::{IfMatch, Tags};
+use crate::problem::Refusal;
 use axum::Json;
 use axum::response::{IntoResponse, Response};
+use dgate_api::messages::{DeleteQuery, WriteQuery};
+use dgate_control::{Applied, ChangeSet, Options, StoredDocument};
+use dgate_model::config::Node;
+use dgate_model::resource::{Key, Kind, Spec, State, Stored};
 use http::{HeaderMap, StatusCode, header};
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -287,7 +287,7 @@ pub(super) async fn delete(call: Call<DeleteQuery>) -> Answer {
     if applied.unlisted {
         let ledger = shared.gateway.control().ledger().clone();
         // The change is made, whatever happens here.
-        let _ = crate::blocking::spawn_blocking(move || ledger.remove_deleted(REMOVAL)).await;
+        let _ = dgate_model::blocking::spawn_blocking(move || ledger.remove_deleted(REMOVAL)).await;
     }
     Ok(StatusCode::NO_CONTENT.into_response())
 }

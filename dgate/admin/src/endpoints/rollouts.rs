@@ -1,18 +1,18 @@
 //! The endpoints for rollouts: start, apply, list, read and steer.
 
-use crate::admin::auth::{Caller, author, caller};
-use crate::admin::blocking::{caught_up, change_by, commit, off_the_runtime, veiled};
-use crate::admin::call::{Answer, Call, dry_run_response, raw_page};
-use crate::admin::messages::{PruneQuery, RolloutsQuery, StepQuery, WriteQuery, page_size};
-use crate::admin::problem::Refusal;
-use crate::config::{Diagnostic, Node, Span, Value, typed};
-use crate::control::pipeline::{Files, Outcome};
-use crate::control::{AllFigures, ChangeSet, Control, Options, Rejection};
-use crate::ledger::rollouts::Action;
-use crate::resource::rollout::{Rollout, Settings};
-use crate::resource::{Bundle, Key, Kind, read_bundle};
+use crate::auth::{Caller, author, caller};
+use crate::blocking::{caught_up, change_by, commit, off_the_runtime, veiled};
+use crate::call::{Answer, Call, dry_run_response, raw_page};
+use crate::problem::Refusal;
 use axum::Json;
 use axum::response::IntoResponse;
+use dgate_api::messages::{PruneQuery, RolloutsQuery, StepQuery, WriteQuery, page_size};
+use dgate_control::pipeline::{Files, Outcome};
+use dgate_control::{AllFigures, ChangeSet, Control, Options, Rejection};
+use dgate_ledger::rollouts::Action;
+use dgate_model::config::{Diagnostic, Node, Span, Value, typed};
+use dgate_model::resource::rollout::{Rollout, Settings};
+use dgate_model::resource::{Bundle, Key, Kind, read_bundle};
 use http::{StatusCode, header};
 use serde_json::json;
 use std::collections::BTreeMap;

@@ -1,11 +1,11 @@
 //! `/api/v1/module/{namespace}/{name}/run`: starts the function `scheduled` of a module on this node.
 
-use crate::admin::blocking::off_the_runtime;
-use crate::admin::call::{Answer, Call};
-use crate::admin::problem::Refusal;
-use crate::control::Rejection;
-use crate::resource::{Key, Kind, Spec};
+use crate::blocking::off_the_runtime;
+use crate::call::{Answer, Call};
+use crate::problem::Refusal;
 use axum::response::IntoResponse;
+use dgate_control::Rejection;
+use dgate_model::resource::{Key, Kind, Spec};
 use http::StatusCode;
 use tokio::sync::Semaphore;
 

@@ -1,16 +1,16 @@
 //! Finds resources by their names and tags, and by their references to each other.
 
 use super::resources::{absent, kind};
-use crate::admin::auth::caller;
-use crate::admin::blocking::off_the_runtime;
-use crate::admin::call::{Answer, Call};
-use crate::admin::messages::{
+use crate::auth::caller;
+use crate::blocking::off_the_runtime;
+use crate::call::{Answer, Call};
+use crate::problem::Refusal;
+use dgate_api::messages::{
     References, ReferencesQuery, ResourceSummary, SearchQuery, SearchResults, page_size,
 };
-use crate::admin::problem::Refusal;
-use crate::config::shortened;
-use crate::ledger;
-use crate::resource::{Key, Kind, Language, Spec, Stored};
+use dgate_ledger::{self as ledger};
+use dgate_model::config::shortened;
+use dgate_model::resource::{Key, Kind, Language, Spec, Stored};
 use std::collections::BTreeMap;
 
 /// Maximum number of words in a search. Each is compared with every resource.
@@ -154,9 +154,11 @@ fn main_fields(spec: &Spec) -> String {
         }
         Spec::Domain(domain) => domain.patterns.join(" "),
         Spec::Module(module) => {
+            #[deny(clippy::wildcard_enum_match_arm)]
             let language = match module.language {
                 Language::JavaScript => "JavaScript",
                 Language::TypeScript => "TypeScript",
+                _ => "",
             };
             let times = module.schedule.iter().map(String::as_str);
             let parts: Vec<_> = [language].into_iter().chain(times).collect();

@@ -3,11 +3,11 @@
 //! [`dgate_core::metrics::watched`]), so a request does not slow it down. The figures of recent requests come from
 //! the [`History`].
 
-use crate::admin::auth::{Caller, caller};
-use crate::admin::blocking::off_the_runtime;
-use crate::admin::call::{Answer, Call};
-use crate::admin::figures::History;
-use crate::admin::messages::{Latency, RecentFigures, Stats, StatsRow};
+use crate::auth::{Caller, caller};
+use crate::blocking::off_the_runtime;
+use crate::call::{Answer, Call};
+use crate::figures::History;
+use dgate_api::messages::{Latency, RecentFigures, Stats, StatsRow};
 use dgate_core::metrics::{Counts, Names, Seen, Subject, since, tallies, watched};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,15 +1,15 @@
 //! `/api/v1/module/{namespace}/{name}/try`: reads a request and a module that is not stored, for the
-//! [sandbox](crate::admin::sandbox).
+//! [sandbox](crate::sandbox).
 
 use super::resources::absent;
-use crate::admin::blocking::off_the_runtime;
-use crate::admin::call::{Answer, Call};
-use crate::admin::messages::{NoQuery, Tried, TryRequest};
-use crate::admin::problem::Refusal;
-use crate::admin::sandbox::{self, Task};
-use crate::config::Node;
-use crate::resource::{Key, Kind, Spec};
+use crate::blocking::off_the_runtime;
+use crate::call::{Answer, Call};
+use crate::problem::Refusal;
+use crate::sandbox::{self, Task};
+use dgate_api::messages::{NoQuery, Tried, TryRequest};
 use dgate_core::{Body, Request};
+use dgate_model::config::Node;
+use dgate_model::resource::{Key, Kind, Spec};
 use http::{HeaderName, HeaderValue, Uri, header};
 use tokio::sync::Semaphore;
 

@@ -6,7 +6,7 @@ mod window;
 pub(super) use window::Report;
 
 use super::auth::Caller;
-use super::messages::WindowFigures;
+use dgate_api::messages::WindowFigures;
 use dgate_core::metrics::Reader;
 use parking_lot::Mutex;
 use std::io;

@@ -2,11 +2,11 @@
 //!
 //! The five minutes consist of periods. A new period replaces the oldest one.
 
-use crate::admin::messages::{
+use dgate_api::messages::{
     HistoryStep, Percentiles, Rates, RecentFigures, RouteFigures, Shortened, WindowFigures,
 };
-use crate::resource::rfc3339;
 use dgate_core::metrics::{Latencies, Names, Traffic};
+use dgate_model::resource::rfc3339;
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -31,10 +31,10 @@ const ONE_IN: u64 = 20;
 /// The namespace and the name.
 type Route = [Arc<str>; 2];
 
-pub(in crate::admin) struct Report {
-    pub(in crate::admin) figures: RecentFigures,
+pub(crate) struct Report {
+    pub(crate) figures: RecentFigures,
     /// Of the routes whose errors are a problem, the one with the most.
-    pub(in crate::admin) broken: Shortened<RouteFigures>,
+    pub(crate) broken: Shortened<RouteFigures>,
 }
 
 pub(super) struct Window {

@@ -1,83 +1,26 @@
 //! `/metrics`: the metrics of the `metrics` facade, for Prometheus.
 
-mod catalog;
 mod process;
-#[cfg(feature = "telemetry")]
-mod reading;
-mod recorder;
 mod rollouts;
-mod text;
 
-#[cfg(feature = "telemetry")]
-pub(crate) use reading::{Reading, Sample, Source as MetricSource};
-
+use super::Status;
 use super::blocking::off_the_runtime;
 use super::call::{Answer, Call};
 use super::problem::Refusal;
-use super::{LogRing, Status};
-use crate::gateway::DGate;
-use crate::store::{DiskStatus, StoreError};
 use axum::response::IntoResponse;
 use dgate_core::content::list_items;
+use dgate_gateway::Gateway;
+use dgate_store::{DiskStatus, StoreError};
+use dgate_telemetry::metrics::Format;
+use dgate_telemetry::ring::LogRing;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use metrics::{counter, gauge};
-use parking_lot::Mutex;
-use recorder::Recorder;
 use std::io::Write;
-use std::sync::{Arc, OnceLock};
-use std::time::Duration;
-use text::Format;
-
-/// How often the series of deleted resources are removed if nobody scrapes.
-const SWEEP: Duration = Duration::from_secs(30);
-
-/// The metrics recorder of the process.
-#[derive(Clone)]
-pub struct Metrics(Option<Arc<Installed>>);
-
-struct Installed {
-    recorder: Arc<Recorder>,
-    /// A scrape holds the lock, because it sets the series that it then reads.
-    scraping: Mutex<()>,
-}
-
-static INSTALLED: OnceLock<Option<Arc<Installed>>> = OnceLock::new();
-
-impl Metrics {
-    /// The result of [`Self::install`], if it was called.
-    #[cfg(feature = "telemetry")]
-    pub(crate) fn installed() -> Option<Self> {
-        INSTALLED.get().cloned().map(Self)
-    }
-
-    /// Installs the recorder once per process. If the program has already installed another one, that one gets the
-    /// metrics, and `/metrics` only contains a note.
-    pub fn install() -> Self {
-        let installed = INSTALLED.get_or_init(|| {
-            let recorder = Arc::new(Recorder::default());
-            metrics::set_global_recorder(recorder.clone()).ok()?;
-            let swept = recorder.clone();
-            let sweep = move || {
-                loop {
-                    std::thread::sleep(SWEEP);
-                    swept.sweep();
-                }
-            };
-            // Without the thread, each scrape still removes series.
-            let _ = (std::thread::Builder::new().name("dgate-metrics".to_owned())).spawn(sweep);
-            Some(Arc::new(Installed {
-                recorder,
-                scraping: Mutex::default(),
-            }))
-        });
-        Self(installed.clone())
-    }
-}
 
 pub(super) async fn render(Call { shared, head, .. }: Call) -> Answer {
-    let Some(installed) = shared.metrics.0.clone() else {
+    let Some(installed) = shared.metrics.own_recorder() else {
         let media = [(header::CONTENT_TYPE, Format::Prometheus.media_type())];
         return Ok((media, "# this program uses its own metrics recorder\n").into_response());
     };
@@ -91,11 +34,9 @@ pub(super) async fn render(Call { shared, head, .. }: Call) -> Answer {
     let gzip = encoding("gzip").or_else(|| encoding("*")) > Some(0.0);
     // Thousands of routes take a while, and `/healthz` must not wait for them.
     let body = off_the_runtime(move || {
-        let text = {
-            let _scraping = installed.scraping.lock();
-            publish(&shared.gateway, &shared.status, &shared.logs);
-            text::write(&installed.recorder, format)
-        };
+        let text = installed.text(format, || {
+            publish(&shared.gateway, &shared.status, &shared.logs)
+        });
         if !gzip {
             return Ok(text.into_bytes());
         }
@@ -126,20 +67,20 @@ fn quality(headers: &HeaderMap, header: HeaderName, name: &str) -> Option<f32> {
 }
 
 /// Sets all values that requests do not set.
-fn publish(gateway: &DGate, status: &Status, logs: &LogRing) {
+pub fn publish(gateway: &Gateway, status: &Status, logs: &LogRing) {
     let control = gateway.control();
     dgate_core::metrics::publish();
-    crate::server::publish_metrics();
+    dgate_server::publish_metrics();
     process::publish();
     #[cfg(feature = "js")]
-    crate::js::publish_metrics();
+    dgate_js::publish_metrics();
     #[cfg(feature = "cluster")]
-    if let Some(cluster) = gateway.cluster() {
+    if let Some(cluster) = status.cluster() {
         cluster.publish();
     }
     #[cfg(feature = "tls")]
     super::certificates::publish(gateway, status);
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "run")]
     for result in ["issued", "failed"] {
         counter!("dgate_certificate_orders_total", "result" => result).increment(0);
     }

@@ -1,7 +1,7 @@
 //! The metrics of rollouts.
 
-use crate::resource::rollout::{Rollout, Status};
-use crate::resource::{Key, State};
+use dgate_model::resource::rollout::{Rollout, Status};
+use dgate_model::resource::{Key, State};
 use metrics::{counter, gauge};
 use std::collections::BTreeMap;
 

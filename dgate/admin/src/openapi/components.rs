@@ -1,6 +1,6 @@
 //! Names of schemas, and references between them.
 
-use crate::resource::Kind;
+use dgate_model::resource::Kind;
 use serde_json::{Value, json};
 
 /// The start of a reference to a schema.

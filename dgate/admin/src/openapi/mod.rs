@@ -9,13 +9,14 @@ mod rollouts;
 mod schemas;
 
 use super::endpoint::Operation;
-use crate::resource::Kind;
 use components::reference;
+use dgate_core::Registry;
+use dgate_model::resource::Kind;
 use operation::Describer;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-pub(super) fn document(operations: &[Operation]) -> Value {
+pub(super) fn document(operations: &[Operation], plugins: &Registry) -> Value {
     let (mut paths, mut describer) = (json!({}), Describer::new());
     let mut tags = BTreeSet::new();
     for operation in operations.iter().filter(|one| !one.summary.is_empty()) {
@@ -29,7 +30,7 @@ pub(super) fn document(operations: &[Operation]) -> Value {
             paths[path][operation.method.as_str().to_lowercase()] = described;
         }
     }
-    let schemas = portable::components(schemas::schemas(describer.definitions()));
+    let schemas = portable::components(schemas::schemas(describer.definitions(), plugins));
     let tags: Vec<_> = tags.iter().map(|name| json!({"name": name})).collect();
     let etag = "The revision of the resource or the version of the document, in quotes. Without storage, a suffix follows.";
     json!({
@@ -67,12 +68,12 @@ pub(super) fn document(operations: &[Operation]) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::endpoints::operations;
+    use crate::endpoints::operations;
 
     #[test]
     fn describes_each_entry_of_the_table() {
         let table = operations();
-        let text = document(&table)["paths"].to_string();
+        let text = document(&table, &Registry::default())["paths"].to_string();
         let is_missing = |operation: &&Operation| {
             let id = operation.name.to_lowercase().replace("resource", "route");
             !text.contains(&format!(r#""operationId":"{id}""#))

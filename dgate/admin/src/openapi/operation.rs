@@ -2,12 +2,12 @@
 
 use super::components::{names, reference};
 use super::portable;
-use crate::admin::API;
-use crate::admin::endpoint::{Access, Content, Operation, Shape};
-use crate::admin::messages::Page;
-use crate::config::NAME;
-use crate::config::schema::name_of;
-use crate::resource::Kind;
+use crate::endpoint::{Access, Content, Operation, Shape};
+use dgate_api::API;
+use dgate_api::messages::Page;
+use dgate_model::config::NAME;
+use dgate_model::config::schema::name_of;
+use dgate_model::resource::Kind;
 use http::{Method, StatusCode};
 use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;

@@ -4,7 +4,7 @@
 //! the responses of later releases, and send only what its program has set.
 
 use super::components::reference;
-use crate::config::schema::{type_name, types, walk};
+use dgate_model::config::schema::{type_name, types, walk};
 use serde_json::{Map, Value, json};
 
 /// Rewrites all components.

@@ -1,9 +1,9 @@
 //! The schemas of rollouts.
 
 use super::components::{list_of, reference};
-use crate::config::schema::Definitions;
-use crate::config::schema_of;
-use crate::resource::rollout::Settings;
+use dgate_model::config::schema::Definitions;
+use dgate_model::config::schema_of;
+use dgate_model::resource::rollout::Settings;
 use serde_json::{Map, Value, json};
 
 pub(super) fn add_schemas(all: &mut Definitions) {

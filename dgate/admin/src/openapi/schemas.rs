@@ -1,14 +1,14 @@
 //! The components: the JSON Schemas of the kinds, and of the other JSON that the control plane writes.
 
 use super::components::{SCHEMAS, list_of, names, reference};
-use crate::config::schema::{Definitions, name_of, with_read_only};
-use crate::config::schema_of;
-use crate::resource::{Consumer, Increment, Kind};
 use dgate_core::Registry;
+use dgate_model::config::schema::{Definitions, name_of, with_read_only};
+use dgate_model::config::schema_of;
+use dgate_model::resource::{Consumer, Increment, Kind};
 use serde_json::{Map, Value, json};
 
 /// All components. `messages` has those that are generated from a message.
-pub(super) fn schemas(messages: Map<String, Value>) -> Map<String, Value> {
+pub(super) fn schemas(messages: Map<String, Value>, plugins: &Registry) -> Map<String, Value> {
     let mut all = Definitions::new(SCHEMAS);
     let Value::Object(answers) = answers() else {
         unreachable!("an object is written below")
@@ -40,22 +40,18 @@ pub(super) fn schemas(messages: Map<String, Value>) -> Map<String, Value> {
     let new = all.hoist("NewCredential", &Consumer::wanted_schema());
     all.insert("NewCredential", new);
     super::rollouts::add_schemas(&mut all);
-    add_plugins(&mut all);
+    add_plugins(&mut all, plugins);
     all.into_map()
 }
 
 /// Describes an entry of `plugins` in its long form, which is the only one in responses.
-fn add_plugins(all: &mut Definitions) {
-    #[cfg(feature = "plugins")]
-    let plugins: Registry = crate::plugins::built_in();
-    #[cfg(not(feature = "plugins"))]
-    let plugins = Registry::default();
+fn add_plugins(all: &mut Definitions, plugins: &Registry) {
     // The first choice fits every plugin, also those of other programs and later releases. Clients read a configuration
     // as that one, and do not mistake it for that of another plugin.
     let any = json!({"type": "object", "description": "The configuration of any plugin."});
     let mut choices = vec![all.insert("PluginConfig", any)];
     choices.extend(
-        all.add_plugins(&plugins)
+        all.add_plugins(plugins)
             .into_iter()
             .map(|(_, config)| config),
     );

@@ -1,10 +1,10 @@
 //! The surroundings of a tried module: the log of the try, and the echo that answers in place of the network.
 
-use crate::admin::messages::{Position, TriedEvent};
-use crate::js::{Outside, Said};
+use dgate_api::messages::{Position, TriedEvent};
 use dgate_core::pipeline::Answer;
 use dgate_core::upstream::{Resolve, Resolved};
 use dgate_core::{Body, BoxError, BoxFuture, Pipeline, Request, Response};
+use dgate_js::{Outside, Said};
 use http::{HeaderMap, HeaderValue, header};
 use http_body_util::{BodyExt, Limited};
 use parking_lot::Mutex;

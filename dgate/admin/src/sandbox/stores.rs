@@ -2,10 +2,10 @@
 //! value of a secret, because its log and its response would show it.
 
 use super::record::Record;
-use crate::control::ModuleStores;
-use crate::js::{Document, Page, Query, SecretStore, StateStore, StoreError};
-use crate::resource::{Increment, Key, Kind, State};
 use async_trait::async_trait;
+use dgate_control::ModuleStores;
+use dgate_js::{Document, Page, Query, SecretStore, StateStore, StoreError};
+use dgate_model::resource::{Increment, Key, Kind, State};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -6,18 +6,18 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct DebugTokenQuery {
+pub struct DebugTokenQuery {
     /// How long the token is valid: 10m by default, from 1s to 1h.
-    pub(crate) ttl: Option<Duration>,
+    pub ttl: Option<Duration>,
 }
 
 /// A token with which requests get `Server-Timing`, and are always logged.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct DebugToken {
+pub struct DebugToken {
     /// The value for the header. All nodes of a cluster accept it.
-    pub(crate) token: String,
+    pub token: String,
     /// The name of the request header.
-    pub(crate) header: String,
+    pub header: String,
     /// The end of its validity (RFC 3339).
-    pub(crate) expires: String,
+    pub expires: String,
 }

@@ -1,6 +1,6 @@
 //! The messages of the endpoints that editors need: search, references, checks, and tries of modules.
 
-use crate::resource::Kind;
+use dgate_model::resource::Kind;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -8,163 +8,159 @@ use std::collections::BTreeMap;
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct SearchQuery {
+pub struct SearchQuery {
     /// Words that must all occur in the name, the namespace, a tag or the summary, in any case. `tag:NAME` needs exactly this tag.
-    pub(crate) q: Option<String>,
+    pub q: Option<String>,
     /// Only resources of this kind.
     #[schemars(extend("enum" = Kind::ALL.map(Kind::singular)))]
-    pub(crate) kind: Option<String>,
+    pub kind: Option<String>,
     /// Only resources of this namespace.
-    pub(crate) namespace: Option<String>,
+    pub namespace: Option<String>,
     /// Page size: 100 by default, at most 1000. 0 counts as 1.
-    pub(crate) limit: Option<usize>,
+    pub limit: Option<usize>,
     /// The `next` of the previous page.
-    pub(crate) cursor: Option<String>,
+    pub cursor: Option<String>,
 }
 
 #[derive(Serialize, JsonSchema)]
-pub(crate) struct SearchResults {
-    pub(crate) items: Vec<ResourceSummary>,
+pub struct SearchResults {
+    pub items: Vec<ResourceSummary>,
     /// The number of matches by kind, whatever `kind` and `cursor` are.
-    pub(crate) counts: BTreeMap<&'static str, usize>,
+    pub counts: BTreeMap<&'static str, usize>,
     /// The `cursor` of the next page, or null.
-    pub(crate) next: Option<String>,
-    pub(crate) revision: u64,
+    pub next: Option<String>,
+    pub revision: u64,
 }
 
 #[derive(Serialize, JsonSchema)]
-pub(crate) struct ResourceSummary {
-    pub(crate) kind: &'static str,
+pub struct ResourceSummary {
+    pub kind: &'static str,
     /// `NAMESPACE/NAME`, or the name of a namespace.
-    pub(crate) key: String,
+    pub key: String,
     /// The main fields in one line, such as the paths of a route.
-    pub(crate) summary: String,
-    pub(crate) tags: Vec<String>,
+    pub summary: String,
+    pub tags: Vec<String>,
     /// Whether the configuration file declares it.
-    pub(crate) from_file: bool,
+    pub from_file: bool,
 }
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct ReferencesQuery {
+pub struct ReferencesQuery {
     /// `NAMESPACE/NAME`, or the name of a namespace.
-    pub(crate) key: Option<String>,
+    pub key: Option<String>,
 }
 
 #[derive(Serialize, JsonSchema)]
-pub(crate) struct References {
+pub struct References {
     /// The existing resources that it refers to, with its namespace.
-    pub(crate) uses: Vec<ResourceSummary>,
+    pub uses: Vec<ResourceSummary>,
     /// The first 100 resources that refer to it.
-    pub(crate) used_by: Vec<ResourceSummary>,
+    pub used_by: Vec<ResourceSummary>,
     /// The number of all resources that refer to it.
-    pub(crate) used_by_count: usize,
+    pub used_by_count: usize,
     /// Whether the configuration file declares it.
-    pub(crate) from_file: bool,
+    pub from_file: bool,
     /// The JSON pointer of its sensitive field, if that is set.
-    pub(crate) sensitive: Option<&'static str>,
+    pub sensitive: Option<&'static str>,
 }
 
 #[derive(Default, Serialize, JsonSchema)]
-pub(crate) struct Checked {
+pub struct Checked {
     /// Empty if the resource can be written.
-    pub(crate) errors: Vec<Finding>,
-    pub(crate) warnings: Vec<Finding>,
+    pub errors: Vec<Finding>,
+    pub warnings: Vec<Finding>,
     /// The path of the resource after its kind. Null if its fields are invalid, like `resource`.
-    pub(crate) key: Option<String>,
+    pub key: Option<String>,
     /// The resource as it would be returned after the write.
     #[schemars(extend("type" = ["object", "null"]))]
-    pub(crate) resource: Option<Value>,
+    pub resource: Option<Value>,
     /// The JSON pointer of the sensitive field, if the body sets it.
-    pub(crate) sensitive: Option<&'static str>,
+    pub sensitive: Option<&'static str>,
 }
 
 #[derive(Serialize, JsonSchema)]
-pub(crate) struct Finding {
+pub struct Finding {
     /// The JSON pointer in the resource. Empty for the whole resource, and for another one that the write would break.
-    pub(crate) pointer: String,
-    pub(crate) detail: String,
+    pub pointer: String,
+    pub detail: String,
     /// The position in the body.
-    pub(crate) position: Option<Position>,
+    pub position: Option<Position>,
     /// The position in the source of the module.
-    pub(crate) source_position: Option<Position>,
+    pub source_position: Option<Position>,
 }
 
 /// Both numbers start at 1.
 #[derive(Clone, Copy, Serialize, JsonSchema)]
-pub(crate) struct Position {
-    pub(crate) line: usize,
-    pub(crate) column: usize,
+pub struct Position {
+    pub line: usize,
+    pub column: usize,
 }
 
-#[cfg(feature = "js")]
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct TryRequest {
+pub struct TryRequest {
     /// The module, as for `PUT`. By default, the stored one.
     #[serde(default)]
-    pub(crate) module: Option<Value>,
+    pub module: Option<Value>,
     /// Default `GET`.
     #[serde(default)]
-    pub(crate) method: Option<String>,
+    pub method: Option<String>,
     /// A URL, or a path with the host `localhost`. Default `/`.
     #[serde(default)]
-    pub(crate) url: Option<String>,
+    pub url: Option<String>,
     /// Pairs of a name and a value.
     #[serde(default)]
     #[schemars(length(max = 100))]
-    pub(crate) headers: Vec<Vec<String>>,
+    pub headers: Vec<Vec<String>>,
     /// At most 1 MiB.
     #[serde(default)]
-    pub(crate) body: String,
+    pub body: String,
     /// Really sends requests to the service of the route, and those of `fetch`. By default, an echo answers them.
     #[serde(default)]
-    pub(crate) network: bool,
+    pub network: bool,
     /// Runs the function `scheduled` instead of a request.
     #[serde(default)]
-    pub(crate) scheduled: bool,
+    pub scheduled: bool,
 }
 
-#[cfg(feature = "js")]
 #[derive(Serialize, JsonSchema)]
-pub(crate) struct Tried {
+pub struct Tried {
     /// The route of the request, if it lists the module. Otherwise the module has run alone.
-    pub(crate) route: Option<String>,
+    pub route: Option<String>,
     /// Null for `scheduled`, and if the time ran out before the response.
-    pub(crate) response: Option<TriedResponse>,
+    pub response: Option<TriedResponse>,
     /// Why the try has failed, or why the response is incomplete.
-    pub(crate) error: Option<String>,
+    pub error: Option<String>,
     /// The time until the end of the response.
-    pub(crate) duration_ms: f64,
-    pub(crate) log: Vec<TriedEvent>,
+    pub duration_ms: f64,
+    pub log: Vec<TriedEvent>,
     /// The number of entries beyond the limit of the log.
-    pub(crate) log_dropped: usize,
+    pub log_dropped: usize,
 }
 
-#[cfg(feature = "js")]
 #[derive(Serialize, JsonSchema)]
-pub(crate) struct TriedResponse {
-    pub(crate) status: u16,
+pub struct TriedResponse {
+    pub status: u16,
     /// Pairs of a name and a value.
-    pub(crate) headers: Vec<[String; 2]>,
+    pub headers: Vec<[String; 2]>,
     /// The first 256 KiB. Null if they are not UTF-8.
-    pub(crate) body: Option<String>,
+    pub body: Option<String>,
     /// The number of bytes that `body` stands for.
-    pub(crate) bytes: usize,
+    pub bytes: usize,
     /// Whether the body is longer.
-    pub(crate) truncated: bool,
+    pub truncated: bool,
 }
 
-#[cfg(feature = "js")]
 #[derive(Serialize, JsonSchema)]
-pub(crate) struct TriedEvent {
+pub struct TriedEvent {
     #[schemars(extend("enum" = ["console", "exception", "upstream", "fetch", "document"]))]
-    pub(crate) kind: &'static str,
+    pub kind: &'static str,
     #[schemars(extend("enum" = ["debug", "info", "warn", "error"]))]
-    pub(crate) level: &'static str,
+    pub level: &'static str,
     /// The module of a console entry or an exception. Null for the output of a top level.
-    pub(crate) module: Option<String>,
-    pub(crate) message: String,
+    pub module: Option<String>,
+    pub message: String,
     /// The topmost position of its stack trace in the source of the tried module.
-    pub(crate) source_position: Option<Position>,
+    pub source_position: Option<Position>,
 }

@@ -4,35 +4,35 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-pub(crate) use crate::snapshot::explain::report::Explanation;
+pub use crate::explanation::Explanation;
 
 /// A request to explain. It is not sent.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Explain {
+pub struct Explain {
     /// Default `GET`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) method: Option<String>,
+    pub method: Option<String>,
     /// Such as `https://shop.example.com/cart?page=2`. The default scheme is `http`, and the default host `localhost`.
-    pub(crate) url: String,
+    pub url: String,
     /// Each header with a value, or with a list of them. `host` replaces the host of the URL.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) headers: BTreeMap<String, HeaderValues>,
+    pub headers: BTreeMap<String, HeaderValues>,
     /// The address that connects to the gateway. Default `127.0.0.1`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) client_ip: Option<String>,
+    pub client_ip: Option<String>,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 #[schemars(inline)]
-pub(crate) enum HeaderValues {
+pub enum HeaderValues {
     One(String),
     Several(Vec<String>),
 }
 
 impl HeaderValues {
-    pub(crate) fn all(&self) -> &[String] {
+    pub fn all(&self) -> &[String] {
         match self {
             Self::One(value) => std::slice::from_ref(value),
             Self::Several(values) => values,

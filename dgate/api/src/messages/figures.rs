@@ -6,15 +6,15 @@ use serde::{Deserialize, Serialize};
 /// The start of a list.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
-pub(crate) struct Shortened<T> {
-    pub(crate) items: Vec<T>,
+pub struct Shortened<T> {
+    pub items: Vec<T>,
     /// The number of further items.
-    pub(crate) omitted: usize,
+    pub omitted: usize,
 }
 
 impl<T> Shortened<T> {
     /// The first items of a list that has `all` of them.
-    pub(crate) fn of(first: impl Iterator<Item = T>, all: usize) -> Self {
+    pub fn of(first: impl Iterator<Item = T>, all: usize) -> Self {
         let items: Vec<_> = first.collect();
         let omitted = all.saturating_sub(items.len());
         Self { items, omitted }
@@ -23,80 +23,80 @@ impl<T> Shortened<T> {
 
 /// The recent requests of this node.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct RecentFigures {
-    pub(crate) total: WindowFigures,
+pub struct RecentFigures {
+    pub total: WindowFigures,
     /// The time between two items of `history`.
-    pub(crate) step_seconds: u64,
+    pub step_seconds: u64,
     /// Up to 15 minutes, oldest first. Empty for a caller with `namespaces`.
-    pub(crate) history: Vec<HistoryStep>,
+    pub history: Vec<HistoryStep>,
     /// The routes with the most requests in the last five minutes.
-    pub(crate) busiest: Shortened<RouteFigures>,
+    pub busiest: Shortened<RouteFigures>,
     /// The routes with the most errors in the last five minutes.
-    pub(crate) failing: Shortened<RouteFigures>,
+    pub failing: Shortened<RouteFigures>,
 }
 
 /// The requests of the last five minutes.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct WindowFigures {
+pub struct WindowFigures {
     /// The exact length of this time: 270 to 300, or less after the start.
-    pub(crate) seconds: f64,
-    pub(crate) requests: u64,
-    pub(crate) requests_per_second: f64,
+    pub seconds: f64,
+    pub requests: u64,
+    pub requests_per_second: f64,
     /// Responses with a 5xx status, their counterparts in gRPC, and responses that broke off.
-    pub(crate) errors: u64,
+    pub errors: u64,
     /// Responses with a 4xx status, and their counterparts in gRPC.
-    pub(crate) client_errors: u64,
+    pub client_errors: u64,
     /// The share of `errors`, from 0 to 1. Null without requests.
-    pub(crate) error_rate: Option<f64>,
+    pub error_rate: Option<f64>,
     /// Attempts without a response or with a 5xx status, also if a retry has succeeded. Only for the whole gateway.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) upstream_errors: Option<u64>,
+    pub upstream_errors: Option<u64>,
     #[serde(flatten)]
-    pub(crate) latency: Percentiles,
+    pub latency: Percentiles,
 }
 
 #[derive(Clone, Copy, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct Percentiles {
+pub struct Percentiles {
     /// The median time until the response head. Like the other percentiles, it leaves out `errors` and `client_errors`,
     /// and is null without other requests.
-    pub(crate) latency_p50_ms: Option<f64>,
-    pub(crate) latency_p95_ms: Option<f64>,
-    pub(crate) latency_p99_ms: Option<f64>,
+    pub latency_p50_ms: Option<f64>,
+    pub latency_p95_ms: Option<f64>,
+    pub latency_p99_ms: Option<f64>,
 }
 
 /// The requests that have ended in one step.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct HistoryStep {
+pub struct HistoryStep {
     /// The end of the step.
     #[schemars(extend("format" = "date-time"))]
-    pub(crate) time: String,
-    pub(crate) per_second: Rates,
+    pub time: String,
+    pub per_second: Rates,
     #[serde(flatten)]
-    pub(crate) latency: Percentiles,
+    pub latency: Percentiles,
 }
 
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
-pub(crate) struct Rates {
+pub struct Rates {
     #[serde(rename = "1xx")]
-    pub(crate) informational: f64,
+    pub informational: f64,
     #[serde(rename = "2xx")]
-    pub(crate) successful: f64,
+    pub successful: f64,
     #[serde(rename = "3xx")]
-    pub(crate) redirection: f64,
+    pub redirection: f64,
     #[serde(rename = "4xx")]
-    pub(crate) client_error: f64,
+    pub client_error: f64,
     #[serde(rename = "5xx")]
-    pub(crate) server_error: f64,
-    pub(crate) requests: f64,
-    pub(crate) errors: f64,
-    pub(crate) upstream_errors: f64,
+    pub server_error: f64,
+    pub requests: f64,
+    pub errors: f64,
+    pub upstream_errors: f64,
 }
 
 /// A route, with both versions during a rollout.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct RouteFigures {
-    pub(crate) namespace: String,
-    pub(crate) route: String,
-    pub(crate) figures: WindowFigures,
+pub struct RouteFigures {
+    pub namespace: String,
+    pub route: String,
+    pub figures: WindowFigures,
 }

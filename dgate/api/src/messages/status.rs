@@ -7,153 +7,153 @@ use serde::{Deserialize, Serialize};
 
 /// The state of this node.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct GatewayStatus {
+pub struct GatewayStatus {
     /// The worst severity of `problems`.
     #[schemars(extend("enum" = ["ok", "warning", "error"]))]
-    pub(crate) health: String,
+    pub health: String,
     /// One line that says whether all is well.
-    pub(crate) summary: String,
+    pub summary: String,
     /// At most one for each subject. Errors come first.
-    pub(crate) problems: Vec<StatusProblem>,
-    pub(crate) version: String,
-    pub(crate) revision: u64,
+    pub problems: Vec<StatusProblem>,
+    pub version: String,
+    pub revision: u64,
     #[schemars(extend("format" = "date-time"))]
-    pub(crate) started_at: String,
-    pub(crate) caller: StatusCaller,
-    pub(crate) resources: ResourceCounts,
-    pub(crate) listeners: Vec<OpenListener>,
-    pub(crate) endpoints_down: Shortened<EndpointDown>,
-    pub(crate) open_circuits: Shortened<OpenCircuit>,
+    pub started_at: String,
+    pub caller: StatusCaller,
+    pub resources: ResourceCounts,
+    pub listeners: Vec<OpenListener>,
+    pub endpoints_down: Shortened<EndpointDown>,
+    pub open_circuits: Shortened<OpenCircuit>,
     /// Those that expire within 30 days, and automatic ones that fail. The most urgent come first.
-    pub(crate) certificates: Shortened<CertificateAlert>,
+    pub certificates: Shortened<CertificateAlert>,
     /// Null for a single gateway.
-    pub(crate) cluster: Option<ClusterSummary>,
+    pub cluster: Option<ClusterSummary>,
     /// Those that are running or paused.
-    pub(crate) rollouts: Shortened<RolloutSummary>,
-    pub(crate) traffic: WindowFigures,
+    pub rollouts: Shortened<RolloutSummary>,
+    pub traffic: WindowFigures,
 }
 
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct StatusProblem {
+pub struct StatusProblem {
     /// `error` if requests fail or changes are refused.
     #[schemars(extend("enum" = ["warning", "error"]))]
-    pub(crate) severity: String,
+    pub severity: String,
     #[schemars(extend("enum" = [
         "proxy", "configuration", "storage", "cluster", "traffic", "endpoints", "circuits", "certificates", "rollouts",
     ]))]
-    pub(crate) subject: String,
-    pub(crate) summary: String,
+    pub subject: String,
+    pub summary: String,
     /// The cause, which may have several lines.
-    pub(crate) detail: Option<String>,
+    pub detail: Option<String>,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct StatusCaller {
+pub struct StatusCaller {
     /// The author of the caller's revisions.
-    pub(crate) name: String,
+    pub name: String,
     #[schemars(extend("enum" = ["none", "basic", "key", "jwt"]))]
-    pub(crate) auth: String,
+    pub auth: String,
     /// False for a `viewer`, and with `admin.watch_only`.
-    pub(crate) can_write: bool,
+    pub can_write: bool,
     /// What the caller may do. Only a token can have several grants.
     #[serde(default)]
-    pub(crate) grants: Vec<StatusGrant>,
+    pub grants: Vec<StatusGrant>,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct StatusGrant {
+pub struct StatusGrant {
     #[schemars(extend("enum" = ["viewer", "editor", "admin"]))]
-    pub(crate) role: String,
+    pub role: String,
     /// Null for all namespaces.
-    pub(crate) namespaces: Option<Vec<String>>,
+    pub namespaces: Option<Vec<String>>,
     /// The hosts that domains of `namespaces` may have.
-    pub(crate) hosts: Vec<String>,
+    pub hosts: Vec<String>,
 }
 
 #[derive(Clone, Copy, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct ResourceCounts {
-    pub(crate) namespaces: usize,
-    pub(crate) routes: usize,
-    pub(crate) services: usize,
-    pub(crate) modules: usize,
+pub struct ResourceCounts {
+    pub namespaces: usize,
+    pub routes: usize,
+    pub services: usize,
+    pub modules: usize,
 }
 
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct OpenListener {
+pub struct OpenListener {
     #[schemars(extend("enum" = ["proxy", "admin", "status", "cluster"]))]
-    pub(crate) role: String,
+    pub role: String,
     /// `HOST:PORT` or `unix:PATH`.
-    pub(crate) address: String,
-    pub(crate) tls: bool,
+    pub address: String,
+    pub tls: bool,
     /// `http/1.1`, `h2`, `h2c` or `h3`.
-    pub(crate) protocols: Vec<String>,
+    pub protocols: Vec<String>,
 }
 
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct EndpointDown {
-    pub(crate) namespace: String,
-    pub(crate) service: String,
+pub struct EndpointDown {
+    pub namespace: String,
+    pub service: String,
     /// Only the host name if the state is `unresolved`.
-    pub(crate) url: String,
+    pub url: String,
     /// `unhealthy` by active checks, `ejected` by passive ones, `unreachable` if its last attempts have got no response,
     /// or `unresolved` by DNS.
     #[schemars(extend("enum" = ["unhealthy", "ejected", "unreachable", "unresolved"]))]
-    pub(crate) state: String,
+    pub state: String,
 }
 
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct OpenCircuit {
-    pub(crate) namespace: String,
-    pub(crate) service: String,
+pub struct OpenCircuit {
+    pub namespace: String,
+    pub service: String,
     /// Null for the circuit of a whole service.
-    pub(crate) url: Option<String>,
+    pub url: Option<String>,
     #[schemars(extend("enum" = ["open", "half_open"]))]
-    pub(crate) state: String,
+    pub state: String,
 }
 
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct CertificateAlert {
+pub struct CertificateAlert {
     #[schemars(extend("enum" = ["domain", "service", "automatic", "setting"]))]
-    pub(crate) kind: String,
+    pub kind: String,
     /// Null for a setting.
-    pub(crate) namespace: Option<String>,
+    pub namespace: Option<String>,
     /// The name of the resource, the host of an automatic certificate, or a setting such as `proxy.tls`.
-    pub(crate) name: String,
+    pub name: String,
     #[schemars(extend("enum" = ["expired", "failing", "expiring"]))]
-    pub(crate) state: String,
+    pub state: String,
     /// Null until there is a certificate.
-    pub(crate) not_after: Option<String>,
+    pub not_after: Option<String>,
     /// Why the last order has failed.
-    pub(crate) error: Option<String>,
+    pub error: Option<String>,
 }
 
 /// The cluster as this node has last seen it.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct ClusterSummary {
+pub struct ClusterSummary {
     /// The id of this node.
-    pub(crate) node: u64,
-    pub(crate) role: String,
-    pub(crate) leader: Option<u64>,
-    pub(crate) nodes: usize,
-    pub(crate) voters: usize,
+    pub node: u64,
+    pub role: String,
+    pub leader: Option<u64>,
+    pub nodes: usize,
+    pub voters: usize,
     /// The voters that answer and can write.
-    pub(crate) reachable_voters: usize,
+    pub reachable_voters: usize,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct RolloutSummary {
-    pub(crate) id: u64,
-    pub(crate) namespace: String,
+pub struct RolloutSummary {
+    pub id: u64,
+    pub namespace: String,
     #[schemars(extend("enum" = ["running", "paused"]))]
-    pub(crate) status: String,
+    pub status: String,
     /// Such as `10%`.
-    pub(crate) share: String,
+    pub share: String,
     /// The index of the current step, from 0.
-    pub(crate) step: usize,
+    pub step: usize,
     /// The number of steps.
-    pub(crate) steps: usize,
+    pub steps: usize,
     /// The earliest time for the next step.
-    pub(crate) next_at: Option<String>,
+    pub next_at: Option<String>,
     /// Why the gateway has paused it.
-    pub(crate) reason: Option<String>,
+    pub reason: Option<String>,
 }

@@ -6,9 +6,9 @@
 use super::Entry;
 use super::graph::Graph;
 use super::imports::{extension, is_node};
-use crate::input::source_map::comment;
-use crate::js::InFile;
-use crate::resource::Language;
+use dgate_js::InFile;
+use dgate_model::input::source_map::comment;
+use dgate_model::resource::Language;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -107,7 +107,7 @@ impl Esbuild {
     ) -> Result<Self, String> {
         let mut arguments: Vec<_> = OPTIONS.iter().map(|&option| option.to_owned()).collect();
         arguments.push(format!("--banner:js={}", dgate_typescript::BUNDLE));
-        for name in crate::js::node_modules() {
+        for name in dgate_js::node_modules() {
             arguments.extend(["", "node:"].map(|prefix| format!("--external:{prefix}{name}")));
         }
         for name in modules {
@@ -285,7 +285,8 @@ fn is_plain_file(entry: &Entry<'_>) -> bool {
     let is_source = InFile::ENTRIES.contains(&extension(entry.file));
     let is_file = entry.file.symlink_metadata().is_ok_and(|m| m.is_file());
     let is_utf8 = || std::fs::read_to_string(entry.file).is_ok_and(|text| !text.contains('\0'));
-    let is_same = || crate::config::text::read(entry.file).is_ok_and(|text| text == entry.source);
+    let is_same =
+        || dgate_model::config::text::read(entry.file).is_ok_and(|text| text == entry.source);
     is_source && is_file && is_utf8() && is_same()
 }
 

@@ -2,9 +2,9 @@
 //! engine explains better, needs none.
 
 use super::{Entry, IsModule, problem};
-use crate::config::Problem;
-use crate::js::{InFile, beside, unnameable};
-use crate::resource::Language;
+use dgate_js::{InFile, beside, unnameable};
+use dgate_model::config::Problem;
+use dgate_model::resource::Language;
 use dgate_typescript::Position;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -113,7 +113,7 @@ fn is_bundled(folder: &Path, specifier: &str, is_static: bool) -> bool {
         return is_static || is_file(folder, specifier);
     }
     let first = specifier.split('/').next().unwrap_or_default();
-    let is_built_in = first == "dgate" || crate::js::node_modules().any(|name| name == first);
+    let is_built_in = first == "dgate" || dgate_js::node_modules().any(|name| name == first);
     if is_built_in || first.is_empty() || specifier.contains(':') {
         return false;
     }
@@ -143,7 +143,7 @@ pub(super) fn stem(name: &str) -> &str {
 }
 
 /// Empty if the file has none.
-pub(in crate::cli) fn extension(file: &Path) -> &str {
+pub fn extension(file: &Path) -> &str {
     let extension = file.extension().and_then(|extension| extension.to_str());
     extension.unwrap_or_default()
 }

@@ -9,13 +9,13 @@ mod graph;
 mod imports;
 mod resources;
 
-pub(super) use imports::extension;
-pub(super) use resources::{add_inputs, bundle_resources, relocate};
+pub use imports::extension;
+pub use resources::{add_inputs, bundle_resources, relocate};
 
-use crate::config::{Diagnostic, Problem, Span};
-use crate::input::source_map::{COMMENT, InlineMap};
-use crate::js::{InFile, LoadError, beside, unnameable};
-use crate::resource::{Language, MAX_SOURCE, Module};
+use dgate_js::{InFile, LoadError, beside, unnameable};
+use dgate_model::config::{Diagnostic, Problem, Span};
+use dgate_model::input::source_map::{COMMENT, InlineMap};
+use dgate_model::resource::{Language, MAX_SOURCE, Module};
 use esbuild::{Esbuild, Message};
 use graph::Graph;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,25 +23,25 @@ use std::path::{Path, PathBuf};
 
 /// The source of a module and its file. The file need not exist; imports are relative to its folder.
 #[derive(Clone, Copy)]
-pub(super) struct Entry<'a> {
-    pub(super) file: &'a Path,
-    pub(super) source: &'a str,
-    pub(super) language: Language,
+pub struct Entry<'a> {
+    pub(crate) file: &'a Path,
+    pub(crate) source: &'a str,
+    pub(crate) language: Language,
 }
 
 /// A bundle.
-pub(super) struct Bundled {
+pub struct Bundled {
     /// JavaScript, which modules of both languages accept.
-    pub(super) source: String,
+    pub source: String,
     /// The files that it was made from, without the entry.
-    pub(super) inputs: Vec<PathBuf>,
+    pub inputs: Vec<PathBuf>,
 }
 
 /// Tells whether `./NAME` is a module, and so stays an import.
-pub(super) type IsModule<'a> = &'a dyn Fn(&str) -> bool;
+pub(crate) type IsModule<'a> = &'a dyn Fn(&str) -> bool;
 
 impl<'a> Entry<'a> {
-    pub(super) fn of(file: &'a Path, module: &'a Module) -> Self {
+    pub fn of(file: &'a Path, module: &'a Module) -> Self {
         Self {
             file,
             source: &module.source,
@@ -55,7 +55,7 @@ impl<'a> Entry<'a> {
     }
 
     /// Whether the engine cannot load the source as it is.
-    pub(super) fn needs_bundle(&self, is_module: IsModule<'_>) -> bool {
+    pub fn needs_bundle(&self, is_module: IsModule<'_>) -> bool {
         imports::Needs::of(self, is_module).is_some()
     }
 
@@ -63,7 +63,7 @@ impl<'a> Entry<'a> {
     ///
     /// # Errors
     /// The errors in the files, or that esbuild is missing or has failed.
-    pub(super) fn bundle(&self, is_module: IsModule<'_>) -> Result<Option<Bundled>, Vec<Problem>> {
+    pub fn bundle(&self, is_module: IsModule<'_>) -> Result<Option<Bundled>, Vec<Problem>> {
         let Some(needs) = imports::Needs::of(self, is_module) else {
             return Ok(None);
         };
@@ -161,7 +161,7 @@ fn unavailable<'a>(name: &str, files: impl IntoIterator<Item = &'a str>) -> Stri
     };
     let users: BTreeSet<_> = files.into_iter().map(user).collect();
     let users = Vec::from_iter(users).join(" or ");
-    let available = Vec::from_iter(crate::js::node_modules()).join(", ");
+    let available = Vec::from_iter(dgate_js::node_modules()).join(", ");
     format!(
         "{users} needs the Node module `{name}`, which is not available: use code for Workers or browsers; the \
          available Node modules are {available}"
@@ -184,7 +184,7 @@ fn with_require(code: &str, graph: &Graph, modules: &BTreeSet<String>) -> String
     for (at, path) in graph.required().into_iter().enumerate() {
         // `buffer/` selects the npm package that imitates the Node module.
         let name = path.trim_start_matches("node:").trim_end_matches('/');
-        if crate::js::node_modules().any(|known| known == name) {
+        if dgate_js::node_modules().any(|known| known == name) {
             imports += &format!("import __dgate_node{at} from \"node:{name}\";\n");
             cases += &format!("  if (name === {path:?}) return __dgate_node{at};\n");
         } else if let Some(path) = module_path(path, modules) {
@@ -226,11 +226,7 @@ fn span(at: Option<(u32, u32)>) -> Span {
 }
 
 /// The original file and position for a position in the source of a module that was read from `file`.
-pub(super) fn origin(
-    file: &Path,
-    source: &str,
-    at: Option<(u32, u32)>,
-) -> (PathBuf, Option<(u32, u32)>) {
+pub fn origin(file: &Path, source: &str, at: Option<(u32, u32)>) -> (PathBuf, Option<(u32, u32)>) {
     let bundled = at.filter(|_| dgate_typescript::is_bundle(source));
     let Some(((line, column), map)) = bundled.and_then(|at| Some((at, InlineMap::of(source)?)))
     else {
@@ -246,7 +242,7 @@ pub(super) fn origin(
 
 /// Why the files of a module cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Unread {
+pub enum Unread {
     #[error(transparent)]
     Load(#[from] LoadError),
     /// The message has a line for each error, and ends with [`NOT_BUNDLED`].
@@ -255,26 +251,26 @@ pub(super) enum Unread {
 }
 
 /// The last line of [`Unread::Bundle`].
-pub(super) const NOT_BUNDLED: &str = "the module cannot be bundled";
+pub const NOT_BUNDLED: &str = "the module cannot be bundled";
 
 /// Formats errors as `file:line:col: message`.
-pub(super) fn lines(problems: &[Problem]) -> Vec<String> {
-    let all = crate::config::ConfigError::of(None, problems.to_vec()).to_string();
+pub fn lines(problems: &[Problem]) -> Vec<String> {
+    let all = dgate_model::config::ConfigError::of(None, problems.to_vec()).to_string();
     all.lines().map(str::to_owned).collect()
 }
 
 /// Whether a source imports `dgate/test`. The text decides, because only esbuild can parse JSX.
-pub(super) fn is_test(source: &str) -> bool {
+pub fn is_test(source: &str) -> bool {
     source.contains("\"dgate/test\"") || source.contains("'dgate/test'")
 }
 
 /// Whether `./NAME` is a module for commands that take a file: a file in its folder that has a valid name.
-pub(super) fn is_beside(folder: &Path, name: &str) -> bool {
+pub fn is_beside(folder: &Path, name: &str) -> bool {
     beside(folder, name).is_some_and(|file| unnameable(&file).is_none())
 }
 
 /// Bundles a module if it needs that, for commands that take a file.
-pub(super) fn bundle_module(file: &Path, module: &mut Module) -> Result<(), Unread> {
+pub fn bundle_module(file: &Path, module: &mut Module) -> Result<(), Unread> {
     let entry = Entry::of(file, module);
     let bundled = entry.bundle(&|name| is_beside(entry.folder(), name));
     if let Some(bundled) = bundled.map_err(Unread::Bundle)? {
@@ -284,6 +280,6 @@ pub(super) fn bundle_module(file: &Path, module: &mut Module) -> Result<(), Unre
 }
 
 /// A module, followed by the modules beside it that it imports. Each one is bundled if it needs that.
-pub(super) fn family(file: &Path) -> Result<Vec<InFile>, Unread> {
-    crate::js::family(file, bundle_module)
+pub fn family(file: &Path) -> Result<Vec<InFile>, Unread> {
+    dgate_js::family(file, bundle_module)
 }

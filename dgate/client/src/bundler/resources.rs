@@ -2,9 +2,9 @@
 //! errors from the bundles back to the original files.
 
 use super::{Entry, origin, span};
-use crate::config::{ConfigError, Files, Node, Problem, Value};
-use crate::gateway::StartError;
-use crate::resource::Language;
+use dgate_model::StartError;
+use dgate_model::config::{ConfigError, Files, Node, Problem, Value};
+use dgate_model::resource::Language;
 
 /// The namespace and the name of each module in a tree of resources.
 fn modules(resources: &Node) -> Vec<(String, String)> {
@@ -24,7 +24,7 @@ fn modules(resources: &Node) -> Vec<(String, String)> {
 ///
 /// # Errors
 /// The errors of all modules.
-pub(in crate::cli) fn bundle_resources(
+pub fn bundle_resources(
     resources: &mut Node,
     files: &mut Files,
     is_module: &dyn Fn(&str, &str) -> bool,
@@ -70,7 +70,7 @@ pub(in crate::cli) fn bundle_resources(
 }
 
 /// Adds files under keys that are no JSON pointers, because no field has their text.
-pub(in crate::cli) fn add_inputs(files: &mut Files, inputs: Vec<std::path::PathBuf>) {
+pub fn add_inputs(files: &mut Files, inputs: Vec<std::path::PathBuf>) {
     let keyed = |input: std::path::PathBuf| (format!("input {}", input.display()), input);
     files.extend(inputs.into_iter().map(keyed));
 }
@@ -94,11 +94,7 @@ fn field<'a>(node: &'a mut Node, name: &str) -> Option<&'a mut Value> {
 }
 
 /// Gives the errors in the bundles of these resources their original files and positions.
-pub(in crate::cli) fn relocate(
-    mut error: StartError,
-    resources: &Node,
-    files: &Files,
-) -> StartError {
+pub fn relocate(mut error: StartError, resources: &Node, files: &Files) -> StartError {
     let StartError::Config(ConfigError::Invalid { problems, .. }) = &mut error else {
         return error;
     };

@@ -1,5 +1,6 @@
 //! `dgate apply` sends files as one changeset. [`super::diff`] sends them in the same way, as a dry run.
 
+use crate::Program;
 use std::process::ExitCode;
 
 use serde_json::Value;
@@ -16,9 +17,9 @@ use super::rollout;
 use super::wait::Wait;
 use super::written::warn;
 use super::{Client, Trial};
-use crate::admin::endpoints::APPLY;
-use crate::admin::messages::ApplyQuery;
-use crate::config::Duration;
+use dgate_api::endpoints::APPLY;
+use dgate_api::messages::ApplyQuery;
+use dgate_model::config::Duration;
 
 const WHAT: &str = "apply";
 
@@ -47,11 +48,13 @@ pub(super) struct BundleFiles {
 impl BundleFiles {
     pub(super) fn read(
         &self,
+        program: &Program,
         client: &Client,
         what: &str,
         purpose: Purpose,
     ) -> Result<Merged, Failure> {
-        let merged = (self.sources).read(&self.passphrase, &client.connection, what, purpose)?;
+        let merged =
+            (self.sources).read(&self.passphrase, program, &client.connection, what, purpose)?;
         let deletes = match (self.prune, &self.owner) {
             (true, _) => "--prune deletes all resources",
             (_, Some(_)) => "--owner deletes all resources of the owner",
@@ -147,7 +150,7 @@ fn print(output: &Output, answer: &Value, dry_run: bool, done: &str) -> std::io:
 
 /// Arguments of `dgate apply`.
 #[derive(clap::Args)]
-pub(in crate::cli) struct Apply {
+pub struct Apply {
     #[command(flatten)]
     input: BundleFiles,
     /// Fail if a resource that would change has changed since this revision, which `dgate diff -o json` prints
@@ -168,13 +171,13 @@ pub(in crate::cli) struct Apply {
 }
 
 impl Apply {
-    pub(super) fn run(&self) -> Result<ExitCode, Failure> {
+    pub(super) fn run(&self, program: &Program) -> Result<ExitCode, Failure> {
         self.check_options()?;
         let (client, Trial { dry_run, message }) = (&self.client, &self.trial);
         // Before the files are read, because the imports of modules depend on what the gateway has.
         let wait = |limit| Wait::for_gateway(&client.connection, limit);
         let wait = self.wait.map(wait).transpose()?;
-        let merged = self.input.read(client, WHAT, Purpose::Apply)?;
+        let merged = self.input.read(program, client, WHAT, Purpose::Apply)?;
         if self.rollout {
             let (message, prune) = (message.as_deref(), self.input.prune);
             return rollout::roll_out(client, &merged, &self.settings, message, prune, wait);

@@ -15,11 +15,11 @@ use super::failure::Failure;
 use super::http::{Api, option_or_variable};
 use super::output::print;
 use super::progress::{self, Receiving};
-use crate::admin::endpoints::BACKUP;
-use crate::admin::messages::{self, BackupQuery};
-use crate::config::{Diagnostic, text};
-use crate::store::seal::stream::{self, BackupKey, SMALL};
-use crate::store::seal::{SealError, open_with_passphrase};
+use dgate_api::endpoints::BACKUP;
+use dgate_api::messages::{self, BackupQuery};
+use dgate_model::config::{Diagnostic, text};
+use dgate_store::seal::stream::{self, BackupKey, SMALL};
+use dgate_store::seal::{SealError, open_with_passphrase};
 
 const VARIABLE: &str = "DGATE_BACKUP_PASSPHRASE";
 

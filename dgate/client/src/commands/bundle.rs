@@ -1,6 +1,7 @@
 //! The files of `apply`, `diff` and `rollout start` as one changeset. `config::joined` reads them; this file adds backups,
 //! and what only the gateway knows.
 
+use crate::Program;
 use std::cell::OnceCell;
 use std::collections::{BTreeSet, HashMap};
 use std::io::{self, Read};
@@ -15,13 +16,13 @@ use super::failure::Failure;
 use super::http::{Api, Connection};
 use super::output::note;
 use super::table::items;
-use crate::admin::endpoints::{GET_RESOURCE, LIST_PLUGINS};
+use dgate_api::endpoints::{GET_RESOURCE, LIST_PLUGINS};
 #[cfg(feature = "js")]
-use crate::config::joined::within;
-use crate::config::joined::{Joined, Mask, Packed, Reader, Unset, with_folders};
-use crate::config::{self, ConfigError, Diagnostic, Environment, Files, Node, Span};
-use crate::resource::Key;
-use crate::store::seal::is_backup;
+use dgate_model::config::joined::within;
+use dgate_model::config::joined::{Joined, Mask, Packed, Reader, Unset, with_folders};
+use dgate_model::config::{self, ConfigError, Diagnostic, Environment, Files, Node, Span};
+use dgate_model::resource::Key;
+use dgate_store::seal::is_backup;
 
 /// The name of stdin in messages. Relative file names in its text refer to the working directory.
 const STDIN: &str = "stdin";
@@ -125,6 +126,7 @@ impl Sources {
     pub(super) fn read(
         &self,
         passphrase: &Passphrase,
+        program: &Program,
         connection: &Connection,
         what: &str,
         purpose: Purpose,
@@ -168,7 +170,7 @@ impl Sources {
             Purpose::Apply => (Unset::Refuse, false),
             Purpose::Diff { hide_variables } => (Unset::Omit, hide_variables),
         };
-        let gateway = Gateway::new(connection, what);
+        let gateway = Gateway::new(program, connection, what);
         let mut joined = gateway.finish(reader.hiding(hides), unset)?;
         joined.stand_in_for_omitted(|key| gateway.stored(key))?;
         #[cfg(feature = "js")]
@@ -187,6 +189,7 @@ pub(super) fn with_variables(
     path: &Path,
     mut tree: Node,
     names_files: bool,
+    program: &Program,
     connection: &Connection,
     what: &str,
 ) -> Result<(Node, Files), Failure> {
@@ -194,7 +197,7 @@ pub(super) fn with_variables(
     let failed = |error| unread(what, &[error]);
     let (files, left) =
         config::resolve(&path, &mut tree, &environment, names_files).map_err(failed)?;
-    let schemas = Gateway::new(connection, what).schemas(left.plugins(&tree))?;
+    let schemas = Gateway::new(program, connection, what).schemas(left.plugins(&tree))?;
     left.type_in(&mut tree, &|name| schemas.get(name));
     for warning in &left.warnings {
         let detail = format!("warning: {}", warning.detail);
@@ -211,15 +214,17 @@ pub(super) fn with_variables(
 
 /// Asks the gateway about what the files do not tell. Usually that is nothing, and no connection is opened.
 struct Gateway<'a> {
+    program: &'a Program,
     connection: &'a Connection,
     what: &'a str,
     api: OnceCell<Api>,
 }
 
 impl<'a> Gateway<'a> {
-    fn new(connection: &'a Connection, what: &'a str) -> Self {
+    fn new(program: &'a Program, connection: &'a Connection, what: &'a str) -> Self {
         let api = OnceCell::new();
         Self {
+            program,
             connection,
             what,
             api,
@@ -250,9 +255,8 @@ impl<'a> Gateway<'a> {
     /// The schemas of these plugins. Only the gateway knows those that its program adds.
     fn schemas(&self, names: BTreeSet<String>) -> Result<HashMap<String, Json>, Failure> {
         let mut schemas = HashMap::new();
-        #[cfg(feature = "plugins")]
         if !names.is_empty() {
-            let built_in = crate::plugins::built_in();
+            let built_in = (self.program.built_in_plugins)();
             let known = names.iter().filter_map(|name| built_in.get(name));
             schemas.extend(known.map(|plugin| (plugin.name().to_owned(), plugin.schema().clone())));
         }
@@ -280,6 +284,7 @@ impl Merged {
     /// Reads a configuration file as the gateway does: without `resources` it declares none.
     pub(super) fn of_reload(
         path: &Path,
+        program: &Program,
         connection: &Connection,
         what: &str,
         hide_variables: bool,
@@ -298,7 +303,7 @@ impl Merged {
             Ok(())
         };
         read().map_err(|error| unread(what, &[mask.error(error)]))?;
-        let joined = Gateway::new(connection, what).finish(reader, Unset::Refuse)?;
+        let joined = Gateway::new(program, connection, what).finish(reader, Unset::Refuse)?;
         Ok(Self::of(joined, hide_variables))
     }
 
@@ -384,7 +389,7 @@ pub(super) fn in_bundle(source: Option<(&Path, &str)>, error: &Diagnostic) -> Op
     let is_about = |text| error.pointer.ends_with("/source") && dgate_typescript::is_bundle(text);
     let (file, text) = source.filter(|(_, text)| is_about(text))?;
     let (at, what) = within(&error.detail)?;
-    let (file, at) = crate::cli::bundler::origin(file, text, Some((at.line as u32, at.col as u32)));
+    let (file, at) = crate::bundler::origin(file, text, Some((at.line as u32, at.col as u32)));
     let at = at.map(|(line, column)| format!(":{line}:{column}"));
     Some(format!(
         "{}{}: {what}",

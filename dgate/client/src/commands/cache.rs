@@ -2,19 +2,19 @@
 
 use super::failure::Failure;
 use super::{Client, Trial};
-use crate::admin::endpoints::{PURGE_NAMESPACE, PURGE_ROUTE};
-use crate::admin::messages::PurgeQuery;
+use dgate_api::endpoints::{PURGE_NAMESPACE, PURGE_ROUTE};
+use dgate_api::messages::PurgeQuery;
 use serde_json::Value;
 
 #[derive(clap::Subcommand)]
-pub(in crate::cli) enum Cache {
+pub enum Cache {
     /// Remove stored responses on all nodes: all of them, or those with a path or a tag
     Purge(Purge),
 }
 
 /// The responses to remove.
 #[derive(clap::Args)]
-pub(in crate::cli) struct Purge {
+pub struct Purge {
     /// NAMESPACE for all its routes, or NAMESPACE/ROUTE
     #[arg(default_value = "default")]
     place: String,

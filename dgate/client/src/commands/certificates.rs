@@ -6,12 +6,12 @@ use super::Client;
 use super::failure::Failure;
 use super::output::{harmless, harmless_lines, note};
 use super::table::{items, listing, plain, time};
-use crate::admin::endpoints::{GET_CERTIFICATE, LIST_CERTIFICATES, RENEW_CERTIFICATE};
+use dgate_api::endpoints::{GET_CERTIFICATE, LIST_CERTIFICATES, RENEW_CERTIFICATE};
 
 const HINT: &str = "`dgate certificate list` shows all names";
 
 #[derive(clap::Subcommand)]
-pub(in crate::cli) enum Certificate {
+pub enum Certificate {
     /// List the certificates, with the errors of failed orders
     List(Client),
     /// Print a certificate with its chain in PEM, without its key
@@ -22,7 +22,7 @@ pub(in crate::cli) enum Certificate {
 
 /// A certificate, by its name.
 #[derive(clap::Args)]
-pub(in crate::cli) struct Named {
+pub struct Named {
     /// Host name, such as app.example.com or '*.example.com'
     name: String,
     #[command(flatten)]

@@ -5,7 +5,7 @@ use similar::algorithms::{Capture, Compact, Replace, myers};
 use similar::{ChangeTag, DiffOp, DiffableStr, group_diff_ops};
 
 use super::output::{Paint, harmless};
-use crate::config::to_yaml;
+use dgate_model::config::to_yaml;
 
 /// Number of unchanged lines around a change.
 const CONTEXT: usize = 2;

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::table::{listing, plain, time};
-use crate::resource::{Holder, Kind};
+use dgate_model::resource::{Holder, Kind};
 
 /// The most important fields of a kind.
 fn telling(kind: Kind) -> &'static [&'static str] {

@@ -9,14 +9,14 @@ use super::table::{items, listing, plain, time};
 use super::target::Target;
 use super::written::{query, show_dry_run};
 use super::{Client, Trial, fields};
-use crate::admin::endpoints::{ADD_CREDENTIAL, LIST_CREDENTIALS, REMOVE_CREDENTIAL};
-use crate::admin::messages::{CREDENTIAL_TYPES, CredentialQuery};
-use crate::config::text::only_line;
-use crate::resource::{Consumer, Kind};
+use dgate_api::endpoints::{ADD_CREDENTIAL, LIST_CREDENTIALS, REMOVE_CREDENTIAL};
+use dgate_api::messages::{CREDENTIAL_TYPES, CredentialQuery};
+use dgate_model::config::text::only_line;
+use dgate_model::resource::{Consumer, Kind};
 
 /// The commands under `dgate credential`.
 #[derive(clap::Subcommand)]
-pub(in crate::cli) enum Credential {
+pub enum Credential {
     /// List the credentials of a consumer, without their secrets
     List(List),
     /// Add a credential to a consumer, and keep the others
@@ -32,7 +32,7 @@ pub(in crate::cli) enum Credential {
 
 /// Arguments of `dgate credential list`.
 #[derive(clap::Args)]
-pub(in crate::cli) struct List {
+pub struct List {
     #[command(flatten)]
     of: Of,
     #[command(flatten)]
@@ -41,7 +41,7 @@ pub(in crate::cli) struct List {
 
 /// Arguments of `dgate credential add`.
 #[derive(clap::Args)]
-pub(in crate::cli) struct Add {
+pub struct Add {
     #[command(flatten)]
     of: Of,
     /// Fields of the credential, written as for `dgate put`: `basic.username=ann basic.password=@FILE`
@@ -55,7 +55,7 @@ pub(in crate::cli) struct Add {
 
 /// Arguments of `dgate credential remove`.
 #[derive(clap::Args)]
-pub(in crate::cli) struct Remove {
+pub struct Remove {
     #[command(flatten)]
     of: Of,
     /// Id of the credential, as in `dgate credential list`

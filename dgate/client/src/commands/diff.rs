@@ -1,5 +1,6 @@
 //! `dgate diff`: shows what `dgate apply` or a reload would change.
 
+use crate::Program;
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -16,10 +17,10 @@ use super::table::items;
 use super::target::Target;
 use super::written::warn;
 use super::{Client, changes, parts};
-use crate::admin::messages::ApplyQuery;
-use crate::config::Node;
-use crate::ledger::sealed_records::is_sealed;
-use crate::resource::{Key, Kind, Spec, is_read_only};
+use dgate_api::messages::ApplyQuery;
+use dgate_model::config::Node;
+use dgate_model::resource::is_sealed_record;
+use dgate_model::resource::{Key, Kind, Spec, is_read_only};
 
 const WHAT: &str = "diff";
 
@@ -29,7 +30,7 @@ const DIFFERENT: u8 = 3;
 /// Arguments of `dgate diff`.
 #[derive(clap::Args)]
 #[command(mut_arg("files", |files| files.required(false).required_unless_present("config")))]
-pub(in crate::cli) struct Diff {
+pub struct Diff {
     #[command(flatten)]
     input: BundleFiles,
     /// Show what a reload (SIGHUP) of this configuration file would change
@@ -47,11 +48,13 @@ pub(in crate::cli) struct Diff {
 }
 
 impl Diff {
-    pub(super) fn run(&self) -> Result<ExitCode, Failure> {
+    pub(super) fn run(&self, program: &Program) -> Result<ExitCode, Failure> {
         let (client, hide_variables) = (&self.client, self.hide_variables);
         let merged = match &self.config {
-            None => (self.input).read(client, WHAT, Purpose::Diff { hide_variables })?,
-            Some(config) => Merged::of_reload(config, &client.connection, WHAT, hide_variables)?,
+            None => (self.input).read(program, client, WHAT, Purpose::Diff { hide_variables })?,
+            Some(config) => {
+                Merged::of_reload(config, program, &client.connection, WHAT, hide_variables)?
+            }
         };
         let query = ApplyQuery {
             dry_run: true,
@@ -115,7 +118,7 @@ fn complete(
     // A backup has the private keys of automatic certificates in such records.
     let mut path = key.splitn(3, '/');
     let [namespace, collection] = [path.next(), path.next()].map(Option::unwrap_or_default);
-    if kind == Kind::Document && is_sealed(&Key::document(namespace, collection, "")) {
+    if kind == Kind::Document && is_sealed_record(&Key::document(namespace, collection, "")) {
         for side in ["before", "after"] {
             change[side]
                 .as_object_mut()

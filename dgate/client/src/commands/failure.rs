@@ -10,9 +10,9 @@ use serde_json::Value;
 use super::output::{Form, harmless_lines, print, record};
 use super::table::items;
 use super::verdict;
-use crate::cli::INVALID;
-use crate::config::{Diagnostic, Span, is_name};
-use crate::resource::Kind;
+use crate::INVALID;
+use dgate_model::config::{Diagnostic, Span, is_name};
+use dgate_model::resource::Kind;
 
 /// The exit code of clap for wrong usage.
 pub(super) const USAGE: u8 = 2;
@@ -29,7 +29,7 @@ pub(super) const UPGRADE: &str = "nothing was changed: the gateway is older than
 
 /// The output of a command that failed.
 #[derive(Debug)]
-pub(in crate::cli) struct Failure {
+pub struct Failure {
     text: String,
     lines: Vec<String>,
     hint: String,
@@ -42,7 +42,7 @@ pub(in crate::cli) struct Failure {
 }
 
 impl Failure {
-    pub(in crate::cli) fn new(
+    pub fn new(
         what: impl std::fmt::Display,
         cause: impl std::fmt::Display,
         hint: impl Into<String>,
@@ -58,7 +58,7 @@ impl Failure {
     }
 
     /// Wrong arguments.
-    pub(in crate::cli) fn usage(
+    pub(crate) fn usage(
         what: impl std::fmt::Display,
         cause: impl std::fmt::Display,
         hint: &str,
@@ -143,7 +143,7 @@ impl Failure {
     }
 
     /// Prints the failure to stdout. It has one line, so that it also fits behind the lines of a stream.
-    pub(in crate::cli) fn print_json(&self) {
+    pub(crate) fn print_json(&self) {
         let mut json = verdict::document(&self.name, &self.text, &self.lines);
         json["hint"] = self.hint.replace("\nhint: ", "\n").into();
         for (name, value) in &self.fields {
@@ -154,7 +154,7 @@ impl Failure {
     }
 
     /// Prints the failure and returns the exit code.
-    pub(in crate::cli) fn report(&self) -> ExitCode {
+    pub(crate) fn report(&self) -> ExitCode {
         if self.is_silent() {
             return ExitCode::SUCCESS;
         }
@@ -190,7 +190,7 @@ pub(super) fn unless_closed(printed: io::Result<()>) -> Result<(), Failure> {
 
 /// An error response of the Admin API: a problem document (RFC 9457), or another response.
 #[derive(Debug)]
-pub(in crate::cli) struct Problem {
+pub(crate) struct Problem {
     pub(super) status: StatusCode,
     code: String,
     detail: String,
@@ -312,13 +312,13 @@ impl Problem {
 
     /// Whether there is an error in the value of this field.
     pub(super) fn is_about(&self, field: &str) -> bool {
-        let pointer = crate::config::join("", field);
+        let pointer = dgate_model::config::join("", field);
         self.errors.iter().any(|e| e.pointer == pointer)
     }
 
     /// Converts the problem into a failure of `what`. `hint` is used if there is no better one. `place` formats each
     /// error.
-    pub(in crate::cli) fn of(
+    pub(crate) fn of(
         self,
         what: impl std::fmt::Display,
         hint: impl Into<String>,

@@ -9,9 +9,9 @@ use std::path::Path;
 use serde_json::{Map, Value};
 
 use super::failure::Failure;
-use crate::config::text::read_argument;
-use crate::config::{below, items, types};
-use crate::resource::pattern::path_regex::has_regex;
+use dgate_model::config::text::read_argument;
+use dgate_model::config::{below, items, types};
+use dgate_pattern::path_regex::has_regex;
 
 const HINT: &str =
     "fields are name=text, name:=json, name=@file or name:=@file; `\\.` is a dot in a name";
@@ -188,7 +188,7 @@ fn put(at: &mut Value, path: &[String], value: Value) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resource::Kind;
+    use dgate_model::resource::Kind;
     use serde_json::json;
 
     fn made(fields: &[&str]) -> Result<Value, Failure> {

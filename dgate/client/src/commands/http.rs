@@ -5,21 +5,21 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base64::prelude::{BASE64_STANDARD, Engine as _};
+use data_encoding::BASE64;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
 use serde_json::Value;
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
 use super::failure::{Failure, Problem};
-use super::line::RequestLine;
 use super::older::Probe;
 use super::progress::Receiving;
 use super::unreachable::unreachable;
-use crate::admin::API;
-use crate::admin::endpoints::EXPORT;
-use crate::cli::words::Words;
-use crate::config::{Diagnostic, Environment};
+use crate::words::Words;
+use dgate_api::API;
+use dgate_api::endpoints::EXPORT;
+use dgate_api::line::RequestLine;
 use dgate_core::{Target, pem};
+use dgate_model::config::{Diagnostic, Environment};
 
 /// Connect timeout. Wrong addresses often do not respond at all.
 const CONNECT: Duration = Duration::from_secs(10);
@@ -40,7 +40,7 @@ const EVENTS: &str = "text/event-stream";
 /// Where the Admin API is, and who asks.
 #[derive(clap::Args)]
 #[command(next_help_heading = "Connection")]
-pub(in crate::cli) struct Connection {
+pub(crate) struct Connection {
     /// URL of the Admin API
     #[arg(
         long,
@@ -49,7 +49,7 @@ pub(in crate::cli) struct Connection {
         value_name = "URL",
         hide_env_values = true
     )]
-    pub(in crate::cli) admin: String,
+    pub(crate) admin: String,
     /// User and password for the Admin API
     #[arg(
         long,
@@ -76,7 +76,7 @@ pub(in crate::cli) struct Connection {
 }
 
 /// The Admin API of one gateway.
-pub(in crate::cli) struct Api {
+pub(crate) struct Api {
     agent: ureq::Agent,
     /// Time limit until any response starts.
     limit: Duration,
@@ -86,8 +86,8 @@ pub(in crate::cli) struct Api {
 }
 
 /// A response with any status.
-pub(in crate::cli) struct Answer {
-    pub(in crate::cli) status: StatusCode,
+pub(crate) struct Answer {
+    pub(crate) status: StatusCode,
     /// Whether the response came from a gateway. Each response of its Admin API has a revision.
     from_gateway: bool,
     /// Whether the request could change something.
@@ -98,22 +98,18 @@ pub(in crate::cli) struct Answer {
 
 impl Connection {
     /// Prepares the client. Sends nothing yet.
-    pub(in crate::cli) fn open(&self) -> Result<Api, Failure> {
+    pub(crate) fn open(&self) -> Result<Api, Failure> {
         self.open_within(ANSWER)
     }
 
     /// Like [`Self::open`], with a time limit until a response starts.
-    pub(in crate::cli) fn open_within(&self, limit: Duration) -> Result<Api, Failure> {
+    pub(crate) fn open_within(&self, limit: Duration) -> Result<Api, Failure> {
         self.client(&self.admin, limit, true, self.credentials()?)
     }
 
     /// A client for `/readyz`, which needs no credentials. `own` replaces `--admin` with the address of a gateway on
     /// this machine. Its certificate is for other names, so it is checked only with `--ca-cert`.
-    pub(in crate::cli) fn open_probe(
-        &self,
-        own: Option<&str>,
-        limit: Duration,
-    ) -> Result<Api, Failure> {
+    pub(crate) fn open_probe(&self, own: Option<&str>, limit: Duration) -> Result<Api, Failure> {
         match own {
             Some(own) => self.client(own, limit, self.ca_cert.is_some(), HeaderMap::new()),
             // A proxy in front of the gateway may ask for them.
@@ -176,7 +172,7 @@ impl Connection {
                 let hint = "use --key (DGATE_ADMIN_KEY) for a key";
                 return Err(Failure::usage("--auth", "expected USER:PASSWORD", hint));
             }
-            let basic = format!("Basic {}", BASE64_STANDARD.encode(&auth));
+            let basic = format!("Basic {}", BASE64.encode(auth.as_bytes()));
             add(header::AUTHORIZATION, "--auth", basic)?;
         }
         Ok(headers)
@@ -184,7 +180,7 @@ impl Connection {
 }
 
 /// The value of an option, or else that of its variable or of the file in `<variable>_FILE`. Empty counts as not set.
-pub(in crate::cli::client) fn option_or_variable(
+pub(in crate::commands) fn option_or_variable(
     option: Option<&str>,
     variable: &str,
 ) -> Result<Option<String>, Failure> {
@@ -229,7 +225,7 @@ fn base(admin: &str) -> Result<String, Failure> {
 }
 
 /// The settings for HTTPS.
-pub(in crate::cli) fn tls(ca_cert: Option<&Path>, verifies: bool) -> Result<TlsConfig, Failure> {
+pub(crate) fn tls(ca_cert: Option<&Path>, verifies: bool) -> Result<TlsConfig, Failure> {
     let roots = ca_cert.map_or_else(|| Ok(system_roots()), roots_in)?;
     Ok(tls_with(roots, verifies))
 }
@@ -256,7 +252,8 @@ pub(super) fn system_roots() -> Vec<Certificate<'static>> {
 pub(super) fn roots_in(path: &Path) -> Result<Vec<Certificate<'static>>, Failure> {
     let what = format!("--ca-cert {}", path.display());
     let hint = "use a PEM file with the certificate of the authority that signed the Admin API's certificate";
-    let text = crate::config::text::read_bytes(path).map_err(|e| Failure::new(&what, e, hint))?;
+    let text =
+        dgate_model::config::text::read_bytes(path).map_err(|e| Failure::new(&what, e, hint))?;
     let certs =
         pem::certificates(&text).map_err(|e| Failure::new(&what, format!("it {e}"), hint))?;
     Ok(certs.iter().map(|cert| owned(cert)).collect())
@@ -264,11 +261,7 @@ pub(super) fn roots_in(path: &Path) -> Result<Vec<Certificate<'static>>, Failure
 
 impl Api {
     /// Sends a request, with a JSON body if there is one.
-    pub(in crate::cli) fn call(
-        &self,
-        line: &RequestLine,
-        body: Option<&Value>,
-    ) -> Result<Answer, Failure> {
+    pub(crate) fn call(&self, line: &RequestLine, body: Option<&Value>) -> Result<Answer, Failure> {
         self.call_text(line, body.map(Value::to_string), None)
     }
 
@@ -431,7 +424,7 @@ fn names_revision(headers: &HeaderMap) -> bool {
 
 impl Answer {
     /// The body as JSON (null if it is empty) if a gateway responded with success. Otherwise the problem.
-    pub(in crate::cli) fn json(self) -> Result<Value, Box<Problem>> {
+    pub(crate) fn json(self) -> Result<Value, Box<Problem>> {
         match self.is_success() {
             true => Ok(serde_json::from_slice(&self.body).unwrap_or_default()),
             false => Err(Box::new(self.problem())),
@@ -444,13 +437,13 @@ impl Answer {
     }
 
     /// The body as JSON. An error response is a failure of `what`.
-    pub(in crate::cli) fn or_fail(self, what: &str, hint: &str) -> Result<Value, Failure> {
+    pub(crate) fn or_fail(self, what: &str, hint: &str) -> Result<Value, Failure> {
         self.json()
             .map_err(|problem| problem.of(what, hint, Diagnostic::to_string))
     }
 
     /// The body as text.
-    pub(in crate::cli) fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 

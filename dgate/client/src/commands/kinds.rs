@@ -6,9 +6,9 @@ use super::failure::Failure;
 use super::http::Api;
 use super::output::{Output, Paint, harmless, note};
 use super::table::{items, listing, plain};
-use crate::admin::endpoints::GET_SCHEMA;
-use crate::config::{below, nearest, types};
-use crate::resource::Kind;
+use dgate_api::endpoints::GET_SCHEMA;
+use dgate_model::config::{below, nearest, types};
+use dgate_model::resource::Kind;
 
 /// The output of `dgate list kinds`.
 pub(super) fn list(output: &Output) -> Result<(), Failure> {

@@ -10,8 +10,8 @@ use super::failure::Failure;
 use super::http::Api;
 use super::output::{Form, Paint, harmless, note, print, record};
 use super::resources::pages;
-use crate::admin::endpoints::LOGS;
-use crate::admin::messages::{LogQuery, StatusPattern};
+use dgate_api::endpoints::LOGS;
+use dgate_api::messages::{LogQuery, StatusPattern};
 
 /// The first fields of a line.
 const FIRST: [&str; 4] = ["time", "level", "kind", "message"];
@@ -21,7 +21,7 @@ const ACCESS: [&str; 5] = ["method", "host", "path", "status", "latency_ms"];
 
 /// Arguments of `dgate logs`.
 #[derive(clap::Args)]
-pub(in crate::cli) struct Logs {
+pub struct Logs {
     /// Wait for new lines until Ctrl-C
     #[arg(short, long)]
     follow: bool,

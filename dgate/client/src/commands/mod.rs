@@ -18,10 +18,9 @@ mod fields;
 mod history;
 mod http;
 mod kinds;
-mod line;
 mod logs;
 mod next;
-pub(super) mod old_command;
+pub mod old_command;
 mod older;
 mod output;
 mod parts;
@@ -43,27 +42,30 @@ mod wait;
 mod write;
 mod written;
 
-pub(super) use failure::Failure;
-pub(super) use http::Connection;
-pub(super) use http::tls;
-pub(super) use output::Form;
-pub(super) use output::harmless;
+use crate::Program;
+#[cfg(feature = "cluster")]
+pub use cluster::Recover;
+pub use failure::Failure;
+pub(crate) use http::Connection;
+pub(crate) use http::tls;
+pub(crate) use output::Form;
+pub(crate) use output::harmless;
 use trial::Trial;
-pub(super) use verdict::Verdict;
+pub use verdict::Verdict;
 
 use std::process::ExitCode;
 
 /// What all of these commands take.
 #[derive(clap::Args)]
-pub(super) struct Client {
+pub struct Client {
     #[command(flatten)]
-    pub(super) connection: Connection,
+    pub(crate) connection: Connection,
     #[command(flatten)]
-    pub(super) output: output::Output,
+    pub(crate) output: output::Output,
 }
 
 #[derive(clap::Subcommand)]
-pub(super) enum Command {
+pub enum Command {
     /// List the resources of a kind, or the plugins
     List(resources::List),
     /// Show a resource, or a plugin with its fields
@@ -157,19 +159,19 @@ pub(super) enum Command {
 
 impl Command {
     /// `form` is the value of `--output`, for failures.
-    pub(super) fn run(self, form: Form) -> ExitCode {
+    pub fn run(self, program: &Program, form: Form) -> ExitCode {
         let done = |()| ExitCode::SUCCESS;
         let result = match self {
             Self::List(list) => list.run().map(done),
             Self::Get(get) => get.run().map(done),
-            Self::Put(write) => write.put().map(done),
-            Self::Patch(write) => write.patch().map(done),
+            Self::Put(write) => write.put(program).map(done),
+            Self::Patch(write) => write.patch(program).map(done),
             Self::Delete(delete) => delete.run().map(done),
             Self::Plugin { command } => command.run().map(done),
             Self::Credential { command } => command.run().map(done),
-            Self::Apply(apply) => apply.run(),
-            Self::Diff(diff) => diff.run(),
-            Self::Rollout { command } => command.run(),
+            Self::Apply(apply) => apply.run(program),
+            Self::Diff(diff) => diff.run(program),
+            Self::Rollout { command } => command.run(program),
             Self::Revisions(revisions) => revisions.run().map(done),
             Self::Rollback(rollback) => rollback.run().map(done),
             Self::Undo(undo) => undo.run().map(done),
@@ -177,7 +179,7 @@ impl Command {
             Self::Cache { command } => command.run().map(done),
             Self::Certificate { command } => command.run().map(done),
             #[cfg(feature = "cluster")]
-            Self::Cluster { command } => command.run(),
+            Self::Cluster { command } => command.run(program),
             Self::Explain(explain) => explain.run().map(done),
             Self::Logs(logs) => logs.run().map(done),
             Self::Status(status) => status.run(),
@@ -188,7 +190,7 @@ impl Command {
 }
 
 /// Prints data. If the reader has closed the output, ends quietly.
-pub(super) fn print(text: &str) -> ExitCode {
+pub fn print(text: &str) -> ExitCode {
     match output::print(text) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => Failure::from(error).report(),

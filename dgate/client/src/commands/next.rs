@@ -4,9 +4,9 @@ use serde_json::Value;
 
 use super::http::Api;
 use super::output::note;
-use crate::admin::endpoints::LIST_RESOURCES;
-use crate::admin::messages::ListQuery;
-use crate::resource::Kind;
+use dgate_api::endpoints::LIST_RESOURCES;
+use dgate_api::messages::ListQuery;
+use dgate_model::resource::Kind;
 
 /// The commands that create somebody who gets past a plugin. `None` for plugins that need no consumer.
 pub(super) fn first_consumer(plugin: &str, namespace: &str) -> Option<String> {

@@ -14,13 +14,13 @@ use super::http::Api;
 use super::resources::{pages, shows_what_there_is};
 use super::target::{KindParser, Target};
 use super::{Client, fields, next, written};
-use crate::admin::endpoints::{APPLY, DELETE_RESOURCE, LIST_RESOURCES};
-use crate::admin::messages::{ApplyQuery, DeleteQuery, ListQuery};
-use crate::cli::translate::Notes;
-use crate::cli::translate::routes::{is_part, part_name};
-use crate::cli::translate::{Origin, old};
-use crate::config::text::read_argument;
-use crate::resource::Kind;
+use crate::translate::Notes;
+use crate::translate::routes::{is_part, part_name};
+use crate::translate::{Origin, old};
+use dgate_api::endpoints::{APPLY, DELETE_RESOURCE, LIST_RESOURCES};
+use dgate_api::messages::{ApplyQuery, DeleteQuery, ListQuery};
+use dgate_model::config::text::read_argument;
+use dgate_model::resource::Kind;
 
 const NAME: &str = "dgate-cli";
 const FORMS: &str = "fields are name=text, name:=json or name@=file";
@@ -86,7 +86,7 @@ enum Action {
 }
 
 /// Runs the old command line. `None` if the program has another name.
-pub(in crate::cli) fn run() -> Option<ExitCode> {
+pub fn run() -> Option<ExitCode> {
     let program = std::env::args_os().next()?;
     (Path::new(&program).file_name()? == NAME).then(|| match OldCommand::parse().run() {
         Ok(()) => ExitCode::SUCCESS,

@@ -6,9 +6,9 @@
 use http::StatusCode;
 
 use super::failure::{Failure, Problem, UPGRADE};
-use super::line::RequestLine;
-use crate::admin::endpoints::{APPLY, LIST_RESOURCES, LIST_ROLLOUTS, ROLLBACK};
-use crate::config::Diagnostic;
+use dgate_api::endpoints::{APPLY, LIST_RESOURCES, LIST_ROLLOUTS, ROLLBACK};
+use dgate_api::line::RequestLine;
+use dgate_model::config::Diagnostic;
 
 /// A read that succeeds only if the gateway knows an option.
 pub(super) struct Probe {

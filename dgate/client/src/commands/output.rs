@@ -6,12 +6,12 @@ use parking_lot::{Mutex, MutexGuard};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::config::to_yaml;
+use dgate_model::config::to_yaml;
 
 /// How a command prints.
 #[derive(clap::Args)]
 #[command(next_help_heading = "Output")]
-pub(in crate::cli) struct Output {
+pub(crate) struct Output {
     /// Output format
     #[arg(
         short = 'o',
@@ -20,15 +20,15 @@ pub(in crate::cli) struct Output {
         default_value_t,
         value_name = "FORM"
     )]
-    pub(in crate::cli) form: Form,
+    pub(crate) form: Form,
     /// Print nothing after a successful change
     #[arg(short, long)]
-    pub(in crate::cli) quiet: bool,
+    pub(crate) quiet: bool,
 }
 
 /// The forms of an answer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-pub(in crate::cli) enum Form {
+pub enum Form {
     /// A table
     #[default]
     Table,
@@ -45,7 +45,7 @@ impl Output {
     }
 
     /// Prints a response for programs, or the text from `people`.
-    pub(in crate::cli) fn show(
+    pub(crate) fn show(
         &self,
         value: &Value,
         people: impl FnOnce(&Value) -> String,
@@ -58,7 +58,7 @@ impl Output {
     }
 
     /// Prints the result of a change, unless `--quiet` is set.
-    pub(in crate::cli) fn done(
+    pub(crate) fn done(
         &self,
         value: &Value,
         people: impl FnOnce(&Value) -> String,
@@ -79,7 +79,7 @@ pub(super) fn record(value: &Value, form: Form) -> String {
 }
 
 /// Writes a text to stdout completely, or returns an error. `println!` would panic if the reader has gone.
-pub(in crate::cli) fn print(text: &str) -> io::Result<()> {
+pub(crate) fn print(text: &str) -> io::Result<()> {
     if text.is_empty() {
         return Ok(());
     }
@@ -168,7 +168,7 @@ impl Paint {
 }
 
 /// Converts foreign text to one line without terminal control characters.
-pub(in crate::cli) fn harmless(text: &str) -> String {
+pub(crate) fn harmless(text: &str) -> String {
     let mut out = String::new();
     for c in text.chars() {
         match c {

@@ -16,10 +16,10 @@ use super::failure::{Failure, Problem};
 use super::http::Api;
 use super::output::note;
 use super::{progress, table};
-use crate::admin::endpoints::APPLY;
-use crate::admin::messages::{ApplyQuery, Part};
-use crate::config::joined::Packed;
-use crate::config::{Diagnostic, Span};
+use dgate_api::endpoints::APPLY;
+use dgate_api::messages::{ApplyQuery, Part};
+use dgate_model::config::joined::Packed;
+use dgate_model::config::{Diagnostic, Span};
 
 /// Maximum size of a batch in bytes, unless one document is larger. Other writes and the heartbeats of a cluster wait
 /// for a batch.

@@ -14,16 +14,16 @@ use super::table::items;
 use super::target::Target;
 use super::written::{query, show_dry_run, warn};
 use super::{Client, Trial, fields, next, plugins};
-use crate::admin::endpoints::PATCH_RESOURCE;
-use crate::config::Diagnostic;
-use crate::resource::Kind;
+use dgate_api::endpoints::PATCH_RESOURCE;
+use dgate_model::config::Diagnostic;
+use dgate_model::resource::Kind;
 
 /// Maximum number of attempts if other clients change the resource in between.
 const TRIES: u32 = 10;
 
 /// The commands under `dgate plugin`; `dgate list plugins` shows what there is.
 #[derive(clap::Subcommand)]
-pub(in crate::cli) enum Plugin {
+pub enum Plugin {
     /// Add a plugin to a route, a service or a namespace
     ///
     /// For example: dgate plugin add route orders rate-limit limit=100 window=1m
@@ -40,7 +40,7 @@ pub(in crate::cli) enum Plugin {
 
 /// Arguments of `dgate plugin add`.
 #[derive(clap::Args)]
-pub(in crate::cli) struct Add {
+pub struct Add {
     #[command(flatten)]
     subject: ListedPlugin,
     /// Fields of its configuration, written as for `dgate put`
@@ -57,7 +57,7 @@ pub(in crate::cli) struct Add {
 
 /// Arguments of `dgate plugin set`.
 #[derive(clap::Args)]
-pub(in crate::cli) struct Set {
+pub struct Set {
     #[command(flatten)]
     subject: ListedPlugin,
     /// Fields of its configuration, written as for `dgate patch`
@@ -71,7 +71,7 @@ pub(in crate::cli) struct Set {
 
 /// Arguments of `dgate plugin remove`.
 #[derive(clap::Args)]
-pub(in crate::cli) struct Remove {
+pub struct Remove {
     #[command(flatten)]
     subject: ListedPlugin,
     #[command(flatten)]

@@ -8,8 +8,8 @@ use super::http::Api;
 use super::kinds::{description, fields};
 use super::output::{Output, Paint, harmless, note};
 use super::table::{items, listing, plain};
-use crate::admin::endpoints::LIST_PLUGINS;
-use crate::config::nearest;
+use dgate_api::endpoints::LIST_PLUGINS;
+use dgate_model::config::nearest;
 
 const HINT: &str = "`dgate list plugins` lists all of them";
 

@@ -4,19 +4,19 @@ use serde_json::{Value, json};
 
 use super::failure::Failure;
 use super::http::Api;
-use super::line::RequestLine;
 use super::target::{KindParser, Shown, ShownParser, Target};
 use super::written::show_dry_run;
 use super::{Client, Trial, columns, kinds, plugins};
-use crate::admin::endpoints::{DELETE_RESOURCE, LIST_RESOURCES};
-use crate::admin::messages::{DeleteQuery, ListQuery, MAX_LIMIT};
-use crate::cli::words::Words;
-use crate::config;
-use crate::resource::Kind;
+use crate::words::Words;
+use dgate_api::endpoints::{DELETE_RESOURCE, LIST_RESOURCES};
+use dgate_api::line::RequestLine;
+use dgate_api::messages::{DeleteQuery, ListQuery, MAX_LIMIT};
+use dgate_model::config;
+use dgate_model::resource::Kind;
 
 /// Arguments of `dgate list`.
 #[derive(clap::Args)]
-pub(in crate::cli) struct List {
+pub struct List {
     /// Kind of resource: singular, plural or short (ns dom svc rt mod col doc sec con), `plugins` or `kinds`
     #[arg(value_name = "KIND", value_parser = ShownParser, hide_possible_values = true)]
     kind: Shown,
@@ -148,7 +148,7 @@ pub(super) fn shows_what_there_is(kind: Kind) -> String {
 
 /// Arguments of `dgate get`.
 #[derive(clap::Args)]
-pub(in crate::cli) struct Get {
+pub struct Get {
     /// Kind of resource: singular, plural or short (ns dom svc rt mod col doc sec con), `plugin`, or `kind` for the fields of a kind
     #[arg(value_name = "KIND", value_parser = ShownParser, hide_possible_values = true)]
     kind: Shown,
@@ -185,7 +185,7 @@ impl Get {
 
 /// Arguments of `dgate delete`.
 #[derive(clap::Args)]
-pub(in crate::cli) struct Delete {
+pub struct Delete {
     #[command(flatten)]
     one: One,
     /// Also delete the contents of a namespace, or the documents of a collection

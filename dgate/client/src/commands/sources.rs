@@ -3,10 +3,10 @@
 
 use super::failure::Failure;
 use super::http::{Api, Connection};
-use crate::admin::endpoints::GET_RESOURCE;
-use crate::cli::bundler::{self, Entry, bundle_resources};
-use crate::config::{Files, Node, is_name};
-use crate::resource::{Kind, Language};
+use crate::bundler::{self, Entry, bundle_resources};
+use dgate_api::endpoints::GET_RESOURCE;
+use dgate_model::config::{Files, Node, is_name};
+use dgate_model::resource::{Kind, Language};
 use http::StatusCode;
 use serde_json::Value;
 use std::cell::RefCell;
@@ -69,7 +69,10 @@ impl<'a> Stored<'a> {
     }
 
     /// A bundle that was made without an answer of the gateway may be wrong, so that failure comes first.
-    fn finish<T>(&self, result: Result<T, Vec<crate::config::Problem>>) -> Result<T, Failure> {
+    fn finish<T>(
+        &self,
+        result: Result<T, Vec<dgate_model::config::Problem>>,
+    ) -> Result<T, Failure> {
         match self.failure.take() {
             Some(failure) => Err(failure),
             None => result.map_err(|found| Failure::invalid(self.what, bundler::lines(&found))),

@@ -4,12 +4,12 @@ use super::Client;
 use super::failure::Failure;
 use super::output::as_message;
 use super::table::{Table, milliseconds};
-use crate::admin::endpoints::STATS;
-use crate::admin::messages::{self, StatsRow};
+use dgate_api::endpoints::STATS;
+use dgate_api::messages::{self, StatsRow};
 
 /// Arguments of `dgate stats`.
 #[derive(clap::Args)]
-pub(in crate::cli) struct Stats {
+pub struct Stats {
     #[command(flatten)]
     client: Client,
 }

@@ -8,15 +8,15 @@ use super::Client;
 use super::failure::{Failure, unless_closed};
 use super::output::{Paint, as_message, harmless};
 use super::table::{self, Table, milliseconds};
-use crate::admin::endpoints::STATUS;
-use crate::admin::messages::{ClusterSummary, GatewayStatus, Shortened, WindowFigures};
+use dgate_api::endpoints::STATUS;
+use dgate_api::messages::{ClusterSummary, GatewayStatus, Shortened, WindowFigures};
 
 /// The exit code of `--exit-code` for a gateway with a problem, because 1 and 2 mean that the command has failed.
 const HAS_PROBLEM: u8 = 3;
 
 /// Arguments of `dgate status`.
 #[derive(clap::Args)]
-pub(in crate::cli) struct Status {
+pub struct Status {
     /// Exit with code 3 if there is a problem
     #[arg(long)]
     exit_code: bool,

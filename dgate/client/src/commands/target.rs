@@ -7,12 +7,12 @@ use clap::error::{ContextKind, ContextValue};
 use serde::Serialize;
 
 use super::failure::Failure;
-use super::line::RequestLine;
-use crate::admin::Endpoint;
-use crate::admin::endpoints::GET_RESOURCE;
-use crate::cli::words::invalid_value;
-use crate::config::nearest;
-use crate::resource::Kind;
+use crate::words::invalid_value;
+use dgate_api::Endpoint;
+use dgate_api::endpoints::GET_RESOURCE;
+use dgate_api::line::RequestLine;
+use dgate_model::config::nearest;
+use dgate_model::resource::Kind;
 
 /// Parses the singular, plural and short names of kinds for clap.
 #[derive(Clone)]

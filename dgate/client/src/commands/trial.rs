@@ -1,11 +1,11 @@
 //! The options that every command for a change has.
 
-use super::line::RequestLine;
-use crate::cli::words::Words;
+use crate::words::Words;
+use dgate_api::line::RequestLine;
 
 /// Tries a change, or gives its reason.
 #[derive(clap::Args)]
-pub(in crate::cli) struct Trial {
+pub(crate) struct Trial {
     /// Validate and show the changes, without making them
     #[arg(long)]
     pub(super) dry_run: bool,

@@ -3,7 +3,7 @@
 use std::io;
 
 use super::failure::{Failure, PERHAPS_DONE, UNCONFIRMED};
-use super::line::RequestLine;
+use dgate_api::line::RequestLine;
 
 /// The failure of a request to the Admin API at `base`.
 pub(super) fn unreachable(base: &str, line: &RequestLine, error: &ureq::Error) -> Failure {

@@ -14,7 +14,7 @@ use super::output::{Form, print, record};
 
 /// The option `--output` of `dgate check`.
 #[derive(clap::Args)]
-pub(in crate::cli) struct Verdict {
+pub struct Verdict {
     /// Also print the errors and warnings to stdout, with file, line and column
     #[arg(
         short = 'o',
@@ -28,7 +28,7 @@ pub(in crate::cli) struct Verdict {
 
 impl Verdict {
     /// Prints the result for programs, if one asked for it. The texts are those that stderr got.
-    pub(in crate::cli) fn print(&self, errors: &[String], warnings: &[String]) {
+    pub fn print(&self, errors: &[String], warnings: &[String]) {
         if self.form == Form::Table {
             return;
         }

@@ -11,12 +11,12 @@ use serde_json::Value;
 
 use super::failure::Failure;
 use super::http::{Api, Connection};
-use super::line::RequestLine;
 use super::output::{Form, Output};
 use super::progress;
 use super::table::items;
-use crate::admin::API;
-use crate::config::{self, Diagnostic};
+use dgate_api::API;
+use dgate_api::line::RequestLine;
+use dgate_model::config::{self, Diagnostic};
 
 const WHAT: &str = "apply";
 

@@ -2,6 +2,7 @@
 //! completely and reports removed fields; `patch` changes only the given fields. `put` without a
 //! key writes back what `get` or `list` has printed.
 
+use crate::Program;
 use std::path::{Path, PathBuf};
 
 use clap::ValueHint;
@@ -13,15 +14,15 @@ use super::resources::shows_what_there_is;
 use super::target::{KindParser, Target};
 use super::written::{query, show_dry_run, warn};
 use super::{Client, Trial, apply, bundle, fields};
-use crate::admin::Endpoint;
-use crate::admin::endpoints::{APPLY, PATCH_RESOURCE, PUT_RESOURCE};
-use crate::admin::messages::{ApplyQuery, WriteQuery};
-use crate::config::{self, Diagnostic, Environment, Files, Node};
-use crate::resource::{Kind, is_read_only};
+use dgate_api::Endpoint;
+use dgate_api::endpoints::{APPLY, PATCH_RESOURCE, PUT_RESOURCE};
+use dgate_api::messages::{ApplyQuery, WriteQuery};
+use dgate_model::config::{self, Diagnostic, Environment, Files, Node};
+use dgate_model::resource::{Kind, is_read_only};
 
 /// Arguments of `dgate put` and `dgate patch`.
 #[derive(clap::Args)]
-pub(in crate::cli) struct Write {
+pub struct Write {
     /// Kind of resource: singular, plural or short (ns dom svc rt mod col doc sec con)
     #[arg(value_name = "KIND", value_parser = KindParser, hide_possible_values = true)]
     kind: Kind,
@@ -46,16 +47,16 @@ type Given = Option<(String, Node)>;
 
 impl Write {
     /// Creates or replaces the resource.
-    pub(super) fn put(&self) -> Result<(), Failure> {
+    pub(super) fn put(&self, program: &Program) -> Result<(), Failure> {
         match (&self.key, &self.file) {
             (None, Some(path)) => self.put_back(path),
-            _ => self.send(&PUT_RESOURCE, "put"),
+            _ => self.send(program, &PUT_RESOURCE, "put"),
         }
     }
 
     /// Changes the given fields.
-    pub(super) fn patch(&self) -> Result<(), Failure> {
-        self.send(&PATCH_RESOURCE, "patch")
+    pub(super) fn patch(&self, program: &Program) -> Result<(), Failure> {
+        self.send(program, &PATCH_RESOURCE, "patch")
     }
 
     /// Writes the output of `dgate get` or `dgate list`, or a page of the Admin API, as one change.
@@ -102,7 +103,12 @@ impl Write {
         apply::report(&self.client.output, &answer, false, &done)
     }
 
-    fn send(&self, endpoint: &Endpoint<WriteQuery>, command: &str) -> Result<(), Failure> {
+    fn send(
+        &self,
+        program: &Program,
+        endpoint: &Endpoint<WriteQuery>,
+        command: &str,
+    ) -> Result<(), Failure> {
         let key = self.key.as_deref().ok_or_else(|| {
             let hint = format!("`dgate {command} {} NAME -f FILE`", self.kind);
             Failure::usage(command, "KEY is missing", &hint)
@@ -112,7 +118,7 @@ impl Write {
         let read = self
             .file
             .as_ref()
-            .map(|path| read_one(path, target.kind, &self.client.connection, &what));
+            .map(|path| read_one(path, target.kind, program, &self.client.connection, &what));
         let (node, files) = read.transpose()?.unzip();
         let file = self.file.as_deref().map(bundle::name).zip(node);
         let given = file.as_ref().map(|(_, node)| node.to_json());
@@ -260,6 +266,7 @@ fn is_printed(resource: &Node) -> bool {
 fn read_one(
     path: &Path,
     kind: Kind,
+    program: &Program,
     connection: &super::http::Connection,
     what: &str,
 ) -> Result<(Node, Files), Failure> {
@@ -292,7 +299,7 @@ fn read_one(
         }
         return Ok((declared, Files::new()));
     }
-    let (tree, files) = bundle::with_variables(path, tree, names_files, connection, what)?;
+    let (tree, files) = bundle::with_variables(path, tree, names_files, program, connection, what)?;
     Ok((only(&tree), files))
 }
 

@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::failure::Failure;
 use super::output::{Output, Paint, note};
 use super::{Trial, changes};
-use crate::admin::messages::WriteQuery;
+use dgate_api::messages::WriteQuery;
 
 /// The query for `--dry-run` and `--message`.
 pub(super) fn query(trial: &Trial) -> WriteQuery {

@@ -4,13 +4,13 @@
 
 mod old;
 
-use super::client::{Failure, harmless, print};
+use super::INVALID;
 use super::translate::Notes;
 use super::translate::Origin;
 use super::words::Words;
-use super::{INVALID, check, complain};
-use crate::config::{self, escape_variables, to_yaml};
-use crate::start::Builder;
+use crate::commands::{Failure, harmless, print};
+use crate::complain;
+use dgate_model::config::{self, escape_variables, to_yaml};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -19,7 +19,7 @@ const ELSEWHERE: [&str; 3] = ["` is not set", "(os error 2)", " more error"];
 
 /// Arguments of `dgate import`.
 #[derive(clap::Args)]
-pub(super) struct Import {
+pub struct Import {
     /// A configuration file (YAML, JSON or TOML), or the URL of the Admin API of a running gateway
     #[arg(value_name = "FILE|URL", value_hint = clap::ValueHint::AnyPath)]
     source: PathBuf,
@@ -44,7 +44,8 @@ enum Format {
 }
 
 impl Import {
-    pub(super) fn run(self, program: &Builder) -> ExitCode {
+    /// `check` returns the errors that `dgate check` finds in a file with this name and content.
+    pub fn run(self, check: &dyn Fn(&Path, &[u8]) -> Vec<String>) -> ExitCode {
         let mut notes = Notes::default();
         let url = self.source.to_str().filter(|text| text.contains("://"));
         let translated = match url {
@@ -65,7 +66,7 @@ impl Import {
         // The paths in a file are relative to it.
         let beside = url.map_or(self.source.as_path(), |_| Path::new(""));
         let file = beside.with_file_name("<output>");
-        let errors = check::errors(program, &file, text.as_bytes()).join("\n");
+        let errors = check(&file, text.as_bytes()).join("\n");
         if !errors.is_empty() {
             complain("the output does not pass `dgate check` here:", None);
         }

@@ -1,16 +1,16 @@
 //! Translates the fields of other gateways, for `dgate import` and `dgate-cli`. It does no input.
 
 mod notes;
-pub(super) mod old;
+pub(crate) mod old;
 mod paths;
-pub(super) mod routes;
-pub(super) mod table;
+pub(crate) mod routes;
+pub(crate) mod table;
 
-pub(super) use notes::Notes;
+pub(crate) use notes::Notes;
 
 /// The version of DGate that something was written for.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Origin {
+pub(crate) enum Origin {
     One,
     Two,
 }

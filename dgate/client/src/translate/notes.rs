@@ -7,25 +7,25 @@ const GUARDS: [&str; 9] = [
 
 /// The notes of one translation.
 #[derive(Default)]
-pub(in crate::cli) struct Notes {
+pub(crate) struct Notes {
     access: Vec<String>,
     others: Vec<String>,
     /// The paths of the fields that the format does not have.
-    pub(in crate::cli) unknown: Vec<String>,
+    pub(crate) unknown: Vec<String>,
 }
 
 impl Notes {
     /// Notes a setting that restricts access.
-    pub(in crate::cli) fn access(&mut self, at: &str, reason: &str) {
+    pub(crate) fn access(&mut self, at: &str, reason: &str) {
         self.access.push(format!("{at}: {reason}"));
     }
 
-    pub(in crate::cli) fn add(&mut self, at: &str, reason: &str) {
+    pub(crate) fn add(&mut self, at: &str, reason: &str) {
         self.others.push(format!("{at}: {reason}"));
     }
 
     /// Writes them to stderr, those about access first.
-    pub(in crate::cli) fn print(&self) {
+    pub(crate) fn print(&self) {
         let (mut access, mut others) = (self.access.clone(), self.others.clone());
         for path in &self.unknown {
             let field = path.rsplit(' ').next().unwrap_or(path).to_lowercase();

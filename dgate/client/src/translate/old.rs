@@ -4,8 +4,8 @@ use super::notes::Notes;
 use super::table::Rule::{Data, To, Void, With};
 use super::table::{Table, items, put, take, text, translate};
 use super::{Origin, routes};
-use crate::config::Duration;
-use base64::prelude::{BASE64_STANDARD, Engine as _};
+use data_encoding::BASE64;
+use dgate_model::config::Duration;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ const COMMON: &Table = &[
 ];
 
 #[rustfmt::skip]
-pub(in crate::cli) const KINDS: [(&str, &Table); 8] = [
+pub(crate) const KINDS: [(&str, &Table); 8] = [
     ("namespace", &[]),
     ("domain", &[
         ("patterns", To("patterns")), ("priority", With("priority", number)),
@@ -48,7 +48,7 @@ pub(in crate::cli) const KINDS: [(&str, &Table); 8] = [
 ];
 
 /// Translates one resource. `kind` is singular. A route may become several.
-pub(in crate::cli) fn resource(
+pub(crate) fn resource(
     kind: &str,
     old: &Value,
     origin: Origin,
@@ -90,7 +90,7 @@ pub(in crate::cli) fn resource(
 }
 
 /// Translates lists of resources by their plural. `hosts` are those that the gateway accepted; none means all.
-pub(in crate::cli) fn bundle(
+pub(crate) fn bundle(
     old: &Value,
     origin: Origin,
     hosts: &[Value],
@@ -175,7 +175,7 @@ pub(in crate::cli) fn bundle(
 }
 
 /// How notes name a resource.
-pub(in crate::cli) fn label(kind: &str, resource: &Value) -> String {
+pub(crate) fn label(kind: &str, resource: &Value) -> String {
     let parts = ["namespace", "collection", "name", "id"].map(|field| resource[field].as_str());
     format!(
         "{kind} {}",
@@ -207,7 +207,7 @@ fn service(new: &mut Value, at: &str, notes: &mut Notes) {
 }
 
 /// A name in lower case. Variables keep their spelling.
-pub(in crate::cli) fn name(old: &str) -> String {
+pub(crate) fn name(old: &str) -> String {
     let part = |part: &str| match part.split_once("${") {
         Some((before, variable)) => format!("{}${{{variable}", before.to_lowercase()),
         None => part.to_lowercase(),
@@ -215,14 +215,14 @@ pub(in crate::cli) fn name(old: &str) -> String {
     old.split_inclusive('}').map(part).collect()
 }
 
-pub(in crate::cli) fn names(old: &Value) -> Value {
+pub(crate) fn names(old: &Value) -> Value {
     match old {
         Value::Array(all) => all.iter().map(names).collect(),
         one => name(&text(one)).into(),
     }
 }
 
-pub(in crate::cli) fn unless_false(old: &Value) -> Value {
+pub(crate) fn unless_false(old: &Value) -> Value {
     match old.as_str() {
         Some("true") => true.into(),
         _ if *old == false || *old == "false" => Value::Null,
@@ -252,8 +252,8 @@ fn methods(old: &Value) -> Value {
 
 /// A payload is base64, except in the files of version 1, which have the source itself.
 fn source(old: &Value) -> Value {
-    let decoded = BASE64_STANDARD
-        .decode(text(old).replace(['\r', '\n'], ""))
+    let decoded = BASE64
+        .decode(text(old).replace(['\r', '\n'], "").as_bytes())
         .ok();
     let decoded = decoded.and_then(|bytes| String::from_utf8(bytes).ok());
     decoded.map_or_else(|| old.clone(), Value::from)

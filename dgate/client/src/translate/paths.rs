@@ -1,6 +1,6 @@
 //! The path patterns of DGate 1 and 2. One old pattern may need two new ones.
 
-use crate::resource::pattern::route::Pattern;
+use dgate_pattern::route::Pattern;
 
 /// The group of a `~` path that has everything after the fixed segments.
 pub(super) const REST: &str = "_rest";

@@ -4,15 +4,15 @@ use super::Origin;
 use super::notes::Notes;
 use super::paths::{REST, of_one, of_two, shape};
 use super::table::{items, take, text};
-use crate::resource::pattern::route::Pattern;
+use dgate_pattern::route::Pattern;
 use serde_json::Value;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// The tag of the further parts of a route. It tells them from routes that only have such a name.
-pub(in crate::cli) const PART: &str = "split-route";
+pub(crate) const PART: &str = "split-route";
 
 /// The name of a further part of a route, from number 2 on.
-pub(in crate::cli) fn part_name(name: &str, number: usize) -> String {
+pub(crate) fn part_name(name: &str, number: usize) -> String {
     format!("{name}.part{number}")
 }
 
@@ -74,7 +74,7 @@ pub(super) fn split(mut new: Value, origin: Origin, at: &str, notes: &mut Notes)
     parts.collect()
 }
 
-pub(in crate::cli) fn is_part(route: &Value) -> bool {
+pub(crate) fn is_part(route: &Value) -> bool {
     items(&route["tags"]).iter().any(|tag| tag == PART)
 }
 

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 /// What becomes of a field. Targets are paths with dots. Those that start with `_` are for the caller, who [`take`]s them.
 #[derive(Clone, Copy)]
-pub(in crate::cli) enum Rule {
+pub(crate) enum Rule {
     /// Moves the value.
     To(&'static str),
     /// Moves the value also if it is empty.
@@ -21,15 +21,10 @@ pub(in crate::cli) enum Rule {
 }
 
 /// Rules by the paths of fields. Case and underscores do not matter.
-pub(in crate::cli) type Table = [(&'static str, Rule)];
+pub(crate) type Table = [(&'static str, Rule)];
 
 /// Translates a map. `at` is the start of the paths in notes.
-pub(in crate::cli) fn translate(
-    old: &Value,
-    tables: &[&Table],
-    at: &str,
-    notes: &mut Notes,
-) -> Value {
+pub(crate) fn translate(old: &Value, tables: &[&Table], at: &str, notes: &mut Notes) -> Value {
     let plain = |path: &str| path.replace('_', "").to_lowercase();
     let rows = tables.iter().copied().flatten();
     let rows: Vec<_> = rows.map(|(path, rule)| (plain(path), *rule)).collect();
@@ -65,17 +60,17 @@ pub(in crate::cli) fn translate(
 }
 
 /// Sets the value at a path with dots. Only maps may be on the way.
-pub(in crate::cli) fn put(new: &mut Value, path: &str, value: Value) {
+pub(crate) fn put(new: &mut Value, path: &str, value: Value) {
     *path.split('.').fold(new, |map, name| &mut map[name]) = value;
 }
 
 /// Removes a field of a map.
-pub(in crate::cli) fn take(map: &mut Value, name: &str) -> Option<Value> {
+pub(crate) fn take(map: &mut Value, name: &str) -> Option<Value> {
     map.as_object_mut()?.remove(name)
 }
 
 /// The items of a list. A single value counts as a list of one.
-pub(in crate::cli) fn items(value: &Value) -> &[Value] {
+pub(crate) fn items(value: &Value) -> &[Value] {
     match value {
         Value::Array(items) => items,
         Value::Null => &[],
@@ -84,7 +79,7 @@ pub(in crate::cli) fn items(value: &Value) -> &[Value] {
 }
 
 /// A value as text, without quotation marks.
-pub(in crate::cli) fn text(value: &Value) -> String {
+pub(crate) fn text(value: &Value) -> String {
     value
         .as_str()
         .map_or_else(|| value.to_string(), str::to_owned)

@@ -8,8 +8,8 @@ use super::records::{self, Sizes};
 use super::retention::Holds;
 use super::spool::SnapshotFile;
 use super::types::{LogEntry, LogPosition, Member, Position, Roster, StorageError, Types, Work};
-use crate::control::{Applied, Control, Rejection};
-use crate::store::StoreError;
+use dgate_control::{Applied, Control, Rejection};
+use dgate_store::StoreError;
 use openraft::storage::RaftStateMachine;
 use openraft::{
     EntryPayload, LogId, OptionalSend, RaftSnapshotBuilder, Snapshot, SnapshotMeta, StorageIOError,

@@ -7,18 +7,20 @@
 //! last one, so the next start finishes an installation that was interrupted.
 
 use super::{Machine, of_store};
-use crate::cluster::host;
-use crate::cluster::spool::{Lines, SnapshotFile, Spool, check_room};
-use crate::cluster::types::{Position, Types};
-use crate::cluster::wire::Receipt;
-use crate::control::{Control, Rejection};
-use crate::ledger::CLUSTER_INSTALLING as INSTALLING;
-use crate::store::{Batch, StoreError};
+use crate::host;
+use crate::spool::{Lines, SnapshotFile, Spool, check_room};
+use crate::types::{Position, Types};
+use crate::wire::Receipt;
+use dgate_control::{Control, Rejection};
+use dgate_ledger::CLUSTER_INSTALLING as INSTALLING;
+use dgate_store::{Batch, StoreError};
 use openraft::{LogId, Snapshot};
 use parking_lot::Mutex;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
+
+const LOG_TARGET: &str = "dgate::cluster::machine::snapshots";
 
 pub(super) struct Snapshots {
     folder: PathBuf,
@@ -49,7 +51,7 @@ pub(super) fn recover(control: &Control, folder: &Path) -> io::Result<()> {
     let Some(name) = name else {
         return Ok(());
     };
-    tracing::info!(file = name, "finishing the installation of a snapshot");
+    tracing::info!(target: LOG_TARGET, file = name, "finishing the installation of a snapshot");
     let finish = || -> io::Result<()> {
         let file = Spool::open(control.ledger().clone(), folder, &name)?;
         let position = position_in(&file)?.to_bytes();
@@ -86,17 +88,17 @@ fn position_in(file: &Arc<Spool>) -> io::Result<Position> {
 }
 
 impl Machine {
-    pub(in crate::cluster) fn new_file(&self) -> io::Result<Lines> {
+    pub(crate) fn new_file(&self) -> io::Result<Lines> {
         Lines::create(self.0.control.ledger().clone(), &self.0.snapshots.folder)
     }
 
     /// How far this node is with the installation of snapshots.
-    pub(in crate::cluster) fn receipt(&self) -> Receipt {
+    pub(crate) fn receipt(&self) -> Receipt {
         *self.0.snapshots.receipt.lock()
     }
 
     /// Notes that a part of a snapshot was received or installed.
-    pub(in crate::cluster) fn step(&self) {
+    pub(crate) fn step(&self) {
         self.0.snapshots.receipt.lock().steps += 1;
     }
 
@@ -124,10 +126,7 @@ impl Machine {
     }
 
     /// Returns a file that contains the log at least up to `last`. Dropping the future stops the work.
-    pub(in crate::cluster) async fn file_with(
-        &self,
-        last: Option<LogId<u64>>,
-    ) -> io::Result<Arc<Spool>> {
+    pub(crate) async fn file_with(&self, last: Option<LogId<u64>>) -> io::Result<Arc<Spool>> {
         let (this, caller) = (self.clone(), Arc::new(()));
         let waiting = Arc::downgrade(&caller);
         host::blocking(move || this.write_file(last, &|| waiting.strong_count() > 0)).await?

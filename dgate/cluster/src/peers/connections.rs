@@ -1,8 +1,8 @@
 //! One HTTP/2 connection to each address, which is opened again when it ends.
 
-use crate::cluster::address;
-use crate::cluster::tls::{Trust, name_of};
-use crate::cluster::wire::Body;
+use crate::address;
+use crate::tls::{Trust, name_of};
+use crate::wire::Body;
 use dgate_core::frames::{RESET_MEMORY, RESET_STREAMS};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
@@ -19,12 +19,12 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 /// How much of one message may be on its way, in both directions. Enough for 80 MB/s at a round trip of 50 ms.
-pub(in crate::cluster) const STREAM_WINDOW: u32 = 4 << 20;
+pub(crate) const STREAM_WINDOW: u32 = 4 << 20;
 /// Larger than the window of a stream, so that a snapshot whose receiver waits for the disk blocks no heartbeat.
-pub(in crate::cluster) const CONNECTION_WINDOW: u32 = 4 * STREAM_WINDOW;
+pub(crate) const CONNECTION_WINDOW: u32 = 4 * STREAM_WINDOW;
 /// Number of streams with a protocol error after which a connection ends. Late frames of a refused message can count,
 /// and a connection lives for months, so it is above h2's own 1,024.
-pub(in crate::cluster) const BROKEN_STREAMS: usize = 16 * 1024;
+pub(crate) const BROKEN_STREAMS: usize = 16 * 1024;
 
 /// A connection, or the attempt to open it. All messages to an address wait for the same attempt.
 type Attempt = Shared<BoxFuture<'static, Result<SendRequest<Body>, Arc<io::Error>>>>;

@@ -5,8 +5,8 @@ mod sizes;
 
 pub(super) use sizes::Sizes;
 
-use crate::cluster::types::{Head, LogEntry, LogPosition};
-use crate::ledger::{CLUSTER_LOG as ENTRIES, Ledger, cluster_log_place as place_of};
+use crate::types::{Head, LogEntry, LogPosition};
+use dgate_ledger::{CLUSTER_LOG as ENTRIES, Ledger, cluster_log_place as place_of};
 use openraft::{EntryPayload, LogId};
 use std::io;
 

@@ -1,13 +1,13 @@
 //! The sizes of the entries in the log, so that limits in bytes need no reads.
 
 use super::at;
-use crate::ledger::Ledger;
-use crate::store::StoreError;
+use dgate_ledger::Ledger;
+use dgate_store::StoreError;
 use std::collections::VecDeque;
 
 /// The stored entries as if they were in one file.
 #[derive(Default)]
-pub(in crate::cluster) struct Sizes {
+pub(crate) struct Sizes {
     /// The index and the offset of each entry.
     entries: VecDeque<(u64, u64)>,
     /// The offset after the last entry.
@@ -16,7 +16,7 @@ pub(in crate::cluster) struct Sizes {
 
 impl Sizes {
     /// Reads the sizes of the stored log.
-    pub(in crate::cluster) fn of(ledger: &Ledger) -> Result<Self, StoreError> {
+    pub(crate) fn of(ledger: &Ledger) -> Result<Self, StoreError> {
         let (mut sizes, store) = (Self::default(), ledger.storage().0);
         store.scan(&at(0), Some(&at(u64::MAX)), &mut |key, value| {
             if let Some(index) = key.last_chunk() {
@@ -28,41 +28,41 @@ impl Sizes {
     }
 
     /// Notes the new last entry.
-    pub(in crate::cluster) fn push(&mut self, index: u64, bytes: usize) {
+    pub(crate) fn push(&mut self, index: u64, bytes: usize) {
         self.truncate(index);
         self.entries.push_back((index, self.length));
         self.length += bytes as u64;
     }
 
     /// Forgets an entry and all later ones.
-    pub(in crate::cluster) fn truncate(&mut self, index: u64) {
+    pub(crate) fn truncate(&mut self, index: u64) {
         self.length = self.offset(index);
         self.entries.truncate(self.before(index));
     }
 
     /// Forgets an entry and all earlier ones.
-    pub(in crate::cluster) fn purge(&mut self, index: u64) {
+    pub(crate) fn purge(&mut self, index: u64) {
         let count = self.before(index + 1);
         self.entries.drain(..count);
     }
 
     /// The index after the last entry, or 0 without entries.
-    pub(in crate::cluster) fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.entries.back().map_or(0, |(index, _)| index + 1)
     }
 
     /// The size of the entries in `from..to`.
-    pub(in crate::cluster) fn bytes(&self, from: u64, to: u64) -> u64 {
+    pub(crate) fn bytes(&self, from: u64, to: u64) -> u64 {
         self.offset(to).saturating_sub(self.offset(from))
     }
 
     /// The first of the last entries that fit into `bytes`.
-    pub(in crate::cluster) fn start_of_last(&self, bytes: u64) -> u64 {
+    pub(crate) fn start_of_last(&self, bytes: u64) -> u64 {
         self.index_at(self.length.saturating_sub(bytes))
     }
 
     /// The first entry that starts at least `bytes` after entry `from`.
-    pub(in crate::cluster) fn after(&self, from: u64, bytes: u64) -> u64 {
+    pub(crate) fn after(&self, from: u64, bytes: u64) -> u64 {
         self.index_at(self.offset(from) + bytes)
     }
 

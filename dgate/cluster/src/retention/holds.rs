@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 /// The holds, by the id of their node.
 #[derive(Default)]
-pub(in crate::cluster) struct Holds(Mutex<BTreeMap<u64, Hold>>);
+pub(crate) struct Holds(Mutex<BTreeMap<u64, Hold>>);
 
 struct Hold {
     /// The first entry that the node needs.
@@ -33,7 +33,7 @@ impl Hold {
 
 impl Holds {
     /// Holds the entries from `needed` on, until the result is dropped.
-    pub(in crate::cluster) fn during_transfer(&self, node: u64, needed: u64) -> Arc<()> {
+    pub(crate) fn during_transfer(&self, node: u64, needed: u64) -> Arc<()> {
         let transfer = Arc::new(());
         let hold = Hold::new(needed, Arc::downgrade(&transfer));
         self.0.lock().insert(node, hold);
@@ -41,14 +41,14 @@ impl Holds {
     }
 
     /// Notes the size of the snapshot that a node gets.
-    pub(in crate::cluster) fn set_snapshot(&self, node: u64, bytes: u64) {
+    pub(crate) fn set_snapshot(&self, node: u64, bytes: u64) {
         if let Some(hold) = self.0.lock().get_mut(&node) {
             hold.snapshot = bytes;
         }
     }
 
     /// Holds the entries that a node needs for some more time. It has those before `needed`.
-    pub(in crate::cluster) fn renew(&self, node: u64, needed: u64, time: Duration) {
+    pub(crate) fn renew(&self, node: u64, needed: u64, time: Duration) {
         let mut holds = self.0.lock();
         let hold = holds
             .entry(node)

@@ -10,7 +10,7 @@ pub(super) use holds::Holds;
 
 use super::Cluster;
 use super::records::Sizes;
-use crate::config::ClusterConfig;
+use dgate_model::config::ClusterConfig;
 use openraft::SnapshotPolicy;
 use std::io;
 use std::sync::Arc;

@@ -3,8 +3,8 @@
 
 use super::Bug;
 use super::scheduler::below;
-use crate::cluster::log;
-use crate::store::{Batch, MemoryStore, Store, StoreError, Visit};
+use crate::log;
+use dgate_store::{Batch, MemoryStore, Store, StoreError, Visit};
 use parking_lot::Mutex;
 
 #[derive(Default)]

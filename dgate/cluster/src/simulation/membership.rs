@@ -4,7 +4,7 @@ use super::clients::Clients;
 use super::scheduler::{self, below, delay, now};
 use super::world::{self, World, until, within};
 use super::{network, seeds};
-use crate::cluster::Change;
+use crate::Change;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;

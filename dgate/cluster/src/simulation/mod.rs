@@ -10,7 +10,6 @@
 mod clients;
 mod disk;
 mod history;
-#[cfg(feature = "plugins")]
 mod limits;
 mod membership;
 pub(super) mod network;
@@ -18,10 +17,10 @@ pub(super) mod runtime;
 pub(super) mod scheduler;
 mod world;
 
-use crate::config::Node;
-use crate::control::Options;
-use crate::resource::{Kind, Spec};
 use clients::Clients;
+use dgate_control::Options;
+use dgate_model::config::Node;
+use dgate_model::resource::{Kind, Spec};
 use history::Outcome;
 use scheduler::{below, delay, now};
 use std::cell::RefCell;

@@ -1,9 +1,9 @@
 //! Carries the encoded messages between nodes, in place of HTTP/2. It delays, reorders and loses them.
 
 use super::scheduler::{self, below, delay};
-use crate::cluster::peers::CallError;
-use crate::cluster::wire::{self, Body};
-use crate::cluster::{Cluster, Node, listen};
+use crate::peers::CallError;
+use crate::wire::{self, Body};
+use crate::{Cluster, Node, listen};
 use bytes::Bytes;
 use http::{Request, StatusCode};
 use std::cell::RefCell;
@@ -52,7 +52,7 @@ pub(super) fn address(id: u64) -> String {
     format!("127.0.{}.{}:9090", ip(id) / 100, ip(id) % 100)
 }
 
-pub(in crate::cluster) fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
+pub(crate) fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
     if name != ALL {
         return Ok(vec![name.parse().unwrap()]);
     }
@@ -77,7 +77,7 @@ async fn travel(from: u64, to: u64) -> io::Result<()> {
     }
 }
 
-pub(in crate::cluster) async fn exchange(
+pub(crate) async fn exchange(
     address: &str,
     request: Request<Body>,
     within: Duration,

@@ -1,7 +1,7 @@
 //! Gives openraft the tasks and the random numbers of the simulation. Other unit tests get those of tokio.
 
 use super::scheduler;
-use crate::cluster::host;
+use crate::host;
 use openraft::async_runtime::TokioOneShotSender;
 use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
 use rand::SeedableRng;

@@ -56,12 +56,12 @@ fn with<T>(work: impl FnOnce(&mut Scheduler) -> T) -> T {
     SCHEDULER.with_borrow_mut(|scheduler| work(scheduler.as_mut().unwrap()))
 }
 
-pub(in crate::cluster) fn is_running() -> bool {
+pub(crate) fn is_running() -> bool {
     SCHEDULER.with_borrow(Option::is_some)
 }
 
 /// The node of the running task.
-pub(in crate::cluster) fn node() -> u64 {
+pub(crate) fn node() -> u64 {
     with(|s| s.node)
 }
 
@@ -88,7 +88,7 @@ pub(super) fn trace() -> u64 {
     with(|s| s.trace.finish())
 }
 
-pub(in crate::cluster) fn spawn(node: u64, work: impl Future<Output = ()> + 'static) {
+pub(crate) fn spawn(node: u64, work: impl Future<Output = ()> + 'static) {
     let work: LocalBoxFuture<'static, ()> = Box::pin(work);
     with(|s| {
         s.spawned += 1;
@@ -112,9 +112,7 @@ pub(super) fn on<T: 'static>(
 }
 
 /// Like a thread, this takes time and goes on without its caller.
-pub(in crate::cluster) fn blocking<T: 'static>(
-    work: impl FnOnce() -> T + 'static,
-) -> oneshot::Receiver<T> {
+pub(crate) fn blocking<T: 'static>(work: impl FnOnce() -> T + 'static) -> oneshot::Receiver<T> {
     on(node(), async move {
         delay(if below(20) == 0 { 150 } else { 4 }).await;
         work()

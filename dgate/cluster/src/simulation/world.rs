@@ -3,13 +3,13 @@
 use super::disk::Disk;
 use super::network::{self, Network};
 use super::scheduler::{self, below, delay};
-use crate::cluster::node::Setup;
-use crate::cluster::tls::Trust;
-use crate::cluster::types::{Head, LogPosition, Member, Position};
-use crate::cluster::{Change, Cluster, Node, log};
-use crate::control::{Codec, Control, Ledger};
-use crate::snapshot::{Compiler, Globals};
-use crate::store::Store;
+use crate::node::Setup;
+use crate::tls::Trust;
+use crate::types::{Head, LogPosition, Member, Position};
+use crate::{Change, Cluster, Node, log};
+use dgate_control::{Codec, Control, Ledger};
+use dgate_snapshot::{Compiler, Globals};
+use dgate_store::Store;
 use openraft::LeaderId;
 use serde_json::json;
 use std::cell::RefCell;
@@ -326,10 +326,7 @@ impl World {
 
     fn keeps(&self, id: u64, place: LogPosition) -> bool {
         let store = &self.disk(id).durable;
-        if let Some(entry) = store
-            .get(&crate::cluster::records::at(place.index))
-            .unwrap()
-        {
+        if let Some(entry) = store.get(&crate::records::at(place.index)).unwrap() {
             let head = entry.split(|byte| *byte == b'\n').next().unwrap();
             return serde_json::from_slice::<Head>(head).unwrap().place == place;
         }

@@ -1,9 +1,9 @@
 //! The size of the log, and the memory that reading and removing it takes.
 
 use super::node::{Node, document, entry};
-use crate::cluster::records::{self, Sizes};
-use crate::cluster::retention::{Holds, Retention};
-use crate::store::{Batch, Store};
+use crate::records::{self, Sizes};
+use crate::retention::{Holds, Retention};
+use dgate_store::{Batch, Store};
 use openraft::RaftLogReader;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
 use serde_json::json;

@@ -8,9 +8,9 @@ use super::log::LogStore;
 use super::machine::Machine;
 use super::types::{Command, IdChange, Member, Members, StorageError, Types, kinds};
 use super::{clock, random_id, releases};
-use crate::control::{Codec, Control, Ledger};
-use crate::snapshot::{Compiler, Globals};
-use crate::store::SledStore;
+use dgate_control::{Codec, Control, Ledger};
+use dgate_snapshot::{Compiler, Globals};
+use dgate_store::SledStore;
 use openraft::Vote;
 use openraft::storage::RaftLogStorage;
 use openraft::testing::{StoreBuilder, Suite};
@@ -54,7 +54,7 @@ async fn a_restarted_leader_needs_a_new_election() {
 #[test]
 fn a_write_waits_while_the_disk_is_full() {
     let disk = super::disk::Disk::default();
-    let full = || crate::store::StoreError::Full {
+    let full = || dgate_store::StoreError::Full {
         path: "data".into(),
         free: 0,
         needed: 1,

@@ -1,15 +1,15 @@
 //! The log and the state machine of one node, on a store that can fail.
 
-use crate::cluster::log::LogStore;
-use crate::cluster::machine::Machine;
-use crate::cluster::random_id;
-use crate::cluster::types::{Command, LogEntry, LogPosition};
-use crate::config;
-use crate::control::{ChangeSet, Codec, Control, Ledger, Options};
-use crate::ledger::Entry;
-use crate::resource::{Document, Kind, Spec};
-use crate::snapshot::{Compiler, Globals};
-use crate::store::{Batch, MemoryStore, Store, StoreError, Visit};
+use crate::log::LogStore;
+use crate::machine::Machine;
+use crate::random_id;
+use crate::types::{Command, LogEntry, LogPosition};
+use dgate_control::{ChangeSet, Codec, Control, Ledger, Options};
+use dgate_ledger::Entry;
+use dgate_model::config;
+use dgate_model::resource::{Document, Kind, Spec};
+use dgate_snapshot::{Compiler, Globals};
+use dgate_store::{Batch, MemoryStore, Store, StoreError, Visit};
 use openraft::EntryPayload;
 use openraft::storage::RaftStateMachine;
 use parking_lot::Mutex;

@@ -1,12 +1,12 @@
 //! Snapshots from one state machine to another, with failures at each step.
 
 use super::node::{Node, document, put};
-use crate::cluster::snapshot::{self, Incoming};
-use crate::cluster::types::StorageError;
-use crate::cluster::wire;
-use crate::control::ChangeSet;
-use crate::resource::{Key, Kind};
+use crate::snapshot::{self, Incoming};
+use crate::types::StorageError;
+use crate::wire;
 use bytes::Bytes;
+use dgate_control::ChangeSet;
+use dgate_model::resource::{Key, Kind};
 use openraft::Vote;
 use openraft::storage::RaftStateMachine;
 use serde_json::json;

@@ -7,14 +7,15 @@
 
 mod outcome;
 
-pub(crate) use outcome::Outcome;
+pub use outcome::Outcome;
 
 use super::{Applied, ChangeSet, Control, Op, Options, Rejection, rollout};
-use crate::ledger::rollouts::Action;
-use crate::ledger::{Command, Entry, RolloutCommand, Scope};
-use crate::resource::rollout::{Rollout, Settings, has_versions};
-use crate::resource::{Bundle, Key, Kind, Spec, State};
-use crate::snapshot::{Unfit, Warning};
+use dgate_ledger::rollouts::Action;
+use dgate_ledger::{Command, Entry, RolloutCommand, Scope};
+use dgate_model::problem::Warning;
+use dgate_model::resource::rollout::{Rollout, Settings, has_versions};
+use dgate_model::resource::{Bundle, Key, Kind, Spec, State};
+use dgate_snapshot::Unfit;
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,14 +23,14 @@ use std::collections::{BTreeMap, BTreeSet};
 const TRIES: usize = 8;
 
 /// Files with the settings of their rollouts.
-pub(crate) struct Files {
-    pub(crate) bundle: Bundle,
+pub struct Files {
+    pub bundle: Bundle,
     /// Each rollout gets its own `namespace`.
-    pub(crate) settings: Settings,
-    pub(crate) prune: bool,
-    pub(crate) author: String,
+    pub settings: Settings,
+    pub prune: bool,
+    pub author: String,
     /// What the author may change, unless that is everything.
-    pub(crate) scope: Option<Scope>,
+    pub scope: Option<Scope>,
 }
 
 /// The changes of routes, services and modules in one namespace.
@@ -63,7 +64,7 @@ impl Control {
     /// # Errors
     /// A [`Rejection`]. Invalid files change nothing. After other errors, `outcome` has what was done, and a repetition
     /// does the rest.
-    pub(crate) fn roll_out(&self, files: &Files, outcome: &mut Outcome) -> Result<(), Rejection> {
+    pub fn roll_out(&self, files: &Files, outcome: &mut Outcome) -> Result<(), Rejection> {
         let mut tries = 1;
         loop {
             if let Some(log) = self.ledger.log() {

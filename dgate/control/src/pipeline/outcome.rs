@@ -1,26 +1,26 @@
 //! The result of `dgate apply --rollout`, also after an error.
 
-use crate::control::Applied;
-use crate::resource::rollout::Rollout;
+use crate::Applied;
+use dgate_model::resource::rollout::Rollout;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// What the files have caused.
 #[derive(Default)]
-pub(crate) struct Outcome {
+pub struct Outcome {
     /// The changes that were committed without a rollout, and all warnings.
-    pub(crate) applied: Applied,
+    pub applied: Applied,
     /// The rollouts of the files, whether they are new or not.
-    pub(crate) rollouts: BTreeMap<u64, Arc<Rollout>>,
+    pub rollouts: BTreeMap<u64, Arc<Rollout>>,
     /// The ids of the new ones.
-    pub(crate) started: Vec<u64>,
+    pub started: Vec<u64>,
     /// The rollouts of older files.
-    pub(crate) aborted: Vec<Arc<Rollout>>,
+    pub aborted: Vec<Arc<Rollout>>,
 }
 
 impl Outcome {
     /// What has taken effect, in words. `None` if nothing has.
-    pub(crate) fn effects(&self) -> Option<String> {
+    pub fn effects(&self) -> Option<String> {
         let Applied {
             changes, revision, ..
         } = &self.applied;

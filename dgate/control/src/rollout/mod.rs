@@ -7,14 +7,16 @@ mod stage;
 mod supervisor;
 
 use super::{Applied, ChangeSet, Control, Options, Rejection};
-use crate::ledger::rollouts::Action;
-use crate::ledger::{Entry, RolloutCommand};
-use crate::resource::rollout::{Rollout, Settings, Status};
-use crate::resource::{Key, State};
-use crate::snapshot::Unfit;
-use crate::snapshot::split::Figures;
+use dgate_ledger::rollouts::Action;
+use dgate_ledger::{Entry, RolloutCommand};
+use dgate_model::figures::Figures;
+use dgate_model::resource::rollout::{Rollout, Settings, Status};
+use dgate_model::resource::{Key, State};
+use dgate_snapshot::Unfit;
 use std::collections::BTreeMap;
 use std::sync::Weak;
+
+const LOG_TARGET: &str = "dgate::control::rollout";
 
 /// What a [`Control`] needs to start a thread that runs only while it has work.
 #[derive(Default)]
@@ -25,17 +27,16 @@ pub(super) struct OnDemand {
 
 /// The figures of running rollouts, by their id and round.
 #[derive(Default)]
-pub(crate) struct AllFigures(BTreeMap<(u64, u64), Figures>);
+pub struct AllFigures(BTreeMap<(u64, u64), Figures>);
 
 impl AllFigures {
-    pub(crate) fn of(&self, rollout: &Rollout) -> Figures {
+    pub fn of(&self, rollout: &Rollout) -> Figures {
         let found = self.0.get(&(rollout.id, rollout.round));
         found.cloned().unwrap_or_default()
     }
 
     /// The rollout as in the Admin API.
-    #[cfg(feature = "admin")]
-    pub(crate) fn report(&self, rollout: &Rollout) -> serde_json::Value {
+    pub fn report(&self, rollout: &Rollout) -> serde_json::Value {
         let figures = self.of(rollout);
         let mut json = rollout.to_json(figures.to_json());
         let wait = || stage::of(rollout, &stage::baseline(rollout), true).waits_for(&figures);
@@ -46,7 +47,7 @@ impl AllFigures {
 
 impl Control {
     /// Starts a rollout of a changeset. It is the last rollout in the state of the result.
-    pub(crate) fn start_rollout(
+    pub fn start_rollout(
         &self,
         change: ChangeSet,
         settings: Settings,
@@ -71,7 +72,7 @@ impl Control {
     }
 
     /// Like [`Self::steer_rollout`]. `change` has the author, and may have a message for the revision or the abort.
-    pub(crate) fn steer_rollout_with(
+    pub fn steer_rollout_with(
         &self,
         id: u64,
         mut action: Action,
@@ -111,7 +112,7 @@ impl Control {
     }
 
     /// The figures of this node.
-    pub(crate) fn own_figures(&self) -> Vec<((u64, u64), Figures)> {
+    pub fn own_figures(&self) -> Vec<((u64, u64), Figures)> {
         let snapshot = self.snapshot.load();
         let splits = snapshot.splits();
         splits
@@ -120,7 +121,7 @@ impl Control {
     }
 
     /// The sums of the figures of all nodes that can be reached. Blocks.
-    pub(crate) fn figures(&self) -> AllFigures {
+    pub fn figures(&self) -> AllFigures {
         let mut all: BTreeMap<_, _> = self.own_figures().into_iter().collect();
         let log = self.ledger.log().filter(|_| !all.is_empty());
         for (round, figures) in log.map(|log| log.figures()).unwrap_or_default() {
@@ -154,19 +155,28 @@ pub(super) fn log(before: &State, after: &State) {
         }
         let (namespace, share, reason) = (&now.settings.namespace, now.share(), &now.reason);
         match now.status {
-            Status::Running => tracing::info!(rollout, namespace, %share, "rollout running"),
-            Status::Paused if reason.is_none() => {
-                tracing::info!(rollout, namespace, %share, "rollout paused")
+            Status::Running => {
+                tracing::info!(target: LOG_TARGET, rollout, namespace, %share, "rollout running")
             }
-            Status::Paused => tracing::warn!(rollout, namespace, %share, reason, "rollout paused"),
+            Status::Paused if reason.is_none() => {
+                tracing::info!(target: LOG_TARGET, rollout, namespace, %share, "rollout paused")
+            }
+            Status::Paused => {
+                tracing::warn!(target: LOG_TARGET, rollout, namespace, %share, reason, "rollout paused")
+            }
             Status::Completed => tracing::info!(
+                target: LOG_TARGET,
                 rollout,
                 namespace,
                 revision = now.revision,
                 "rollout completed"
             ),
-            Status::RolledBack => tracing::warn!(rollout, namespace, reason, "rollout rolled back"),
-            Status::Aborted => tracing::info!(rollout, namespace, reason, "rollout aborted"),
+            Status::RolledBack => {
+                tracing::warn!(target: LOG_TARGET, rollout, namespace, reason, "rollout rolled back")
+            }
+            Status::Aborted => {
+                tracing::info!(target: LOG_TARGET, rollout, namespace, reason, "rollout aborted")
+            }
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Translates between the record of a rollout and the [`guard`].
 
 use super::guard::{self, Baseline, Ending, Stage};
-use crate::resource::rollout::{Rollout, Status, Step};
-use crate::snapshot::split::Figures;
+use dgate_model::figures::Figures;
+use dgate_model::resource::rollout::{Rollout, Status, Step};
 use std::sync::Arc;
 use time::OffsetDateTime;
 

@@ -4,16 +4,19 @@
 
 use super::guard::{Baseline, Memory, Stage, Verdict};
 use super::stage;
-use crate::config::shortened;
-use crate::control::{Control, Rejection};
-use crate::ledger::rollouts::Action;
-use crate::resource::rollout::{OnFailure, Rollout, Status};
-use crate::snapshot::split::{Figures, Split};
-use crate::snapshot::{Snapshot, Unfit};
+use crate::{Control, Rejection};
+use dgate_ledger::rollouts::Action;
+use dgate_model::config::shortened;
+use dgate_model::figures::Figures;
+use dgate_model::resource::rollout::{OnFailure, Rollout, Status};
+use dgate_snapshot::split::Split;
+use dgate_snapshot::{Snapshot, Unfit};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use time::OffsetDateTime;
+
+const LOG_TARGET: &str = "dgate::control::rollout::supervisor";
 
 const TICK: Duration = Duration::from_millis(100);
 
@@ -45,13 +48,13 @@ struct Watch {
 
 impl Control {
     /// From now on, rollouts move by themselves. A node of a cluster calls this after it has its log.
-    pub(crate) fn supervise_rollouts(self: &Arc<Self>) {
+    pub fn supervise_rollouts(self: &Arc<Self>) {
         self.supervision.lock().control = Arc::downgrade(self);
         self.wake_supervisor();
         self.send_notifications();
     }
 
-    pub(in crate::control) fn wake_supervisor(&self) {
+    pub(crate) fn wake_supervisor(&self) {
         let mut supervision = self.supervision.lock();
         if supervision.running || supervision.control.strong_count() == 0 || !self.has_rollouts() {
             return;
@@ -60,7 +63,9 @@ impl Control {
         let thread = std::thread::Builder::new().name("dgate-rollouts".to_owned());
         match thread.spawn(move || Supervisor::default().run(&control)) {
             Ok(_) => supervision.running = true,
-            Err(error) => tracing::error!(%error, "cannot start the thread that watches rollouts"),
+            Err(error) => {
+                tracing::error!(target: LOG_TARGET, %error, "cannot start the thread that watches rollouts")
+            }
         }
     }
 
@@ -108,7 +113,7 @@ impl Supervisor {
                 // These errors mean that somebody else was faster.
                 Ok(_) | Err(Rejection::Precondition(_) | Rejection::RolloutEnded(_)) => true,
                 Err(error) => {
-                    tracing::warn!(rollout, %error, "cannot store a decision about a rollout");
+                    tracing::warn!(target: LOG_TARGET, rollout, %error, "cannot store a decision about a rollout");
                     pause = RETRY;
                     false
                 }
@@ -126,7 +131,7 @@ impl Supervisor {
                 let action = match action {
                     // Nodes of the previous release cannot note the route.
                     Action::Question { route, reason, .. } if !control.all_know_new_rollouts() => {
-                        tracing::warn!(rollout = split.rollout.id, reason, "pausing a rollout");
+                        tracing::warn!(target: LOG_TARGET, rollout = split.rollout.id, reason, "pausing a rollout");
                         self.questioned
                             .entry(split.rollout.id)
                             .or_default()
@@ -167,6 +172,7 @@ impl Supervisor {
                 split.counters.collect();
             } else if let Verdict::Fail(reason) = watch.judge(split, &split.counters.read()) {
                 tracing::warn!(
+                    target: LOG_TARGET,
                     rollout,
                     reason,
                     "the cluster has no leader, so this node stops serving the candidate"

@@ -2,8 +2,7 @@
 
 use super::algorithm::{Algorithm, Method};
 use super::key::Key;
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use data_encoding::BASE64URL_NOPAD;
 use serde_json::Value;
 use std::sync::Arc;
 
@@ -71,7 +70,7 @@ impl Named {
             None => None,
         };
         let kind = optional("kty")??;
-        let bytes = |name: &str| URL_SAFE_NO_PAD.decode(text(name)?.ok()?).ok();
+        let bytes = |name: &str| BASE64URL_NOPAD.decode(text(name)?.ok()?.as_bytes()).ok();
         let key = |algorithm: Algorithm| match (kind, algorithm.method()) {
             ("RSA", Method::Rsa(_)) => {
                 let (n, e) = (bytes("n")?, bytes("e")?);

@@ -5,8 +5,8 @@ use super::key::{self, Key};
 use super::rejection::Rejected;
 use super::token::Token;
 use crate::consumer::JwtCredential;
+use crate::expiring::{Entry, ExpiringCache};
 use aws_lc_rs::digest::{Context, SHA256};
-use moka::sync::Cache;
 use std::sync::Arc;
 
 /// Each cached public key has some kilobytes.
@@ -17,17 +17,17 @@ const MAX_TOKENS: u64 = 8192;
 /// Verifies signatures. Its caches have a fixed maximum size.
 pub struct Signatures {
     /// By the algorithm and the text of the key, so a changed credential has another entry.
-    keys: Cache<(String, String), Arc<Key>>,
+    keys: ExpiringCache<(String, String), Arc<Key>>,
     /// The SHA-256 of the id of a key and the text of a token. This caches valid signatures only: the claims are checked for
     /// each request, and the signatures of a removed key are never looked up again.
-    tokens: Cache<[u8; 32], ()>,
+    tokens: ExpiringCache<[u8; 32], ()>,
 }
 
 impl Default for Signatures {
     fn default() -> Self {
         Self {
-            keys: Cache::new(MAX_KEYS),
-            tokens: Cache::new(MAX_TOKENS),
+            keys: ExpiringCache::with_count(MAX_KEYS),
+            tokens: ExpiringCache::with_count(MAX_TOKENS),
         }
     }
 }
@@ -45,7 +45,7 @@ impl Signatures {
             return Some(known);
         }
         let made = Arc::new(key::key_of(credential).ok()?);
-        self.keys.insert(name, made.clone());
+        self.keys.insert(name, Entry::new(made.clone()));
         Some(made)
     }
 
@@ -67,12 +67,11 @@ impl Signatures {
         let Ok(name) = <[u8; 32]>::try_from(hash.finish().as_ref()) else {
             return verified();
         };
-        // Unlike `contains_key`, `get` counts as a use, so the cache keeps frequent entries.
         if self.tokens.get(&name).is_some() {
             return Ok(());
         }
         verified()?;
-        self.tokens.insert(name, ());
+        self.tokens.insert(name, Entry::new(()));
         Ok(())
     }
 }

@@ -4,8 +4,7 @@
 use super::algorithm::Algorithm;
 use super::claims::Claims;
 use super::rejection::Rejected;
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use data_encoding::BASE64URL_NOPAD;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::{Map, Value};
 use std::fmt;
@@ -80,7 +79,7 @@ impl<'t> Token<'t> {
 
 /// Decodes base64url without padding (RFC 7515 §2). Unused bits must be zero.
 fn decoded(part: &[u8]) -> Result<Vec<u8>, Rejected> {
-    URL_SAFE_NO_PAD
+    BASE64URL_NOPAD
         .decode(part)
         .map_err(|_| Rejected::Malformed)
 }

@@ -1,7 +1,6 @@
 //! The older hashes that `htpasswd` and `openssl passwd` write. They are fast to guess, so DGate only verifies them.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use data_encoding::BASE64;
 use md5::{Digest, Md5};
 use sha1::Sha1;
 
@@ -10,10 +9,7 @@ const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijkl
 /// The hash of a password with the method and salt of `like`. `None` if `like` is no `$apr1$`, `$1$` or `{SHA}` hash.
 pub(super) fn hash_like(password: &str, like: &str) -> Option<String> {
     if like.starts_with("{SHA}") {
-        return Some(format!(
-            "{{SHA}}{}",
-            STANDARD.encode(Sha1::digest(password))
-        ));
+        return Some(format!("{{SHA}}{}", BASE64.encode(&Sha1::digest(password))));
     }
     let method = ["$apr1$", "$1$"]
         .into_iter()

@@ -1,13 +1,12 @@
 //! Verifies the passwords of requests on separate threads, with a queue, and caches correct passwords for a minute.
 
 use super::{Digests, fits};
-use futures_util::FutureExt;
-use moka::future::Cache;
+use crate::expiring::{Entry, ExpiringCache};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
+use tokio::sync::{OnceCell, Semaphore};
 
 /// Time for which a correct password is cached.
 const KNOWN: Duration = Duration::from_secs(60);
@@ -44,7 +43,9 @@ type Tag = [u8; 32];
 /// Verifies passwords.
 pub struct Verifier {
     digests: Digests,
-    right: Cache<Tag, ()>,
+    right: ExpiringCache<Tag, ()>,
+    /// The verifications that run or wait. Concurrent requests with the same password share one.
+    running: Mutex<HashMap<Tag, Arc<OnceCell<Verdict>>>>,
     turns: Arc<Semaphore>,
     waiting: Semaphore,
     of_one: usize,
@@ -82,15 +83,46 @@ impl Drop for QueueEntry<'_> {
     }
 }
 
+/// The part of one request in a verification.
+struct SharedVerification<'a> {
+    verifier: &'a Verifier,
+    tag: Tag,
+    verdict: Arc<OnceCell<Verdict>>,
+}
+
+impl<'a> SharedVerification<'a> {
+    fn join(verifier: &'a Verifier, tag: Tag) -> Self {
+        let verdict = verifier.running.lock().entry(tag).or_default().clone();
+        Self {
+            verifier,
+            tag,
+            verdict,
+        }
+    }
+}
+
+impl Drop for SharedVerification<'_> {
+    /// Forgets the verification once it has ended, or when its last request is cancelled.
+    fn drop(&mut self) {
+        let mut running = self.verifier.running.lock();
+        // Released under the lock, so that the last of two cancelled requests sees that it is the last.
+        let own = std::mem::take(&mut self.verdict);
+        let is_current = running
+            .get(&self.tag)
+            .is_some_and(|one| Arc::ptr_eq(one, &own));
+        if is_current && (own.initialized() || Arc::strong_count(&own) == 2) {
+            running.remove(&self.tag);
+        }
+    }
+}
+
 impl Verifier {
     /// A verifier with an empty cache.
     pub fn new(limits: Limits) -> Self {
         Self {
             digests: Digests::default(),
-            right: Cache::builder()
-                .max_capacity(REMEMBERED)
-                .time_to_live(KNOWN)
-                .build(),
+            right: ExpiringCache::with_count(REMEMBERED),
+            running: Mutex::default(),
             turns: Arc::new(Semaphore::new(limits.at_once)),
             waiting: Semaphore::new(limits.waiting),
             of_one: limits.of_one,
@@ -101,8 +133,7 @@ impl Verifier {
     /// Whether the cache has this password for this hash.
     pub fn is_known(&self, hash: &str, password: &str) -> bool {
         let tag = self.digests.of(&[hash, password]);
-        // The future of `get` is ready at once.
-        self.right.get(&tag).now_or_never().flatten().is_some()
+        self.right.get(&tag).is_some()
     }
 
     /// Verifies a password. `exists` is false for unknown users, with the hash of any other user: this takes as long, and the
@@ -118,18 +149,23 @@ impl Verifier {
             true => self.digests.of(&[hash, &password]),
             false => self.digests.of(&["nobody", hash, &password]),
         };
-        // Concurrent requests with the same password share one verification. Only correct passwords are cached.
-        let known = self.right.try_get_with(tag, async {
-            match self.work(hash, password, client).await {
-                Verdict::Right if exists => Ok(()),
-                Verdict::Busy => Err(Verdict::Busy),
-                _ => Err(Verdict::Wrong),
-            }
-        });
-        match known.await {
-            Ok(()) => Verdict::Right,
-            Err(why) => *why,
+        if self.right.get(&tag).is_some() {
+            return Verdict::Right;
         }
+        let shared = SharedVerification::join(self, tag);
+        // If this request is cancelled, another one continues with its own future.
+        let verdict =
+            shared
+                .verdict
+                .get_or_init(async || match self.work(hash, password, client).await {
+                    Verdict::Right if exists => {
+                        self.right.insert(tag, Entry::new(()).living(KNOWN));
+                        Verdict::Right
+                    }
+                    Verdict::Busy => Verdict::Busy,
+                    Verdict::Right | Verdict::Wrong => Verdict::Wrong,
+                });
+        *verdict.await
     }
 
     async fn work(&self, hash: &str, password: String, client: u128) -> Verdict {

@@ -3,7 +3,7 @@
 //! They are counted apart from the heap. An engine without memory fails all its requests, and clients must not be able
 //! to cause that with slow uploads.
 
-use crate::js::engine::vm::{Buffered, Vm};
+use crate::engine::vm::{Buffered, Vm};
 use dgate_core::{Error, ErrorKind};
 use rquickjs::Ctx;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! Creates and recognises instances of the native classes.
 
-use crate::js::engine::glue::Glue;
-use crate::js::engine::raw::{self, is_plain};
-use crate::js::engine::vm::Vm;
+use crate::engine::glue::Glue;
+use crate::engine::raw::{self, is_plain};
+use crate::engine::vm::Vm;
 use rquickjs::class::JsClass;
 use rquickjs::function::{FromParam, ParamRequirement, ParamsAccessor};
 use rquickjs::{Class, Ctx, Exception, Object, Result, Value};

@@ -198,7 +198,7 @@ impl Coding {
 }
 
 /// Decodes the body of a response while it streams. `None` without a supported coding.
-pub(crate) fn decoded(headers: &HeaderMap, body: Body) -> Option<Body> {
+pub fn decoded(headers: &HeaderMap, body: Body) -> Option<Body> {
     Some(Coding::of(headers)?.decode(body, ErrorKind::UpstreamProtocol, None))
 }
 

@@ -1,7 +1,7 @@
 //! The object `env` of a module.
 
-use crate::js::engine::env::{Binding, Env};
-use crate::js::engine::vm::Vm;
+use crate::engine::env::{Binding, Env};
+use crate::engine::vm::Vm;
 use rquickjs::object::Property;
 use rquickjs::{Ctx, Function, IntoJs, Object, Result, Value};
 

@@ -3,9 +3,9 @@
 use super::class::{New, Own, downcast, instance};
 use super::coding::{is_marked, set_mark};
 use super::framing::{is_framing, unframe};
-use crate::js::engine::raw::look_at;
-use crate::js::engine::text::coerced;
-use crate::js::engine::vm::vm;
+use crate::engine::raw::look_at;
+use crate::engine::text::coerced;
+use crate::engine::vm::vm;
 use http::header::{CONTENT_ENCODING, HeaderMap, HeaderName, HeaderValue, SET_COOKIE};
 use rquickjs::class::Trace;
 use rquickjs::function::{Func, Opt};

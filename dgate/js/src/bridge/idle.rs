@@ -1,6 +1,6 @@
 //! Applies the route's `timeouts.idle` to a fetched body that a module passes on, because `wall` ends with the hook.
 
-use crate::js::engine::vm::Vm;
+use crate::engine::vm::Vm;
 use dgate_core::body::limit_pauses;
 use dgate_core::{Body, Error, ErrorKind};
 use std::time::Duration;

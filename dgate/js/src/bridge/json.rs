@@ -4,13 +4,13 @@
 //! The results equal those of the engine. The engine handles everything that is not plain data: values deeper than
 //! [`DEPTH`], which includes cycles, and objects with other prototypes.
 
-use crate::js::engine::call::Call;
-use crate::js::engine::failure::Limit;
-use crate::js::engine::json::{Steps, late, parse};
-use crate::js::engine::keys::Keys;
-use crate::js::engine::raw;
-use crate::js::engine::text::{coerced, text};
-use crate::js::engine::vm::vm;
+use crate::engine::call::Call;
+use crate::engine::failure::Limit;
+use crate::engine::json::{Steps, late, parse};
+use crate::engine::keys::Keys;
+use crate::engine::raw;
+use crate::engine::text::{coerced, text};
+use crate::engine::vm::vm;
 use rquickjs::atom::PredefinedAtom;
 use rquickjs::function::This;
 use rquickjs::{

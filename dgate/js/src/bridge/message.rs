@@ -7,7 +7,7 @@ use super::coding::{Coding, is_marked, set_mark};
 use super::framing::{is_framing, put, unframe, upgrade};
 use super::tape::Side;
 use super::validators::{Validators, lists};
-use crate::js::engine::vm::Vm;
+use crate::engine::vm::Vm;
 use dgate_core::{Exchange, Response};
 use http::header::{
     ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_LENGTH, ETAG, HeaderMap, HeaderValue, IF_NONE_MATCH,

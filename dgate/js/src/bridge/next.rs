@@ -8,10 +8,10 @@ use super::message::Received;
 use super::operation::{self, Answer};
 use super::request::{Replaced, Request};
 use super::validators::restore_if_match;
-use crate::js::engine::call::Call;
-use crate::js::engine::onward::Onward;
-use crate::js::engine::operation::{Outcome, throw_dom};
-use crate::js::engine::vm::Vm;
+use crate::engine::call::Call;
+use crate::engine::onward::Onward;
+use crate::engine::operation::{Outcome, throw_dom};
+use crate::engine::vm::Vm;
 use dgate_core::reply::{problem, respond_early};
 use dgate_core::{Error, Next, Response};
 use http::header::{CONTENT_TYPE, HeaderMap};
@@ -21,6 +21,8 @@ use rquickjs::{Class, Ctx, Exception, Object, Promise, Result};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+
+const LOG_TARGET: &str = "dgate::js::bridge::next";
 
 /// The most calls by one handler, unless `limits.fetches` is higher.
 const CALLS: u32 = 50;
@@ -143,7 +145,9 @@ async fn run(call: Arc<Call>, next: Next, request: dgate_core::Request, url: Str
         }
         Err(error) => {
             let (error, exchange) = (Error::classify(error), call.exchange());
-            tracing::debug!(
+            tracing::event!(
+                target: LOG_TARGET,
+                tracing::Level::DEBUG,
                 exchange.id = exchange.id(), trace_id = exchange.trace(), module = &*call.module.name, %error,
                 "ctx.next failed"
             );

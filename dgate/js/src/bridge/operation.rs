@@ -2,9 +2,9 @@
 
 use super::class::instance;
 use super::response::Response;
-use crate::js::engine::call::Call;
-use crate::js::engine::operation::{IntoObject, Outcome};
-use crate::js::engine::vm::{Vm, vm};
+use crate::engine::call::Call;
+use crate::engine::operation::{IntoObject, Outcome};
+use crate::engine::vm::{Vm, vm};
 use rquickjs::{Class, Ctx, Object, Promise, Result, Value};
 use std::sync::Arc;
 

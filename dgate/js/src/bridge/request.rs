@@ -9,8 +9,8 @@ use super::headers::{Headers, HeadersCell, map_of};
 use super::incoming::{Incoming, RequestHead, absolute};
 use super::whole::How;
 use super::{cf, message, signal};
-use crate::js::engine::text::coerced;
-use crate::js::engine::vm::{Vm, vm};
+use crate::engine::text::coerced;
+use crate::engine::vm::{Vm, vm};
 use dgate_core::Body;
 use dgate_core::exchange::WeakExchange;
 use http::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderValue, TE, UPGRADE};
@@ -182,7 +182,7 @@ impl<'js> Request<'js> {
     }
 
     /// A request with an absolute URL.
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "testing")]
     pub(crate) fn made(
         method: Method,
         url: String,

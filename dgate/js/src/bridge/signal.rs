@@ -1,8 +1,8 @@
 //! `request.signal`, which aborts when the client disconnects.
 
-use crate::js::engine::call::Timeout;
-use crate::js::engine::operation::Outcome;
-use crate::js::engine::vm::vm;
+use crate::engine::call::Timeout;
+use crate::engine::operation::Outcome;
+use crate::engine::vm::vm;
 use dgate_core::Exchange;
 use rquickjs::function::Func;
 use rquickjs::{Ctx, Result, Value};

@@ -1,6 +1,6 @@
 //! Gives the body of a `FixedLengthStream` its length, so that it is sent with `Content-Length`.
 
-use crate::js::engine::channel::Received;
+use crate::engine::channel::Received;
 use bytes::Bytes;
 use dgate_core::{Body, Error, ErrorKind};
 use http_body::{Frame, SizeHint};

@@ -3,12 +3,12 @@
 use super::budget::Budget;
 use super::tape::{Cursor, GONE, Origin, Shared, Side};
 use super::whole::failed;
-use crate::js::engine::call::Call;
-use crate::js::engine::channel::Channel;
-use crate::js::engine::operation::Outcome;
-use crate::js::engine::raw;
-use crate::js::engine::text::Text;
-use crate::js::engine::vm::{Vm, vm};
+use crate::engine::call::Call;
+use crate::engine::channel::Channel;
+use crate::engine::operation::Outcome;
+use crate::engine::raw;
+use crate::engine::text::Text;
+use crate::engine::vm::{Vm, vm};
 use bytes::Bytes;
 use dgate_core::layer::body_limit::apply_named;
 use dgate_core::{Body, Error, ErrorKind, Request};

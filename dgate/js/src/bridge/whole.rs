@@ -2,8 +2,8 @@
 
 use super::budget::Budget;
 use super::tape::Cursor;
-use crate::js::engine::operation::{Fail, Outcome};
-use crate::js::engine::text::decoded;
+use crate::engine::operation::{Fail, Outcome};
+use crate::engine::text::decoded;
 use bytes::{Bytes, BytesMut};
 use dgate_core::Error;
 use dgate_core::layer::body_limit::check_buffered;

@@ -1,6 +1,6 @@
 //! The description of a built-in module. `table` lists all of them.
 
-use crate::js::engine::code::Install;
+use crate::engine::code::Install;
 
 /// A built-in module.
 pub(super) struct Builtin {
@@ -22,14 +22,10 @@ pub(super) struct Builtin {
 /// A module with this name and this file.
 macro_rules! module {
     ($name:expr, $file:expr) => {
-        $crate::js::builtins::builtin::Builtin::new(
+        $crate::builtins::builtin::Builtin::new(
             $name,
             $file,
-            include_str!(concat!(
-                env!("CARGO_MANIFEST_DIR"),
-                "/src/js/builtins/",
-                $file
-            )),
+            include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/src/builtins/", $file)),
         )
     };
 }

@@ -1,8 +1,8 @@
 //! `dgate/cache`: a size-limited cache per namespace in the memory of this node.
 
-use crate::js::engine::cache::{Cache, Key};
-use crate::js::engine::text::{Text, coerced};
-use crate::js::engine::vm::vm;
+use crate::engine::cache::{Cache, Key};
+use crate::engine::text::{Text, coerced};
+use crate::engine::vm::vm;
 use dgate_core::units;
 use rquickjs::function::{Func, Opt};
 use rquickjs::{Ctx, Exception, Object, Result, Value};
@@ -34,7 +34,7 @@ pub(super) fn writable(ctx: &Ctx<'_>, api: &str) -> Result<Cache> {
 
 fn get(ctx: Ctx<'_>, Text(key): Text) -> Result<Option<String>> {
     let entry = of(&ctx, API)?.0.get(&Key::Value(key.into()));
-    Ok(entry.map(|(json, _)| String::from_utf8_lossy(&json).into_owned()))
+    Ok(entry.map(|json| String::from_utf8_lossy(&json).into_owned()))
 }
 
 fn set<'js>(ctx: Ctx<'js>, Text(key): Text, Text(json): Text, ttl: Opt<Value<'js>>) -> Result<()> {
@@ -45,13 +45,12 @@ fn set<'js>(ctx: Ctx<'js>, Text(key): Text, Text(json): Text, ttl: Opt<Value<'js
         ));
     }
     let ttl = duration(&ctx, ttl.0)?;
-    let entry = (json.as_bytes().into(), ttl);
-    writable(&ctx, API)?.0.insert(Key::Value(key.into()), entry);
+    writable(&ctx, API)?.insert(Key::Value(key.into()), json.as_bytes().into(), ttl);
     Ok(())
 }
 
 fn delete(ctx: Ctx<'_>, Text(key): Text) -> Result<()> {
-    writable(&ctx, API)?.0.invalidate(&Key::Value(key.into()));
+    writable(&ctx, API)?.0.remove(&Key::Value(key.into()));
     Ok(())
 }
 

@@ -2,8 +2,8 @@
 
 use super::builtin::Builtin;
 use super::table::{all, find};
-use crate::js::engine::imports;
-use crate::js::engine::raw::{self, Bytecode};
+use crate::engine::imports;
+use crate::engine::raw::{self, Bytecode};
 use dgate_typescript::{ImportKind, Language, Transpiled, transpile};
 use rquickjs::{CaughtError, Context, Module, Runtime};
 use std::borrow::Cow;

@@ -3,18 +3,18 @@
 //! If a module has no permission for a target, the client connects only to public addresses. It checks them after the
 //! name was resolved, for the first request and for every redirect.
 
-use crate::js::bridge::coding::narrow;
-use crate::js::bridge::context::Context;
-use crate::js::bridge::message::Received;
-use crate::js::bridge::operation::{self, Answer};
-use crate::js::bridge::request::{Redirect, Request};
-use crate::js::bridge::response::Response;
-use crate::js::bridge::validators::restore_if_match;
-use crate::js::bridge::{framing, next};
-use crate::js::engine::call::Call;
-use crate::js::engine::meta::Meta;
-use crate::js::engine::operation::{Fail, Outcome, rejected};
-use crate::js::engine::vm::{Vm, vm};
+use crate::bridge::coding::narrow;
+use crate::bridge::context::Context;
+use crate::bridge::message::Received;
+use crate::bridge::operation::{self, Answer};
+use crate::bridge::request::{Redirect, Request};
+use crate::bridge::response::Response;
+use crate::bridge::validators::restore_if_match;
+use crate::bridge::{framing, next};
+use crate::engine::call::Call;
+use crate::engine::meta::Meta;
+use crate::engine::operation::{Fail, Outcome, rejected};
+use crate::engine::vm::{Vm, vm};
 use bytes::Bytes;
 use dgate_core::exchange::WeakExchange;
 use dgate_core::{Body, BoxError, BoxFuture, Error, Target};
@@ -24,6 +24,8 @@ use rquickjs::function::{Func, Opt};
 use rquickjs::{Class, Ctx, Function, Object, Promise, Result, Value};
 use std::sync::Arc;
 use url::Url;
+
+const LOG_TARGET: &str = "dgate::js::builtins::fetch";
 
 /// Maximum number of redirects, as in the Fetch standard.
 const REDIRECTS: usize = 20;
@@ -240,7 +242,9 @@ impl Work {
     #[cold]
     fn explain(&self, error: BoxError) -> Fail {
         let error = Error::classify(error);
-        tracing::debug!(
+        tracing::event!(
+            target: LOG_TARGET,
+            tracing::Level::DEBUG,
             exchange.id = self.owner.exchange().id(), trace_id = self.owner.exchange().trace(),
             module = &*self.owner.module.name, origin = self.origin(), %error, "fetch failed"
         );

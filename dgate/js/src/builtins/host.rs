@@ -1,13 +1,13 @@
 //! Native functions of `dgate:runtime` and related modules: timers, watched promises and the log.
 
-use crate::js::bridge::request::Request;
-use crate::js::engine::call::Timeout;
-use crate::js::engine::failure::thrown;
-use crate::js::engine::metrics::WAIT_UNTIL;
-use crate::js::engine::operation::Outcome;
-use crate::js::engine::outside::said_while_loading;
-use crate::js::engine::text::Text;
-use crate::js::engine::vm::{Settled, vm};
+use crate::bridge::request::Request;
+use crate::engine::call::Timeout;
+use crate::engine::failure::thrown;
+use crate::engine::metrics::WAIT_UNTIL;
+use crate::engine::operation::Outcome;
+use crate::engine::outside::said_while_loading;
+use crate::engine::text::Text;
+use crate::engine::vm::{Settled, vm};
 use rquickjs::convert::List;
 use rquickjs::function::{Func, Opt};
 use rquickjs::{CaughtError, Class, Ctx, Object, Promise, Result, Value};

@@ -21,9 +21,9 @@ pub(super) mod v1;
 mod web;
 pub(super) mod workers;
 
-use crate::js::engine::raw::{self, Bytecode};
-use crate::js::engine::text::Text;
-use crate::js::engine::vm::vm;
+use crate::engine::raw::{self, Bytecode};
+use crate::engine::text::Text;
+use crate::engine::vm::vm;
 use builtin::Builtin;
 use rquickjs::function::Func;
 use rquickjs::module::Declared;
@@ -32,7 +32,7 @@ use std::collections::BTreeSet;
 pub(super) use table::TEST;
 use table::{RUNTIME, all, find};
 #[cfg(dgate_fuzz)]
-pub(crate) use web::fuzz;
+pub use web::fuzz;
 
 /// The most bytes of stack below the evaluation of an optional module.
 const DEEPEST: usize = 768 * 1024;
@@ -47,7 +47,7 @@ pub(super) fn public() -> impl Iterator<Item = &'static str> {
 }
 
 /// The names of the modules of Node that exist, without `node:`.
-pub(crate) fn node_modules() -> impl Iterator<Item = &'static str> {
+pub fn node_modules() -> impl Iterator<Item = &'static str> {
     all()
         .filter_map(|module| module.node)
         .collect::<BTreeSet<_>>()

@@ -1,9 +1,9 @@
 //! `dgate/secrets`: the secrets of the namespace that the module's permissions list.
 
-use crate::js::engine::operation::Outcome;
-use crate::js::engine::store::StoreError;
-use crate::js::engine::text::Text;
-use crate::js::engine::vm::vm;
+use crate::engine::operation::Outcome;
+use crate::engine::store::StoreError;
+use crate::engine::text::Text;
+use crate::engine::vm::vm;
 use rquickjs::function::Func;
 use rquickjs::{Ctx, Object, Promise, Result};
 

@@ -1,10 +1,10 @@
 //! `dgate/state`: documents in the collections of the namespace. Public collections of other namespaces can be read.
 
-use crate::js::engine::call::Call;
-use crate::js::engine::operation::Outcome;
-use crate::js::engine::store::{Document, Query, StoreError, check_id, read_increment};
-use crate::js::engine::text::{JsonText, Text};
-use crate::js::engine::vm::vm;
+use crate::engine::call::Call;
+use crate::engine::operation::Outcome;
+use crate::engine::store::{Document, Query, StoreError, check_id, read_increment};
+use crate::engine::text::{JsonText, Text};
+use crate::engine::vm::vm;
 use futures_util::FutureExt;
 use rquickjs::function::{Func, Opt};
 use rquickjs::{Ctx, Exception, Object, Promise, Result, Value};

@@ -38,7 +38,7 @@ const BASE: &[Builtin] = &[
     module!("dgate/cache", "cache.js").natives(&[cache::install]).public(),
     module!("dgate/secrets", "secrets.js").natives(&[secrets::install]).public(),
     module!("dgate/state", "state.js").natives(&[state::install]).public(),
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "testing")]
     module!(TEST, "test.js").optional().public(),
 ];
 

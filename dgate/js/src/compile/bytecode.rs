@@ -1,12 +1,12 @@
 //! Compiles transpiled modules to bytecode in a temporary runtime. Errors of the engine become faults with a position.
 
 use super::{Fault, Prepared, key, top_level};
-use crate::js::builtins;
-use crate::js::engine::code::sibling;
-use crate::js::engine::failure::{Failure, Thrown, thrown};
-use crate::js::engine::imports;
-use crate::js::engine::raw::{self, Bytecode};
-use crate::js::engine::trace::{File, Maps};
+use crate::builtins;
+use crate::engine::code::sibling;
+use crate::engine::failure::{Failure, Thrown, thrown};
+use crate::engine::imports;
+use crate::engine::raw::{self, Bytecode};
+use crate::engine::trace::{File, Maps};
 use parking_lot::Mutex;
 use rquickjs::{CaughtError, Context, Runtime};
 use std::borrow::Cow;

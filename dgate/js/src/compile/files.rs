@@ -1,9 +1,9 @@
 //! Loads modules in programs: from a file, without resources.
 
 use super::{Fault, compile_alone, siblings};
-use crate::config::{is_name, read_source};
-use crate::js::hooks::JsModule;
-use crate::resource::{Language, Module};
+use crate::hooks::JsModule;
+use dgate_model::config::{is_name, read_source};
+use dgate_model::resource::{Language, Module};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -62,7 +62,7 @@ impl JsModule {
 }
 
 /// The file in a folder to which `./name`, `./name.ts` or `./name.js` refers.
-pub(crate) fn beside(folder: &Path, specifier: &str) -> Option<PathBuf> {
+pub fn beside(folder: &Path, specifier: &str) -> Option<PathBuf> {
     let name = specifier.strip_prefix("./").unwrap_or(specifier);
     let stem = name
         .strip_suffix(".ts")
@@ -73,7 +73,7 @@ pub(crate) fn beside(folder: &Path, specifier: &str) -> Option<PathBuf> {
 }
 
 /// Why a file name is not valid as a resource name. `None` for tests, which are not resources.
-pub(crate) fn unnameable(path: &Path) -> Option<String> {
+pub fn unnameable(path: &Path) -> Option<String> {
     let stem = path.file_stem().unwrap_or_default().to_string_lossy();
     if stem.ends_with(".test") || is_name(&stem) {
         return None;
@@ -102,7 +102,7 @@ pub(crate) fn unnameable(path: &Path) -> Option<String> {
 }
 
 /// Reads a module, which is named after its file.
-pub(crate) fn read_module(path: &Path) -> std::io::Result<Module> {
+pub fn read_module(path: &Path) -> std::io::Result<Module> {
     let name = path.file_stem().unwrap_or_default().to_string_lossy();
     let language = match path.extension().and_then(|e| e.to_str()) {
         Some("js" | "mjs") => Language::JavaScript,
@@ -112,25 +112,25 @@ pub(crate) fn read_module(path: &Path) -> std::io::Result<Module> {
 }
 
 /// A module and its file.
-pub(crate) struct InFile {
-    pub(crate) path: PathBuf,
-    pub(crate) module: Module,
+pub struct InFile {
+    pub path: PathBuf,
+    pub module: Module,
 }
 
 impl InFile {
     /// The file extensions of modules that others can import, in the order in which they are tried.
-    pub(crate) const MODULES: [&str; 4] = ["ts", "js", "mts", "mjs"];
+    pub const MODULES: [&str; 4] = ["ts", "js", "mts", "mjs"];
 
     /// The same, followed by those of files that are modules only after they are bundled.
-    #[cfg(feature = "cli")]
-    pub(crate) const ENTRIES: [&str; 6] = {
+    #[cfg(feature = "testing")]
+    pub const ENTRIES: [&str; 6] = {
         let [ts, js, mts, mjs] = Self::MODULES;
         [ts, js, mts, mjs, "tsx", "jsx"]
     };
 
     /// The errors that the module has in any namespace: in its syntax, and in its imports other than `./name`.
-    #[cfg(feature = "cli")]
-    pub(crate) fn faults(&self) -> Vec<Fault> {
+    #[cfg(feature = "testing")]
+    pub fn faults(&self) -> Vec<Fault> {
         let (module, revision) = (&self.module, 0);
         let one = match super::prepare(&super::Source { module, revision }, None, &|_| None) {
             Ok(one) => one,
@@ -159,7 +159,7 @@ fn may_import_modules(source: &str) -> bool {
 
 /// A module, followed by the files beside it that it imports, directly or indirectly. Each one is named after its file.
 /// `prepare` can change a source before its imports are followed.
-pub(crate) fn family<E: From<LoadError>>(
+pub fn family<E: From<LoadError>>(
     path: &Path,
     prepare: impl Fn(&Path, &mut Module) -> Result<(), E>,
 ) -> Result<Vec<InFile>, E> {

@@ -1,9 +1,9 @@
 //! Decides which function of a module handles requests, and checks its exports against its resource.
 
 use super::Fault;
-use crate::js::engine::code::{Exports, Hook};
-use crate::resource::{Module, ModuleApi};
+use crate::engine::code::{Exports, Hook};
 use dgate_core::hook::HookSet;
+use dgate_model::resource::{Module, ModuleApi};
 
 /// The hooks of a module, and the function that is its request handler.
 ///

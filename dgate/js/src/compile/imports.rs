@@ -2,9 +2,9 @@
 //! module.
 
 use super::{Fault, Prepared};
-use crate::js::builtins;
-use crate::js::engine::code::HOOKS;
-use crate::js::engine::code::sibling;
+use crate::builtins;
+use crate::engine::code::HOOKS;
+use crate::engine::code::sibling;
 use dgate_typescript::{DefaultExport, ExportFrom, Import, ImportKind, Imported, Transpiled};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;

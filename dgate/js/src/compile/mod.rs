@@ -11,17 +11,17 @@ mod imports;
 mod old;
 mod top_level;
 
-use crate::js::engine::code::{Code, HOOKS, Hook, sibling};
-use crate::js::engine::env::{Env, Secrets};
-use crate::js::engine::meta::{Limits, Meta, Permissions};
-use crate::js::engine::metrics::ModuleMetrics;
-use crate::js::engine::services::Services;
-use crate::js::engine::store::{SecretStore, StateStore};
-use crate::js::engine::trace::{Maps, SourceFile};
-use crate::js::hooks::{Inner, JsModule};
-use crate::js::invocation::group::Group;
-use crate::resource::{Isolation, Language, Module, ModuleApi};
+use crate::engine::code::{Code, HOOKS, Hook, sibling};
+use crate::engine::env::{Env, Secrets};
+use crate::engine::meta::{Limits, Meta, Permissions};
+use crate::engine::metrics::ModuleMetrics;
+use crate::engine::services::Services;
+use crate::engine::store::{SecretStore, StateStore};
+use crate::engine::trace::{Maps, SourceFile};
+use crate::hooks::{Inner, JsModule};
+use crate::invocation::group::Group;
 use bytecode::{bytecode, loading_failed};
+use dgate_model::resource::{Isolation, Language, Module, ModuleApi};
 use dgate_typescript::{Diagnostic, Position, Transpiled, transpile};
 use futures_util::FutureExt;
 use imports::{check_imports, groups, misspelt, specifiers};
@@ -120,9 +120,8 @@ impl Engine {
     }
 
     /// Creates an engine whose network and time are simulated.
-    #[cfg(feature = "admin")]
-    pub(crate) fn within(
-        outside: Arc<dyn crate::js::engine::outside::Outside>,
+    pub fn within(
+        outside: Arc<dyn crate::engine::outside::Outside>,
         state: Option<Arc<dyn StateStore>>,
         secrets: Option<Arc<dyn SecretStore>>,
     ) -> Self {
@@ -153,7 +152,7 @@ impl Engine {
     }
 
     /// Like [`Self::compile`], for a namespace that was created at `since` and has these secrets.
-    pub(crate) fn compile_since(
+    pub fn compile_since(
         &self,
         namespace: &str,
         since: OffsetDateTime,
@@ -290,7 +289,7 @@ impl Modules {
     }
 
     /// Whether one of `users` imports this module, and none of its exports looks like a misspelt hook.
-    pub(crate) fn is_library_of(&self, name: &str, users: &[String]) -> bool {
+    pub fn is_library_of(&self, name: &str, users: &[String]) -> bool {
         let key = key(name);
         let users = users.iter().filter_map(|user| self.0.prepared.get(user));
         let mut imports = users.flat_map(|user| specifiers(&user.out));
@@ -299,7 +298,7 @@ impl Modules {
     }
 
     /// What to do about a module that exports no hook.
-    pub(crate) fn hook_hint(&self, name: &str) -> String {
+    pub fn hook_hint(&self, name: &str) -> String {
         let mut near = Vec::new();
         if let Some(one) = self.0.prepared.get(name) {
             old::suggest(one, &mut near);
@@ -340,14 +339,14 @@ fn unstored<'a>(modules: impl IntoIterator<Item = &'a Module>) -> Vec<Source<'a>
 }
 
 /// Compiles modules outside a gateway.
-pub(crate) fn compile_alone<'a>(
+pub fn compile_alone<'a>(
     modules: impl IntoIterator<Item = &'a Module>,
 ) -> Result<Modules, Vec<Fault>> {
     Engine::new().compile("default", &unstored(modules), None)
 }
 
 /// Compiles a test, which is the first of these modules, with its imports. Does not run it.
-#[cfg(feature = "cli")]
+#[cfg(feature = "testing")]
 pub(super) fn test(modules: &[Module], memory: usize) -> Result<Code, Vec<Fault>> {
     let test = modules.first().map(|module| &*module.name);
     let prepared = prepare_all(&unstored(modules), None, test, &|_| None)?;
@@ -429,7 +428,7 @@ fn prepare(
         let fault = |d: Diagnostic| Fault::new(&module.name, Some((d.line, d.column)), d.message);
         found.into_iter().map(fault).collect::<Vec<_>>()
     })?;
-    crate::js::builtins::prepare_for(&out.code);
+    crate::builtins::prepare_for(&out.code);
     // The engine takes a C string.
     if out.code.contains('\0')
         && let Some((before, _)) = module.source.split_once('\0')
@@ -451,7 +450,7 @@ fn prepare(
 }
 
 /// The `./…` specifiers of a module, to find its files. Empty if the module has syntax errors.
-pub(crate) fn siblings(module: &Module) -> Vec<String> {
+pub fn siblings(module: &Module) -> Vec<String> {
     let Ok(out) = transpile(&module.name, &module.source, language(module)) else {
         return Vec::new();
     };

@@ -3,9 +3,9 @@
 
 use super::imports::{All, HINT, found, specifiers};
 use super::{Fault, Modules, Prepared};
-use crate::js::builtins::v1::DECLARED;
-use crate::js::engine::code::{HOOKS, Hook, OldCode};
-use crate::resource::ModuleApi;
+use crate::builtins::v1::DECLARED;
+use crate::engine::code::{HOOKS, Hook, OldCode};
+use dgate_model::resource::ModuleApi;
 use dgate_typescript::{DefaultExport, Transpiled};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -108,7 +108,7 @@ fn reaches(from: &Prepared, to: &str, all: &All) -> bool {
 impl Modules {
     /// Whether an old module runs only through the import of another old one in this list. Modules that import each other
     /// all run.
-    pub(crate) fn runs_through_import(&self, name: &str, listed: &[String]) -> bool {
+    pub fn runs_through_import(&self, name: &str, listed: &[String]) -> bool {
         let all = &self.0.prepared;
         let old = |name: &str| all.get(name).filter(|one| one.is_old());
         old(name).is_some_and(|own| {

@@ -4,8 +4,8 @@
 
 use super::Prepared;
 use super::imports::specifiers;
-use crate::js::engine::code::{TopLevel, sibling};
-use crate::js::engine::env::Env;
+use crate::engine::code::{TopLevel, sibling};
+use crate::engine::env::Env;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

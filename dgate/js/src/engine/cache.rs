@@ -1,20 +1,25 @@
 //! The values behind `dgate/cache` and `caches`. All modules of a namespace share them.
 
-use moka::Expiry;
+use dgate_core::expiring::{Entry, ExpiringCache};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Maximum size of the keys and values of a namespace.
 const CAPACITY: u64 = 32 * 1024 * 1024;
+/// No entry is larger, with its key and the head of a response.
+const HEAVIEST: u64 = 2 * 1024 * 1024;
+/// The memory of an entry besides its key and its value.
+const OVERHEAD: usize = 128;
 
-/// The values of a namespace. The most used ones stay.
+/// The values of a namespace. The newest and the most used ones stay.
 #[derive(Clone)]
 pub(crate) struct Cache(pub(crate) Arc<Values>);
 
-pub(crate) type Values = moka::sync::Cache<Key, Entry>;
+/// A value is JSON or a response.
+pub(crate) type Values = ExpiringCache<Key, Arc<[u8]>>;
 
 /// The two APIs have separate keys, so that neither can read or replace an entry of the other.
-#[derive(PartialEq, Eq, Hash)]
+#[derive(Clone, PartialEq, Eq, Hash)]
 pub(crate) enum Key {
     /// A key of `dgate/cache`.
     Value(Box<str>),
@@ -31,33 +36,17 @@ impl Key {
     }
 }
 
-/// A value as JSON or a response, and its time to live.
-type Entry = (Arc<[u8]>, Option<Duration>);
-
-struct Ttl;
-
-impl Expiry<Key, Entry> for Ttl {
-    fn expire_after_create(&self, _: &Key, entry: &Entry, _: Instant) -> Option<Duration> {
-        entry.1
-    }
-
-    fn expire_after_update(
-        &self,
-        _: &Key,
-        entry: &Entry,
-        _: Instant,
-        _: Option<Duration>,
-    ) -> Option<Duration> {
-        entry.1
-    }
-}
-
 impl Cache {
     pub(crate) fn new() -> Self {
-        let weigh = |key: &Key, entry: &Entry| {
-            u32::try_from(key.len() + entry.0.len() + 128).unwrap_or(u32::MAX)
-        };
-        let cache = moka::sync::Cache::builder().max_capacity(CAPACITY);
-        Self(Arc::new(cache.weigher(weigh).expire_after(Ttl).build()))
+        Self(Arc::new(Values::with_weight(CAPACITY, HEAVIEST)))
+    }
+
+    pub(crate) fn insert(&self, key: Key, value: Arc<[u8]>, ttl: Option<Duration>) {
+        let size = key.len() + value.len() + OVERHEAD;
+        let mut entry = Entry::new(value).weighing(size as u64);
+        if let Some(ttl) = ttl {
+            entry = entry.living(ttl);
+        }
+        self.0.insert(key, entry);
     }
 }

@@ -1,6 +1,6 @@
 //! The `env` of a module, with the texts of its secrets. Each slot makes one object of it, on first use.
 
-use crate::resource::{Env as Declared, EnvValue};
+use dgate_model::resource::{Env as Declared, EnvValue};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -32,10 +32,12 @@ impl Env {
     /// Reads the secrets. A missing one is left out: the caller reports it where it is declared.
     pub(crate) fn resolve(declared: &Declared, secrets: Secrets<'_>) -> BTreeMap<String, Binding> {
         let bound = |(name, value): (&String, &EnvValue)| {
+            #[deny(clippy::wildcard_enum_match_arm)]
             let binding = match value {
                 EnvValue::Text(text) => Binding::Text(text.clone()),
                 EnvValue::Secret(secret) => Binding::Text(secrets(secret)?),
                 EnvValue::Collection(collection) => Binding::Collection(collection.clone()),
+                _ => return None,
             };
             Some((name.clone(), binding))
         };

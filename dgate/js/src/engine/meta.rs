@@ -7,9 +7,9 @@ use super::metrics::ModuleMetrics;
 use super::outside::Said;
 use super::services::Services;
 use super::trace::Maps;
-use crate::resource::{NetPermission, OnError};
 use dgate_core::rate::Rate;
 use dgate_core::{Exchange, Target};
+use dgate_model::resource::{NetPermission, OnError};
 use std::sync::Arc;
 use std::time::Duration;
 

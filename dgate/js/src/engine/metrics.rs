@@ -31,7 +31,7 @@ fn exceeded(limit: Limit) -> Series {
 
 /// The default belongs to no module, and counts nothing.
 #[derive(Default)]
-pub(crate) struct ModuleMetrics {
+pub struct ModuleMetrics {
     names: Names,
     /// Whether its values reach the recorder.
     is_registered: bool,
@@ -43,7 +43,7 @@ pub(crate) struct ModuleMetrics {
 }
 
 impl ModuleMetrics {
-    pub(crate) fn of(namespace: &str, module: &str) -> Arc<Self> {
+    pub fn of(namespace: &str, module: &str) -> Arc<Self> {
         MODULES.get([namespace.into(), module.into(), "".into()], |names| Self {
             names,
             is_registered: true,
@@ -106,7 +106,7 @@ impl ModuleMetrics {
         self.count(exceeded(limit), 1);
     }
 
-    pub(crate) fn skipped_a_run(&self) {
+    pub fn skipped_a_run(&self) {
         self.count(SKIPPED, 1);
     }
 
@@ -135,8 +135,7 @@ impl ModuleMetrics {
 }
 
 /// Lets the counters of all modules start at 0.
-#[cfg(feature = "admin")]
-pub(crate) fn publish_metrics() {
+pub fn publish_metrics() {
     for module in MODULES.living() {
         let all: Vec<Series> = module.counters.lock().keys().copied().collect();
         all.into_iter().for_each(|series| module.count(series, 0));

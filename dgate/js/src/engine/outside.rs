@@ -6,7 +6,7 @@ use std::cell::Cell;
 use url::Url;
 
 /// The environment of modules, as described at the top of this file.
-pub(crate) trait Outside: Send + Sync + 'static {
+pub trait Outside: Send + Sync + 'static {
     /// Takes the request of a `fetch` and answers it without checking permissions. An error becomes the message of a
     /// `TypeError`. `None` leaves the request to the network.
     fn fetch(&self, _: &Url, _: &mut Request) -> Option<BoxFuture<Result<Response, String>>> {
@@ -30,20 +30,16 @@ pub(crate) trait Outside: Send + Sync + 'static {
 
 /// A log entry of a module.
 #[derive(Clone, Debug)]
-#[cfg_attr(
-    not(feature = "cli"),
-    allow(dead_code, reason = "only the command line reads it")
-)]
-pub(crate) struct Said {
+pub struct Said {
     /// `debug`, `info`, `warn` or `error`.
-    pub(crate) level: &'static str,
+    pub level: &'static str,
     /// Empty for the top level, which all modules of a group run together.
-    pub(crate) module: String,
+    pub module: String,
     /// Exceptions include their source positions.
-    pub(crate) message: String,
+    pub message: String,
     pub(crate) request_id: String,
     /// Whether this is an exception and not console output.
-    pub(crate) failure: bool,
+    pub failure: bool,
 }
 
 impl Said {
@@ -61,8 +57,7 @@ impl Said {
 thread_local! { static QUIET: Cell<bool> = const { Cell::new(false) }; }
 
 /// Runs `work`, and drops the console output of the modules that it loads on this thread.
-#[cfg(feature = "admin")]
-pub(crate) fn quietly<T>(work: impl FnOnce() -> T) -> T {
+pub fn quietly<T>(work: impl FnOnce() -> T) -> T {
     /// The thread is reused, also after a panic.
     struct Restore(bool);
     impl Drop for Restore {

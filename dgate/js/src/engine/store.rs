@@ -1,9 +1,9 @@
 //! The traits of the stores for `dgate/state` and `dgate/secrets`, and their implementations in memory for gateways
 //! without storage.
 
-use crate::config::{Diagnostic, Node};
-use crate::resource::{Increment, id_problem};
 use async_trait::async_trait;
+use dgate_model::config::{Diagnostic, Node};
+use dgate_model::resource::{Increment, id_problem};
 use parking_lot::RwLock;
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, HashMap};
@@ -64,14 +64,14 @@ impl StoreError {
         }
     }
 
-    pub(crate) fn invalid(errors: &[Diagnostic]) -> Self {
+    pub fn invalid(errors: &[Diagnostic]) -> Self {
         let lines: Vec<_> = errors.iter().map(ToString::to_string).collect();
         Self::new("invalid", lines.join("\n"))
     }
 }
 
 /// Checks the id of a document that is written.
-pub(crate) fn check_id(id: &str) -> Result<(), StoreError> {
+pub fn check_id(id: &str) -> Result<(), StoreError> {
     id_problem(id).map_or(Ok(()), |problem| {
         Err(StoreError::new("invalid", format!("the id {problem}")))
     })

@@ -8,6 +8,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::LocalSet;
 use tokio::time::{Instant, timeout_at};
 
+const LOG_TARGET: &str = "dgate::js::engine::threads";
+
 /// Number of threads. They run code that may block them, and more would take CPU time from the workers.
 pub(crate) const THREADS: usize = SIDE_THREADS;
 
@@ -121,7 +123,7 @@ fn start(at: usize) -> Thread {
         .stack_size(2 * 1024 * 1024)
         .spawn(body);
     if let Err(error) = spawned {
-        tracing::error!(%error, "cannot start a thread for modules");
+        tracing::error!(target: LOG_TARGET, %error, "cannot start a thread for modules");
     }
     Thread { jobs, load }
 }

@@ -1,7 +1,7 @@
 //! Maps the positions in stack traces from the running JavaScript to the original source, and further to the files of a
 //! bundle if the source ends with an inline source map.
 
-use crate::input::source_map::InlineMap;
+use dgate_model::input::source_map::InlineMap;
 use std::collections::HashMap;
 
 /// Maximum number of frames shown per stack.

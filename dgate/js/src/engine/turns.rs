@@ -24,7 +24,7 @@ pub(super) const LARGE: usize = 256 * 1024;
 thread_local! { static WORKER: Cell<bool> = const { Cell::new(false) }; }
 
 /// Lets long entries leave this thread. It must be a worker that has its slots to itself.
-pub(crate) fn enter_worker() {
+pub fn enter_worker() {
     WORKER.set(true);
 }
 

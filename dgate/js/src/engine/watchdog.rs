@@ -10,6 +10,8 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+const LOG_TARGET: &str = "dgate::js::engine::watchdog";
+
 /// Longer entries are reported, and again each time their duration has doubled.
 pub(crate) const LONG: Duration = Duration::from_secs(1);
 
@@ -36,7 +38,7 @@ pub(crate) fn watch(clock: &Arc<Clock>, trigger: &Arc<Trigger>, code: &Arc<Code>
         let (send, new) = channel();
         let thread = std::thread::Builder::new().name("dgate-watchdog".to_owned());
         if let Err(error) = thread.spawn(move || run(&new)) {
-            tracing::error!(%error, "cannot start the watchdog of modules");
+            tracing::error!(target: LOG_TARGET, %error, "cannot start the watchdog of modules");
         }
         send
     });
@@ -85,6 +87,7 @@ impl Watched {
             self.report = took * 2;
             let module = self.code.names.get(index).or(self.code.test.as_ref());
             tracing::warn!(
+                target: LOG_TARGET,
                 namespace = &*self.code.namespace,
                 module = module.map(|name| name.trim_start_matches("./")),
                 seconds = took.as_secs_f64(),

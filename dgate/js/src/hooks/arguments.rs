@@ -1,14 +1,14 @@
 //! What a hook gets: the request, the response and the error.
 
-use crate::js::bridge::class::instance;
-use crate::js::bridge::context::Context;
-use crate::js::bridge::env;
-use crate::js::bridge::incoming::{Incoming, RequestHead};
-use crate::js::bridge::message::Asked;
-use crate::js::bridge::response::Response;
-use crate::js::bridge::tape::Cursor;
-use crate::js::engine::code::Hook;
-use crate::js::engine::vm::Vm;
+use crate::bridge::class::instance;
+use crate::bridge::context::Context;
+use crate::bridge::env;
+use crate::bridge::incoming::{Incoming, RequestHead};
+use crate::bridge::message::Asked;
+use crate::bridge::response::Response;
+use crate::bridge::tape::Cursor;
+use crate::engine::code::Hook;
+use crate::engine::vm::Vm;
 use dgate_core::{Error, Exchange};
 use http::request::Parts;
 use http::{HeaderMap, StatusCode, Uri};

@@ -2,13 +2,13 @@
 
 use super::JsModule;
 use super::arguments::{Arguments, Given, https};
-use crate::js::bridge::cf::CONNECTING_IP;
-use crate::js::bridge::incoming::{Incoming, RequestHead};
-use crate::js::bridge::message::Asked;
-use crate::js::bridge::next::PassThrough;
-use crate::js::bridge::tape::{Side, Spare};
-use crate::js::engine::code::Hook;
-use crate::js::engine::onward::{Onward, Used};
+use crate::bridge::cf::CONNECTING_IP;
+use crate::bridge::incoming::{Incoming, RequestHead};
+use crate::bridge::message::Asked;
+use crate::bridge::next::PassThrough;
+use crate::bridge::tape::{Side, Spare};
+use crate::engine::code::Hook;
+use crate::engine::onward::{Onward, Used};
 use dgate_core::hook::Flow;
 use dgate_core::{Error, ErrorKind, Exchange, Next, Request, Response};
 use futures_util::future::BoxFuture;

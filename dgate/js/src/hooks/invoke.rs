@@ -3,18 +3,18 @@
 use super::JsModule;
 use super::arguments::Arguments;
 use super::results::Finished;
-use crate::js::bridge::context::Context;
-use crate::js::engine::call::{Call, Held};
-use crate::js::engine::code::Hook;
-use crate::js::engine::failure::Failure;
-use crate::js::engine::onward::Onward;
-use crate::js::engine::vm::Vm;
-use crate::js::invocation::group::SlotChoice;
-use crate::js::invocation::slot::Slot;
-use crate::js::invocation::{Convert, Invocation, Start, exported};
-use crate::resource::Isolation;
+use crate::bridge::context::Context;
+use crate::engine::call::{Call, Held};
+use crate::engine::code::Hook;
+use crate::engine::failure::Failure;
+use crate::engine::onward::Onward;
+use crate::engine::vm::Vm;
+use crate::invocation::group::SlotChoice;
+use crate::invocation::slot::Slot;
+use crate::invocation::{Convert, Invocation, Start, exported};
 use dgate_core::exchange::Client;
 use dgate_core::{BoxFuture, Error, Exchange};
+use dgate_model::resource::Isolation;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture as Borrowing, Either};
 use rquickjs::{Ctx, Exception, Object, Value};
@@ -199,11 +199,7 @@ impl JsModule {
     ///
     /// # Errors
     /// A description of what the function threw, or of the limit that it exceeded.
-    pub(crate) async fn call(
-        &self,
-        name: &'static str,
-        texts: (String, String),
-    ) -> Result<(), String> {
+    pub async fn call(&self, name: &'static str, texts: (String, String)) -> Result<(), String> {
         let meta = &self.0.meta;
         let call = Call::new(meta.clone(), Held::Kept(Exchange::new(Client::default())));
         let index = meta.index;

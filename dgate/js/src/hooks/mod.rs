@@ -6,18 +6,18 @@ mod invoke;
 mod results;
 mod scheduled;
 
-use crate::js::bridge::message::{Asked, reframe};
-use crate::js::bridge::response::class_of;
-use crate::js::bridge::tape::{Side, Spare};
-use crate::js::bridge::validators::restore_if_match;
-use crate::js::engine::code::Hook;
-use crate::js::engine::env::{Env, Secrets};
-use crate::js::engine::meta::Meta;
-use crate::js::invocation::group::Group;
-use crate::resource::{self, Isolation, OnError};
+use crate::bridge::message::{Asked, reframe};
+use crate::bridge::response::class_of;
+use crate::bridge::tape::{Side, Spare};
+use crate::bridge::validators::restore_if_match;
+use crate::engine::code::Hook;
+use crate::engine::env::{Env, Secrets};
+use crate::engine::meta::Meta;
+use crate::invocation::group::Group;
 use arguments::{Arguments, GatewayError, Given, Head, incoming};
 use dgate_core::hook::{Flow, HookSet, Hooks, Interrupt};
 use dgate_core::{Body, Error, Exchange, Next, Request, Response, Target};
+use dgate_model::resource::{self, Isolation, OnError};
 use futures_util::future::BoxFuture;
 use http::request::Parts;
 use http_body::Body as _;
@@ -60,7 +60,7 @@ impl JsModule {
     }
 
     /// The same module with the values of a route.
-    pub(crate) fn with_env(&self, declared: &resource::Env, secrets: Secrets<'_>) -> Self {
+    pub fn with_env(&self, declared: &resource::Env, secrets: Secrets<'_>) -> Self {
         let mut meta = Meta::clone(&self.0.meta);
         let mut values = meta.env.values.clone();
         values.extend(Env::resolve(declared, secrets));

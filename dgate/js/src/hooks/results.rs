@@ -1,15 +1,15 @@
 //! Converts the value that a hook returns, inside the engine.
 
-use crate::js::bridge::class::downcast;
-use crate::js::bridge::context::Context;
-use crate::js::bridge::message::Asked;
-use crate::js::bridge::next;
-use crate::js::bridge::request::{Replaced, Request as JsRequest};
-use crate::js::bridge::response::{class_of, of_value};
-use crate::js::engine::code::Hook;
-use crate::js::engine::raw;
-use crate::js::engine::text::text;
-use crate::js::engine::vm::Vm;
+use crate::bridge::class::downcast;
+use crate::bridge::context::Context;
+use crate::bridge::message::Asked;
+use crate::bridge::next;
+use crate::bridge::request::{Replaced, Request as JsRequest};
+use crate::bridge::response::{class_of, of_value};
+use crate::engine::code::Hook;
+use crate::engine::raw;
+use crate::engine::text::text;
+use crate::engine::vm::Vm;
 use dgate_core::{Body, Response, Target};
 use http::{HeaderMap, StatusCode};
 use rquickjs::{Class, Ctx, Exception, Value};

@@ -2,19 +2,21 @@
 
 use super::JsModule;
 use super::invoke::{beginning, ending};
-use crate::js::bridge::class::instance;
-use crate::js::bridge::context::Context;
-use crate::js::bridge::env;
-use crate::js::engine::call::{Call, Held};
-use crate::js::engine::code::Hook;
-use crate::js::engine::failure::Failure;
-use crate::js::invocation::Invocation;
+use crate::bridge::class::instance;
+use crate::bridge::context::Context;
+use crate::bridge::env;
+use crate::engine::call::{Call, Held};
+use crate::engine::code::Hook;
+use crate::engine::failure::Failure;
+use crate::invocation::Invocation;
 use dgate_core::Exchange;
 use dgate_core::exchange::Client;
 use rquickjs::{Exception, Function, Object};
 use std::sync::{Arc, LazyLock};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::Instant;
+
+const LOG_TARGET: &str = "dgate::js::hooks::scheduled";
 
 /// Drives the timers and connections of all runs. It never ends, because the pool of `fetch` keeps its connections.
 static DRIVER: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
@@ -27,7 +29,7 @@ static DRIVER: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
 
 impl JsModule {
     /// Whether it has the function `scheduled`.
-    pub(crate) fn is_scheduled(&self) -> bool {
+    pub fn is_scheduled(&self) -> bool {
         self.0.scheduled
     }
 
@@ -36,7 +38,7 @@ impl JsModule {
     ///
     /// # Errors
     /// A description of what the function threw, or of the limit that it exceeded.
-    pub(crate) fn run_scheduled(&self, cron: &str, time: i64) -> Result<(), String> {
+    pub fn run_scheduled(&self, cron: &str, time: i64) -> Result<(), String> {
         let driver = DRIVER
             .as_ref()
             .map_err(|error| format!("cannot start a thread: {error}"))?;
@@ -50,7 +52,9 @@ impl JsModule {
         if let Err(failure) = &result {
             call.note(Hook::Scheduled.name(), failure);
         } else if !meta.services.is_isolated() {
-            tracing::info!(
+            tracing::event!(
+                target: LOG_TARGET,
+                tracing::Level::INFO,
                 exchange.id = call.exchange().id(),
                 namespace = &*meta.namespace,
                 module = &*meta.name,

@@ -9,9 +9,9 @@
 use super::operations::Operations;
 use super::slot::Slot;
 use super::{Invocation, Stage};
-use crate::js::engine::call::Call;
-use crate::js::engine::failure::Failure;
-use crate::js::engine::metrics::WAIT_UNTIL;
+use crate::engine::call::Call;
+use crate::engine::failure::Failure;
+use crate::engine::metrics::WAIT_UNTIL;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;

@@ -1,13 +1,13 @@
 //! Fills a new slot: native functions, built-in modules, and the modules of its group with their hooks.
 
-use crate::js::builtins::workers;
-use crate::js::engine::clock::Clock;
-use crate::js::engine::code::{Code, HOOKS, Hook, sibling};
-use crate::js::engine::glue::Glue;
-use crate::js::engine::imports;
-use crate::js::engine::raw::{self, Memory};
-use crate::js::engine::vm::{HookFunctions, Vm, vm};
-use crate::js::{bridge, builtins};
+use crate::builtins::workers;
+use crate::engine::clock::Clock;
+use crate::engine::code::{Code, HOOKS, Hook, sibling};
+use crate::engine::glue::Glue;
+use crate::engine::imports;
+use crate::engine::raw::{self, Memory};
+use crate::engine::vm::{HookFunctions, Vm, vm};
+use crate::{bridge, builtins};
 use rquickjs::module::Declared;
 use rquickjs::promise::PromiseState;
 use rquickjs::{Ctx, Function, Module, Object, Promise, Runtime, Value};

@@ -10,12 +10,12 @@ mod operations;
 mod queued;
 pub(super) mod slot;
 
-use crate::js::bridge::response::class_of;
-use crate::js::engine::call::Call;
-use crate::js::engine::failure::{Failure, Limit};
-use crate::js::engine::operation::{Outcome, Started};
-use crate::js::engine::raw;
-use crate::js::engine::vm::{Settled, Vm};
+use crate::bridge::response::class_of;
+use crate::engine::call::Call;
+use crate::engine::failure::{Failure, Limit};
+use crate::engine::operation::{Outcome, Started};
+use crate::engine::raw;
+use crate::engine::vm::{Settled, Vm};
 use dgate_core::Exchange;
 use dgate_core::exchange::Background;
 pub(super) use loading::exported;

@@ -1,6 +1,6 @@
 //! The set of operations that an invocation polls.
 
-use crate::js::engine::operation::{Outcome, Started};
+use crate::engine::operation::{Outcome, Started};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::pin::Pin;
 use std::task::{Context, Poll};

@@ -1,15 +1,15 @@
 //! Entries that wait for their turn, and run on another thread if they are expected to be long. [`turns`] decides that.
 
 use super::{Convert, Invocation, Stage, Start};
-use crate::js::engine::failure::Failure;
-use crate::js::engine::turns::{self, Turn};
-use crate::js::engine::vm::Vm;
+use crate::engine::failure::Failure;
+use crate::engine::turns::{self, Turn};
+use crate::engine::vm::Vm;
 use dgate_core::upstream::{enter_worker, worker};
 use rquickjs::{Ctx, Value};
 
 impl Invocation {
     /// Like [`Self::run`], with the turn for the first entry.
-    pub(in crate::js) async fn run_in_turn<T: Send + 'static>(
+    pub(crate) async fn run_in_turn<T: Send + 'static>(
         &mut self,
         turn: Turn,
         begin: impl for<'js> FnOnce(&Ctx<'js>, &Vm<'js>) -> rquickjs::Result<Value<'js>>
@@ -52,7 +52,7 @@ impl Invocation {
         // The whole invocation moves. If the client disconnects, it is dropped after the entry, before the turn.
         let stage = std::mem::replace(&mut self.stage, Stage::Moved);
         let (mut moved, index) = (self.take(stage), worker());
-        let ended = crate::blocking::spawn_blocking(move || {
+        let ended = dgate_model::blocking::spawn_blocking(move || {
             // The thread belongs to the runtime of this worker.
             enter_worker(index);
             let result = entry(&mut moved);

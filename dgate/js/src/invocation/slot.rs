@@ -5,17 +5,17 @@
 //! wait in it may finish, and new ones get another slot.
 
 use super::loading::{load, set_imports};
-use crate::js::bridge::context::Context as JsContext;
-use crate::js::builtins::workers;
-use crate::js::engine::call::Call;
-use crate::js::engine::clock::{Clock, SLOW};
-use crate::js::engine::code::{Code, Exports, HOOKS, Hook};
-use crate::js::engine::failure::{Failure, Limit, failure, thrown};
-use crate::js::engine::operation::Started;
-use crate::js::engine::raw::{self, Memory, Trigger};
-use crate::js::engine::turns::Turns;
-use crate::js::engine::vm::{Rejection, Vm, vm};
-use crate::js::engine::watchdog::{self, LONG};
+use crate::bridge::context::Context as JsContext;
+use crate::builtins::workers;
+use crate::engine::call::Call;
+use crate::engine::clock::{Clock, SLOW};
+use crate::engine::code::{Code, Exports, HOOKS, Hook};
+use crate::engine::failure::{Failure, Limit, failure, thrown};
+use crate::engine::operation::Started;
+use crate::engine::raw::{self, Memory, Trigger};
+use crate::engine::turns::Turns;
+use crate::engine::vm::{Rejection, Vm, vm};
+use crate::engine::watchdog::{self, LONG};
 use dgate_core::hook::HookSet;
 use rquickjs::{CaughtError, Context, Ctx};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -23,6 +23,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::Notify;
+
+const LOG_TARGET: &str = "dgate::js::invocation::slot";
 
 /// The stack size for JavaScript. All threads that run it have at least 2 MiB.
 const STACK: usize = 384 * 1024;
@@ -270,7 +272,9 @@ impl Slot {
             call.module.entered(&call.exchange(), took);
         }
         if took > LONG && self.code.isolated.is_none() {
-            tracing::warn!(
+            tracing::event!(
+                target: LOG_TARGET,
+                tracing::Level::WARN,
                 exchange.id = call.exchange().id(),
                 trace_id = call.exchange().trace(),
                 namespace = &*call.module.namespace,

@@ -1,17 +1,17 @@
 //! A gateway in a test. It is created at its first request, with in-memory stores for its collections and secrets.
 
 use super::{Owner, Plan, Serve, World};
-use crate::config::{Node, validate};
-use crate::js::compile::Engine;
-use crate::js::engine::outside::{Outside, Said};
-use crate::js::engine::store::{
+use crate::compile::Engine;
+use crate::engine::outside::{Outside, Said};
+use crate::engine::store::{
     Document, MemorySecrets, MemoryState, Page, Query, SecretStore, StateStore, StoreError,
     read_increment,
 };
-use crate::resource::Increment;
 use async_trait::async_trait;
 use dgate_core::units;
 use dgate_core::{BoxFuture, Request, Response};
+use dgate_model::config::{Node, validate};
+use dgate_model::resource::Increment;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::collections::HashMap;
@@ -283,10 +283,8 @@ impl StateStore for Collections {
         increment: &Increment,
     ) -> Result<i64, StoreError> {
         let declared = self.find(collection)?;
-        let increment = Increment {
-            ttl: increment.ttl.or(declared.ttl.map(Into::into)),
-            ..increment.clone()
-        };
+        let mut increment = increment.clone();
+        increment.ttl = increment.ttl.or(declared.ttl.map(Into::into));
         let key = (namespace, collection, id);
         self.documents
             .increment_if(key, &increment, |data| declared.check(data))

@@ -10,20 +10,20 @@ mod natives;
 mod play;
 mod runner;
 
-use crate::js::compile::{self, Engine, Fault};
-use crate::js::engine::cache::Cache;
-use crate::js::engine::call::{Call, Held};
-use crate::js::engine::env::Env;
-use crate::js::engine::failure::{Failure, Limit};
-use crate::js::engine::meta::{Limits, Meta, Permissions};
-use crate::js::engine::outside::Said;
-use crate::js::engine::services::Services;
-use crate::js::engine::trace::Maps;
-use crate::js::invocation::Invocation;
-use crate::js::invocation::slot::Slot;
-use crate::resource::{Module, OnError};
+use crate::compile::{self, Engine, Fault};
+use crate::engine::cache::Cache;
+use crate::engine::call::{Call, Held};
+use crate::engine::env::Env;
+use crate::engine::failure::{Failure, Limit};
+use crate::engine::meta::{Limits, Meta, Permissions};
+use crate::engine::outside::Said;
+use crate::engine::services::Services;
+use crate::engine::trace::Maps;
+use crate::invocation::Invocation;
+use crate::invocation::slot::Slot;
 use dgate_core::exchange::Client;
 use dgate_core::{BoxFuture, Exchange, Request, Response};
+use dgate_model::resource::{Module, OnError};
 use gateway::Gateway;
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -40,23 +40,23 @@ const MEMORY: usize = 512 * 1024 * 1024;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The description of a gateway from a test.
-pub(crate) struct Plan {
+pub struct Plan {
     /// The argument of `gateway` as JSON. Upstreams are their URLs.
-    pub(crate) options: serde_json::Value,
+    pub options: serde_json::Value,
     /// The folder of the test file.
-    pub(crate) folder: PathBuf,
+    pub folder: PathBuf,
     /// The engine for its modules.
-    pub(crate) engine: Engine,
+    pub engine: Engine,
 }
 
 /// Answers a request from a client with this address.
-pub(crate) type Serve = Arc<dyn Fn(Request, IpAddr) -> BoxFuture<Response> + Send + Sync>;
+pub type Serve = Arc<dyn Fn(Request, IpAddr) -> BoxFuture<Response> + Send + Sync>;
 
 /// Creates a gateway, or returns the errors in the plan.
-pub(crate) type Make = Arc<dyn Fn(Plan) -> Result<Serve, String> + Send + Sync>;
+pub type Make = Arc<dyn Fn(Plan) -> Result<Serve, String> + Send + Sync>;
 
 /// A loaded test file.
-pub(crate) struct TestFile {
+pub struct TestFile {
     slot: Arc<Slot>,
     world: Arc<World>,
     listed: Listed,
@@ -70,10 +70,10 @@ struct Listed {
 
 /// A test in a file.
 #[derive(Clone, Debug, Deserialize)]
-pub(crate) struct Test {
+pub struct Test {
     /// Includes the names of its groups.
-    pub(crate) name: String,
-    pub(crate) mode: Mode,
+    pub name: String,
+    pub mode: Mode,
     /// In milliseconds.
     timeout: u64,
 }
@@ -81,7 +81,7 @@ pub(crate) struct Test {
 /// Whether a test runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Mode {
+pub enum Mode {
     Run,
     Skip,
     Todo,
@@ -89,16 +89,16 @@ pub(crate) enum Mode {
 
 /// Why a test or a whole file failed.
 #[derive(Debug)]
-pub(crate) struct Failed {
+pub struct Failed {
     /// With the stack, as positions in the sources.
-    pub(crate) message: String,
+    pub message: String,
     /// The log output of the modules and the test.
-    pub(crate) log: Vec<Said>,
+    pub log: Vec<Said>,
 }
 
 /// Why a test file cannot be loaded.
 #[derive(Debug)]
-pub(crate) enum Unloaded {
+pub enum Unloaded {
     /// The file does not compile.
     Invalid(Vec<Fault>),
     /// The code outside its tests has failed.
@@ -108,7 +108,7 @@ pub(crate) enum Unloaded {
 impl TestFile {
     /// Loads a test, which is the first of `modules`, and runs the code outside its tests. `secrets` are available in
     /// all its gateways, besides the secrets of each gateway.
-    pub(crate) async fn load(
+    pub async fn load(
         path: &Path,
         modules: &[Module],
         make: Make,
@@ -150,22 +150,22 @@ impl TestFile {
     }
 
     /// The tests in their order.
-    pub(crate) fn tests(&self) -> &[Test] {
+    pub fn tests(&self) -> &[Test] {
         &self.listed.tests
     }
 
     /// Whether `test.only` skips some tests.
-    pub(crate) fn only(&self) -> bool {
+    pub fn only(&self) -> bool {
         self.listed.only
     }
 
     /// Returns the new log entries.
-    pub(crate) fn log(&self) -> Vec<Said> {
+    pub fn log(&self) -> Vec<Said> {
         std::mem::take(&mut self.world.log.lock())
     }
 
     /// Runs a test. Everything that it has created ends with it.
-    pub(crate) async fn run(&self, at: usize) -> Result<(), Failed> {
+    pub async fn run(&self, at: usize) -> Result<(), Failed> {
         let timeout = Duration::from_millis(self.listed.tests[at].timeout);
         self.world.things.lock().owner = Owner::Test;
         // JavaScript checks the time of each hook and of the test itself. These limits apply to code that it cannot

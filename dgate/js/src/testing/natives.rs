@@ -3,11 +3,11 @@
 use super::gateway::Gateway;
 use super::runner::{self, world};
 use super::{World, play};
-use crate::js::bridge::operation::Answer;
-use crate::js::bridge::request::Request;
-use crate::js::engine::operation::{Fail, Outcome};
-use crate::js::engine::text::{JsonText, Text};
-use crate::js::engine::vm::vm;
+use crate::bridge::operation::Answer;
+use crate::bridge::request::Request;
+use crate::engine::operation::{Fail, Outcome};
+use crate::engine::text::{JsonText, Text};
+use crate::engine::vm::vm;
 use dgate_core::units;
 use http::{HeaderValue, header};
 use rquickjs::convert::List;

@@ -2,12 +2,12 @@
 //! `fetch`.
 
 use super::{TIMEOUT, World};
-use crate::js::bridge::body::BodyCell;
-use crate::js::bridge::message::Asked;
-use crate::js::bridge::request::Request as JsRequest;
-use crate::js::bridge::response::of_value;
-use crate::js::engine::failure::Failure;
-use crate::js::invocation::Invocation;
+use crate::bridge::body::BodyCell;
+use crate::bridge::message::Asked;
+use crate::bridge::request::Request as JsRequest;
+use crate::bridge::response::of_value;
+use crate::engine::failure::Failure;
+use crate::invocation::Invocation;
 use dgate_core::body::boxed;
 use dgate_core::{Request, Response};
 use http_body_util::BodyExt;

@@ -1,8 +1,8 @@
 //! The functions of `builtins/test.js` that Rust calls: they list the tests, run one, and serve a request.
 
 use super::World;
-use crate::js::bridge::request::Request;
-use crate::js::engine::text::JsonText;
+use crate::bridge::request::Request;
+use crate::engine::text::JsonText;
 use rquickjs::function::Func;
 use rquickjs::runtime::UserDataGuard;
 use rquickjs::{Class, Ctx, Exception, Function, JsLifetime, Object, Result, Value};

@@ -1,7 +1,7 @@
 //! The list of built-in modules agrees with their sources.
 
 use super::{answer, compiled, module};
-use crate::js::{JsModule, builtins};
+use crate::{JsModule, builtins};
 
 #[tokio::test]
 async fn public_modules_export_the_listed_names() {

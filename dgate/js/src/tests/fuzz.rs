@@ -4,14 +4,14 @@
 //! A failure names its seed. `FUZZ_SEED` sets the first seed, and `FUZZ_SECONDS` the duration.
 
 use super::{answer, compiled, exchange, module, text};
-use crate::js::JsModule;
-use crate::js::bridge::context::Context as JsContext;
-use crate::js::bridge::incoming::{Incoming, RequestHead};
-use crate::js::bridge::response::Response as JsResponse;
-use crate::js::bridge::tape::{Side, Spare};
-use crate::js::engine::call::{Call, Held};
-use crate::js::engine::failure::{Failure, Limit};
-use crate::js::invocation::Invocation;
+use crate::JsModule;
+use crate::bridge::context::Context as JsContext;
+use crate::bridge::incoming::{Incoming, RequestHead};
+use crate::bridge::response::Response as JsResponse;
+use crate::bridge::tape::{Side, Spare};
+use crate::engine::call::{Call, Held};
+use crate::engine::failure::{Failure, Limit};
+use crate::invocation::Invocation;
 use dgate_core::hook::Hooks;
 use dgate_core::{Body, Error, ErrorKind, Request, Response};
 use rquickjs::{Class, Context, Ctx, Function, Module, Object, Promise, Runtime, Value};

@@ -2,8 +2,8 @@
 
 use super::fuzz::{panics, variable};
 use super::{answer, compiled, exchange, module, text};
-use crate::js::JsModule;
-use crate::js::invocation::slot::Slot;
+use crate::JsModule;
+use crate::invocation::slot::Slot;
 use dgate_core::hook::Hooks;
 use dgate_core::{Body, ErrorKind, Request};
 use http_body_util::BodyExt;

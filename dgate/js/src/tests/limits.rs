@@ -1,11 +1,11 @@
 //! What counts towards the limits.
 
 use super::{answer, compiled, exchange, module};
-use crate::js::engine::call::{Call, Held};
-use crate::resource::Isolation;
+use crate::engine::call::{Call, Held};
 use dgate_core::hook::Hooks;
 use dgate_core::units::{Duration as Time, Size};
 use dgate_core::{Body, Request};
+use dgate_model::resource::Isolation;
 use std::time::Duration;
 
 #[tokio::test]

@@ -10,9 +10,9 @@ mod slots;
 mod tables;
 
 use super::JsModule;
-use crate::resource::{Language, Module, ModuleLimits, Permissions};
 use dgate_core::hook::{Flow, Hooks, Interrupt};
 use dgate_core::{Body, Exchange, Request, Response};
+use dgate_model::resource::{Language, Module, ModuleLimits, Permissions};
 use http_body_util::BodyExt;
 
 /// A module with high limits and no permissions.

@@ -1,7 +1,7 @@
 //! When slots are created, shared and freed.
 
 use super::{answer, compiled, exchange, module};
-use crate::js::{Engine, JsModule, Source};
+use crate::{Engine, JsModule, Source};
 use dgate_core::units::Size;
 use std::sync::Arc;
 use std::time::Duration;

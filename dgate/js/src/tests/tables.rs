@@ -2,7 +2,7 @@
 //! timers and compiled bytecode.
 
 use super::{answer, compiled, module};
-use crate::js::builtins::crypto::cases::{CASES, PRELUDE, vectors};
+use crate::builtins::crypto::cases::{CASES, PRELUDE, vectors};
 use serde_json::Value;
 
 const RUN: &str = r#"

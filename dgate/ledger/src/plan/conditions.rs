@@ -1,8 +1,8 @@
 //! The conditions for all changes of a plan, also the implicit ones: the scope of the author, and `unchanged_since`.
 
 use super::Plan;
-use crate::ledger::{Command, Entry, Op, Rejection};
-use crate::resource::{Key, Spec};
+use crate::{Command, Entry, Op, Rejection};
+use dgate_model::resource::{Key, Spec};
 
 /// Checks that the author may name everything in an entry. This comes first, so that no other error tells about
 /// resources of others.

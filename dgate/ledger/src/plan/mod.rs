@@ -4,26 +4,26 @@ mod conditions;
 mod owners;
 mod undeclared;
 
-pub(crate) use owners::is_reference;
+pub use owners::is_reference;
 
 use super::change::{Change, Op, Options};
 use super::referrers::referrers;
 use super::{Entry, LedgerError, Rejection};
-use crate::config::{Diagnostic, Span};
-use crate::resource::{Document, Holder, Key, Kind, Spec, State};
-use crate::snapshot::Warning;
+use dgate_model::config::{Diagnostic, Span};
+use dgate_model::problem::Warning;
+use dgate_model::resource::{Document, Holder, Key, Kind, Spec, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use time::OffsetDateTime;
 
 /// The result of a changeset before it is committed.
-pub(crate) struct Planned {
+pub struct Planned {
     /// The entry without its operations.
     pub(super) entry: Entry,
     /// The new state. `None` if the configuration does not change.
     pub(super) next: Option<State>,
     /// The JSON pointer of each resource in the input.
-    pub(crate) located: BTreeMap<Key, String>,
+    pub located: BTreeMap<Key, String>,
     /// The changes of the configuration.
     pub(super) changes: Vec<Change>,
     /// Resources of which only the digests of their declaration change.
@@ -33,21 +33,21 @@ pub(crate) struct Planned {
     /// Deleted namespaces and collections. They must be empty, unless their documents are deleted too.
     pub(super) emptied: Vec<Emptied>,
     /// Warnings of the compiler.
-    pub(crate) warnings: Vec<Warning>,
+    pub warnings: Vec<Warning>,
     /// Resources that are no longer declared but still needed, with the reason.
     pub(super) kept: Vec<Warning>,
     /// The rollout that the entry starts or steers.
-    pub(crate) rollout: Option<u64>,
+    pub rollout: Option<u64>,
 }
 
 impl Planned {
     /// Whether a new write of the Admin API changes this resource.
-    pub(crate) fn is_strict_about(&self, key: &Key) -> bool {
+    pub fn is_strict_about(&self, key: &Key) -> bool {
         self.entry.options.strict && self.changes.iter().any(|change| change.key == *key)
     }
 
     /// The new state, if the configuration or a rollout changes.
-    pub(crate) fn configuration(&self) -> Option<&State> {
+    pub fn configuration(&self) -> Option<&State> {
         self.next
             .as_ref()
             .filter(|_| !self.changes.is_empty() || self.rollout.is_some())

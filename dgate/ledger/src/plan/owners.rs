@@ -1,15 +1,15 @@
 //! The rules for owners: a pipeline gets what its files declare, and loses what they no longer do.
 
 use super::Plan;
-use crate::ledger::Rejection;
-use crate::ledger::change::Change;
-use crate::ledger::rejection::names;
-use crate::resource::{Holder, Key, Kind, Owner, Spec};
-use crate::snapshot::Warning;
+use crate::Rejection;
+use crate::change::Change;
+use crate::rejection::names;
+use dgate_model::problem::Warning;
+use dgate_model::resource::{Holder, Key, Kind, Owner, Spec};
 use std::collections::BTreeSet;
 
 /// Whether a resource is a namespace with nothing but its name.
-pub(crate) fn is_reference(spec: &Spec) -> bool {
+pub fn is_reference(spec: &Spec) -> bool {
     matches!(spec, Spec::Namespace(_))
         && spec.to_json().as_object().is_some_and(|all| all.len() == 1)
 }

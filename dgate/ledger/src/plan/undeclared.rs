@@ -1,12 +1,12 @@
 //! Deletes what files no longer declare: with `prune`, for the configuration file, and for an owner.
 
 use super::{DocumentOp, Plan};
-use crate::ledger::change::{Change, NAMED};
-use crate::ledger::referrers::{references, referrers};
-use crate::ledger::rejection::names;
-use crate::ledger::{Declaration, Rejection};
-use crate::resource::{FileDigest, Key, Kind, Stored};
-use crate::snapshot::Warning;
+use crate::change::{Change, NAMED};
+use crate::referrers::{references, referrers};
+use crate::rejection::names;
+use crate::{Declaration, Rejection};
+use dgate_model::problem::Warning;
+use dgate_model::resource::{FileDigest, Key, Kind, Stored};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Plan<'_> {

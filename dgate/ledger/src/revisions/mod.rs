@@ -6,8 +6,8 @@ use super::dry_run::show_owners;
 use super::record::Record;
 use super::sources::Sources;
 use super::{Change, Declarations, Holder, Ledger, LedgerError, Unreadable, layout, to_bytes};
-use crate::resource::{Key, Kind, Spec, State, rfc3339};
-use crate::store::Batch;
+use dgate_model::resource::{Key, Kind, Spec, State, rfc3339};
+use dgate_store::Batch;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,7 +51,7 @@ pub struct Changed {
     /// The resource in this revision.
     pub after: Option<Spec>,
     /// Who had the resource before and after.
-    pub(crate) holders: (Holder, Holder),
+    pub holders: (Holder, Holder),
 }
 
 /// A stored change.
@@ -114,7 +114,7 @@ pub(super) struct NewRevision<'a> {
 
 impl Ledger {
     /// The last revision after `since` that has changed each resource, also if it is not durable yet. Takes no lock.
-    pub(crate) fn last_changes(&self, since: u64) -> Result<BTreeMap<Key, u64>, LedgerError> {
+    pub fn last_changes(&self, since: u64) -> Result<BTreeMap<Key, u64>, LedgerError> {
         let mut last = BTreeMap::new();
         let from = layout::revision(since.saturating_add(1));
         let end = layout::revisions_end();
@@ -128,7 +128,7 @@ impl Ledger {
     }
 
     /// What configuration files have declared for these resources.
-    pub(crate) fn declarations(
+    pub fn declarations(
         &self,
         keys: &BTreeSet<&Key>,
     ) -> Result<BTreeMap<Key, Declarations>, LedgerError> {

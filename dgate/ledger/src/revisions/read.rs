@@ -2,26 +2,26 @@
 //! Revisions that are not durable yet are hidden.
 
 use super::{ChangeRecord, Changed, Revision};
-use crate::ledger::record::Record;
-use crate::ledger::{Holder, Ledger, LedgerError, PAGE_BYTES, Unreadable, layout};
-use crate::resource::{Key, Spec};
+use crate::record::Record;
+use crate::{Holder, Ledger, LedgerError, PAGE_BYTES, Unreadable, layout};
+use dgate_model::resource::{Key, Spec};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The differences between the current state and an earlier one.
-pub(crate) struct Earlier {
+pub struct Earlier {
     /// The earlier form and owner of resources. `None` if a resource did not exist.
-    pub(crate) resources: BTreeMap<Key, Option<(Spec, Holder)>>,
+    pub resources: BTreeMap<Key, Option<(Spec, Holder)>>,
     /// Names of the credentials that were removed permanently since then.
-    pub(crate) revoked: BTreeSet<String>,
+    pub revoked: BTreeSet<String>,
 }
 
 /// The changes of one revision, and what has happened since.
-pub(crate) struct Aftermath {
-    pub(crate) changes: Vec<Changed>,
+pub struct Aftermath {
+    pub changes: Vec<Changed>,
     /// The last revision that has changed each resource after it.
-    pub(crate) later: BTreeMap<Key, u64>,
+    pub later: BTreeMap<Key, u64>,
     /// Names of the credentials that it or a later revision has removed permanently.
-    pub(crate) revoked: BTreeSet<String>,
+    pub revoked: BTreeSet<String>,
 }
 
 impl Ledger {
@@ -38,7 +38,7 @@ impl Ledger {
     }
 
     /// Like [`Self::revisions`], for those that are `wanted`. The callback must not call the store.
-    pub(crate) fn revisions_where(
+    pub fn revisions_where(
         &self,
         before: Option<u64>,
         limit: usize,
@@ -71,8 +71,7 @@ impl Ledger {
     }
 
     /// Lists the revisions after `after`, oldest first, until they have more than `max_bytes`.
-    #[cfg(feature = "admin")]
-    pub(crate) fn revisions_after(
+    pub fn revisions_after(
         &self,
         after: u64,
         max_bytes: usize,
@@ -83,7 +82,7 @@ impl Ledger {
             return Ok(found);
         }
         let (from, end) = (layout::revision(after + 1), layout::revision(durable + 1));
-        crate::ledger::scan(&*self.store, &from, &end, &mut |_, bytes| {
+        crate::scan(&*self.store, &from, &end, &mut |_, bytes| {
             let revision = serde_json::from_slice(bytes);
             found.push(revision.map_err(|error| Unreadable::new("revision", error))?);
             held += bytes.len();
@@ -123,8 +122,7 @@ impl Ledger {
     }
 
     /// The changes of a revision whose resources are `wanted`. Reads no others, because there may be thousands.
-    #[cfg(feature = "admin")]
-    pub(crate) fn changes_where(
+    pub fn changes_where(
         &self,
         revision: &Revision,
         wanted: &dyn Fn(&Key) -> bool,
@@ -154,7 +152,7 @@ impl Ledger {
     }
 
     /// The earlier form of all resources that have changed since revision `id`.
-    pub(crate) fn earlier(&self, id: u64) -> Result<Earlier, LedgerError> {
+    pub fn earlier(&self, id: u64) -> Result<Earlier, LedgerError> {
         let _no_commit = self.inner.lock();
         let (mut then, mut revoked) = (BTreeMap::new(), BTreeSet::new());
         let from = layout::change(id.saturating_add(1), 0);
@@ -173,7 +171,7 @@ impl Ledger {
     }
 
     /// What an undo of revision `id` needs, if that is stored.
-    pub(crate) fn aftermath(&self, id: u64) -> Result<Option<Aftermath>, LedgerError> {
+    pub fn aftermath(&self, id: u64) -> Result<Option<Aftermath>, LedgerError> {
         let _no_commit = self.inner.lock();
         let (mut own, mut later, mut revoked) = (Vec::new(), BTreeMap::new(), BTreeSet::new());
         let (from, end) = (layout::change(id, 0), layout::changes_end());

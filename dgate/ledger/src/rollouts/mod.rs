@@ -4,15 +4,15 @@
 mod overtake;
 mod records;
 
-pub(crate) use super::command::Action;
+pub use super::command::Action;
 
 use super::command::{Command, RolloutCommand};
 use super::notifications;
 use super::plan::{self, Deletions, DocumentOp, Holds};
 use super::{Change, Entry, Op, Planned, Rejection, to_bytes};
-use crate::config::{Diagnostic, Span};
-use crate::resource::rollout::{OnFailure, Rollout, Settings, Specs, Status, has_versions};
-use crate::resource::{Key, State};
+use dgate_model::config::{Diagnostic, Span};
+use dgate_model::resource::rollout::{OnFailure, Rollout, Settings, Specs, Status, has_versions};
+use dgate_model::resource::{Key, State};
 use serde_json::Value as Json;
 use std::sync::Arc;
 

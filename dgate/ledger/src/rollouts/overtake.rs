@@ -1,9 +1,9 @@
 //! What an ordinary change does to the rollouts of its resources. It ends them, because it is newer.
 
-use crate::ledger::plan::{self, Deletions, Holds};
-use crate::ledger::{Change, Entry, Planned, Rejection};
-use crate::resource::rollout::{Rollout, Status};
-use crate::resource::{Key, State};
+use crate::plan::{self, Deletions, Holds};
+use crate::{Change, Entry, Planned, Rejection};
+use dgate_model::resource::rollout::{Rollout, Status};
+use dgate_model::resource::{Key, State};
 use std::collections::BTreeSet;
 
 /// Plans a change, and ends the rollouts whose resources it writes or whose namespace it deletes.

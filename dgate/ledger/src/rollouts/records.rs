@@ -1,19 +1,14 @@
 //! The stored form of rollouts: one sealed record for each.
 
-use crate::ledger::{Ledger, LedgerError, Unreadable, layout, to_bytes};
-use crate::resource::State;
-use crate::store::Batch;
+use crate::{Ledger, LedgerError, Unreadable, layout, to_bytes};
+use dgate_model::resource::State;
+use dgate_store::Batch;
 use std::sync::Arc;
 
 impl Ledger {
     /// Writes the rollouts that differ between two states. Records are sealed as a whole, because a service may have
     /// a private key.
-    pub(in crate::ledger) fn write_rollouts(
-        &self,
-        batch: &mut Batch,
-        before: &State,
-        after: &State,
-    ) {
+    pub(crate) fn write_rollouts(&self, batch: &mut Batch, before: &State, after: &State) {
         let (before, after) = (before.rollouts(), after.rollouts());
         if std::ptr::eq(before, after) {
             return;
@@ -30,7 +25,7 @@ impl Ledger {
         }
     }
 
-    pub(in crate::ledger) fn load_rollouts(&self, state: &mut State) -> Result<(), LedgerError> {
+    pub(crate) fn load_rollouts(&self, state: &mut State) -> Result<(), LedgerError> {
         self.scan(layout::ROLLOUTS.as_bytes(), &mut |place, sealed| {
             let [place, sealed] = [place, sealed].map(String::from_utf8_lossy);
             let rollout = serde_json::from_str(&self.codec.open(&place, &sealed)?);
@@ -40,7 +35,7 @@ impl Ledger {
     }
 
     /// Re-encrypts the records with the current key.
-    pub(in crate::ledger) fn reseal_rollouts(&self, batch: &mut Batch) -> Result<(), LedgerError> {
+    pub(crate) fn reseal_rollouts(&self, batch: &mut Batch) -> Result<(), LedgerError> {
         self.scan(layout::ROLLOUTS.as_bytes(), &mut |at, sealed| {
             let [place, sealed] = [at, sealed].map(String::from_utf8_lossy);
             if self.codec.is_old(&sealed) {

@@ -1,10 +1,10 @@
 //! Reads the lines of a copy, and rejects those that cannot be installed.
 
 use super::{Line, Section, VERSION};
-use crate::config::Node;
-use crate::ledger::record::DocumentRecord;
-use crate::ledger::{Ledger, LedgerError, Unreadable, layout};
-use crate::resource::{Kind, Spec};
+use crate::record::DocumentRecord;
+use crate::{Ledger, LedgerError, Unreadable, layout};
+use dgate_model::config::Node;
+use dgate_model::resource::{Kind, Spec};
 use serde_json::Value as Json;
 
 pub(super) fn unreadable(why: impl ToString) -> Unreadable {
@@ -62,7 +62,7 @@ pub(super) fn indexes_of(key: &[u8], record: &[u8]) -> Result<Vec<Vec<u8>>, Ledg
 impl Ledger {
     /// Returns a function that checks a copy line by line, after the position. It returns true for the last line.
     /// [`Self::replace`] accepts a copy that has passed.
-    pub(crate) fn check_copy() -> impl FnMut(&str) -> Result<bool, LedgerError> + Send + 'static {
+    pub fn check_copy() -> impl FnMut(&str) -> Result<bool, LedgerError> + Send + 'static {
         let mut reader = Reader::default();
         move |text: &str| {
             match reader.read(text)? {

@@ -11,9 +11,9 @@ use super::pages::{Pages, Records};
 use super::record::place;
 use super::revisions::ChangeRecord;
 use super::{Ledger, LedgerError, Revision, Unreadable, layout, sources, to_bytes};
-use crate::resource::rollout::Rollout;
-use crate::resource::{FileDigest, Owner};
-use crate::store::Batch;
+use dgate_model::resource::rollout::Rollout;
+use dgate_model::resource::{FileDigest, Owner};
+use dgate_store::Batch;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use std::cell::Cell;
@@ -120,7 +120,7 @@ impl Line {
 impl Ledger {
     /// Copies the state at one moment, while writers go on. The first line is the position in the log of the cluster at
     /// that moment. `write` returns false to stop.
-    pub(crate) fn copy(&self, write: &mut dyn FnMut(&str) -> bool) -> Result<(), LedgerError> {
+    pub fn copy(&self, write: &mut dyn FnMut(&str) -> bool) -> Result<(), LedgerError> {
         // Most of a large deletion is removed while other writers go on.
         self.remove_deleted(Duration::MAX);
         let mut inner = self.inner.lock();
@@ -220,19 +220,19 @@ impl Ledger {
     }
 
     /// The position in the log of the cluster that belongs to the stored state.
-    pub(crate) fn position(&self) -> Result<Option<Vec<u8>>, LedgerError> {
+    pub fn position(&self) -> Result<Option<Vec<u8>>, LedgerError> {
         Ok(self.store.get(layout::POSITION)?)
     }
 
     /// Stores the counters and the digest key, which otherwise the first commit does.
-    pub(crate) fn store_meta(&self) -> Result<(), LedgerError> {
+    pub fn store_meta(&self) -> Result<(), LedgerError> {
         let (inner, mut batch) = (self.inner.lock(), Batch::new());
         batch.put(layout::META, to_bytes(&inner.meta));
         Ok(self.store.write(batch)?)
     }
 
     /// Stores a position in the log at which nothing has changed.
-    pub(crate) fn set_position(&self, position: Vec<u8>) -> Result<(), LedgerError> {
+    pub fn set_position(&self, position: Vec<u8>) -> Result<(), LedgerError> {
         let mut batch = Batch::new();
         batch.put(layout::POSITION, position);
         Ok(self.store.write(batch)?)

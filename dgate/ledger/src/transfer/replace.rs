@@ -6,12 +6,12 @@
 
 use super::check::{Reader, indexes_of, spec_of, unreadable};
 use super::{Line, Section, convert_sensitive};
-use crate::ledger::pages::{PAGE, Pages, Record};
-use crate::ledger::record::Meta;
-use crate::ledger::sources::Sources;
-use crate::ledger::{Ledger, LedgerError, layout, to_bytes};
-use crate::resource::State;
-use crate::store::{Batch, Store};
+use crate::pages::{PAGE, Pages, Record};
+use crate::record::Meta;
+use crate::sources::Sources;
+use crate::{Ledger, LedgerError, layout, to_bytes};
+use dgate_model::resource::State;
+use dgate_store::{Batch, Store};
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ impl Ledger {
     /// # Errors
     /// The store may then have documents and revisions of both states. The caller must repeat the call before it applies
     /// anything, also after a crash.
-    pub(crate) fn replace(
+    pub fn replace(
         &self,
         lines: &mut dyn Iterator<Item = io::Result<String>>,
         position: Vec<u8>,

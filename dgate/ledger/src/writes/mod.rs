@@ -5,15 +5,15 @@ mod owners;
 use super::change::NAMED;
 use super::documents::{MAX_DATA, StoredDocument};
 use super::plan::{DocumentOp, Emptied, precondition_on};
-use super::plugin_records::PLUGIN_RECORDS;
 use super::record::{DocumentHead, DocumentRecord, Versions};
 use super::removal::Portion;
 use super::{Change, Command, Entry, Ledger, Rejection, layout};
-use crate::config::{Diagnostic, Span, join, shortened};
-use crate::resource::{Document, Increment, Key, Kind, Spec, State, Stored};
-use crate::snapshot::Warning;
-use crate::store::Batch;
 use dgate_core::json_schema::can_explain;
+use dgate_model::config::{Diagnostic, Span, join, shortened};
+use dgate_model::problem::Warning;
+use dgate_model::resource::PLUGIN_RECORDS;
+use dgate_model::resource::{Document, Increment, Key, Kind, Spec, State, Stored};
+use dgate_store::Batch;
 use jsonschema::Validator;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -359,7 +359,7 @@ impl Written {
         let mut documents = self.documents;
         #[cfg(feature = "seal")]
         for (key, (before, after)) in &mut documents {
-            if super::sealed_records::is_sealed(key) {
+            if dgate_model::resource::is_sealed_record(key) {
                 (before.iter_mut().chain(after)).for_each(|record| record.data.clear());
             }
         }

@@ -2,12 +2,12 @@
 //! deleted because it has left them.
 
 use super::{Versions, Writes};
-use crate::ledger::change::NAMED;
-use crate::ledger::plan::DocumentOp;
-use crate::ledger::record::DocumentHead;
-use crate::ledger::{PAGE_BYTES, Rejection, layout};
-use crate::resource::{Document, Key, Kind, Owner};
-use crate::snapshot::Warning;
+use crate::change::NAMED;
+use crate::plan::DocumentOp;
+use crate::record::DocumentHead;
+use crate::{PAGE_BYTES, Rejection, layout};
+use dgate_model::problem::Warning;
+use dgate_model::resource::{Document, Key, Kind, Owner};
 use serde_json::{Value as Json, json};
 use std::collections::HashSet;
 
@@ -128,11 +128,11 @@ impl Writes<'_> {
     }
 }
 
-#[cfg(all(test, feature = "cluster"))]
+#[cfg(test)]
 mod tests {
-    use crate::config::Node;
-    use crate::ledger::{ChangeSet, Ledger, Options};
-    use crate::resource::read_bundle;
+    use crate::{ChangeSet, Ledger, Options};
+    use dgate_model::config::Node;
+    use dgate_model::resource::read_bundle;
     use serde_json::json;
 
     #[test]

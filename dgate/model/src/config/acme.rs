@@ -83,13 +83,13 @@ impl Default for AcmeConfig {
 
 impl AcmeConfig {
     /// The URL of the directory.
-    pub(crate) fn url(&self) -> &str {
+    pub fn url(&self) -> &str {
         let known = DIRECTORIES.iter().find(|(name, _)| *name == self.directory);
         known.map_or(&self.directory, |(_, url)| url)
     }
 
     /// Whether the authority is known to certify only names of the public DNS.
-    pub(crate) fn is_public(&self) -> bool {
+    pub fn is_public(&self) -> bool {
         DIRECTORIES.iter().any(|(_, url)| *url == self.url())
     }
 
@@ -108,7 +108,7 @@ impl AcmeConfig {
 
 impl ExternalAccount {
     /// The bytes of the key. Authorities show it in both alphabets of Base64, with and without padding.
-    pub(crate) fn key(&self) -> Option<Vec<u8>> {
+    pub fn key(&self) -> Option<Vec<u8>> {
         let text = self.hmac_key.reveal().trim().trim_end_matches('=');
         let text = text.replace('+', "-").replace('/', "_");
         let mut lenient = data_encoding::BASE64URL_NOPAD.specification();

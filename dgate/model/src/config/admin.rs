@@ -67,6 +67,15 @@ pub struct AdminTlsConfig {
     pub key_file: PathBuf,
 }
 
+impl AdminTlsConfig {
+    pub fn new(cert_file: PathBuf, key_file: PathBuf) -> Self {
+        Self {
+            cert_file,
+            key_file,
+        }
+    }
+}
+
 /// Authentication method of the Admin API.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "type", rename_all = "snake_case", deny_unknown_fields)]
@@ -93,7 +102,7 @@ pub enum AdminAuth {
 
 impl AdminAuth {
     /// The rights of each user, key or grant, in their order, and the pointer of their list.
-    pub(crate) fn rights(&self) -> (&'static str, Vec<Rights<'_>>) {
+    pub fn rights(&self) -> (&'static str, Vec<Rights<'_>>) {
         macro_rules! of {
             ($entries:expr) => {
                 ($entries.map(|entry| Rights {
@@ -113,7 +122,7 @@ impl AdminAuth {
     }
 
     /// The pointers of rights that contradict each other, with the reasons.
-    pub(crate) fn faults_of_rights(&self) -> Vec<(String, &'static str)> {
+    pub fn faults_of_rights(&self) -> Vec<(String, &'static str)> {
         let (list, all) = self.rights();
         let faults = all.iter().enumerate().filter_map(|(at, rights)| {
             let (field, detail) = rights.fault()?;

@@ -5,17 +5,16 @@ use dgate_core::placeholder::{Escape, Template};
 
 /// A warning about a setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Caution {
+pub struct Caution {
     /// JSON pointer into the configuration file.
-    pub(crate) pointer: &'static str,
+    pub pointer: &'static str,
     /// The message, with a suggestion.
-    pub(crate) detail: &'static str,
+    pub detail: &'static str,
 }
 
 impl Config {
     /// All warnings about the file.
-    #[cfg(feature = "cli")]
-    pub(crate) fn cautions(&self) -> Vec<Caution> {
+    pub fn cautions(&self) -> Vec<Caution> {
         let mut found = match self.admin.listen.get() {
             Some(address) => self.admin.cautions(!address.is_loopback()),
             None => Vec::new(),
@@ -32,7 +31,7 @@ impl Config {
 
 impl ProxyConfig {
     /// Warnings about the proxy.
-    pub(crate) fn cautions(&self) -> impl Iterator<Item = Caution> {
+    pub fn cautions(&self) -> impl Iterator<Item = Caution> {
         let mut templates = self
             .response_headers
             .values()
@@ -71,7 +70,7 @@ impl LimitsConfig {
 
 impl AdminConfig {
     /// Warnings about the Admin API. `exposed`: it listens on other addresses than loopback.
-    pub(crate) fn cautions(&self, exposed: bool) -> Vec<Caution> {
+    pub fn cautions(&self, exposed: bool) -> Vec<Caution> {
         let mut found = Vec::new();
         if let AdminAuth::Jwt(jwt) = &self.auth
             && jwt.jwks_url.is_some()

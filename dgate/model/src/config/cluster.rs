@@ -113,8 +113,7 @@ impl ClusterConfig {
     }
 
     /// A warning about a `node.id` that has no effect.
-    #[cfg(feature = "cli")]
-    pub(crate) fn caution(&self, id: u64) -> Option<super::cautions::Caution> {
+    pub fn caution(&self, id: u64) -> Option<super::cautions::Caution> {
         (self.expect.is_some() && id != 1).then_some(super::cautions::Caution {
             pointer: "/node/id",
             detail: "`node.id` has no effect with `cluster.expect`, because the id is in the storage: remove it",
@@ -122,7 +121,7 @@ impl ClusterConfig {
     }
 
     /// Whether a text has the form `host:port`.
-    pub(crate) fn is_address(text: &str) -> bool {
+    pub fn is_address(text: &str) -> bool {
         text.parse::<http::uri::Authority>().is_ok_and(|at| {
             !at.host().is_empty()
                 && !text.contains('@')

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-#[cfg(feature = "cli")]
 use serde_json::Value as Json;
 
 use super::expression::{Expansion, is_one};
@@ -55,7 +54,7 @@ impl Environment {
     /// # Errors
     /// Both are set, or the file is unreadable or empty. The message has no value, because a secret may be in the place
     /// of the path.
-    pub(crate) fn value(&self, name: &str) -> Result<Option<String>, String> {
+    pub fn value(&self, name: &str) -> Result<Option<String>, String> {
         let Some(path) = self.file_of(name) else {
             return Ok(self.get(name).map(str::to_owned));
         };
@@ -81,7 +80,6 @@ impl Environment {
     }
 
     /// The variables without those that name a pipe, which can be read only once.
-    #[cfg(feature = "cli")]
     pub(super) fn without_pipes(&self) -> Self {
         let is_pipe = |path| Path::new(path).metadata().is_ok_and(|file| !file.is_file());
         let is_kept = |&(name, value): &(&str, _)| !(name.ends_with(FILE_SUFFIX) && is_pipe(value));
@@ -123,12 +121,10 @@ impl Environment {
                 found.warnings.extend(met.unknown.map(here));
                 if !met.values.is_empty() {
                     found.uses.push(Use {
-                        #[cfg(feature = "cli")]
                         expanded: (*text != written).then(|| text.clone()),
                         pointer: pointer.to_owned(),
                         written,
                         values: met.values,
-                        #[cfg(feature = "cli")]
                         missing: met.missing,
                     });
                 }
@@ -148,7 +144,6 @@ impl Environment {
     }
 
     /// A text with the values of its variables, if all are set.
-    #[cfg(feature = "cli")]
     pub(super) fn expanded(&self, text: &str) -> Option<String> {
         Expansion::default()
             .expand(text, &|name| self.value(name))
@@ -180,23 +175,19 @@ pub(super) struct Use {
     /// The text in the file.
     pub(super) written: String,
     /// The text with the values, unless one is missing.
-    #[cfg(feature = "cli")]
     pub(super) expanded: Option<String>,
     /// The names and values of its variables.
     pub(super) values: Vec<(String, String)>,
     /// A variable without a default that is not set or empty.
-    #[cfg(feature = "cli")]
     pub(super) missing: Option<String>,
 }
 
 /// Escapes `${` as `$${` in all strings of a bundle that [`Environment::substitute`] would change, so that it returns
 /// the original text.
-#[cfg(feature = "cli")]
-pub(crate) fn escape_variables(bundle: &mut Json) {
+pub fn escape_variables(bundle: &mut Json) {
     escape_at(bundle, "");
 }
 
-#[cfg(feature = "cli")]
 fn escape_at(json: &mut Json, pointer: &str) {
     match json {
         Json::String(text) if text.contains("${") && !is_module_source(pointer) => {
@@ -247,7 +238,6 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    #[cfg(feature = "cli")]
     #[test]
     fn escaped_variables_are_restored() {
         let is = serde_json::json!({

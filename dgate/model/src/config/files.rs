@@ -148,7 +148,7 @@ fn entry(name: &str, key: Span, span: Span, text: String) -> (Key, Node) {
 ///
 /// # Errors
 /// The file cannot be read, is larger than [`MAX_SOURCE`], or is not a text. The message has the position.
-pub(crate) fn read_source(path: &Path) -> io::Result<String> {
+pub fn read_source(path: &Path) -> io::Result<String> {
     let invalid = |detail: String| io::Error::new(io::ErrorKind::InvalidData, detail);
     let mut file = std::fs::File::open(path)?;
     let size = file.metadata()?.len();
@@ -168,7 +168,7 @@ pub(crate) fn read_source(path: &Path) -> io::Result<String> {
 ///
 /// This is possible for texts without escapes: block scalars in YAML, multi-line strings in TOML, and strings on one
 /// line.
-pub(crate) fn place_in(file: &str, start: Span, value: &str, at: Span) -> Option<Span> {
+pub fn place_in(file: &str, start: Span, value: &str, at: Span) -> Option<Span> {
     let raw: Vec<&str> = file.lines().collect();
     let first = start.known()?.line - 1;
     let (anchor, text) = value

@@ -1,8 +1,8 @@
 //! The fuzz target for the configuration: encodings, the three file formats, variables and single values.
 
 use super::{Environment, Format, ListenAddr, MAX_DEPTH, Node, Value, parse, parse_network};
-use crate::fuzz::FuzzTarget;
 use crate::input::text::{clean, decode, plain_lines};
+use dgate_core::fuzz::FuzzTarget;
 use dgate_core::units::{Duration, Limit, Size, Statuses};
 use regex::Regex;
 use serde::Serialize;
@@ -12,7 +12,7 @@ use std::fmt::{Debug, Display};
 use std::str::FromStr;
 use std::sync::LazyLock;
 
-pub(crate) const TARGET: FuzzTarget = FuzzTarget {
+pub const TARGET: FuzzTarget = FuzzTarget {
     name: "config",
     check,
     seeds: &[
@@ -206,7 +206,6 @@ fn expanded(mut text: &str, environment: &Environment) -> Option<String> {
 }
 
 /// A text with one document is the same for the parser of several. Only its `documents` go another way.
-#[cfg(feature = "cli")]
 fn check_documents(text: &str, format: Format, one: Option<&Node>) {
     let mut streamed = 0;
     let all = crate::input::parse_all(text, format, &mut |_| streamed += 1);
@@ -222,7 +221,6 @@ fn check_tree(text: &str, format: Format) {
     // YAML reports the end of a text on a line of its own.
     let lines = plain.split('\n').count() + 1;
     let parsed = parse(text, format);
-    #[cfg(feature = "cli")]
     check_documents(text, format, parsed.as_ref().ok());
     let tree = match parsed {
         Ok(tree) => tree,
@@ -243,7 +241,6 @@ fn check_tree(text: &str, format: Format) {
     let read = |text: &str, format| parse(text, format).map(|tree| tree.to_json());
     assert_eq!(Node::from_json(&json).to_json(), json);
     assert_eq!(read(&json.to_string(), Format::Json).as_ref(), Ok(&json));
-    #[cfg(feature = "admin")]
     assert_eq!(read(&super::to_yaml(&json), Format::Yaml), Ok(json));
 }
 

@@ -62,15 +62,15 @@ impl AdminGrant {
 }
 
 /// The fields `role`, `namespaces` and `hosts` of a user, a key or a grant.
-pub(crate) struct Rights<'a> {
+pub struct Rights<'a> {
     pub(crate) role: Option<AdminRole>,
-    pub(crate) namespaces: Option<&'a [String]>,
-    pub(crate) hosts: &'a [String],
+    pub namespaces: Option<&'a [String]>,
+    pub hosts: &'a [String],
 }
 
 impl Rights<'_> {
     /// The role, with its default.
-    pub(crate) fn role(&self) -> AdminRole {
+    pub fn role(&self) -> AdminRole {
         self.role.unwrap_or(match self.namespaces {
             Some(_) => AdminRole::Editor,
             None => AdminRole::Admin,

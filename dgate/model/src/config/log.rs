@@ -17,9 +17,9 @@ pub struct LogConfig {
     pub format: LogFormat,
     /// Writes access records: one for each request, unless the configuration file selects some.
     pub access: bool,
-    pub(crate) client: LogClient,
+    pub client: LogClient,
     /// The share of the successful requests that get an access record.
-    pub(crate) sample: Percent,
+    pub sample: Percent,
 }
 
 impl Default for LogConfig {
@@ -146,7 +146,7 @@ impl JsonSchema for LogConfig {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(inline)]
-pub(crate) enum LogClient {
+pub enum LogClient {
     /// The whole address.
     #[default]
     Full,

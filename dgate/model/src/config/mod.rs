@@ -6,15 +6,6 @@
 //! use the same two functions.
 //!
 //! Validation does no I/O. Missing files and ports in use are reported when they are opened.
-//!
-//! ```
-//! use dgate::config::{Config, Format, parse};
-//!
-//! let tree = parse("version: 1\nproxy:\n  listen: :8080\n", Format::Yaml).expect("valid YAML");
-//! let config = Config::from_node(&tree).expect("valid configuration");
-//! assert_eq!(config.proxy.listen[0].port(), 8080);
-//! assert_eq!(config.admin.max_body.bytes(), 64 * 1024 * 1024);
-//! ```
 
 use std::path::{Path, PathBuf};
 
@@ -25,7 +16,6 @@ use serde::{Deserialize, Serialize};
 
 mod acme;
 mod admin;
-#[cfg(feature = "admin")]
 mod cautions;
 mod checks;
 mod cluster;
@@ -33,36 +23,30 @@ mod environment;
 mod expression;
 mod files;
 #[cfg(any(test, dgate_fuzz))]
-pub(crate) mod fuzz;
+pub mod fuzz;
 mod grants;
-#[cfg(feature = "cli")]
-pub(crate) mod joined;
+pub mod joined;
 mod load;
 mod log;
-#[cfg(feature = "cli")]
 mod misspelt;
 mod numbers;
 mod old;
 mod overrides;
-#[cfg(feature = "cli")]
 mod preview;
 mod proxy;
 mod redact;
-#[cfg(feature = "admin")]
-pub(crate) mod schema;
+pub mod schema;
 mod telemetry;
-#[cfg(feature = "admin")]
 mod write_yaml;
 
 pub use crate::input::address::{
     AddressError, LISTEN_FORMAT, ListenAddr, NETWORK_FORMAT, parse_network,
 };
-pub(crate) use crate::input::diagnostic::{shortened, told};
-pub(crate) use crate::input::text;
+pub use crate::input::diagnostic::{shortened, told};
+pub use crate::input::text;
 pub use crate::input::validate::validate;
-pub(crate) use crate::input::validate::{NAME, is_name, nearest, validate_hiding};
-#[cfg(feature = "cli")]
-pub(crate) use crate::input::validate::{below, items, types};
+pub use crate::input::validate::{NAME, is_name, nearest, validate_hiding};
+pub use crate::input::validate::{below, items, types};
 pub use crate::input::{
     Diagnostic, Format, Key, MAX_DATA_DEPTH, MAX_DEPTH, Node, PluginUse, Span, Value, Within, join,
     parse, schema_of, steps, typed, typed_at, validate_at,
@@ -73,28 +57,22 @@ pub use admin::{
 };
 pub use cluster::{ClusterConfig, ClusterTlsConfig};
 pub use environment::Environment;
-#[cfg(feature = "cli")]
-pub(crate) use environment::escape_variables;
+pub use environment::escape_variables;
 pub use files::Files;
-pub(crate) use files::{place_in, read_source};
+pub use files::{place_in, read_source};
 pub use grants::{AdminGrant, AdminRole};
-#[cfg(all(feature = "cli", feature = "js"))]
-pub(crate) use load::load_environment;
-pub(crate) use load::load_with_defaults;
+pub use load::load_environment;
+pub use load::load_with_defaults;
 pub use load::{
     ConfigError, Loaded, Problem, bundle, check, find, load, load_file, looks_like_bundle, read,
 };
-#[cfg(feature = "cli")]
-pub(crate) use load::{bytes_of, resolve, tree_of};
+pub use load::{bytes_of, resolve, tree_of};
 pub use log::{LogConfig, LogFormat, LogLevel};
 use numbers::Variables;
-#[cfg(feature = "cli")]
-pub(crate) use old::{OLD_FILE, is_old, unread_old_file};
-#[cfg(feature = "cli")]
-pub(crate) use preview::Preview;
+pub use old::{OLD_FILE, is_old, unread_old_file};
+pub use preview::Preview;
 pub use proxy::{LimitsConfig, ProxyConfig, ProxyTlsConfig};
-pub(crate) use telemetry::{Compression, OtlpConfig, OtlpProtocol, Signal, TelemetryConfig};
-#[cfg(feature = "admin")]
+pub use telemetry::{Compression, OtlpConfig, OtlpProtocol, Signal, TelemetryConfig};
 pub use write_yaml::to_yaml;
 
 /// The configuration of one gateway process.
@@ -116,7 +94,7 @@ pub struct Config {
     pub metrics: MetricsConfig,
     /// The export of traces, metrics and logs by OpenTelemetry. Without it, `OTEL_*` variables have no effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) telemetry: Option<TelemetryConfig>,
+    pub telemetry: Option<TelemetryConfig>,
     /// When the gateway reads this file again.
     #[serde(default)]
     pub reload: Reload,
@@ -137,7 +115,7 @@ pub struct Config {
     #[schemars(schema_with = "map_or_null")]
     pub resources: Option<serde_json::Value>,
     #[serde(skip)]
-    pub(crate) variables: Variables,
+    pub variables: Variables,
 }
 
 fn map_or_null(_: &mut SchemaGenerator) -> Schema {
@@ -190,7 +168,7 @@ impl Config {
     }
 
     /// Converts variables in configurations of plugins to numbers and booleans, here and in the bundle of the file.
-    pub(crate) fn type_variables(&mut self, resources: Option<&mut Node>, plugins: &Registry) {
+    pub fn type_variables(&mut self, resources: Option<&mut Node>, plugins: &Registry) {
         let variables = &self.variables;
         if variables.in_plugins.is_empty() {
             return;
@@ -223,10 +201,11 @@ impl Config {
     }
 
     /// Logs the unknown forms of variables in the file `source`.
-    pub(crate) fn warn_of_variables(&self, source: Option<&Path>) {
+    pub fn warn_of_variables(&self, source: Option<&Path>) {
         let name = source.map(|path| path.display().to_string());
         for warning in told(&self.variables.warnings) {
             tracing::warn!(
+                target: LOG_TARGET,
                 "{}",
                 warning.render(name.as_deref().unwrap_or("configuration"))
             );
@@ -309,3 +288,5 @@ impl Default for StorageConfig {
 
 #[cfg(test)]
 mod tests;
+
+const LOG_TARGET: &str = "dgate::config";

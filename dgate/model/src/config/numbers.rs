@@ -30,17 +30,16 @@ pub(super) fn convert(tree: &mut Node, mut pointers: Vec<String>, settings: &Jso
 
 /// What the variables of a file leave for whoever knows the plugins and can show warnings.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Variables {
+pub struct Variables {
     /// The pointers that [`convert`] has left.
     pub(super) in_plugins: Vec<String>,
     /// Texts that stay as they are, although they look like variables.
-    pub(crate) warnings: Vec<Diagnostic>,
+    pub warnings: Vec<Diagnostic>,
 }
 
 impl Variables {
     /// The names of the plugins whose schemas are needed.
-    #[cfg(feature = "cli")]
-    pub(crate) fn plugins(&self, tree: &Node) -> std::collections::BTreeSet<String> {
+    pub fn plugins(&self, tree: &Node) -> std::collections::BTreeSet<String> {
         let names = self
             .in_plugins
             .iter()
@@ -49,11 +48,7 @@ impl Variables {
     }
 
     /// Converts the values in configurations of plugins. `schema_of` gets the name of a plugin.
-    pub(crate) fn type_in<'s>(
-        &self,
-        tree: &mut Node,
-        schema_of: &dyn Fn(&str) -> Option<&'s Json>,
-    ) {
+    pub fn type_in<'s>(&self, tree: &mut Node, schema_of: &dyn Fn(&str) -> Option<&'s Json>) {
         for pointer in &self.in_plugins {
             if let Some((_, field)) = in_plugin(pointer)
                 && let Some(schema) = plugin_name(tree, pointer).and_then(schema_of)

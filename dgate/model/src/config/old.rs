@@ -3,10 +3,10 @@
 use crate::input::Node;
 
 /// The error for such a file.
-pub(crate) const OLD_FILE: &str = "this file is for DGate 1 or 2: `dgate import FILE > NEW_FILE` translates it; files for this version have `version: 1`";
+pub const OLD_FILE: &str = "this file is for DGate 1 or 2: `dgate import FILE > NEW_FILE` translates it; files for this version have `version: 1`";
 
 /// Whether a tree is such a file. Version 2 did not require `version`.
-pub(crate) fn is_old(tree: &Node) -> bool {
+pub fn is_old(tree: &Node) -> bool {
     let fields = ["/log_level", "/proxy/init_resources", "/proxy/port"];
     match tree.get("version") {
         Some(version) => version.as_str() == Some("v1"),
@@ -15,8 +15,7 @@ pub(crate) fn is_old(tree: &Node) -> bool {
 }
 
 /// The message about a file in the working directory that the old versions would read.
-#[cfg(feature = "cli")]
-pub(crate) fn unread_old_file() -> Option<String> {
+pub fn unread_old_file() -> Option<String> {
     let names =
         ["yaml", "yml", "json", "toml"].map(|extension| format!("config.dgate.{extension}"));
     let name = names

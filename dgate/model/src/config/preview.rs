@@ -8,18 +8,18 @@ use crate::input::{Node, Value, text};
 use std::path::Path;
 
 /// The settings of a file and the variables, unvalidated.
-pub(crate) struct Preview {
+pub struct Preview {
     tree: Node,
     /// The text of the file. `None` if there is a file that was not read.
     text: Option<String>,
     env: Environment,
     /// Why the settings of the file are missing.
-    pub(crate) error: Option<ConfigError>,
+    pub error: Option<ConfigError>,
 }
 
 impl Preview {
     /// Reads the file that `dgate serve` would use. Pipes are left alone, because they can be read only once.
-    pub(crate) fn new(explicit: Option<&Path>, env: Environment) -> Self {
+    pub fn new(explicit: Option<&Path>, env: Environment) -> Self {
         let (mut tree, mut content, mut error) = (None, Some(String::new()), None);
         if let Some(path) = find(explicit, &env, Path::new("")) {
             content = None;
@@ -51,13 +51,13 @@ impl Preview {
     }
 
     /// The value of a field, if it is set.
-    pub(crate) fn get(&self, pointer: &str) -> Option<&Node> {
+    pub fn get(&self, pointer: &str) -> Option<&Node> {
         let node = self.tree.at(pointer);
         node.filter(|node| node.value != Value::Null)
     }
 
     /// `log.format`, also from a file with a syntax error.
-    pub(crate) fn log_format(&self) -> LogFormat {
+    pub fn log_format(&self) -> LogFormat {
         let broken = self.text.as_deref().filter(|_| self.error.is_some());
         let name = self.get("/log/format").and_then(Node::as_str);
         let name = name.or_else(|| format_in(broken?));
@@ -66,7 +66,7 @@ impl Preview {
     }
 
     /// The text of an address of `admin`, also from a file with a syntax error.
-    pub(crate) fn admin_address(&self, field: &str) -> Option<&str> {
+    pub fn admin_address(&self, field: &str) -> Option<&str> {
         let broken = self.text.as_deref().filter(|_| self.error.is_some());
         match self.get(&format!("/admin/{field}")) {
             Some(node) => Some(node.as_str().unwrap_or_default()),
@@ -75,7 +75,7 @@ impl Preview {
     }
 
     /// Warnings about variables that have no effect and are probably misspelt.
-    pub(crate) fn misspelt_variables(&self) -> Vec<String> {
+    pub fn misspelt_variables(&self) -> Vec<String> {
         misspelt::warnings(&self.env, self.text.as_deref().unwrap_or_default())
     }
 }

@@ -13,46 +13,46 @@ use std::path::PathBuf;
 /// The export of traces, metrics and logs.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
-pub(crate) struct TelemetryConfig {
+pub struct TelemetryConfig {
     /// The collector. `OTEL_*` variables set the fields that are absent.
-    pub(crate) otlp: OtlpConfig,
+    pub otlp: OtlpConfig,
     /// Attributes that describe this gateway, such as `service.name`.
-    pub(crate) resource: BTreeMap<String, String>,
+    pub resource: BTreeMap<String, String>,
 }
 
 /// The export by OTLP.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
-pub(crate) struct OtlpConfig {
+pub struct OtlpConfig {
     /// URL of the collector, without `/v1/traces`. Default `http://localhost:4318`, or port 4317 with `grpc`.
-    pub(crate) endpoint: Option<String>,
+    pub endpoint: Option<String>,
     /// Protocol of the collector. Default `http/protobuf`.
-    pub(crate) protocol: Option<OtlpProtocol>,
+    pub protocol: Option<OtlpProtocol>,
     /// Headers of each export, such as `authorization`. Their values are never shown.
     #[schemars(extend("writeOnly" = true))]
-    pub(crate) headers: BTreeMap<String, SecretText>,
+    pub headers: BTreeMap<String, SecretText>,
     /// Share of the requests without `traceparent` that are traced. Default 1%.
-    pub(crate) sample: Option<Percent>,
+    pub sample: Option<Percent>,
     /// What is exported. Default: `traces`, `metrics` and `logs`.
-    pub(crate) signals: Option<Vec<Signal>>,
+    pub signals: Option<Vec<Signal>>,
     /// Time between two exports of metrics. Default 60s.
-    pub(crate) interval: Option<Duration>,
+    pub interval: Option<Duration>,
     /// Timeout for one attempt to export. Default 10s.
-    pub(crate) timeout: Option<Duration>,
+    pub timeout: Option<Duration>,
     /// Compression of exports. Default `none`.
-    pub(crate) compression: Option<Compression>,
+    pub compression: Option<Compression>,
     /// File with the trusted authorities in PEM, relative to the configuration file. By default, those of the system.
-    pub(crate) ca_cert_file: Option<PathBuf>,
+    pub ca_cert_file: Option<PathBuf>,
     /// File with a client certificate and its chain in PEM.
-    pub(crate) cert_file: Option<PathBuf>,
+    pub cert_file: Option<PathBuf>,
     /// File with the private key of `cert_file`.
-    pub(crate) key_file: Option<PathBuf>,
+    pub key_file: Option<PathBuf>,
 }
 
 /// A protocol of OTLP.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
-pub(crate) enum OtlpProtocol {
+pub enum OtlpProtocol {
     /// Protocol Buffers in POST requests.
     #[default]
     #[serde(rename = "http/protobuf")]
@@ -66,7 +66,7 @@ pub(crate) enum OtlpProtocol {
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(inline)]
-pub(crate) enum Signal {
+pub enum Signal {
     /// The spans of sampled requests.
     Traces,
     /// The metrics of `/metrics`.
@@ -79,7 +79,7 @@ pub(crate) enum Signal {
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(inline)]
-pub(crate) enum Compression {
+pub enum Compression {
     /// No compression.
     None,
     /// gzip.
@@ -88,7 +88,7 @@ pub(crate) enum Compression {
 
 impl Signal {
     /// The name in paths, variables and labels.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Traces => "traces",
             Self::Metrics => "metrics",
@@ -99,7 +99,7 @@ impl Signal {
 
 impl OtlpConfig {
     /// Splits the URL of a collector into its server and the whole. Errors do not quote it, because it may have a key.
-    pub(crate) fn url(text: &str) -> Result<(Target, Uri), &'static str> {
+    pub fn url(text: &str) -> Result<(Target, Uri), &'static str> {
         const FORM: &str = "expected a URL such as `http://collector:4318`";
         let uri: Uri = text.trim().parse().map_err(|_| FORM)?;
         let (Some(scheme @ ("http" | "https")), Some(authority)) =
@@ -117,10 +117,7 @@ impl OtlpConfig {
     }
 
     /// Parses a header. Errors quote neither part, because a mistake can move the secret into the name.
-    pub(crate) fn header(
-        name: &str,
-        value: &str,
-    ) -> Result<(HeaderName, HeaderValue), &'static str> {
+    pub fn header(name: &str, value: &str) -> Result<(HeaderName, HeaderValue), &'static str> {
         let name = HeaderName::try_from(name).map_err(|_| "invalid header name")?;
         // A secret from a file often ends with a line break.
         let mut value = HeaderValue::try_from(value.trim())

@@ -1,52 +1,196 @@
 //! Writes JSON values as YAML, for `export` and `dgate get -o yaml`.
-//!
-//! ```
-//! use dgate::config::{Format, parse, to_yaml};
-//!
-//! let value = serde_json::json!({"name": "a", "reply": "yes", "source": "one\ntwo\n"});
-//! let text = to_yaml(&value);
-//! assert_eq!(text, "name: a\nreply: \"yes\"\nsource: |\n  one\n  two\n");
-//! assert_eq!(parse(&text, Format::Yaml).expect("its own YAML").to_json(), value);
-//! ```
 
-use serde::{Serialize, Serializer};
-use serde_json::Value;
+use regex::Regex;
+use serde_json::{Map, Value};
+use std::fmt::Write as _;
+use std::sync::LazyLock;
 
 /// Fields with names, which come first in a map. All others are in alphabetical order.
 const NAMES: [&str; 4] = ["namespace", "collection", "name", "id"];
+
+const INDENT: usize = 2;
+
+/// YAML limits a key without `?` to 1,024 characters.
+const LONGEST_KEY: usize = 1024;
+
+/// The texts that a parser of YAML 1.1 or 1.2 may read as another type.
+static OTHER_TYPE: LazyLock<Regex> = LazyLock::new(|| {
+    let pattern = r"(?xi-u) ^(
+        ~ | null | true | false | y | n | yes | no | on | off | << | =
+        | nan | [-+]? (\.?inf | \.nan)
+        | [-+]? 0 (b [-+]? [01_]+ | o [-+]? [0-7_]+ | x [0-9a-f_]+)
+        | [-+]? (_*[0-9][0-9_]* (\.[0-9._]*)? | \.[0-9._]*) (e _* [-+]? _*[0-9][0-9_]*)?
+        # base 60
+        | [-+]? [0-9][0-9_]* (:[0-5]?[0-9])+ (\.[0-9_]*)?
+        # a date, with or without a time
+        | [0-9]{4} -[0-9]{1,2} -[0-9]{1,2} (
+            (t | [\ \t]+) [0-9]{1,2} (:[0-9]{1,2}){2} ([.,][0-9]*)? [\ \t]* (z | [-+][0-9]{1,2} (:[0-9]{2})?)?
+        )?
+    )$";
+    Regex::new(pattern).expect("the pattern is valid")
+});
 
 /// Writes a value as one YAML document, which [`super::parse`] parses to the same value.
 ///
 /// Multi-line strings are block scalars. Strings that a YAML 1.1 or 1.2 parser could interpret as another type (`yes`,
 /// `1e3`, `~`) are quoted. Values whose nesting exceeds [`super::MAX_DEPTH`] are written, but cannot be parsed again.
+///
+/// ```
+/// # use dgate_model as dgate;
+/// use dgate::config::{Format, parse, to_yaml};
+///
+/// let value = serde_json::json!({"name": "a", "reply": "yes", "source": "one\ntwo\n"});
+/// let text = to_yaml(&value);
+/// assert_eq!(text, "name: a\nreply: \"yes\"\nsource: |\n  one\n  two\n");
+/// assert_eq!(parse(&text, Format::Yaml).expect("its own YAML").to_json(), value);
+/// ```
 pub fn to_yaml(value: &Value) -> String {
-    let options = serde_saphyr::ser_options! {
-        compact_list_indent: false,
-        // Strings without line breaks stay on one line, which is better for `grep` and `diff`.
-        folded_wrap_chars: usize::MAX,
-    };
-    let text = serde_saphyr::to_string_with_options(&Ordered(value), options);
-    let mut text = text.expect("a JSON value has string keys and no custom types");
-    if !text.ends_with('\n') {
-        text.push('\n');
+    let mut out = String::new();
+    match value {
+        // At the top, parsers disagree on the indentation of a block scalar.
+        Value::String(text) if text.starts_with([' ', '\n']) => {
+            write_quoted(&mut out, text);
+            out.push('\n');
+        }
+        Value::String(_) => write_value(&mut out, value, INDENT),
+        _ => write_value(&mut out, value, 0),
     }
-    text
+    out
 }
 
-/// A value whose maps start with the names.
-struct Ordered<'a>(&'a Value);
-
-impl Serialize for Ordered<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self.0 {
-            Value::Array(items) => serializer.collect_seq(items.iter().map(Ordered)),
-            Value::Object(map) => {
-                let first = NAMES.iter().filter_map(|name| map.get_key_value(*name));
-                let rest = map.iter().filter(|(key, _)| !NAMES.contains(&key.as_str()));
-                serializer.collect_map(first.chain(rest).map(|(key, value)| (key, Ordered(value))))
-            }
-            scalar => scalar.serialize(serializer),
+/// Writes a value with its last line break. It starts in the current line, and further lines have `indent` spaces.
+fn write_value(out: &mut String, value: &Value, indent: usize) {
+    match value {
+        Value::Array(items) if !items.is_empty() => write_list(out, items, indent),
+        Value::Object(map) if !map.is_empty() => write_map(out, map, indent),
+        Value::String(text) if fits_a_block(text) => write_block(out, text, indent),
+        Value::String(text) => {
+            // A string without line breaks stays on one line, which is better for `grep` and `diff`.
+            write_text(out, text, is_plain(text));
+            out.push('\n');
         }
+        other => _ = writeln!(out, "{other}"),
+    }
+}
+
+fn write_list(out: &mut String, items: &[Value], indent: usize) {
+    for (index, item) in items.iter().enumerate() {
+        if index > 0 {
+            write_spaces(out, indent);
+        }
+        out.push_str("- ");
+        write_value(out, item, indent + INDENT);
+    }
+}
+
+fn write_map(out: &mut String, map: &Map<String, Value>, indent: usize) {
+    let names = NAMES.iter().filter_map(|name| map.get_key_value(*name));
+    let others = map.iter().filter(|(key, _)| !NAMES.contains(&key.as_str()));
+    for (index, (key, value)) in names.chain(others).enumerate() {
+        if index > 0 {
+            write_spaces(out, indent);
+        }
+        write_key(out, key, indent);
+        if has_entries(value) {
+            out.push('\n');
+            write_spaces(out, indent + INDENT);
+        } else {
+            out.push(' ');
+        }
+        write_value(out, value, indent + INDENT);
+    }
+}
+
+fn has_entries(value: &Value) -> bool {
+    match value {
+        Value::Array(items) => !items.is_empty(),
+        Value::Object(map) => !map.is_empty(),
+        _ => false,
+    }
+}
+
+fn write_key(out: &mut String, key: &str, indent: usize) {
+    let start = out.len();
+    write_text(out, key, is_plain(key) && !key.contains(':'));
+    if out[start..].chars().count() > LONGEST_KEY {
+        out.insert_str(start, "? ");
+        out.push('\n');
+        write_spaces(out, indent);
+    }
+    out.push(':');
+}
+
+fn write_spaces(out: &mut String, count: usize) {
+    out.extend(std::iter::repeat_n(' ', count));
+}
+
+fn write_text(out: &mut String, text: &str, is_plain: bool) {
+    if is_plain {
+        out.push_str(text);
+    } else {
+        write_quoted(out, text);
+    }
+}
+
+/// Whether a text means itself without quotes.
+fn is_plain(text: &str) -> bool {
+    const INDICATORS: &str = ",:[]{}#&*!|>'\"%@`";
+    let first_word = text.split(' ').next().unwrap_or_default();
+    let starts_like_syntax = matches!(first_word, "" | "-" | "?" | "---" | "...")
+        || text.starts_with(|first| INDICATORS.contains(first));
+    let has_syntax = text.contains(": ") || text.contains(" #") || text.ends_with([':', ' ']);
+    !starts_like_syntax && !has_syntax && !text.contains(needs_escape) && !OTHER_TYPE.is_match(text)
+}
+
+/// Control characters, what YAML 1.1 takes for a line break, and what YAML does not allow.
+fn needs_escape(character: char) -> bool {
+    character.is_control()
+        || matches!(
+            character,
+            '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}'
+        )
+}
+
+fn write_quoted(out: &mut String, text: &str) {
+    out.push('"');
+    for character in text.chars() {
+        let code = u32::from(character);
+        match character {
+            '"' => out.push_str("\\\""),
+            '\\' => out.push_str("\\\\"),
+            '\n' => out.push_str("\\n"),
+            '\r' => out.push_str("\\r"),
+            '\t' => out.push_str("\\t"),
+            _ if !needs_escape(character) => out.push(character),
+            _ if code <= 0xff => _ = write!(out, "\\x{code:02X}"),
+            _ => _ = write!(out, "\\u{code:04X}"),
+        }
+    }
+    out.push('"');
+}
+
+/// Whether a text has line breaks, and a block scalar can hold it. A block has no escapes.
+fn fits_a_block(text: &str) -> bool {
+    let is_allowed = |character| matches!(character, '\n' | '\t') || !needs_escape(character);
+    text.contains('\n') && !text.trim().is_empty() && text.chars().all(is_allowed)
+}
+
+fn write_block(out: &mut String, text: &str, indent: usize) {
+    out.push('|');
+    // A parser would take these spaces for the indentation.
+    if text.trim_start_matches('\n').starts_with(' ') {
+        _ = write!(out, "{INDENT}");
+    }
+    if text.ends_with("\n\n") {
+        out.push('+');
+    } else if !text.ends_with('\n') {
+        out.push('-');
+    }
+    out.push('\n');
+    for line in text.split_terminator('\n') {
+        write_spaces(out, indent);
+        out.push_str(line);
+        out.push('\n');
     }
 }
 
@@ -253,6 +397,13 @@ mod tests {
         survives(&json!({"a": {}, "b": [], "c": [[], {}, [[]], [{}]], "d": {"e": {"f": []}}}));
         for scalar in [json!(null), json!(7), json!(true), json!({}), json!([])] {
             survives(&scalar);
+        }
+    }
+
+    #[test]
+    fn long_keys_survive() {
+        for length in [1023, 1024, 1025, 5000] {
+            survives(&places(&"k".repeat(length)));
         }
     }
 

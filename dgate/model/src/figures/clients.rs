@@ -15,20 +15,20 @@ const FEWEST: u16 = 5;
 
 /// The position of a client on the circle.
 #[derive(Clone, Copy)]
-pub(crate) struct Point(pub(crate) u32);
+pub struct Point(pub u32);
 
 impl Point {
     /// For a request that does not stand for a client, because no hash has chosen its version.
-    pub(crate) fn any() -> Self {
+    pub fn any() -> Self {
         Self(fastrand::u32(..))
     }
 
     /// Whether the candidate serves it.
-    pub(crate) fn is_within(self, share: Percent) -> bool {
+    pub fn is_within(self, share: Percent) -> bool {
         u64::from(self.0) * u64::from(Percent::ALL.0) < u64::from(share.0) << 32
     }
 
-    pub(crate) fn slot(self, share: Percent) -> u16 {
+    pub fn slot(self, share: Percent) -> u16 {
         let is_narrow = share.0 * u32::from(SLOTS) < Percent::ALL.0 * u32::from(FEWEST);
         match is_narrow && self.is_within(share) {
             true => SLOTS + (self.0 % u32::from(FEWEST)) as u16,
@@ -40,17 +40,17 @@ impl Point {
 /// The requests of one slot on one route and version. Nodes exchange it as a list of numbers, which is much shorter.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(from = "[u64; 7]", into = "[u64; 7]")]
-pub(crate) struct Client {
-    pub(crate) requests: u64,
+pub struct Client {
+    pub requests: u64,
     pub(super) faults: [u64; 3],
     /// The number of requests that have a latency, and the sum and the maximum of these in microseconds.
-    pub(crate) timed: u64,
-    pub(crate) micros: u64,
-    pub(crate) longest: u64,
+    pub timed: u64,
+    pub micros: u64,
+    pub longest: u64,
 }
 
 impl Client {
-    pub(crate) fn count(&self, fault: Fault) -> u64 {
+    pub fn count(&self, fault: Fault) -> u64 {
         self.faults[fault as usize]
     }
 

@@ -2,8 +2,8 @@
 
 mod clients;
 
-pub(crate) use clients::{Client, Point};
-pub(crate) use dgate_core::metrics::{Fault, Latencies};
+pub use clients::{Client, Point};
+pub use dgate_core::metrics::{Fault, Latencies};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
@@ -20,7 +20,7 @@ const SAMPLE: usize = 16;
 const LISTED: usize = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Version {
+pub enum Version {
     Live,
     Candidate,
 }
@@ -28,21 +28,21 @@ pub(crate) enum Version {
 /// The requests that are compared with each other: those that the candidate gives to this route.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
-pub(crate) struct RouteKey {
-    pub(crate) name: Arc<str>,
+pub struct RouteKey {
+    pub name: Arc<str>,
     /// The live version has nothing to compare these requests with.
-    pub(crate) new: bool,
+    pub new: bool,
 }
 
 /// The figures of both versions.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Figures {
+pub struct Figures {
     /// The totals, without clients.
-    pub(crate) live: Counts,
-    pub(crate) candidate: Counts,
+    pub live: Counts,
+    pub candidate: Counts,
     /// The counts of each route, indexed by [`Version`].
     #[serde(default)]
-    pub(crate) routes: BTreeMap<RouteKey, [Counts; 2]>,
+    pub routes: BTreeMap<RouteKey, [Counts; 2]>,
     /// The size of the sample of slots, if there are too many.
     #[serde(default)]
     slots: Option<usize>,
@@ -51,34 +51,34 @@ pub(crate) struct Figures {
 /// The figures of one version.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Counts {
+pub struct Counts {
     /// Requests that have a response head, or whose client has left.
-    pub(crate) requests: u64,
+    pub requests: u64,
     /// Requests whose client has left before the response head.
     abandoned: u64,
     errors: u64,
     client_errors: u64,
     module_limits: u64,
     /// Of successful responses, and of waiting and abandoned requests with the time that they have taken.
-    pub(crate) latency: Latencies,
+    pub latency: Latencies,
     /// By slot.
-    pub(crate) clients: BTreeMap<u16, Client>,
+    pub clients: BTreeMap<u16, Client>,
     /// A recent request for each [`Fault`].
     examples: [Option<Example>; 3],
     /// The slowest request, with its microseconds.
-    pub(crate) slowest: Option<(u64, Example)>,
+    pub slowest: Option<(u64, Example)>,
 }
 
 /// A request that a person can look up in the log.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Example {
+pub struct Example {
     request: String,
     status: Status,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Status {
+pub enum Status {
     Waiting,
     Http(u16),
     Grpc(u16),
@@ -86,20 +86,20 @@ pub(crate) enum Status {
 
 /// What has become known about a request. A request can have several events.
 #[derive(Clone, Copy)]
-pub(crate) struct Event<'a> {
+pub struct Event<'a> {
     /// The request id.
-    pub(crate) request: &'a str,
-    pub(crate) status: Status,
+    pub request: &'a str,
+    pub status: Status,
     /// Whether the request starts to count with this event.
-    pub(crate) counts: bool,
-    pub(crate) abandoned: bool,
-    pub(crate) latency: Option<Duration>,
-    pub(crate) fault: Option<Fault>,
+    pub counts: bool,
+    pub abandoned: bool,
+    pub latency: Option<Duration>,
+    pub fault: Option<Fault>,
 }
 
 impl<'a> Event<'a> {
     /// An event that changes no figure.
-    pub(crate) fn of(request: &'a str, status: Status) -> Self {
+    pub fn of(request: &'a str, status: Status) -> Self {
         Self {
             request,
             status,
@@ -124,15 +124,15 @@ impl<'a> Event<'a> {
 
 impl Counts {
     /// The number of requests that have a response head.
-    pub(crate) fn answered(&self) -> u64 {
+    pub fn answered(&self) -> u64 {
         self.requests.saturating_sub(self.abandoned)
     }
 
-    pub(crate) fn count(&self, fault: Fault) -> u64 {
+    pub fn count(&self, fault: Fault) -> u64 {
         [self.errors, self.client_errors, self.module_limits][fault as usize]
     }
 
-    pub(crate) fn example(&self, fault: Fault) -> Option<&Example> {
+    pub fn example(&self, fault: Fault) -> Option<&Example> {
         self.examples[fault as usize].as_ref()
     }
 
@@ -169,18 +169,18 @@ impl Counts {
     }
 
     /// Adds later requests, or those of another node or route.
-    pub(crate) fn add(&mut self, other: &Self) {
+    pub fn add(&mut self, other: &Self) {
         self.add_totals(other);
         self.add_clients(other);
     }
 
-    pub(crate) fn add_clients(&mut self, other: &Self) {
+    pub fn add_clients(&mut self, other: &Self) {
         for (slot, client) in &other.clients {
             self.clients.entry(*slot).or_default().add(client);
         }
     }
 
-    pub(crate) fn add_totals(&mut self, other: &Self) {
+    pub fn add_totals(&mut self, other: &Self) {
         self.requests += other.requests;
         self.abandoned += other.abandoned;
         self.errors += other.errors;
@@ -199,7 +199,7 @@ impl Counts {
     }
 
     /// The latencies since an earlier state of these counts.
-    pub(crate) fn latencies_since(&self, earlier: &Self) -> Self {
+    pub fn latencies_since(&self, earlier: &Self) -> Self {
         let clients = self.clients.iter().map(|(slot, client)| {
             let before = earlier.clients.get(slot).copied().unwrap_or_default();
             (*slot, client.latencies_since(&before))
@@ -231,13 +231,7 @@ impl Counts {
 }
 
 impl Figures {
-    pub(crate) fn record(
-        &mut self,
-        route: &RouteKey,
-        version: Version,
-        slot: u16,
-        event: &Event<'_>,
-    ) {
+    pub fn record(&mut self, route: &RouteKey, version: Version, slot: u16, event: &Event<'_>) {
         match version {
             Version::Live => self.live.record(event),
             Version::Candidate => self.candidate.record(event),
@@ -248,7 +242,7 @@ impl Figures {
     }
 
     /// Adds later requests, or those of another node.
-    pub(crate) fn add(&mut self, other: &Self) {
+    pub fn add(&mut self, other: &Self) {
         self.live.add(&other.live);
         self.candidate.add(&other.candidate);
         let mut add = |route: RouteKey, parts: [&Counts; 2]| {
@@ -286,7 +280,7 @@ impl Figures {
     }
 
     /// The figures as in the Admin API. The routes with the most errors on the candidate come first.
-    pub(crate) fn to_json(&self) -> Json {
+    pub fn to_json(&self) -> Json {
         let mut routes: Vec<_> = self.routes.iter().collect();
         routes.sort_by_key(|(_, [live, own])| {
             std::cmp::Reverse((own.errors, own.requests, live.requests))

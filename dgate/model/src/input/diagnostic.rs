@@ -114,7 +114,7 @@ impl Diagnostic {
     }
 
     /// The same error in a larger value, in which `prefix` is the pointer of the part.
-    pub(crate) fn below(mut self, prefix: &str) -> Self {
+    pub fn below(mut self, prefix: &str) -> Self {
         self.pointer.insert_str(0, prefix);
         self
     }
@@ -160,7 +160,7 @@ pub(crate) const MAX_REPORTED: usize = 100;
 const MAX_TEXT: usize = 1000;
 
 /// The errors for a response or a log: the first hundred with truncated texts, and the number of the others.
-pub(crate) fn told(errors: &[Diagnostic]) -> Vec<Diagnostic> {
+pub fn told(errors: &[Diagnostic]) -> Vec<Diagnostic> {
     let mut told: Vec<_> = errors
         .iter()
         .take(MAX_REPORTED)
@@ -182,7 +182,7 @@ pub(crate) fn more(errors: usize) -> Option<String> {
 }
 
 /// Truncates a text to a readable length.
-pub(crate) fn shortened(text: impl AsRef<str>) -> String {
+pub fn shortened(text: impl AsRef<str>) -> String {
     let text = text.as_ref();
     match text.char_indices().nth(MAX_TEXT) {
         Some((end, _)) => format!("{}…", &text[..end]),

@@ -43,7 +43,6 @@ pub fn parse(text: &str, format: Format) -> Result<Node, Vec<Diagnostic>> {
 }
 
 /// Like [`parse`] for JSON. The items of `documents` go to `sink` instead of the tree.
-#[cfg(feature = "admin")]
 pub(crate) fn parse_json_into(
     text: &str,
     sink: super::tree::Sink<'_>,
@@ -52,7 +51,6 @@ pub(crate) fn parse_json_into(
 }
 
 /// Like [`parse`], with all YAML documents of the text. Items of `documents` may go to `sink` instead of the tree.
-#[cfg(feature = "cli")]
 pub(crate) fn parse_all(
     text: &str,
     format: Format,

@@ -6,23 +6,21 @@ pub(crate) mod diagnostic;
 mod format;
 mod json;
 mod plugin_use;
-#[cfg(feature = "js")]
-pub(crate) mod source_map;
-pub(crate) mod text;
+pub mod source_map;
+pub mod text;
 mod toml;
 pub(crate) mod tree;
-pub(crate) mod validate;
+pub mod validate;
 mod yaml;
 
 pub use diagnostic::{Diagnostic, Span, Within, join, steps};
-#[cfg(feature = "cli")]
 pub(crate) use format::parse_all;
-#[cfg(feature = "admin")]
 pub(crate) use format::parse_json_into;
 pub use format::{Format, parse};
 pub use plugin_use::PluginUse;
 pub(crate) use tree::is_extension;
 pub use tree::{Key, MAX_DATA_DEPTH, MAX_DEPTH, Node, Value};
-pub(crate) use validate::{NAME, TIME_FORMAT, drop_nulls, parse_time};
+pub use validate::{NAME, drop_nulls};
+pub(crate) use validate::{TIME_FORMAT, parse_time};
 pub use validate::{schema_of, typed, typed_at, validate_at};
 pub(crate) use yaml::core as plain_scalar;

@@ -3,12 +3,11 @@
 //! A map is part of a module's source, so it may be anything. An invalid map counts as no map, and time and memory are
 //! linear in its size.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD_NO_PAD;
+use data_encoding::BASE64_NOPAD;
 use serde::Deserialize;
 
 /// The start of the line with the map.
-pub(crate) const COMMENT: &str = "//# sourceMappingURL=data:";
+pub const COMMENT: &str = "//# sourceMappingURL=data:";
 
 /// Maximum length of a file name in bytes. A longer one loses its start.
 const MAX_NAME: usize = 300;
@@ -24,7 +23,7 @@ const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz
 
 /// Maps positions in a bundle to the files that it was made from.
 #[derive(Debug)]
-pub(crate) struct InlineMap {
+pub struct InlineMap {
     /// Empty for generated code.
     files: Vec<Box<str>>,
     /// Indexes of `files`, in the order of the names.
@@ -52,10 +51,10 @@ struct Fields {
 
 impl InlineMap {
     /// Decodes the map in the last line of a source.
-    pub(crate) fn of(source: &str) -> Option<Self> {
+    pub fn of(source: &str) -> Option<Self> {
         let line = source.trim_end().rsplit('\n').next()?;
         let (_, encoded) = line.strip_prefix(COMMENT)?.split_once(";base64,")?;
-        let json = STANDARD_NO_PAD.decode(encoded.trim_end_matches('='));
+        let json = BASE64_NOPAD.decode(encoded.trim_end_matches('=').as_bytes());
         let fields: Fields = serde_json::from_slice(&json.ok()?).ok()?;
         let count = Some(fields.sources.len()).filter(|count| *count <= MAX_FILES)?;
         let entries = entries(&fields.mappings, count)?;
@@ -104,7 +103,7 @@ impl InlineMap {
     }
 
     /// The file and the position of the code at a position of the bundle. Lines and columns start at 1.
-    pub(crate) fn original(&self, line: u32, column: u32) -> Option<(&str, (u32, u32))> {
+    pub fn original(&self, line: u32, column: u32) -> Option<(&str, (u32, u32))> {
         let wanted = (line.checked_sub(1)?, column.saturating_sub(1));
         let after = self.blocks.partition_point(|(first, _)| *first <= wanted);
         let mut entries = self.entries_from(after.saturating_sub(1)).peekable();
@@ -122,13 +121,13 @@ impl InlineMap {
     }
 
     /// Whether the bundle has code from this position of a file. This reads the whole map.
-    pub(crate) fn has_code_at(&self, file: &str, position: (u32, u32)) -> bool {
+    pub fn has_code_at(&self, file: &str, position: (u32, u32)) -> bool {
         let is_there = |entry| self.place(&entry) == Some((file, position));
         self.has(file) && self.entries_from(0).any(is_there)
     }
 
     /// Whether the bundle was made from this file.
-    pub(crate) fn has(&self, file: &str) -> bool {
+    pub fn has(&self, file: &str) -> bool {
         let compare = |at: &usize| (*self.files[*at]).cmp(file);
         !file.is_empty() && self.sorted.binary_search_by(compare).is_ok()
     }
@@ -136,8 +135,7 @@ impl InlineMap {
 
 /// The line with the map for code from one file. `lines` has the entries of each line of the code: the column, and the
 /// original line and column. All of them start at 0.
-#[cfg(feature = "cli")]
-pub(crate) fn comment(file: &str, lines: impl IntoIterator<Item = Vec<[u32; 3]>>) -> String {
+pub fn comment(file: &str, lines: impl IntoIterator<Item = Vec<[u32; 3]>>) -> String {
     let (mut mappings, mut last) = (Vec::new(), [0; 4]);
     for entries in lines {
         last[0] = 0;
@@ -153,7 +151,7 @@ pub(crate) fn comment(file: &str, lines: impl IntoIterator<Item = Vec<[u32; 3]>>
         "names": [],
         "mappings": String::from_utf8_lossy(&mappings),
     });
-    let encoded = base64::engine::general_purpose::STANDARD.encode(json.to_string());
+    let encoded = data_encoding::BASE64.encode(json.to_string().as_bytes());
     format!("{COMMENT}application/json;base64,{encoded}\n")
 }
 
@@ -237,7 +235,7 @@ mod tests {
 
     fn map(sources: &[&str], mappings: &str) -> Option<InlineMap> {
         let json = json!({"version": 3, "sources": sources, "mappings": mappings});
-        let encoded = base64::engine::general_purpose::STANDARD.encode(json.to_string());
+        let encoded = data_encoding::BASE64.encode(json.to_string().as_bytes());
         InlineMap::of(&format!(
             "a();\n{COMMENT}application/json;base64,{encoded}\r\n"
         ))

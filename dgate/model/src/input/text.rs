@@ -16,7 +16,7 @@ const MARK: char = '\u{feff}';
 /// Why bytes are not a text. The message contains none of them, because they may be a secret.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{cause} (at {span})")]
-pub(crate) struct NotText {
+pub struct NotText {
     /// The first character that cannot be read.
     pub(crate) span: Span,
     pub(crate) cause: &'static str,
@@ -37,7 +37,7 @@ impl From<NotText> for io::Error {
 }
 
 /// The text in some bytes. Plain UTF-8 is not copied.
-pub(crate) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
+pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     match bytes {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err(NotText::after(
             "",
@@ -90,7 +90,7 @@ fn unmarked_utf16(bytes: &[u8]) -> Option<String> {
 }
 
 /// Converts a text to plain UTF-8. Other bytes stay as they are, for a reader that has its own errors.
-pub(crate) fn clean(mut bytes: Vec<u8>) -> Vec<u8> {
+pub fn clean(mut bytes: Vec<u8>) -> Vec<u8> {
     let marks = match decode(&bytes) {
         Ok(Cow::Owned(text)) => return text.into_bytes(),
         Ok(Cow::Borrowed(text)) => bytes.len() - text.len(),
@@ -116,7 +116,7 @@ pub(crate) fn plain_lines(text: &str, keeps_crlf: bool) -> Cow<'_, str> {
 }
 
 /// Reads a text to its end. No other copy of plain UTF-8 is made, so the caller can erase a key.
-pub(crate) fn read_from(mut input: impl Read) -> io::Result<String> {
+pub fn read_from(mut input: impl Read) -> io::Result<String> {
     let mut bytes = Vec::new();
     input.read_to_end(&mut bytes)?;
     decode(&bytes)?;
@@ -124,13 +124,12 @@ pub(crate) fn read_from(mut input: impl Read) -> io::Result<String> {
 }
 
 /// Reads a text file.
-pub(crate) fn read(path: &Path) -> io::Result<String> {
+pub fn read(path: &Path) -> io::Result<String> {
     read_from(std::fs::File::open(path)?)
 }
 
 /// Reads the file that an argument names. `-` is stdin.
-#[cfg(feature = "cli")]
-pub(crate) fn read_argument(file: &str) -> io::Result<String> {
+pub fn read_argument(file: &str) -> io::Result<String> {
     match file {
         "-" => read_from(io::stdin()),
         file => read(Path::new(file)),
@@ -138,12 +137,12 @@ pub(crate) fn read_argument(file: &str) -> io::Result<String> {
 }
 
 /// Reads a file with [`clean`].
-pub(crate) fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
+pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
     std::fs::read(path).map(clean)
 }
 
 /// A text of one line without its line break. `None` if it has no line break, or several lines.
-pub(crate) fn only_line(text: &str) -> Option<&str> {
+pub fn only_line(text: &str) -> Option<&str> {
     let mut breaks = ["\r\n", "\n", "\r"].into_iter();
     let line = breaks.find_map(|end| text.strip_suffix(end))?;
     (!line.contains(['\r', '\n'])).then_some(line)

@@ -140,7 +140,7 @@ impl Node {
     }
 
     /// Sets the value at `path`. Missing parents and parents of another type are replaced with maps.
-    pub(crate) fn set(&mut self, path: &[&str], node: Node) {
+    pub fn set(&mut self, path: &[&str], node: Node) {
         let Some((step, rest)) = path.split_first() else {
             *self = node;
             return;

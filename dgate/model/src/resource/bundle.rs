@@ -44,8 +44,7 @@ pub fn read_bundle(node: &Node) -> Result<Bundle, Vec<Diagnostic>> {
 
 /// Like [`read_bundle`] for a JSON text, without the tree of its documents, which would double the memory. `None` if the
 /// text cannot be parsed.
-#[cfg(feature = "admin")]
-pub(crate) fn read_json_bundle(text: &str) -> Option<Result<Bundle, Vec<Diagnostic>>> {
+pub fn read_json_bundle(text: &str) -> Option<Result<Bundle, Vec<Diagnostic>>> {
     let mut documents = List::new(Kind::Document);
     let rest = crate::input::parse_json_into(text, &mut |item| {
         documents.add(&item);

@@ -1,13 +1,13 @@
 //! Validates the texts in a resource that a schema cannot check: paths, hosts, conditions, methods and URLs. The
 //! validation uses the parsed tree, so these errors are reported together with all others.
 
-use super::pattern::host::DomainPattern;
-use super::pattern::matcher::Matchers;
-use super::pattern::route::Pattern;
 use super::{Key, Kind, Route, default_namespace};
 use crate::input::{Diagnostic, Node, Value, join};
 use dgate_core::Target;
 use dgate_core::upstream::Protocol;
+use dgate_pattern::host::DomainPattern;
+use dgate_pattern::matcher::Matchers;
+use dgate_pattern::route::Pattern;
 use http::Method;
 use std::fmt::Display;
 
@@ -49,7 +49,7 @@ pub(super) fn texts(kind: Kind, node: &Node, prefix: &str) -> Vec<Diagnostic> {
 ///
 /// # Errors
 /// The method is invalid. The text is a message.
-pub(crate) fn method(text: &str) -> Result<Method, String> {
+pub fn method(text: &str) -> Result<Method, String> {
     match text.parse::<Method>() {
         Ok(_) if text.chars().any(|c| c.is_ascii_lowercase()) => {
             let meant = text.to_uppercase();
@@ -63,7 +63,7 @@ pub(crate) fn method(text: &str) -> Result<Method, String> {
 }
 
 /// Why a protocol does not match the URLs.
-pub(crate) fn protocol<'a>(
+pub fn protocol<'a>(
     protocol: Protocol,
     mut urls: impl Iterator<Item = &'a str>,
 ) -> Option<&'static str> {

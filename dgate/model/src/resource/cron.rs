@@ -7,12 +7,12 @@ use jiff::tz::Offset;
 
 /// A valid expression.
 #[derive(Clone, Debug)]
-pub(crate) struct Cron(croner::Cron);
+pub struct Cron(croner::Cron);
 
 impl Cron {
     /// # Errors
     /// The expression is invalid, or names no time that exists. The text is a message.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         let parser = CronParser::builder()
             .seconds(Seconds::Optional)
             .year(Year::Disallowed);
@@ -32,11 +32,7 @@ impl Cron {
     }
 
     /// Whether it fires in this second.
-    #[cfg_attr(
-        not(feature = "js"),
-        allow(dead_code, reason = "only modules have schedules")
-    )]
-    pub(crate) fn fires_at(&self, second: i64) -> bool {
+    pub fn fires_at(&self, second: i64) -> bool {
         let time = Timestamp::from_second(second).map(|time| Offset::UTC.to_datetime(time));
         time.is_ok_and(|time| self.0.is_time_matching(&time).unwrap_or(false))
     }

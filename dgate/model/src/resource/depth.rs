@@ -7,7 +7,7 @@ use serde_json::Value as Json;
 
 impl Document {
     /// The error if `data` has too many levels.
-    pub(crate) fn too_deep(&self) -> Option<String> {
+    pub fn too_deep(&self) -> Option<String> {
         deep(&self.data).then(|| too_deep("data"))
     }
 }
@@ -15,7 +15,7 @@ impl Document {
 impl Spec {
     /// The pointer and the error of data with more than [`MAX_DATA_DEPTH`] levels. Documents have their own check,
     /// which also covers writes by modules.
-    pub(crate) fn too_deep(&self) -> Option<(String, String)> {
+    pub fn too_deep(&self) -> Option<(String, String)> {
         let in_plugins = |plugins: &[PluginUse]| {
             let at = plugins.iter().position(|usage| deep(&usage.config))?;
             Some(format!("/plugins/{at}/config"))

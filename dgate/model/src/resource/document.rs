@@ -71,7 +71,7 @@ fn utc<'de, D: Deserializer<'de>>(input: D) -> Result<Option<OffsetDateTime>, D:
 }
 
 /// The error in an id.
-pub(crate) fn id_problem(id: &str) -> Option<String> {
+pub fn id_problem(id: &str) -> Option<String> {
     if !(1..=MAX_ID).contains(&id.len()) {
         let length = id.len();
         return Some(format!("must have 1 to {MAX_ID} bytes, found {length}"));

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// Values by name.
-pub(crate) type Env = BTreeMap<String, EnvValue>;
+pub type Env = BTreeMap<String, EnvValue>;
 
 /// A value in the `env` of a module.
 #[non_exhaustive]
@@ -26,7 +26,7 @@ pub enum EnvValue {
 
 impl EnvValue {
     /// The resource that it names.
-    pub(crate) fn needs(&self, namespace: &str) -> Option<Key> {
+    pub fn needs(&self, namespace: &str) -> Option<Key> {
         match self {
             Self::Secret(name) => Some(Key::new(Kind::Secret, namespace, name)),
             Self::Collection(name) => Some(Key::new(Kind::Collection, namespace, name)),

@@ -36,8 +36,7 @@ impl Default for Increment {
 
 impl Increment {
     /// Reads the options of a module, or the body of a request.
-    #[cfg_attr(not(any(feature = "js", feature = "admin")), allow(dead_code))]
-    pub(crate) fn read(node: &Node) -> Result<Self, Vec<Diagnostic>> {
+    pub fn read(node: &Node) -> Result<Self, Vec<Diagnostic>> {
         let increment: Self = typed_at(node, "")?;
         let wrong = |pointer, detail| Err(vec![Diagnostic::new(pointer, Span::NONE, detail)]);
         if !(-MAX..=MAX).contains(&increment.by) {
@@ -51,7 +50,7 @@ impl Increment {
     }
 
     /// The data after the increment, with the new value of the counter. `data` is JSON, and `None` without a document.
-    pub(crate) fn apply(&self, data: Option<&str>) -> Result<(Json, i64), Diagnostic> {
+    pub fn apply(&self, data: Option<&str>) -> Result<(Json, i64), Diagnostic> {
         let wrong = |pointer: &str, detail| Diagnostic::new(pointer, Span::NONE, detail);
         let data = data.map(|text| serde_json::from_str::<Json>(text).unwrap_or_default());
         let Some(field) = &self.field else {

@@ -20,8 +20,8 @@ mod module_use;
 mod namespace;
 mod net;
 mod old_fields;
-pub mod pattern;
-pub(crate) mod rollout;
+mod plugin_record;
+pub mod rollout;
 mod route;
 mod secret;
 mod sensitive;
@@ -30,17 +30,16 @@ mod shared_map;
 mod state;
 mod timestamp;
 
-#[cfg(feature = "admin")]
-pub(crate) use bundle::read_json_bundle;
+pub use bundle::read_json_bundle;
 pub use bundle::{Bundle, read_bundle, schema as bundle_schema, write_bundle};
-pub(crate) use check::{method, protocol};
+pub use check::{method, protocol};
 pub use collection::{Collection, Visibility};
 pub use consumer::Consumer;
-pub(crate) use cron::Cron;
-pub(crate) use document::id_problem;
+pub use cron::Cron;
+pub use document::id_problem;
 pub use document::{Document, MAX_ID};
 pub use domain::{Domain, Mtls};
-pub(crate) use env::Env;
+pub use env::Env;
 pub use env::EnvValue;
 pub use increment::Increment;
 pub(crate) use module::SourceTooLarge;
@@ -49,13 +48,14 @@ pub use module::{
 };
 pub use namespace::Namespace;
 pub use net::{NetPermission, NetPermissionError};
+pub use plugin_record::{PLUGIN_RECORDS, is_plugin_record, is_sealed_record};
 pub use route::{Route, TrailingSlash};
 pub use secret::{MAX_SECRET, Secret};
 pub use service::{Balancing, Endpoint, LoadBalancer, Service};
-pub(crate) use shared_map::SharedMap;
+pub use shared_map::SharedMap;
 pub use state::{DigestKey, State, Stored};
-pub(crate) use state::{FileDigest, Holder, Owner};
-pub(crate) use timestamp::rfc3339;
+pub use state::{FileDigest, Holder, Owner};
+pub use timestamp::rfc3339;
 
 use crate::input::{Diagnostic, Node, Value, join, schema_of, typed_at};
 use serde_json::Value as Json;
@@ -69,7 +69,7 @@ pub const READ_ONLY: [&str; 4] = ["revision", "created_at", "updated_at", "warni
 pub(crate) const ADDED_READ_ONLY: [&str; 2] = ["owner", "updated_by"];
 
 /// Whether a field is read-only in all kinds.
-pub(crate) fn is_read_only(field: &str) -> bool {
+pub fn is_read_only(field: &str) -> bool {
     READ_ONLY.contains(&field) || ADDED_READ_ONLY.contains(&field)
 }
 
@@ -193,11 +193,11 @@ impl Key {
         Self::new(Kind::Namespace, name, name)
     }
     /// Stands for `proxy.plugins` of the configuration file where an error names a resource. It is not a resource.
-    pub(crate) fn globals() -> Self {
+    pub fn globals() -> Self {
         Self::new(Kind::Namespace, "", "proxy.plugins")
     }
     /// Whether this is [`Self::globals`].
-    pub(crate) fn is_globals(&self) -> bool {
+    pub fn is_globals(&self) -> bool {
         self.namespace.is_empty()
     }
     /// The key of a document.
@@ -273,7 +273,7 @@ impl Spec {
     ///
     /// # Errors
     /// The resource does not match its schema.
-    pub(crate) fn stored(kind: Kind, node: &Node) -> Result<Self, Vec<Diagnostic>> {
+    pub fn stored(kind: Kind, node: &Node) -> Result<Self, Vec<Diagnostic>> {
         Self::typed(kind, node, "").map(|(spec, _)| spec)
     }
 
@@ -403,7 +403,7 @@ impl Spec {
 }
 
 /// For `skip_serializing_if`: whether a field has its default.
-pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 

@@ -8,7 +8,7 @@ pub(crate) type Sensitive = (&'static str, Json);
 
 impl Spec {
     /// The sensitive field, if it is set.
-    pub(crate) fn sensitive(&self) -> Option<Sensitive> {
+    pub fn sensitive(&self) -> Option<Sensitive> {
         let text = |text: &Option<String>| text.clone().map(Json::String);
         match self {
             Self::Secret(Secret { data, .. }) => Some(("/data", text(data)?)),
@@ -22,8 +22,7 @@ impl Spec {
     }
 
     /// The declared fields and the sensitive one, as a backup contains them.
-    #[cfg(feature = "admin")]
-    pub(crate) fn to_json_with_sensitive(&self) -> Json {
+    pub fn to_json_with_sensitive(&self) -> Json {
         self.joined(match self {
             Self::Consumer(consumer) => {
                 let credentials = consumer.credentials_json(true);
@@ -34,7 +33,7 @@ impl Spec {
     }
 
     /// Everything that is stored of a resource, for the other nodes of a cluster.
-    pub(crate) fn to_whole_json(&self) -> Json {
+    pub fn to_whole_json(&self) -> Json {
         self.joined(self.sensitive())
     }
 
@@ -50,7 +49,7 @@ impl Spec {
     }
 
     /// Keeps the stored sensitive field if the new version omits it, because clients cannot read and return it.
-    pub(crate) fn keep_sensitive(&mut self, stored: &Self) {
+    pub fn keep_sensitive(&mut self, stored: &Self) {
         match (self, stored) {
             (Self::Secret(new), Self::Secret(old)) if new.data.is_none() => {
                 new.data.clone_from(&old.data);
@@ -67,7 +66,7 @@ impl Spec {
     }
 
     /// Removes `credentials` of a consumer and `data` of a secret, so that the stored value is kept.
-    pub(crate) fn leave_out_credentials(&mut self) {
+    pub fn leave_out_credentials(&mut self) {
         match self {
             Self::Consumer(consumer) => consumer.credentials = None,
             Self::Secret(secret) => secret.data = None,
@@ -76,7 +75,7 @@ impl Spec {
     }
 
     /// Copies `credentials` of a consumer or `data` of a secret.
-    pub(crate) fn take_credentials(&mut self, from: &Self) {
+    pub fn take_credentials(&mut self, from: &Self) {
         match (self, from) {
             (Self::Consumer(to), Self::Consumer(from)) => {
                 to.keep_credentials(from);
@@ -87,7 +86,7 @@ impl Spec {
     }
 
     /// The pointer and error message for a required sensitive field that is neither set nor stored.
-    pub(crate) fn lacks_sensitive(&self) -> Option<(&'static str, &'static str)> {
+    pub fn lacks_sensitive(&self) -> Option<(&'static str, &'static str)> {
         match self {
             Self::Secret(secret) if secret.data.is_none() => Some((
                 "/data",

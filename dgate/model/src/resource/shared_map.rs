@@ -9,7 +9,7 @@ use std::sync::Arc;
 /// Maximum number of entries in a chunk.
 const CHUNK: usize = 96;
 
-pub(crate) struct SharedMap<K, V> {
+pub struct SharedMap<K, V> {
     /// In the order of the keys. No chunk is empty.
     chunks: Vec<Arc<Vec<(K, V)>>>,
 }
@@ -35,19 +35,19 @@ impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for SharedMap<K, V> {
 }
 
 impl<K, V> SharedMap<K, V> {
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.chunks.is_empty()
     }
 
-    pub(crate) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.chunks.iter().map(|chunk| chunk.len()).sum()
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         self.iter_at(0, 0)
     }
 
-    pub(crate) fn values(&self) -> impl Iterator<Item = &V> {
+    pub fn values(&self) -> impl Iterator<Item = &V> {
         self.iter().map(|(_, value)| value)
     }
 
@@ -74,7 +74,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         )
     }
 
-    pub(crate) fn get_key_value<Q: Ord + ?Sized>(&self, key: &Q) -> Option<(&K, &V)>
+    pub fn get_key_value<Q: Ord + ?Sized>(&self, key: &Q) -> Option<(&K, &V)>
     where
         K: Borrow<Q>,
     {
@@ -83,21 +83,21 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         Some((key, value))
     }
 
-    pub(crate) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
+    pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
     where
         K: Borrow<Q>,
     {
         self.get_key_value(key).map(|(_, value)| value)
     }
 
-    pub(crate) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
+    pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         let (chunk, at) = self.find(key);
         let at = at.ok()?;
         Some(&mut Arc::make_mut(&mut self.chunks[chunk])[at].1)
     }
 
     /// Changes the value of a key, which starts as the default.
-    pub(crate) fn update(&mut self, key: &K, change: impl FnOnce(&mut V))
+    pub fn update(&mut self, key: &K, change: impl FnOnce(&mut V))
     where
         V: Default,
     {
@@ -110,7 +110,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     }
 
     /// The entries from this key on.
-    pub(crate) fn iter_from<'a>(
+    pub fn iter_from<'a>(
         &'a self,
         key: &K,
     ) -> impl Iterator<Item = (&'a K, &'a V)> + use<'a, K, V> {
@@ -118,7 +118,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         self.iter_at(chunk, at)
     }
 
-    pub(crate) fn insert(&mut self, key: K, value: V) {
+    pub fn insert(&mut self, key: K, value: V) {
         let (chunk, at) = self.find(&key);
         let is_last = chunk + 1 == self.chunks.len();
         let Some(entries) = self.chunks.get_mut(chunk).map(Arc::make_mut) else {
@@ -142,7 +142,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         }
     }
 
-    pub(crate) fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
+    pub fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,
     {
@@ -167,7 +167,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     }
 
     /// The keys, in order, whose values differ in a `newer` map: each with its value here and there.
-    pub(crate) fn differences<'a>(
+    pub fn differences<'a>(
         &'a self,
         newer: &'a Self,
         same: impl Fn(&V, &V) -> bool,

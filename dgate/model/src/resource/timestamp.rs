@@ -3,7 +3,7 @@
 use time::{OffsetDateTime, UtcOffset};
 
 /// Formats a time as RFC 3339 with milliseconds. All results have the same length, so they can be sorted as texts.
-pub(crate) fn rfc3339(time: OffsetDateTime) -> String {
+pub fn rfc3339(time: OffsetDateTime) -> String {
     let time = time.to_offset(UtcOffset::UTC);
     let (year, month, day) = time.to_calendar_date();
     let (hour, minute, second, milli) = time.to_hms_milli();

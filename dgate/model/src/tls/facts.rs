@@ -4,18 +4,18 @@ use time::OffsetDateTime;
 
 /// The facts of a certificate.
 #[derive(Clone, Debug)]
-pub(crate) struct Facts {
-    pub(crate) issuer: String,
+pub struct Facts {
+    pub issuer: String,
     /// Hex digits with colons.
-    pub(crate) serial: String,
-    pub(crate) not_before: OffsetDateTime,
-    pub(crate) not_after: OffsetDateTime,
+    pub serial: String,
+    pub not_before: OffsetDateTime,
+    pub not_after: OffsetDateTime,
 }
 
 impl Facts {
     /// Reads a chain in DER. It is valid only until the first of its certificates expires. Roots do not count, because
     /// clients use their own copies.
-    pub(crate) fn of_chain(chain: &[impl AsRef<[u8]>]) -> Option<Self> {
+    pub fn of_chain(chain: &[impl AsRef<[u8]>]) -> Option<Self> {
         let (leaf, rest) = chain.split_first()?;
         let mut facts = Self::of(leaf.as_ref())?;
         for der in rest {
@@ -29,7 +29,7 @@ impl Facts {
     }
 
     /// Reads a certificate in DER.
-    pub(crate) fn of(der: &[u8]) -> Option<Self> {
+    pub fn of(der: &[u8]) -> Option<Self> {
         let (_, parsed) = x509_parser::parse_x509_certificate(der).ok()?;
         Some(Self {
             issuer: parsed.issuer().to_string(),

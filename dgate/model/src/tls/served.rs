@@ -1,12 +1,7 @@
-//! Converts PEM texts for rustls, and chooses a configuration for each ClientHello.
-//!
-//! Each domain has its own configurations, which exist as long as its certificate. A session can therefore be resumed
-//! only for the same domain, and not after the certificate was replaced.
+//! Converts PEM texts for rustls. Every configuration for a handshake is made here, so all have the same settings.
 
 use super::ClientAuth;
-use super::clients::RootsVerifier;
 use super::facts::Facts;
-use crate::snapshot::Snapshot;
 use dgate_core::pem;
 use rustls::ServerConfig;
 use rustls::client::verify_server_name;
@@ -14,13 +9,12 @@ use rustls::crypto::CryptoProvider;
 use rustls::crypto::aws_lc_rs::{Ticketer, default_provider};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert, WebPkiClientVerifier};
+use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use std::sync::{Arc, LazyLock};
 
 /// Shared by all domains.
-pub(crate) static PROVIDER: LazyLock<Arc<CryptoProvider>> =
-    LazyLock::new(|| Arc::new(default_provider()));
+pub static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(default_provider()));
 
 /// Why a certificate cannot be used. The messages never contain the text of a key.
 #[derive(Debug, thiserror::Error)]
@@ -40,9 +34,9 @@ pub enum TlsError {
 /// A certificate, with a configuration for handshakes without client certificates.
 #[derive(Clone, Debug)]
 pub struct Served {
-    pub(crate) cert: Arc<CertifiedKey>,
-    pub(crate) config: Arc<ServerConfig>,
-    pub(crate) facts: Option<Arc<Facts>>,
+    pub cert: Arc<CertifiedKey>,
+    pub config: Arc<ServerConfig>,
+    pub facts: Option<Arc<Facts>>,
 }
 
 impl Served {
@@ -56,7 +50,7 @@ impl Served {
         Self::of(chain, key)
     }
 
-    pub(crate) fn of(
+    pub fn of(
         chain: Vec<CertificateDer<'static>>,
         key: PrivateKeyDer<'static>,
     ) -> Result<Self, TlsError> {
@@ -75,7 +69,7 @@ impl Served {
             })
         })?;
         let cert = Arc::new(cert);
-        let config = config(None, Some(cert.clone()))?;
+        let config = server_config(None, Some(cert.clone()))?;
         Ok(Self {
             cert,
             config,
@@ -84,55 +78,12 @@ impl Served {
     }
 
     /// Whether clients accept the certificate for this name. `*` matches one label (RFC 9525 §6.3).
-    pub(crate) fn is_for(&self, name: &str) -> bool {
+    pub fn is_for(&self, name: &str) -> bool {
         let leaf = self.cert.cert.first().map(ParsedCertificate::try_from);
         let (Some(Ok(leaf)), Ok(name)) = (leaf, ServerName::try_from(name)) else {
             return false;
         };
         verify_server_name(&leaf, &name).is_ok()
-    }
-}
-
-/// The TLS data of a domain with `cert` or `mtls`.
-#[derive(Debug)]
-pub struct DomainTls {
-    pub(in crate::snapshot) served: Option<Served>,
-    pub(in crate::snapshot) mutual: Option<Mutual>,
-}
-
-/// Handshakes that request a client certificate.
-#[derive(Debug)]
-pub(in crate::snapshot) struct Mutual {
-    pub(in crate::snapshot) auth: Arc<ClientAuth>,
-    /// Uses the domain's own certificate, if it has one.
-    config: Arc<ServerConfig>,
-}
-
-impl Mutual {
-    pub(in crate::snapshot) fn new(
-        auth: Arc<ClientAuth>,
-        ca_cert: &str,
-        served: Option<&Served>,
-    ) -> Result<Self, String> {
-        let mut roots = rustls::RootCertStore::empty();
-        let authorities = pem::certificates(ca_cert.as_bytes()).map_err(|e| e.to_string())?;
-        for certificate in authorities {
-            roots
-                .add(certificate)
-                .map_err(|e| format!("holds a certificate that is not valid: {e}"))?;
-        }
-        let roots = Arc::new(roots);
-        let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), PROVIDER.clone());
-        let verifier = if auth.required {
-            verifier
-        } else {
-            verifier.allow_unauthenticated()
-        };
-        let chains = verifier.build().map_err(|e| e.to_string())?;
-        let verifier = Arc::new(RootsVerifier { roots, chains });
-        let cert = served.map(|s| s.cert.clone());
-        let config = config(Some(verifier), cert).map_err(|e| e.to_string())?;
-        Ok(Self { auth, config })
     }
 }
 
@@ -145,55 +96,8 @@ pub struct Handshake {
     pub client_auth: Option<Arc<ClientAuth>>,
 }
 
-impl Snapshot {
-    /// Chooses the configuration for a client that requests `name`, which may be empty. `None` if there is no
-    /// certificate.
-    pub fn handshake(&self, name: &str, default: Option<&Served>) -> Option<Handshake> {
-        self.handshake_with(name, None, default)
-    }
-
-    /// The certificate of a domain that clients accept for a name.
-    pub(crate) fn own_certificate(&self, name: &str) -> Option<&Served> {
-        let of = |tls: &Arc<DomainTls>| tls.served.as_ref().is_some_and(|s| s.is_for(name));
-        self.domains.certificates.find_if(name, of)?.served.as_ref()
-    }
-
-    /// Like [`Self::handshake`], with an automatic certificate for the name.
-    pub(crate) fn handshake_with(
-        &self,
-        name: &str,
-        automatic: Option<&Served>,
-        default: Option<&Served>,
-    ) -> Option<Handshake> {
-        let served = (self.own_certificate(name))
-            .or(automatic)
-            .or_else(|| default.filter(|served| served.is_for(name)))
-            // If the certificate is for another name, the client decides whether to accept it.
-            .or_else(|| self.domains.certificates.find(name)?.served.as_ref())
-            .or(default)?;
-        let site = self.site(name);
-        let own = site.and_then(|site| site.tls.as_ref());
-        let Some((own, mutual)) = own.and_then(|tls| Some((tls, tls.mutual.as_ref()?))) else {
-            return Some(Handshake {
-                config: served.config.clone(),
-                client_auth: None,
-            });
-        };
-        let mut config = mutual.config.clone();
-        let is_own = |own: &Served| Arc::ptr_eq(&own.cert, &served.cert);
-        if !own.served.as_ref().is_some_and(is_own) {
-            // Clones share the tickets and the session cache of the domain.
-            Arc::make_mut(&mut config).cert_resolver =
-                Arc::new(FixedCertificate(Some(served.cert.clone())));
-        }
-        Some(Handshake {
-            config,
-            client_auth: Some(mutual.auth.clone()),
-        })
-    }
-}
-
-fn config(
+/// A configuration with its own tickets. `verifier` makes it request a client certificate.
+pub fn server_config(
     verifier: Option<Arc<dyn ClientCertVerifier>>,
     cert: Option<Arc<CertifiedKey>>,
 ) -> Result<Arc<ServerConfig>, rustls::Error> {
@@ -222,7 +126,7 @@ fn config(
 
 /// Returns one certificate for every name, because the name was checked before.
 #[derive(Debug)]
-struct FixedCertificate(Option<Arc<CertifiedKey>>);
+pub struct FixedCertificate(pub Option<Arc<CertifiedKey>>);
 
 impl ResolvesServerCert for FixedCertificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {

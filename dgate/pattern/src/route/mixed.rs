@@ -9,7 +9,7 @@ use super::super::path_regex::{PathRegex, Subject};
 
 /// A segment of literal parts and parameters. Equality ignores the names of the parameters.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Mixed {
+pub struct Mixed {
     /// There is one literal more than parameters. Only the first and the last one may be empty.
     pub(super) literals: Vec<String>,
     /// The whole segment, if a parameter has a regular expression.
@@ -20,13 +20,13 @@ pub(crate) struct Mixed {
 
 impl Mixed {
     /// The number of parameters in the segment.
-    pub(crate) fn parameter_count(&self) -> usize {
+    pub fn parameter_count(&self) -> usize {
         self.literals.len() - 1
     }
 
     /// Whether this segment has precedence over another one: more literal characters, then fewer parameters, then more
     /// of them with a regular expression, then the longer one, then the text. The order therefore does not depend on that of the declarations.
-    pub(crate) fn precedes(&self, other: &Self) -> bool {
+    pub fn precedes(&self, other: &Self) -> bool {
         let rank = |mixed: &Self| {
             let characters = mixed.literals.iter().map(|literal| {
                 let escapes = literal.bytes().filter(|byte| *byte == b'%').count();
@@ -54,11 +54,7 @@ impl Mixed {
     /// The literals at both ends are matched first. Between them, each literal is matched at its first occurrence,
     /// which leaves the most text for the others. This finds every match without backtracking, so the time is at most
     /// the product of both lengths.
-    pub(crate) fn capture<'p>(
-        &self,
-        segment: &'p str,
-        values: &mut SmallVec<[&'p str; 4]>,
-    ) -> bool {
+    pub fn capture<'p>(&self, segment: &'p str, values: &mut SmallVec<[&'p str; 4]>) -> bool {
         let mark = values.len();
         let matched = self.try_capture(segment, values).is_some();
         if !matched {

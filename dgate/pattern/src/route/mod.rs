@@ -2,7 +2,7 @@
 
 mod mixed;
 
-pub(crate) use mixed::Mixed;
+pub use mixed::Mixed;
 
 use super::matcher::PatternError;
 use super::path;
@@ -31,23 +31,23 @@ const MAX_SEGMENTS: usize = 256;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pattern {
     text: String,
-    pub(crate) segments: Vec<Segment>,
-    pub(crate) rest: Option<Rest>,
-    pub(crate) names: Vec<String>,
+    pub segments: Vec<Segment>,
+    pub rest: Option<Rest>,
+    pub names: Vec<String>,
     prefix: String,
     prefix_segments: usize,
     /// Whether the text contains repeated slashes, which count as one. Another route may have the same path without
     /// them.
-    pub(crate) doubled: bool,
+    pub doubled: bool,
     /// That of the rest if there is a rest. Otherwise that of the whole path, which then has no segments.
-    pub(crate) regex: Option<PathRegex>,
+    pub regex: Option<PathRegex>,
     /// Whether `trailing_slash` has added it. It ranks behind a declared pattern with the same segments.
-    pub(crate) is_twin: bool,
+    pub is_twin: bool,
 }
 
 /// A segment of a pattern. The variants are in order of precedence.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Segment {
+pub enum Segment {
     Static(String),
     Mixed(Mixed),
     Parameter,
@@ -56,7 +56,7 @@ pub(crate) enum Segment {
 
 /// A pattern for all remaining segments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(crate) enum Rest {
+pub enum Rest {
     /// `{*name}`. It must not be empty.
     Named,
     /// `**`. It may be empty, so it also matches the path before it.
@@ -144,17 +144,17 @@ impl Pattern {
     }
 
     /// Whether it is a regular expression for the whole path.
-    pub(crate) fn is_searched(&self) -> bool {
+    pub fn is_searched(&self) -> bool {
         self.regex.is_some() && self.rest.is_none()
     }
 
     /// Whether it matches only one path.
-    pub(crate) fn is_fixed(&self) -> bool {
+    pub fn is_fixed(&self) -> bool {
         self.prefix_segments == self.segments.len() && self.rest.is_none() && self.regex.is_none()
     }
 
     /// The pattern with a trailing slash if this one has none, and the other way round. For `/app/**`, it is `/app`.
-    pub(crate) fn twin(&self) -> Option<Self> {
+    pub fn twin(&self) -> Option<Self> {
         let (mut segments, slash) = (self.segments.clone(), Segment::Static(String::new()));
         match self.rest {
             Some(Rest::Any) => {}

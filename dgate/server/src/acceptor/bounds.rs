@@ -1,7 +1,7 @@
 //! Limits the connections of listeners: in total, and for each client address.
 
 use super::idle::{Offer, Offers};
-use crate::server::report::{About, MORE_FILES, Reason};
+use crate::report::{About, MORE_FILES, Reason};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -14,6 +14,8 @@ use std::task::Waker;
 use std::time::Duration;
 use tokio::sync::Notify;
 
+const LOG_TARGET: &str = "dgate::server::acceptor::bounds";
+
 /// Number of locks for the map of clients.
 const SHARDS: usize = 16;
 /// How long a waiting client gives an idle connection to close, before it asks the next one.
@@ -23,7 +25,7 @@ const FEW: usize = 4096;
 
 /// Limits the number of connections, for all listeners and workers together.
 #[derive(Debug, Default)]
-pub(crate) struct Bounds {
+pub struct Bounds {
     /// 0 means unlimited.
     max: AtomicUsize,
     /// The connections that the limit of open files allows. 0 means unlimited.
@@ -43,14 +45,14 @@ pub(crate) struct Bounds {
 
 impl Bounds {
     /// Allows `max` connections, and `per_ip` from one address.
-    pub(crate) fn new(max: Option<usize>, per_ip: Option<u32>) -> Self {
+    pub fn new(max: Option<usize>, per_ip: Option<u32>) -> Self {
         let bounds = Self::default();
         bounds.set(max, per_ip);
         bounds
     }
 
     /// The same for the proxy. No connection is accepted before [`Self::release`].
-    pub(in crate::server) fn held(max: Option<usize>, per_ip: Option<u32>) -> Self {
+    pub(crate) fn held(max: Option<usize>, per_ip: Option<u32>) -> Self {
         Self {
             held: true.into(),
             of_proxy: true,
@@ -59,27 +61,27 @@ impl Bounds {
     }
 
     /// Begins to accept connections.
-    pub(in crate::server) fn release(&self) {
+    pub(crate) fn release(&self) {
         self.held.store(false, SeqCst);
         self.warn_of_descriptors(0);
         self.freed.notify_waiters();
     }
 
     /// Changes the limits. Open connections stay. Connections per address are counted only while that limit is set.
-    pub(in crate::server) fn set(&self, max: Option<usize>, per_ip: Option<u32>) {
+    pub(crate) fn set(&self, max: Option<usize>, per_ip: Option<u32>) {
         self.max.store(max.unwrap_or(0), SeqCst);
         self.per_ip.store(per_ip.unwrap_or(0), Relaxed);
         self.freed.notify_waiters();
     }
 
     /// Sets how many connections the limit of open files allows.
-    pub(in crate::server) fn share_descriptors(&self, connections: Option<usize>) {
+    pub(crate) fn share_descriptors(&self, connections: Option<usize>) {
         self.descriptors.store(connections.unwrap_or(0), SeqCst);
         self.freed.notify_waiters();
     }
 
     /// The maximum number of connections in total.
-    pub(in crate::server) fn limit(&self) -> Option<usize> {
+    pub(crate) fn limit(&self) -> Option<usize> {
         self.lowest().map(|(limit, _)| limit)
     }
 
@@ -105,6 +107,7 @@ impl Bounds {
             && !self.warned.swap(true, Relaxed)
         {
             tracing::warn!(
+                target: LOG_TARGET,
                 limit,
                 hint = MORE_FILES,
                 "the limit of open files allows fewer connections than `max_connections`"
@@ -113,13 +116,13 @@ impl Bounds {
     }
 
     /// The number of open connections.
-    pub(in crate::server) fn open(&self) -> usize {
+    pub(crate) fn open(&self) -> usize {
         self.open.load(SeqCst)
     }
 
     /// Returns a place for a connection from `peer`, or `None` if that address has too many. The total number is checked
     /// before by [`Bounds::room`], so that clients wait.
-    pub(in crate::server) fn admit(
+    pub(crate) fn admit(
         self: &Arc<Self>,
         peer: SocketAddr,
         listen: &dyn Display,
@@ -164,14 +167,14 @@ impl Bounds {
 
     /// Whether a connection from `ip` would get a place at once.
     #[cfg(feature = "http3")]
-    pub(in crate::server) fn has_room_for(&self, ip: IpAddr) -> bool {
+    pub(crate) fn has_room_for(&self, ip: IpAddr) -> bool {
         let (ip, per_ip) = (ip.to_canonical(), self.per_ip.load(Relaxed));
         let count = || self.shard(&ip).lock().get(&ip).copied().unwrap_or(0);
         self.reached().is_none() && (per_ip == 0 || count() < per_ip)
     }
 
     /// Waits for [`Self::release`].
-    pub(in crate::server) async fn released(&self) {
+    pub(crate) async fn released(&self) {
         while self.held.load(SeqCst) {
             let mut freed = pin!(self.freed.notified());
             freed.as_mut().enable();
@@ -182,13 +185,13 @@ impl Bounds {
     }
 
     /// The limit that is reached, if there is one.
-    pub(in crate::server) fn reached(&self) -> Option<(usize, Reason)> {
+    pub(crate) fn reached(&self) -> Option<(usize, Reason)> {
         self.lowest().filter(|(limit, _)| self.open() >= *limit)
     }
 
     /// Waits while the limit is reached, and closes idle connections meanwhile. Several workers may check at the same
     /// time, so each can admit one connection too many.
-    pub(in crate::server) async fn room(&self) {
+    pub(crate) async fn room(&self) {
         while self.reached().is_some() {
             let mut freed = pin!(self.freed.notified());
             // Registered before the second check, or a connection that closes in between would be missed.
@@ -224,14 +227,14 @@ pub struct Permit {
 
 impl Permit {
     /// Counts a place from [`Bounds::admit_unknown`] for its client. Returns `false` if that address has too many.
-    pub(in crate::server) fn count(&mut self, client: SocketAddr, listen: &dyn Display) -> bool {
+    pub(crate) fn count(&mut self, client: SocketAddr, listen: &dyn Display) -> bool {
         let counted = self.bounds.count(client, listen);
         self.ip = counted.flatten();
         counted.is_some()
     }
 
     /// Offers the place to new clients. `task` is woken when one needs it.
-    pub(in crate::server) fn offer(&self, task: &Waker) -> Offer {
+    pub(crate) fn offer(&self, task: &Waker) -> Offer {
         self.bounds.offers.add(task)
     }
 }

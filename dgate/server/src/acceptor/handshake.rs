@@ -2,7 +2,7 @@
 
 use super::listener::Address;
 #[cfg(feature = "tls")]
-use crate::server::report::Reason;
+use crate::report::Reason;
 use dgate_core::BoxError;
 use futures_util::FutureExt;
 use std::time::Duration;
@@ -12,19 +12,19 @@ use tokio::time::{Instant, timeout_at};
 
 /// The TLS configuration of a listener.
 #[cfg(feature = "tls")]
-pub(crate) type TlsConfig = std::sync::Arc<rustls::ServerConfig>;
+pub type TlsConfig = std::sync::Arc<rustls::ServerConfig>;
 /// Without the feature `tls`, there is no configuration.
 #[cfg(not(feature = "tls"))]
 pub(crate) type TlsConfig = std::convert::Infallible;
 
 /// A connection with or without TLS.
-pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// Does the handshake if there is a configuration. `None` if it fails.
 #[cfg_attr(not(feature = "tls"), allow(unused_variables))]
-pub(crate) async fn secure(
+pub async fn secure(
     stream: TcpStream,
     peer: &Address,
     tls: Option<TlsConfig>,
@@ -51,7 +51,7 @@ pub(crate) async fn secure(
 
 /// Limits the time of a handshake. An `async fn` would store the large future twice.
 #[cfg_attr(not(feature = "tls"), allow(dead_code))]
-pub(in crate::server) fn handshake_until<T, E: Into<BoxError>>(
+pub(crate) fn handshake_until<T, E: Into<BoxError>>(
     deadline: Instant,
     handshake: impl Future<Output = Result<T, E>>,
 ) -> impl Future<Output = Result<T, BoxError>> {

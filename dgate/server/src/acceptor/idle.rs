@@ -12,11 +12,11 @@ use std::task::Waker;
 use std::time::Duration;
 
 /// How long a connection is idle before it offers its place. Until then, its next request is likely.
-pub(in crate::server) const OFFER_USED: Duration = Duration::from_secs(1);
+pub(crate) const OFFER_USED: Duration = Duration::from_secs(1);
 /// The same before the first request. A client does not repeat that one if the connection closes.
-pub(in crate::server) const OFFER_UNUSED: Duration = Duration::from_secs(10);
+pub(crate) const OFFER_UNUSED: Duration = Duration::from_secs(10);
 /// The same over HTTP/2, from the last data that the client has acknowledged.
-pub(in crate::server) const OFFER_HTTP2: Duration = Duration::from_secs(4);
+pub(crate) const OFFER_HTTP2: Duration = Duration::from_secs(4);
 
 const OPEN: u8 = 0;
 const TAKEN: u8 = 1;
@@ -42,7 +42,7 @@ struct Place {
 
 /// The offer of one connection, until it is dropped.
 #[derive(Debug)]
-pub(in crate::server) struct Offer(Arc<Place>);
+pub(crate) struct Offer(Arc<Place>);
 
 impl Offers {
     /// Adds an offer. `task` is woken when it is taken.
@@ -74,15 +74,15 @@ impl Offers {
 
 impl Offer {
     /// Whether a new client needs the place.
-    pub(in crate::server) fn is_taken(&self) -> bool {
+    pub(crate) fn is_taken(&self) -> bool {
         self.0.state.load(SeqCst) == TAKEN
     }
 
-    pub(in crate::server) fn withdraw(&self) {
+    pub(crate) fn withdraw(&self) {
         self.0.state.store(WITHDRAWN, SeqCst);
     }
 
-    pub(in crate::server) fn is_withdrawn(&self) -> bool {
+    pub(crate) fn is_withdrawn(&self) -> bool {
         self.0.state.load(SeqCst) == WITHDRAWN
     }
 }

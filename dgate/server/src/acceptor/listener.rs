@@ -5,7 +5,7 @@
 //! process uses the port, so a normal bind comes first.
 
 use super::unix;
-use crate::config::ListenAddr;
+use dgate_model::config::ListenAddr;
 use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -29,7 +29,7 @@ const UNSENT: u32 = 128 * 1024;
 
 /// The address of a listener or of one end of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Address {
+pub enum Address {
     Tcp(SocketAddr),
     /// A unix socket, with the permissions for its file.
     Unix(Arc<Path>, Option<u32>),
@@ -37,7 +37,7 @@ pub(crate) enum Address {
 
 impl Address {
     /// An address of the configuration in the folder `base`.
-    pub(crate) fn of(address: ListenAddr, base: &Path, mode: Option<u32>) -> Self {
+    pub fn of(address: ListenAddr, base: &Path, mode: Option<u32>) -> Self {
         match address.path() {
             Some(path) => Self::Unix(base.join(path).into(), mode),
             None => Self::Tcp(address.get()),
@@ -46,7 +46,7 @@ impl Address {
 
     /// The address for limits, access rules and hooks, which all need an IP address. Both ends of a unix socket have
     /// `127.0.0.1:0`.
-    pub(crate) fn socket_addr(&self) -> SocketAddr {
+    pub fn socket_addr(&self) -> SocketAddr {
         match self {
             Self::Tcp(address) => *address,
             Self::Unix(..) => ListenAddr::loopback(0).get(),
@@ -54,7 +54,7 @@ impl Address {
     }
 
     /// The path, if it is a unix socket.
-    pub(crate) fn path(&self) -> Option<&Path> {
+    pub fn path(&self) -> Option<&Path> {
         match self {
             Self::Tcp(_) => None,
             Self::Unix(path, _) => Some(path),
@@ -73,7 +73,7 @@ impl fmt::Display for Address {
 
 /// A socket that listens. Its TCP connections have `TCP_NODELAY` and `SO_KEEPALIVE`. It belongs to no runtime yet.
 #[derive(Debug)]
-pub(crate) struct Listener {
+pub struct Listener {
     pub(super) socket: Socket,
     pub(super) address: Address,
 }
@@ -83,7 +83,7 @@ impl Listener {
     ///
     /// # Errors
     /// The address cannot be bound. `AddrInUse` includes a port that another process uses with `SO_REUSEPORT`.
-    pub(crate) fn bind(address: &Address) -> io::Result<Self> {
+    pub fn bind(address: &Address) -> io::Result<Self> {
         match address {
             Address::Tcp(address) => Self::listen(socket(*address, false, false)?),
             Address::Unix(path, mode) => {
@@ -99,7 +99,7 @@ impl Listener {
 
     /// Binds one listener per worker, all on the same port, even if that is 0. `only_v6` leaves the IPv4 clients of
     /// `[::]` to another listener.
-    pub(in crate::server) fn bind_each(
+    pub(crate) fn bind_each(
         address: &Address,
         only_v6: bool,
         workers: usize,
@@ -122,7 +122,7 @@ impl Listener {
     }
 
     /// Takes over the socket of another process.
-    pub(in crate::server) fn inherit(socket: Socket, address: Address) -> io::Result<Self> {
+    pub(crate) fn inherit(socket: Socket, address: Address) -> io::Result<Self> {
         socket.set_nonblocking(true)?;
         if address.path().is_none() {
             pass_on(&socket)?;
@@ -131,7 +131,7 @@ impl Listener {
     }
 
     /// One listener per worker. They have one queue, and a descriptor each.
-    pub(in crate::server) fn share(&self, workers: usize) -> io::Result<Vec<Self>> {
+    pub(crate) fn share(&self, workers: usize) -> io::Result<Vec<Self>> {
         let copy = |_| {
             Ok(Self {
                 socket: self.socket.try_clone()?,
@@ -142,7 +142,7 @@ impl Listener {
     }
 
     /// The bound address.
-    pub(crate) fn address(&self) -> &Address {
+    pub fn address(&self) -> &Address {
         &self.address
     }
 

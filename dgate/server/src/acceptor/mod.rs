@@ -9,12 +9,13 @@ mod idle;
 mod listener;
 mod unix;
 
-pub(crate) use bounds::{Bounds, Permit};
+pub use bounds::Bounds;
+pub(crate) use bounds::Permit;
 #[cfg(feature = "tls")]
 pub(super) use handshake::handshake_until;
-pub(crate) use handshake::{TlsConfig, secure};
+pub use handshake::{TlsConfig, secure};
 pub(super) use idle::{OFFER_HTTP2, OFFER_UNUSED, OFFER_USED, Offer};
-pub(crate) use listener::{Address, Listener};
+pub use listener::{Address, Listener};
 pub(super) use unix::SocketFile;
 
 use super::drain::{Drain, Guard};
@@ -29,6 +30,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream, UnixListener};
 
+const LOG_TARGET: &str = "dgate::server::acceptor";
+
 /// The pause after file descriptors or memory have run out. It doubles up to the maximum.
 const PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -37,17 +40,17 @@ const NO_DESCRIPTOR: [i32; 2] = [23, 24];
 
 /// A new connection.
 #[derive(Debug)]
-pub(crate) struct Accepted {
+pub struct Accepted {
     /// It may be a unix socket: see [`as_tcp`].
-    pub(crate) stream: TcpStream,
-    pub(crate) peer: Address,
+    pub stream: TcpStream,
+    pub peer: Address,
     pub(crate) local: Address,
     /// The peer may name its client with the PROXY protocol, so the permit does not count for an address yet.
     pub(super) is_load_balancer: bool,
     /// Counts the connection in its [`Bounds`]. Keep it while the socket is open.
     pub(crate) permit: Permit,
     /// Reports a drain, which waits for it.
-    pub(crate) guard: Guard,
+    pub guard: Guard,
 }
 
 /// Starts a drain when it is dropped.
@@ -61,7 +64,7 @@ impl Drop for DrainOnDrop {
 
 impl Listener {
     /// Serves each connection in a task of its own. Dropping the future closes the listener and drains the connections.
-    pub(crate) async fn serve<F>(self, bounds: Bounds, mut connection: impl FnMut(Accepted) -> F)
+    pub async fn serve<F>(self, bounds: Bounds, mut connection: impl FnMut(Accepted) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
     {
@@ -102,7 +105,7 @@ impl Listener {
             });
         };
         if let Err(error) = accept_loop(self.socket, &listen, &drain, &bounds, admit).await {
-            tracing::error!(%listen, %error, "listener ended");
+            tracing::error!(target: LOG_TARGET, %listen, %error, "listener ended");
         }
     }
 }

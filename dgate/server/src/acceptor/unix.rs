@@ -43,13 +43,13 @@ pub(super) fn bind(path: &Path, mode: Option<u32>) -> io::Result<Socket> {
 
 /// Removes the file of a socket when it is dropped. Drop it while the socket still listens, because afterwards, the next
 /// process may replace the file.
-pub(in crate::server) struct SocketFile {
+pub(crate) struct SocketFile {
     path: PathBuf,
     inode: Option<u64>,
 }
 
 impl SocketFile {
-    pub(in crate::server) fn of(path: &Path) -> Self {
+    pub(crate) fn of(path: &Path) -> Self {
         Self {
             path: path.to_owned(),
             inode: inode(path),

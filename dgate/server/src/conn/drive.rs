@@ -3,15 +3,15 @@
 use super::linger::LingeringClose;
 use super::timers::{self, DRAIN_GRACE, LINGER_PAUSE};
 use super::{Core, Handler, State};
-use crate::server::call::Calls;
-use crate::server::direct::Direct;
-use crate::server::http2::Http2;
-use crate::server::info::HEAD_SLACK;
-use crate::server::protocol::Begin;
-use crate::server::refusal;
-use crate::server::report::Reason;
-use crate::server::state::Phase;
-use crate::server::wire::{Transport, Wire};
+use crate::call::Calls;
+use crate::direct::Direct;
+use crate::http2::Http2;
+use crate::info::HEAD_SLACK;
+use crate::protocol::Begin;
+use crate::refusal;
+use crate::report::Reason;
+use crate::state::Phase;
+use crate::wire::{Transport, Wire};
 use bytes::Bytes;
 use dgate_core::proxy_protocol::{V1, V2};
 use dgate_core::upstream::HeaderCase;
@@ -22,6 +22,8 @@ use std::io;
 use std::mem;
 use std::task::{Context, Poll, ready};
 use tokio::time::Instant;
+
+const LOG_TARGET: &str = "dgate::server::conn::drive";
 
 /// Number of pipelined requests after which other tasks get their turn.
 const TURN: usize = 16;
@@ -244,7 +246,7 @@ where
             let cause = std::error::Error::source(&error).and_then(|cause| cause.downcast_ref());
             match cause.filter(|_| !error.is_user()) {
                 Some(cause) => self.report_failure(cause),
-                None => tracing::debug!(%error, "connection failed"),
+                None => tracing::debug!(target: LOG_TARGET, %error, "connection failed"),
             }
         } else {
             // The end of a response may wait for room, also when the client sends no more.
@@ -258,7 +260,9 @@ where
     fn report_failure(&self, error: &io::Error) {
         match error.kind() {
             io::ErrorKind::TimedOut => Reason::Unreachable.report_error(self.info.peer, error),
-            _ => tracing::debug!(client = %self.info.peer.ip(), %error, "connection failed"),
+            _ => {
+                tracing::debug!(target: LOG_TARGET, client = %self.info.peer.ip(), %error, "connection failed")
+            }
         }
     }
 
@@ -268,7 +272,7 @@ where
         match (error.get_io(), error.reason()) {
             (Some(error), _) => self.report_failure(error),
             _ if !error.is_library() => {
-                tracing::debug!(client = %peer.ip(), %error, "http/2 connection failed");
+                tracing::debug!(target: LOG_TARGET, client = %peer.ip(), %error, "http/2 connection failed");
             }
             (_, Some(h2::Reason::ENHANCE_YOUR_CALM)) => {
                 Reason::Http2Flood.report_error(peer, error)

@@ -2,9 +2,9 @@
 //!
 //! Most such clients have left, but some wait for the response, such as BusyBox wget. TCP shows the difference only when
 //! the gateway sends something: a client that has left answers with a reset. This file decides when the
-//! [`Wire`](crate::server::wire::Wire) sends such a probe, and when it looks for the reset.
+//! [`Wire`](crate::wire::Wire) sends such a probe, and when it looks for the reset.
 
-use crate::server::state::{ConnState, Phase};
+use crate::state::{ConnState, Phase};
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -4,7 +4,7 @@
 //! hyper does not do this. Closing a socket with unread data resets the connection, and a client that is reset can lose
 //! the response.
 
-use crate::server::wire::{Transport, Wire};
+use crate::wire::{Transport, Wire};
 use bytes::{Buf, Bytes};
 use dgate_core::alive::Watch;
 use dgate_core::batch;

@@ -1,9 +1,9 @@
 //! A new connection that waits for its first bytes, before TLS or HTTP has begun.
 
 use super::timers::DRAIN_GRACE;
-use crate::server::acceptor::{OFFER_UNUSED, Permit};
-use crate::server::drain::Guard;
-use crate::server::report::Reason;
+use crate::acceptor::{OFFER_UNUSED, Permit};
+use crate::drain::Guard;
+use crate::report::Reason;
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::task::Poll;
@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 /// Waits for the first byte, and leaves it unread. `None` if the client closes, as a TCP health check does, or stays
 /// silent during a drain or in a full gateway, as the spare connections of browsers do.
-pub(in crate::server) async fn first_byte(
+pub(crate) async fn first_byte(
     stream: &TcpStream,
     guard: &Guard,
     permit: &Permit,

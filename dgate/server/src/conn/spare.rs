@@ -1,10 +1,10 @@
 //! An idle connection offers its place to new clients, and closes if a full gateway takes the offer.
 
 use super::{Core, Handler, State};
-use crate::server::acceptor::{OFFER_HTTP2, OFFER_UNUSED, OFFER_USED};
-use crate::server::report::Reason;
-use crate::server::state::Phase;
-use crate::server::wire::Transport;
+use crate::acceptor::{OFFER_HTTP2, OFFER_UNUSED, OFFER_USED};
+use crate::report::Reason;
+use crate::state::Phase;
+use crate::wire::Transport;
 use std::mem;
 use std::task::Waker;
 use tokio::time::Instant;

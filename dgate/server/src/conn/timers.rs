@@ -4,10 +4,10 @@
 //! itself for the next deadline. Only a head that arrives in parts sets it earlier.
 
 use super::{Core, Handler, State};
-use crate::server::info::ConnLimits;
-use crate::server::report::Reason;
-use crate::server::state::Phase;
-use crate::server::wire::Transport;
+use crate::info::ConnLimits;
+use crate::report::Reason;
+use crate::state::Phase;
+use crate::wire::Transport;
 use std::mem;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -21,11 +21,11 @@ const BUSY: u32 = 4;
 /// "Never" for a timer.
 const FAR: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long a client may continue to send a body that is discarded, before it reads the response: as nginx.
-pub(in crate::server) const LINGER: Duration = Duration::from_secs(30);
+pub(crate) const LINGER: Duration = Duration::from_secs(30);
 /// The longest pause in such a body.
-pub(in crate::server) const LINGER_PAUSE: Duration = Duration::from_secs(5);
+pub(crate) const LINGER_PAUSE: Duration = Duration::from_secs(5);
 /// How long a drain waits for a request on an idle connection.
-pub(in crate::server) const DRAIN_GRACE: Duration = Duration::from_secs(1);
+pub(crate) const DRAIN_GRACE: Duration = Duration::from_secs(1);
 /// The shortest time without an acknowledgement after which a client has gone: a line may be down for a moment.
 const GONE_MIN: Duration = Duration::from_secs(10);
 

@@ -1,10 +1,12 @@
 //! Writes the head of a response. Only this file decides how the body is framed, so head and body always agree.
 
-use crate::server::date;
+use crate::date;
 use dgate_core::buffer::{parse_length, put_header};
 use http::{HeaderValue, Response, StatusCode, header};
 use http_body::Body;
 use hyper::ext::ReasonPhrase;
+
+const LOG_TARGET: &str = "dgate::server::direct::response";
 
 /// Room for a usual head and a small body.
 const ROOM: usize = 1024;
@@ -32,7 +34,7 @@ pub(super) fn head(response: &Response<impl Body>, bare: bool, title: bool) -> H
     };
     let status = response.status();
     if status.is_informational() {
-        tracing::warn!(%status, "a final response must not have an informational status");
+        tracing::warn!(target: LOG_TARGET, %status, "a final response must not have an informational status");
         return failure(out);
     }
     out.status(status, response.extensions().get());

@@ -1,8 +1,8 @@
 //! Sends a response. It has no buffer while its body is silent, so an event stream takes little memory.
 
 use super::response::{Framing, Head};
-use crate::server::state::ConnState;
-use crate::server::wire::{Transport, Wire};
+use crate::state::ConnState;
+use crate::wire::{Transport, Wire};
 use bytes::{Buf, Bytes};
 use dgate_core::batch;
 use http_body::{Body, Frame};

@@ -3,8 +3,7 @@
 //! Over HTTP/2, each 2xx status opens the socket, and the client does not know the key. The gateway does this check
 //! before it writes the access record, so that the log has the status that the client gets.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use data_encoding::BASE64;
 use dgate_core::{BoxError, BoxFuture, Error, ErrorKind, Exchange, Request, Response};
 use http::header::{SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, UPGRADE};
 use http::{StatusCode, Version};
@@ -20,25 +19,25 @@ type Work = BoxFuture<Result<Response, BoxError>>;
 pub(super) struct Unguarded;
 
 /// What the response to a handshake must have.
-pub(crate) struct WebSocketHandshake {
+pub struct WebSocketHandshake {
     ctx: Exchange,
     accept: String,
 }
 
 impl WebSocketHandshake {
     /// For a request that asks for an upgrade. `None` if its client checks the response itself.
-    pub(crate) fn of(ctx: &Exchange, req: &Request) -> Option<Self> {
+    pub fn of(ctx: &Exchange, req: &Request) -> Option<Self> {
         let key = req.headers().get(SEC_WEBSOCKET_KEY);
         let key = key.filter(|_| req.version() >= Version::HTTP_2)?;
         let digest = Sha1::new().chain_update(key).chain_update(GUID).finalize();
         Some(Self {
             ctx: ctx.clone(),
-            accept: STANDARD.encode(digest),
+            accept: BASE64.encode(&digest),
         })
     }
 
     /// Makes the work fail if its response neither accepts nor refuses the socket.
-    pub(crate) fn check(self, work: Work) -> Work {
+    pub fn check(self, work: Work) -> Work {
         Box::pin(async move {
             let mut response = work.await?;
             if let Some(fault) = self.fault(&response) {

@@ -11,7 +11,7 @@ mod socket;
 mod upgrade;
 mod websocket;
 
-pub(crate) use handshake::WebSocketHandshake;
+pub use handshake::WebSocketHandshake;
 
 use super::call::Calls;
 use super::handler::Handler;
@@ -38,6 +38,8 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, Sleep, sleep, timeout};
+
+const LOG_TARGET: &str = "dgate::server::http2";
 
 /// The range for the number of streams that a client may cancel before they are accepted. More of them are a flood, and
 /// get GOAWAY (CVE-2023-44487). Within it, a client may cancel all its streams at once, as a browser does.
@@ -184,7 +186,7 @@ where
         // Boxed, because tokio copies the future of a task several times.
         tokio::spawn(pin_in_place(|| async move {
             if let Err(error) = stream.run(pin!(call), |_, _| Ok(false)).await {
-                tracing::debug!(%error, "an HTTP/2 response ended early");
+                tracing::debug!(target: LOG_TARGET, %error, "an HTTP/2 response ended early");
             }
             drop(stream);
             drop(running);
@@ -290,7 +292,7 @@ impl Stream {
                     }
                 },
                 Some(Err(error)) => {
-                    tracing::debug!(%error, "a response body ended early");
+                    tracing::debug!(target: LOG_TARGET, %error, "a response body ended early");
                     // A reset discards all unsent data, including the head.
                     tokio::task::yield_now().await;
                     stream.send_reset(Reason::INTERNAL_ERROR);

@@ -5,7 +5,7 @@
 //! limits the collected bytes: it opens only when the socket reads them.
 
 use super::PIECE;
-use crate::server::upload::window::Meter;
+use crate::upload::window::Meter;
 use bytes::Bytes;
 use h2::{FlowControl, RecvStream, SendStream};
 use parking_lot::Mutex;

@@ -20,6 +20,8 @@ use std::task::{Context, Poll, Waker, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::oneshot;
 
+const LOG_TARGET: &str = "dgate::server::http2::upgrade";
+
 const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n";
 
 /// An upgrade that waits for its socket. If this is dropped, the upgrade fails.
@@ -57,7 +59,7 @@ impl Pending {
     pub(super) async fn complete(self, socket: Socket) {
         let _ = self.socket.send(socket);
         if let Err(error) = self.hyper.await {
-            tracing::debug!(%error, "cannot upgrade an HTTP/2 stream");
+            tracing::debug!(target: LOG_TARGET, %error, "cannot upgrade an HTTP/2 stream");
         }
     }
 }

@@ -3,14 +3,13 @@
 use super::handshake::Unguarded;
 use super::upgrade::Pending;
 use super::{Http2, State, Stream, Unread, socket};
-use crate::server::handler::Handler;
-use crate::server::info::{ConnInfo, InFlight};
-use crate::server::streams::settle;
-use crate::server::upload::Upload;
-use crate::server::upload::feed::Reader;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use crate::handler::Handler;
+use crate::info::{ConnInfo, InFlight};
+use crate::streams::settle;
+use crate::upload::Upload;
+use crate::upload::feed::Reader;
 use bytes::Bytes;
+use data_encoding::BASE64;
 use dgate_core::Body;
 use dgate_core::exchange::EarlyHints;
 use h2::ext::Protocol;
@@ -23,6 +22,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
+
+const LOG_TARGET: &str = "dgate::server::http2::websocket";
 
 /// How long the handler of a program has to close its socket in a shutdown.
 const GRACE: Duration = Duration::from_secs(1);
@@ -82,7 +83,7 @@ where
             };
             // The box is freed, so that an open socket needs little memory.
             if let Err(error) = Box::pin(answered).await {
-                tracing::debug!(%error, "an HTTP/2 response ended early");
+                tracing::debug!(target: LOG_TARGET, %error, "an HTTP/2 response ended early");
             }
             let Some(output) = opened else {
                 return;
@@ -123,7 +124,7 @@ fn translate(head: &mut request::Parts) -> bool {
     let _ = headers.try_insert(CONNECTION, HeaderValue::from_static("Upgrade"));
     let _ = headers.try_insert(UPGRADE, HeaderValue::from_static("websocket"));
     let has_key = headers.contains_key(SEC_WEBSOCKET_KEY);
-    let key = || STANDARD.encode(fastrand::u128(..).to_le_bytes());
+    let key = || BASE64.encode(&fastrand::u128(..).to_le_bytes());
     if !has_key && let Ok(key) = HeaderValue::try_from(key()) {
         let _ = headers.try_insert(SEC_WEBSOCKET_KEY, key);
     }

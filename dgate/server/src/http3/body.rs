@@ -5,8 +5,8 @@
 
 use super::frames::Violation;
 use super::transport::RequestHalf;
-use crate::server::conn::{LINGER, LINGER_PAUSE};
-use crate::server::streams::is_forbidden;
+use crate::conn::{LINGER, LINGER_PAUSE};
+use crate::streams::is_forbidden;
 use bytes::{Buf, Bytes};
 use dgate_core::BoxError;
 use h3::error::StreamError;

@@ -5,14 +5,14 @@
 
 use super::request::{self, Shared};
 use super::transport::{Stream, Transport, code};
-use crate::server::acceptor::{OFFER_HTTP2, OFFER_UNUSED, Offer};
-use crate::server::conn::DRAIN_GRACE;
-use crate::server::drain::{Guard, Level};
-use crate::server::handler::Handler;
-use crate::server::info::{ConnInfo, ConnLimits, InFlight};
-use crate::server::report::Reason;
-use crate::server::state::Phase;
-use crate::server::streams::max_header_list;
+use crate::acceptor::{OFFER_HTTP2, OFFER_UNUSED, Offer};
+use crate::conn::DRAIN_GRACE;
+use crate::drain::{Guard, Level};
+use crate::handler::Handler;
+use crate::info::{ConnInfo, ConnLimits, InFlight};
+use crate::report::Reason;
+use crate::state::Phase;
+use crate::streams::max_header_list;
 use bytes::Bytes;
 use h3::error::{Code, ConnectionError};
 use parking_lot::Mutex;

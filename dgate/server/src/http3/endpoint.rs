@@ -6,9 +6,9 @@
 use super::handshake::{Arrival, Origin};
 use super::session;
 use super::socket::Port;
-use crate::server::acceptor::Bounds;
-use crate::server::drain::Guard;
-use crate::server::tls::DefaultCertificate;
+use crate::acceptor::Bounds;
+use crate::drain::Guard;
+use crate::tls::DefaultCertificate;
 use dgate_core::BoxError;
 use quinn::{EndpointConfig, Incoming, ServerConfig, TokioRuntime, VarInt};
 use std::sync::Arc;
@@ -16,6 +16,8 @@ use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
+
+const LOG_TARGET: &str = "dgate::server::http3::endpoint";
 
 /// Handshakes with addresses that may be forged. Further clients prove their address first, which takes a round trip.
 const UNPROVEN: usize = 64;
@@ -42,7 +44,7 @@ impl Endpoint {
     pub(super) async fn run(self, bounds: Arc<Bounds>, hold: Guard) {
         let listen = self.port.address;
         if let Err(error) = self.serve(bounds, hold).await {
-            tracing::error!(%listen, %error, "HTTP/3 listener ended");
+            tracing::error!(target: LOG_TARGET, %listen, %error, "HTTP/3 listener ended");
         }
     }
 
@@ -69,7 +71,7 @@ impl Endpoint {
         let endpoint = quinn::Endpoint::new_with_abstract_socket(general, first, socket, runtime)?;
         let origin = Arc::new(Origin::new(address, self.default, config, bounds));
         metrics::counter!(RETRIES).increment(0);
-        tracing::info!(%address, "HTTP/3 listens");
+        tracing::info!(target: LOG_TARGET, %address, "HTTP/3 listens");
 
         let unproven = Arc::new(Semaphore::new(UNPROVEN));
         let open = watch::Sender::new(());

@@ -1,8 +1,8 @@
 //! Seeded mutations of the frames of a request stream and of a unidirectional stream.
 
 use super::frames::{Checked, Violation};
-use crate::fuzz::{FuzzTarget, cuts};
 use bytes::Bytes;
+use dgate_core::fuzz::{FuzzTarget, cuts};
 use h3::quic::{RecvStream, StreamErrorIncoming, StreamId};
 use std::task::{Context, Poll, Waker};
 

@@ -5,15 +5,15 @@
 
 use super::connection;
 use super::session::Chooser;
-use crate::server::Host;
-use crate::server::acceptor::{Bounds, Permit};
-use crate::server::conn::DRAIN_GRACE;
-use crate::server::drain::Drain;
-use crate::server::handler::Handler;
-use crate::server::info::{ConnInfo, ConnLimits, TlsInfo};
-use crate::server::report::{About, Reason};
-use crate::server::tls::{DefaultCertificate, with_client};
-use crate::server::upload::window::SIZES;
+use crate::Host;
+use crate::acceptor::{Bounds, Permit};
+use crate::conn::DRAIN_GRACE;
+use crate::drain::Drain;
+use crate::handler::Handler;
+use crate::info::{ConnInfo, ConnLimits, TlsInfo};
+use crate::report::{About, Reason};
+use crate::tls::{DefaultCertificate, with_client};
+use crate::upload::window::SIZES;
 use dgate_core::BoxError;
 use metrics::Gauge;
 use quinn::{Connection, Incoming, ServerConfig, TransportConfig, VarInt};

@@ -6,12 +6,12 @@
 use super::body::{Content, Http3Body, ReadError, Rest};
 use super::frames::Violation;
 use super::transport::{ResponseHalf, Transport, code};
-use crate::server::handler::Handler;
-use crate::server::info::{ConnInfo, ConnLimits, InFlight};
-use crate::server::report::Reason;
-use crate::server::streams::{ARRIVAL, LOCAL_RESETS, is_forbidden, settle};
-use crate::server::upload::Upload;
-use crate::server::upload::feed::Reader;
+use crate::handler::Handler;
+use crate::info::{ConnInfo, ConnLimits, InFlight};
+use crate::report::Reason;
+use crate::streams::{ARRIVAL, LOCAL_RESETS, is_forbidden, settle};
+use crate::upload::Upload;
+use crate::upload::feed::Reader;
 use bytes::Bytes;
 use dgate_core::exchange::EarlyHints;
 use h3::error::{Code, StreamError};
@@ -27,6 +27,8 @@ use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep, timeout};
+
+const LOG_TARGET: &str = "dgate::server::http3::request";
 
 /// How many more requests a client may cancel before they start than it lets start. More of them are a flood.
 const CANCELLED: usize = 1024;
@@ -147,7 +149,7 @@ pub(super) async fn serve<H: Handler>(
             shared.delivering.fetch_sub(1, Relaxed);
         }
         Err(cut) => {
-            tracing::debug!(error = %cut, "an HTTP/3 response ended early");
+            tracing::debug!(target: LOG_TARGET, error = %cut, "an HTTP/3 response ended early");
             if !matches!(cut, Cut::Cancelled) {
                 shared.broken.fetch_add(1, Relaxed);
             }

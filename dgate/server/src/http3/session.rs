@@ -4,10 +4,10 @@
 //! quinn wants the configuration before it has read the ClientHello. So a [`Session`] collects that message, which may
 //! come in several packets, and then starts the real session.
 
-use crate::server::Host;
-use crate::server::tls::DefaultCertificate;
-use crate::snapshot::certificates::{ClientAuth, PROVIDER};
+use crate::Host;
+use crate::tls::DefaultCertificate;
 use dgate_core::BoxError;
+use dgate_model::tls::{ClientAuth, PROVIDER};
 use quinn::crypto::rustls::QuicServerConfig;
 use quinn::crypto::{
     self, ExportKeyingMaterialError, HeaderKey, KeyPair, Keys, PacketKey, UnsupportedVersion,

@@ -4,7 +4,7 @@
 //! packets. So the next process starts without HTTP/3, and binds the port when it is free. It recognizes a gateway by
 //! `SO_REUSEPORT`, which is set after the bind. Any other owner of the port is an error.
 
-use crate::server::Inherited;
+use crate::Inherited;
 use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
@@ -19,6 +19,8 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::time::{Sleep, sleep};
 
+const LOG_TARGET: &str = "dgate::server::http3::socket";
+
 /// The size of both kernel buffers. All connections of an address share them.
 const BUFFER: usize = 4 << 20;
 /// How often a port of the previous process is tried.
@@ -28,7 +30,7 @@ const PAUSE: Duration = Duration::from_millis(1);
 
 /// A UDP port that belongs to no runtime yet.
 #[derive(Debug)]
-pub(in crate::server) struct Port {
+pub(crate) struct Port {
     pub(super) address: SocketAddr,
     /// The parent process keeps the socket open for the next process.
     pub(super) is_inherited: bool,
@@ -39,7 +41,7 @@ pub(in crate::server) struct Port {
 
 impl Port {
     /// Binds the address, or takes its inherited socket. `only_v6` leaves the IPv4 clients of `[::]` to another port.
-    pub(in crate::server) fn claim(
+    pub(crate) fn claim(
         address: SocketAddr,
         only_v6: bool,
         inherited: &mut Inherited,
@@ -69,6 +71,7 @@ impl Port {
             return Udp::new(socket, self.address);
         }
         tracing::warn!(
+            target: LOG_TARGET,
             address = %self.address,
             "another process still has the UDP port: HTTP/3 starts when the port is free"
         );
@@ -121,6 +124,7 @@ fn enlarge_buffers(socket: &SockRef<'_>, address: SocketAddr) {
     }
     if let Ok(bytes @ ..BUFFER) = socket.recv_buffer_size() {
         tracing::info!(
+            target: LOG_TARGET,
             %address,
             bytes,
             hint = "raise `net.core.rmem_max` and `net.core.wmem_max` to 4194304",
@@ -187,7 +191,7 @@ impl AsyncUdpSocket for Udp {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => readable.clear_ready(),
                 // quinn would end the endpoint with all its connections. The next packet tries again.
                 Err(error) => {
-                    tracing::debug!(%error, "cannot receive a UDP packet");
+                    tracing::debug!(target: LOG_TARGET, %error, "cannot receive a UDP packet");
                     readable.clear_ready();
                 }
             }

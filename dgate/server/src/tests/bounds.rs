@@ -87,6 +87,6 @@ async fn dropping_an_acceptor_drains_its_connections() {
 async fn a_stalled_handshake_times_out() {
     let stalled = std::future::pending::<std::io::Result<()>>();
     let deadline = tokio::time::Instant::now() + BOUND;
-    let handshake = crate::server::acceptor::handshake_until(deadline, stalled);
+    let handshake = crate::acceptor::handshake_until(deadline, stalled);
     assert!(handshake.await.is_err());
 }

@@ -9,11 +9,11 @@ use super::handler::Handler;
 use super::info::{ConnInfo, ConnLimits, TlsInfo};
 use super::report::{About, Reason};
 use super::{Host, proxy_protocol, refusal};
-use crate::snapshot::certificates::{ClientAuth, Handshake, Served, TlsError};
 use arc_swap::ArcSwapOption;
 use dgate_core::BoxError;
 use dgate_core::batch::BatchedStream;
 use dgate_core::exchange::ClientCert;
+use dgate_model::tls::{ClientAuth, Handshake, Served, TlsError};
 use rustls::ProtocolVersion;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::Acceptor;
@@ -46,8 +46,10 @@ impl TlsKeys {
     pub fn read(cert_file: &Path, key_file: &Path) -> Result<Self, BoxError> {
         let named =
             |path: &Path, error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
-        let cert = crate::config::text::read_bytes(cert_file).map_err(|e| named(cert_file, &e))?;
-        let key = crate::config::text::read_bytes(key_file).map_err(|e| named(key_file, &e))?;
+        let cert =
+            dgate_model::config::text::read_bytes(cert_file).map_err(|e| named(cert_file, &e))?;
+        let key =
+            dgate_model::config::text::read_bytes(key_file).map_err(|e| named(key_file, &e))?;
         let served = Served::from_pem(&cert, &key);
         served.map(Self).map_err(|error| match error {
             error @ TlsError::Key(_) => {
@@ -69,14 +71,12 @@ impl TlsKeys {
         Ok(Self(Served::of(vec![made.cert.into()], key)?))
     }
 
-    #[cfg(feature = "admin")]
-    pub(crate) fn config(self) -> Arc<rustls::ServerConfig> {
+    pub fn config(self) -> Arc<rustls::ServerConfig> {
         self.0.config
     }
 
     /// When the certificate expires.
-    #[cfg(feature = "admin")]
-    pub(crate) fn not_after(&self) -> Option<time::OffsetDateTime> {
+    pub fn not_after(&self) -> Option<time::OffsetDateTime> {
         self.0.facts.as_ref().map(|facts| facts.not_after)
     }
 
@@ -87,14 +87,14 @@ impl TlsKeys {
 
 /// The certificate for names without their own one. All TLS listeners share it. It may be missing.
 #[derive(Clone, Default)]
-pub(crate) struct DefaultCertificate(Arc<ArcSwapOption<TlsKeys>>);
+pub struct DefaultCertificate(Arc<ArcSwapOption<TlsKeys>>);
 
 impl DefaultCertificate {
-    pub(crate) fn new(keys: Option<TlsKeys>) -> Self {
+    pub fn new(keys: Option<TlsKeys>) -> Self {
         Self(Arc::new(ArcSwapOption::new(keys.map(Arc::new))))
     }
 
-    pub(crate) fn get(&self) -> Option<Served> {
+    pub fn get(&self) -> Option<Served> {
         self.0.load().as_ref().map(|keys| keys.0.clone())
     }
 
@@ -119,7 +119,7 @@ impl DefaultCertificate {
 
 /// The source of a listener's certificates.
 #[derive(Clone)]
-pub(crate) enum Tls {
+pub enum Tls {
     /// The domains of the configuration, and a default.
     Domains {
         default: DefaultCertificate,

@@ -3,9 +3,9 @@
 //! The connection reads a long body only when the reader waits, so a stalled upload holds no buffer. If the reader is
 //! dropped early, the connection discards the rest, for the reason given in `rest.rs`.
 
-use crate::server::rest::LITTLE;
-use crate::server::state::{ConnState, Reading};
-use crate::server::wire::{Transport, Wire};
+use crate::rest::LITTLE;
+use crate::state::{ConnState, Reading};
+use crate::wire::{Transport, Wire};
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
@@ -29,7 +29,7 @@ struct Slot {
 }
 
 /// The connection's side.
-pub(in crate::server) struct Feed {
+pub(crate) struct Feed {
     slot: Arc<Mutex<Slot>>,
     /// Number of bytes that are still expected.
     missing: u64,
@@ -38,7 +38,7 @@ pub(in crate::server) struct Feed {
 }
 
 impl Feed {
-    pub(in crate::server) fn new(missing: u64, expects: bool) -> Self {
+    pub(crate) fn new(missing: u64, expects: bool) -> Self {
         Self {
             slot: Arc::default(),
             missing,
@@ -46,17 +46,17 @@ impl Feed {
         }
     }
 
-    pub(in crate::server) fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.missing == 0
     }
 
-    pub(in crate::server) fn is_unwanted(&self) -> bool {
+    pub(crate) fn is_unwanted(&self) -> bool {
         self.slot.lock().unwanted
     }
 
     /// Reads once if more is needed. When this is ready, the caller must poll the handler and the response
     /// again: a reader in the connection's own task is not woken.
-    pub(in crate::server) fn poll<S: Transport>(
+    pub(crate) fn poll<S: Transport>(
         &mut self,
         wire: &mut Wire<S>,
         state: &ConnState,
@@ -133,7 +133,7 @@ fn wake_other(other: Option<Waker>, cx: &Context<'_>) {
 }
 
 /// The handler's side.
-pub(in crate::server) struct Reader {
+pub(crate) struct Reader {
     /// The bytes that arrived together with the head.
     first: Bytes,
     /// `None` if they are the whole body.
@@ -143,7 +143,7 @@ pub(in crate::server) struct Reader {
 }
 
 impl Reader {
-    pub(in crate::server) fn new(first: Bytes, feed: Option<&Feed>, length: u64) -> Self {
+    pub(crate) fn new(first: Bytes, feed: Option<&Feed>, length: u64) -> Self {
         Self {
             first,
             slot: feed.map(|feed| feed.slot.clone()),
@@ -151,15 +151,12 @@ impl Reader {
         }
     }
 
-    pub(in crate::server) fn left(&self) -> u64 {
+    pub(crate) fn left(&self) -> u64 {
         self.left
     }
 
     /// The next bytes. They are never empty.
-    pub(in crate::server) fn poll(
-        &mut self,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<io::Result<Bytes>>> {
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<io::Result<Bytes>>> {
         let data = match &self.slot {
             _ if self.left == 0 => return Poll::Ready(None),
             Some(slot) if self.first.is_empty() => ready!(poll_slot(slot, cx))?,

@@ -18,15 +18,15 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 
 /// How much is buffered for uploads whose upstreams do not read.
-pub(in crate::server) struct Size {
-    pub(in crate::server) stream: u32,
+pub(crate) struct Size {
+    pub(crate) stream: u32,
     /// A multiple of `stream`, so that an upload that is not read does not block all others. Behind a load balancer,
     /// those belong to other clients.
-    pub(in crate::server) connection: u32,
+    pub(crate) connection: u32,
 }
 
 /// Enough for 20, 80 and 250 MB/s with a round trip of 50 ms.
-pub(in crate::server) static SIZES: [Size; 3] = [
+pub(crate) static SIZES: [Size; 3] = [
     Size {
         stream: 1 << 20,
         connection: 16 << 20,
@@ -49,7 +49,7 @@ const FIRST: usize = 65_535;
 
 /// The windows of a connection that has had an upload.
 #[derive(Default)]
-pub(in crate::server) struct Windows {
+pub(crate) struct Windows {
     shared: Arc<Shared>,
     ping: Option<(PingPong, Instant)>,
     round_trip: Option<Duration>,
@@ -72,7 +72,7 @@ struct State {
 
 impl Windows {
     /// The meter for a new upload.
-    pub(in crate::server) fn meter(&self) -> Meter {
+    pub(crate) fn meter(&self) -> Meter {
         Meter {
             shared: self.shared.clone(),
             bytes: 0,
@@ -81,7 +81,7 @@ impl Windows {
     }
 
     /// Enlarges the windows if they limit an upload. Returns whether the connection has a new frame to send.
-    pub(in crate::server) fn adjust<S>(
+    pub(crate) fn adjust<S>(
         &mut self,
         conn: &mut Connection<S, Bytes>,
         cx: &mut Context<'_>,
@@ -133,7 +133,7 @@ impl State {
 }
 
 /// Measures how fast one upload is read.
-pub(in crate::server) struct Meter {
+pub(crate) struct Meter {
     shared: Arc<Shared>,
     bytes: usize,
     since: Option<Instant>,
@@ -141,7 +141,7 @@ pub(in crate::server) struct Meter {
 
 impl Meter {
     /// Counts bytes that the handler has read.
-    pub(in crate::server) fn count(&mut self, bytes: usize) {
+    pub(crate) fn count(&mut self, bytes: usize) {
         self.bytes += bytes;
         if self.bytes < LARGE {
             return;

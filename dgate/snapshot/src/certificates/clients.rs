@@ -15,6 +15,8 @@ use rustls::{
 };
 use std::sync::Arc;
 
+const LOG_TARGET: &str = "dgate::snapshot::certificates::clients";
+
 /// Verifies chains with `chains`, which trusts `roots`.
 #[derive(Debug)]
 pub(super) struct RootsVerifier {
@@ -84,6 +86,7 @@ fn report(cert: &CertificateDer<'_>, error: &Error) {
         && let Ok((_, cert)) = x509_parser::parse_x509_certificate(cert)
     {
         tracing::info!(
+            target: LOG_TARGET,
             subject = cert.subject().to_string(),
             issuer = cert.issuer().to_string(),
             serial = cert.raw_serial_as_string(),

@@ -6,20 +6,15 @@
 #[cfg(feature = "tls")]
 mod clients;
 #[cfg(feature = "tls")]
-mod facts;
-#[cfg(feature = "tls")]
 mod handshake;
 
+use dgate_model::tls::ClientAuth;
 use std::sync::Arc;
 
 #[cfg(feature = "tls")]
-pub(crate) use facts::Facts;
+pub use handshake::DomainTls;
 #[cfg(feature = "tls")]
-pub(super) use handshake::Mutual;
-#[cfg(feature = "tls")]
-pub(crate) use handshake::PROVIDER;
-#[cfg(feature = "tls")]
-pub use handshake::{DomainTls, Handshake, Served, TlsError};
+pub(crate) use handshake::Mutual;
 
 /// The access rules of a domain. Most domains have none.
 #[derive(Debug)]
@@ -28,12 +23,4 @@ pub struct Access {
     pub redirect_https: bool,
     /// Set if clients are asked for a certificate.
     pub client_auth: Option<Arc<ClientAuth>>,
-}
-
-/// The client authentication of a domain. It is identified by its address: when the authorities change, there is a new
-/// one, and connections that were accepted with the old one are no longer valid for the domain.
-#[derive(Debug)]
-pub struct ClientAuth {
-    /// Whether clients without a certificate are rejected.
-    pub required: bool,
 }

@@ -1,9 +1,10 @@
 //! Compiles the certificates of domains. Unchanged ones are reused together with their TLS sessions.
 
-use super::super::certificates::{Access, ClientAuth};
+use super::super::certificates::Access;
 use super::super::{Site, Table};
 use super::{Run, Warning};
-use crate::resource::{Domain, Key, Spec, Stored};
+use dgate_model::resource::{Domain, Key, Spec, Stored};
+use dgate_model::tls::ClientAuth;
 use std::sync::Arc;
 
 /// The compiled certificate of a domain.
@@ -46,9 +47,7 @@ impl KeptCertificate {
 #[cfg(feature = "tls")]
 impl super::Snapshot {
     /// The domains with a `cert`.
-    pub(crate) fn own_certificates(
-        &self,
-    ) -> impl Iterator<Item = (&Domain, &super::super::certificates::Served)> {
+    pub fn own_certificates(&self) -> impl Iterator<Item = (&Domain, &dgate_model::tls::Served)> {
         let all = self.domains.kept.values();
         all.filter_map(|kept| Some((kept.domain()?, kept.made.tls.as_ref()?.served.as_ref()?)))
     }
@@ -124,7 +123,8 @@ impl Run<'_> {
         auth: Option<&Arc<ClientAuth>>,
         made: &mut Made,
     ) -> Vec<Warning> {
-        use super::super::certificates::{DomainTls, Mutual, Served, TlsError};
+        use crate::certificates::{DomainTls, Mutual};
+        use dgate_model::tls::{Served, TlsError};
 
         let served = match (&spec.cert, &spec.key) {
             (Some(cert), Some(secret)) => {
@@ -185,7 +185,7 @@ impl Run<'_> {
 
 /// Returns a warning if clients will reject the certificate because of its dates.
 #[cfg(feature = "tls")]
-fn validity(served: &super::super::certificates::Served) -> Option<String> {
+fn validity(served: &dgate_model::tls::Served) -> Option<String> {
     use time::OffsetDateTime;
     use time::format_description::well_known::Rfc3339;
 

@@ -13,7 +13,7 @@
 //! | the global settings, a secret that a global plugin names | everything |
 
 use super::{Compiler, Kept, secrets};
-use crate::resource::{Key, Kind, State, Stored};
+use dgate_model::resource::{Key, Kind, State, Stored};
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 

@@ -2,8 +2,8 @@
 
 use super::super::consumers::ConsumerVersion;
 use super::{Kept, ProblemKind, Run};
-use crate::resource::{Key, Kind, Spec, Stored};
 use dgate_core::consumer::{Consumer, Consumers};
+use dgate_model::resource::{Key, Kind, Spec, Stored};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -80,7 +80,7 @@ impl Run<'_> {
 
 impl Kept {
     /// The consumers of a namespace.
-    pub(in crate::snapshot) fn consumers_of(&self, namespace: &str) -> Option<&Arc<Consumers>> {
+    pub(crate) fn consumers_of(&self, namespace: &str) -> Option<&Arc<Consumers>> {
         self.consumers.get(namespace)?.all.as_ref()
     }
 }

@@ -6,16 +6,16 @@ use super::super::domain::{DomainPattern, DomainTable};
 use super::super::{Site, Snapshot};
 use super::certificates::{KeptCertificate, Made};
 use super::{Run, Warning};
-use crate::resource::{Key, Kind, Spec};
+use dgate_model::resource::{Key, Kind, Spec};
 use std::collections::HashMap;
 use std::sync::Arc;
 
 /// The namespaces of hosts, and the certificates for names.
 #[derive(Default)]
-pub(in crate::snapshot) struct Domains {
-    pub(in crate::snapshot) matches: DomainTable<Arc<MatchedDomain>>,
+pub(crate) struct Domains {
+    pub(crate) matches: DomainTable<Arc<MatchedDomain>>,
     #[cfg(feature = "tls")]
-    pub(in crate::snapshot) certificates: DomainTable<Arc<super::super::certificates::DomainTls>>,
+    pub(crate) certificates: DomainTable<Arc<super::super::certificates::DomainTls>>,
     /// The TLS requirements for hosts without a domain.
     pub(super) fallback: Made,
     pub(super) kept: HashMap<Key, KeptCertificate>,
@@ -23,12 +23,11 @@ pub(in crate::snapshot) struct Domains {
 }
 
 /// A domain with one of its patterns.
-#[cfg_attr(not(feature = "admin"), allow(dead_code, reason = "for explanations"))]
-pub(in crate::snapshot) struct MatchedDomain {
-    pub(in crate::snapshot) namespace: Arc<str>,
-    pub(in crate::snapshot) name: String,
-    pub(in crate::snapshot) pattern: String,
-    pub(in crate::snapshot) priority: i32,
+pub(crate) struct MatchedDomain {
+    pub(crate) namespace: Arc<str>,
+    pub(crate) name: String,
+    pub(crate) pattern: String,
+    pub(crate) priority: i32,
     /// Its place in the sites of a snapshot.
     index: usize,
     made: Made,
@@ -36,7 +35,7 @@ pub(in crate::snapshot) struct MatchedDomain {
 
 impl Snapshot {
     /// The site of a domain in this snapshot. Its first request creates it.
-    pub(in crate::snapshot) fn site_of(&self, domain: &Arc<MatchedDomain>) -> Option<&Site> {
+    pub(crate) fn site_of(&self, domain: &Arc<MatchedDomain>) -> Option<&Site> {
         let create = || {
             let table = self.kept.tables.get(&*domain.namespace)?;
             Some(Box::new(Site {

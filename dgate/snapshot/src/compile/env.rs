@@ -1,9 +1,9 @@
 //! Checks the secrets and collections that the `env` of modules and routes names, and gives modules the values of a route.
 
 use super::{Problem, ProblemKind, Run};
-use crate::config::join;
-use crate::resource::{self, Env, Key};
 use dgate_core::Hooks;
+use dgate_model::config::join;
+use dgate_model::resource::{self, Env, Key};
 use std::sync::Arc;
 
 impl Run<'_> {

@@ -1,7 +1,7 @@
 //! The errors that a route is likely to have. Their counters start at 0; all kinds would be too many series.
 
-use crate::resource::Service;
 use dgate_core::ErrorKind::{self, *};
+use dgate_model::resource::Service;
 
 /// What a route has, beside its service.
 pub(super) struct Has {

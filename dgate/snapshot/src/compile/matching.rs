@@ -2,29 +2,29 @@
 
 use super::super::CompiledRoute;
 use super::super::domain::DomainPattern;
-use super::super::matcher::{Matchers, PatternError};
 use super::super::router::{Entry, Methods, Pattern};
 use super::Run;
 use super::routes::KeptRoute;
-use crate::config::join;
-use crate::resource::pattern::route::Rest;
-use crate::resource::{self, Key, TrailingSlash};
+use dgate_model::config::join;
+use dgate_model::resource::{self, Key, TrailingSlash};
+use dgate_pattern::matcher::{Matchers, PatternError};
+use dgate_pattern::route::Rest;
 use std::sync::Arc;
 
 /// The parsed hosts, paths and conditions of a route.
 #[derive(Clone)]
-pub(crate) struct Matching {
-    pub(crate) hosts: Vec<DomainPattern>,
+pub struct Matching {
+    pub hosts: Vec<DomainPattern>,
     pub(super) paths: Vec<Pattern>,
-    pub(crate) methods: Methods,
+    pub methods: Methods,
     matchers: Matchers,
-    pub(crate) priority: i32,
-    pub(crate) trailing_slash: TrailingSlash,
+    pub priority: i32,
+    pub trailing_slash: TrailingSlash,
 }
 
 impl Matching {
     /// All requests for a path.
-    pub(crate) fn of(path: Pattern) -> Self {
+    pub fn of(path: Pattern) -> Self {
         Self {
             hosts: Vec::new(),
             paths: vec![path],
@@ -36,7 +36,7 @@ impl Matching {
     }
 
     /// The name for a route of a program: its path, after its methods and hosts if it has some.
-    pub(crate) fn name(&self) -> String {
+    pub fn name(&self) -> String {
         let methods = (!self.methods.is_all()).then(|| self.methods.allow_header() + " ");
         let hosts: Vec<_> = self.hosts.iter().map(DomainPattern::as_str).collect();
         methods.unwrap_or_default()
@@ -67,6 +67,7 @@ impl Matching {
 
     /// The paths that `trailing_slash` adds.
     fn twins(&self) -> impl Iterator<Item = Pattern> {
+        #[deny(clippy::wildcard_enum_match_arm)]
         let has_twin = |path: &&Pattern| match self.trailing_slash {
             TrailingSlash::Strict => false,
             // `/app/**` matches both forms anyway.
@@ -78,6 +79,7 @@ impl Matching {
                 };
                 path.rest.is_some() || !self.paths.iter().any(covers)
             }
+            _ => false,
         };
         self.paths.iter().filter(has_twin).filter_map(Pattern::twin)
     }

@@ -26,8 +26,6 @@ use super::consumers::ConsumerVersion;
 use super::extractors::OfRoute;
 use super::router::Pattern;
 use super::{CompiledRoute, Snapshot, Table};
-use crate::config::{PluginUse, Within};
-use crate::resource::{self, Key, Kind, SharedMap, Spec, State, Stored};
 use changes::Changes;
 use dgate_core::exchange::RouteInfo;
 use dgate_core::layer::BodyLimitLayer;
@@ -36,16 +34,17 @@ use dgate_core::plugin::{PluginHost, Setup};
 use dgate_core::quota::Quota;
 use dgate_core::upstream::{Resolvers, Via};
 use dgate_core::{Pipeline, PipelineLayer, Registry};
+use dgate_model::config::PluginUse;
+use dgate_model::problem::{Problem, ProblemKind, Warning};
+use dgate_model::resource::{self, Key, Kind, SharedMap, Spec, State, Stored};
 pub(super) use domains::{Domains, MatchedDomain};
 use http::Method;
-pub(crate) use matching::Matching;
+pub use matching::Matching;
 pub(super) use modules::Hookless;
 use modules::KeptModules;
-pub use modules::Warning;
 use plugins::KeptPlugins;
-#[cfg(feature = "admin")]
 pub(super) use plugins::Placed;
-pub(crate) use rollouts::Unfit;
+pub use rollouts::Unfit;
 use routes::Routes;
 use services::KeptService;
 use std::collections::HashSet;
@@ -65,16 +64,16 @@ pub struct Globals {
 #[derive(Clone)]
 pub struct Compiler {
     /// Every plugin gets it, and a cluster connects it.
-    pub(crate) quota: Quota,
+    pub quota: Quota,
     /// The records and shared values of plugins.
-    pub(crate) plugin_host: PluginHost,
+    pub plugin_host: PluginHost,
     /// The DNS servers of all services.
-    pub(crate) resolvers: Arc<Resolvers>,
+    pub resolvers: Arc<Resolvers>,
     /// Whether a program has got a [`Route`](super::Route). It may keep that without its snapshot, so no upstream retires.
     has_lent_routes: Arc<AtomicBool>,
     registry: Arc<Registry>,
     #[cfg(feature = "js")]
-    engine: crate::js::Engine,
+    engine: dgate_js::Engine,
     globals: Globals,
     /// Routes that the program adds to namespace `default`.
     own: Vec<(Matching, Arc<CompiledRoute>)>,
@@ -83,55 +82,11 @@ pub struct Compiler {
     /// Changes with the global settings. Routes of another generation are not reused.
     generation: u64,
     /// Whether the process is known to have no HTTPS listener. Only warnings depend on this and on the next fields.
-    pub(crate) lacks_tls: bool,
+    pub lacks_tls: bool,
     /// Whether a trusted proxy may serve HTTPS instead.
-    pub(crate) has_proxy_in_front: bool,
+    pub has_proxy_in_front: bool,
     /// Whether the process has started with `proxy.tls.acme`.
-    pub(crate) has_acme: bool,
-}
-
-/// An error in the configuration.
-#[derive(Debug)]
-pub struct Problem {
-    /// The resource with the error.
-    pub key: Key,
-    /// The other resource of a conflict, which may be the new one. Or the missing one that a plugin refers to.
-    pub other: Option<Key>,
-    /// JSON pointer in the resource.
-    pub pointer: String,
-    /// The message.
-    pub detail: String,
-    /// Whether the resource itself is invalid.
-    pub kind: ProblemKind,
-    /// The position within the text at the pointer.
-    pub within: Option<Within>,
-}
-
-impl Problem {
-    /// An invalid value at a JSON pointer of a resource.
-    pub(crate) fn invalid(
-        key: &Key,
-        pointer: impl Into<String>,
-        detail: impl Into<String>,
-    ) -> Self {
-        Self {
-            key: key.clone(),
-            other: None,
-            pointer: pointer.into(),
-            detail: detail.into(),
-            kind: ProblemKind::Invalid,
-            within: None,
-        }
-    }
-}
-
-/// The kind of a problem, which determines the status of the response.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ProblemKind {
-    /// Invalid, or refers to a missing resource: 422.
-    Invalid,
-    /// Conflicts with another resource: 409.
-    Conflict,
+    pub has_acme: bool,
 }
 
 /// The parts that the next compilation may reuse.
@@ -167,7 +122,7 @@ impl Compiler {
         Self {
             registry,
             #[cfg(feature = "js")]
-            engine: crate::js::Engine::new(),
+            engine: dgate_js::Engine::new(),
             globals,
             own: Vec::new(),
             upstream_layers: Vec::new(),
@@ -188,7 +143,7 @@ impl Compiler {
     }
 
     /// Adds a route of the program. It has one path.
-    pub(crate) fn own_route_matching(&mut self, matching: Matching, pipeline: Pipeline) {
+    pub fn own_route_matching(&mut self, matching: Matching, pipeline: Pipeline) {
         let (namespace, name): (Arc<str>, Arc<str>) = ("default".into(), matching.name().into());
         let mut info = RouteInfo::default();
         for pattern in &matching.paths {
@@ -205,14 +160,14 @@ impl Compiler {
     }
 
     /// Sets the layers around each attempt of a service.
-    pub(crate) fn with_upstream_layers(mut self, layers: Vec<PipelineLayer>) -> Self {
+    pub fn with_upstream_layers(mut self, layers: Vec<PipelineLayer>) -> Self {
         self.upstream_layers = layers;
         self
     }
 
     /// Sets the engine for modules.
     #[cfg(feature = "js")]
-    pub fn with_engine(mut self, engine: crate::js::Engine) -> Self {
+    pub fn with_engine(mut self, engine: dgate_js::Engine) -> Self {
         self.engine = engine;
         self
     }
@@ -373,7 +328,6 @@ impl<'a> Run<'a> {
         self.kept.notices = self.notices(&domains.matches);
         Some(Snapshot {
             revision: self.state.revision(),
-            #[cfg(feature = "admin")]
             via: self.compiler.globals.via.clone(),
             fallback: self
                 .kept

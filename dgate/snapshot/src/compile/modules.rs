@@ -3,27 +3,19 @@
 
 use super::Run;
 use super::secrets::same;
-use crate::config::nearest;
-use crate::resource::{self, Key, Kind, Spec, Stored};
 use dgate_core::hook::{HookSet, Hooks};
+use dgate_model::config::nearest;
+use dgate_model::problem::Warning;
+use dgate_model::resource::{self, Key, Kind, Spec, Stored};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A warning about a valid resource that probably does not work as intended.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Warning {
-    /// The module, route, service, or the domain of the certificate.
-    pub key: Key,
-    /// The message. It starts with `LINE:COLUMN: ` if it refers to a position in the source.
-    pub detail: String,
-}
-
 /// A module that a route lists, and that has no hook that runs.
 #[derive(Clone)]
-pub(crate) struct Hookless {
+pub struct Hookless {
     /// The warning about the route.
-    pub(crate) warning: Warning,
-    pub(crate) module: Key,
+    pub warning: Warning,
+    pub module: Key,
     /// JSON pointer in the route.
     pointer: String,
     /// Whether another module of the route imports it. Listing it is then only needless.
@@ -32,7 +24,7 @@ pub(crate) struct Hookless {
 
 impl Hookless {
     /// The error for a write of the route, or else of the module. `None` if neither is written.
-    pub(crate) fn problem(&self, written: impl Fn(&Key) -> bool) -> Option<super::Problem> {
+    pub fn problem(&self, written: impl Fn(&Key) -> bool) -> Option<super::Problem> {
         if self.library {
             return None;
         }
@@ -65,15 +57,14 @@ pub(super) struct KeptModules {
     hooks: BTreeMap<String, Arc<dyn Hooks>>,
     pub(super) warnings: Vec<Warning>,
     #[cfg(feature = "js")]
-    pub(super) compiled: crate::js::Modules,
+    pub(super) compiled: dgate_js::Modules,
     #[cfg(feature = "js")]
     schedule: Arc<[Trigger]>,
 }
 
-#[cfg(feature = "admin")]
 impl super::Kept {
     /// The hooks that a module exports.
-    pub(in crate::snapshot) fn hooks_of_module(&self, namespace: &str, name: &str) -> HookSet {
+    pub(crate) fn hooks_of_module(&self, namespace: &str, name: &str) -> HookSet {
         let modules = self.modules.get(namespace);
         #[cfg(feature = "js")]
         let hooks = modules.and_then(|all| Some(all.compiled.get(name)?.exports()));
@@ -85,13 +76,13 @@ impl super::Kept {
 
 /// An entry of the `schedule` of a module.
 #[cfg(feature = "js")]
-pub(crate) struct Trigger {
-    pub(crate) key: Key,
+pub struct Trigger {
+    pub key: Key,
     /// The expression as it is written, and its index.
-    pub(crate) text: String,
-    pub(crate) index: usize,
-    pub(crate) cron: resource::Cron,
-    pub(crate) module: Arc<crate::js::JsModule>,
+    pub text: String,
+    pub index: usize,
+    pub cron: resource::Cron,
+    pub module: Arc<dgate_js::JsModule>,
 }
 
 impl KeptModules {
@@ -113,7 +104,7 @@ impl KeptModules {
 #[cfg(feature = "js")]
 impl super::Snapshot {
     /// The schedules of all modules of the live version.
-    pub(crate) fn triggers(&self) -> impl Iterator<Item = &Trigger> {
+    pub fn triggers(&self) -> impl Iterator<Item = &Trigger> {
         self.kept
             .modules
             .values()
@@ -121,7 +112,7 @@ impl super::Snapshot {
     }
 
     /// A module of the live version.
-    pub(crate) fn module(&self, key: &Key) -> Option<Arc<crate::js::JsModule>> {
+    pub fn module(&self, key: &Key) -> Option<Arc<dgate_js::JsModule>> {
         self.kept
             .modules
             .get(&key.namespace)?
@@ -169,8 +160,8 @@ impl Run<'_> {
         secrets: Vec<Arc<Stored>>,
         previous: Option<&KeptModules>,
     ) -> Option<KeptModules> {
-        use crate::config::{Span, Within};
-        use crate::js::{Fault, Source};
+        use dgate_js::{Fault, Source};
+        use dgate_model::config::{Span, Within};
 
         let sources: Vec<_> = stored
             .iter()
@@ -335,7 +326,7 @@ impl Run<'_> {
 #[cfg(all(test, not(feature = "js")))]
 mod tests {
     use super::super::{Compiler, Globals};
-    use crate::resource::{Language, Module, Namespace, Spec, State};
+    use dgate_model::resource::{Language, Module, Namespace, Spec, State};
     use std::sync::Arc;
 
     #[test]

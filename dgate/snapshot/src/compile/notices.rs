@@ -3,7 +3,7 @@
 use super::super::domain::DomainTable;
 use super::unlikely::is_between_slashes;
 use super::{MatchedDomain, Run, Warning};
-use crate::resource::{Key, Kind, Route, Spec};
+use dgate_model::resource::{Key, Kind, Route, Spec};
 use std::sync::Arc;
 
 /// A warning, and the JSON pointer in its resource.

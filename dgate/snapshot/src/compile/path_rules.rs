@@ -2,9 +2,9 @@
 
 use super::super::router::Pattern;
 use super::Run;
-use crate::config::nearest;
-use crate::resource::{Key, Route};
 use dgate_core::layer::UpstreamPathLayer;
+use dgate_model::config::nearest;
+use dgate_model::resource::{Key, Route};
 use std::sync::Arc;
 
 /// The prefixes that `strip_path` removes. All have the same number of segments.

@@ -3,10 +3,10 @@
 use super::super::stack::Outer;
 use super::secrets::Revealed;
 use super::{Run, Snapshot};
-use crate::config::{Node, PluginUse, join, validate_hiding};
-use crate::resource::{Key, Kind, SharedMap, Spec};
 use dgate_core::handover::Handover;
 use dgate_core::plugin::{AdminHandler, Declarations, FieldError, Plugged, Setup};
+use dgate_model::config::{Node, PluginUse, join, validate_hiding};
+use dgate_model::resource::{Key, Kind, SharedMap, Spec};
 use std::sync::Arc;
 
 /// The place of a plugin: the resource that lists it, unless it is global, and its index there.
@@ -85,7 +85,7 @@ pub(super) struct KeptPlugin {
 
 impl Snapshot {
     /// The Admin endpoints of a plugin: those of its first instance in the live version that has some.
-    pub(crate) fn admin_handler(&self, plugin: &str) -> Option<AdminHandler> {
+    pub fn admin_handler(&self, plugin: &str) -> Option<AdminHandler> {
         let mut instances = self.kept.plugins.all.values();
         let first =
             instances.find(|kept| kept.usage.name == plugin && kept.declared.admin.is_some())?;
@@ -94,22 +94,17 @@ impl Snapshot {
 }
 
 /// A plugin at its place, without its configuration.
-#[cfg(feature = "admin")]
-pub(in crate::snapshot) struct Placed<'a> {
-    pub(in crate::snapshot) name: &'a str,
+pub(crate) struct Placed<'a> {
+    pub(crate) name: &'a str,
     /// The kind of the resource that lists it. `None` for a global plugin.
-    pub(in crate::snapshot) owner: Option<Kind>,
-    pub(in crate::snapshot) plugged: &'a Plugged,
-    pub(in crate::snapshot) declared: &'a Declarations,
+    pub(crate) owner: Option<Kind>,
+    pub(crate) plugged: &'a Plugged,
+    pub(crate) declared: &'a Declarations,
 }
 
-#[cfg(feature = "admin")]
 impl super::Kept {
     /// The global plugins, and then those of these resources.
-    pub(in crate::snapshot) fn plugins_of(
-        &self,
-        owners: impl Iterator<Item = Key>,
-    ) -> Vec<Placed<'_>> {
+    pub(crate) fn plugins_of(&self, owners: impl Iterator<Item = Key>) -> Vec<Placed<'_>> {
         let mut all = Vec::new();
         for owner in [None].into_iter().chain(owners.map(Some)) {
             let plugins = (0..).map_while(|at| self.plugins.get(&(owner.clone(), at)));
@@ -142,10 +137,7 @@ impl Run<'_> {
             let Some(revealed) = self.revealed(owner, at, declared) else {
                 continue;
             };
-            let usage = &PluginUse {
-                config: revealed.config.clone(),
-                ..declared.clone()
-            };
+            let usage = &PluginUse::new(&declared.name, revealed.config.clone());
             let known = self
                 .kept
                 .plugins
@@ -297,7 +289,7 @@ impl Run<'_> {
         };
         let pointer = join(&pointer, "config");
         let mut node = Node::from_json(&usage.config);
-        crate::input::drop_nulls(&mut node, entry.schema());
+        dgate_model::input::drop_nulls(&mut node, entry.schema());
         let errors = validate_hiding(&node, entry.schema(), &pointer, &revealed.hidden);
         if errors.is_empty() {
             let mut setup = setup.for_instance(entry.name(), &self.compiler.plugin_host);

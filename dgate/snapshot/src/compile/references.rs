@@ -3,7 +3,7 @@
 use super::plugins::KeptPlugin;
 use super::services::KeptService;
 use super::{Problem, ProblemKind, Run};
-use crate::resource::{Key, Kind};
+use dgate_model::resource::{Key, Kind};
 use std::collections::BTreeMap;
 
 /// The services that the plugins of a route have declared, by name.

@@ -4,14 +4,14 @@
 use super::super::split::Split;
 use super::super::split::shadow::Shadows;
 use super::{Compiler, Kept, Problem, Snapshot};
-use crate::resource::rollout::{Rollout, Status};
-use crate::resource::{Key, Kind, State};
+use dgate_model::resource::rollout::{Rollout, Status};
+use dgate_model::resource::{Key, Kind, State};
 use std::borrow::Cow;
 use std::collections::HashSet;
 use std::sync::Arc;
 
 /// Why the candidate of a rollout cannot serve requests.
-pub(crate) enum Unfit {
+pub enum Unfit {
     Invalid(Vec<Problem>),
     /// No route differs from the live version.
     NoRoute,

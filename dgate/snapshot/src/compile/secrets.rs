@@ -2,8 +2,8 @@
 //! namespace. Error messages omit all texts that contain a secret.
 
 use super::Run;
-use crate::config::{PluginUse, join};
-use crate::resource::{EnvValue, Key, Kind, Spec, Stored};
+use dgate_model::config::{PluginUse, join};
+use dgate_model::resource::{EnvValue, Key, Kind, Spec, Stored};
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,10 +1,10 @@
 //! Compiles services to upstreams. An upstream keeps its connections while its service is unchanged.
 
 use super::{Run, Warning, secrets};
-use crate::config::join;
-use crate::resource::{self, Key, Kind, Spec, Stored};
 use dgate_core::Upstream;
 use dgate_core::upstream::{Balancing, CookieRules, TlsConfig, UpstreamBuilder};
+use dgate_model::config::join;
+use dgate_model::resource::{self, Key, Kind, Spec, Stored};
 use serde_json::Value as Json;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

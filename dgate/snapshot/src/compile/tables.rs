@@ -5,17 +5,16 @@ use super::super::router::HostRouter;
 use super::Run;
 use super::plugin_paths::PluginPaths;
 use super::routes::{KeptRoute, Routes};
-use crate::resource::{Key, Kind, Spec};
 use dgate_core::plugin::{Plugged, Setup};
+use dgate_model::resource::{Key, Kind, Spec};
 use std::sync::Arc;
 
-#[cfg(feature = "admin")]
 impl super::Kept {
-    pub(in crate::snapshot) fn table(&self, namespace: &str) -> Option<&Arc<Table>> {
+    pub(crate) fn table(&self, namespace: &str) -> Option<&Arc<Table>> {
         self.tables.get(namespace)
     }
 
-    pub(in crate::snapshot) fn tables(&self) -> impl Iterator<Item = &Arc<Table>> {
+    pub(crate) fn tables(&self) -> impl Iterator<Item = &Arc<Table>> {
         self.tables.values()
     }
 }

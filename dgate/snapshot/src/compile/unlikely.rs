@@ -2,10 +2,10 @@
 //! They are not errors, because stored resources and files with such values must keep working.
 
 use super::{Compiler, Run, Warning};
-use crate::config::{PluginUse, text};
-use crate::resource::pattern::host::DomainPattern;
-use crate::resource::pattern::path_regex::has_regex;
-use crate::resource::{Domain, Key, Route, Service, Spec};
+use dgate_model::config::{PluginUse, text};
+use dgate_model::resource::{Domain, Key, Route, Service, Spec};
+use dgate_pattern::host::DomainPattern;
+use dgate_pattern::path_regex::has_regex;
 
 /// Methods that are common enough that a similar name is a typing error.
 const METHODS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];

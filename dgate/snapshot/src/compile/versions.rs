@@ -1,9 +1,9 @@
 //! Finds the live version of a plugin that a rollout changes, so that the two can share a limit.
 
 use super::Run;
-use crate::config::PluginUse;
-use crate::resource::{Key, Kind, Spec};
 use dgate_core::handover::Handover;
+use dgate_model::config::PluginUse;
+use dgate_model::resource::{Key, Kind, Spec};
 use serde_json::Value as Json;
 
 impl Run<'_> {

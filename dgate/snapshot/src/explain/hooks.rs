@@ -3,11 +3,11 @@
 
 use super::super::CompiledRoute;
 use super::super::compile::{Kept, Placed};
-use super::report::{ExplainedHooks, Explanation, Outcome};
-use crate::resource::{Key, Kind, Spec};
+use dgate_api::explanation::{ExplainedHooks, Explanation, Outcome};
 use dgate_core::Registry;
 use dgate_core::hook::HookSet;
 use dgate_core::plugin::Plugged;
+use dgate_model::resource::{Key, Kind, Spec};
 use std::sync::Arc;
 
 /// The plugins that are listed for a route, or for a namespace.

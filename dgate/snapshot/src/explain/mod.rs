@@ -4,7 +4,6 @@
 //! describe their results. No plugin and no module runs. `gateway/explain.rs` has the steps before the router.
 
 mod hooks;
-pub(crate) mod report;
 mod rivals;
 mod rollout;
 mod service;
@@ -12,29 +11,30 @@ mod similar;
 
 pub(super) use rollout::Uncounted;
 
-use super::{CompiledRoute, Resolved, Site, Snapshot, no_route, path, replace_path, wrong_method};
+use super::{CompiledRoute, Resolved, Site, Snapshot, no_route, replace_path, wrong_method};
+use dgate_api::explanation::{ExplainedDomain, Explanation, Outcome};
 use dgate_core::layer::rewrite::to_other_slash;
 use dgate_core::plugin::Plugged;
 use dgate_core::units::Size;
 use dgate_core::{Body, Error, ErrorKind, Exchange, Registry, Request};
+use dgate_pattern::path;
 use hooks::Stack;
 use http::{Method, header};
-use report::{ExplainedDomain, Explanation, Outcome};
 use rivals::Rivals;
 use std::sync::Arc;
 
 /// What the gateway knows about a request before it asks the router.
-pub(crate) struct Inquiry<'a> {
-    pub(crate) ctx: &'a Exchange,
-    pub(crate) host: &'a str,
+pub struct Inquiry<'a> {
+    pub ctx: &'a Exchange,
+    pub host: &'a str,
     /// The gateway's limit.
-    pub(crate) max_body: Option<u64>,
-    pub(crate) registry: &'a Registry,
+    pub max_body: Option<u64>,
+    pub registry: &'a Registry,
 }
 
 impl Snapshot {
     /// Adds the domain and the namespace of a host.
-    pub(crate) fn explain_host(&self, host: &str, report: &mut Explanation) {
+    pub fn explain_host(&self, host: &str, report: &mut Explanation) {
         let site = self.site(host);
         report.namespace = site.map(|site| site.namespace().to_string());
         let domain = site.and_then(|site| site.domain.as_deref());
@@ -46,12 +46,7 @@ impl Snapshot {
     }
 
     /// Adds everything from the router on.
-    pub(crate) fn explain_route(
-        &self,
-        inquiry: &Inquiry<'_>,
-        mut req: Request,
-        report: &mut Explanation,
-    ) {
+    pub fn explain_route(&self, inquiry: &Inquiry<'_>, mut req: Request, report: &mut Explanation) {
         let normal = path::normalize(req.uri().path()).into_owned();
         report.request.normalized_path = (normal != req.uri().path()).then(|| normal.clone());
         let Some(live) = self.site(inquiry.host) else {

@@ -1,13 +1,13 @@
 //! Names the route that wins, and says why others lose: those that match too, and those that nearly match.
 
-use super::super::matcher::Matchers;
 use super::super::router::{Candidate, Methods, Pattern};
 use super::super::table::Table;
 use super::super::{CompiledRoute, Snapshot};
-use super::report::{ExplainedRoute, Explanation, OtherRoute, Reason};
 use super::similar;
-use crate::resource::Spec;
+use dgate_api::explanation::{ExplainedRoute, Explanation, OtherRoute, Reason};
 use dgate_core::Request;
+use dgate_model::resource::Spec;
+use dgate_pattern::matcher::Matchers;
 use http::{Method, header};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};

@@ -4,13 +4,13 @@
 use super::super::router::Methods;
 use super::super::split::Split;
 use super::super::{Resolved, Site, Snapshot};
-use super::report::{ExplainedRollout, Explanation};
 use super::{Inquiry, copy_of};
-use crate::resource::rollout::{Percent, Step};
+use dgate_api::explanation::{ExplainedRollout, Explanation};
 use dgate_core::exchange::Observer;
 use dgate_core::metrics::RouteMetrics;
 use dgate_core::upstream::HashKey;
 use dgate_core::{Error, ErrorKind, Exchange, Request, Response};
+use dgate_model::resource::rollout::{Percent, Step};
 use std::sync::Arc;
 
 /// The two versions of a namespace.
@@ -27,7 +27,7 @@ pub(super) struct Versions {
 /// Marks the exchange of an explanation. It also takes the place of the observer, and a rollout neither counts nor copies
 /// an exchange that has one.
 #[derive(Clone)]
-pub(in crate::snapshot) struct Uncounted;
+pub(crate) struct Uncounted;
 
 impl Observer for Uncounted {
     fn responded(&self, _: &mut Response, _: Option<ErrorKind>) {}

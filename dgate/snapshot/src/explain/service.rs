@@ -2,10 +2,9 @@
 
 use super::super::CompiledRoute;
 use super::copy_of;
-use super::report::{
+use dgate_api::explanation::{
     ExplainedEndpoint, ExplainedRetries, ExplainedService, ExplainedTimeouts, Explanation, Outcome,
 };
-use crate::resource::{Route, Service, Spec};
 use dgate_core::layer::UpstreamPathLayer;
 use dgate_core::layer::retry::{Condition, RetryConfig};
 use dgate_core::metrics::{Names, Seen, unreachable_endpoints, unresolved_hosts, watched};
@@ -13,6 +12,7 @@ use dgate_core::pipeline::Answer;
 use dgate_core::upstream::{TimeoutsConfig, Via};
 use dgate_core::{Body, BoxError, BoxFuture, Error, Exchange, Request, Response};
 use dgate_core::{Pipeline, Target, Upstream, units};
+use dgate_model::resource::{Route, Service, Spec};
 use futures_util::FutureExt;
 use http::{Method, header};
 use serde::Serialize;

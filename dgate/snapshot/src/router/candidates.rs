@@ -6,17 +6,17 @@ use http::Method;
 use std::cell::RefCell;
 
 /// One path of a route, with one of its hosts.
-pub(in crate::snapshot) struct Candidate<'r, T> {
-    pub(in crate::snapshot) value: &'r T,
+pub(crate) struct Candidate<'r, T> {
+    pub(crate) value: &'r T,
     /// The pattern as written.
-    pub(in crate::snapshot) path: &'r str,
+    pub(crate) path: &'r str,
     /// Whether `trailing_slash` has added it.
-    pub(in crate::snapshot) is_twin: bool,
-    pub(in crate::snapshot) priority: i32,
-    pub(in crate::snapshot) methods: &'r Methods,
-    pub(in crate::snapshot) matchers: &'r Matchers,
+    pub(crate) is_twin: bool,
+    pub(crate) priority: i32,
+    pub(crate) methods: &'r Methods,
+    pub(crate) matchers: &'r Matchers,
     /// The host pattern, and whether it matches the request.
-    pub(in crate::snapshot) host: Option<(&'r str, bool)>,
+    pub(crate) host: Option<(&'r str, bool)>,
 }
 
 impl<T> Trie<T> {

@@ -13,12 +13,12 @@ use smallvec::SmallVec;
 
 use super::trie::{Edit, Route, Trie};
 use super::{Conflict, Entry, MAX_CONFLICTS, Match, Matchers, Methods, hash};
-use crate::resource::pattern::host::{DomainPattern, Kind, plain};
+use dgate_pattern::host::{DomainPattern, Kind, plain};
 
 /// One path of a route, with the hosts of the route.
 type Hosted<T> = (Vec<DomainPattern>, Entry<T>);
 
-pub(in crate::snapshot) struct HostRouter<T> {
+pub(crate) struct HostRouter<T> {
     /// By their [names](name_of).
     exact: Buckets<Arc<Host<T>>>,
     suffixes: Buckets<Arc<Host<T>>>,
@@ -79,7 +79,7 @@ impl<T: Clone> HostRouter<T> {
     ///
     /// # Errors
     /// The conflicts of [`Trie::changed`], between routes with the same host pattern or without one.
-    pub(in crate::snapshot) fn changed(
+    pub(crate) fn changed(
         &self,
         removed: Vec<Hosted<T>>,
         added: Vec<Hosted<T>>,
@@ -166,13 +166,13 @@ impl<T: Clone> HostRouter<T> {
 
 impl<T> HostRouter<T> {
     /// Whether any route has hosts.
-    pub(in crate::snapshot) fn reads_host(&self) -> bool {
+    pub(crate) fn reads_host(&self) -> bool {
         !(self.exact.is_empty() && self.suffixes.is_empty() && self.others.is_empty())
     }
 
     /// Like [`Trie::search`]. The host may have a port and any case.
     #[inline]
-    pub(in crate::snapshot) fn search<'r, 'p>(
+    pub(crate) fn search<'r, 'p>(
         &'r self,
         host: &str,
         method: &Method,
@@ -217,10 +217,9 @@ impl<T> HostRouter<T> {
     }
 }
 
-#[cfg(feature = "admin")]
 impl<T> HostRouter<T> {
     /// All routes for a host that match a path. `everywhere` adds those of other hosts.
-    pub(in crate::snapshot) fn candidates(
+    pub(crate) fn candidates(
         &self,
         host: &str,
         path: &str,
@@ -245,7 +244,7 @@ impl<T> HostRouter<T> {
     }
 
     /// The path patterns of the routes for a host.
-    pub(in crate::snapshot) fn paths(&self, host: &str) -> impl Iterator<Item = &str> {
+    pub(crate) fn paths(&self, host: &str) -> impl Iterator<Item = &str> {
         let matching = self.matching(&plain(host)).into_iter();
         let routers = matching.map(|host| &host.trie).chain([&self.any]);
         routers.flat_map(Trie::paths)

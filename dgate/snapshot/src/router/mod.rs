@@ -18,7 +18,6 @@
 //! not on the number of routes. The time is linear only in the number of mixed segments (`{a}-{b}`) below one node, and
 //! in the number of routes for the same path that differ only in matchers or methods. All `~regex` paths share one automaton.
 
-#[cfg(feature = "admin")]
 mod candidates;
 mod hosts;
 mod methods;
@@ -30,13 +29,12 @@ mod trie;
 use http::{HeaderMap, Method};
 use smallvec::SmallVec;
 
-#[cfg(feature = "admin")]
 pub(super) use self::candidates::Candidate;
 pub(super) use self::hosts::HostRouter;
 pub use self::methods::Methods;
 use self::trie::{Edit, Trie};
-use super::matcher::Matchers;
-pub use crate::resource::pattern::route::Pattern;
+use dgate_pattern::matcher::Matchers;
+pub use dgate_pattern::route::Pattern;
 
 /// Maximum number of conflicts that [`Router::build`] reports. A thousand equal routes have half a million.
 const MAX_CONFLICTS: usize = 1000;

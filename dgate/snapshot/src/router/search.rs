@@ -7,8 +7,8 @@ use smallvec::SmallVec;
 
 use super::trie::{Node, Route, Trie};
 use super::{Match, Methods, Params};
-use crate::resource::pattern::path_regex::{PathRegex, Subject};
-use crate::resource::pattern::route::Rest;
+use dgate_pattern::path_regex::{PathRegex, Subject};
+use dgate_pattern::route::Rest;
 
 impl<T> Trie<T> {
     /// The first route in the order of precedence that matches the path and the method and is `admitted`.

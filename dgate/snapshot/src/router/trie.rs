@@ -9,8 +9,8 @@ use dgate_core::buckets::Buckets;
 use regex::bytes::RegexSet;
 
 use super::{Conflict, Entry, MAX_CONFLICTS, Matchers, Methods, Pattern, hash};
-use crate::resource::pattern::path_regex::PathRegex;
-use crate::resource::pattern::route::{Mixed, Rest, Segment};
+use dgate_pattern::path_regex::PathRegex;
+use dgate_pattern::route::{Mixed, Rest, Segment};
 
 /// Shared by the routes without conditions on headers and query.
 static NO_MATCHERS: LazyLock<Arc<Matchers>> = LazyLock::new(Arc::default);

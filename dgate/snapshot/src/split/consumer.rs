@@ -5,8 +5,7 @@
 //!                                                           └─ the rest of the candidate
 //! ```
 
-use super::super::{path, stack};
-use super::figures::Version;
+use super::super::stack;
 use super::{CompiledRoute, Resolved, Site, Split, address, same_plugins};
 use arc_swap::ArcSwap;
 use dgate_core::exchange::Params;
@@ -14,6 +13,8 @@ use dgate_core::layer::BodyLimitLayer;
 use dgate_core::pipeline::Answer;
 use dgate_core::plugin::Plugged;
 use dgate_core::{BoxError, BoxFuture, Exchange, Pipeline, Request, Response};
+use dgate_model::figures::Version;
+use dgate_pattern::path;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

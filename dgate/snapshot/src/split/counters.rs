@@ -1,15 +1,15 @@
 //! Collects the [`Figures`] of this node during one round of a rollout. Each worker has its own shard, which readers
 //! empty.
 
-use super::figures::{Event, Figures, RouteKey, Status, Version};
 use super::stopwatch::Stopwatch;
+use dgate_model::figures::{Event, Figures, RouteKey, Status, Version};
 use http::HeaderValue;
 use parking_lot::Mutex;
 use slab::Slab;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-pub(crate) struct Counters {
+pub struct Counters {
     shards: Box<[Padded]>,
     /// What readers have taken from the shards. Workers never lock it.
     sum: Mutex<Figures>,
@@ -65,7 +65,7 @@ impl Counters {
         }
     }
 
-    pub(crate) fn age(&self) -> Duration {
+    pub fn age(&self) -> Duration {
         self.created.elapsed()
     }
 
@@ -102,7 +102,7 @@ impl Counters {
     }
 
     /// Empties the shards, and returns the requests that are waiting.
-    pub(crate) fn collect(&self) -> Figures {
+    pub fn collect(&self) -> Figures {
         let (mut sum, mut done, mut open) =
             (self.sum.lock(), Figures::default(), Figures::default());
         for shard in &self.shards {
@@ -125,7 +125,7 @@ impl Counters {
         open
     }
 
-    pub(crate) fn read(&self) -> Figures {
+    pub fn read(&self) -> Figures {
         let open = self.collect();
         let mut all = self.sum.lock().clone();
         all.add(&open);

@@ -1,9 +1,9 @@
 //! The result of a gRPC call. Its HTTP status is 200 whatever happens, and `grpc-status` is in the head or in the
 //! trailers.
 
-use super::figures::{Fault, Status};
 use dgate_core::grpc::is_grpc;
 use dgate_core::{Body, Response};
+use dgate_model::figures::{Fault, Status};
 use http::HeaderMap;
 use http_body::Body as _;
 use http_body_util::BodyExt;

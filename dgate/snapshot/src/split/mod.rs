@@ -3,23 +3,20 @@
 
 mod consumer;
 mod counters;
-pub(crate) mod figures;
 mod grpc;
 mod pairing;
-pub(crate) mod shadow;
+pub mod shadow;
 mod stopwatch;
 mod trial;
 
-pub(crate) use figures::Figures;
-
 use super::{CompiledRoute, Resolved, Site, Table};
-use crate::resource::rollout::Rollout;
 use counters::Counters;
 use dgate_core::metrics::RouteMetrics;
 use dgate_core::plugin::Plugged;
 use dgate_core::upstream::HashKey;
 use dgate_core::{Error, Exchange, Request};
-use figures::{Point, Version};
+use dgate_model::figures::{Point, Version};
+use dgate_model::resource::rollout::Rollout;
 use http::{HeaderName, HeaderValue};
 use pairing::Pairing;
 use std::sync::Arc;
@@ -27,9 +24,9 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use trial::Choice;
 
 /// The candidate of a rollout, compiled on top of the live version.
-pub(crate) struct Split {
-    pub(crate) rollout: Arc<Rollout>,
-    pub(crate) counters: Arc<Counters>,
+pub struct Split {
+    pub rollout: Arc<Rollout>,
+    pub counters: Arc<Counters>,
     suspended: AtomicBool,
     stopped: AtomicBool,
     pairing: Pairing,
@@ -93,7 +90,7 @@ impl Split {
     }
 
     /// Like [`Site::resolve`], in the version that the request belongs to. `max_body` is the gateway's limit.
-    pub(crate) fn resolve(
+    pub fn resolve(
         self: &Arc<Self>,
         live: &Site,
         ctx: &Exchange,
@@ -148,17 +145,17 @@ impl Split {
 
     /// Sends all requests to the live version until the next snapshot. For a node that cannot follow or store the end
     /// of the rollout.
-    pub(crate) fn suspend(&self) {
+    pub fn suspend(&self) {
         self.suspended.store(true, Relaxed);
     }
 
     /// Like [`Self::suspend`], but it can be taken back. For a node without a leader.
-    pub(crate) fn stop(&self, stopped: bool) {
+    pub fn stop(&self, stopped: bool) {
         self.stopped.store(stopped, Relaxed);
     }
 
     /// Whether the candidate has endpoints that may need time to warm up.
-    pub(crate) fn has_new_endpoints(&self) -> bool {
+    pub fn has_new_endpoints(&self) -> bool {
         self.pairing.new_endpoints
     }
 

@@ -1,8 +1,8 @@
 //! Decides what a request is compared with, from the routes that the two versions have for it.
 
-use super::figures::{Fault, RouteKey};
 use super::{CompiledRoute, Table, same_plugins};
 use dgate_core::ErrorKind;
+use dgate_model::figures::{Fault, RouteKey};
 use http::StatusCode;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;

@@ -1,14 +1,14 @@
 //! Follows one request of a rollout to its end, counts its result, and marks the response of the candidate.
 
 use super::counters::{Counted, Ticket};
-use super::figures::{Event, Fault, Point, Status, Version};
 use super::pairing::{Pair, Rule};
 use super::{CompiledRoute, Split, address, grpc, stopwatch};
-use crate::resource::Spec;
 use dgate_core::exchange::Observer;
 use dgate_core::metrics::RouteMetrics;
 use dgate_core::shadow::Outcome;
 use dgate_core::{ErrorKind, Exchange, Request, Response};
+use dgate_model::figures::{Event, Fault, Point, Status, Version};
+use dgate_model::resource::Spec;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering::Relaxed};

@@ -4,12 +4,13 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
 use super::{Warnings, public, snapshot_warnings};
-use crate::config::joined::{Joined, Reader, Unset};
-use crate::config::{ConfigError, Diagnostic};
-use crate::control::{ChangeSet, Options};
-use crate::gateway::{DGate, StartError};
-use crate::resource::{Bundle, Kind, Spec, read_bundle};
 use crate::start::Builder;
+use dgate_control::{ChangeSet, Options};
+use dgate_gateway::Gateway;
+use dgate_model::StartError;
+use dgate_model::config::joined::{Joined, Reader, Unset};
+use dgate_model::config::{ConfigError, Diagnostic};
+use dgate_model::resource::{Bundle, Kind, Spec, read_bundle};
 
 /// Number of documents in one change. All together would need too much memory.
 const BATCH: usize = 1000;
@@ -23,7 +24,7 @@ pub(super) fn check(program: Builder, reader: Reader<'_>) -> Result<Warnings, Ve
 
 fn check_joined(program: Builder, mut joined: Joined) -> Result<Warnings, StartError> {
     #[cfg(feature = "js")]
-    crate::cli::bundler::bundle_resources(&mut joined.bundle, &mut joined.files, &|_, _| false)
+    dgate_client::bundler::bundle_resources(&mut joined.bundle, &mut joined.files, &|_, _| false)
         .map_err(|problems| ConfigError::of(None, problems))?;
     let gateway = program.build_now()?;
     let plugins = gateway.control().registry();
@@ -35,7 +36,7 @@ fn check_joined(program: Builder, mut joined: Joined) -> Result<Warnings, StartE
         let problems = errors.iter().map(|error| joined.problem(error));
         let error = ConfigError::of(None, problems.collect()).into();
         #[cfg(feature = "js")]
-        let error = crate::cli::bundler::relocate(error, &joined.bundle, &joined.files);
+        let error = dgate_client::bundler::relocate(error, &joined.bundle, &joined.files);
         return Err(error);
     }
     let mut warnings = public::of_bundle(&joined.bundle);
@@ -46,7 +47,7 @@ fn check_joined(program: Builder, mut joined: Joined) -> Result<Warnings, StartE
 }
 
 /// Applies the resources with the first documents, and then the other documents. Returns the errors.
-fn apply(gateway: &DGate, joined: &Joined) -> Vec<Diagnostic> {
+fn apply(gateway: &Gateway, joined: &Joined) -> Vec<Diagnostic> {
     let commit = |batch: Bundle| {
         let applied = gateway
             .control()

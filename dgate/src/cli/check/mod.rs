@@ -1,18 +1,20 @@
 //! `dgate check`: validates configuration files, bundles and modules without a gateway.
 
-use super::INVALID;
-use super::client::Verdict;
-use crate::admin::Admin;
-use crate::config::joined::{
-    Reader, has_bundle, has_resources, has_settings, key_of, with_folders,
-};
-use crate::config::{self, Diagnostic, Environment, Node, Span, Value};
-use crate::gateway::{DGate, StartError};
-use crate::resource::{Key, Kind};
+use crate::plugins::built_in;
 use crate::start::Builder;
 use crate::start::cautions::unused_storage;
 use crate::start::listeners::default_certificate;
-use crate::store::seal::is_backup;
+use dgate_admin::Admin;
+use dgate_client::INVALID;
+use dgate_client::commands::Verdict;
+use dgate_gateway::Gateway;
+use dgate_model::StartError;
+use dgate_model::config::joined::{
+    Reader, has_bundle, has_resources, has_settings, key_of, with_folders,
+};
+use dgate_model::config::{self, Diagnostic, Environment, Node, Span, Value};
+use dgate_model::resource::{Key, Kind};
+use dgate_store::seal::is_backup;
 #[cfg(feature = "js")]
 use module::check as check_module;
 use std::collections::HashMap;
@@ -219,15 +221,15 @@ fn check_config(
         let unused = unused_storage(&loaded.config, &loaded.base_dir);
         found.extend(unused.map(|why| Diagnostic::new("", Span::NONE, format!("warning: {why}"))));
     }
-    if let crate::config::Limit::Of(address) = loaded.config.admin.listen {
+    if let dgate_model::config::Limit::Of(address) = loaded.config.admin.listen {
         let config = loaded.config.admin.clone();
-        Admin::configured(address, config, &loaded.base_dir, Some(file)).check()?;
+        Admin::configured(address, config, &loaded.base_dir, Some(file), built_in).check()?;
     }
     default_certificate(&loaded.config, &loaded.base_dir, Some(file))?;
-    crate::acme::Settings::read(&loaded.config, &loaded.base_dir, Some(file))?;
+    dgate_acme::Settings::read(&loaded.config, &loaded.base_dir, Some(file))?;
     // The `OTEL_*` variables here may not be those of the gateway.
     #[cfg(feature = "telemetry")]
-    crate::telemetry::Settings::read(
+    dgate_telemetry::otlp::Settings::read(
         &loaded.config,
         &loaded.base_dir,
         Some(file),
@@ -242,7 +244,7 @@ fn check_config(
 }
 
 /// The warnings of the compiler, with their positions in a configuration file or a bundle.
-fn snapshot_warnings(gateway: &DGate, file: &Node) -> Vec<Diagnostic> {
+fn snapshot_warnings(gateway: &Gateway, file: &Node) -> Vec<Diagnostic> {
     let (snapshot, pointers) = (gateway.control().snapshot().load(), pointers(file));
     let placed = snapshot.warnings().map(|warning| {
         let text = format!("warning: {}: {}", warning.key, warning.detail);

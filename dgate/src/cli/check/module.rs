@@ -1,11 +1,11 @@
 //! `dgate check x.ts`: checks a single module file. Imports of `./name` refer to files beside it.
 
 use super::Warnings;
-use crate::cli::bundler::{Unread, family, origin};
 use crate::cli::module::problem;
-use crate::config::ConfigError;
-use crate::gateway::StartError;
-use crate::js::{Fault, LoadError, compile_alone, unnameable};
+use dgate_client::bundler::{Unread, family, origin};
+use dgate_js::{Fault, LoadError, compile_alone, unnameable};
+use dgate_model::StartError;
+use dgate_model::config::ConfigError;
 use std::path::Path;
 
 pub(super) fn check(file: &Path) -> Result<Warnings, StartError> {
@@ -17,6 +17,9 @@ pub(super) fn check(file: &Path) -> Result<Warnings, StartError> {
                 .into_iter()
                 .map(|f| problem(None, f.position, f.detail));
             ConfigError::of(Some(file), problems.collect())
+        }
+        Unread::Load(other) => {
+            ConfigError::of(Some(file), vec![problem(None, None, other.to_string())])
         }
     })?;
     let misnamed = found.iter().filter_map(|one| {

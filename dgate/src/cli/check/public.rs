@@ -1,7 +1,7 @@
 //! Settings that are valid, and dangerous for a gateway that the internet can reach.
 
-use crate::config::{Config, Diagnostic, Limit, Node, PluginUse, join};
-use crate::resource::{Spec, read_bundle};
+use dgate_model::config::{Config, Diagnostic, Limit, Node, PluginUse, join};
+use dgate_model::resource::{Spec, read_bundle};
 use ipnet::IpNet;
 
 /// Warnings about a configuration file. `places` is its tree, `resources` the bundle in it.

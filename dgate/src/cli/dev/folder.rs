@@ -1,15 +1,15 @@
 //! Treats a folder as a configuration: its `dgate.yaml`, or its modules. Each module that can respond gets a route, and
 //! the others run in front of `--upstream`.
 
-use crate::cli::bundler::{
+use crate::cli::module::{listed, problem};
+use dgate_client::bundler::{
     Entry, add_inputs, bundle_resources, extension, is_beside, is_test, lines, origin,
 };
-use crate::cli::module::{listed, problem};
-use crate::config::{self, ConfigError, Environment, Loaded, Node, Problem};
-use crate::gateway::StartError;
-use crate::js::{Fault, InFile, compile_alone, read_module, siblings, unnameable};
-use crate::resource::Module;
 use dgate_core::hook::HookSet;
+use dgate_js::{Fault, InFile, compile_alone, read_module, siblings, unnameable};
+use dgate_model::StartError;
+use dgate_model::config::{self, ConfigError, Environment, Loaded, Node, Problem};
+use dgate_model::resource::Module;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

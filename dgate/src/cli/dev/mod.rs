@@ -6,20 +6,24 @@
 mod folder;
 mod watch;
 
-use super::bundler::relocate;
 use super::module::{Texts, report};
 use super::{complain, refused};
-use crate::admin::{Admin, LogRing, Running};
-use crate::config::{ConfigError, Limit, ListenAddr, Loaded};
-use crate::gateway::{DGate, StartError};
-use crate::js::{Engine, Outside, Said};
-use crate::resource::{Key, Kind, Spec, State};
-use crate::server::{Inherited, Server};
 use crate::start::listeners::{default_certificate, listeners};
 use crate::start::reload::take_over;
 use crate::start::signals::Signals;
-use crate::start::{Builder, control_runtime, logging};
+use crate::start::{Builder, control_runtime};
 use arc_swap::ArcSwap;
+use dgate_admin::Status;
+use dgate_admin::{Admin, Running};
+use dgate_client::bundler::relocate;
+use dgate_gateway::Gateway;
+use dgate_js::{Engine, Outside, Said};
+use dgate_model::StartError;
+use dgate_model::config::{ConfigError, Limit, ListenAddr, Loaded};
+use dgate_model::resource::{Key, Kind, Spec, State};
+use dgate_server::{Inherited, Server};
+use dgate_telemetry::logging;
+use dgate_telemetry::ring::LogRing;
 use folder::Folder;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -155,7 +159,8 @@ impl Dev {
         let mut inherited = Inherited::of_process();
         let listen = listeners(&config, &loaded.base_dir, loaded.source.as_deref())?;
         // A browser that is quicker than the first revision waits for it.
-        let server = Server::start_held(&gateway, listen, config.proxy.workers, &mut inherited)?;
+        let server = gateway.listen_held(listen, config.proxy.workers, &mut inherited)?;
+        let status = Status::of(&server);
         let admin = match config.admin.listen {
             Limit::Of(address) => {
                 let admin = Admin::configured(
@@ -163,13 +168,13 @@ impl Dev {
                     config.admin.clone(),
                     &loaded.base_dir,
                     loaded.source.as_deref(),
+                    crate::plugins::built_in,
                 );
-                let status = crate::admin::Status::of(&server);
                 Some(
                     admin
-                        .logs(lines)
+                        .logs_by_default(lines)
                         .held()
-                        .start_on(&gateway, None, status)
+                        .start_on(&gateway, None, status.clone())
                         .await?,
                 )
             }
@@ -184,6 +189,7 @@ impl Dev {
         let mut turn = Turn {
             gateway: &gateway,
             server: &server,
+            status: &status,
             admin: admin.as_ref(),
             listener: &listener,
             serves: false,
@@ -225,8 +231,9 @@ async fn changed(signals: &mut Signals, watch: &mut Watch) -> bool {
 
 /// The state for processing a change.
 struct Turn<'a> {
-    gateway: &'a DGate,
+    gateway: &'a Gateway,
     server: &'a Server,
+    status: &'a Status,
     admin: Option<&'a Running>,
     listener: &'a Listener,
     /// Whether there was a revision to serve.
@@ -265,7 +272,7 @@ impl Turn<'_> {
         }
         let before = self.gateway.control().state();
         let taken = folder.and_then(|Folder { loaded, .. }| {
-            let taken = take_over(self.gateway, self.server, &loaded);
+            let taken = take_over(self.gateway, self.server, self.status, &loaded);
             taken.map_err(|error| match &loaded.resources {
                 Some(resources) => relocate(error, resources, &loaded.files),
                 None => error,

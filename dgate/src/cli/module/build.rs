@@ -2,12 +2,13 @@
 
 use super::printed;
 use super::show::{problem, report};
-use crate::cli::bundler::{Entry, NOT_BUNDLED, origin};
-use crate::cli::{INVALID, complain};
-use crate::config::{ConfigError, Problem};
-use crate::input::source_map::comment;
-use crate::js::{Fault, InFile, read_module};
-use crate::resource::{Language, Module};
+use crate::cli::complain;
+use dgate_client::INVALID;
+use dgate_client::bundler::{Entry, NOT_BUNDLED, origin};
+use dgate_js::{Fault, InFile, read_module};
+use dgate_model::config::{ConfigError, Problem};
+use dgate_model::input::source_map::comment;
+use dgate_model::resource::{Language, Module};
 use dgate_typescript::{BUNDLE, SourceMap};
 use std::io::Write;
 use std::path::{Path, PathBuf};

@@ -11,10 +11,11 @@ mod types;
 pub(super) use show::{Texts, problem, report};
 pub(super) use sources::listed;
 
-use super::bundler::NOT_BUNDLED;
-use super::{INVALID, complain};
+use super::complain;
 use crate::start::Builder;
 use clap::Subcommand;
+use dgate_client::INVALID;
+use dgate_client::bundler::NOT_BUNDLED;
 use std::io::ErrorKind;
 use std::process::ExitCode;
 

@@ -4,13 +4,15 @@ use super::printed;
 use super::secrets::{self, Secrets};
 use super::show::{Texts, report};
 use super::sources::{Sources, serving};
-use crate::cli::{INVALID, complain};
-use crate::gateway::{DGate, StartError};
-use crate::js::{Engine, MemorySecrets, Outside, Said};
-use crate::resource::{Key, Kind};
+use crate::cli::complain;
 use crate::start::demo;
 use bytes::Bytes;
+use dgate_client::INVALID;
 use dgate_core::{Body, Request, Response};
+use dgate_gateway::Gateway;
+use dgate_js::{Engine, MemorySecrets, Outside, Said};
+use dgate_model::StartError;
+use dgate_model::resource::{Key, Kind};
 use http::{HeaderName, HeaderValue, Method, Uri, Version, header};
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
@@ -156,7 +158,7 @@ impl Run {
         name: &str,
         listener: Arc<Listener>,
         secrets: Secrets,
-    ) -> Result<DGate, StartError> {
+    ) -> Result<Gateway, StartError> {
         let upstream = match &self.upstream {
             Some(url) => url.clone(),
             None => {
@@ -189,7 +191,11 @@ impl Run {
             bundle["routes"] = json!([]);
         }
         let engine = Engine::within(listener, None, Some(Arc::new(known)));
-        let gateway = serving(DGate::builder().engine(engine), &bundle, &files)?;
+        let gateway = serving(
+            crate::start::Builder::default().engine(engine),
+            &bundle,
+            &files,
+        )?;
         let snapshot = gateway.control().snapshot().load();
         for warning in snapshot.warnings() {
             eprintln!("warning: {}: {}", warning.key, warning.detail);
@@ -213,7 +219,7 @@ impl Run {
     }
 }
 
-async fn run_scheduled(gateway: &DGate, name: &str) -> Result<(), String> {
+async fn run_scheduled(gateway: &Gateway, name: &str) -> Result<(), String> {
     let key = Key::new(Kind::Module, "default", name);
     let module = gateway.control().snapshot().load().module(&key);
     let module = module.ok_or_else(|| format!("module `{name}` does not exist"))?;

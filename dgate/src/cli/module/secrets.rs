@@ -1,8 +1,8 @@
 //! `--secret` of `dgate module run` and `test`. Values come from files and the environment, so that they do not appear
 //! in the history of the shell or in the process list.
 
-use crate::config::is_name;
-use crate::config::text::read_argument;
+use dgate_model::config::is_name;
+use dgate_model::config::text::read_argument;
 
 /// Secrets by name.
 pub(super) type Secrets = Vec<(String, String)>;

@@ -1,9 +1,9 @@
 //! Shows errors of modules with the position, the source lines and a caret.
 
-use crate::cli::bundler::origin;
-use crate::config::{ConfigError, Diagnostic, Problem, Span};
-use crate::gateway::StartError;
-use crate::js::Fault;
+use dgate_client::bundler::origin;
+use dgate_js::Fault;
+use dgate_model::StartError;
+use dgate_model::config::{ConfigError, Diagnostic, Problem, Span};
 use dgate_typescript::frame;
 use regex::Regex;
 use std::path::{Path, PathBuf};
@@ -45,7 +45,7 @@ impl Texts {
 }
 
 fn lines(path: &Path, line: u32, column: u32) -> Option<String> {
-    let text = crate::config::text::read(path).ok()?;
+    let text = dgate_model::config::text::read(path).ok()?;
     // The file may have become shorter in the meantime.
     ((line as usize) <= text.split('\n').count()).then(|| frame(&text, line, column))
 }

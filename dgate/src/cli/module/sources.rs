@@ -1,12 +1,13 @@
 //! A module and the files beside it that it imports, as resources of a bundle.
 
 use super::show::Texts;
-use crate::cli::bundler::{Unread, bundle_module, family, relocate};
-use crate::config::{Files, Node};
-use crate::gateway::{DGate, Declared, StartError, apply_bundle};
-use crate::js::{InFile, LoadError, beside, siblings, unnameable};
-use crate::resource::{Language, Module};
 use crate::start::Builder;
+use dgate_client::bundler::{Unread, bundle_module, family, relocate};
+use dgate_gateway::{Declared, Gateway, apply_bundle};
+use dgate_js::{InFile, LoadError, beside, siblings, unnameable};
+use dgate_model::StartError;
+use dgate_model::config::{Files, Node};
+use dgate_model::resource::{Language, Module};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -90,7 +91,7 @@ pub(super) fn serving(
     builder: Builder,
     bundle: &Value,
     files: &Files,
-) -> Result<DGate, StartError> {
+) -> Result<Gateway, StartError> {
     let gateway = builder.build_now()?;
     let declared = Declared {
         bundle: &Node::from_json(bundle),

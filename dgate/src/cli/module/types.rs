@@ -1,7 +1,7 @@
 //! `dgate module types`: writes `dgate.d.ts` and the matching settings for editors.
 
 use super::printed;
-use crate::js::TYPES;
+use dgate_js::TYPES;
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
@@ -57,7 +57,7 @@ fn write(folder: &Path) -> Result<(), (PathBuf, std::io::Error)> {
     match made {
         Ok(()) => eprintln!("wrote {}", settings.display()),
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-            if crate::config::text::read(&settings).is_ok_and(|text| text != TSCONFIG) {
+            if dgate_model::config::text::read(&settings).is_ok_and(|text| text != TSCONFIG) {
                 let kept = settings.display();
                 eprintln!(
                     "kept {kept}: modules need `\"lib\": [\"ES2023\"]` and `\"types\": []` in it, \

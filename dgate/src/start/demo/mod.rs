@@ -1,9 +1,9 @@
 //! `dgate serve --demo`: runs an echo upstream in this process, with routes and modules in namespace `demo`.
 
-use crate::resource::{Key, Kind, Spec, State};
 use axum::Json;
 use axum::extract::Request;
 use axum::response::IntoResponse;
+use dgate_model::resource::{Key, Kind, Spec, State};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 

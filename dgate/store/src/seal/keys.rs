@@ -1,7 +1,7 @@
 //! Reads and writes the keys of a [`Sealer`](super::Sealer), in text form and in a file with mode 0600.
 
 use super::SealError;
-use crate::store::folder::{OTHERS, give_to_owner, make_alike, parent};
+use crate::folder::{OTHERS, give_to_owner, make_alike, parent};
 use data_encoding::{BASE64_NOPAD, BASE64URL_NOPAD, HEXLOWER_PERMISSIVE};
 use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
 use std::io::{self, Write};
@@ -61,7 +61,7 @@ pub(super) fn read(path: &Path) -> Result<Vec<MasterKey>, SealError> {
         let path = path.into();
         return Err(SealError::Permissions { path, mode });
     }
-    let text = Zeroizing::new(crate::config::text::read_from(file).map_err(io)?);
+    let text = Zeroizing::new(dgate_model::config::text::read_from(file).map_err(io)?);
     parse(&text, &format!("key file {}", path.display()))
 }
 

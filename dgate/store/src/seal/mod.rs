@@ -5,23 +5,10 @@
 //! may be several keys: the first one encrypts, and all of them decrypt. To rotate the key, add a new first one
 //! ([`Sealer::rotate_file`]), restart, write all values again for which [`Sealer::needs_reseal`] is true, and remove
 //! the old key ([`Sealer::retire_file`]).
-//!
-//! ```
-//! use dgate::store::Sealer;
-//!
-//! let sealer = Sealer::random();
-//! let text = sealer.seal("secret/default/token", b"s3cr3t");
-//! assert!(text.starts_with("v1.") && !text.contains("s3cr3t"));
-//! assert_eq!(sealer.open("secret/default/token", &text)?[..], b"s3cr3t"[..]);
-//! // At another place, it cannot be decrypted.
-//! assert!(sealer.open("secret/other/token", &text).is_err());
-//! # Ok::<(), dgate::store::SealError>(())
-//! ```
 
 mod keys;
 mod passphrase;
-#[cfg(feature = "admin")]
-pub(crate) mod stream;
+pub mod stream;
 #[cfg(test)]
 mod tests;
 

@@ -4,6 +4,8 @@
 use parking_lot::{Condvar, Mutex};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+const LOG_TARGET: &str = "dgate::store::sled::commit";
+
 /// Counts batches. A batch is durable when the count of durable batches has reached its number.
 #[derive(Default)]
 pub(super) struct Commit {
@@ -55,6 +57,7 @@ impl Commit {
         let mut state = self.state.lock();
         if state.failed.is_none() {
             tracing::error!(
+                target: LOG_TARGET,
                 error = reason,
                 "the storage has failed, and rejects all writes: check the disk, then restart the gateway"
             );

@@ -11,7 +11,7 @@ use super::open::{self, failure, lock_log};
 use super::pages::{Page, Pages};
 use super::recover::{recover, replay};
 use super::space::{MARGIN, Space};
-use crate::store::StoreError;
+use crate::StoreError;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
@@ -19,9 +19,9 @@ use std::time::Duration;
 
 /// The size of a store in bytes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Compacted {
-    pub(crate) before: u64,
-    pub(crate) after: u64,
+pub struct Compacted {
+    pub before: u64,
+    pub after: u64,
 }
 
 /// Compacts the store in a directory. It holds one segment and the table of pages in memory.

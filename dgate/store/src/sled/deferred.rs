@@ -5,7 +5,7 @@ use super::failure::OpenFailure;
 use super::reader::Reader;
 use super::space::{MARGIN, Space};
 use super::{SledStore, files, open, record, refusals::Refusals};
-use crate::store::{Batch, DiskStatus, Store, StoreError, Visit};
+use crate::{Batch, DiskStatus, Store, StoreError, Visit};
 use parking_lot::{Mutex, RwLock};
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -13,14 +13,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+const LOG_TARGET: &str = "dgate::store::sled::deferred";
+
 /// The pause after an attempt to open the store has failed. Each attempt makes the readers wait.
 const PAUSE: Duration = Duration::from_secs(10);
 
 /// Opens a store like [`SledStore::open`], and an existing one also if its disk is full or read-only.
-pub(crate) fn open_or_defer(
-    path: &Path,
-    lock_timeout: Duration,
-) -> Result<Arc<dyn Store>, StoreError> {
+pub fn open_or_defer(path: &Path, lock_timeout: Duration) -> Result<Arc<dyn Store>, StoreError> {
     let space = Space::of_the_disk();
     let lock = open::lock(path, lock_timeout, &space)?;
     let error = match SledStore::open_locked(path, &lock, lock_timeout, Space::of_the_disk()) {
@@ -177,6 +176,7 @@ impl DeferredStore {
             }
         };
         tracing::error!(
+            target: LOG_TARGET,
             error = lost,
             "the storage has failed, and rejects all writes: check the disk, then restart the gateway"
         );

@@ -1,6 +1,6 @@
 //! File operations that never take an error or a short read for missing data.
 
-use crate::store::folder::{make_alike, parent};
+use crate::folder::{make_alike, parent};
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};

@@ -76,7 +76,6 @@ impl<'a> Message<'a> {
     }
 
     /// The bytes of the message, for the segment that contains `position`.
-    #[cfg(feature = "cli")]
     pub(super) fn encode(&self, position: u64) -> Vec<u8> {
         let mut head = vec![self.kind];
         for number in [self.payload.len() as u64, position / SEGMENT, self.page] {
@@ -113,7 +112,6 @@ impl Head {
         (sum == checksum(&[numbers])).then_some(head)
     }
 
-    #[cfg(feature = "cli")]
     pub(super) fn encode(&self) -> Vec<u8> {
         let number = |number: u64| (number ^ Self::MASK as u64).to_le_bytes();
         let numbers = [number(self.position), number(self.complete)].concat();

@@ -17,7 +17,6 @@
 //! go to sled as one with the next sync.
 
 mod commit;
-#[cfg(feature = "cli")]
 mod compact;
 mod deferred;
 mod failure;
@@ -29,7 +28,6 @@ mod reader;
 mod record;
 mod recover;
 #[cfg(test)]
-#[cfg(feature = "cli")]
 mod recovery_tests;
 mod refusals;
 mod running;
@@ -38,7 +36,7 @@ mod synced;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use deferred::open_or_defer;
+pub use deferred::open_or_defer;
 
 use super::folder::settle;
 use super::{Batch, DiskStatus, Store, StoreError, Visit};
@@ -121,17 +119,12 @@ impl SledStore {
     ///
     /// # Errors
     /// As for [`open`](Self::open). [`StoreError::Full`] if the disk has no room for a copy of the used part.
-    #[cfg(feature = "cli")]
-    pub(crate) fn compact(
-        path: &Path,
-        lock_timeout: Duration,
-    ) -> Result<compact::Compacted, StoreError> {
+    pub fn compact(path: &Path, lock_timeout: Duration) -> Result<compact::Compacted, StoreError> {
         compact::compact(path, lock_timeout, &Space::of_the_disk())
     }
 
     /// Whether a directory has a store, or the mark of a damaged one.
-    #[cfg(feature = "cli")]
-    pub(crate) fn is_in(path: &Path) -> bool {
+    pub fn is_in(path: &Path) -> bool {
         // If the files cannot be examined, opening them tells why.
         let there = |name| path.join(name).try_exists().unwrap_or(true);
         there("state") || there(open::MARK)

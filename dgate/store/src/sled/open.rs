@@ -9,8 +9,8 @@ use super::running::Running;
 use super::space::{MARGIN, Space};
 use super::synced::{self, Synced};
 use super::{engine, guarded};
-use crate::store::StoreError;
-use crate::store::folder::{close_to_others, parent, settle};
+use crate::StoreError;
+use crate::folder::{close_to_others, parent, settle};
 use parking_lot::Mutex;
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Read, Seek, Write};
@@ -18,6 +18,8 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use time::OffsetDateTime;
+
+const LOG_TARGET: &str = "dgate::store::sled::open";
 
 /// Size of sled's cache. The state is small, and the control plane has its own copy.
 const CACHE: u64 = 16 << 20;
@@ -147,6 +149,7 @@ pub(super) fn open(
     for folder in [path, &state] {
         if let Err(error) = close_to_others(folder) {
             tracing::warn!(
+                target: LOG_TARGET,
                 path = %folder.display(), %error,
                 "other users can read the storage, and the gateway cannot change its permissions: run `chmod o-rwx` on it"
             );
@@ -307,7 +310,7 @@ pub(super) fn lock(path: &Path, timeout: Duration, space: &Space) -> Result<File
                     logged = true;
                     let holder = holder(&lock);
                     let holder = holder.as_deref().unwrap_or("another process");
-                    tracing::info!(limit = ?timeout, "waiting for {holder} to leave {}", path.display());
+                    tracing::info!(target: LOG_TARGET, limit = ?timeout, "waiting for {holder} to leave {}", path.display());
                 }
                 // Fails for a moment while the other process checks the file, and is then tried again.
                 let _ = next.as_ref().map(File::try_lock_shared);

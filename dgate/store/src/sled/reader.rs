@@ -15,7 +15,7 @@ use super::open::mismatch;
 use super::pages::{Page, Pages, Part};
 use super::record::{self, Record};
 use super::recover::{Survey, Tail, survey};
-use crate::store::Visit;
+use crate::Visit;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fs::File;

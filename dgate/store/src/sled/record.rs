@@ -9,7 +9,7 @@
 //! | `1` key | kind 0 and the value, or kind 1 and the position of its chunks: batch, index in the batch, count |
 //! | `2` batch, place, chunk (8 + 4 + 4 bytes, big-endian) | kind 0 and up to [`CHUNK`] bytes |
 
-use crate::store::MAX_KEY;
+use crate::MAX_KEY;
 
 /// The format that this release writes and reads.
 pub(super) const FORMAT: u32 = 1;

@@ -1,9 +1,11 @@
 //! Reports a disk that refuses writes: each write in a metric, and the disk in the log, at most once a minute.
 
-use crate::store::StoreError;
+use crate::StoreError;
 use parking_lot::Mutex;
 use std::path::Path;
 use std::time::{Duration, Instant};
+
+const LOG_TARGET: &str = "dgate::store::sled::refusals";
 
 const INTERVAL: Duration = Duration::from_secs(60);
 
@@ -40,7 +42,7 @@ impl Refusals {
     /// Notes that the disk accepts writes.
     pub(super) fn end(&self, path: &Path) {
         if std::mem::take(&mut self.0.lock().is_open) {
-            tracing::info!(path = %path.display(), "the storage accepts writes again");
+            tracing::info!(target: LOG_TARGET, path = %path.display(), "the storage accepts writes again");
         }
     }
 
@@ -48,7 +50,7 @@ impl Refusals {
         let mut logged = self.0.lock();
         if logged.at.is_none_or(|at| at.elapsed() >= INTERVAL) {
             (logged.at, logged.is_open) = (Some(Instant::now()), true);
-            tracing::error!(%error, "the storage refuses writes; what is stored is still served");
+            tracing::error!(target: LOG_TARGET, %error, "the storage refuses writes; what is stored is still served");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Checks the free disk space before each write, because sled 0.34 does not recover from a failed write.
 
 use super::record::CHUNK;
-use crate::store::StoreError;
+use crate::StoreError;
 use rustix::fs::StatVfsMountFlags;
 use std::io;
 use std::path::Path;

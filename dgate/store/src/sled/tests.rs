@@ -2,7 +2,7 @@
 
 use super::space::Free;
 use super::*;
-use crate::store::{MAX_KEY, MAX_VALUE, MemoryStore};
+use crate::{MAX_KEY, MAX_VALUE, MemoryStore};
 use std::fs;
 use std::io;
 use std::os::unix::fs::PermissionsExt;

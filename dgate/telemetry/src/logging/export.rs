@@ -1,7 +1,7 @@
 //! Passes the events that stderr gets to the export by OTLP. Access records go there from the [queue](super::queue).
 
 use super::record::{Item, Record};
-use crate::telemetry::logs::{self, Field};
+use crate::otlp::logs::{self, Field};
 use std::time::SystemTime;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::Layer;

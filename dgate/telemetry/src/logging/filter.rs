@@ -3,8 +3,8 @@
 //! Both filters depend only on targets and levels, so tracing evaluates them once per call site, and again when
 //! `log.level` changes. A disabled line costs only the check of a flag.
 
-use crate::config::LogLevel;
 use dgate_core::layer::trace::policy::DEBUG_TARGET;
+use dgate_model::config::LogLevel;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use tracing::Metadata;
 use tracing::level_filters::LevelFilter;

@@ -6,8 +6,8 @@
 use super::combined;
 use super::line::Style;
 use super::record::Record;
-use crate::config::LogFormat;
 use dgate_core::layer::trace::access::{AccessRecord, Value, Visitor};
+use dgate_model::config::LogFormat;
 use std::io::Write;
 use std::net::IpAddr;
 use std::time::{SystemTime, UNIX_EPOCH};

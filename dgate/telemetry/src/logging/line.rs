@@ -3,7 +3,7 @@
 use super::ecs;
 use super::escape::{self, Notation};
 use super::record::{Item, Record};
-use crate::config::LogFormat;
+use dgate_model::config::LogFormat;
 use std::io::Write;
 use tracing::Level;
 
@@ -33,10 +33,12 @@ impl Style {
     pub(super) fn write(self, out: &mut Vec<u8>, record: &Record<'_>) {
         let (start, mut most) = (out.len(), LONGEST);
         loop {
+            #[deny(clippy::wildcard_enum_match_arm)]
             match self.format {
                 LogFormat::Json => json(out, record, most),
                 LogFormat::Ecs => ecs::write(out, record, most),
                 LogFormat::Text | LogFormat::Combined => self.text(out, record, most),
+                _ => self.text(out, record, most),
             }
             out.push(b'\n');
             let size = out.len() - start;

@@ -7,7 +7,7 @@ mod combined;
 mod ecs;
 mod escape;
 mod event;
-#[cfg(feature = "telemetry")]
+#[cfg(feature = "otlp")]
 mod export;
 mod filter;
 mod format;
@@ -16,11 +16,11 @@ mod output;
 mod queue;
 mod record;
 
-use crate::admin::{LogLayer, LogRing};
-use crate::config::{LogConfig, LogFormat};
-use crate::gateway::StartError;
+use crate::ring::{LogLayer, LogRing};
 use dgate_core::layer::trace::access::divert;
 use dgate_core::layer::trace::policy;
+use dgate_model::StartError;
+use dgate_model::config::{LogConfig, LogFormat};
 use event::Events;
 use filter::ByTarget;
 use format::Format;
@@ -38,7 +38,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 static INSTALLED: AtomicBool = AtomicBool::new(false);
 
 /// Writes the waiting lines when it is dropped.
-pub(crate) struct Guard(Arc<Queue>);
+pub struct Guard(Arc<Queue>);
 
 impl Drop for Guard {
     fn drop(&mut self) {
@@ -47,7 +47,7 @@ impl Drop for Guard {
 }
 
 /// Starts logging. If the program has installed a subscriber, that one gets all lines instead.
-pub(crate) fn init(config: &LogConfig) -> Result<(Guard, LogRing), StartError> {
+pub fn init(config: &LogConfig) -> Result<(Guard, LogRing), StartError> {
     let terminal = std::io::stderr().is_terminal();
     let style = Style {
         format: config.format,
@@ -60,7 +60,7 @@ pub(crate) fn init(config: &LogConfig) -> Result<(Guard, LogRing), StartError> {
         .with_ansi(false)
         .with_writer(queue.clone())
         .event_format(Events(style));
-    #[cfg(feature = "telemetry")]
+    #[cfg(feature = "otlp")]
     let layer = layer.and_then(export::ExportLayer);
     let own = queue.clone();
     ring.count_unwritten(move || own.dropped());
@@ -82,7 +82,7 @@ pub(crate) fn init(config: &LogConfig) -> Result<(Guard, LogRing), StartError> {
 }
 
 /// Applies the settings that can change while the gateway runs: all except the format.
-pub(crate) fn apply(config: &LogConfig) {
+pub fn apply(config: &LogConfig) {
     if INSTALLED.load(Relaxed) {
         let share = config.access.then_some(config.sample.0);
         policy::set(share, config.client.into());
@@ -91,7 +91,7 @@ pub(crate) fn apply(config: &LogConfig) {
 }
 
 /// Writes the error that ends the process to stderr at once, as one record. It needs no [`init`].
-pub(crate) fn fatal(format: LogFormat, error: &str, hint: Option<&str>) {
+pub fn fatal(format: LogFormat, error: &str, hint: Option<&str>) {
     let mut record = Record::new(SystemTime::now(), tracing::Level::ERROR, "dgate");
     record.add("message", Item::Bare(error.into()));
     if let Some(hint) = hint {

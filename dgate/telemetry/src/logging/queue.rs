@@ -5,7 +5,7 @@
 
 use super::format::Format;
 use super::output::Output;
-use crate::admin::{LogLine, LogRing};
+use crate::ring::{Line as LogLine, LogRing};
 use dgate_core::layer::trace::access::AccessRecord;
 use parking_lot::Mutex;
 use std::io;
@@ -132,8 +132,8 @@ impl Queue {
                 }
             }
         });
-        #[cfg(feature = "telemetry")]
-        crate::telemetry::logs::access(entries.iter().filter_map(|(_, entry)| match entry {
+        #[cfg(feature = "otlp")]
+        crate::otlp::logs::access(entries.iter().filter_map(|(_, entry)| match entry {
             Entry::Access(time, record) => Some((*time, &**record)),
             _ => None,
         }));

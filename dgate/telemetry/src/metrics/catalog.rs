@@ -3,7 +3,7 @@
 
 /// How long a series stays.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Life {
+pub(crate) enum Life {
     /// Until the process ends.
     Process,
     /// While a handle exists. A route, endpoint, module or consumer keeps its handles.
@@ -12,14 +12,14 @@ pub(super) enum Life {
     Scrape,
 }
 
-pub(super) struct Metric {
+pub(crate) struct Metric {
     name: &'static str,
-    pub(super) kind: &'static str,
-    pub(super) life: Life,
-    pub(super) help: &'static str,
+    pub(crate) kind: &'static str,
+    pub(crate) life: Life,
+    pub(crate) help: &'static str,
 }
 
-pub(super) fn find(name: &str) -> Option<&'static Metric> {
+pub(crate) fn find(name: &str) -> Option<&'static Metric> {
     ALL.iter().find(|metric| metric.name == name)
 }
 

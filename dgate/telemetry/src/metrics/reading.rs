@@ -1,22 +1,11 @@
 //! The values of all series at one time, for the export by OTLP.
 
 use super::recorder::Value;
-use super::{Metrics, catalog, publish};
-use crate::admin::{LogRing, Status};
-use crate::gateway::DGate;
+use super::{Metrics, catalog};
 use dgate_core::metrics::BUCKETS;
 use metrics::Key;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-
-/// What the metrics describe.
-#[derive(Clone)]
-pub(crate) struct Source {
-    pub(crate) gateway: DGate,
-    pub(crate) status: Arc<Status>,
-    pub(crate) logs: LogRing,
-}
 
 /// A metric with its series.
 pub(crate) struct Reading {
@@ -36,38 +25,36 @@ pub(crate) enum Sample {
     Histogram(Box<[u64; BUCKETS.len() + 1]>, f64),
 }
 
-impl Source {
-    /// All metrics by name. This takes a while with thousands of routes.
-    pub(crate) fn read(&self) -> BTreeMap<String, Reading> {
-        let mut all = BTreeMap::new();
-        let Some(Metrics(Some(installed))) = Metrics::installed() else {
-            return all;
+/// All metrics by name. This takes a while with thousands of routes. `publish` sets the values that requests do not set.
+pub(crate) fn read(publish: impl FnOnce()) -> BTreeMap<String, Reading> {
+    let mut all = BTreeMap::new();
+    let Some(Metrics(Some(installed))) = Metrics::installed() else {
+        return all;
+    };
+    let _scraping = installed.scraping.lock();
+    publish();
+    for (key, value) in installed.recorder.scrape() {
+        let known = catalog::find(key.name());
+        let is_total = known.is_some_and(|metric| metric.kind == "counter");
+        let sample = match value {
+            Value::Counter(count) => Sample::Counter(count.load(Relaxed)),
+            Value::Gauge(bits) if is_total => Sample::Total(f64::from_bits(bits.load(Relaxed))),
+            Value::Gauge(bits) => Sample::Gauge(f64::from_bits(bits.load(Relaxed))),
+            Value::Histogram(buckets) => {
+                let (counts, sum) = buckets.read();
+                Sample::Histogram(Box::new(counts), sum)
+            }
         };
-        let _scraping = installed.scraping.lock();
-        publish(&self.gateway, &self.status, &self.logs);
-        for (key, value) in installed.recorder.scrape() {
-            let known = catalog::find(key.name());
-            let is_total = known.is_some_and(|metric| metric.kind == "counter");
-            let sample = match value {
-                Value::Counter(count) => Sample::Counter(count.load(Relaxed)),
-                Value::Gauge(bits) if is_total => Sample::Total(f64::from_bits(bits.load(Relaxed))),
-                Value::Gauge(bits) => Sample::Gauge(f64::from_bits(bits.load(Relaxed))),
-                Value::Histogram(buckets) => {
-                    let (counts, sum) = buckets.read();
-                    Sample::Histogram(Box::new(counts), sum)
-                }
-            };
-            let reading = all.entry(key.name().to_owned()).or_insert_with(|| {
-                let described = installed.recorder.help(key.name());
-                let help = known.map(|metric| metric.help).or(described.as_deref());
-                Reading {
-                    help: help.unwrap_or_default().to_owned(),
-                    is_own: known.is_some(),
-                    series: Vec::new(),
-                }
-            });
-            reading.series.push((key, sample));
-        }
-        all
+        let reading = all.entry(key.name().to_owned()).or_insert_with(|| {
+            let described = installed.recorder.help(key.name());
+            let help = known.map(|metric| metric.help).or(described.as_deref());
+            Reading {
+                help: help.unwrap_or_default().to_owned(),
+                is_own: known.is_some(),
+                series: Vec::new(),
+            }
+        });
+        reading.series.push((key, sample));
     }
+    all
 }

@@ -15,7 +15,7 @@ const SHARDS: usize = 16;
 const SHARES: usize = 8;
 
 #[derive(Default)]
-pub(super) struct Recorder {
+pub(crate) struct Recorder {
     shards: [RwLock<HashMap<Key, Series>>; SHARDS],
     /// The help texts of programs and plugins.
     help: Mutex<HashMap<KeyName, SharedString>>,
@@ -29,7 +29,7 @@ struct Series {
 }
 
 #[derive(Clone)]
-pub(super) enum Value {
+pub(crate) enum Value {
     Counter(Arc<AtomicU64>),
     /// The bits of an `f64`.
     Gauge(Arc<AtomicU64>),
@@ -66,12 +66,12 @@ impl Recorder {
     }
 
     /// Removes the series of resources that have ended.
-    pub(super) fn sweep(&self) {
+    pub(crate) fn sweep(&self) {
         self.retain(|series| series.life != Life::Resource || series.value.is_held());
     }
 
     /// All series of a scrape. Their values may still change.
-    pub(super) fn scrape(&self) -> Vec<(Key, Value)> {
+    pub(crate) fn scrape(&self) -> Vec<(Key, Value)> {
         self.sweep();
         self.retain(|series| series.life != Life::Scrape || series.is_fresh.swap(false, Relaxed));
         let mut all = Vec::new();
@@ -91,7 +91,7 @@ impl Recorder {
         }
     }
 
-    pub(super) fn help(&self, name: &str) -> Option<SharedString> {
+    pub(crate) fn help(&self, name: &str) -> Option<SharedString> {
         self.help.lock().get(name).cloned()
     }
 
@@ -141,7 +141,7 @@ impl metrics::Recorder for Recorder {
 
 /// The counts of a histogram.
 #[derive(Default)]
-pub(super) struct Buckets([OnceLock<Box<Share>>; SHARES]);
+pub(crate) struct Buckets([OnceLock<Box<Share>>; SHARES]);
 
 /// The counts of one thread, on cache lines of their own.
 #[derive(Default)]
@@ -154,7 +154,7 @@ struct Share {
 
 impl Buckets {
     /// The number of values in each bucket, and the sum of all values.
-    pub(super) fn read(&self) -> ([u64; BUCKETS.len() + 1], f64) {
+    pub(crate) fn read(&self) -> ([u64; BUCKETS.len() + 1], f64) {
         let (mut counts, mut sum) = ([0; _], 0.0);
         for share in self.0.iter().filter_map(OnceLock::get) {
             sum += f64::from_bits(share.sum.load(Relaxed));

@@ -14,13 +14,13 @@ use std::time::UNIX_EPOCH;
 const DURATION: &str = "dgate_request_duration_seconds";
 
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Format {
+pub enum Format {
     Prometheus,
     OpenMetrics,
 }
 
 impl Format {
-    pub(super) fn media_type(self) -> &'static str {
+    pub fn media_type(self) -> &'static str {
         match self {
             Self::Prometheus => "text/plain; version=0.0.4; charset=utf-8",
             Self::OpenMetrics => "application/openmetrics-text; version=1.0.0; charset=utf-8",
@@ -29,7 +29,7 @@ impl Format {
 }
 
 /// All series, sorted by name and labels.
-pub(super) fn write(recorder: &Recorder, format: Format) -> String {
+pub(crate) fn write(recorder: &Recorder, format: Format) -> String {
     // By the written name, because `a.b` and `a_b` must not get a head each.
     let mut metrics: BTreeMap<String, (String, BTreeMap<String, Value>)> = BTreeMap::new();
     for (key, value) in recorder.scrape() {

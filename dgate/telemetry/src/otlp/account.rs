@@ -1,6 +1,6 @@
 //! Counts what becomes of the items of a signal: spans, data points or log records.
 
-use crate::config::Signal;
+use dgate_model::config::Signal;
 use metrics::{Counter, counter};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 

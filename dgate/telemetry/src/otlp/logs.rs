@@ -3,11 +3,10 @@
 //! Attributes are written without their `KeyValue`: that would take two allocations for each field of each request.
 
 use super::message::{BATCH, Batch, ITEMS, append, begin_field, field_size, nanos};
+use super::proto::{AnyValue, LogRecord, Scalar, SeverityNumber};
 use super::queue::{Item, Queue};
 use arc_swap::ArcSwapOption;
 use dgate_core::layer::trace::access::{AccessRecord, Text, Value};
-use opentelemetry_proto::tonic::common::v1::{AnyValue, any_value};
-use opentelemetry_proto::tonic::logs::v1::{LogRecord, SeverityNumber};
 use prost::Message;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -124,7 +123,7 @@ impl Record {
         let head = &mut self.head;
         head.time_unix_nano = nanos(time);
         head.observed_time_unix_nano = head.time_unix_nano;
-        head.severity_number = severity.into();
+        head.severity_number = severity as i32;
         level.as_str().clone_into(&mut head.severity_text);
         head.flags = 0;
         head.trace_id.clear();
@@ -218,9 +217,9 @@ impl<'a> Field<'a> {
     fn form(self) -> Result<&'a str, AnyValue> {
         let value = match self {
             Self::Text(text) => return Ok(&text[..text.floor_char_boundary(LONGEST)]),
-            Self::Int(number) => any_value::Value::IntValue(number),
-            Self::Double(number) => any_value::Value::DoubleValue(number),
-            Self::Bool(flag) => any_value::Value::BoolValue(flag),
+            Self::Int(number) => Scalar::Int(number),
+            Self::Double(number) => Scalar::Double(number),
+            Self::Bool(flag) => Scalar::Bool(flag),
         };
         Err(AnyValue { value: Some(value) })
     }

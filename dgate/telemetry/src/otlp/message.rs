@@ -3,10 +3,9 @@
 //! Items are encoded as soon as they leave their queue. Protocol Buffers append repeated fields, so a request is its
 //! head followed by the items, and its size is known before it is made.
 
-use opentelemetry_proto::tonic::common::v1::any_value::Value;
-use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue};
-use opentelemetry_proto::tonic::resource::v1::Resource;
-use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans};
+use super::proto::{
+    AnyValue, InstrumentationScope, KeyValue, Resource, ResourceHead, Scalar, ScopeHead,
+};
 use prost::Message;
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -38,20 +37,16 @@ impl Batch {
     /// The export request with these items. It has the same fields for all signals.
     pub(super) fn request(&self, resource: &BTreeMap<String, String>) -> Vec<u8> {
         let attributes = resource.iter().map(|(key, value)| text(key, value));
-        let of_resource = ResourceSpans {
+        let of_resource = ResourceHead {
             resource: Some(Resource {
                 attributes: attributes.collect(),
-                ..Resource::default()
             }),
-            ..ResourceSpans::default()
         };
-        let of_scope = ScopeSpans {
+        let of_scope = ScopeHead {
             scope: Some(InstrumentationScope {
                 name: "dgate".to_owned(),
                 version: env!("CARGO_PKG_VERSION").to_owned(),
-                ..InstrumentationScope::default()
             }),
-            ..ScopeSpans::default()
         };
         let inner = of_scope.encoded_len() + self.bytes.len();
         let outer = of_resource.encoded_len() + field_size(inner);
@@ -86,16 +81,15 @@ pub(super) fn field_size(length: usize) -> usize {
     1 + prost::length_delimiter_len(length) + length
 }
 
-pub(super) fn attribute(key: impl Into<String>, value: Value) -> KeyValue {
+pub(super) fn attribute(key: impl Into<String>, value: Scalar) -> KeyValue {
     KeyValue {
         key: key.into(),
         value: Some(AnyValue { value: Some(value) }),
-        ..KeyValue::default()
     }
 }
 
 pub(super) fn text(key: impl Into<String>, value: &str) -> KeyValue {
-    attribute(key, Value::StringValue(value.to_owned()))
+    attribute(key, Scalar::Text(value.to_owned()))
 }
 
 pub(super) fn nanos(time: SystemTime) -> u64 {

@@ -1,25 +1,24 @@
 //! Turns the series of the recorder into cumulative metrics of OTLP.
 
+use super::Source;
 use super::message::{BATCH, Batch, nanos};
 use super::names;
-use crate::admin::{MetricSource, Reading, Sample};
-use crate::resource::State;
-use dgate_core::metrics::BUCKETS;
-use opentelemetry_proto::tonic::metrics::v1::exemplar;
-use opentelemetry_proto::tonic::metrics::v1::metric::Data;
-use opentelemetry_proto::tonic::metrics::v1::number_data_point::Value;
-use opentelemetry_proto::tonic::metrics::v1::{
-    AggregationTemporality, Exemplar, Gauge, Histogram, HistogramDataPoint, Metric,
+use super::proto::{
+    CUMULATIVE, Data, Exemplar, Gauge, Histogram, HistogramDataPoint, Metric, Number,
     NumberDataPoint, ScopeMetrics, Sum,
 };
+use crate::metrics::{Reading, Sample};
+use dgate_core::metrics::BUCKETS;
+use dgate_model::resource::State;
 use prost::Message;
 use std::collections::HashMap;
 use std::mem::{discriminant, take};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 /// Reads the metrics, and remembers since when each series counts.
 pub(super) struct Reader {
-    source: MetricSource,
+    source: Arc<dyn Source>,
     /// The time of the last reading. Series that it did not have began later.
     last: u64,
     /// The start and the last value of each series, by the hash of its key.
@@ -45,7 +44,7 @@ struct Points {
 }
 
 impl Reader {
-    pub(super) fn new(source: MetricSource) -> Self {
+    pub(super) fn new(source: Arc<dyn Source>) -> Self {
         Self {
             source,
             last: nanos(dgate_core::metrics::since()),
@@ -55,7 +54,7 @@ impl Reader {
 
     /// The current values of all series. This blocks.
     pub(super) fn read(&mut self) -> Vec<Batch> {
-        let state = self.source.gateway.control().state();
+        let state = self.source.state();
         let mut writer = Writer {
             state: &state,
             // The clock may have been set back.
@@ -65,7 +64,8 @@ impl Reader {
             full: Vec::new(),
             batch: Batch::default(),
         };
-        for (name, reading) in self.source.read() {
+        let readings = crate::metrics::read(|| self.source.publish_metrics());
+        for (name, reading) in readings {
             writer.metric(&name, &reading, self);
         }
         (self.last, self.known) = (writer.now, writer.known);
@@ -80,8 +80,7 @@ impl Reader {
             Some(Exemplar {
                 time_unix_nano: Some(nanos(one.time)).filter(|time| *time > self.last)?,
                 trace_id: data_encoding::HEXLOWER.decode(&one.trace_id).ok()?,
-                value: Some(exemplar::Value::AsDouble(one.seconds)),
-                ..Exemplar::default()
+                as_double: Some(one.seconds),
             })
         };
         let all = dgate_core::metrics::exemplars().into_iter();
@@ -119,9 +118,9 @@ impl Writer<'_> {
                 start
             };
             let (start, value) = match sample {
-                Sample::Counter(count) => (start(*count as f64), Value::AsInt(count.cast_signed())),
-                Sample::Total(total) => (start(*total), Value::AsDouble(*total)),
-                Sample::Gauge(value) => (0, Value::AsDouble(*value)),
+                Sample::Counter(count) => (start(*count as f64), Number::Int(count.cast_signed())),
+                Sample::Total(total) => (start(*total), Number::Double(*total)),
+                Sample::Gauge(value) => (0, Number::Double(*value)),
                 Sample::Histogram(counts, sum) => {
                     let count: u64 = counts.iter().sum();
                     let point = HistogramDataPoint {
@@ -133,7 +132,6 @@ impl Writer<'_> {
                         bucket_counts: counts.to_vec(),
                         explicit_bounds: BUCKETS.to_vec(),
                         exemplars: self.exemplars.remove(&key.get_hash()).unwrap_or_default(),
-                        ..HistogramDataPoint::default()
                     };
                     points.size += point.encoded_len();
                     points.histograms.push(point);
@@ -146,7 +144,6 @@ impl Writer<'_> {
                 start_time_unix_nano: start,
                 time_unix_nano: self.now,
                 value: Some(value),
-                ..NumberDataPoint::default()
             };
             points.size += point.encoded_len();
             points.numbers.push(point);
@@ -168,11 +165,10 @@ impl Writer<'_> {
         if count == 0 {
             return;
         }
-        let aggregation_temporality = AggregationTemporality::Cumulative.into();
         let data = match kind {
             Sample::Counter(_) | Sample::Total(_) => Data::Sum(Sum {
                 data_points: points.numbers,
-                aggregation_temporality,
+                aggregation_temporality: CUMULATIVE,
                 is_monotonic: true,
             }),
             Sample::Gauge(_) => Data::Gauge(Gauge {
@@ -180,7 +176,7 @@ impl Writer<'_> {
             }),
             Sample::Histogram(..) => Data::Histogram(Histogram {
                 data_points: points.histograms,
-                aggregation_temporality,
+                aggregation_temporality: CUMULATIVE,
             }),
         };
         let (name, unit) = match reading.is_own {
@@ -192,11 +188,9 @@ impl Writer<'_> {
             description: reading.help.clone(),
             unit: unit.to_owned(),
             data: Some(data),
-            ..Metric::default()
         };
         let scope = ScopeMetrics {
             metrics: vec![metric],
-            ..ScopeMetrics::default()
         };
         self.batch.add(&scope, count);
     }

@@ -8,6 +8,7 @@ pub(crate) mod logs;
 mod message;
 mod metrics;
 mod names;
+mod proto;
 mod queue;
 mod sender;
 mod settings;
@@ -15,13 +16,13 @@ mod traces;
 mod transport;
 mod variables;
 
-pub(crate) use settings::Settings;
+pub use settings::Settings;
 
-use crate::admin::MetricSource;
-use crate::blocking::spawn_blocking;
-use crate::config::Signal;
 use account::{Account, Loss};
-use dgate_core::timeline::Trace;
+use dgate_core::timeline::{Trace, Tracer};
+use dgate_model::blocking::spawn_blocking;
+use dgate_model::config::Signal;
+use dgate_model::resource::State;
 use message::Batch;
 use queue::{Item, Queue};
 use sender::{PATIENCE, Plan, Sender};
@@ -31,9 +32,23 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
+const LOG_TARGET: &str = "dgate::telemetry";
+
+/// The gateway whose telemetry is exported.
+pub trait Source: Send + Sync + 'static {
+    /// The current resources.
+    fn state(&self) -> Arc<State>;
+    /// Sets the values of the metrics that requests do not set.
+    fn publish_metrics(&self);
+    /// Starts, changes or ends the recording of traces, for new requests.
+    fn set_tracer(&self, tracer: Option<Tracer>);
+    /// Passes on the records that wait in the queue of the log.
+    fn collect_logs(&self);
+}
+
 /// A running export. Dropping it ends its tasks, and loses what waits.
-pub(crate) struct Exporter {
-    source: MetricSource,
+pub struct Exporter {
+    source: Arc<dyn Source>,
     plan: watch::Sender<Plan>,
     spans: Arc<Queue<Trace>>,
     records: Arc<Queue<Batch>>,
@@ -43,7 +58,7 @@ pub(crate) struct Exporter {
 
 impl Exporter {
     /// Starts the tasks on the current runtime.
-    pub(crate) fn start(settings: Settings, source: MetricSource) -> Self {
+    pub fn start(settings: Settings, source: Arc<dyn Source>) -> Self {
         let (plan, updates) = watch::channel(Plan {
             settings: Arc::new(settings),
             is_ending: false,
@@ -70,7 +85,7 @@ impl Exporter {
     }
 
     /// Uses other settings. What waits goes to the new collector.
-    pub(crate) fn configure(&self, settings: Settings) {
+    pub fn configure(&self, settings: Settings) {
         if *self.plan.borrow().settings != settings {
             (self.plan).send_modify(|plan| plan.settings = Arc::new(settings));
             self.connect();
@@ -82,25 +97,25 @@ impl Exporter {
         let settings = self.plan.borrow().settings.clone();
         let tracer = (settings.export(Signal::Traces))
             .map(|_| traces::tracer(settings.sampling, self.spans.clone()));
-        self.source.gateway.set_tracer(tracer);
+        self.source.set_tracer(tracer);
         logs::connect(&self.records, settings.export(Signal::Logs).is_some());
         for warning in &settings.warnings {
-            tracing::warn!("{warning}");
+            tracing::warn!(target: LOG_TARGET, "{warning}");
         }
         for signal in settings::SIGNALS {
             if let Some(export) = settings.export(signal) {
                 let (signal, endpoint) = (signal.name(), export.collector.url());
-                tracing::info!(signal, endpoint, "telemetry is exported");
+                tracing::info!(target: LOG_TARGET, signal, endpoint, "telemetry is exported");
             }
         }
     }
 
     /// Stops recording at once. The future sends what waits, and the last values of the metrics, for at most `limit`.
-    pub(crate) fn end(self, limit: Duration) -> impl Future<Output = ()> {
+    pub fn end(self, limit: Duration) -> impl Future<Output = ()> {
         // The last access records are still in the queue of the log.
-        self.source.logs.collect();
+        self.source.collect_logs();
         logs::connect(&self.records, false);
-        self.source.gateway.set_tracer(None);
+        self.source.set_tracer(None);
         self.plan.send_modify(|plan| plan.is_ending = true);
         self.flush(limit)
     }
@@ -112,7 +127,7 @@ impl Exporter {
         for account in [&self.spans.account, &self.points, &self.records.account] {
             if let dropped @ 1.. = account.open() {
                 let signal = account.signal.name();
-                tracing::warn!(signal, dropped, "the export ends with unsent telemetry");
+                tracing::warn!(target: LOG_TARGET, signal, dropped, "the export ends with unsent telemetry");
             }
         }
     }

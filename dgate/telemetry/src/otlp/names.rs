@@ -2,11 +2,10 @@
 //! name that Prometheus translates back to the one in `/metrics`.
 
 use super::message::{attribute, text};
-use crate::resource::{self, Kind, Spec, State};
+use super::proto::{KeyValue, Scalar};
 use dgate_core::Target;
+use dgate_model::resource::{self, Kind, Spec, State};
 use metrics::Key;
-use opentelemetry_proto::tonic::common::v1::KeyValue;
-use opentelemetry_proto::tonic::common::v1::any_value::Value;
 
 pub(super) const SERVER: &str = "dgate_request_duration_seconds";
 const CLIENT: &str = "dgate_upstream_duration_seconds";
@@ -52,7 +51,7 @@ pub(super) fn attributes(key: &Key, is_own: bool, state: &State) -> Vec<KeyValue
             // The address of a host name follows its URL.
             let url = label("endpoint").and_then(|endpoint| endpoint.split(' ').next());
             if let Some(target) = url.and_then(|url| url.parse::<Target>().ok()) {
-                let port = Value::IntValue(target.port().into());
+                let port = Scalar::Int(target.port().into());
                 all.push(text("server.address", target.host()));
                 all.push(attribute("server.port", port));
             }

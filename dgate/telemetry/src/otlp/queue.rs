@@ -2,7 +2,7 @@
 
 use super::account::{Account, Loss};
 use super::message::{BATCH, Batch};
-use crate::config::Signal;
+use dgate_model::config::Signal;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, mpsc};

@@ -10,6 +10,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
+const LOG_TARGET: &str = "dgate::telemetry::sender";
+
 /// The pauses between attempts double from the first to the longest.
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
@@ -160,7 +162,7 @@ impl Sender {
         let (collector, shared) = (export.collector.clone(), settings.clone());
         let client = self.client.take();
         // The Admin API shares the thread of this task.
-        let prepare = crate::blocking::spawn_blocking(move || {
+        let prepare = dgate_model::blocking::spawn_blocking(move || {
             let client = client.map_or_else(|| collector.client(), Ok)?;
             let body = collector.body(batch.request(&shared.resource))?;
             Ok::<_, BoxError>((client, body))
@@ -178,7 +180,7 @@ impl Sender {
             self.warn("the collector objects to some telemetry", text, rejected);
         } else if std::mem::take(&mut self.is_known_to_fail) {
             let signal = self.account.signal.name();
-            tracing::info!(signal, "the export of telemetry works again");
+            tracing::info!(target: LOG_TARGET, signal, "the export of telemetry works again");
         }
     }
 
@@ -192,7 +194,7 @@ impl Sender {
             self.is_known_to_fail = true;
             let (signal, endpoint) = (signal.name(), export.collector.url());
             let dropped = (dropped > 0).then_some(dropped);
-            tracing::warn!(signal, endpoint, error, dropped, "{message}");
+            tracing::warn!(target: LOG_TARGET, signal, endpoint, error, dropped, "{message}");
         }
     }
 
@@ -203,6 +205,7 @@ impl Sender {
             self.told_of_overflow.begin();
             let signal = self.account.signal.name();
             tracing::warn!(
+                target: LOG_TARGET,
                 signal,
                 dropped,
                 "telemetry is dropped, because the collector does not take it fast enough"

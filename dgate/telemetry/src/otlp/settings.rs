@@ -2,13 +2,13 @@
 
 use super::transport::Collector;
 use super::variables::Variables;
-use crate::config::{
-    Compression, Config, ConfigError, Environment, OtlpConfig, OtlpProtocol, Signal,
-    TelemetryConfig, text,
-};
 use dgate_core::Target;
 use dgate_core::timeline::Sampling;
 use dgate_core::upstream::TlsConfig;
+use dgate_model::config::{
+    Compression, Config, ConfigError, Environment, OtlpConfig, OtlpProtocol, Signal,
+    TelemetryConfig, text,
+};
 use http::{HeaderMap, Uri};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -26,7 +26,7 @@ const DELAY: Duration = Duration::from_secs(1);
 
 /// What is exported, and where to.
 #[derive(PartialEq)]
-pub(crate) struct Settings {
+pub struct Settings {
     /// `None` for a signal that is off.
     exports: [Option<Export>; SIGNALS.len()],
     pub(super) sampling: Sampling,
@@ -43,7 +43,7 @@ pub(super) struct Export {
 
 impl Settings {
     /// Reads the settings of a configuration from `source`. `None` without the section, or with `OTEL_SDK_DISABLED`.
-    pub(crate) fn read(
+    pub fn read(
         config: &Config,
         base: &Path,
         source: Option<&Path>,
@@ -87,7 +87,7 @@ impl Settings {
     }
 
     /// Whether metrics are exported.
-    pub(crate) fn has_metrics(&self) -> bool {
+    pub fn has_metrics(&self) -> bool {
         self.export(Signal::Metrics).is_some()
     }
 }

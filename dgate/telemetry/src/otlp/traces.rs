@@ -2,12 +2,11 @@
 
 use super::account::Loss;
 use super::message::{Batch, attribute};
+use super::proto::{
+    HAS_IS_REMOTE, IS_REMOTE, STATUS_ERROR, Scalar, ScopeSpans, Span, SpanKind, Status,
+};
 use super::queue::{Item, Queue};
 use dgate_core::timeline::{Kind, Sampling, Trace, Tracer, Value};
-use opentelemetry_proto::tonic::common::v1::any_value;
-use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
-use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
-use opentelemetry_proto::tonic::trace::v1::{ScopeSpans, Span, SpanFlags, Status};
 use std::sync::Arc;
 
 /// The flag `sampled` of `traceparent`.
@@ -42,15 +41,15 @@ impl Item for Trace {
                 Kind::Client => SpanKind::Client,
                 Kind::Internal => SpanKind::Internal,
             };
-            let mut flags = SAMPLED | SpanFlags::ContextHasIsRemoteMask as u32;
+            let mut flags = SAMPLED | HAS_IS_REMOTE;
             if kind == SpanKind::Server && span.parent.is_some() {
-                flags |= SpanFlags::ContextIsRemoteMask as u32;
+                flags |= IS_REMOTE;
             }
             let attributes = span.attributes.into_iter().map(|(key, value)| {
                 let value = match value {
-                    Value::Text(text) => any_value::Value::StringValue(text),
-                    Value::Int(number) => any_value::Value::IntValue(number),
-                    Value::Bool(flag) => any_value::Value::BoolValue(flag),
+                    Value::Text(text) => Scalar::Text(text),
+                    Value::Int(number) => Scalar::Int(number),
+                    Value::Bool(flag) => Scalar::Bool(flag),
                 };
                 attribute(key, value)
             });
@@ -61,20 +60,18 @@ impl Item for Trace {
                 parent_span_id: span.parent.map(Vec::from).unwrap_or_default(),
                 flags,
                 name: span.name,
-                kind: kind.into(),
+                kind: kind as i32,
                 start_time_unix_nano: span.start,
                 end_time_unix_nano: span.end,
                 attributes: attributes.collect(),
                 status: span.error.map(|message| Status {
                     message,
-                    code: StatusCode::Error.into(),
+                    code: STATUS_ERROR,
                 }),
-                ..Span::default()
             }
         });
         let scope = ScopeSpans {
             spans: spans.collect(),
-            ..ScopeSpans::default()
         };
         batch.add(&scope, scope.spans.len());
     }

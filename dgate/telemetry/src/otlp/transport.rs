@@ -1,17 +1,17 @@
 //! One attempt to send a message to a collector, and what its response means according to
 //! [OTLP](https://opentelemetry.io/docs/specs/otlp/).
 
-use crate::config::{Limit, OtlpProtocol};
+use super::proto::ExportResponse;
 use bytes::Bytes;
 use dgate_core::upstream::{Protocol, TimeoutsConfig, TlsConfig, Via};
 use dgate_core::{Body, BoxError, Error, Target, Upstream};
+use dgate_model::config::{Limit, OtlpProtocol};
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use http::header::{self, HeaderValue};
 use http::response::Parts;
 use http::{HeaderMap, Method, Request, Uri};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
-use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceResponse;
 use percent_encoding::percent_decode;
 use prost::Message;
 use std::io::{self, Read, Write};
@@ -217,11 +217,10 @@ impl Collector {
     }
 
     fn accepted(&self, message: &[u8]) -> Outcome {
-        // The responses of all signals have the same fields.
-        let response = ExportTraceServiceResponse::decode(message).unwrap_or_default();
+        let response = ExportResponse::decode(message).unwrap_or_default();
         let partial = response.partial_success.unwrap_or_default();
         Outcome::Accepted {
-            rejected: u64::try_from(partial.rejected_spans).unwrap_or(0),
+            rejected: u64::try_from(partial.rejected).unwrap_or(0),
             text: self.told(String::new(), &partial.error_message),
         }
     }

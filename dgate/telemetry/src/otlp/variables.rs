@@ -1,8 +1,8 @@
 //! Reads the `OTEL_*` variables as the [specification](https://opentelemetry.io/docs/specs/otel/configuration/sdk-environment-variables/)
 //! says: an empty one is not set, and an unknown choice or an invalid number is ignored with a warning.
 
-use crate::config::{ConfigError, Diagnostic, Environment, Problem, Signal, Span};
 use dgate_core::timeline::Sampling;
+use dgate_model::config::{ConfigError, Diagnostic, Environment, Problem, Signal, Span};
 use percent_encoding::percent_decode_str;
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -11,7 +11,7 @@ use tracing::field::{Field, Visit};
 const LONGEST: usize = 16 << 10;
 
 /// The fields of an access record, as the layer writes those of an event.
-pub(super) fn fields_of(record: &AccessRecord) -> String {
+pub(crate) fn fields_of(record: &AccessRecord) -> String {
     let mut fields = Fields::default();
     fields.string("message", AccessRecord::MESSAGE);
     record.fields(&mut |name: &'static str, value: Value<'_>| match value {
@@ -25,11 +25,11 @@ pub(super) fn fields_of(record: &AccessRecord) -> String {
 
 /// Writes fields as JSON. Dots in their names become underscores, so that the objects are flat.
 #[derive(Default)]
-pub(super) struct Fields {
-    pub(super) text: String,
-    pub(super) names: Names,
+pub(crate) struct Fields {
+    pub(crate) text: String,
+    pub(crate) names: Names,
     /// The target of the event.
-    pub(super) target: &'static str,
+    pub(crate) target: &'static str,
 }
 
 impl Fields {

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 /// The fields that filters compare with a text.
-pub(super) const NAMES: [&str; 6] = [
+pub(crate) const NAMES: [&str; 6] = [
     "namespace",
     "route",
     "module",
@@ -14,21 +14,21 @@ pub(super) const NAMES: [&str; 6] = [
 
 /// The positions of JSON values in the text of a line. An empty range means that there is none.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Names {
+pub(crate) struct Names {
     /// In the order of [`NAMES`].
-    pub(super) texts: [Range<u32>; NAMES.len()],
-    pub(super) status: Range<u32>,
+    pub(crate) texts: [Range<u32>; NAMES.len()],
+    pub(crate) status: Range<u32>,
 }
 
 /// Writes a JSON string.
-pub(super) fn quote(out: &mut String, text: &str) {
+pub(crate) fn quote(out: &mut String, text: &str) {
     out.push('"');
     escape(out, text);
     out.push('"');
 }
 
 /// Writes the content of a JSON string without its quotes.
-pub(super) fn escape(out: &mut String, text: &str) {
+pub(crate) fn escape(out: &mut String, text: &str) {
     let mut from = 0;
     for (at, byte) in text.bytes().enumerate() {
         let short = match byte {

@@ -2,8 +2,8 @@
 
 use super::fields::Fields;
 use super::json::Names;
-use super::ring::{Line, LogRing, Origin};
-use crate::admin::messages::Level;
+use crate::ring::{Line, LogRing, Origin};
+use dgate_api::messages::Level;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;

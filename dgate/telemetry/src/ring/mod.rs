@@ -1,8 +1,19 @@
 //! Stores the newest log lines in memory, and sends new ones to readers.
+//!
+//! A tracing layer (`LogRing::layer`, feature `logging`) fills the ring.
 
-use super::json::{NAMES, Names, quote};
-use crate::admin::messages::{Level, LogQuery, StatusPattern};
-#[cfg(feature = "cli")]
+#[cfg(feature = "logging")]
+mod fields;
+mod json;
+#[cfg(feature = "logging")]
+mod layer;
+
+#[cfg(feature = "logging")]
+pub use layer::LogLayer;
+
+use crate::ring::json::{NAMES, Names, quote};
+use dgate_api::messages::{Level, LogQuery, StatusPattern};
+#[cfg(feature = "logging")]
 use dgate_core::layer::trace::access::{AccessRecord, Text};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
@@ -57,28 +68,16 @@ struct Ring {
     bytes: usize,
 }
 
-impl Level {
-    pub(super) fn as_str(self) -> &'static str {
-        match self {
-            Self::Trace => "trace",
-            Self::Debug => "debug",
-            Self::Info => "info",
-            Self::Warn => "warn",
-            Self::Error => "error",
-        }
-    }
-}
-
 /// The origin of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Origin {
+pub(crate) enum Origin {
     Access,
     Module,
     Gateway,
 }
 
 impl Origin {
-    pub(super) fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Access => "access",
             Self::Module => "module",
@@ -89,7 +88,7 @@ impl Origin {
 
 /// A line of the log.
 #[derive(Debug)]
-pub(crate) struct Line {
+pub struct Line {
     number: u64,
     time: SystemTime,
     level: Level,
@@ -102,12 +101,12 @@ enum Content {
     /// `"name":value,…`: a JSON object without braces.
     Json(Box<str>, Box<Names>),
     /// Formatted when it is read, because most records are never read.
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "logging")]
     Access(Box<AccessRecord>),
 }
 
 impl Line {
-    pub(super) fn new(level: Level, source: Origin, fields: String, names: Names) -> Self {
+    pub(crate) fn new(level: Level, source: Origin, fields: String, names: Names) -> Self {
         Self {
             number: 0,
             time: SystemTime::now(),
@@ -117,7 +116,7 @@ impl Line {
         }
     }
 
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "logging")]
     pub(crate) fn of_access(time: SystemTime, record: Box<AccessRecord>) -> Self {
         Self {
             number: 0,
@@ -128,15 +127,15 @@ impl Line {
         }
     }
 
-    pub(super) fn to_json(&self) -> String {
+    pub fn to_json(&self) -> String {
         let time = OffsetDateTime::from(self.time)
             .format(&Rfc3339)
             .unwrap_or_default();
         let (level, kind) = (self.level.as_str(), self.source.as_str());
         let fields: &str = match &self.content {
             Content::Json(fields, _) => fields,
-            #[cfg(feature = "cli")]
-            Content::Access(record) => &super::fields::fields_of(record),
+            #[cfg(feature = "logging")]
+            Content::Access(record) => &fields::fields_of(record),
         };
         let comma = if fields.is_empty() { "" } else { "," };
         format!(r#"{{"time":"{time}","level":"{level}","kind":"{kind}"{comma}{fields}}}"#)
@@ -146,7 +145,7 @@ impl Line {
     pub(crate) fn weight(&self) -> usize {
         match &self.content {
             Content::Json(fields, _) => fields.len() + size_of::<Names>() + OVERHEAD,
-            #[cfg(feature = "cli")]
+            #[cfg(feature = "logging")]
             Content::Access(record) => record.weight() + OVERHEAD,
         }
     }
@@ -154,7 +153,7 @@ impl Line {
 
 /// Selects lines.
 #[derive(Clone, Debug)]
-pub(super) struct Filter {
+pub struct Filter {
     /// In the order of [`NAMES`]: each value, and its JSON to compare with the text of lines.
     texts: [Option<(String, String)>; NAMES.len()],
     status: Option<StatusPattern>,
@@ -164,7 +163,7 @@ pub(super) struct Filter {
 }
 
 impl Filter {
-    pub(super) fn new(query: &LogQuery) -> Self {
+    pub fn new(query: &LogQuery) -> Self {
         let texts = [
             &query.namespace,
             &query.route,
@@ -181,7 +180,7 @@ impl Filter {
         }
     }
 
-    pub(super) fn within(self, visible: Option<BTreeSet<String>>) -> Self {
+    pub fn within(self, visible: Option<BTreeSet<String>>) -> Self {
         Self { visible, ..self }
     }
 
@@ -207,7 +206,7 @@ impl Filter {
                     // The name of a namespace needs no escapes.
                     && self.shows(value(&names.texts[0]).trim_matches('"').as_bytes())
             }
-            #[cfg(feature = "cli")]
+            #[cfg(feature = "logging")]
             Content::Access(record) => {
                 let values = [
                     record.raw(Text::Namespace),
@@ -253,37 +252,37 @@ impl Ring {
 
 impl LogRing {
     /// Sets the function that counts the lines that the log itself has dropped.
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "logging")]
     pub(crate) fn count_unwritten(&self, count: impl Fn() -> u64 + Send + Sync + 'static) {
         self.0.lock().unwritten = Some(Arc::new(count));
     }
 
     /// The number of lines that the log itself has dropped, if it is known.
-    pub(in crate::admin) fn unwritten(&self) -> Option<u64> {
+    pub fn unwritten(&self) -> Option<u64> {
         let count = self.0.lock().unwritten.clone();
         count.map(|count| count())
     }
 
     /// Sets the function that adds the lines that are still on their way, so that a reader finds all earlier requests.
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "logging")]
     pub(crate) fn before_reading(&self, collect: impl Fn() + Send + Sync + 'static) {
         self.0.lock().collect = Some(Arc::new(collect));
     }
 
     /// Adds the lines that are still on their way.
-    pub(crate) fn collect(&self) {
+    pub fn collect(&self) {
         let collect = self.0.lock().collect.clone();
         if let Some(collect) = collect {
             collect();
         }
     }
 
-    pub(super) fn push(&self, line: Line) {
+    pub(crate) fn push(&self, line: Line) {
         let gone = self.0.lock().push(line);
         drop(gone);
     }
 
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "logging")]
     pub(crate) fn extend(&self, lines: impl Iterator<Item = Line>) {
         let mut inner = self.0.lock();
         for line in lines {
@@ -292,7 +291,7 @@ impl LogRing {
     }
 
     /// The newest lines before line number `before`, newest first, and the cursor of the next page.
-    pub(super) fn newest(
+    pub fn newest(
         &self,
         filter: &Filter,
         limit: usize,
@@ -307,7 +306,7 @@ impl LogRing {
     }
 
     /// Follows the log, starting with the last `limit` lines. `None` if there are too many readers.
-    pub(super) fn follow(&self, filter: Filter, limit: usize) -> Option<Tail> {
+    pub fn follow(&self, filter: Filter, limit: usize) -> Option<Tail> {
         self.collect();
         let (send, receive) = mpsc::channel(WAITING);
         let lost = Arc::new(AtomicU64::new(0));
@@ -390,7 +389,7 @@ impl Reader {
 }
 
 /// The receiving end of a reader: earlier lines first, then new ones.
-pub(super) struct Tail {
+pub struct Tail {
     /// Newest first.
     before: Vec<Arc<Line>>,
     receive: mpsc::Receiver<Arc<Line>>,
@@ -399,14 +398,14 @@ pub(super) struct Tail {
 
 impl Tail {
     /// Number of lines that were lost since the last call.
-    pub(super) fn lost(&self) -> Option<u64> {
+    pub fn lost(&self) -> Option<u64> {
         match self.lost.swap(0, Relaxed) {
             0 => None,
             lost => Some(lost),
         }
     }
 
-    pub(super) async fn next(&mut self) -> Option<Arc<Line>> {
+    pub async fn next(&mut self) -> Option<Arc<Line>> {
         match self.before.pop() {
             Some(line) => Some(line),
             None => self.receive.recv().await,

@@ -6,8 +6,7 @@ use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::rsa::KeySize;
 use aws_lc_rs::signature as sig;
 use aws_lc_rs::signature::{EcdsaKeyPair, Ed25519KeyPair, KeyPair, RsaKeyPair};
-use base64::Engine;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use data_encoding::{BASE64, BASE64URL_NOPAD};
 use dgate_core::consumer::{Consumer, Consumers, Credential};
 use dgate_core::{Body, Error, ErrorKind, ModuleLayer, Pipeline, Plugin, Request, Response, Setup};
 use dgate_plugin_jwt::{Jwt, JwtConfig};
@@ -82,7 +81,7 @@ impl Signer {
 
     /// The public key in PEM.
     pub(crate) fn pem(&self) -> String {
-        let text = STANDARD.encode(self.der());
+        let text = BASE64.encode(&self.der());
         format!("-----BEGIN PUBLIC KEY-----\n{text}\n-----END PUBLIC KEY-----\n")
     }
 
@@ -147,7 +146,7 @@ pub(crate) fn mac(algorithm: &str, secret: &[u8], message: &[u8]) -> Vec<u8> {
 }
 
 pub(crate) fn b64(bytes: impl AsRef<[u8]>) -> String {
-    URL_SAFE_NO_PAD.encode(bytes)
+    BASE64URL_NOPAD.encode(bytes.as_ref())
 }
 
 /// The time in this many seconds, as in claims.

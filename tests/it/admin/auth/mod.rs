@@ -4,7 +4,6 @@
 use std::net::SocketAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use base64::Engine as _;
 use dgate::{Admin, DGate};
 use dgate_tests::client::{Conn, Reply};
 use dgate_tests::gateway::call;
@@ -63,10 +62,7 @@ impl Open {
 
 fn basic(user: &str, password: &str) -> String {
     let text = format!("{user}:{password}");
-    format!(
-        "Basic {}",
-        base64::engine::general_purpose::STANDARD.encode(text)
-    )
+    format!("Basic {}", data_encoding::BASE64.encode(text.as_bytes()))
 }
 
 fn in_seconds(seconds: i64) -> i64 {

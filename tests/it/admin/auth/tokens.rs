@@ -1,6 +1,5 @@
 //! JSON Web Tokens: signatures, claims, and the keys of an issuer.
 
-use base64::Engine as _;
 use dgate_tests::upstream::TestUpstream;
 use jsonwebtoken::jwk::{Jwk, JwkSet, KeyAlgorithm};
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, encode};
@@ -54,7 +53,7 @@ async fn validates_signature_time_and_claims_of_tokens() {
     let unsigned = sign(json!({}));
     let (_, payload) = unsigned.split_once('.').unwrap();
     let (payload, _) = payload.split_once('.').unwrap();
-    let none = base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(r#"{"alg":"none"}"#);
+    let none = data_encoding::BASE64URL_NOPAD.encode(r#"{"alg":"none"}"#.as_bytes());
     for none in [
         format!("{none}.{payload}."),
         format!("{none}.{payload}"),

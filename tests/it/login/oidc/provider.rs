@@ -1,7 +1,6 @@
 //! An OpenID provider whose responses a test can change, and a browser with cookies.
 
-use base64::Engine;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use data_encoding::{BASE64, BASE64URL_NOPAD};
 use dgate_tests::client::{Reply, ask};
 use dgate_tests::upstream::{RecordedRequest, TestUpstream};
 use http::Response;
@@ -115,7 +114,7 @@ impl Behaviour {
             }
             "/keys" => {
                 let [x, y] = [1..33, 33..65]
-                    .map(|range| URL_SAFE_NO_PAD.encode(&key.public_key_raw()[range]));
+                    .map(|range| BASE64URL_NOPAD.encode(&key.public_key_raw()[range]));
                 json!({"keys": [{"kty": "EC", "crv": "P-256", "x": x, "y": y}]})
             }
             "/userinfo" => return (self.userinfo_status.unwrap_or(200), self.userinfo.clone()),
@@ -143,7 +142,7 @@ impl Behaviour {
         let form = query_of(&format!("?{}", std::str::from_utf8(&req.body).unwrap()));
         let basic = format!(
             "Basic {}",
-            STANDARD.encode("shop:a%2Bsecret%3A+100%25+of+at+least+32+bytes")
+            BASE64.encode("shop:a%2Bsecret%3A+100%25+of+at+least+32+bytes".as_bytes())
         );
         let is_known = match self.wants_post {
             true => {
@@ -175,7 +174,7 @@ impl Behaviour {
                 assert_eq!(asked["redirect_uri"], form["redirect_uri"]);
                 assert_eq!(
                     asked["code_challenge"],
-                    URL_SAFE_NO_PAD.encode(Sha256::digest(&form["code_verifier"]))
+                    BASE64URL_NOPAD.encode(&Sha256::digest(&form["code_verifier"]))
                 );
                 Some(asked["nonce"].clone())
             }

@@ -2,7 +2,6 @@
 
 use super::provider::{Browser, Provider};
 use super::{Shop, bundle};
-use base64::Engine;
 use dgate_tests::client::{Conn, DEADLINE, Reply, poll_until};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::process::{Process, Reserved};
@@ -13,9 +12,7 @@ use sha2::{Digest, Sha256};
 
 /// Text of this length that compression shrinks by a quarter only.
 pub(super) fn noise(length: usize) -> String {
-    let block = |n: usize| {
-        base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(Sha256::digest(n.to_be_bytes()))
-    };
+    let block = |n: usize| data_encoding::BASE64URL_NOPAD.encode(&Sha256::digest(n.to_be_bytes()));
     (0..)
         .flat_map(|n| block(n).into_bytes())
         .take(length)

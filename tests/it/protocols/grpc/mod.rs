@@ -4,8 +4,8 @@ mod errors;
 mod streams;
 mod web;
 
-use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
+use data_encoding::BASE64;
 use dgate_core::Body;
 use dgate_tests::client::DEADLINE;
 use dgate_tests::gateway::{TestGateway, proxy_to};
@@ -200,7 +200,7 @@ fn send(
 /// Starts a call with the message `ping`.
 fn call(gateway: &TestGateway, client: Client, pairs: &[(&str, &str)]) -> Call {
     let body = match client.0.starts_with(TEXT) {
-        true => Body::from(BASE64_STANDARD.encode(message("ping"))),
+        true => Body::from(BASE64.encode(&message("ping"))),
         false => Body::from(message("ping")),
     };
     send(gateway.addr(), client, pairs, body)
@@ -266,7 +266,7 @@ impl Reply {
         let mut all = self.raw.clone();
         if self.header("content-type").starts_with(TEXT) {
             let groups = self.raw.chunks_exact(4);
-            let groups = groups.flat_map(|group| BASE64_STANDARD.decode(group).unwrap());
+            let groups = groups.flat_map(|group| BASE64.decode(group).unwrap());
             all = groups.collect();
         }
         all.split_off(self.read)

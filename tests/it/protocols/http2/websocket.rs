@@ -1,8 +1,7 @@
 //! WebSockets (RFC 8441). The gateway does not read their messages, so most tests send plain bytes.
 
 use super::*;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use data_encoding::BASE64;
 use dgate::DGate;
 use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::process::Process;
@@ -31,7 +30,7 @@ fn ask(client: &mut Client, headers: &[(&str, &str)]) -> (ResponseFuture, SendSt
 
 fn sign(key: &[u8]) -> String {
     let guid = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
-    STANDARD.encode(Sha1::digest([key, guid].concat()))
+    BASE64.encode(&Sha1::digest([key, guid].concat()))
 }
 
 fn key_of(head: &str) -> &str {
@@ -137,7 +136,10 @@ async fn each_side_gets_the_handshake_of_its_own_version() {
         );
     }
     assert!(!first.head.contains("content-length") && !first.head.contains("chunked"));
-    assert_eq!(STANDARD.decode(key_of(&first.head)).unwrap().len(), 16);
+    assert_eq!(
+        BASE64.decode(key_of(&first.head).as_bytes()).unwrap().len(),
+        16
+    );
     assert_eq!(first.headers["sec-websocket-protocol"], "chat");
     assert_eq!(
         first.headers["sec-websocket-extensions"],

@@ -3,7 +3,7 @@
 use super::*;
 use crate::tls::client::Client as Https;
 use axum_core::body::Body;
-use base64::prelude::{BASE64_STANDARD, Engine};
+use data_encoding::BASE64;
 use http::Version;
 use http_body::Frame;
 use http_body_util::StreamBody;
@@ -134,7 +134,7 @@ async fn grpc_and_grpc_web_calls_get_their_message_and_status() {
         let media_type = format!("application/grpc{format}");
         let is_text = format == "-web-text";
         let sent = match is_text {
-            true => BASE64_STANDARD.encode(message).into_bytes(),
+            true => BASE64.encode(message).into_bytes(),
             false => message.to_vec(),
         };
         let length = sent.len().to_string();
@@ -146,7 +146,7 @@ async fn grpc_and_grpc_web_calls_get_their_message_and_status() {
         assert_eq!(head.headers["content-type"], media_type);
         if is_text {
             // Each frame has its own padding.
-            let decode = |group| BASE64_STANDARD.decode(group).unwrap();
+            let decode = |group| BASE64.decode(group).unwrap();
             body = body.chunks(4).flat_map(decode).collect();
         }
         let rest = body.strip_prefix(message).unwrap();

@@ -4,18 +4,20 @@
 //! delays no commit and holds little memory. It gets `lost` only if the history has deleted what it has not read.
 
 use super::view::{View, invalid};
-use crate::admin::blocking::{caught_up, off_the_runtime};
-use crate::admin::call::{Answer, Call};
-use crate::admin::messages::{MAX_LIMIT, RevisionsQuery};
-use crate::admin::problem::Refusal;
-use crate::admin::stream::{self, KEEP_ALIVE};
-use crate::control::{Control, Ledger, LedgerError};
+use crate::blocking::{caught_up, off_the_runtime};
+use crate::call::{Answer, Call};
+use crate::problem::Refusal;
+use crate::stream::{self, KEEP_ALIVE};
 use axum::response::sse::Event;
+use dgate_api::messages::{MAX_LIMIT, RevisionsQuery};
+use dgate_control::{Control, Ledger, LedgerError};
 use futures_util::stream::{StreamExt, iter, unfold};
 use http::HeaderMap;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::{Instant, timeout_at};
+
+const LOG_TARGET: &str = "dgate::admin::endpoints::revisions::follow";
 
 /// A follower reads about this many bytes at a time.
 const BATCH_BYTES: usize = 256 << 10;
@@ -94,7 +96,7 @@ impl Follower {
                 let (control, view, after) =
                     (self.control.clone(), self.view.clone(), self.position);
                 let read = off_the_runtime(move || read(control.ledger(), &view, after)).await;
-                let failed = |error: &Refusal| tracing::warn!(?error, "a stream of revisions ends");
+                let failed = |error: &Refusal| tracing::warn!(target: LOG_TARGET, ?error, "a stream of revisions ends");
                 let (events, position) = read.inspect_err(failed).ok()?;
                 self.position = position;
                 if !events.is_empty() {

@@ -6,15 +6,15 @@ mod view;
 
 pub(super) use rollback::rollback;
 
-use crate::admin::auth::caller;
-use crate::admin::blocking::off_the_runtime;
-use crate::admin::call::{Answer, Call, raw_page};
-use crate::admin::messages::{RevisionsQuery, page_size};
-use crate::admin::problem::Refusal;
-use crate::admin::stream;
-use crate::control::{LedgerError, PAGE_BYTES};
+use crate::auth::caller;
+use crate::blocking::off_the_runtime;
+use crate::call::{Answer, Call, raw_page};
+use crate::problem::Refusal;
+use crate::stream;
 use axum::Json;
 use axum::response::IntoResponse;
+use dgate_api::messages::{RevisionsQuery, page_size};
+use dgate_control::{LedgerError, PAGE_BYTES};
 use http::StatusCode;
 use view::View;
 

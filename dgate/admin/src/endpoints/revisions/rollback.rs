@@ -1,17 +1,17 @@
 //! `POST /api/v1/rollback`: returns to an earlier revision, or undoes one.
 
-use crate::admin::auth::{Caller, caller};
-use crate::admin::blocking::{caught_up, change_by, off_the_runtime};
-use crate::admin::call::{Answer, Call};
-use crate::admin::messages::{Rollback, RollbackQuery};
-use crate::admin::problem::Refusal;
-use crate::control::{Control, Options, Rejection};
+use crate::auth::{Caller, caller};
+use crate::blocking::{caught_up, change_by, off_the_runtime};
+use crate::call::{Answer, Call};
+use crate::problem::Refusal;
 use axum::Json;
 use axum::response::IntoResponse;
+use dgate_api::messages::{Rollback, RollbackQuery};
+use dgate_control::{Control, Options, Rejection};
 use http::StatusCode;
 use std::sync::Arc;
 
-pub(in crate::admin) async fn rollback(call: Call<RollbackQuery, Rollback>) -> Answer {
+pub(crate) async fn rollback(call: Call<RollbackQuery, Rollback>) -> Answer {
     let (body, query, caller) = (call.body()?, &call.query, caller());
     let (id, is_undo) = match (body.to, body.undo) {
         (Some(to), None) => (to, false),

@@ -1,12 +1,12 @@
 //! What a request gets of the history: the changes that its caller may see and that its filters select. The list, a
 //! single revision and the stream all use it.
 
-use crate::admin::auth::Caller;
-use crate::admin::call::Answer;
-use crate::admin::messages::RevisionsQuery;
-use crate::admin::problem::Refusal;
-use crate::control::{Ledger, LedgerError, Revision};
-use crate::resource::{Key, Kind};
+use crate::auth::Caller;
+use crate::call::Answer;
+use crate::problem::Refusal;
+use dgate_api::messages::RevisionsQuery;
+use dgate_control::{Ledger, LedgerError, Revision};
+use dgate_model::resource::{Key, Kind};
 use serde_json::Value as Json;
 
 pub(super) struct View {

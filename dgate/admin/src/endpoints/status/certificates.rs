@@ -1,11 +1,11 @@
 //! The certificates that need a person. An automatic one does only if its order fails or it has expired, because some
 //! never last for 30 days.
 
-use crate::admin::Shared;
-use crate::admin::auth::Caller;
-use crate::admin::certificates::expiring;
-use crate::admin::messages::CertificateAlert;
-use crate::resource::rfc3339;
+use crate::Shared;
+use crate::auth::Caller;
+use crate::certificates::expiring;
+use dgate_api::messages::CertificateAlert;
+use dgate_model::resource::rfc3339;
 use time::OffsetDateTime;
 
 /// Those without a certificate come first, and then those that end first.
@@ -27,8 +27,8 @@ pub(super) fn alerts(shared: &Shared, caller: &Caller) -> Vec<CertificateAlert> 
             error: None,
         });
     }
-    #[cfg(feature = "cli")]
-    for one in crate::admin::certificates::automatic(&shared.gateway) {
+    #[cfg(feature = "run")]
+    for one in crate::certificates::automatic(&shared.gateway) {
         let not_after = one.facts.map(|facts| facts.not_after);
         let has_expired = not_after.is_some_and(|end| end < now);
         if has_expired || one.error.is_some() {

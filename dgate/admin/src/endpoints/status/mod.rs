@@ -6,15 +6,15 @@ mod certificates;
 mod problems;
 mod survey;
 
-use crate::admin::Shared;
-use crate::admin::auth::{Caller, caller};
-use crate::admin::blocking::off_the_runtime;
-use crate::admin::call::{Answer, Call};
-use crate::admin::messages::{GatewayStatus, RolloutSummary, Shortened, StatusCaller, StatusGrant};
-use crate::config::{AdminAuth, AdminRole};
-use crate::ledger::Grant;
-use crate::resource::rfc3339;
-use crate::resource::rollout::{Rollout, Status};
+use crate::Shared;
+use crate::auth::{Caller, caller};
+use crate::blocking::off_the_runtime;
+use crate::call::{Answer, Call};
+use dgate_api::messages::{GatewayStatus, RolloutSummary, Shortened, StatusCaller, StatusGrant};
+use dgate_ledger::Grant;
+use dgate_model::config::{AdminAuth, AdminRole};
+use dgate_model::resource::rfc3339;
+use dgate_model::resource::rollout::{Rollout, Status};
 
 /// Maximum number of items in a list.
 const LISTED: usize = 20;
@@ -23,11 +23,13 @@ const CAUSE: usize = 2000;
 
 pub(super) async fn get(Call { shared, .. }: Call) -> Answer<GatewayStatus> {
     let policy = shared.policy.load_full();
+    #[deny(clippy::wildcard_enum_match_arm)]
     let auth = match policy.config.auth {
         AdminAuth::None => "none",
         AdminAuth::Basic { .. } => "basic",
         AdminAuth::Key { .. } => "key",
         AdminAuth::Jwt(_) => "jwt",
+        _ => "unknown",
     };
     let caller = caller();
     let shown = StatusCaller {
@@ -40,10 +42,12 @@ pub(super) async fn get(Call { shared, .. }: Call) -> Answer<GatewayStatus> {
 }
 
 fn grant(grant: &Grant) -> StatusGrant {
+    #[deny(clippy::wildcard_enum_match_arm)]
     let role = match grant.role {
         AdminRole::Viewer => "viewer",
         AdminRole::Editor => "editor",
         AdminRole::Admin => "admin",
+        _ => "unknown",
     };
     StatusGrant {
         role: role.to_owned(),
@@ -63,7 +67,7 @@ fn status(shared: &Shared, caller: &Caller, shown: StatusCaller) -> Answer<Gatew
     });
     let rollouts: Vec<_> = active.map(|rollout| summary(rollout)).collect();
     #[cfg(feature = "cluster")]
-    let (cluster, of_cluster) = shared.gateway.cluster().map(|c| cluster(&c)).unzip();
+    let (cluster, of_cluster) = shared.status.cluster().map(|c| cluster(&c)).unzip();
     #[cfg(not(feature = "cluster"))]
     let (cluster, of_cluster) = (None, None);
     let found = [
@@ -102,13 +106,13 @@ fn status(shared: &Shared, caller: &Caller, shown: StatusCaller) -> Answer<Gatew
 
 #[cfg(feature = "cluster")]
 fn cluster(
-    cluster: &crate::cluster::Cluster,
+    cluster: &dgate_cluster::Cluster,
 ) -> (
-    crate::admin::messages::ClusterSummary,
-    Option<crate::admin::messages::StatusProblem>,
+    dgate_api::messages::ClusterSummary,
+    Option<dgate_api::messages::StatusProblem>,
 ) {
     let (reachable_voters, voters) = cluster.voters();
-    let summary = crate::admin::messages::ClusterSummary {
+    let summary = dgate_api::messages::ClusterSummary {
         node: cluster.identity().0,
         role: cluster.role(),
         leader: cluster.working_leader(),

@@ -2,12 +2,12 @@
 //! that may follow.
 
 use super::brief;
-use crate::admin::Shared;
-use crate::admin::messages::{
+use crate::Shared;
+use dgate_api::messages::{
     CertificateAlert, EndpointDown, OpenCircuit, RolloutSummary, RouteFigures, Shortened,
     StatusProblem,
 };
-use crate::resource::Key;
+use dgate_model::resource::Key;
 use std::sync::atomic::Ordering::Relaxed;
 
 pub(super) const ERROR: &str = "error";
@@ -64,7 +64,7 @@ pub(super) fn of_storage(shared: &Shared) -> Found {
 
 /// `missing` is the number of voters that do not take part.
 #[cfg(feature = "cluster")]
-pub(super) fn of_cluster(cluster: &crate::cluster::Cluster, missing: usize) -> Found {
+pub(super) fn of_cluster(cluster: &dgate_cluster::Cluster, missing: usize) -> Found {
     let found = |severity, summary: &str, cause| problem(severity, "cluster", summary, Some(cause));
     if let Some(cause) = cluster.why_not_ready() {
         return found(ERROR, "this node is not ready", cause);

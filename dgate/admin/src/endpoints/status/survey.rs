@@ -1,12 +1,12 @@
 //! The parts of the status whose cost grows with the configuration: endpoints, circuits and certificates.
 
 use super::{problems, shortened};
-use crate::admin::Shared;
-use crate::admin::auth::Caller;
-use crate::admin::messages::{EndpointDown, OpenCircuit, ResourceCounts};
-use crate::admin::status::Survey;
-use crate::resource::{Key, Kind, Spec, State};
+use crate::Shared;
+use crate::auth::Caller;
+use crate::status::Survey;
+use dgate_api::messages::{EndpointDown, OpenCircuit, ResourceCounts};
 use dgate_core::metrics::{Names, Seen, unreachable_endpoints, unresolved_hosts, watched};
+use dgate_model::resource::{Key, Kind, Spec, State};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

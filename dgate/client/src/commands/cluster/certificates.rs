@@ -33,7 +33,7 @@ pub(super) fn node(dir: &Path, addresses: &[String]) -> io::Result<String> {
     }
     let read = |name: &str| {
         let path = dir.join(name);
-        crate::config::text::read(&path)
+        dgate_model::config::text::read(&path)
             .map_err(|e| io::Error::new(e.kind(), format!("{}: {e}", path.display())))
     };
     let ca_key = KeyPair::from_pem(&read("ca.key")?).map_err(io::Error::other)?;

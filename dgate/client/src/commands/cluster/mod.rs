@@ -1,7 +1,6 @@
 //! `dgate cluster`: the nodes of a cluster, and their certificates.
 
 mod certificates;
-mod recover;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -15,9 +14,9 @@ use super::Client;
 use super::failure::{Failure, unless_closed};
 use super::progress;
 use super::table::{Table, items, plain};
-use crate::admin::endpoints::{CHANGE_CLUSTER, CLUSTER_STATUS};
-use crate::admin::messages::ClusterNode;
-use recover::Recover;
+use crate::{ConfigFile, Program};
+use dgate_api::endpoints::{CHANGE_CLUSTER, CLUSTER_STATUS};
+use dgate_api::messages::ClusterNode;
 
 const HINT: &str = "`dgate cluster status` lists the nodes";
 
@@ -29,7 +28,7 @@ const POLL: Duration = Duration::from_secs(1);
 
 /// The subcommands.
 #[derive(clap::Subcommand)]
-pub(in crate::cli) enum Cluster {
+pub enum Cluster {
     /// Show the nodes, with their roles, revisions and lag
     Status(Status),
     /// Add a running node that has neither `seeds` nor `bootstrap`
@@ -65,7 +64,7 @@ pub(in crate::cli) enum Cluster {
 
 /// Arguments of `dgate cluster status`.
 #[derive(clap::Args)]
-pub(in crate::cli) struct Status {
+pub struct Status {
     /// Exit with code 3 if the cluster has no leader or no majority
     #[arg(long)]
     exit_code: bool,
@@ -73,9 +72,19 @@ pub(in crate::cli) struct Status {
     client: Client,
 }
 
+/// Arguments of `dgate cluster recover`.
+#[derive(clap::Args)]
+pub struct Recover {
+    #[command(flatten)]
+    pub file: ConfigFile,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    pub yes: bool,
+}
+
 /// A node, by its id.
 #[derive(clap::Args)]
-pub(in crate::cli) struct Node {
+pub struct Node {
     /// `node.id` of the node
     id: u64,
     #[command(flatten)]
@@ -83,7 +92,7 @@ pub(in crate::cli) struct Node {
 }
 
 #[derive(clap::Subcommand)]
-pub(in crate::cli) enum Cert {
+pub enum Cert {
     /// Create the certificate authority of a new cluster: ca.pem and ca.key
     ///
     /// Keep ca.key in a safe place. Only `dgate cluster cert node` needs it.
@@ -104,10 +113,10 @@ pub(in crate::cli) enum Cert {
 }
 
 impl Cluster {
-    pub(super) fn run(&self) -> Result<ExitCode, Failure> {
+    pub(super) fn run(&self, program: &Program) -> Result<ExitCode, Failure> {
         let done = match self {
             Self::Status(status) => return status.run(),
-            Self::Recover(recover) => return recover.run(),
+            Self::Recover(recover) => return (program.recover)(recover),
             Self::Add { node, address } => node.change("add", Some(address)),
             Self::Remove(node) => node.change("remove", None),
             Self::Promote(node) => node.change("promote", None),

@@ -7,8 +7,8 @@ use super::Client;
 use super::failure::Failure;
 use super::http::{Answer, Api};
 use super::output::{as_message, note};
-use crate::admin::endpoints::{DEBUG_TOKEN, EXPLAIN};
-use crate::admin::messages::{Explain as Question, HeaderValues};
+use dgate_api::endpoints::{DEBUG_TOKEN, EXPLAIN};
+use dgate_api::messages::{Explain as Question, HeaderValues};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ const OLDER: &str =
 #[command(
     override_usage = "dgate explain [OPTIONS] [METHOD] <URL>\n       dgate explain --token [--ttl <DURATION>]"
 )]
-pub(in crate::cli) struct Explain {
+pub struct Explain {
     /// The URL or a path, after the method if that is not GET
     #[arg(value_name = "URL", num_args = 1..=2, required_unless_present = "token")]
     request: Vec<String>,

@@ -4,7 +4,7 @@ use super::super::failure::Failure;
 use super::super::http::{roots_in, system_roots, tls_with};
 use super::super::output::harmless;
 use super::super::table::Table;
-use crate::admin::messages::Explain;
+use dgate_api::messages::Explain;
 use http::Uri;
 use serde::Serialize;
 use std::path::Path;

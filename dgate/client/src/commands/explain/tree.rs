@@ -1,7 +1,7 @@
 //! Prints an explanation as a tree, in the order in which the gateway decides.
 
 use super::super::output::{Paint, harmless};
-use crate::snapshot::explain::report::{
+use dgate_api::explanation::{
     ExplainedEndpoint, ExplainedHooks, ExplainedRoute, ExplainedService, Explanation,
 };
 

@@ -4,16 +4,16 @@ use std::path::PathBuf;
 
 use clap::ValueHint;
 
-use crate::admin::endpoints::EXPORT;
-use crate::admin::messages::ExportQuery;
-use crate::cli::client::backup::{self, Passphrase};
-use crate::cli::client::failure::Failure;
-use crate::cli::client::output::{Form, print};
-use crate::cli::client::{Client, progress};
+use crate::commands::backup::{self, Passphrase};
+use crate::commands::failure::Failure;
+use crate::commands::output::{Form, print};
+use crate::commands::{Client, progress};
+use dgate_api::endpoints::EXPORT;
+use dgate_api::messages::ExportQuery;
 
 /// Arguments of `dgate export`.
 #[derive(clap::Args)]
-pub(in crate::cli) struct Export {
+pub struct Export {
     /// Only this namespace
     #[arg(long, value_name = "NAME")]
     namespace: Option<String>,
@@ -27,7 +27,7 @@ pub(in crate::cli) struct Export {
 }
 
 impl Export {
-    pub(in crate::cli::client) fn run(&self) -> Result<(), Failure> {
+    pub(in crate::commands) fn run(&self) -> Result<(), Failure> {
         if let Some(path) = &self.with_secrets {
             let api = self.client.connection.open()?;
             return backup::save(&api, path, &self.passphrase, self.client.output.quiet);
@@ -45,11 +45,11 @@ impl Export {
         };
         let mut bundle = answer.or_fail("export", hint)?;
         // Escapes `${…}`, so that `apply` does not replace it.
-        crate::config::escape_variables(&mut bundle);
+        dgate_model::config::escape_variables(&mut bundle);
         let text = match self.client.output.form {
             Form::Json => format!("{bundle:#}\n"),
             // A bundle has no table form, because it is meant for a file.
-            Form::Table | Form::Yaml => crate::config::to_yaml(&bundle),
+            Form::Table | Form::Yaml => dgate_model::config::to_yaml(&bundle),
         };
         Ok(print(&text)?)
     }

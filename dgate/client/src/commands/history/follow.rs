@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::admin::endpoints::LIST_REVISIONS;
-use crate::admin::messages::RevisionsQuery;
-use crate::cli::client::events::{Event, Events, end_with_reader};
-use crate::cli::client::failure::Failure;
-use crate::cli::client::http::{Answer, Api};
-use crate::cli::client::line::RequestLine;
-use crate::cli::client::output::note;
-use crate::cli::client::resources::pages;
-use crate::cli::client::table::items;
-use crate::config::Diagnostic;
+use crate::commands::events::{Event, Events, end_with_reader};
+use crate::commands::failure::Failure;
+use crate::commands::http::{Answer, Api};
+use crate::commands::output::note;
+use crate::commands::resources::pages;
+use crate::commands::table::items;
+use dgate_api::endpoints::LIST_REVISIONS;
+use dgate_api::line::RequestLine;
+use dgate_api::messages::RevisionsQuery;
+use dgate_model::config::Diagnostic;
 
 /// How long one connection is used. A connection that a firewall has dropped looks like a quiet one.
 const CONNECTION: Duration = Duration::from_secs(60);

@@ -5,8 +5,8 @@ mod follow;
 mod revisions;
 mod rollback;
 
-pub(in crate::cli) use export::Export;
-pub(in crate::cli) use revisions::Revisions;
-pub(in crate::cli) use rollback::{Rollback, Undo};
+pub(crate) use export::Export;
+pub(crate) use revisions::Revisions;
+pub(crate) use rollback::{Rollback, Undo};
 
 const HINT: &str = "`dgate revisions` lists the available ones";

@@ -6,19 +6,19 @@ use clap::builder::{PossibleValue, TypedValueParser};
 use serde_json::Value;
 
 use super::{HINT, follow};
-use crate::admin::endpoints::{GET_REVISION, LIST_REVISIONS};
-use crate::admin::messages::RevisionsQuery;
-use crate::cli::client::failure::Failure;
-use crate::cli::client::output::{Form, Paint, harmless, note, print, record};
-use crate::cli::client::resources::pages;
-use crate::cli::client::table::{items, labelled, listing, plain, time};
-use crate::cli::client::target::{KindParser, Target};
-use crate::cli::client::{Client, changes};
-use crate::resource::Kind;
+use crate::commands::failure::Failure;
+use crate::commands::output::{Form, Paint, harmless, note, print, record};
+use crate::commands::resources::pages;
+use crate::commands::table::{items, labelled, listing, plain, time};
+use crate::commands::target::{KindParser, Target};
+use crate::commands::{Client, changes};
+use dgate_api::endpoints::{GET_REVISION, LIST_REVISIONS};
+use dgate_api::messages::RevisionsQuery;
+use dgate_model::resource::Kind;
 
 /// Arguments of `dgate revisions`.
 #[derive(clap::Args)]
-pub(in crate::cli) struct Revisions {
+pub struct Revisions {
     /// Number of a revision, to show it in detail; or a kind of resource, to list only its changes
     #[arg(value_name = "ID|KIND", value_parser = SubjectParser, hide_possible_values = true)]
     subject: Option<Subject>,
@@ -71,7 +71,7 @@ impl TypedValueParser for SubjectParser {
 }
 
 impl Revisions {
-    pub(in crate::cli::client) fn run(&self) -> Result<(), Failure> {
+    pub(in crate::commands) fn run(&self) -> Result<(), Failure> {
         let kind = match self.subject {
             Some(Subject::Revision(id)) => return self.one(id),
             Some(Subject::Kind(Kind::Document)) => {

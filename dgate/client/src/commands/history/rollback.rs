@@ -4,17 +4,17 @@ use http::StatusCode;
 use serde_json::{Value, json};
 
 use super::HINT;
-use crate::admin::endpoints::ROLLBACK;
-use crate::admin::messages::{self, RollbackQuery};
-use crate::cli::client::apply::report;
-use crate::cli::client::failure::{Failure, UPGRADE};
-use crate::cli::client::written::warn;
-use crate::cli::client::{Client, Trial};
-use crate::config::Diagnostic;
+use crate::commands::apply::report;
+use crate::commands::failure::{Failure, UPGRADE};
+use crate::commands::written::warn;
+use crate::commands::{Client, Trial};
+use dgate_api::endpoints::ROLLBACK;
+use dgate_api::messages::{self, RollbackQuery};
+use dgate_model::config::Diagnostic;
 
 /// Arguments of `dgate rollback`.
 #[derive(clap::Args)]
-pub(in crate::cli) struct Rollback {
+pub struct Rollback {
     /// Number of the revision to return to
     #[arg(value_name = "ID")]
     id: u64,
@@ -24,7 +24,7 @@ pub(in crate::cli) struct Rollback {
 
 /// Arguments of `dgate undo`.
 #[derive(clap::Args)]
-pub(in crate::cli) struct Undo {
+pub struct Undo {
     /// Number of the revision whose changes are reverted
     #[arg(value_name = "ID")]
     id: u64,
@@ -44,7 +44,7 @@ struct Settings {
 }
 
 impl Rollback {
-    pub(in crate::cli::client) fn run(&self) -> Result<(), Failure> {
+    pub(in crate::commands) fn run(&self) -> Result<(), Failure> {
         let (id, to) = (self.id, Some(self.id));
         let body = messages::Rollback {
             to,
@@ -65,7 +65,7 @@ impl Rollback {
 }
 
 impl Undo {
-    pub(in crate::cli::client) fn run(&self) -> Result<(), Failure> {
+    pub(in crate::commands) fn run(&self) -> Result<(), Failure> {
         let (id, undo) = (self.id, Some(self.id));
         let body = messages::Rollback {
             undo,

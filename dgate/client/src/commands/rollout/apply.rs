@@ -7,16 +7,16 @@ use serde_json::{Value, json};
 
 use super::settings::Settings;
 use super::{start, view, watch};
-use crate::admin::endpoints::APPLY_WITH_ROLLOUTS;
-use crate::admin::messages::PruneQuery;
-use crate::cli::client::bundle::Merged;
-use crate::cli::client::failure::{Failure, unless_closed};
-use crate::cli::client::http::Api;
-use crate::cli::client::output::{Form, Output, Paint, note, print, record};
-use crate::cli::client::table::items;
-use crate::cli::client::wait::Wait;
-use crate::cli::client::written::warn;
-use crate::cli::client::{Client, changes, progress};
+use crate::commands::bundle::Merged;
+use crate::commands::failure::{Failure, unless_closed};
+use crate::commands::http::Api;
+use crate::commands::output::{Form, Output, Paint, note, print, record};
+use crate::commands::table::items;
+use crate::commands::wait::Wait;
+use crate::commands::written::warn;
+use crate::commands::{Client, changes, progress};
+use dgate_api::endpoints::APPLY_WITH_ROLLOUTS;
+use dgate_api::messages::PruneQuery;
 
 const WHAT: &str = "apply";
 
@@ -24,7 +24,7 @@ const HINT: &str =
     "`dgate diff -f FILE` shows what a file would change; the command can be repeated";
 
 /// Rolls out what differs between the files and the live version.
-pub(in crate::cli::client) fn roll_out(
+pub(in crate::commands) fn roll_out(
     client: &Client,
     merged: &Merged,
     settings: &Settings,

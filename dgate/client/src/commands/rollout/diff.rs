@@ -3,14 +3,14 @@
 use serde_json::Value;
 
 use super::{HINT, One};
-use crate::admin::endpoints::GET_ROLLOUT_DIFF;
-use crate::admin::messages::{DiffQuery, RolloutDiff, RouteDifferences};
-use crate::cli::client::failure::Failure;
-use crate::cli::client::output::{Paint, as_message, harmless, note};
+use crate::commands::failure::Failure;
+use crate::commands::output::{Paint, as_message, harmless, note};
+use dgate_api::endpoints::GET_ROLLOUT_DIFF;
+use dgate_api::messages::{DiffQuery, RolloutDiff, RouteDifferences};
 
 /// Arguments of `dgate rollout diff`.
 #[derive(clap::Args)]
-pub(in crate::cli) struct Diff {
+pub struct Diff {
     /// Leave out these headers and JSON paths, such as etag, updated_at or '$.items[].id'
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     ignore: Vec<String>,

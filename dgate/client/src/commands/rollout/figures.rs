@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::cli::client::table::{Table, items, plain};
+use crate::commands::table::{Table, items, plain};
 
 /// Maximum number of routes in the table.
 const ROUTES: usize = 10;

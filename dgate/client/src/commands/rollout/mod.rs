@@ -11,29 +11,30 @@ mod watch;
 pub(super) use apply::roll_out;
 pub(super) use settings::Settings;
 
+use crate::Program;
 use std::process::ExitCode;
 
 use serde_json::Value;
 
 use super::failure::Failure;
 use super::http::Api;
-use super::line::RequestLine;
 use super::output::{Form, note};
 use super::resources::pages;
 use super::table::plain;
 use super::written::show_dry_run;
 use super::{Client, Trial};
-use crate::admin::endpoints::{
+use dgate_api::endpoints::{
     ABORT_ROLLOUT, END_ROLLOUT_STEP, GET_ROLLOUT, LIST_ROLLOUTS, PAUSE_ROLLOUT, PROMOTE_ROLLOUT,
     RESUME_ROLLOUT,
 };
-use crate::admin::messages::StepQuery;
+use dgate_api::line::RequestLine;
+use dgate_api::messages::StepQuery;
 
 const HINT: &str = "`dgate rollout list` shows the rollouts";
 
 /// The subcommands.
 #[derive(clap::Subcommand)]
-pub(in crate::cli) enum Rollout {
+pub enum Rollout {
     /// Start a rollout of files, and print its id
     ///
     /// For example: dgate rollout start -f pricing.yaml --steps 5%,50% --interval 1m --watch
@@ -70,7 +71,7 @@ pub(in crate::cli) enum Rollout {
 
 /// Arguments of `dgate rollout list`.
 #[derive(clap::Args)]
-pub(in crate::cli) struct List {
+pub struct List {
     /// Maximum number of rollouts
     #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 20)]
     limit: usize,
@@ -80,7 +81,7 @@ pub(in crate::cli) struct List {
 
 /// A rollout, by its id.
 #[derive(clap::Args)]
-pub(in crate::cli) struct One {
+pub struct One {
     /// Number of the rollout; optional if only one is in progress
     #[arg(value_name = "ID")]
     id: Option<u64>,
@@ -90,7 +91,7 @@ pub(in crate::cli) struct One {
 
 /// Arguments of a command that controls a rollout.
 #[derive(clap::Args)]
-pub(in crate::cli) struct Action {
+pub struct Action {
     #[command(flatten)]
     trial: Trial,
     #[command(flatten)]
@@ -99,7 +100,7 @@ pub(in crate::cli) struct Action {
 
 /// Arguments of `dgate rollout next`.
 #[derive(clap::Args)]
-pub(in crate::cli) struct Next {
+pub struct Next {
     /// Fail unless the rollout is in this step, counted from 1, so that a repeated command ends no second step
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
     step: Option<u64>,
@@ -108,9 +109,9 @@ pub(in crate::cli) struct Next {
 }
 
 impl Rollout {
-    pub(super) fn run(&self) -> Result<ExitCode, Failure> {
+    pub(super) fn run(&self, program: &Program) -> Result<ExitCode, Failure> {
         match self {
-            Self::Start(start) => return start.run(),
+            Self::Start(start) => return start.run(program),
             Self::Watch(one) => {
                 let (api, rollout) = one.read("rollout watch")?;
                 return watch::follow(&api, vec![rollout], &one.client.output);

@@ -1,14 +1,14 @@
 //! The options that `dgate rollout start` and `dgate apply --rollout` share. The gateway validates them and has their
 //! defaults.
 
-use crate::cli::client::failure::Failure;
-use crate::cli::client::http::option_or_variable;
+use crate::commands::failure::Failure;
+use crate::commands::http::option_or_variable;
 use serde_json::{Map, Value, json};
 
 /// The settings of a rollout.
 #[derive(clap::Args)]
 #[command(next_help_heading = "Rollout")]
-pub(in crate::cli) struct Settings {
+pub(crate) struct Settings {
     /// Namespace of resources that name none (default: `default`)
     #[arg(long, value_name = "NAME")]
     namespace: Option<String>,
@@ -95,7 +95,7 @@ impl Settings {
     }
 
     /// One of the options that are set, such as `--steps`.
-    pub(in crate::cli::client) fn given(&self) -> Option<String> {
+    pub(in crate::commands) fn given(&self) -> Option<String> {
         if self.watch {
             return Some("--watch".to_owned());
         }

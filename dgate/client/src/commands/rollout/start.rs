@@ -1,5 +1,6 @@
 //! `dgate rollout start`: starts one rollout, or fails.
 
+use crate::Program;
 use std::process::ExitCode;
 
 use http::StatusCode;
@@ -7,22 +8,22 @@ use serde_json::Value;
 
 use super::settings::Settings;
 use super::watch;
-use crate::admin::endpoints::START_ROLLOUT;
-use crate::cli::client::backup::Passphrase;
-use crate::cli::client::bundle::{Merged, Purpose, Sources};
-use crate::cli::client::failure::{Failure, unless_closed};
-use crate::cli::client::http::Api;
-use crate::cli::client::output::print;
-use crate::cli::client::progress;
-use crate::cli::client::written::{show_dry_run, warn};
-use crate::cli::client::{Client, Trial};
-use crate::config::{Diagnostic, steps};
+use crate::commands::backup::Passphrase;
+use crate::commands::bundle::{Merged, Purpose, Sources};
+use crate::commands::failure::{Failure, unless_closed};
+use crate::commands::http::Api;
+use crate::commands::output::print;
+use crate::commands::progress;
+use crate::commands::written::{show_dry_run, warn};
+use crate::commands::{Client, Trial};
+use dgate_api::endpoints::START_ROLLOUT;
+use dgate_model::config::{Diagnostic, steps};
 
 /// Arguments of `dgate rollout start`.
 #[derive(clap::Args)]
 #[command(mut_arg("dry_run", |flag| flag.conflicts_with("watch")))]
 #[command(mut_arg("message", |text| text.help("Comment for the rollout and its revision")))]
-pub(in crate::cli) struct Start {
+pub struct Start {
     #[command(flatten)]
     sources: Sources,
     #[command(flatten)]
@@ -34,11 +35,16 @@ pub(in crate::cli) struct Start {
 }
 
 impl Start {
-    pub(super) fn run(&self) -> Result<ExitCode, Failure> {
+    pub(super) fn run(&self, program: &Program) -> Result<ExitCode, Failure> {
         let what = "rollout start";
         let (Client { connection, output }, dry_run) = (&self.client, self.trial.dry_run);
-        let merged =
-            (self.sources).read(&Passphrase::default(), connection, what, Purpose::Apply)?;
+        let merged = (self.sources).read(
+            &Passphrase::default(),
+            program,
+            connection,
+            what,
+            Purpose::Apply,
+        )?;
         let api = connection.open()?;
         let settings = self.settings.to_json(self.trial.message.as_deref())?;
         let rollout = send(&api, what, &merged, body(what, &merged, settings)?, dry_run)?;

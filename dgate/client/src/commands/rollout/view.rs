@@ -5,9 +5,9 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::{figures, is_in_progress};
-use crate::cli::client::output::{Paint, harmless};
-use crate::cli::client::table::{self, items, labelled, listing, plain};
-use crate::cli::client::{changes, progress};
+use crate::commands::output::{Paint, harmless};
+use crate::commands::table::{self, items, labelled, listing, plain};
+use crate::commands::{changes, progress};
 
 /// A table with one row per rollout.
 pub(super) fn list(rollouts: &Value) -> String {

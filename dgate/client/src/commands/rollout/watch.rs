@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use super::{HINT, id_of, is_in_progress, view};
-use crate::admin::endpoints::GET_ROLLOUT;
-use crate::cli::client::failure::{Failure, unless_closed};
-use crate::cli::client::http::Api;
-use crate::cli::client::output::{Form, Output, can_redraw, note, print, record};
-use crate::cli::client::progress;
+use crate::commands::failure::{Failure, unless_closed};
+use crate::commands::http::Api;
+use crate::commands::output::{Form, Output, can_redraw, note, print, record};
+use crate::commands::progress;
+use dgate_api::endpoints::GET_ROLLOUT;
 
 const POLL: Duration = Duration::from_millis(500);
 

@@ -1,11 +1,11 @@
 //! The values of `proxy.global_headers`, which were text also without quotation marks.
 
-use crate::cli::translate::table::text;
-use crate::config::{Format, Node, parse};
+use crate::translate::table::text;
+use dgate_model::config::{Format, Node, parse};
 use serde_json::Value;
 
 /// The file as JSON, with these values as they are spelt in `source`: `007` is not 7.
-pub(in crate::cli::import) fn with_text_headers(tree: &Node, source: &str) -> Value {
+pub(in crate::import) fn with_text_headers(tree: &Node, source: &str) -> Value {
     const HEADERS: &str = "/proxy/global_headers";
     let mut old = tree.to_json();
     let headers = old.pointer_mut(HEADERS).and_then(Value::as_object_mut);

@@ -1,11 +1,11 @@
 //! Reads the resources of a running DGate 1 or 2 from its Admin API. It sends only `GET`, and follows no redirect.
 
-use crate::cli::client::{Failure, harmless, tls};
-use crate::cli::translate::Notes;
-use crate::cli::translate::Origin;
-use crate::cli::translate::old::{KINDS, bundle, label};
-use crate::cli::translate::table::{items, take, text};
-use base64::prelude::{BASE64_STANDARD, Engine as _};
+use crate::commands::{Failure, harmless, tls};
+use crate::translate::Notes;
+use crate::translate::Origin;
+use crate::translate::old::{KINDS, bundle, label};
+use crate::translate::table::{items, take, text};
+use data_encoding::BASE64;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use std::cell::Cell;
@@ -27,7 +27,7 @@ const PAGE: usize = 1000;
 const HINT: &str = "use the address of the Admin API of DGate 1 or 2, such as http://127.0.0.1:9080; credentials go into --auth or --key";
 
 /// The Admin API of an old gateway.
-pub(in crate::cli::import) struct Running {
+pub(in crate::import) struct Running {
     agent: ureq::Agent,
     base: String,
     headers: Vec<(&'static str, String)>,
@@ -36,7 +36,7 @@ pub(in crate::cli::import) struct Running {
 }
 
 impl Running {
-    pub(in crate::cli::import) fn new(
+    pub(in crate::import) fn new(
         url: &str,
         auth: Option<&str>,
         key: Option<&str>,
@@ -66,7 +66,7 @@ impl Running {
         let auth = auth.map(|auth| {
             (
                 "authorization",
-                format!("Basic {}", BASE64_STANDARD.encode(auth)),
+                format!("Basic {}", BASE64.encode(auth.as_bytes())),
             )
         });
         Ok(Self {
@@ -81,7 +81,7 @@ impl Running {
     }
 
     /// Reads everything, and translates it to a bundle.
-    pub(in crate::cli::import) fn read(&self, notes: &mut Notes) -> Result<Value, Failure> {
+    pub(in crate::import) fn read(&self, notes: &mut Notes) -> Result<Value, Failure> {
         let (namespaces, origin) = self.list("namespace")?;
         let mut old = json!({"namespaces": namespaces});
         for (kind, _) in KINDS

@@ -1,10 +1,10 @@
 //! The configuration file of DGate 1 and 2.
 
-use crate::cli::translate::Notes;
-use crate::cli::translate::Origin;
-use crate::cli::translate::old::{KINDS, bundle, names, unless_false};
-use crate::cli::translate::table::Rule::{Guard, Lost, To, Void, With};
-use crate::cli::translate::table::{Table, items, put, take, text, translate};
+use crate::translate::Notes;
+use crate::translate::Origin;
+use crate::translate::old::{KINDS, bundle, names, unless_false};
+use crate::translate::table::Rule::{Guard, Lost, To, Void, With};
+use crate::translate::table::{Table, items, put, take, text, translate};
 use serde_json::{Value, json};
 
 const RAFT: &str = "Raft settings do not carry over: see `cluster`";
@@ -58,7 +58,7 @@ const OF_TWO: [&str; 8] = [
 ];
 
 /// Translates a file. Without `origin`, its fields tell the version.
-pub(in crate::cli::import) fn file(
+pub(in crate::import) fn file(
     old: &Value,
     origin: Option<Origin>,
     notes: &mut Notes,

@@ -1,14 +1,14 @@
 //! Messages that can take long: entries and snapshots. They time out when they stop making progress, however long they
 //! have taken. As long as they make progress, the log keeps the entries that the node needs next.
 
-use crate::cluster::host;
-use crate::cluster::peers::{CallError, Peers, Recipient};
-use crate::cluster::retention::Holds;
-use crate::cluster::snapshot::{self, BUSY};
-use crate::cluster::spool::Spool;
-use crate::cluster::types::Ballot;
-use crate::cluster::wire::Receipt;
-use crate::cluster::wire::{self, Body};
+use crate::host;
+use crate::peers::{CallError, Peers, Recipient};
+use crate::retention::Holds;
+use crate::snapshot::{self, BUSY};
+use crate::spool::Spool;
+use crate::types::Ballot;
+use crate::wire::Receipt;
+use crate::wire::{self, Body};
 use bytes::Bytes;
 use futures_util::stream;
 use http_body_util::{BodyExt, StreamBody};
@@ -20,6 +20,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
+
+const LOG_TARGET: &str = "dgate::cluster::peers::raft::link";
 
 /// A message of up to this many bytes has a fixed timeout.
 const SMALL: usize = 4 << 10;
@@ -212,7 +214,7 @@ impl Link {
             }
             Err(error) => {
                 drop(transfer);
-                tracing::warn!(node = self.id, %error, "cannot send a snapshot");
+                tracing::warn!(target: LOG_TARGET, node = self.id, %error, "cannot send a snapshot");
                 sleep(self.pause_after_failure(writing)).await;
             }
         }

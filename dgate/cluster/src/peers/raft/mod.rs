@@ -3,9 +3,9 @@
 mod link;
 
 use super::{CallError, Peers, Recipient};
-use crate::cluster::host::{self, Task};
-use crate::cluster::types::{Ballot, LogPosition, Member, Types};
-use crate::cluster::wire::{self, Appended, Election, SnapshotHead};
+use crate::host::{self, Task};
+use crate::types::{Ballot, LogPosition, Member, Types};
+use crate::wire::{self, Appended, Election, SnapshotHead};
 use bytes::Bytes;
 use futures_util::future::join;
 use link::Link;
@@ -18,8 +18,10 @@ use openraft::{AnyError, Snapshot, Vote};
 use std::io;
 use std::time::Duration;
 
+const LOG_TARGET: &str = "dgate::cluster::peers::raft";
+
 /// The connection to one node, for openraft.
-pub(in crate::cluster) struct Peer {
+pub(crate) struct Peer {
     link: Link,
     sending: Option<Sending>,
     /// Whether the log says that the node has lost entries.
@@ -163,6 +165,7 @@ impl RaftNetwork<Types> for Peer {
             AppendEntriesResponse::Conflict if before <= known => {
                 if !std::mem::replace(&mut self.reported, true) {
                     tracing::error!(
+                        target: LOG_TARGET,
                         node = self.link.id,
                         "a node runs with an older copy of its storage: remove it from the cluster"
                     );

@@ -1,7 +1,7 @@
 //! Arranges the figures for the guard: each route beside its live version, and all known routes together.
 
 use super::evidence::{CERTAIN, LIKELY, Ranking};
-use crate::snapshot::split::figures::{Client, Counts, Figures, RouteKey};
+use dgate_model::figures::{Client, Counts, Figures, RouteKey};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,7 +13,7 @@ pub(super) const ENOUGH: u64 = 20;
 const FEW_CLIENTS: usize = 5;
 
 /// The figures of the live version in earlier steps.
-pub(in crate::control::rollout) type Baseline = BTreeMap<RouteKey, Counts>;
+pub(in crate::rollout) type Baseline = BTreeMap<RouteKey, Counts>;
 
 /// The two versions of one route, or of several together.
 pub(super) struct Subject<'a> {
@@ -36,10 +36,7 @@ pub(super) struct Comparison<'a> {
 }
 
 /// The baseline for the next step.
-pub(in crate::control::rollout) fn next_baseline(
-    figures: &Figures,
-    baseline: &Baseline,
-) -> Baseline {
+pub(in crate::rollout) fn next_baseline(figures: &Figures, baseline: &Baseline) -> Baseline {
     let mut next = baseline.clone();
     for (route, [live, _]) in figures.routes.iter().filter(|(route, _)| !route.new) {
         let known = next.entry(route.clone()).or_default();

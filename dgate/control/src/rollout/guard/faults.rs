@@ -2,8 +2,8 @@
 
 use super::comparison::{Comparison, ENOUGH, Subject, is_idle};
 use super::evidence::{CERTAIN, LIKELY, Rate};
-use crate::resource::rollout::{Guard, Percent};
-use crate::snapshot::split::figures::{Client, Counts, Fault};
+use dgate_model::figures::{Client, Counts, Fault};
+use dgate_model::resource::rollout::{Guard, Percent};
 
 /// A route that fails nearly always is judged after this many failures, even below `min_requests`.
 pub(super) const EARLY: u64 = 50;

@@ -13,9 +13,9 @@ mod slowness;
 
 pub(super) use comparison::{Baseline, next_baseline};
 
-use crate::resource::rollout::{Guard, Percent};
-use crate::snapshot::split::Figures;
 use comparison::Comparison;
+use dgate_model::figures::Figures;
+use dgate_model::resource::rollout::{Guard, Percent};
 use faults::{Finding, Level};
 use slowness::{Pace, Recoveries};
 use std::time::Duration;
@@ -146,7 +146,6 @@ impl Memory {
 
 impl Stage<'_> {
     /// What the step waits for, as any node can tell.
-    #[cfg(feature = "admin")]
     pub(super) fn waits_for(&self, figures: &Figures) -> Option<Wait> {
         let comparison = self.compare(figures);
         self.lack(&comparison).or_else(|| {

@@ -6,8 +6,8 @@
 //! ```
 
 use super::{Baseline, Ending, Memory, Stage, Verdict, next_baseline, warm_up};
-use crate::resource::rollout::{Guard, Percent};
-use crate::snapshot::split::figures::{Event, Fault, Figures, Point, RouteKey, Status, Version};
+use dgate_model::figures::{Event, Fault, Figures, Point, RouteKey, Status, Version};
+use dgate_model::resource::rollout::{Guard, Percent};
 use fastrand::Rng;
 use std::time::Duration;
 

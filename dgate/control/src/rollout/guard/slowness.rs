@@ -7,8 +7,8 @@ use super::Stage;
 use super::comparison::{Comparison, ENOUGH, Subject};
 use super::evidence::{CERTAIN, Rate};
 use super::faults::EARLY;
-use crate::resource::rollout::{Guard, Percent};
-use crate::snapshot::split::figures::{Client, Counts, Fault, Latencies, RouteKey};
+use dgate_model::figures::{Client, Counts, Fault, Latencies, RouteKey};
+use dgate_model::resource::rollout::{Guard, Percent};
 use std::collections::BTreeMap;
 use std::f64::consts::{LN_2, LN_10};
 use std::time::Duration;
@@ -190,7 +190,7 @@ impl Margin {
 mod tests {
     use super::super::{Baseline, Ending, Memory, Verdict};
     use super::*;
-    use crate::snapshot::split::figures::{Event, Figures, Status, Version};
+    use dgate_model::figures::{Event, Figures, Status, Version};
 
     /// A step of 10 seconds whose candidate is always too slow. Each request has a client of its own.
     #[derive(Default)]

@@ -1,11 +1,13 @@
 //! Posts one event to a webhook, with the headers of Standard Webhooks, and retries it. No part of the URL is logged.
 
-use crate::resource::rollout::{Event, Notify, Rollout};
 use dgate_core::layer::retry::retry_after;
 use dgate_core::{Body, Error, ErrorKind, Response, Upstream};
+use dgate_model::resource::rollout::{Event, Notify, Rollout};
 use http::{Request, StatusCode, header};
 use std::time::Duration;
 use time::OffsetDateTime;
+
+const LOG_TARGET: &str = "dgate::control::rollout::notify::delivery";
 
 /// Time limit of an attempt, until the response head.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -63,6 +65,7 @@ impl Delivery {
             if attempt == ATTEMPTS || refusals == REFUSALS {
                 count("failed");
                 tracing::error!(
+                    target: LOG_TARGET,
                     rollout,
                     namespace,
                     event,
@@ -75,6 +78,7 @@ impl Delivery {
             }
             count("retried");
             tracing::warn!(
+                target: LOG_TARGET,
                 rollout,
                 namespace,
                 event,

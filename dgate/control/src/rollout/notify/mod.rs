@@ -5,18 +5,20 @@
 
 mod delivery;
 
-use crate::control::{ChangeSet, Control, Rejection};
-use crate::ledger::{Receipt, RolloutCommand};
-use crate::resource::State;
-use crate::resource::rollout::{Event, Notify, Rollout};
+use crate::{ChangeSet, Control, Rejection};
 use delivery::Delivery;
 use dgate_core::{BoxError, Upstream};
+use dgate_ledger::{Receipt, RolloutCommand};
+use dgate_model::resource::State;
+use dgate_model::resource::rollout::{Event, Notify, Rollout};
 use futures_util::FutureExt;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
+
+const LOG_TARGET: &str = "dgate::control::rollout::notify";
 
 const TICK: Duration = Duration::from_millis(50);
 
@@ -51,7 +53,7 @@ impl Control {
         self.wake_notifier();
     }
 
-    pub(in crate::control) fn wake_notifier(&self) {
+    pub(crate) fn wake_notifier(&self) {
         let mut notifying = self.notifying.lock();
         let idle = !notifying.running && notifying.control.strong_count() > 0;
         if !idle || due(&self.state()).is_empty() {
@@ -62,7 +64,7 @@ impl Control {
         let started = thread.spawn(move || match Notifier::new() {
             Ok(notifier) => notifier.run(&control),
             Err(error) => {
-                tracing::error!(%error, "cannot start to send notifications");
+                tracing::error!(target: LOG_TARGET, %error, "cannot start to send notifications");
                 if let Some(control) = control.upgrade() {
                     control.notifying.lock().running = false;
                 }
@@ -70,7 +72,9 @@ impl Control {
         });
         match started {
             Ok(_) => notifying.running = true,
-            Err(error) => tracing::error!(%error, "cannot start to send notifications"),
+            Err(error) => {
+                tracing::error!(target: LOG_TARGET, %error, "cannot start to send notifications")
+            }
         }
     }
 }
@@ -133,13 +137,13 @@ impl Notifier {
                 author: "dgate".to_owned(),
                 ..ChangeSet::default()
             };
-            match control.command(change, RolloutCommand::Settle(receipt), crate::control::Options::default()) {
+            match control.command(change, RolloutCommand::Settle(receipt), crate::Options::default()) {
                 // These errors mean that the event has been removed in the meantime.
                 Ok(_) | Err(Rejection::Precondition(_) | Rejection::NoRollout(_)) => false,
                 Err(error) => {
                     if !std::mem::replace(&mut flight.warned, true) {
                         let rollout = flight.rollout;
-                        tracing::warn!(rollout, %error, "cannot store the result of a notification");
+                        tracing::warn!(target: LOG_TARGET, rollout, %error, "cannot store the result of a notification");
                     }
                     pause = RETRY;
                     true

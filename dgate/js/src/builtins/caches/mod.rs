@@ -3,9 +3,9 @@
 
 use super::builtin::Builtin;
 use super::cache::{LARGEST, of, writable};
-use crate::js::engine::cache::Key;
-use crate::js::engine::raw;
-use crate::js::engine::text::Text;
+use crate::engine::cache::Key;
+use crate::engine::raw;
+use crate::engine::text::Text;
 use aws_lc_rs::digest::{SHA256, digest};
 use rquickjs::function::Func;
 use rquickjs::{Ctx, Object, Result, TypedArray, Value};
@@ -33,7 +33,7 @@ fn key(text: &str) -> Key {
 fn get(ctx: Ctx<'_>, Text(name): Text) -> Result<Option<TypedArray<'_, u8>>> {
     let entry = of(&ctx, "caches")?.0.get(&key(&name));
     entry
-        .map(|(bytes, _)| raw::bytes_array(&ctx, &bytes))
+        .map(|bytes| raw::bytes_array(&ctx, &bytes))
         .transpose()
 }
 
@@ -41,14 +41,10 @@ fn set<'js>(ctx: Ctx<'js>, Text(name): Text, bytes: Value<'js>, seconds: u32) ->
     let cache = writable(&ctx, "caches")?;
     let bytes = raw::copy_bytes(&bytes).unwrap_or_default();
     let ttl = Duration::from_secs(seconds.into());
-    cache.0.insert(key(&name), (bytes.into(), Some(ttl)));
+    cache.insert(key(&name), bytes.into(), Some(ttl));
     Ok(())
 }
 
 fn remove(ctx: Ctx<'_>, Text(name): Text) -> Result<bool> {
-    let (cache, key) = (writable(&ctx, "caches")?, key(&name));
-    // `remove` of the store can return an entry that has expired.
-    let found = cache.0.contains_key(&key);
-    cache.0.invalidate(&key);
-    Ok(found)
+    Ok(writable(&ctx, "caches")?.0.remove(&key(&name)))
 }

@@ -1,6 +1,6 @@
 //! Algorithms and errors. JavaScript passes hashes and curves as an index into the lists of `crypto.js`.
 
-use crate::js::engine::operation::throw_dom;
+use crate::engine::operation::throw_dom;
 use aws_lc_rs::{agreement, digest, hkdf, hmac, pbkdf2, signature};
 use rquickjs::Ctx;
 

@@ -4,7 +4,7 @@ use super::algorithm::Fail;
 use super::key::CryptoKey;
 use super::modes::Cipher;
 use super::{Bytes, Material, charge};
-use crate::js::engine::raw::{self, Charge};
+use crate::engine::raw::{self, Charge};
 use rquickjs::class::Trace;
 use rquickjs::{ArrayBuffer, Class, Ctx, JsLifetime, Result};
 

@@ -3,7 +3,7 @@
 use super::algorithm::Hash;
 use super::text::{self, Encoding};
 use super::{charge, in_time};
-use crate::js::engine::raw::{self, Charge};
+use crate::engine::raw::{self, Charge};
 use aws_lc_rs::{digest, hmac};
 use md5::{Digest, Md5};
 use rquickjs::class::Trace;

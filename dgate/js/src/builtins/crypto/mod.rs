@@ -32,10 +32,10 @@ use self::hasher::Hasher;
 use self::jwk::Jwk;
 use self::key::{Algorithm, CryptoKey, Data};
 use super::builtin::Builtin;
-use crate::js::engine::json::late;
-use crate::js::engine::raw::{self, Charge};
-use crate::js::engine::text::Text;
-use crate::js::engine::vm::vm;
+use crate::engine::json::late;
+use crate::engine::raw::{self, Charge};
+use crate::engine::text::Text;
+use crate::engine::vm::vm;
 use aws_lc_rs::{constant_time, digest};
 use rquickjs::class::Trace;
 use rquickjs::{

@@ -1,10 +1,9 @@
 //! Encodes and decodes bytes as text: hex, base64 and base64url (RFC 4648), latin1 and UTF-8.
 
-use crate::js::engine::text::text;
-use base64::engine::general_purpose::{GeneralPurpose, NO_PAD, STANDARD};
-use base64::{Engine, alphabet};
-use data_encoding::HEXLOWER_PERMISSIVE;
+use crate::engine::text::text;
+use data_encoding::{BASE64, BASE64URL_NOPAD, HEXLOWER_PERMISSIVE};
 use rquickjs::{Ctx, Exception, Result, Value};
+use std::sync::LazyLock;
 
 /// An encoding with its name in `node:crypto`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +37,7 @@ impl Encoding {
         match self {
             Self::Utf8 => String::from_utf8_lossy(bytes).into_owned(),
             Self::Hex => hex(bytes),
-            Self::Base64 => STANDARD.encode(bytes),
+            Self::Base64 => BASE64.encode(bytes),
             Self::Base64Url => base64url(bytes),
             Self::Latin1 => bytes.iter().map(|byte| char::from(*byte)).collect(),
         }
@@ -57,10 +56,13 @@ impl Encoding {
 }
 
 /// Base64url without padding, as in a JWK (RFC 7515, section 2). Like Node.js, it ignores the unused last bits.
-const URL: GeneralPurpose = GeneralPurpose::new(
-    &alphabet::URL_SAFE,
-    NO_PAD.with_decode_allow_trailing_bits(true),
-);
+static URL: LazyLock<data_encoding::Encoding> = LazyLock::new(|| {
+    let mut lenient = BASE64URL_NOPAD.specification();
+    lenient.check_trailing_bits = false;
+    lenient
+        .encoding()
+        .expect("the specification is that of an encoding")
+});
 
 pub(super) fn hex(bytes: &[u8]) -> String {
     HEXLOWER_PERMISSIVE.encode(bytes)
@@ -72,7 +74,7 @@ pub(super) fn base64url(bytes: &[u8]) -> String {
 
 /// Decodes a member of a JWK.
 pub(super) fn unbase64url(text: &str) -> Option<Vec<u8>> {
-    URL.decode(text).ok()
+    URL.decode(text.as_bytes()).ok()
 }
 
 fn unbase64(mut text: String) -> Option<Vec<u8>> {
@@ -86,7 +88,7 @@ fn unbase64(mut text: String) -> Option<Vec<u8>> {
             _ => {}
         }
     }
-    URL.decode(text).ok()
+    URL.decode(&text).ok()
 }
 
 /// The text of a value that must be a string.

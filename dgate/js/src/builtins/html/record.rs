@@ -3,7 +3,7 @@
 
 use super::memory::{ENTRY, Tally};
 use super::plan::{Handler, Plan};
-use crate::js::engine::clock::Clock;
+use crate::engine::clock::Clock;
 use lol_html::errors::RewritingError;
 use lol_html::html_content::{Comment, Doctype, DocumentEnd, EndTag, SourceLocation, TextChunk};
 use lol_html::send::{Element, ElementContentHandlers, HtmlRewriter};

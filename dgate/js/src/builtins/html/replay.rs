@@ -4,7 +4,7 @@
 use super::memory::{ENTRY, Tally};
 use super::plan::{Handler, Plan};
 use super::record::Counter;
-use crate::js::engine::clock::Clock;
+use crate::engine::clock::Clock;
 use lol_html::errors::RewritingError;
 use lol_html::html_content::{Comment, ContentType, Doctype, DocumentEnd, EndTag, TextChunk};
 use lol_html::send::{Element, HtmlRewriter};

@@ -1,6 +1,6 @@
 //! Native functions of `zones.ts`: the IANA time zones, from the database in the binary.
 
-use crate::js::engine::text::Text;
+use crate::engine::text::Text;
 use jiff::Timestamp;
 use jiff::tz::{self, TimeZone};
 use rquickjs::convert::List;

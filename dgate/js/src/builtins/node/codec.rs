@@ -3,8 +3,8 @@
 //! Like Node, the decoders accept any text: `"6g"` as hex is empty, and base64 skips unknown characters. Each function
 //! takes linear time, and holds at most a few copies of a value that the engine has already counted.
 
-use crate::js::engine::raw;
-use crate::js::engine::text::{self, Text};
+use crate::engine::raw;
+use crate::engine::text::{self, Text};
 use memchr::memmem;
 use rquickjs::function::Func;
 use rquickjs::{Ctx, Object, Result, String as JsString, TypedArray, Value};

@@ -3,8 +3,8 @@
 
 use super::builtin::Builtin;
 use super::state;
-use crate::js::bridge::headers;
-use crate::js::engine::code::OldCode;
+use crate::bridge::headers;
+use crate::engine::code::OldCode;
 use rquickjs::function::Func;
 use rquickjs::{Ctx, Function, Object, Result, Value};
 

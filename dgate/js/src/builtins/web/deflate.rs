@@ -3,10 +3,10 @@
 //! The gzip types of `flate2` do not fit. Its writers have no limit for their output, and its readers keep output back
 //! until more input arrives. So this file reads and writes the header and the trailer itself (RFC 1952).
 
-use crate::js::engine::json::late;
-use crate::js::engine::raw::{self, Charge};
-use crate::js::engine::text::Text;
-use crate::js::engine::vm::vm;
+use crate::engine::json::late;
+use crate::engine::raw::{self, Charge};
+use crate::engine::text::Text;
+use crate::engine::vm::vm;
 use flate2::{Compress, Compression, Crc, Decompress, FlushCompress, FlushDecompress, Status};
 use rquickjs::class::Trace;
 use rquickjs::function::Func;

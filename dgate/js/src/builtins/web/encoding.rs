@@ -5,8 +5,8 @@ use std::sync::{Mutex, PoisonError};
 use encoding_rs::{CoderResult, Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use rquickjs::{Array, Class, Ctx, Function, JsLifetime, Object, Result, TypedArray, class::Trace};
 
-use crate::js::engine::raw;
-use crate::js::engine::text::Text;
+use crate::engine::raw;
+use crate::engine::text::Text;
 
 /// Installs `utf8Encode`, `utf8EncodeInto`, `encodingName`, `decodeAll` and `decoder` on `native`.
 pub(crate) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {

@@ -2,10 +2,10 @@
 
 use super::deflate::{Stage, State};
 use super::multipart::Reader;
-use crate::fuzz::{FuzzTarget, cuts};
+use dgate_core::fuzz::{FuzzTarget, cuts};
 use std::io::Read;
 
-pub(crate) const TARGET: FuzzTarget = FuzzTarget {
+pub const TARGET: FuzzTarget = FuzzTarget {
     name: "bodies",
     seeds: &[
         b"--cut\r\nContent-Disposition: form-data; name=\"a\"; filename=\"b%22\\\".txt\"\r\nContent-Type: a/b\r\n\r\n1\r\n--cutlet\r\n\

@@ -8,7 +8,8 @@
 mod deflate;
 mod encoding;
 #[cfg(any(test, dgate_fuzz))]
-pub(crate) mod fuzz;
+#[cfg_attr(not(dgate_fuzz), allow(unreachable_pub))]
+pub mod fuzz;
 mod multipart;
 mod pattern;
 #[cfg(test)]

@@ -3,10 +3,10 @@
 //! Names are read as browsers write them: a backslash is an ordinary character, and a quote is `%22`. The crates
 //! for this format are asynchronous, copy each part, and read backslashes as escapes.
 
-use crate::js::engine::json::late;
-use crate::js::engine::raw;
-use crate::js::engine::text::Text;
-use crate::js::engine::vm::vm;
+use crate::engine::json::late;
+use crate::engine::raw;
+use crate::engine::text::Text;
+use crate::engine::vm::vm;
 use memchr::memmem;
 use rquickjs::function::Func;
 use rquickjs::{Ctx, Exception, Object, Result, Value};

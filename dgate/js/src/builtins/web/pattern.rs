@@ -2,9 +2,9 @@
 //!
 //! The crate turns a pattern into regular expressions. The engine runs them, so that the limit `cpu` applies.
 
-use crate::js::engine::json::late;
-use crate::js::engine::text::JsonText;
-use crate::js::engine::vm::vm;
+use crate::engine::json::late;
+use crate::engine::text::JsonText;
+use crate::engine::vm::vm;
 use regex::RegexBuilder;
 use rquickjs::function::Func;
 use rquickjs::{Ctx, Exception, Object, Result};

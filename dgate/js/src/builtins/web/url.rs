@@ -3,7 +3,7 @@
 //! The classes are written in JavaScript. There, a URL is its href and the offsets of its parts, so that a getter only
 //! slices a string and needs no native call. Parsing, setters and form encoding are native.
 
-use crate::js::engine::text::Text;
+use crate::engine::text::Text;
 use rquickjs::{Array, Ctx, Function, Object, Result, function::Opt};
 use url::{Position, Url, form_urlencoded, quirks};
 

@@ -2,9 +2,9 @@
 
 use super::builtin::Builtin;
 use super::state;
-use crate::js::bridge::env;
-use crate::js::engine::code::Hook;
-use crate::js::engine::vm::{Vm, vm};
+use crate::bridge::env;
+use crate::engine::code::Hook;
+use crate::engine::vm::{Vm, vm};
 use rquickjs::function::Func;
 use rquickjs::{Ctx, Function, Object, Result};
 

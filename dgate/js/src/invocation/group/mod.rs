@@ -8,11 +8,11 @@
 mod sweeper;
 
 use super::slot::Slot;
-use crate::js::engine::code::{Code, Exports, HOOKS, Hook};
-use crate::js::engine::failure::Failure;
-use crate::js::engine::services::Services;
-use crate::js::engine::threads::{THREADS, Threads};
-use crate::js::engine::turns::Turn;
+use crate::engine::code::{Code, Exports, HOOKS, Hook};
+use crate::engine::failure::Failure;
+use crate::engine::services::Services;
+use crate::engine::threads::{THREADS, Threads};
+use crate::engine::turns::Turn;
 use dgate_core::Exchange;
 use dgate_core::exchange::WeakExchange;
 use parking_lot::Mutex;
@@ -20,6 +20,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::oneshot;
+
+const LOG_TARGET: &str = "dgate::js::invocation::group";
 
 /// Idle time after which a slot is freed.
 const IDLE: Duration = Duration::from_secs(10);
@@ -276,7 +278,7 @@ impl Group {
             let group = self.clone();
             let thread = std::thread::Builder::new().name("dgate-module-new".to_owned());
             if let Err(error) = thread.spawn(move || group.fill(at)) {
-                tracing::error!(%error, "cannot start a thread to create an engine");
+                tracing::error!(target: LOG_TARGET, %error, "cannot start a thread to create an engine");
                 seat.waiting.clear();
             }
         }

@@ -15,10 +15,7 @@ const MAX_ENTRIES: usize = 200_000;
 ///
 /// # Errors
 /// A folder cannot be read, has a broken link, or has no YAML file.
-pub(crate) fn with_folders(
-    paths: &[PathBuf],
-    except: &[PathBuf],
-) -> Result<Vec<PathBuf>, ConfigError> {
+pub fn with_folders(paths: &[PathBuf], except: &[PathBuf]) -> Result<Vec<PathBuf>, ConfigError> {
     let is_folder = |path: &Path| path != Path::new("-") && path.is_dir();
     let named = paths.iter().chain(except).filter(|path| !is_folder(path));
     let mut seen: HashSet<_> = named.filter_map(|path| path.canonicalize().ok()).collect();

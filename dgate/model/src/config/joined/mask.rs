@@ -18,7 +18,7 @@ const MIN_SEARCHED: usize = 6;
 
 /// The fields with variables.
 #[derive(Default)]
-pub(crate) struct Mask {
+pub struct Mask {
     /// For the kind and path of a resource, the pointers of its fields and their texts in the file.
     fields: HashMap<(Kind, String), Vec<(String, String)>>,
     /// Values with their `${NAME}`, the longest first.
@@ -28,7 +28,7 @@ pub(crate) struct Mask {
 }
 
 impl Mask {
-    pub(crate) fn of(joined: &Joined) -> Self {
+    pub fn of(joined: &Joined) -> Self {
         let mut mask = Self::default();
         mask.learn(&joined.uses);
         for one in &joined.uses {
@@ -44,7 +44,7 @@ impl Mask {
     }
 
     /// Adds the values of the variables in trees that are not part of the bundle.
-    pub(crate) fn learn_from(&mut self, trees: impl IntoIterator<Item = Node>, env: &Environment) {
+    pub fn learn_from(&mut self, trees: impl IntoIterator<Item = Node>, env: &Environment) {
         let mut found = Substituted::default();
         for mut tree in trees {
             env.substitute_at(&mut tree, "", &mut found);
@@ -68,7 +68,7 @@ impl Mask {
     }
 
     /// Hides values in the errors of files.
-    pub(crate) fn error(&self, mut error: ConfigError) -> ConfigError {
+    pub fn error(&self, mut error: ConfigError) -> ConfigError {
         if let ConfigError::Invalid { problems, .. } = &mut error {
             for problem in problems {
                 problem.diagnostic.detail = self.text(&problem.diagnostic.detail);
@@ -78,7 +78,7 @@ impl Mask {
     }
 
     /// Hides values in a message. A quotation there may be shortened, have escapes, or be only a part of a value.
-    pub(crate) fn text(&self, text: &str) -> String {
+    pub fn text(&self, text: &str) -> String {
         let hidden = self.searched(text);
         let quotation = |quoted: &'_ str| {
             let start = quoted.split(['…', '\\']).next().unwrap_or_default();
@@ -118,7 +118,7 @@ impl Mask {
     }
 
     /// Hides values in a change with `before` and `after`.
-    pub(crate) fn change(&self, change: &mut Json) {
+    pub fn change(&self, change: &mut Json) {
         let (Some(kind), Some(key)) = (
             change["kind"].as_str().and_then(Kind::parse),
             change["key"].as_str(),

@@ -24,24 +24,24 @@ use crate::input::{Diagnostic, Node, Span, Value, steps};
 use crate::resource::{Key, Kind};
 use places::Places;
 
-pub(crate) use folder::with_folders;
-pub(crate) use mask::Mask;
-pub(crate) use packed::Packed;
-pub(crate) use reader::{Reader, Unset, has_bundle, has_resources, has_settings};
+pub use folder::with_folders;
+pub use mask::Mask;
+pub use packed::Packed;
+pub use reader::{Reader, Unset, has_bundle, has_resources, has_settings};
 
 /// The error for a `version` beside lists of resources.
 const HALF_A_CONFIGURATION: &str = "unknown field `version`: it belongs to a configuration file, where resources are \
     under `resources`: move them there, or remove `version`";
 
 /// The resources of several files.
-pub(crate) struct Joined {
+pub struct Joined {
     /// All kinds except documents.
-    pub(crate) bundle: Node,
+    pub bundle: Node,
     /// The files of the texts in [`Self::bundle`].
-    pub(crate) files: Files,
-    pub(crate) documents: Vec<Packed>,
+    pub files: Files,
+    pub documents: Vec<Packed>,
     /// Its warnings include those about omitted fields.
-    pub(crate) variables: Variables,
+    pub variables: Variables,
     places: Places,
     uses: Vec<Use>,
     /// The pointers of the resources whose sensitive field is omitted.
@@ -64,7 +64,7 @@ impl Default for Joined {
 
 impl Joined {
     /// The number of resources, with documents.
-    pub(crate) fn count(&self) -> usize {
+    pub fn count(&self) -> usize {
         let lists = Kind::ALL
             .iter()
             .map(|kind| items(&self.bundle, *kind).len());
@@ -72,7 +72,7 @@ impl Joined {
     }
 
     /// The name of a file that is completely empty, without even a comment.
-    pub(crate) fn blank(&self) -> Option<&Path> {
+    pub fn blank(&self) -> Option<&Path> {
         self.places.blank()
     }
 
@@ -89,7 +89,7 @@ impl Joined {
     }
 
     /// Gives an error its file and its position there. The pointer is one into the bundle with its documents.
-    pub(crate) fn problem(&self, error: &Diagnostic) -> Problem {
+    pub fn problem(&self, error: &Diagnostic) -> Problem {
         let (tree, pointer) = self.tree_of(&error.pointer);
         let detail = match &*error.pointer {
             "/version" => HALF_A_CONFIGURATION.to_owned(),
@@ -133,7 +133,7 @@ impl Joined {
     }
 
     /// Formats an error as `file:line:col: detail`. The position is omitted if it is unknown.
-    pub(crate) fn line(&self, error: &Diagnostic) -> String {
+    pub fn line(&self, error: &Diagnostic) -> String {
         let Problem {
             diagnostic, file, ..
         } = self.problem(error);
@@ -144,7 +144,7 @@ impl Joined {
     }
 
     /// One line for each warning.
-    pub(crate) fn warning_lines(&self) -> Vec<String> {
+    pub fn warning_lines(&self) -> Vec<String> {
         let line = |mut warning: Diagnostic| {
             warning.detail.insert_str(0, "warning: ");
             self.line(&warning)
@@ -170,7 +170,7 @@ impl Joined {
 }
 
 /// The position at the start of a message, after the name of the module that contains it: `module `a/b`: 2:9: what`.
-pub(crate) fn within(detail: &str) -> Option<(Span, &str)> {
+pub fn within(detail: &str) -> Option<(Span, &str)> {
     let rest = match detail.strip_prefix("module `") {
         Some(named) => named.split_once("`: ")?.1,
         None => detail,
@@ -200,7 +200,7 @@ fn kind_of(list: &str) -> Option<Kind> {
 }
 
 /// The key of a resource that is not validated yet. With `env`, its names may still have variables.
-pub(crate) fn key_of(kind: Kind, item: &Node, env: Option<&Environment>) -> Option<Key> {
+pub fn key_of(kind: Kind, item: &Node, env: Option<&Environment>) -> Option<Key> {
     let text = |field: &str| {
         let text = item.get(field)?.as_str()?;
         let expanded = env

@@ -4,7 +4,7 @@ use super::places::each_span;
 use crate::input::{Format, Node, Span, Value, parse};
 
 /// A document, with the positions of its values.
-pub(crate) struct Packed {
+pub struct Packed {
     json: Box<str>,
     spans: Box<[[u32; 2]]>,
 }
@@ -24,12 +24,12 @@ impl Packed {
     }
 
     /// The document as JSON on one line.
-    pub(crate) fn json(&self) -> &str {
+    pub fn json(&self) -> &str {
         &self.json
     }
 
     /// The tree again.
-    pub(crate) fn unpack(&self) -> Node {
+    pub fn unpack(&self) -> Node {
         let mut node = parse(&self.json, Format::Json).unwrap_or(Node::new(Value::Null));
         let mut spans = self.spans.iter();
         each_span(&mut node, &mut |span| {

@@ -17,7 +17,7 @@ use crate::resource::{self, Kind, read_bundle};
 
 /// What happens to a sensitive field whose variable is not set.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Unset {
+pub enum Unset {
     /// It is an error.
     Refuse,
     /// The field is left out, with a warning.
@@ -25,7 +25,7 @@ pub(crate) enum Unset {
 }
 
 /// Collects the resources and errors of files.
-pub(crate) struct Reader<'e> {
+pub struct Reader<'e> {
     env: &'e Environment,
     joined: Joined,
     lists: Vec<(Key, Node)>,
@@ -42,7 +42,7 @@ pub(crate) struct Reader<'e> {
 }
 
 impl<'e> Reader<'e> {
-    pub(crate) fn new(env: &'e Environment) -> Self {
+    pub fn new(env: &'e Environment) -> Self {
         Self {
             env,
             joined: Joined::default(),
@@ -58,18 +58,18 @@ impl<'e> Reader<'e> {
     }
 
     /// Sets whether errors leave out the values of variables.
-    pub(crate) fn hiding(mut self, hides_variables: bool) -> Self {
+    pub fn hiding(mut self, hides_variables: bool) -> Self {
         self.hides_variables = hides_variables;
         self
     }
 
     /// Adds the error of a file that cannot be read.
-    pub(crate) fn fail(&mut self, error: ConfigError) {
+    pub fn fail(&mut self, error: ConfigError) {
         self.failed.push(error);
     }
 
     /// Adds an overlay. All overlays come before the first file.
-    pub(crate) fn overlay(&mut self, path: &Path, bytes: &[u8]) {
+    pub fn overlay(&mut self, path: &Path, bytes: &[u8]) {
         // Otherwise a program that has failed to write it would bring the values of staging to production.
         if bytes.trim_ascii().is_empty() {
             let detail = "the overlay is empty: write `{}` if it changes nothing";
@@ -92,14 +92,14 @@ impl<'e> Reader<'e> {
     }
 
     /// Adds a file with bundles, or with a configuration that has `resources`.
-    pub(crate) fn file(&mut self, path: &Path, bytes: &[u8]) {
+    pub fn file(&mut self, path: &Path, bytes: &[u8]) {
         for tree in self.parse(path, bytes, Self::document) {
             self.bundle(tree);
         }
     }
 
     /// Adds the bundle of a backup, in which nothing is a variable.
-    pub(crate) fn backup(&mut self, path: &Path, mut bundle: Json) {
+    pub fn backup(&mut self, path: &Path, mut bundle: Json) {
         escape_variables(&mut bundle);
         let mut tree = Node::from_json(&bundle);
         drop(bundle);
@@ -206,7 +206,7 @@ impl<'e> Reader<'e> {
     ///
     /// # Errors
     /// The errors of all files, except those in resources that the gateway would report.
-    pub(crate) fn finish(mut self, unset: Unset) -> Result<Joined, Vec<ConfigError>> {
+    pub fn finish(mut self, unset: Unset) -> Result<Joined, Vec<ConfigError>> {
         for (key, list) in &mut self.lists {
             if let (Some(kind), Value::List(items)) = (kind_of(&key.text), &mut list.value) {
                 for item in items {
@@ -311,18 +311,18 @@ fn is_settings(tree: &Node) -> bool {
 
 /// Whether a file is a bundle, and not a configuration file. A syntax error counts too, because only a [`Reader`]
 /// finds one in a later YAML document.
-pub(crate) fn has_bundle(path: &Path, bytes: &[u8]) -> bool {
+pub fn has_bundle(path: &Path, bytes: &[u8]) -> bool {
     outlines(path, bytes)
         .is_none_or(|trees| trees.iter().any(looks_like_bundle) && !trees.iter().any(is_settings))
 }
 
 /// Whether a file is a configuration file.
-pub(crate) fn has_settings(path: &Path, bytes: &[u8]) -> bool {
+pub fn has_settings(path: &Path, bytes: &[u8]) -> bool {
     has(path, bytes, is_settings)
 }
 
 /// Whether a configuration file declares resources.
-pub(crate) fn has_resources(path: &Path, bytes: &[u8]) -> bool {
+pub fn has_resources(path: &Path, bytes: &[u8]) -> bool {
     has(path, bytes, |tree| {
         tree.get("resources")
             .is_some_and(|node| node.value != Value::Null)

@@ -97,7 +97,7 @@ impl Joined {
     }
 
     /// Makes the resources without their sensitive field valid for an empty gateway, with a warning for each.
-    pub(crate) fn stand_in_for_absent(&mut self) {
+    pub fn stand_in_for_absent(&mut self) {
         for (field, item, _) in self.incomplete() {
             if !self.omitted.contains(&item) {
                 let warning = field
@@ -110,7 +110,7 @@ impl Joined {
     }
 
     /// Makes the resources with an omitted field valid for a dry run. `stored` returns a resource of the gateway.
-    pub(crate) fn stand_in_for_omitted<E>(
+    pub fn stand_in_for_omitted<E>(
         &mut self,
         mut stored: impl FnMut(&Key) -> Result<Option<Json>, E>,
     ) -> Result<(), E> {

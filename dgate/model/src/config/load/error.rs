@@ -51,7 +51,7 @@ impl ConfigError {
     }
 
     /// Errors that were found after loading. Their positions are looked up in the file by their pointers.
-    pub(crate) fn placed(file: Option<&Path>, found: Vec<Diagnostic>) -> Self {
+    pub fn placed(file: Option<&Path>, found: Vec<Diagnostic>) -> Self {
         // A pipe has already been read, and reading it again would block forever.
         let again = file.filter(|file| file.is_file());
         let tree = again.and_then(|file| read(file).ok());
@@ -63,13 +63,12 @@ impl ConfigError {
     }
 
     /// One error that was found after loading.
-    pub(crate) fn at(file: Option<&Path>, pointer: &str, detail: impl Into<String>) -> Self {
+    pub fn at(file: Option<&Path>, pointer: &str, detail: impl Into<String>) -> Self {
         Self::placed(file, vec![Diagnostic::new(pointer, Span::NONE, detail)])
     }
 
     /// An error in `cert_file` or `key_file` of the section `tls`. Its text starts with the path of that file.
-    #[cfg(feature = "admin")]
-    pub(crate) fn of_certificate(
+    pub fn of_certificate(
         file: Option<&Path>,
         tls: &str,
         key: &Path,
@@ -82,7 +81,7 @@ impl ConfigError {
     }
 
     /// Errors in a file and the files that it refers to.
-    pub(crate) fn of(file: Option<&Path>, mut problems: Vec<Problem>) -> Self {
+    pub fn of(file: Option<&Path>, mut problems: Vec<Problem>) -> Self {
         problems.sort_by(|a, b| {
             let place = |p: &Problem| p.diagnostic.span;
             a.file.cmp(&b.file).then(place(a).cmp(&place(b)))

@@ -91,7 +91,7 @@ pub fn load(explicit: Option<&Path>, env: &Environment, cwd: &Path) -> Result<Lo
 }
 
 /// Like [`load`], with other defaults for the fields at some JSON pointers.
-pub(crate) fn load_with_defaults(
+pub fn load_with_defaults(
     explicit: Option<&Path>,
     env: &Environment,
     cwd: &Path,
@@ -142,8 +142,7 @@ pub fn load_file(path: &Path, env: &Environment) -> Result<Loaded, ConfigError> 
 }
 
 /// The defaults, with overrides from the environment. Relative paths start at `base`.
-#[cfg(all(feature = "cli", feature = "js"))]
-pub(crate) fn load_environment(base: &Path, env: &Environment) -> Result<Loaded, ConfigError> {
+pub fn load_environment(base: &Path, env: &Environment) -> Result<Loaded, ConfigError> {
     let tree = Node::from_json(&serde_json::json!({ "version": 1 }));
     finish(tree, None, not_empty(base), env, true)
 }
@@ -170,7 +169,7 @@ pub fn bundle(
 }
 
 /// Like [`bundle`]. File references are replaced only with `names_files`.
-pub(crate) fn resolve(
+pub fn resolve(
     path: &Path,
     tree: &mut Node,
     env: &Environment,
@@ -224,7 +223,7 @@ pub fn read(path: &Path) -> Result<Node, ConfigError> {
 }
 
 /// The content of a file. A pipe can be read only once.
-pub(crate) fn bytes_of(path: &Path) -> Result<Vec<u8>, ConfigError> {
+pub fn bytes_of(path: &Path) -> Result<Vec<u8>, ConfigError> {
     text::read_bytes(path).map_err(|source| ConfigError::Read {
         path: path.to_owned(),
         source,
@@ -232,7 +231,7 @@ pub(crate) fn bytes_of(path: &Path) -> Result<Vec<u8>, ConfigError> {
 }
 
 /// Parses the content of the file `path`, like [`read`].
-pub(crate) fn tree_of(path: &Path, bytes: &[u8]) -> Result<Node, ConfigError> {
+pub fn tree_of(path: &Path, bytes: &[u8]) -> Result<Node, ConfigError> {
     parse_with(path, bytes, parse)
 }
 

@@ -8,37 +8,37 @@ use serde_json::{Map, Value as Json, json};
 use std::collections::BTreeMap;
 
 /// Schemas by name.
-pub(crate) struct Definitions {
+pub struct Definitions {
     /// The start of a reference, such as `#/$defs/`.
     location: &'static str,
     all: Map<String, Json>,
 }
 
 impl Definitions {
-    pub(crate) fn new(location: &'static str) -> Self {
+    pub fn new(location: &'static str) -> Self {
         let all = Map::new();
         Self { location, all }
     }
 
-    pub(crate) fn into_map(self) -> Map<String, Json> {
+    pub fn into_map(self) -> Map<String, Json> {
         self.all
     }
 
     /// Adds a schema without `$defs`, and returns a reference to it.
-    pub(crate) fn insert(&mut self, name: &str, schema: Json) -> Json {
+    pub fn insert(&mut self, name: &str, schema: Json) -> Json {
         self.all.insert(name.to_owned(), schema);
         json!({"$ref": format!("{}{name}", self.location)})
     }
 
     /// Takes the `$defs` of the schema `root`, and returns the rest. A definition whose name is in use for something
     /// else gets `root` as a prefix.
-    pub(crate) fn hoist(&mut self, root: &str, schema: &Json) -> Json {
+    pub fn hoist(&mut self, root: &str, schema: &Json) -> Json {
         self.take(root, None, schema)
     }
 
     /// Adds the configuration of each plugin, such as `RateLimitPluginConfig`. Returns the names of the plugins, each
     /// with a reference.
-    pub(crate) fn add_plugins(&mut self, plugins: &Registry) -> Vec<(&'static str, Json)> {
+    pub fn add_plugins(&mut self, plugins: &Registry) -> Vec<(&'static str, Json)> {
         let mut added = Vec::new();
         for plugin in plugins.names().filter_map(|name| plugins.get(name)) {
             let prefix = type_name(plugin.name());

@@ -8,8 +8,8 @@ mod definitions;
 mod lenient;
 mod walk;
 
-pub(crate) use definitions::Definitions;
-pub(crate) use walk::{types, walk};
+pub use definitions::Definitions;
+pub use walk::{types, walk};
 
 use super::Config;
 use super::files::FIELDS;
@@ -22,14 +22,14 @@ const DRAFT: &str = "https://json-schema.org/draft/2020-12/schema";
 const DEFS: &str = "#/$defs/";
 
 /// The schema of a bundle, with the configurations of these plugins.
-pub(crate) fn bundle(plugins: &Registry) -> Json {
+pub fn bundle(plugins: &Registry) -> Json {
     let mut all = Definitions::new(DEFS);
     let root = lists(&mut all);
     file("DGate bundle", root, all, plugins)
 }
 
 /// The schema of the configuration file, with the configurations of these plugins.
-pub(crate) fn config(plugins: &Registry) -> Json {
+pub fn config(plugins: &Registry) -> Json {
     let mut all = Definitions::new(DEFS);
     let mut resources = lists(&mut all);
     let mut root = all.hoist("Config", &schema_of::<Config>());
@@ -41,14 +41,14 @@ pub(crate) fn config(plugins: &Registry) -> Json {
 }
 
 /// The schema of one resource as the Admin API takes it, which includes what it returns.
-pub(crate) fn resource(kind: Kind) -> Json {
+pub fn resource(kind: Kind) -> Json {
     let mut schema = with_read_only(kind);
     lenient::allow_nulls(&mut schema);
     schema
 }
 
 /// The schema of a kind with the fields that the gateway adds to a resource.
-pub(crate) fn with_read_only(kind: Kind) -> Json {
+pub fn with_read_only(kind: Kind) -> Json {
     let field = |kind: &str, words: &str| json!({"type": kind, "description": words});
     let time = |words: &str| json!({"type": "string", "format": "date-time", "description": words});
     let text = json!({"type": "string"});
@@ -84,12 +84,12 @@ pub(crate) fn with_read_only(kind: Kind) -> Json {
 }
 
 /// The name of a kind's schema, such as `Service`.
-pub(crate) fn name_of(kind: Kind) -> String {
+pub fn name_of(kind: Kind) -> String {
     type_name(kind.singular())
 }
 
 /// Converts words to the name of a type: `rate-limit` becomes `RateLimit`.
-pub(crate) fn type_name(words: &str) -> String {
+pub fn type_name(words: &str) -> String {
     let words = words.split(|c: char| !c.is_ascii_alphanumeric());
     let capital = |word: &str| word[..1].to_ascii_uppercase() + &word[1..];
     words.filter(|word| !word.is_empty()).map(capital).collect()

@@ -23,7 +23,7 @@ const MAPS: [&str; 4] = ["properties", "patternProperties", "$defs", "definition
 const CONDITIONS: [&str; 3] = ["if", "not", "propertyNames"];
 
 /// Calls `visit` for a schema and all its parts, the parts first.
-pub(crate) fn walk(schema: &mut Json, visit: &mut impl FnMut(&mut Map<String, Json>)) {
+pub fn walk(schema: &mut Json, visit: &mut impl FnMut(&mut Map<String, Json>)) {
     walk_with(schema, &CONDITIONS, visit);
 }
 
@@ -53,7 +53,7 @@ fn walk_with(schema: &mut Json, more: &[&str], visit: &mut impl FnMut(&mut Map<S
 }
 
 /// The names in `type`.
-pub(crate) fn types(rules: &Map<String, Json>) -> Vec<&str> {
+pub fn types(rules: &Map<String, Json>) -> Vec<&str> {
     match rules.get("type") {
         Some(Json::Array(names)) => names.iter().filter_map(Json::as_str).collect(),
         Some(Json::String(name)) => vec![name],

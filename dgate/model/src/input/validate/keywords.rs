@@ -174,11 +174,11 @@ pub(super) fn count(
 }
 
 /// The pattern for names of resources.
-pub(crate) const NAME: &str = "^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$";
+pub const NAME: &str = "^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$";
 
 /// Implements [`NAME`] without a regular expression. Every name in a configuration is checked, and most configurations
 /// need no other pattern.
-pub(crate) fn is_name(text: &str) -> bool {
+pub fn is_name(text: &str) -> bool {
     let end = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     let inside = |b: &u8| end(b) || b"._-".contains(b);
     let bytes = text.as_bytes();

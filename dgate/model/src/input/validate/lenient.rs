@@ -9,7 +9,7 @@ use super::{Check, MAX_REFS, fits, listed};
 
 /// Removes the optional fields whose value is null, unless their schema gives null a meaning. Free data has no declared
 /// fields, so it stays as it is.
-pub(crate) fn drop_nulls(node: &mut Node, schema: &Json) {
+pub fn drop_nulls(node: &mut Node, schema: &Json) {
     if has_null(node) {
         Check::new(schema).drop_nulls(node, &[schema]);
     }

@@ -45,10 +45,12 @@ mod keywords;
 mod lenient;
 mod words;
 
-pub(crate) use keywords::{NAME, is_name};
+pub use keywords::{NAME, is_name};
 use keywords::{count, equals, has_type, matches, number, string};
-pub(crate) use lenient::{drop_nulls, prefers};
-pub(crate) use words::{TIME_FORMAT, nearest, parse_time};
+pub use lenient::drop_nulls;
+pub(crate) use lenient::prefers;
+pub use words::nearest;
+pub(crate) use words::{TIME_FORMAT, parse_time};
 use words::{describe, literals, name_list, unknown_value};
 
 /// Validates `node` against `schema`. Pointers are relative to `node`. The result is empty if the node is valid.
@@ -62,7 +64,7 @@ pub fn validate_at(node: &Node, schema: &Json, prefix: &str) -> Vec<Diagnostic> 
 }
 
 /// Like [`validate_at`], for a value with secret texts. Errors at the pointers in `hidden` do not contain them.
-pub(crate) fn validate_hiding(
+pub fn validate_hiding(
     node: &Node,
     schema: &Json,
     prefix: &str,
@@ -136,7 +138,6 @@ pub(crate) fn below_items<'s>(root: &'s Json, path: &[String]) -> Option<&'s Jso
 }
 
 /// The paths of all named fields outside of lists.
-#[cfg(feature = "cli")]
 pub(crate) fn field_paths(root: &Json) -> BTreeSet<Vec<String>> {
     let (check, mut paths) = (Check::new(root), BTreeSet::new());
     let mut left = vec![(Vec::new(), root, 0)];
@@ -160,24 +161,21 @@ pub(crate) fn field_paths(root: &Json) -> BTreeSet<Vec<String>> {
 }
 
 /// The part of `root` that describes the value at `path`, if there is one.
-#[cfg(any(test, feature = "cli"))]
-pub(crate) fn below<'s>(root: &'s Json, path: &[&str]) -> Option<&'s Json> {
+pub fn below<'s>(root: &'s Json, path: &[&str]) -> Option<&'s Json> {
     let check = Check::new(root);
     path.iter()
         .try_fold(root, |schema, step| check.field(schema, step, 0))
 }
 
 /// The JSON types that `schema`, a part of `root`, accepts. Empty if it does not restrict them.
-#[cfg(feature = "cli")]
-pub(crate) fn types<'s>(schema: &'s Json, root: &'s Json) -> BTreeSet<&'s str> {
+pub fn types<'s>(schema: &'s Json, root: &'s Json) -> BTreeSet<&'s str> {
     let mut types = BTreeSet::new();
     Check::new(root).types(schema, 0, &mut types);
     types
 }
 
 /// The part of `root` that describes the items of a list with this `schema`.
-#[cfg(feature = "cli")]
-pub(crate) fn items<'s>(schema: &'s Json, root: &'s Json) -> Option<&'s Json> {
+pub fn items<'s>(schema: &'s Json, root: &'s Json) -> Option<&'s Json> {
     Check::new(root).items(schema, 0)
 }
 
@@ -465,7 +463,6 @@ impl<'s> Check<'s> {
         target.into_iter().chain(lists.into_iter().flatten())
     }
 
-    #[cfg(feature = "cli")]
     fn types(&self, schema: &'s Json, depth: usize, types: &mut BTreeSet<&'s str>) {
         let Some(rules) = schema.as_object().filter(|_| depth < MAX_REFS) else {
             return;

@@ -76,7 +76,7 @@ pub(super) fn describe(node: &Node, secret: bool) -> String {
 }
 
 /// The most similar name, if one is similar enough.
-pub(crate) fn nearest<'a>(name: &str, names: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+pub fn nearest<'a>(name: &str, names: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let lower = name.to_lowercase();
     names
         .into_iter()

@@ -31,7 +31,6 @@ pub(crate) fn parse(text: &str) -> Result<Node, Vec<Diagnostic>> {
 }
 
 /// Parses all documents of a YAML text, see [`super::parse_all`].
-#[cfg(feature = "cli")]
 pub(super) fn parse_all(text: &str, sink: Sink<'_>) -> Result<Vec<Node>, Vec<Diagnostic>> {
     let build = TreeBuilder {
         sink: Some(sink),

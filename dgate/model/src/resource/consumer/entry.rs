@@ -14,18 +14,18 @@ const CREATED_AT: &str = "created_at";
 
 /// The times of a credential.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Terms {
+pub struct Terms {
     /// The time at which it expires.
-    pub(crate) expires_at: Option<OffsetDateTime>,
+    pub expires_at: Option<OffsetDateTime>,
     /// The time at which it was added. `None` if it is as old as its consumer.
-    pub(crate) created_at: Option<OffsetDateTime>,
+    pub created_at: Option<OffsetDateTime>,
 }
 
 /// A credential with its times.
 #[derive(Clone)]
-pub(crate) struct Entry {
-    pub(crate) credential: Credential,
-    pub(crate) terms: Terms,
+pub struct Entry {
+    pub credential: Credential,
+    pub terms: Terms,
 }
 
 impl Entry {

@@ -1,7 +1,6 @@
 //! The resource `consumer`: a user or program that sends requests.
 
 mod entry;
-#[cfg(feature = "admin")]
 mod new_credential;
 mod revoked;
 
@@ -91,7 +90,7 @@ impl<'de> Deserialize<'de> for Consumer {
 
 impl Consumer {
     /// Its credentials with their times.
-    pub(crate) fn entries(&self) -> impl Iterator<Item = Entry> + '_ {
+    pub fn entries(&self) -> impl Iterator<Item = Entry> + '_ {
         let all = self.credentials.iter().flatten();
         all.map(|credential| Entry {
             terms: self.terms_of(credential),
@@ -124,13 +123,13 @@ impl Consumer {
     }
 
     /// The expiry times of the credentials that have one.
-    pub(crate) fn expiries(&self) -> impl Iterator<Item = (CredentialId, SystemTime)> + '_ {
+    pub fn expiries(&self) -> impl Iterator<Item = (CredentialId, SystemTime)> + '_ {
         let all = self.terms.iter();
         all.filter_map(|(id, terms)| Some((id.clone(), terms.expires_at?.into())))
     }
 
     /// Replaces all credentials.
-    pub(crate) fn set_entries(&mut self, entries: impl IntoIterator<Item = Entry>) {
+    pub fn set_entries(&mut self, entries: impl IntoIterator<Item = Entry>) {
         self.terms.clear();
         let mut credentials = Vec::new();
         for Entry { credential, terms } in entries {
@@ -172,7 +171,7 @@ fn problem(credential: &Credential) -> Option<(String, String)> {
             };
             Some(("/basic".to_owned(), detail.to_owned()))
         }
-        #[cfg(any(feature = "admin", feature = "plugins"))]
+        #[cfg(feature = "jwt")]
         Credential::Jwt(jwt) => {
             let error = dgate_core::jwt::check(jwt).err()?;
             Some((format!("/jwt{}", error.pointer()), error.to_string()))

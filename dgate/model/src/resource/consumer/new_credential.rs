@@ -14,11 +14,11 @@ use time::OffsetDateTime;
 const GENERATE: &str = "generate";
 
 /// A new credential.
-pub(crate) struct NewCredential {
+pub struct NewCredential {
     /// `None` if the gateway has to generate an API key.
-    pub(crate) credential: Option<Credential>,
+    pub credential: Option<Credential>,
     /// The time at which it expires.
-    pub(crate) expires_at: Option<OffsetDateTime>,
+    pub expires_at: Option<OffsetDateTime>,
 }
 
 impl Consumer {
@@ -26,7 +26,7 @@ impl Consumer {
     ///
     /// # Errors
     /// All invalid fields.
-    pub(crate) fn read_wanted(node: &Node) -> Result<NewCredential, Vec<Diagnostic>> {
+    pub fn read_wanted(node: &Node) -> Result<NewCredential, Vec<Diagnostic>> {
         let wanted: NewCredential = typed(node)?;
         match wanted.credential.as_ref().and_then(problem) {
             Some((pointer, detail)) => Err(vec![node.diagnose(&pointer, detail)]),
@@ -35,16 +35,12 @@ impl Consumer {
     }
 
     /// The schema of a new credential.
-    pub(crate) fn wanted_schema() -> Arc<Json> {
+    pub fn wanted_schema() -> Arc<Json> {
         schema_of::<NewCredential>()
     }
 
     /// Adds a credential.
-    pub(crate) fn add_credential(
-        &mut self,
-        credential: Credential,
-        expires_at: Option<OffsetDateTime>,
-    ) {
+    pub fn add_credential(&mut self, credential: Credential, expires_at: Option<OffsetDateTime>) {
         let terms = Terms {
             expires_at,
             ..Terms::default()
@@ -55,7 +51,7 @@ impl Consumer {
     }
 
     /// Removes a credential.
-    pub(crate) fn remove_credential(&mut self, id: &CredentialId) {
+    pub fn remove_credential(&mut self, id: &CredentialId) {
         let others = self.entries().filter(|entry| entry.credential.id() != *id);
         let others: Vec<_> = others.collect();
         self.set_entries(others);

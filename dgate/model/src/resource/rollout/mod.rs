@@ -7,12 +7,12 @@ mod percent;
 mod settings;
 mod step;
 
-pub(crate) use notify::Notify;
+pub use notify::Notify;
 pub(super) use notify::secret_name;
-pub(crate) use outbox::{Event, Outbox};
-pub(crate) use percent::Percent;
-pub(crate) use settings::{Guard, OnFailure, Settings};
-pub(crate) use step::Step;
+pub use outbox::{Event, Outbox};
+pub use percent::Percent;
+pub use settings::{Guard, OnFailure, Settings};
+pub use step::Step;
 
 use super::{Key, Kind, Spec, rfc3339};
 use crate::input::Node;
@@ -24,48 +24,48 @@ use time::OffsetDateTime;
 
 /// A rollout as it is stored and replicated.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Rollout {
-    pub(crate) id: u64,
-    pub(crate) settings: Settings,
-    pub(crate) status: Status,
+pub struct Rollout {
+    pub id: u64,
+    pub settings: Settings,
+    pub status: Status,
     /// The index in `settings.steps`.
-    pub(crate) step: usize,
+    pub step: usize,
     /// Increases with each step and each `resume`. Figures belong to one round.
-    pub(crate) round: u64,
+    pub round: u64,
     #[serde(with = "time::serde::rfc3339")]
-    pub(crate) round_at: OffsetDateTime,
+    pub round_at: OffsetDateTime,
     #[serde(with = "time::serde::rfc3339")]
-    pub(crate) created_at: OffsetDateTime,
+    pub created_at: OffsetDateTime,
     #[serde(with = "time::serde::rfc3339")]
-    pub(crate) updated_at: OffsetDateTime,
-    pub(crate) author: String,
-    pub(crate) base_revision: u64,
+    pub updated_at: OffsetDateTime,
+    pub author: String,
+    pub base_revision: u64,
     /// The revision that completed it.
-    pub(crate) revision: Option<u64>,
-    pub(crate) reason: Option<String>,
+    pub revision: Option<u64>,
+    pub reason: Option<String>,
     /// The list of changes, as in the response of `apply`.
-    pub(crate) changes: Json,
+    pub changes: Json,
     /// The resources that differ from the live ones. Empty after the end.
-    pub(crate) candidate: Specs,
+    pub candidate: Specs,
     /// The [versions](super::State::version) of the candidate's resources. Empty before the end.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) versions: Vec<String>,
+    pub versions: Vec<String>,
     /// The figures at the end.
-    pub(crate) figures: Option<Json>,
+    pub figures: Option<Json>,
     /// What the guard knows about the live version from earlier steps. Empty after the end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) baseline: Option<Arc<str>>,
+    pub baseline: Option<Arc<str>>,
     /// The routes whose 4xx responses have paused the rollout. Each does that once.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) questioned: Vec<String>,
+    pub questioned: Vec<String>,
     /// The notifications, if it was started with `notify`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) outbox: Option<Outbox>,
+    pub outbox: Option<Outbox>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Status {
+pub enum Status {
     Running,
     Paused,
     Completed,
@@ -75,61 +75,61 @@ pub(crate) enum Status {
 
 /// Resources that are written with their sensitive fields.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Specs(pub(crate) Arc<[Spec]>);
+pub struct Specs(pub Arc<[Spec]>);
 
 /// Whether a rollout can change resources of this kind. Both versions share the others.
-pub(crate) fn has_versions(kind: Kind) -> bool {
+pub fn has_versions(kind: Kind) -> bool {
     matches!(kind, Kind::Route | Kind::Service | Kind::Module)
 }
 
 impl Rollout {
     /// Whether the candidate serves requests.
-    pub(crate) fn is_active(&self) -> bool {
+    pub fn is_active(&self) -> bool {
         matches!(self.status, Status::Running | Status::Paused)
     }
 
     /// Whether both records have the same status, step and reason.
-    pub(crate) fn has_state_of(&self, other: &Self) -> bool {
+    pub fn has_state_of(&self, other: &Self) -> bool {
         (self.status, self.step, &self.reason) == (other.status, other.step, &other.reason)
     }
 
     /// Whether the current step is `hold`.
-    pub(crate) fn is_held(&self) -> bool {
+    pub fn is_held(&self) -> bool {
         self.settings.steps.get(self.step) == Some(&Step::Hold)
     }
 
     /// The step that assigns the traffic: the current one, or the one before a `hold`.
-    pub(crate) fn serving(&self) -> Step {
+    pub fn serving(&self) -> Step {
         let reached = self.settings.steps.iter().take(self.step + 1);
         let last = reached.rev().find(|step| **step != Step::Hold);
         last.copied().unwrap_or(Step::Share(Percent(0)))
     }
 
     /// The share of the clients that the candidate serves.
-    pub(crate) fn share(&self) -> Percent {
+    pub fn share(&self) -> Percent {
         self.serving().share().unwrap_or_default()
     }
 
     /// The time at which it is aborted, if it has a deadline.
-    pub(crate) fn deadline_at(&self) -> Option<OffsetDateTime> {
+    pub fn deadline_at(&self) -> Option<OffsetDateTime> {
         let deadline = self.settings.deadline?.get().try_into().ok()?;
         self.created_at.checked_add(deadline)
     }
 
     /// The earliest time for the next step, while it is running.
-    pub(crate) fn next_at(&self) -> Option<OffsetDateTime> {
+    pub fn next_at(&self) -> Option<OffsetDateTime> {
         let interval = self.settings.interval.get().try_into().ok()?;
         let at = self.round_at.checked_add(interval)?;
         (self.status == Status::Running && !self.is_held()).then_some(at)
     }
 
     /// The resources that it creates, updates or deletes.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = Key> {
+    pub fn keys(&self) -> impl Iterator<Item = Key> {
         self.changed().map(|(_, key)| key)
     }
 
     /// The resources that it deletes.
-    pub(crate) fn deletes(&self) -> impl Iterator<Item = Key> {
+    pub fn deletes(&self) -> impl Iterator<Item = Key> {
         self.changed()
             .filter_map(|(op, key)| (op == "delete").then_some(key))
     }
@@ -145,14 +145,14 @@ impl Rollout {
 
     /// Its first resource that files with these resources decide about. With `prune`, they decide about whole
     /// namespaces.
-    pub(crate) fn first_among(&self, named: &BTreeSet<Key>, prune: bool) -> Option<Key> {
+    pub fn first_among(&self, named: &BTreeSet<Key>, prune: bool) -> Option<Key> {
         let namespace = &self.settings.namespace;
         let is_pruned = prune && named.iter().any(|key| key.namespace == *namespace);
         self.keys().find(|key| is_pruned || named.contains(key))
     }
 
     /// The rollout as in the Admin API. `figures` are used unless it has ended with its own.
-    pub(crate) fn to_json(&self, figures: Json) -> Json {
+    pub fn to_json(&self, figures: Json) -> Json {
         let mut json = json!({
             "id": self.id,
             "status": self.status,

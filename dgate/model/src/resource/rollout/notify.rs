@@ -1,8 +1,7 @@
 //! The setting `notify`: the webhook that is notified of a rollout. Its URL and its key are secrets.
 
 use crate::input::{Diagnostic, Span};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use data_encoding::BASE64;
 use dgate_core::{Target, target::TargetError};
 use hmac::{Hmac, KeyInit, Mac};
 use http::Uri;
@@ -19,10 +18,10 @@ type Check = fn(&str) -> Result<(), String>;
 #[derive(Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(extend("writeOnly" = true))]
-pub(crate) struct Notify {
+pub struct Notify {
     /// The URL, or `${secret:NAME}` for a secret of the namespace.
     #[schemars(extend("writeOnly" = true))]
-    pub(crate) url: String,
+    pub url: String,
     /// The signing key of Standard Webhooks, `whsec_` and 24 to 64 bytes in base64, or `${secret:NAME}`. Without it,
     /// the requests have no signature.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -51,16 +50,16 @@ impl Notify {
     }
 
     /// The host of the URL, and its path with the query.
-    pub(crate) fn address(&self) -> Option<(Target, Uri)> {
+    pub fn address(&self) -> Option<(Target, Uri)> {
         address(&self.url).ok()
     }
 
     /// The value of `webhook-signature`, if there is a key.
-    pub(crate) fn signature(&self, id: &str, timestamp: i64, body: &str) -> Option<String> {
+    pub fn signature(&self, id: &str, timestamp: i64, body: &str) -> Option<String> {
         let key = key(self.secret.as_deref()?).ok()?;
         let mut mac = Hmac::<Sha256>::new_from_slice(&key).ok()?;
         mac.update(format!("{id}.{timestamp}.{body}").as_bytes());
-        let signature = STANDARD.encode(mac.finalize().into_bytes());
+        let signature = BASE64.encode(&mac.finalize().into_bytes());
         Some(format!("v1,{signature}"))
     }
 }
@@ -99,7 +98,7 @@ fn address(url: &str) -> Result<(Target, Uri), String> {
 }
 
 fn key(text: &str) -> Result<Vec<u8>, String> {
-    let key = STANDARD.decode(text.strip_prefix("whsec_").unwrap_or(text));
+    let key = BASE64.decode(text.strip_prefix("whsec_").unwrap_or(text).as_bytes());
     let key = key.ok().filter(|key| (24..=64).contains(&key.len()));
     key.ok_or_else(|| {
         "invalid signing key: expected `whsec_` and 24 to 64 bytes in base64, such as \

@@ -12,30 +12,30 @@ use time::OffsetDateTime;
 const MAX_PENDING: usize = 32;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Outbox {
+pub struct Outbox {
     /// `None` once the rollout has ended and no event waits.
-    pub(crate) webhook: Option<Notify>,
+    pub webhook: Option<Notify>,
     /// The oldest first.
-    pub(crate) pending: Vec<Event>,
+    pub pending: Vec<Event>,
     delivered: u64,
     failed: u64,
 }
 
 /// One change of state.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Event {
+pub struct Event {
     /// Counts the events of a rollout from 1.
-    pub(crate) sequence: u64,
+    pub sequence: u64,
     /// The `type` in the body.
-    pub(crate) kind: String,
+    pub kind: String,
     #[serde(with = "time::serde::rfc3339")]
-    pub(crate) at: OffsetDateTime,
+    pub at: OffsetDateTime,
     /// It has the state at the time of the event, and is the same in each attempt.
-    pub(crate) body: Arc<str>,
+    pub body: Arc<str>,
 }
 
 impl Outbox {
-    pub(crate) fn new(webhook: Notify) -> Self {
+    pub fn new(webhook: Notify) -> Self {
         Self {
             webhook: Some(webhook),
             ..Self::default()
@@ -43,7 +43,7 @@ impl Outbox {
     }
 
     /// Adds the event for a rollout whose state has changed. `before` is `None` at its start.
-    pub(crate) fn add(&mut self, before: Option<&Rollout>, now: &Rollout) {
+    pub fn add(&mut self, before: Option<&Rollout>, now: &Rollout) {
         if self.pending.len() >= MAX_PENDING {
             self.pending.remove(0);
             self.failed += 1;
@@ -71,7 +71,7 @@ impl Outbox {
     }
 
     /// Removes an event. Returns false if it does not wait any longer.
-    pub(crate) fn settle(&mut self, sequence: u64, delivered: bool) -> bool {
+    pub fn settle(&mut self, sequence: u64, delivered: bool) -> bool {
         let Some(at) = self.pending.iter().position(|e| e.sequence == sequence) else {
             return false;
         };

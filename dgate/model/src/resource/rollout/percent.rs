@@ -8,13 +8,13 @@ use std::fmt;
 /// A percentage with up to two decimals, in hundredths.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub(crate) struct Percent(pub(crate) u32);
+pub struct Percent(pub u32);
 
 impl Percent {
-    pub(crate) const ALL: Self = Self(10_000);
+    pub const ALL: Self = Self(10_000);
 
     /// 1 for `100%`.
-    pub(crate) fn ratio(self) -> f64 {
+    pub fn ratio(self) -> f64 {
         f64::from(self.0) / f64::from(Self::ALL.0)
     }
 }

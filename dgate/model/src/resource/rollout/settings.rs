@@ -18,65 +18,65 @@ const MAX_DEADLINE: u64 = 365 * 24 * 3600;
 /// The settings of a rollout.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Settings {
+pub struct Settings {
     /// The namespace. It has one rollout at a time.
     #[schemars(pattern(NAME))]
-    pub(crate) namespace: String,
+    pub namespace: String,
     /// Increasing shares of the traffic, `shadow` before them, and `hold` anywhere. After the last step, the change is
     /// committed.
     #[schemars(length(min = 1, max = 100))]
-    pub(crate) steps: Vec<Step>,
+    pub steps: Vec<Step>,
     /// Minimum time in each step, from 1 second to 30 days.
-    pub(crate) interval: Duration,
+    pub interval: Duration,
     /// The rollout is aborted if it has not ended this long after its start, from 1 second to 365 days. Pauses count.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) deadline: Option<Duration>,
+    pub deadline: Option<Duration>,
     /// The key that keeps a client on one version. Requests without it are assigned by address.
-    pub(crate) sticky: Sticky,
+    pub sticky: Sticky,
     /// Requests with this header always get the candidate.
-    pub(crate) preview: Option<Preview>,
+    pub preview: Option<Preview>,
     /// How much worse than the live version the candidate may be.
-    pub(crate) guard: Guard,
+    pub guard: Guard,
     /// The action when the guard fires.
-    pub(crate) on_failure: OnFailure,
+    pub on_failure: OnFailure,
     /// A webhook that gets a POST for each change of state. It cannot be read back.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("writeOnly" = true))]
-    pub(crate) notify: Option<Notify>,
+    pub notify: Option<Notify>,
     /// Comment for the revision.
     #[schemars(length(max = 4096))]
-    pub(crate) message: String,
+    pub message: String,
 }
 
 /// A header that selects the candidate.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Preview {
+pub struct Preview {
     /// Name of the header.
     #[schemars(length(max = 256))]
-    pub(crate) header: String,
+    pub header: String,
     /// Its value.
     #[schemars(length(min = 1, max = 1024))]
-    pub(crate) value: String,
+    pub value: String,
 }
 
 /// How much worse than the live version the candidate may be in one step. `none` turns a check off.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Guard {
+pub struct Guard {
     /// Number of requests that the candidate needs in each step.
-    pub(crate) min_requests: u64,
+    pub min_requests: u64,
     /// Additional 5xx responses and gateway errors, in percentage points.
-    pub(crate) error_ratio: Limit<Percent>,
+    pub error_ratio: Limit<Percent>,
     /// Relative increase of the 99th percentile of the time to the response head.
-    pub(crate) latency_p99: Limit<Percent>,
+    pub latency_p99: Limit<Percent>,
     /// Number of additional requests in which a module exceeds a limit.
-    pub(crate) module_limits: Limit<u64>,
+    pub module_limits: Limit<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum OnFailure {
+pub enum OnFailure {
     Rollback,
     Pause,
 }
@@ -84,7 +84,7 @@ pub(crate) enum OnFailure {
 /// The part of a request that chooses its version. `None`: each request is assigned at random.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(crate) struct Sticky(pub(crate) Limit<HashKey>);
+pub struct Sticky(pub Limit<HashKey>);
 
 impl Default for Settings {
     fn default() -> Self {
@@ -116,14 +116,14 @@ impl Default for Guard {
 
 impl Settings {
     /// Whether the first release with rollouts can read these settings. It rejects fields that it does not know.
-    pub(crate) fn is_basic(&self) -> bool {
+    pub fn is_basic(&self) -> bool {
         self.deadline.is_none()
             && self.notify.is_none()
             && self.steps.iter().all(|step| step.share().is_some())
     }
 
     /// The errors that the schema cannot express.
-    pub(crate) fn check(&self) -> Vec<Diagnostic> {
+    pub fn check(&self) -> Vec<Diagnostic> {
         let mut errors = Vec::new();
         let mut error = |at: &str, text: &str| errors.push(Diagnostic::new(at, Span::NONE, text));
         let mut highest = None;

@@ -8,7 +8,7 @@ use std::fmt;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub(crate) enum Step {
+pub enum Step {
     /// The candidate serves this share of the clients.
     Share(Percent),
     /// The candidate gets copies of requests, and serves only previews.

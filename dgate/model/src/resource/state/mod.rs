@@ -4,7 +4,7 @@ mod hash;
 mod owner;
 mod rollouts;
 
-pub(crate) use owner::{Holder, Owner};
+pub use owner::{Holder, Owner};
 
 use super::rollout::Rollout;
 use super::{Key, Kind, SharedMap, Spec, rfc3339};
@@ -20,7 +20,7 @@ use time::OffsetDateTime;
 
 /// The key for digests of sensitive values in the state hash. Without it, nobody can verify guesses against the hash.
 #[derive(Clone, Default)]
-pub struct DigestKey(pub(crate) [u8; 32]);
+pub struct DigestKey(pub [u8; 32]);
 
 impl fmt::Debug for DigestKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -42,12 +42,12 @@ pub struct State {
 /// Digests of a resource as last declared in a configuration file, under the key of the state. They show whether the
 /// file has changed since.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct FileDigest {
+pub struct FileDigest {
     /// The digest of all other fields.
-    pub(crate) fields: Arc<str>,
+    pub fields: Arc<str>,
     /// The digest of the `credentials` of a consumer or the `data` of a secret, if the file contains them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) sensitive: Option<Arc<str>>,
+    pub sensitive: Option<Arc<str>>,
 }
 
 /// A resource with its metadata.
@@ -62,11 +62,11 @@ pub struct Stored {
     /// When it was last written.
     pub updated_at: OffsetDateTime,
     /// The digests from the configuration file, if it declares the resource.
-    pub(crate) file: Option<FileDigest>,
+    pub file: Option<FileDigest>,
     /// The pipeline that owns the resource. The configuration file then leaves it alone.
-    pub(crate) owner: Option<Owner>,
+    pub owner: Option<Owner>,
     /// The author of the revision that wrote it last.
-    pub(crate) updated_by: Option<Arc<str>>,
+    pub updated_by: Option<Arc<str>>,
     /// The canonical JSON for the state hash.
     canonical: Box<str>,
 }
@@ -82,7 +82,7 @@ impl PartialEq for Stored {
 
 impl Stored {
     /// An empty namespace that was never written.
-    pub(crate) fn placeholder(name: &str) -> Self {
+    pub fn placeholder(name: &str) -> Self {
         let namespace = super::Namespace {
             name: name.to_owned(),
             tags: Vec::new(),
@@ -120,7 +120,7 @@ impl Stored {
 
 impl State {
     /// An empty state.
-    pub(crate) fn new(digest_key: DigestKey) -> Self {
+    pub fn new(digest_key: DigestKey) -> Self {
         Self {
             digest_key,
             ..Self::default()
@@ -129,7 +129,7 @@ impl State {
 
     /// Adds the initial resource of a new gateway: an empty namespace `default`. It has revision 0 until the first
     /// commit. A write before that counts as its creation.
-    pub(crate) fn begin(&mut self, now: OffsetDateTime) {
+    pub fn begin(&mut self, now: OffsetDateTime) {
         self.insert(Stored::placeholder("default").spec, 0, now, now);
     }
 
@@ -144,7 +144,7 @@ impl State {
     }
 
     /// The state's own copy of a key, if it has the resource.
-    pub(crate) fn key(&self, key: &Key) -> Option<&Key> {
+    pub fn key(&self, key: &Key) -> Option<&Key> {
         self.resources.get_key_value(key).map(|(key, _)| key)
     }
 
@@ -156,7 +156,7 @@ impl State {
     }
 
     /// The resources of a kind in one namespace, in key order.
-    pub(crate) fn of_kind_in(
+    pub fn of_kind_in(
         &self,
         kind: Kind,
         namespace: &str,
@@ -166,7 +166,7 @@ impl State {
     }
 
     /// The keys of the resources that differ in a `newer` state, in order, each with its old version.
-    pub(crate) fn differences<'a>(
+    pub fn differences<'a>(
         &'a self,
         newer: &'a Self,
     ) -> impl Iterator<Item = (&'a Key, Option<&'a Arc<Stored>>)> {
@@ -180,7 +180,7 @@ impl State {
     }
 
     /// Writes a resource, which keeps its owner. Returns `false` if it is unchanged.
-    pub(crate) fn put(&mut self, spec: Spec, now: OffsetDateTime) -> bool {
+    pub fn put(&mut self, spec: Spec, now: OffsetDateTime) -> bool {
         let key = spec.key();
         let known = self.resources.get(&key).filter(|s| s.revision > 0);
         if known.is_some_and(|known| known.spec == spec) {
@@ -196,7 +196,7 @@ impl State {
     }
 
     /// Inserts a resource with existing metadata.
-    pub(crate) fn insert(
+    pub fn insert(
         &mut self,
         spec: Spec,
         revision: u64,
@@ -220,7 +220,7 @@ impl State {
 
     /// Stores the digests from a configuration file. Returns `false` if they are unchanged, or the resource does not
     /// exist.
-    pub(crate) fn set_file(&mut self, key: &Key, file: Option<FileDigest>) -> bool {
+    pub fn set_file(&mut self, key: &Key, file: Option<FileDigest>) -> bool {
         match self.resources.get_mut(key) {
             Some(stored) if stored.file != file => {
                 Arc::make_mut(stored).file = file;
@@ -230,13 +230,13 @@ impl State {
         }
     }
 
-    pub(crate) fn delete(&mut self, key: &Key) -> bool {
+    pub fn delete(&mut self, key: &Key) -> bool {
         self.checkpoints.forget_from(key);
         self.resources.remove(key).is_some()
     }
 
     /// Turns this state into the next revision.
-    pub(crate) fn seal(&mut self, now: OffsetDateTime) {
+    pub fn seal(&mut self, now: OffsetDateTime) {
         if self.revision == 0 {
             // The initial resources get the first revision too.
             let untouched = self
@@ -254,12 +254,12 @@ impl State {
     }
 
     /// Sets the revision of a loaded state.
-    pub(crate) fn set_revision(&mut self, revision: u64) {
+    pub fn set_revision(&mut self, revision: u64) {
         self.revision = revision;
     }
 
     /// The HMAC-SHA-256 of a text under the digest key, in hex.
-    pub(crate) fn digest(&self, text: &str) -> String {
+    pub fn digest(&self, text: &str) -> String {
         let mut mac = <Hmac<Sha256>>::new_from_slice(&self.digest_key.0)
             .expect("HMAC takes keys of any length");
         mac.update(text.as_bytes());
@@ -268,7 +268,7 @@ impl State {
 
     /// A secret key for a purpose. Only its last part may contain NUL. No [digest](Self::digest) reveals the key, because
     /// no text starts with the byte 0xff.
-    pub(crate) fn derive_key(&self, purpose: &[&[u8]]) -> [u8; 32] {
+    pub fn derive_key(&self, purpose: &[&[u8]]) -> [u8; 32] {
         let mut mac = <Hmac<Sha256>>::new_from_slice(&self.digest_key.0)
             .expect("HMAC takes keys of any length");
         mac.update(&[0xff]);
@@ -280,7 +280,7 @@ impl State {
     }
 
     /// A short digest that identifies a resource with its content.
-    pub(crate) fn version(&self, spec: &Spec) -> String {
+    pub fn version(&self, spec: &Spec) -> String {
         let mut digest = self.digest(&self.canonical(spec));
         digest.truncate(20);
         digest

@@ -12,17 +12,17 @@ const DIGITS: usize = 32;
 
 /// A pipeline that owns a resource or document.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Owner {
-    pub(crate) name: Arc<str>,
+pub struct Owner {
+    pub name: Arc<str>,
     /// The [digest](State::declaration) of the value that the files had last. The stored value stays until it changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) declared: Option<Box<str>>,
+    pub declared: Option<Box<str>>,
 }
 
 /// Who a resource or document belongs to.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Holder {
+pub enum Holder {
     #[default]
     Nobody,
     File(FileDigest),
@@ -31,10 +31,10 @@ pub(crate) enum Holder {
 
 impl Holder {
     /// The name of the configuration file as an owner, and as the author of revisions.
-    pub(crate) const FILE: &str = "config file";
+    pub const FILE: &str = "config file";
 
     /// Reads the two stored fields. Earlier releases know only the second one.
-    pub(crate) fn of(owner: Option<&Owner>, file: Option<&FileDigest>) -> Self {
+    pub fn of(owner: Option<&Owner>, file: Option<&FileDigest>) -> Self {
         match (owner, file) {
             (Some(owner), _) => Self::Pipeline(owner.clone()),
             (None, Some(digest)) => Self::File(digest.clone()),
@@ -43,7 +43,7 @@ impl Holder {
     }
 
     /// The value of the field `owner`.
-    pub(crate) fn name(&self) -> Option<&str> {
+    pub fn name(&self) -> Option<&str> {
         match self {
             Self::Nobody => None,
             Self::File(_) => Some(Self::FILE),
@@ -52,7 +52,7 @@ impl Holder {
     }
 
     /// The [digest](State::declaration) of the value that its files had last.
-    pub(crate) fn declared(&self, kind: Kind) -> Option<&str> {
+    pub fn declared(&self, kind: Kind) -> Option<&str> {
         match self {
             Self::Nobody => None,
             Self::File(digest) if kind == Kind::Document => digest.fields.get(..DIGITS),
@@ -64,25 +64,25 @@ impl Holder {
 
 impl Stored {
     /// The name of its owner, which may be the configuration file.
-    pub(crate) fn owner(&self) -> Option<&str> {
+    pub fn owner(&self) -> Option<&str> {
         let pipeline = self.owner.as_ref().map(|owner| &*owner.name);
         pipeline.or(self.file.as_ref().map(|_| Holder::FILE))
     }
 
     /// Who it belongs to.
-    pub(crate) fn holder(&self) -> Holder {
+    pub fn holder(&self) -> Holder {
         Holder::of(self.owner.as_ref(), self.file.as_ref())
     }
 }
 
 impl State {
     /// Whether a pipeline owns a resource.
-    pub(crate) fn is_in_pipeline(&self, key: &Key) -> bool {
+    pub fn is_in_pipeline(&self, key: &Key) -> bool {
         self.get(key).is_some_and(|stored| stored.owner.is_some())
     }
 
     /// Gives a resource to a holder. Another name is a change of the resource, and this returns `true`.
-    pub(crate) fn hand_over(&mut self, key: &Key, holder: Holder, now: OffsetDateTime) -> bool {
+    pub fn hand_over(&mut self, key: &Key, holder: Holder, now: OffsetDateTime) -> bool {
         let Some(stored) = self.resources.get_mut(key).map(Arc::make_mut) else {
             return false;
         };
@@ -99,14 +99,14 @@ impl State {
     }
 
     /// Sets the stored owner of a resource that was loaded.
-    pub(crate) fn set_owner(&mut self, key: &Key, owner: Option<Owner>) {
+    pub fn set_owner(&mut self, key: &Key, owner: Option<Owner>) {
         if let Some(stored) = self.resources.get_mut(key) {
             Arc::make_mut(stored).owner = owner;
         }
     }
 
     /// Notes who has written a resource last.
-    pub(crate) fn set_author(&mut self, key: &Key, author: Option<Arc<str>>) {
+    pub fn set_author(&mut self, key: &Key, author: Option<Arc<str>>) {
         if let Some(stored) = self.resources.get_mut(key) {
             Arc::make_mut(stored).updated_by = author;
         }
@@ -114,12 +114,12 @@ impl State {
 
     /// The digest of a value that files declare and others may replace: a document, `data` of a secret or `credentials`.
     /// It is the start of the digest that the configuration file has for the same JSON.
-    pub(crate) fn declaration(&self, value: &Json) -> Box<str> {
+    pub fn declaration(&self, value: &Json) -> Box<str> {
         self.digest(&value.to_string())[..DIGITS].into()
     }
 
     /// The [digest](Self::declaration) of `data` of a secret or `credentials` of a consumer, if they are given.
-    pub(crate) fn declared_credentials(&self, spec: &Spec) -> Option<Box<str>> {
+    pub fn declared_credentials(&self, spec: &Spec) -> Option<Box<str>> {
         let has_them = matches!(spec, Spec::Secret(_) | Spec::Consumer(_));
         let (_, value) = has_them.then(|| spec.sensitive())??;
         Some(self.declaration(&value))

@@ -13,17 +13,17 @@ const ENDED_ROLLOUTS: usize = 200;
 
 impl State {
     /// All rollouts by id.
-    pub(crate) fn rollouts(&self) -> &BTreeMap<u64, Arc<Rollout>> {
+    pub fn rollouts(&self) -> &BTreeMap<u64, Arc<Rollout>> {
         &self.rollouts
     }
 
     /// The running and paused rollouts.
-    pub(crate) fn active_rollouts(&self) -> impl Iterator<Item = &Arc<Rollout>> {
+    pub fn active_rollouts(&self) -> impl Iterator<Item = &Arc<Rollout>> {
         self.rollouts.values().filter(|rollout| rollout.is_active())
     }
 
     /// Writes a rollout. Above the limit, the oldest other one that has ended is removed.
-    pub(crate) fn put_rollout(&mut self, rollout: Rollout) {
+    pub fn put_rollout(&mut self, rollout: Rollout) {
         let (all, id) = (Arc::make_mut(&mut self.rollouts), rollout.id);
         all.insert(id, Arc::new(rollout));
         let mut ended = all.values().filter(|r| !r.is_active()).map(|r| r.id);
@@ -36,7 +36,7 @@ impl State {
 
     /// The resources that the routes of a candidate need: its namespace with the changes, and the secrets of global
     /// plugins.
-    pub(crate) fn candidate(&self, rollout: &Rollout) -> Self {
+    pub fn candidate(&self, rollout: &Rollout) -> Self {
         let mut state = self.clone();
         state.checkpoints = Default::default();
         state.resources.retain(|key| match key.kind {
@@ -57,13 +57,13 @@ impl State {
 
 impl Rollout {
     /// The [versions](State::version) of the candidate's resources, also after the end.
-    pub(crate) fn digests(&self, state: &State) -> Vec<String> {
+    pub fn digests(&self, state: &State) -> Vec<String> {
         let current = self.candidate.0.iter().map(|spec| state.version(spec));
         current.chain(self.versions.iter().cloned()).collect()
     }
 
     /// Drops what only a rollout in progress needs.
-    pub(crate) fn close(&mut self, state: &State, figures: Option<Json>) {
+    pub fn close(&mut self, state: &State, figures: Option<Json>) {
         self.versions = self.digests(state);
         (self.candidate, self.baseline, self.figures) = (Specs::default(), None, figures);
     }
@@ -74,7 +74,7 @@ impl Notify {
     ///
     /// # Errors
     /// A missing secret or an invalid value.
-    pub(crate) fn resolved(&self, state: &State, namespace: &str) -> Result<Self, Vec<Diagnostic>> {
+    pub fn resolved(&self, state: &State, namespace: &str) -> Result<Self, Vec<Diagnostic>> {
         let value = |pointer: &str, text: &str| {
             let value = reveal(state, namespace, text);
             value.map_err(|detail| vec![Diagnostic::new(pointer, Span::NONE, detail)])

@@ -4,8 +4,8 @@ mod naive;
 
 use http::{HeaderName, HeaderValue};
 
-use super::super::path::{decode, normalize};
 use super::*;
+use dgate_pattern::path::{decode, normalize};
 
 /// A route for tests. Its value is its name.
 #[derive(Clone, Copy, Default)]

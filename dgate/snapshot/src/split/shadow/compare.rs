@@ -114,7 +114,7 @@ fn decoded(outcome: &Outcome) -> Option<Cow<'_, [u8]>> {
     }
     // The decoders are part of the runtime for modules.
     #[cfg(feature = "js")]
-    if let Some(plain) = crate::js::decoded(&outcome.headers, body.to_vec().into()) {
+    if let Some(plain) = dgate_js::decoded(&outcome.headers, body.to_vec().into()) {
         let read = axum::body::to_bytes(plain, dgate_core::shadow::MAX_BODY);
         let plain = tokio::runtime::Handle::current().block_on(read).ok()?;
         return Some(Vec::from(plain).into());

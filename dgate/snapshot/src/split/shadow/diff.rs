@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The segment of a path for all items of an array. Segments are separated by dots: `$.items.[].price`.
-pub(crate) const ITEMS: &str = "[]";
+pub const ITEMS: &str = "[]";
 
 /// Maximum number of status pairs, of headers and of paths, for each route.
 pub(super) const MAX_NAMES: usize = 100;
@@ -18,30 +18,30 @@ const MAX_KEYS: usize = 32;
 /// The differences in a rollout.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Diff {
-    pub(crate) routes: BTreeMap<String, RouteDiff>,
+pub struct Diff {
+    pub routes: BTreeMap<String, RouteDiff>,
     /// The requests that were not copied, by reason.
-    pub(crate) skipped: BTreeMap<String, u64>,
+    pub skipped: BTreeMap<String, u64>,
 }
 
 /// The differences on one route. All numbers count pairs of responses.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct RouteDiff {
-    pub(crate) compared: u64,
+pub struct RouteDiff {
+    pub compared: u64,
     /// Copies that do not count, because they tried to write, for example.
-    pub(crate) discarded: u64,
+    pub discarded: u64,
     /// By the status of the live version and of the candidate.
-    pub(crate) statuses: Vec<((u16, u16), u64)>,
-    pub(crate) headers: BTreeMap<String, u64>,
-    pub(crate) paths: BTreeMap<String, u64>,
+    pub statuses: Vec<((u16, u16), u64)>,
+    pub headers: BTreeMap<String, u64>,
+    pub paths: BTreeMap<String, u64>,
     /// The paths of the objects that have exceeded [`MAX_KEYS`].
     pub(super) maps: BTreeSet<String>,
     /// Bodies that differ and are not JSON.
-    pub(crate) other_bodies: u64,
-    pub(crate) bodies_not_compared: u64,
+    pub other_bodies: u64,
+    pub bodies_not_compared: u64,
     /// Whether differences are missing because of [`MAX_NAMES`].
-    pub(crate) truncated: bool,
+    pub truncated: bool,
 }
 
 impl Diff {
@@ -50,8 +50,7 @@ impl Diff {
     }
 
     /// Adds the diff of another node.
-    #[cfg(feature = "cluster")]
-    pub(crate) fn add(&mut self, other: Self) {
+    pub fn add(&mut self, other: Self) {
         for (name, route) in other.routes {
             self.route(&name).add(route);
         }

@@ -2,14 +2,14 @@
 //! Each pair of responses goes to the guard's figures, and [`compare`] adds its differences to the [`Diff`].
 
 mod compare;
-pub(crate) mod diff;
+pub mod diff;
 mod names;
 
 use super::{CompiledRoute, Resolved, Split, address};
-use crate::resource::rollout::Step;
-use crate::snapshot::{no_route, wrong_method};
+use crate::{no_route, wrong_method};
 use dgate_core::shadow::{Copies, Destination, Outcome, Owner, Prepared};
 use dgate_core::{BoxFuture, Error, Exchange, Pipeline, Request};
+use dgate_model::resource::rollout::Step;
 use diff::Diff;
 use http::{HeaderValue, Method, StatusCode};
 use parking_lot::Mutex;
@@ -40,14 +40,14 @@ impl Shadow {
 
 /// The part of a snapshot for the rollouts that have a step `shadow`.
 #[derive(Default)]
-pub(crate) struct Shadows {
+pub struct Shadows {
     by_rollout: BTreeMap<u64, Arc<Shadow>>,
     /// Copies in flight end with the last snapshot of their step.
     _owners: Vec<Owner>,
 }
 
 impl Shadows {
-    pub(in crate::snapshot) fn new(splits: &[Arc<Split>], older: Option<&Self>) -> Self {
+    pub(crate) fn new(splits: &[Arc<Split>], older: Option<&Self>) -> Self {
         let older = older.into_iter().flat_map(|older| &older.by_rollout).rev();
         let ended = older.filter(|(id, _)| splits.iter().all(|split| split.rollout.id != **id));
         let ended = ended.take(ENDED).map(|(id, shadow)| (*id, shadow.clone()));
@@ -62,8 +62,7 @@ impl Shadows {
     }
 
     /// What this node has found in a rollout.
-    #[cfg_attr(not(feature = "admin"), allow(dead_code, reason = "for the Admin API"))]
-    pub(crate) fn diff(&self, rollout: u64) -> Diff {
+    pub fn diff(&self, rollout: u64) -> Diff {
         let Some(shadow) = self.by_rollout.get(&rollout) else {
             return Diff::default();
         };
@@ -80,7 +79,7 @@ impl Split {
     }
 
     /// The copy of a request, if the candidate gets one. Call it before anything changes the request.
-    pub(crate) fn copy(self: &Arc<Self>, ctx: &Exchange, req: &Request) -> Option<Prepared> {
+    pub fn copy(self: &Arc<Self>, ctx: &Exchange, req: &Request) -> Option<Prepared> {
         let wanted = self.is_shadowing()
             && matches!(*req.method(), Method::GET | Method::HEAD)
             && !self.is_suspended()

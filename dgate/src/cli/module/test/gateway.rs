@@ -2,14 +2,14 @@
 
 use crate::cli::module::show::report;
 use crate::cli::module::sources::{Sources, serving};
-use crate::config::Config;
-use crate::js::InFile;
-use crate::js::testing::{Plan, Serve};
 use crate::start::Builder;
 use async_trait::async_trait;
 use dgate_core::exchange::Identity;
 use dgate_core::hook::{Flow, HookSet, Hooks};
 use dgate_core::{Exchange, ModuleLayer, Request};
+use dgate_js::InFile;
+use dgate_js::testing::{Plan, Serve};
+use dgate_model::config::Config;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value, json};

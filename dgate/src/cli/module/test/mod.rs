@@ -6,13 +6,14 @@ use super::run::variable;
 use super::secrets::{self, Secrets};
 use super::show::{Texts, fault, report};
 use super::{printed, runtime};
-use crate::cli::bundler::{Unread, extension, family, is_test};
-use crate::cli::words::Words;
-use crate::cli::{INVALID, complain};
-use crate::config::ConfigError;
-use crate::js::testing::{Failed, Make, Mode, TestFile, Unloaded};
-use crate::js::{Fault, InFile, Said};
+use crate::cli::complain;
 use crate::start::Builder;
+use dgate_client::INVALID;
+use dgate_client::bundler::{Unread, extension, family, is_test};
+use dgate_client::words::Words;
+use dgate_js::testing::{Failed, Make, Mode, TestFile, Unloaded};
+use dgate_js::{Fault, InFile, Said};
+use dgate_model::config::ConfigError;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -112,7 +113,7 @@ fn is_test_file(path: &Path) -> bool {
             // Files such as `App.test.tsx` are usually the tests of a front end, for another tool.
             other => {
                 InFile::ENTRIES.contains(&other)
-                    && crate::config::text::read(path).is_ok_and(|source| is_test(&source))
+                    && dgate_model::config::text::read(path).is_ok_and(|source| is_test(&source))
             }
         }
 }

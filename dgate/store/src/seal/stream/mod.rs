@@ -9,18 +9,16 @@
 //! Each chunk is bound to the first line and to its number, and only the last one is empty. Chunks therefore cannot be
 //! changed, moved, left out or cut off unnoticed.
 
-#[cfg(feature = "cli")]
 mod read;
 
-#[cfg(feature = "cli")]
-pub(crate) use read::{BackupKey, is_stream, start};
+pub use read::{BackupKey, is_stream, start};
 
 use super::passphrase::{WORK, new_key};
 use super::seal_with;
 use aws_lc_rs::aead::LessSafeKey;
 
 /// With documents of up to this size in bytes, a backup is not streamed, and is restored as one change.
-pub(crate) const SMALL: usize = 16 << 20;
+pub const SMALL: usize = 16 << 20;
 
 const FORM: &str = "dgate-backup.v2";
 
@@ -33,7 +31,7 @@ fn place(head: &str, number: u64) -> String {
 }
 
 /// Encrypts a stream.
-pub(crate) struct Writer {
+pub struct Writer {
     key: LessSafeKey,
     head: String,
     chunks: u64,
@@ -41,7 +39,7 @@ pub(crate) struct Writer {
 
 impl Writer {
     /// Also returns the first bytes of the stream. Intentionally takes some tenths of a second and 64 MiB.
-    pub(crate) fn new(passphrase: &[u8]) -> (Self, Vec<u8>) {
+    pub fn new(passphrase: &[u8]) -> (Self, Vec<u8>) {
         let (head, key) = new_key(FORM, WORK, passphrase);
         let line = format!("{head}\n").into_bytes();
         let chunks = 0;
@@ -49,13 +47,13 @@ impl Writer {
     }
 
     /// The next bytes of the stream.
-    pub(crate) fn seal(&mut self, plain: &[u8]) -> Vec<u8> {
+    pub fn seal(&mut self, plain: &[u8]) -> Vec<u8> {
         let chunks: Vec<_> = plain.chunks(CHUNK).map(|part| self.chunk(part)).collect();
         chunks.concat()
     }
 
     /// The last bytes of the stream.
-    pub(crate) fn finish(mut self) -> Vec<u8> {
+    pub fn finish(mut self) -> Vec<u8> {
         self.chunk(&[])
     }
 

@@ -1,8 +1,8 @@
 //! Decrypts a streamed backup. Errors in its content are [`SealError`]s inside I/O errors.
 
 use super::{CHUNK, FORM, place};
-use crate::store::seal::passphrase::key_of;
-use crate::store::seal::{SealError, open_with};
+use crate::seal::passphrase::key_of;
+use crate::seal::{SealError, open_with};
 use aws_lc_rs::aead::{LessSafeKey, MAX_TAG_LEN, NONCE_LEN};
 use std::io::{self, BufRead, Read};
 use zeroize::Zeroizing;
@@ -11,14 +11,14 @@ use zeroize::Zeroizing;
 const HEAD: u64 = 256;
 
 /// Reads as many bytes as [`is_stream`] needs.
-pub(crate) fn start(input: &mut impl Read) -> io::Result<Vec<u8>> {
+pub fn start(input: &mut impl Read) -> io::Result<Vec<u8>> {
     let mut start = Vec::new();
     input.take(FORM.len() as u64).read_to_end(&mut start)?;
     Ok(start)
 }
 
 /// Whether these are the first bytes of a streamed backup.
-pub(crate) fn is_stream(start: &[u8]) -> bool {
+pub fn is_stream(start: &[u8]) -> bool {
     start.starts_with(FORM.as_bytes())
 }
 
@@ -27,14 +27,14 @@ fn incomplete() -> io::Error {
 }
 
 /// The key of one backup.
-pub(crate) struct BackupKey {
+pub struct BackupKey {
     key: LessSafeKey,
     head: String,
 }
 
 impl BackupKey {
     /// Reads the first line of a backup, and derives its key.
-    pub(crate) fn read(input: &mut impl BufRead, passphrase: &[u8]) -> io::Result<Self> {
+    pub fn read(input: &mut impl BufRead, passphrase: &[u8]) -> io::Result<Self> {
         let mut line = Vec::new();
         input.take(HEAD).read_until(b'\n', &mut line)?;
         let line = line.strip_suffix(b"\n").ok_or_else(incomplete)?;
@@ -44,7 +44,7 @@ impl BackupKey {
     }
 
     /// Decrypts what follows the first line. The result ends without an error only if the backup is complete.
-    pub(crate) fn open<R: Read>(&self, input: R) -> Plain<'_, R> {
+    pub fn open<R: Read>(&self, input: R) -> Plain<'_, R> {
         Plain {
             key: self,
             input,
@@ -57,7 +57,7 @@ impl BackupKey {
 }
 
 /// The plain text of a backup.
-pub(crate) struct Plain<'a, R> {
+pub struct Plain<'a, R> {
     key: &'a BackupKey,
     input: R,
     chunks: u64,

@@ -9,7 +9,7 @@ use rquickjs::{
 };
 
 use super::install;
-use crate::js::builtins::find;
+use crate::builtins::find;
 
 /// Runs timers by due time whenever nothing else is left to do.
 const TIMERS: &str = r#"

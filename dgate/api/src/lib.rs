@@ -1,0 +1,20 @@
+//! What the Admin API of DGate and its clients share: the table of endpoints, and the types of their messages.
+//!
+//! This is an inner crate of `dgate`, and no public API. It may use `dgate-core` and `dgate-model`, and does no I/O.
+
+#![allow(
+    missing_docs,
+    reason = "the API check requires them for what `dgate` exports"
+)]
+
+pub mod endpoints;
+pub mod explanation;
+mod flag;
+pub mod line;
+pub mod messages;
+
+pub use endpoints::Endpoint;
+pub use flag::parse_flag;
+
+/// The start of all paths, except those for monitoring and the OpenAPI document.
+pub const API: &str = "/api/v1";

@@ -1,0 +1,54 @@
+//! The commands of DGate that need no gateway in their own process: the client of the Admin API, the bundler and the
+//! import.
+//!
+//! This is an inner crate of `dgate`, and no public API. It changes a gateway through the Admin API only. It may use
+//! `dgate-api` and `dgate-model`, the imports of `dgate-js`, and the backups of `dgate-store`. What needs more comes from
+//! `dgate`, in a [`Program`].
+//!
+//! Data goes to stdout, and everything else to stderr.
+
+#![allow(
+    missing_docs,
+    reason = "the API check requires them for what `dgate` exports"
+)]
+
+#[cfg(feature = "js")]
+pub mod bundler;
+pub mod commands;
+pub mod healthcheck;
+pub mod import;
+pub mod output_form;
+mod translate;
+pub mod words;
+
+use clap::ValueHint;
+use dgate_core::Registry;
+use std::path::PathBuf;
+
+/// Exit code of an invalid configuration (`EX_CONFIG` of sysexits.h).
+pub const INVALID: u8 = 78;
+
+/// What commands need from the program that contains them.
+pub struct Program {
+    /// The plugins whose schemas are known without a request to the gateway.
+    pub built_in_plugins: fn() -> Registry,
+    /// Runs `dgate cluster recover`, which opens the storage.
+    #[cfg(feature = "cluster")]
+    pub recover: fn(&commands::Recover) -> Result<std::process::ExitCode, commands::Failure>,
+}
+
+/// A configuration file, as an option of commands.
+#[derive(clap::Args)]
+pub struct ConfigFile {
+    /// Configuration file (YAML, JSON or TOML by its extension)
+    #[arg(short, long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub config: Option<PathBuf>,
+}
+
+/// Prints an error and a hint.
+pub fn complain(what: &str, hint: Option<&str>) {
+    eprintln!("dgate: {what}");
+    if let Some(hint) = hint {
+        eprintln!("hint: {hint}");
+    }
+}

@@ -1,0 +1,165 @@
+//! A cache of limited size whose entries can expire.
+//!
+//! It always accepts a new entry. When it is full, the newest three quarters stay, and the last quarter keeps entries that
+//! are read often. An expired entry is never returned, but keeps its memory until it is read or evicted.
+
+use quick_cache::sync::{Cache, DefaultLifecycle};
+use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
+use std::convert::Infallible;
+use std::hash::Hash;
+use std::time::{Duration, Instant};
+
+/// The share of the capacity for entries that are read often.
+const FREQUENT: f64 = 0.25;
+/// Each shard has its own lock, and an equal part of the capacity.
+const MAX_SHARDS: u64 = 16;
+
+/// A value with what the cache needs to know about it.
+#[derive(Clone)]
+pub struct Entry<V> {
+    value: V,
+    weight: u64,
+    expires: Option<Instant>,
+}
+
+impl<V> Entry<V> {
+    /// An entry with the weight 1 that does not expire.
+    pub fn new(value: V) -> Self {
+        Self {
+            value,
+            weight: 1,
+            expires: None,
+        }
+    }
+
+    /// Sets its share of the capacity.
+    #[must_use]
+    pub fn weighing(mut self, weight: u64) -> Self {
+        // An entry without weight would never be evicted.
+        self.weight = weight.max(1);
+        self
+    }
+
+    /// Lets it expire after this time.
+    #[must_use]
+    pub fn living(mut self, time: Duration) -> Self {
+        self.expires = Instant::now().checked_add(time);
+        self
+    }
+
+    fn has_expired(&self) -> bool {
+        self.expires.is_some_and(|time| time <= Instant::now())
+    }
+}
+
+#[derive(Clone)]
+struct ByWeight;
+
+impl<K, V> Weighter<K, Entry<V>> for ByWeight {
+    fn weight(&self, _: &K, entry: &Entry<V>) -> u64 {
+        entry.weight
+    }
+}
+
+/// The cache. All threads can share it.
+pub struct ExpiringCache<K, V>(Cache<K, Entry<V>, ByWeight>);
+
+impl<K: Eq + Hash + Clone, V: Clone> ExpiringCache<K, V> {
+    /// A cache for `count` entries with the weight 1.
+    pub fn with_count(count: u64) -> Self {
+        Self::with_weight(count, 64)
+    }
+
+    /// A cache whose weights add up to `capacity`. An entry that is heavier than `heaviest` may not be stored.
+    pub fn with_weight(capacity: u64, heaviest: u64) -> Self {
+        // quick_cache refuses an entry that is heavier than the frequent part of its shard.
+        let fitting = (capacity as f64 * FREQUENT) as u64 / heaviest.max(1);
+        let shards = 1 << fitting.clamp(1, MAX_SHARDS).ilog2();
+        let options = OptionsBuilder::new()
+            .weight_capacity(capacity)
+            .estimated_items_capacity(32 * shards)
+            .shards(shards)
+            .hot_allocation(FREQUENT)
+            .build()
+            .expect("the capacity is set, and the share is between 0 and 1");
+        let hasher = DefaultHashBuilder::default();
+        Self(Cache::with_options(
+            options,
+            ByWeight,
+            hasher,
+            DefaultLifecycle::default(),
+        ))
+    }
+
+    /// The value of a key. Reading it counts as a use.
+    pub fn get(&self, key: &K) -> Option<V> {
+        let entry = self.0.get(key)?;
+        if entry.has_expired() {
+            self.0.remove_if(key, Entry::has_expired);
+            return None;
+        }
+        Some(entry.value)
+    }
+
+    /// The value of a key, or else that of `make`. Other threads with the same key wait for `make`, so it must be quick.
+    pub fn get_or_insert_with(&self, key: &K, make: impl FnOnce() -> Entry<V>) -> V {
+        if let Some(value) = self.get(key) {
+            return value;
+        }
+        let Ok(entry) = self
+            .0
+            .get_or_insert_with(key, || Ok::<_, Infallible>(make()));
+        entry.value
+    }
+
+    /// Adds or replaces an entry.
+    pub fn insert(&self, key: K, entry: Entry<V>) {
+        self.0.insert(key, entry);
+    }
+
+    /// Removes an entry. Returns whether the key had a value.
+    pub fn remove(&self, key: &K) -> bool {
+        let removed = self.0.remove(key);
+        removed.is_some_and(|(_, entry)| !entry.has_expired())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_expired_entry_has_no_value() {
+        let cache = ExpiringCache::with_count(10);
+        for key in ["read", "removed", "replaced"] {
+            cache.insert(key, Entry::new(1).living(Duration::ZERO));
+        }
+        cache.insert("lasting", Entry::new(2).living(Duration::MAX));
+        assert_eq!(cache.get(&"read"), None);
+        assert!(!cache.remove(&"removed"));
+        assert_eq!(cache.get_or_insert_with(&"replaced", || Entry::new(3)), 3);
+        assert_eq!(cache.get_or_insert_with(&"lasting", || Entry::new(3)), 2);
+        assert!(cache.remove(&"lasting"));
+    }
+
+    #[test]
+    fn a_full_cache_keeps_the_newest_entries() {
+        let cache = ExpiringCache::with_count(16_000);
+        for key in 0..100_000 {
+            cache.insert(key, Entry::new(()));
+        }
+        assert!(cache.0.weight() <= 16_000);
+        // The shards fill unevenly, so this is less than three quarters.
+        assert!((90_000..100_000).all(|key| cache.get(&key).is_some()));
+    }
+
+    #[test]
+    fn a_full_cache_accepts_the_heaviest_entry() {
+        let cache = ExpiringCache::with_weight(32_000, 1_100);
+        for key in 0..1_000 {
+            cache.insert(key, Entry::new(()).weighing(1_100));
+            assert!(cache.get(&key).is_some(), "{key}");
+        }
+        assert!(cache.0.weight() <= 32_000);
+    }
+}

@@ -1,0 +1,96 @@
+//! The Admin API. All changes go through [`Control`](crate::control::Control), and this module stores no
+//! state.
+
+pub use dgate_admin::Running;
+pub use dgate_telemetry::metrics::Metrics;
+#[cfg(feature = "cli")]
+pub use dgate_telemetry::ring::LogLayer;
+pub use dgate_telemetry::ring::LogRing;
+
+use crate::gateway::DGate;
+use crate::plugins::built_in;
+use dgate_model::StartError;
+use dgate_model::config::{AdminAuth, AdminKey, AdminTlsConfig};
+use ipnet::IpNet;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// The OpenAPI document.
+pub fn openapi() -> serde_json::Value {
+    dgate_admin::openapi(&built_in())
+}
+
+/// The Admin API of a gateway. Without authentication, it listens on loopback addresses only.
+///
+/// ```
+/// use dgate::Admin;
+///
+/// let admin = Admin::on("0.0.0.0:9080").token("a secret of 16 characters or more");
+/// assert!(!format!("{admin:?}").contains("secret"));
+/// ```
+#[derive(Clone)]
+pub struct Admin(pub(crate) dgate_admin::Admin);
+
+impl Admin {
+    /// Sets the address. `127.0.0.1:0` selects a free port.
+    pub fn on(address: impl Into<String>) -> Self {
+        Self(dgate_admin::Admin::new(address.into(), built_in))
+    }
+
+    /// Requires this key, as a bearer token or in `X-DGate-Key`. It has at least 16 characters.
+    pub fn token(self, key: impl Into<String>) -> Self {
+        let keys = vec![AdminKey::new("admin", key)];
+        self.auth(AdminAuth::Key { keys })
+    }
+
+    /// Sets the authentication method.
+    pub fn auth(mut self, auth: AdminAuth) -> Self {
+        self.0.config.auth = auth;
+        self
+    }
+
+    /// Serves HTTPS, with a certificate chain and its key from PEM files.
+    pub fn tls(mut self, cert_file: impl Into<PathBuf>, key_file: impl Into<PathBuf>) -> Self {
+        self.0.config.tls = Some(AdminTlsConfig::new(cert_file.into(), key_file.into()));
+        self
+    }
+
+    /// Limits access to these networks.
+    pub fn allow(mut self, networks: impl IntoIterator<Item = IpNet>) -> Self {
+        self.0.config.allow = networks.into_iter().collect();
+        self
+    }
+
+    /// Rejects all writes.
+    pub fn watch_only(mut self) -> Self {
+        self.0.config.watch_only = true;
+        self
+    }
+
+    /// Sets the maximum size of a request body; 64MiB by default.
+    pub fn max_body(mut self, size: dgate_core::units::Size) -> Self {
+        self.0.config.max_body = size;
+        self
+    }
+
+    /// Returns these lines at `/api/v1/logs`. Without them, it has the log of `Builder::run`, or is empty.
+    pub fn logs(mut self, lines: LogRing) -> Self {
+        self.0.logs = Some(lines);
+        self
+    }
+
+    /// Starts the Admin API.
+    ///
+    /// # Errors
+    /// The address is invalid, cannot be bound, or is not a loopback address although there is no authentication. Or a
+    /// file cannot be read.
+    pub async fn start(self, gateway: &DGate) -> Result<Running, StartError> {
+        self.0.start_on(&gateway.0, None, Arc::default()).await
+    }
+}
+
+impl std::fmt::Debug for Admin {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.0.fmt(f)
+    }
+}

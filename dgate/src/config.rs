@@ -1,0 +1,31 @@
+//! The configuration file: its types and how it is loaded.
+//!
+//! [`Config`] and the structs below it define the structure of the file, and the documentation of their fields appears
+//! in the manual. [`load()`] finds and reads a file. The text is parsed to a tree with positions ([`parse`]), which one
+//! validator checks as a whole ([`validate()`]), so that all errors are reported together. The Admin API and plugins
+//! use the same two functions.
+//!
+//! Validation does no I/O. Missing files and ports in use are reported when they are opened.
+//!
+//! ```
+//! use dgate::config::{Config, Format, parse};
+//!
+//! let tree = parse("version: 1\nproxy:\n  listen: :8080\n", Format::Yaml).expect("valid YAML");
+//! let config = Config::from_node(&tree).expect("valid configuration");
+//! assert_eq!(config.proxy.listen[0].port(), 8080);
+//! assert_eq!(config.admin.max_body.bytes(), 64 * 1024 * 1024);
+//! ```
+
+pub use dgate_core::units::{Duration, Limit, Size};
+#[cfg(feature = "admin")]
+pub use dgate_model::config::to_yaml;
+pub use dgate_model::config::{
+    AcmeConfig, AddressError, AdminAuth, AdminConfig, AdminGrant, AdminKey, AdminRole,
+    AdminTlsConfig, AdminUser, ClusterConfig, ClusterTlsConfig, Config, ConfigError, Diagnostic,
+    DnsHook, Environment, ExternalAccount, Files, Format, Jwt, JwtAlgorithm, Key, LISTEN_FORMAT,
+    LimitsConfig, ListenAddr, Loaded, LogConfig, LogFormat, LogLevel, MAX_DATA_DEPTH, MAX_DEPTH,
+    MetricsConfig, NETWORK_FORMAT, Node, NodeConfig, PluginUse, Problem, ProxyConfig,
+    ProxyTlsConfig, Reload, SecretText, Span, StorageConfig, Value, Within, bundle, check, find,
+    join, load, load_file, looks_like_bundle, parse, parse_network, read, schema_of, steps, typed,
+    typed_at, validate, validate_at,
+};

@@ -1,0 +1,69 @@
+//! The gateway, which programs mount, call or serve. `dgate-gateway` does the work; this type adds what needs the crates
+//! above it.
+
+use bytes::Bytes;
+use dgate_control::Control;
+use dgate_core::{BoxError, BoxFuture, Response};
+use dgate_gateway::{Gateway, Settings};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use tower_service::Service;
+
+/// A gateway. Cloning it costs one reference count. It is a tower `Service` with the error type `Infallible`, so it can
+/// be an axum `fallback_service`, and tests need no socket.
+///
+/// ```no_run
+/// # async fn run() -> dgate::Result<()> {
+/// dgate::DGate::builder().proxy("/**", "http://127.0.0.1:9000").serve("0.0.0.0:8080").await
+/// # }
+/// ```
+#[derive(Clone)]
+pub struct DGate(pub(crate) Gateway);
+
+impl DGate {
+    /// The control plane, which changes the configuration.
+    pub fn control(&self) -> &Arc<Control> {
+        self.0.control()
+    }
+
+    /// The current settings.
+    pub fn settings(&self) -> Arc<Settings> {
+        self.0.settings()
+    }
+
+    /// Replaces the settings for new requests.
+    pub fn set_settings(&self, settings: Settings) {
+        self.0.set_settings(settings);
+    }
+
+    /// Starts, changes or ends the export of traces, for new requests.
+    #[doc(hidden)]
+    pub fn set_tracer(&self, tracer: Option<dgate_core::timeline::Tracer>) {
+        self.0.set_tracer(tracer);
+    }
+}
+
+impl<B> Service<http::Request<B>> for DGate
+where
+    B: http_body::Body<Data = Bytes> + Send + 'static,
+    B::Error: Into<BoxError>,
+{
+    type Response = Response;
+    type Error = Infallible;
+    type Future = BoxFuture<Result<Response, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, req: http::Request<B>) -> Self::Future {
+        self.0.call(req)
+    }
+}
+
+impl std::fmt::Debug for DGate {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.0.fmt(f)
+    }
+}

@@ -1,0 +1,35 @@
+//! The resource types. Each kind has a struct with a JSON Schema. The comments on its fields appear in the manual.
+//!
+//! A [`Key`] identifies a resource, and [`Spec::read`] reads one from any format.
+
+pub use dgate_core::upstream::{Balancing, LoadBalancerConfig as LoadBalancer};
+pub use dgate_model::resource::{
+    Bundle, Collection, Consumer, DigestKey, Document, Domain, Endpoint, EnvValue, Increment,
+    Isolation, Key, Kind, Language, MAX_ID, MAX_SECRET, MAX_SOURCE, Module, ModuleApi,
+    ModuleLimits, Mtls, Namespace, NetPermission, NetPermissionError, OnError, Permissions,
+    READ_ONLY, Route, Secret, Service, Spec, State, Stored, TrailingSlash, Visibility,
+    bundle_schema, read_bundle, write_bundle,
+};
+
+/// The patterns in routes and domains.
+pub mod pattern {
+    /// Patterns for host names.
+    pub mod host {
+        pub use dgate_pattern::host::DomainPattern;
+    }
+
+    /// Conditions on headers and query parameters.
+    pub mod matcher {
+        pub use dgate_core::matcher::{Matcher, MatcherError, Matchers, PatternError};
+    }
+
+    /// Normalizes and decodes the paths of requests.
+    pub mod path {
+        pub use dgate_pattern::path::{decode, decode_query, has_dot_segments, normalize};
+    }
+
+    /// Patterns for the paths of routes.
+    pub mod route {
+        pub use dgate_pattern::route::Pattern;
+    }
+}

@@ -1,0 +1,57 @@
+//! Listeners, protocols and workers. A [`Server`] accepts connections, and a [`Handler`] answers their requests.
+//!
+//! Each worker is a thread with its own runtime, listening socket (`SO_REUSEPORT`) and upstream connections, so that all
+//! work for a connection stays on its core.
+
+#[cfg(feature = "tls")]
+pub use dgate_server::TlsKeys;
+pub use dgate_server::{
+    ConnInfo, ConnLimits, Drain, Guard, Handler, TlsInfo, Upload, check_limits,
+};
+
+use crate::gateway::DGate;
+use dgate_model::StartError;
+use dgate_server::{Inherited, Listen};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// A listening gateway. Dropping it ends its workers immediately. Use [`Server::shutdown`] to let them finish.
+pub struct Server(dgate_server::Server);
+
+impl Server {
+    /// Binds addresses for plain HTTP and starts the workers. 0 workers means one per core. Port 0 selects a free port.
+    ///
+    /// # Errors
+    /// An address is invalid or cannot be bound.
+    pub fn start<A: AsRef<str>>(
+        gateway: &DGate,
+        listen: &[A],
+        workers: usize,
+    ) -> Result<Self, StartError> {
+        let listen = listen.iter().map(|text| Listen::parse(text.as_ref()));
+        let listen = listen.collect::<Result<Vec<_>, _>>()?;
+        let server = gateway.0.listen(listen, workers, &mut Inherited::none())?;
+        Ok(Self(server))
+    }
+
+    /// The bound addresses, in the order of the arguments. That of a unix socket is `127.0.0.1:0`.
+    pub fn addresses(&self) -> &[SocketAddr] {
+        self.0.addresses()
+    }
+
+    /// Number of open connections.
+    pub fn connections(&self) -> usize {
+        self.0.connections()
+    }
+
+    /// Replaces the default certificate for new handshakes. With `None`, only domains have certificates.
+    #[cfg(feature = "tls")]
+    pub fn set_default_certificate(&self, keys: Option<TlsKeys>) {
+        self.0.set_default_certificate(keys);
+    }
+
+    /// Stops listening, lets requests in flight finish for at most `limit`, and then ends the rest.
+    pub async fn shutdown(self, limit: Duration) {
+        self.0.shutdown(limit).await;
+    }
+}

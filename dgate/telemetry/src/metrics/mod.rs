@@ -1,0 +1,76 @@
+//! Records the metrics of the `metrics` facade, for Prometheus and for the export by OTLP.
+
+mod catalog;
+#[cfg(feature = "otlp")]
+mod reading;
+mod recorder;
+mod text;
+
+#[cfg(feature = "otlp")]
+pub(crate) use reading::{Reading, Sample, read};
+pub use text::Format;
+
+use parking_lot::Mutex;
+use recorder::Recorder;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// How often the series of deleted resources are removed if nobody scrapes.
+const SWEEP: Duration = Duration::from_secs(30);
+
+/// The metrics recorder of the process.
+#[derive(Clone)]
+pub struct Metrics(Option<Arc<Installed>>);
+
+/// The recorder of DGate, once it gets the metrics of the process.
+pub struct Installed {
+    recorder: Arc<Recorder>,
+    /// A scrape holds the lock, because it sets the series that it then reads.
+    scraping: Mutex<()>,
+}
+
+static INSTALLED: OnceLock<Option<Arc<Installed>>> = OnceLock::new();
+
+impl Metrics {
+    /// The result of [`Self::install`], if it was called.
+    pub fn installed() -> Option<Self> {
+        INSTALLED.get().cloned().map(Self)
+    }
+
+    /// Installs the recorder once per process. If the program has already installed another one, that one gets the
+    /// metrics, and `/metrics` only contains a note.
+    pub fn install() -> Self {
+        let installed = INSTALLED.get_or_init(|| {
+            let recorder = Arc::new(Recorder::default());
+            metrics::set_global_recorder(recorder.clone()).ok()?;
+            let swept = recorder.clone();
+            let sweep = move || {
+                loop {
+                    std::thread::sleep(SWEEP);
+                    swept.sweep();
+                }
+            };
+            // Without the thread, each scrape still removes series.
+            let _ = (std::thread::Builder::new().name("dgate-metrics".to_owned())).spawn(sweep);
+            Some(Arc::new(Installed {
+                recorder,
+                scraping: Mutex::default(),
+            }))
+        });
+        Self(installed.clone())
+    }
+
+    /// `None` if the program has installed another recorder.
+    pub fn own_recorder(&self) -> Option<Arc<Installed>> {
+        self.0.clone()
+    }
+}
+
+impl Installed {
+    /// The response to a scrape. `publish` sets the values that requests do not set.
+    pub fn text(&self, format: Format, publish: impl FnOnce()) -> String {
+        let _scraping = self.scraping.lock();
+        publish();
+        text::write(&self.recorder, format)
+    }
+}
