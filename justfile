@@ -7,17 +7,49 @@ set shell := ["bash", "-euo", "pipefail", "-c"]
 @default:
     just --list --unsorted
 
-# Run all CI checks without changing files; the tests run last
-verify: check-fmt check-docs deny clippy check-fuzz api doctest overlapped nextest
+# Run all CI checks without changing files, and print the time of each stage; the tests run last
+verify:
+    #!/usr/bin/env bash
+    set -euo pipefail
+    logs=${CARGO_TARGET_DIR:-target}/verify
+    rm -rf "$logs" && mkdir -p "$logs"
+
+    # stages RECIPE…: runs the recipes one after another, until one fails
+    stages() {
+        for recipe; do
+            local begun=$SECONDS
+            just --no-deps "$recipe" 2>&1 | tee "$logs/$recipe.log"
+            printf '%5d s  %s\n' $((SECONDS - begun)) "$recipe" | tee -a "$logs/times"
+        done
+    }
+
+    stages check-fmt check-docs deny binary
+    # The suites of the binary mostly wait, so everything that compiles runs beside them with the lowest priority.
+    trap wait EXIT
+    (renice -n 19 -p $BASHPID >/dev/null && stages build-tests clippy check-fuzz api check-minimal program) >"$logs/builds" &
+    builds=$!
+    stages node install python kubernetes
+    wait $builds || { cat "$logs/builds"; exit 1; }
+    cat "$logs/builds"
+    stages programs rust
+
+    printf '\nStages:\n%s\n%5d s  in total\n\n' "$(cat "$logs/times")" $SECONDS
+    grep --no-filename ' Summary ' "$logs/programs.log" "$logs/rust.log"
 
 # Format, and apply the automatic fixes of clippy
 fix:
     cargo fmt --all
     cargo clippy --workspace --all-targets --locked --fix --allow-dirty --allow-staged
 
-# Run all tests, or the tests that ARGS select: `just test -p dgate-core retry`
+# Run all tests, or those that ARGS select: `just test retry`, or `just test -p dgate-core retry`
+[positional-arguments]
 test *ARGS:
-    cargo nextest run --locked {{ if ARGS == "" { "--workspace" } else { ARGS } }}
+    cargo nextest run --locked {{ if ARGS =~ '(^| )(-p|--package)' { "" } else { "--workspace --tests" } }} "$@"
+
+# Build only the binary and tests/it, and run the tests whose names contain FILTER: `just it admin::auth`
+it FILTER:
+    cargo build --locked --workspace --bin dgate --test it
+    DGATE_BIN=$(realpath "${CARGO_TARGET_DIR:-target}/debug/dgate") cargo nextest run --locked --workspace --test it {{ quote(FILTER) }}
 
 # Run a fuzz target with libFuzzer: requests, responses, paths, cookies, proxy_protocol, config or messages. ARGS go to libFuzzer
 fuzz TARGET SECONDS="600" *ARGS:
@@ -118,10 +150,10 @@ docs: rustdoc
     @if command -v mdbook >/dev/null; then mdbook build docs; \
     else echo "the book is not built: mdbook is not installed (cargo install mdbook --locked)"; fi
 
-# Builds target/debug/dgate. The examples give it the features of the tests, so that both share their libraries.
+# Builds target/debug/dgate. A small example gives it the features of the tests, so that both share their libraries.
 [private]
 binary:
-    cargo build --locked --workspace --bins --examples
+    cargo build --locked --workspace --bin dgate --example request_id
 
 # Check the formatting
 [group('verify')]
@@ -135,7 +167,7 @@ check-docs:
     set -euo pipefail
     wrong=0
     say() { echo "$1" >&2; wrong=1; }
-    for page in *.md docs/*.md docs/plugins/*.md plugins/*/README.md; do
+    for page in *.md .github/*.md docs/*.md docs/plugins/*.md plugins/*/README.md; do
         # Ignores code blocks and spans.
         links=$(sed -e '/^ *```/,/^ *```/d' -e 's/`[^`]*`//g' "$page" | grep -oE '\]\([^) ]+' | cut -c3- || true)
         for link in $links; do
@@ -160,6 +192,17 @@ deny:
 clippy:
     cargo clippy --workspace --all-targets --locked -- -D warnings
 
+# Check the library without its default features
+[group('verify')]
+check-minimal:
+    cargo clippy -p dgate --no-default-features --locked -- -D warnings
+
+# Check the library with each feature alone, before a release
+check-features:
+    for feature in admin cli cluster http3 js plugins seal sled telemetry tls; do \
+        cargo check -p dgate --no-default-features --features $feature --locked; \
+    done
+
 # Check the program that runs the fuzz targets; the targets themselves are unit tests
 [group('verify')]
 check-fuzz:
@@ -180,7 +223,8 @@ api:
     # --examples turns on the features of the tests, so the dependencies that clippy has checked are reused.
     RUSTDOC=$PWD/tests/api/rustdoc RUSTDOCFLAGS="-D warnings -Z unstable-options --output-format json" \
         cargo doc --quiet --workspace --lib --examples --no-deps --locked
-    cargo run "${lister[@]}" -- "$target/api/lists" "$target"/doc/dgate{,_core,_macros,_typescript,_plugin_*}.json
+    public=(dgate dgate_core dgate_macros dgate_typescript $(basename -a plugins/dgate-plugin-* | tr - _))
+    cargo run "${lister[@]}" -- "$target/doc" "$target/api/lists" "${public[@]}"
     if [ -n "${DGATE_BLESS:-}" ]; then rm -rf tests/golden/api && cp -r "$target/api/lists" tests/golden/api; fi
     diff --recursive --unified=0 --new-file tests/golden/api "$target/api/lists" || {
         echo "the public API has changed. Released items must stay; for new ones, run \`DGATE_BLESS=1 just api\`" >&2
@@ -191,26 +235,11 @@ api:
 rustdoc:
     RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked
 
-# Run the examples in the API documentation
-[group('verify')]
-doctest:
-    cargo test --doc --workspace --locked
-
-# The tests of the binary often wait, so the remaining builds run beside them with the lowest priority.
-[private]
-overlapped: binary
-    #!/usr/bin/env bash
-    set -euo pipefail
-    trap wait EXIT
-    nice -n 19 just --no-deps program build-tests &
-    just --no-deps install node python kubernetes
-    wait $!
-
 [private]
 build-tests:
-    cargo nextest run --workspace --locked --no-run --cargo-quiet
+    tests/run --no-run
 
-# Build and run the program in the README
+# Check that the program in the README compiles outside of this workspace
 [group('verify')]
 program: binary
     dgate/dist/test "${CARGO_TARGET_DIR:-target}/debug/dgate" program
@@ -257,8 +286,13 @@ python: binary
 kubernetes: binary
     DGATE_BIN=$(realpath "${CARGO_TARGET_DIR:-target}/debug/dgate") node --test --test-reporter=spec tests/kubernetes
 
-# Run all tests with the limits of CI
+# Run the Rust tests that need further programs, such as Pebble
 [group('verify')]
-nextest:
-    @just binary
-    DGATE_BIN=$(realpath "${CARGO_TARGET_DIR:-target}/debug/dgate") cargo nextest run --workspace --locked --profile ci --no-fail-fast
+programs: binary
+    DGATE_BIN=$(realpath "${CARGO_TARGET_DIR:-target}/debug/dgate") \
+        cargo nextest run --workspace --locked --tests --profile rust --ignore-default-filter -E 'not default()'
+
+# Run the test command of the README: all other Rust tests, and the examples in the API documentation
+[group('verify')]
+rust:
+    tests/run

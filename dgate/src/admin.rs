@@ -74,6 +74,13 @@ impl Admin {
     }
 
     /// Returns these lines at `/api/v1/logs`. Without them, it has the log of `Builder::run`, or is empty.
+    ///
+    /// ```
+    /// use dgate::{Admin, admin::LogRing};
+    /// let lines = LogRing::default();
+    /// // Add `lines.layer()` to the subscriber of the program. Without it, `/api/v1/logs` is empty.
+    /// let admin = Admin::on("127.0.0.1:9080").logs(lines.clone());
+    /// ```
     pub fn logs(mut self, lines: LogRing) -> Self {
         self.0.logs = Some(lines);
         self

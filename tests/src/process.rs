@@ -459,7 +459,8 @@ fn build(root: &Path, profile: &Path, stamp: &Path) {
     let built = Command::new(cargo)
         .current_dir(root)
         // As in `just binary`: with the features of the tests, no library is built again.
-        .args(["build", "--quiet", "--workspace", "--bins", "--examples"])
+        .args(["build", "--quiet", "--workspace"])
+        .args(["--bin", "dgate", "--example", "request_id"])
         .args(["--profile", name, "--target-dir"])
         .arg(target)
         .status();

@@ -8,6 +8,8 @@
 //! - `authority`, `transport`, `order`, `hook`, `local`: the ways to a certificate
 //! - `supervisor`: the task that starts orders
 //! - `challenges`, `status`: what listeners and the Admin API read
+//!
+//! Certificates, challenges and failures change no snapshot and make no revision. In a cluster, the leader orders.
 
 #![allow(
     missing_docs,

@@ -1,8 +1,29 @@
-//! The Admin API. All changes go through [`Control`](dgate_control::Control), and this module stores no
+//! The Admin API. All changes go through [`Control`](dgate_control::Control), and this crate stores no
 //! state.
 //!
 //! This is an inner crate of `dgate`, and no public API. It may use all other inner crates except `dgate-client`. It
 //! gets the native plugins as an argument.
+//!
+//! `endpoints/mod.rs` gives each endpoint of `dgate-api` its access, its body, its response and its handler. The
+//! compiler checks these types against the handler. Two parts read that table:
+//!
+//! - `router.rs` builds the router. Each request passes `access.rs` (`admin.allow`, authentication, audit log) and
+//!   `guard` (`watch_only`, flags, body limit), which refuses `dry_run` unless the entry has `with_dry_run()`. The
+//!   handler gets it as a `Call`.
+//! - `openapi` writes the OpenAPI document. `openapi/portable.rs` rewrites its schemas to the forms that generators
+//!   understand.
+//!
+//! The other parts:
+//!
+//! - **Roles.** Each entry has a `Rule`, which `permission.rs` applies before the body is read. Handlers filter what
+//!   they return with `auth::caller()`. `stream.rs` sends the events of the log and of revisions, and checks the
+//!   credential again while it does.
+//! - **Figures.** While an Admin API runs, each worker counts its recent requests by route. The thread `dgate-figures`
+//!   takes them every 5 s, and keeps five minutes by route and the history (`figures`). Rollouts use the same faults
+//!   and percentiles. `endpoints/status/problems.rs` decides what is a problem.
+//! - **`sandbox`** runs a module that is not stored. It asks the live router for the route, and builds an engine and an
+//!   upstream of its own, which have no metrics. Documents are read through an overlay that keeps the writes.
+//! - **`dashboard`** serves the page whose TypeScript is in its folder `page`. It uses only the public Admin API.
 
 #![allow(
     missing_docs,

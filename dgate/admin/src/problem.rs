@@ -126,6 +126,7 @@ impl From<Rejection> for Refusal {
                 Self::not_found(detail)
             }
             Rejection::Storage(error) => {
+                #[allow(clippy::wildcard_enum_match_arm)]
                 let (status, code) = match error {
                     StoreError::Full { .. } => (StatusCode::INSUFFICIENT_STORAGE, "storage_full"),
                     StoreError::TooLarge { .. } => (StatusCode::UNPROCESSABLE_ENTITY, "too_large"),

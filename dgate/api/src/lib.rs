@@ -1,6 +1,9 @@
 //! What the Admin API of DGate and its clients share: the table of endpoints, and the types of their messages.
 //!
 //! This is an inner crate of `dgate`, and no public API. It may use `dgate-core` and `dgate-model`, and does no I/O.
+//!
+//! The comments on the fields of messages appear in the OpenAPI document. The control plane writes the JSON of changes,
+//! revisions and rollouts, so `dgate-admin` has hand-written schemas for them.
 
 #![allow(
     missing_docs,

@@ -6,6 +6,14 @@
 //! `dgate`, in a [`Program`].
 //!
 //! Data goes to stdout, and everything else to stderr.
+//!
+//! - `commands` also talks to gateways of other releases. It sends no parameter that has its default, because an older
+//!   gateway may not know it. Before a write whose `dry_run` an older release would ignore, `commands/older.rs` asks
+//!   the gateway what it knows. With `-o json`, it prints the response as it came, or a failure from
+//!   `commands/verdict.rs`.
+//! - `bundler` bundles packages. Only the command line does that, so a gateway never reads `node_modules`.
+//! - `translate` maps the fields of DGate 1 and 2 by tables, for `dgate-cli` (`commands/old_command.rs`) and for
+//!   `import`, which has one file or folder for each format.
 
 #![allow(
     missing_docs,

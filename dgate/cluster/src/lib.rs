@@ -17,6 +17,15 @@
 //! - `host`, `simulation`, `formats`: tasks, and the tests with simulated faults and with the previous formats
 //!
 //! Traffic never waits for the log: each node serves the last state that it has applied.
+//!
+//! The leader compiles a change before it proposes it. Log, votes and state are in one store. openraft's types stay in
+//! this crate: entries, messages and snapshots use DGate's own formats.
+//!
+//! A member is its id together with the random id of its storage, and each message names both. So a node that has lost
+//! its storage cannot vote in its old name, and addresses can change outside the log (`discovery.rs`).
+//!
+//! With `expect`, the first state of a cluster already has all voters. A founder that starts alone and adds the others
+//! would accept writes on one disk, and the loss of that disk would leave no majority.
 
 #![allow(
     missing_docs,

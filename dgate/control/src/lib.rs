@@ -1,7 +1,9 @@
-//! The only module that changes the state. [`Control::apply`] takes every change through the same steps:
+//! The control plane: the only crate that changes the state.
 //!
 //! This is an inner crate of `dgate`, and no public API. It may use `dgate-ledger`, `dgate-snapshot` and the crates
 //! below them. It knows a cluster only as a `Log`.
+//!
+//! [`Control::apply`] takes every change through the same steps:
 //!
 //! 1. **Plan**: the [`Ledger`] computes the new state from the [`ChangeSet`]. This is a pure function.
 //! 2. **Compile**: the new state becomes a snapshot. An error rejects the change, and nothing has changed.
@@ -10,6 +12,19 @@
 //! 5. **Activate**: the new snapshot serves requests. Changes from a cluster and the start end in the same function.
 //!
 //! The modules `file`, `outdated`, `withheld`, `pipeline`, `rollback` and `rollout` only create the changeset.
+//!
+//! - **Concurrent writers.** One writer at a time plans, compiles and commits. It then releases the lock and waits for
+//!   the disk, so several writers share one sync. An older snapshot never replaces a newer one. Document writes need no
+//!   compilation and skip this lock.
+//! - **The start.** The stored state is read and compiled. If it does not compile, the gateway searches the last 50
+//!   revisions for the newest one that does. If there is none, it uses an empty state.
+//! - **The configuration file** (`file.rs`). The ledger stores a digest of each resource that the file declares. A
+//!   reload compares the digests and writes only the resources that have changed in the file.
+//! - **An undo** (`rollback.rs`) is a changeset with `unchanged_since`.
+//! - **Rollouts** (`rollout`). A thread passes the figures of the snapshot to the guard, which has no clock and does no
+//!   I/O, and writes its decisions as entries.
+//! - **Scheduled runs** (`schedule.rs`). In a cluster, a node first claims a run with a record that can be created only
+//!   once.
 
 #![allow(
     missing_docs,

@@ -5,55 +5,47 @@
 //!
 //! | Modules | Subject |
 //! | --- | --- |
-//! | [`alive`] [`batch`] [`mod@body`] `buffer` [`consumer`] [`content`] [`error`] [`exchange`] `grpc` `handover` `json_schema` [`key`] `matcher` [`metrics`] [`pem`] `places` `proxy_protocol` [`quota`] [`target`] `timeline` [`units`] | basic types |
+//! | [`alive`] [`batch`] `pem` | the bytes of connections |
+//! | [`units`] `json_schema` `matcher` `origin_pattern` | values in configurations |
+//! | [`mod@body`] [`error`] [`target`] | messages |
+//! | [`quota`] | state that requests share |
+//! | [`metrics`] | what is recorded about requests |
+//! | [`exchange`] [`consumer`] [`content`] [`key`] | what is known about one request |
 //! | [`authenticate`] [`password`] [`pipeline`] [`placeholder`] [`reply`] | authentication, boxed stacks, values of requests in texts, error responses |
 //! | [`layer`] | traffic layers, one per file |
 //! | [`hook`] [`mod@plugin`] [`registry`] `shadow` [`transform`] | the five hooks, native plugins, copies of requests |
 //! | [`jwt`] [`upstream`] | tokens, endpoints, connections, forwarding |
+//!
+//! # Design
+//!
+//! - A traffic layer implements its policy once, as a step (`pipeline/step.rs`). The stack of a service is a typed
+//!   stack of steps in one box, and they borrow the request. Each boxed layer would cost an allocation, and a tower
+//!   service owns its request, so a retry would copy the head for each attempt. As a tower service, a layer runs the
+//!   same step around its inner service.
+//! - [`Pipeline`] replaces tower's `BoxCloneSyncService`, which clones every layer below it, so that its cost is
+//!   quadratic in the depth. A pipeline is always ready. So a limit and its load shedding are one layer, and layers
+//!   decide in `call`.
+//! - Services are cloned for each request, so the state of a layer is in an `Arc` that the *layer* creates.
+//! - A pipeline clones a service of a program once, to learn whether it is the end of the stack
+//!   (`pipeline/foreign.rs`). A `request_handler` must run after all layers, and the type of a service does not tell
+//!   whether an upstream is inside.
+//! - The breakers of endpoints are part of the load balancer. An open circuit changes the choice, and does not fail the
+//!   attempt.
+//! - The request's task drives its HTTP/1.1 upstream connection. A pooled client with a task per connection wakes a
+//!   second task for each response.
+//! - The HTTP/1.1 client frames messages itself, on `httparse`. hyper's client keeps 16 KiB per connection, passes each
+//!   chunk alone, and loses a response that arrives while a write fails.
+//! - HTTP/2 upstreams use `h2` directly. DGate needs the number of free streams and the requests that the upstream did
+//!   not process. hyper does not expose them, and reports some incomplete responses as complete.
 
-pub mod alive;
-pub mod batch;
-pub mod body;
-#[doc(hidden)]
-pub mod buckets;
-#[doc(hidden)]
-pub mod buffer;
-mod cache_overrides;
-pub mod consumer;
-pub mod content;
-pub mod error;
-pub mod exchange;
-#[doc(hidden)]
-pub mod expiring;
-#[doc(hidden)]
-pub mod frames;
+mod context;
 #[doc(hidden)]
 pub mod fuzz;
-#[doc(hidden)]
-pub mod grpc;
-#[doc(hidden)]
-pub mod handover;
-#[cfg(feature = "json-schema")]
-pub mod json_schema;
-pub mod key;
-#[cfg(feature = "matcher")]
-pub mod matcher;
-pub mod metrics;
-#[cfg(feature = "origin-pattern")]
-pub mod origin_pattern;
-#[cfg(feature = "tls")]
-pub mod pem;
-#[doc(hidden)]
-pub mod places;
-#[doc(hidden)]
-pub mod proxy_protocol;
-pub mod quota;
-#[doc(hidden)]
-pub mod rate;
-pub mod target;
-#[doc(hidden)]
-pub mod timeline;
-pub mod units;
+mod message;
+mod recording;
+mod sharing;
+mod values;
+mod wire;
 
 pub mod authenticate;
 #[cfg(feature = "password")]
@@ -74,6 +66,49 @@ pub mod transform;
 #[cfg(feature = "jwt")]
 pub mod jwt;
 pub mod upstream;
+
+// The folders of the basic modules are not part of their paths.
+pub use context::consumer;
+pub use context::content;
+pub use context::exchange;
+pub use context::key;
+pub use message::body;
+use message::cache_overrides;
+pub use message::error;
+#[doc(hidden)]
+pub use message::grpc;
+pub use message::target;
+pub use recording::metrics;
+#[doc(hidden)]
+pub use recording::timeline;
+#[doc(hidden)]
+pub use sharing::buckets;
+#[doc(hidden)]
+pub use sharing::expiring;
+#[doc(hidden)]
+pub use sharing::handover;
+#[doc(hidden)]
+pub use sharing::places;
+pub use sharing::quota;
+#[doc(hidden)]
+pub use sharing::rate;
+#[cfg(feature = "json-schema")]
+pub use values::json_schema;
+#[cfg(feature = "matcher")]
+pub use values::matcher;
+#[cfg(feature = "origin-pattern")]
+pub use values::origin_pattern;
+pub use values::units;
+pub use wire::alive;
+pub use wire::batch;
+#[doc(hidden)]
+pub use wire::buffer;
+#[doc(hidden)]
+pub use wire::frames;
+#[cfg(feature = "tls")]
+pub use wire::pem;
+#[doc(hidden)]
+pub use wire::proxy_protocol;
 
 pub use body::{Body, BoxError, BoxFuture, Request, Response};
 pub use dgate_macros::plugin;

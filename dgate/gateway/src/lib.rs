@@ -2,6 +2,13 @@
 //!
 //! This is an inner crate of `dgate`, and no public API. It may use `dgate-control`, `dgate-acme`, `dgate-server` and
 //! the crates below them. It does not know the cluster or the Admin API.
+//!
+//! - A request that is sampled or has a debug token records spans (`recording.rs`), which become a trace and
+//!   `Server-Timing`. It passes a second version of each module's layer, whose hooks are timed. All other requests pay
+//!   one branch at each place.
+//! - `proxy.response_headers` uses the function of `SetHeadersLayer`, outside all stacks. The headers also belong on
+//!   responses that no stack makes, and they change without a new snapshot.
+//! - If a program adds no layers, requests go straight from the router to the stack. This saves a box.
 
 #![allow(
     missing_docs,

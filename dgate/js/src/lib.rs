@@ -12,6 +12,34 @@
 //! 4. `invocation`: the slots in which modules run, and one run in a slot.
 //! 5. `hooks`: [`JsModule`] and its five hooks.
 //! 6. `compile` creates modules from sources, and `testing` runs their tests.
+//!
+//! Most built-in modules are *optional*: they are compiled on their first use in the process, and loaded on their first
+//! use in a slot. `builtins/table.rs` lists them. A *slot* is one engine with the code of one group of modules.
+//!
+//! # The path of a hook
+//!
+//! 1. `hooks/mod.rs` takes the request apart, and `hooks/invoke.rs` creates the `Call` with the limits of the module.
+//! 2. `invocation/group/mod.rs` chooses the slot of this worker. `invocation/loading.rs` fills a new one if there is
+//!    none.
+//! 3. `invocation/slot.rs` enters the engine and starts the clock. The hook runs with a `bridge/context.rs` as `ctx`.
+//! 4. A function that waits, such as `builtins/fetch.rs`, leaves a future in `engine/vm.rs` and returns a promise.
+//!    `invocation/mod.rs` polls the future in the request's task, and enters the slot again with its result. A task for
+//!    each `fetch` would cost a wake-up.
+//! 5. `hooks/results.rs` converts the returned value. `Call::error` in `engine/call.rs` converts a failure.
+//! 6. `invocation/background.rs` continues streams and `waitUntil`, and ends everything else.
+//!
+//! `fetch` of Workers is the request handler under another name (`hooks/handler.rs`), and `ctx.next` is the `Next` of
+//! plugins (`bridge/next.rs`). `builtins/v1` adapts modules with `api: v1` to today's hooks.
+//!
+//! # Threads and limits
+//!
+//! Modules run on the workers. During a long computation, the engine moves to a blocking thread, and the other requests
+//! in that engine queue for it (`engine/turns.rs`). One thread watches the `cpu` limits, and one frees idle engines.
+//!
+//! - The memory limit is a counting allocator with a reserve. At its own limit, the engine throws `null` and loses
+//!   jobs, so requests would hang. All `unsafe` code is in `engine/raw`.
+//! - The watchdog resets the engine's step counter when the time of a module is over. The engine checks the time every
+//!   10,000 steps, and a native call is one step. A check at each call would slow down every module.
 
 #![allow(
     missing_docs,

@@ -7,6 +7,19 @@
 //! [`Ledger::plan`] computes the changes of an entry. [`Ledger::commit`] writes them and the number of the entry as one
 //! batch, so a crash leaves all of them or none. [`Ledger::sync`] makes them durable. The whole configuration is in
 //! memory ([`State`]). Documents and the history are read from the store.
+//!
+//! Times, authors, hashes and generated keys are in the entry, and applying an entry twice has no effect. The source of
+//! a module is stored under its hash, and resources and revisions refer to it. A commit marks the documents that it
+//! cannot delete in one small batch. Readers skip them, and a thread removes them (`removal.rs`).
+//!
+//! - **Records** of plugins are documents in the namespace `plugins.dgate.internal`, which is no resource. Each commit
+//!   sends their events (`plugin_records.rs`). Automatic certificates are such records too, and those with keys are
+//!   encrypted (`sealed_records.rs`).
+//! - **A rollout** is part of the state, and each action on it is an entry (`rollouts`). An entry that changes its
+//!   state adds an event to an outbox in its record (`notifications.rs`). A thread of the leader posts it, and removes
+//!   it with another entry.
+//! - **A change carries the `Scope` of its author** (`scope.rs`). The planner checks it for every planned change, also
+//!   for deletions by an owner.
 
 #![allow(
     missing_docs,

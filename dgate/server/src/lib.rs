@@ -6,6 +6,21 @@
 //!
 //! Each worker is a thread with its own runtime, listening socket (`SO_REUSEPORT`) and upstream connections, so that all
 //! work for a connection stays on its core. One multi-threaded runtime needs a quarter more CPU per request.
+//!
+//! The proxy, the Admin API and the cluster share the acceptor. It binds sockets, pauses after accept errors, limits
+//! connections and the time of TLS handshakes, and reports a shutdown through a [`Drain`]. Each user has its own
+//! limits, so a full proxy does not lock out the Admin API. `Address` is the one type for the addresses of listeners
+//! and peers: TCP, or a unix socket. A connection on a unix socket has the type `TcpStream` too. Reads and writes are
+//! the same system calls, so the request path needs no branch and no second copy of its code.
+//!
+//! `direct` parses usual HTTP/1.1 requests with `httparse`, and frames their responses, because hyper's buffers take 17
+//! to 40 KiB per connection. hyper gets the others: chunked bodies, upgrades, `TE`, HTTP/1.0, heads that arrive in
+//! pieces, and everything invalid. So requests whose end could be ambiguous stay with its well-tested parser. Tests
+//! compare the responses of both.
+//!
+//! HTTP/3 shares the limits and the `Drain` of the proxy. One worker reads the UDP socket of an address, and hands the
+//! connections to all workers in turn (`http3/endpoint.rs`). `http3/session.rs` chooses the TLS configuration after the
+//! ClientHello, so certificates and `mtls` are those of TCP.
 
 #![allow(
     missing_docs,

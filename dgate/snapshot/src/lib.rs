@@ -1,9 +1,35 @@
 //! The compiled configuration. A [`Snapshot`] is immutable, and each request loads the current one once.
-//! Nothing in this module writes to the storage, and the router never waits. The first request of a route after a change
+//! Nothing in this crate writes to the storage, and the router never waits. The first request of a route after a change
 //! of the consumers takes a short lock of its namespace.
 //!
 //! This is an inner crate of `dgate`, and no public API. It may use `dgate-core`, `dgate-pattern`, `dgate-model`,
 //! `dgate-api` and `dgate-js`.
+//!
+//! # The compiler
+//!
+//! It compiles only the changed resources and those that depend on them (`compile/changes.rs`). A first compilation is
+//! a change of an empty state. Routers and consumer indexes share their unchanged parts (`router/trie.rs`), and routes
+//! get the consumers at their first request (`consumers.rs`).
+//!
+//! Unchanged endpoints keep their connections. Circuit breakers, health, load, `max_inflight` and retry budgets are
+//! kept while their settings stay the same. A plugin with an unchanged configuration stays the same object. The
+//! compiler checks its references, and puts the services into the `RouteInfo` (`compile/references.rs`), so a plugin
+//! outlives changes of a service.
+//!
+//! A missing file of a plugin is only a warning, because stored state must compile on every node and after every
+//! restart.
+//!
+//! # The router
+//!
+//! It is a trie of its own. `matchit` returns one candidate per path. DGate needs the next candidate when method,
+//! headers or query do not match, and `priority` ranks above the path.
+//!
+//! # Rollouts
+//!
+//! The compiler builds the candidate on top of the live snapshot, and the two versions of a changed limit share their
+//! counts. `split` chooses the version of a request and counts the result, by route and by client. `split/shadow` sends
+//! copies of requests to the candidate and compares the responses. `dgate_core::shadow` makes and limits these copies,
+//! and knows nothing of rollouts.
 
 #![allow(
     missing_docs,

@@ -1,4 +1,8 @@
 //! Builds a gateway and runs it as a process: listeners, Admin API, reloads and signals.
+//!
+//! `shutdown.rs` has the order of a shutdown, for `run` and `serve`. Programs also open their storage from the
+//! configuration (`storage.rs`): directory, key, history and lock belong together, and `dgate storage rotate-key` finds
+//! them in the same way.
 
 mod builder;
 #[cfg(feature = "cli")]

@@ -3,6 +3,11 @@
 //! `SledStore` is on disk. `Sealer` encrypts sensitive fields before they reach a store.
 //!
 //! This is an inner crate of `dgate`, and no public API. It may use `dgate-model`, and knows no resources.
+//!
+//! Each ciphertext is bound to its location, so it cannot be decrypted if it is copied elsewhere.
+//!
+//! The store reads sled's log itself at the start (`sled/recover.rs`). sled takes a failed read for the end of the log,
+//! and overwrites the rest.
 
 #![allow(
     missing_docs,

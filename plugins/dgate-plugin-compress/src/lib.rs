@@ -13,6 +13,9 @@
 //! assert_eq!(stack.answer(req).await?.headers()["content-encoding"], "gzip");
 //! # Ok(()) }
 //! ```
+//!
+//! It uses the codecs below tower-http. That layer cannot share its result with a cache, and does not yield during a
+//! long body.
 
 mod body;
 mod config;

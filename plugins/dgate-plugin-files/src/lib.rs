@@ -16,6 +16,9 @@
 //! assert_eq!(response.status(), 200);
 //! # Ok(()) }
 //! ```
+//!
+//! It asks tower-http only for the head of a response, and reads the file itself. tower-http opens and reads on another
+//! thread, which costs more than the request. Linux can open and read what it has cached without waiting.
 
 mod body;
 mod respond;

@@ -1,8 +1,17 @@
-//! Lists the public items of crates, from the JSON of rustdoc: `dgate-api FOLDER FILE.json…`. `just api` compares the
-//! lists with `tests/golden/api`.
+//! Lists the public items of crates, from the JSON of rustdoc: `dgate-api-list JSON_FOLDER LIST_FOLDER CRATE…`.
+//! `just api` compares the lists with `tests/golden/api`.
+//!
+//! The other crates in the first folder are inner crates. Their items count where one of the named crates exports them.
 
+mod merge;
+
+use merge::Document;
+use public_api::PublicItem;
 use std::error::Error;
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::path::Path;
+
+type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 /// The auto traits that programs rely on. Only their absence is listed, so losing one adds a line.
 const AUTO: [&str; 5] = ["Send", "Sync", "Unpin", "UnwindSafe", "RefUnwindSafe"];
@@ -10,27 +19,60 @@ const AUTO: [&str; 5] = ["Send", "Sync", "Unpin", "UnwindSafe", "RefUnwindSafe"]
 /// Auto traits and markers that programs cannot name.
 const UNSTABLE: [&str; 3] = ["Freeze", "UnsafeUnpin", "StructuralPartialEq"];
 
-fn main() -> Result<(), Box<dyn Error>> {
-    let mut paths = std::env::args_os().skip(1).map(PathBuf::from);
-    let folder = paths.next().ok_or("usage: dgate-api FOLDER FILE.json…")?;
-    std::fs::create_dir_all(&folder)?;
-    for json in paths {
-        let list = items(&json).map_err(|error| {
-            let json = json.display();
-            format!("{json}: {error}; a newer Rust may need a newer public-api in tests/api")
-        })?;
-        let name = json.file_name().ok_or("expected a file")?;
-        std::fs::write(folder.join(name).with_extension("txt"), list)?;
+fn main() -> Result<()> {
+    let arguments: Vec<_> = std::env::args().skip(1).collect();
+    let [documents, lists, names @ ..] = &arguments[..] else {
+        return Err("usage: dgate-api-list JSON_FOLDER LIST_FOLDER CRATE…".into());
+    };
+    let documents = Path::new(documents);
+    let lists = Path::new(lists);
+    fs::create_dir_all(lists)?;
+    for name in names {
+        let list = list(documents, name, names).map_err(|error| format!("{name}: {error}"))?;
+        fs::write(lists.join(name).with_extension("txt"), list)?;
     }
     Ok(())
 }
 
-fn items(json: &Path) -> Result<String, public_api::Error> {
-    let api = public_api::Builder::from_rustdoc_json(json).omit_blanket_impls(true);
-    let mut lines: Vec<_> = api.build()?.items().map(ToString::to_string).collect();
+/// The public items of one crate, one in a line.
+fn list(folder: &Path, name: &str, public_crates: &[String]) -> Result<String> {
+    let mut document = Document::read(&folder.join(name).with_extension("json"))?;
+    let inner: Vec<_> = document
+        .dependencies()
+        .filter(|other| other.starts_with("dgate_") && !public_crates.contains(other))
+        .collect();
+    for other in inner {
+        document.add(Document::read(&folder.join(other).with_extension("json"))?);
+    }
+    document.link();
+    let merged = folder.join("merged.json");
+    document.write(&merged)?;
+
+    let api = public_api::Builder::from_rustdoc_json(merged).omit_blanket_impls(true);
+    let api = api.build().map_err(|error| {
+        format!("{error}; a newer Rust may need a newer public-api in tests/api")
+    })?;
+    require_documentation(&document, api.items())?;
+    let mut lines: Vec<_> = api.items().map(ToString::to_string).collect();
     lines.retain(|line| matters(line));
     lines.dedup();
     Ok(lines.iter().map(|line| shortened(line) + "\n").collect())
+}
+
+/// Inner crates allow `missing_docs`, because most of their `pub` items are only for other inner crates.
+fn require_documentation<'a>(
+    document: &Document,
+    items: impl Iterator<Item = &'a PublicItem>,
+) -> Result<()> {
+    let undocumented: Vec<_> = items
+        .filter(|item| document.lacks_documentation(item.id().0, item.parent_id().map(|id| id.0)))
+        .map(ToString::to_string)
+        .collect();
+    if undocumented.is_empty() {
+        return Ok(());
+    }
+    let items = undocumented.join("\n");
+    Err(format!("document these items, or hide them with #[doc(hidden)]:\n{items}").into())
 }
 
 fn matters(line: &str) -> bool {

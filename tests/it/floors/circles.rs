@@ -4,10 +4,10 @@
 //! A folder counts as one sibling with all its files. A child may use the items that its parent's `mod.rs` defines.
 //! Items that the parent only re-exports count for the file that defines them.
 
+use super::crates::{Package, product_packages};
 use super::paths::{paths_in, words};
-use super::{Found, Tree, assert_none, inside, root};
+use super::{Found, Tree, assert_none};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 
 /// The lines in which one sibling uses another one.
 type Uses<'a> = BTreeMap<(&'a str, String), Vec<String>>;
@@ -26,20 +26,8 @@ fn modules_with_children_are_mod_rs() {
 }
 
 fn product() -> Vec<Tree> {
-    let mut trees = vec![
-        Tree::read("dgate/src", "dgate", &[], 0),
-        Tree::read("dgate/core/src", "dgate_core", &[], 0),
-        Tree::read("dgate/typescript/src", "dgate_typescript", &[], 0),
-        Tree::read("dgate-macros/src", "dgate_macros", &[], 0),
-    ];
-    let plugins = fs::read_dir(root().join("plugins")).expect("the folder of the plugins");
-    for plugin in plugins.flatten().map(|entry| entry.path()) {
-        if plugin.join("Cargo.toml").exists() {
-            let folder = inside(&plugin.join("src"), &root());
-            trees.push(Tree::read(&folder, "crate", &[], 0));
-        }
-    }
-    trees
+    let read = |package: &Package| Tree::read(&format!("{}/src", package.folder), "crate", &[]);
+    product_packages().iter().map(read).collect()
 }
 
 impl Tree {
@@ -144,7 +132,7 @@ fn tree(files: &[(&str, &str)]) -> Tree {
     let empty = ["a.rs", "b.rs", "c.rs", "f/x.rs", "f/y.rs"].map(|file| (file, ""));
     let all = [&empty[..], &[("lib.rs", lib), ("f/mod.rs", f)], files].concat();
     let owned = all.iter().map(|(a, b)| (a.to_string(), b.to_string()));
-    Tree::new("src", "dgate", &[], 0, owned)
+    Tree::new("src", "dgate", &[], owned)
 }
 
 #[test]

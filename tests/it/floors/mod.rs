@@ -1,10 +1,11 @@
-//! Checks the floors of `docs/architecture.md` in the sources. A module may only use modules on the same floor or
-//! below, layers do not use each other, the core does not depend on the rest, and every file starts with a description.
+//! Checks the structure of the sources. Cargo enforces the order of the crates. Within `dgate-core`, a module may only use
+//! modules on the same floor or below, and layers do not use each other. Every file starts with a description.
 //!
 //! Paths are read from the text without comments, strings and `#[cfg(test)]` items. Re-exported names are traced to
 //! their origin, so a re-export cannot bypass a floor.
 
 mod circles;
+mod crates;
 mod paths;
 
 use std::collections::{BTreeMap, HashMap};
@@ -15,35 +16,8 @@ use paths::{blanked, is_word, paths_in, use_tree, without_tests, words};
 
 /// Lowest floor first. A module may use others on the same floor, but not in a circle.
 const CORE: &[&[&str]] = &[
-    &[
-        "alive",
-        "batch",
-        "body",
-        "buckets",
-        "buffer",
-        "cache_overrides",
-        "consumer",
-        "content",
-        "error",
-        "exchange",
-        "frames",
-        "fuzz",
-        "grpc",
-        "handover",
-        "json_schema",
-        "key",
-        "matcher",
-        "metrics",
-        "origin_pattern",
-        "pem",
-        "places",
-        "proxy_protocol",
-        "quota",
-        "rate",
-        "target",
-        "timeline",
-        "units",
-    ],
+    &["fuzz", "values", "wire"],
+    &["context", "message", "recording", "sharing"],
     &[
         "authenticate",
         "password",
@@ -56,32 +30,12 @@ const CORE: &[&[&str]] = &[
     &["jwt", "upstream"],
 ];
 
-/// All of these are above the core.
-const GATEWAY: &[&[&str]] = &[
-    &["blocking", "input", "resource", "config"],
-    &["js"],
-    &["snapshot"],
-    &["store", "ledger"],
-    &["control"],
-    &["acme", "cluster", "server", "plugins"],
-    &["gateway"],
-    &["admin", "telemetry"],
-    &["start"],
-    &["cli"],
-    &["main"],
-];
-
 /// Dependencies that `dgate-core` must not have, by the start of their names.
 const HEAVY: &[&str] = &["rquickjs", "swc", "sled", "openraft", "clap"];
 
 #[test]
 fn core_respects_the_floors() {
-    assert_none(Tree::read("dgate/core/src", "dgate_core", CORE, 0).violations());
-}
-
-#[test]
-fn gateway_respects_the_floors() {
-    assert_none(Tree::read("dgate/src", "dgate", GATEWAY, CORE.len()).violations());
+    assert_none(Tree::read("dgate/core/src", "dgate_core", CORE).violations());
 }
 
 #[test]
@@ -127,18 +81,13 @@ struct Module {
 }
 
 impl Tree {
-    fn read(
-        folder: &str,
-        name: &'static str,
-        floors: &'static [&'static [&'static str]],
-        lowest: usize,
-    ) -> Self {
+    fn read(folder: &str, name: &'static str, floors: &'static [&'static [&'static str]]) -> Self {
         let top = root().join(folder);
         let files = sources(&top).into_iter().map(|path| {
             let text = text_of(&path);
             (inside(&path, &top), text)
         });
-        let tree = Self::new(folder, name, floors, lowest, files);
+        let tree = Self::new(folder, name, floors, files);
         assert!(tree.modules.contains_key(&[][..]), "no lib.rs in {folder}");
         tree
     }
@@ -147,11 +96,10 @@ impl Tree {
         folder: &str,
         name: &'static str,
         floors: &'static [&'static [&'static str]],
-        lowest: usize,
         files: impl IntoIterator<Item = (String, String)>,
     ) -> Self {
         let numbered = floors.iter().enumerate();
-        let floors = numbered.flat_map(|(i, floor)| floor.iter().map(move |m| (*m, lowest + i)));
+        let floors = numbered.flat_map(|(i, floor)| floor.iter().map(move |m| (*m, i)));
         let modules = files.into_iter().map(|(file, text)| {
             let mut path: Vec<String> = file.split('/').map(str::to_owned).collect();
             let last = path.pop().expect("split gives at least one part");
@@ -370,7 +318,8 @@ fn violations_in(files: &[(&str, &str)]) -> Vec<String> {
     let owned = by_file
         .into_iter()
         .map(|(file, text)| (file.to_owned(), text.to_owned()));
-    Tree::new("src", "dgate_core", CORE, 0, owned).violations()
+    let floors: &[&[&str]] = &[&["body", "error"], &[], &["layer"], &["hook"]];
+    Tree::new("src", "dgate_core", floors, owned).violations()
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //! position in the text.
 //!
 //! ```
+//! # use dgate_model as dgate;
 //! use dgate::config::{Format, Span, parse};
 //!
 //! let tree = parse("proxy:\n  listen: 127.0.0.1:80\n", Format::Yaml).expect("valid YAML");

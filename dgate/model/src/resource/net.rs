@@ -1,6 +1,7 @@
 //! The entries of `permissions.net`: the hosts and ports that a module can access.
 //!
 //! ```
+//! # use dgate_model as dgate;
 //! use dgate::resource::NetPermission;
 //!
 //! let entry: NetPermission = "*.example.com:443".parse().expect("an entry");

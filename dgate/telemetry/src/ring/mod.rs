@@ -39,13 +39,6 @@ const READERS: usize = 64;
 /// The newest log lines of this process, at most 10,000 lines or 4 MiB. A clone shares them.
 ///
 /// Access records have their own half of the memory, so traffic cannot displace the logs of modules.
-///
-/// ```
-/// use dgate::{Admin, admin::LogRing};
-/// let lines = LogRing::default();
-/// // Add `lines.layer()` to the subscriber of the program. Without it, `/api/v1/logs` is empty.
-/// let admin = Admin::on("127.0.0.1:9080").logs(lines.clone());
-/// ```
 #[derive(Clone, Default)]
 pub struct LogRing(Arc<Mutex<Inner>>);
 

@@ -71,6 +71,7 @@ impl Tracer {
         let seconds = self.limited_seconds.fetch_add(1, Relaxed);
         if seconds.is_multiple_of(REPORT_EVERY) {
             tracing::warn!(
+                target: "dgate_core::timeline::tracer",
                 requests = self.limited_requests.swap(0, Relaxed),
                 limit = ASKED_PER_SECOND,
                 "too many requests per second have the sampled flag, so the configured share applies to the others"

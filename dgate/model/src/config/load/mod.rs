@@ -2,6 +2,7 @@
 //! validates the result.
 //!
 //! ```no_run
+//! # use dgate_model as dgate;
 //! use std::path::Path;
 //! use dgate::config::{Environment, load};
 //!

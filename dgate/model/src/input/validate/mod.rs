@@ -5,6 +5,7 @@
 //! does not know positions.
 //!
 //! ```
+//! # use dgate_model as dgate;
 //! use dgate::config::{Format, parse, validate};
 //!
 //! let schema = serde_json::json!({

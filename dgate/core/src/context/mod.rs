@@ -1,0 +1,6 @@
+//! What the gateway knows about one request.
+
+pub mod consumer;
+pub mod content;
+pub mod exchange;
+pub mod key;

@@ -1,0 +1,12 @@
+//! The bytes of connections, on both sides of the gateway.
+
+pub mod alive;
+pub mod batch;
+#[doc(hidden)]
+pub mod buffer;
+#[doc(hidden)]
+pub mod frames;
+#[cfg(feature = "tls")]
+pub mod pem;
+#[doc(hidden)]
+pub mod proxy_protocol;

@@ -1,0 +1,129 @@
+//! Merges the rustdoc JSON of several crates. rustdoc shows a re-export from another crate as one `use`. After the merge, it
+//! is a re-export within one crate, and its type is listed with all fields and methods.
+
+use crate::Result;
+use serde::Deserialize;
+use serde_json::{Map, Value};
+use std::collections::HashMap;
+use std::fs;
+use std::path::Path;
+
+/// The ids of each added crate get their own range of this size.
+const RANGE: u64 = 1_000_000;
+
+/// The fields whose numbers are ids of items, also within a list or a map.
+const ID_FIELDS: [&str; 8] = [
+    "fields",
+    "id",
+    "implementations",
+    "impls",
+    "items",
+    "links",
+    "tuple",
+    "variants",
+];
+
+/// The rustdoc JSON of a crate, and of those that were added to it.
+pub struct Document {
+    json: Value,
+    added: u64,
+}
+
+impl Document {
+    pub fn read(path: &Path) -> Result<Self> {
+        let bytes = fs::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
+        let mut parser = serde_json::Deserializer::from_slice(&bytes);
+        parser.disable_recursion_limit();
+        let json = Value::deserialize(&mut parser)?;
+        Ok(Self { json, added: 0 })
+    }
+
+    pub fn write(&self, path: &Path) -> Result<()> {
+        Ok(fs::write(path, serde_json::to_vec(&self.json)?)?)
+    }
+
+    /// The names of all crates below this one.
+    pub fn dependencies(&self) -> impl Iterator<Item = String> {
+        let crates = entries(&self.json["external_crates"]);
+        crates.filter_map(|(_, one)| one["name"].as_str().map(str::to_owned))
+    }
+
+    /// Adds the items of another crate, with new ids.
+    pub fn add(&mut self, mut other: Self) {
+        self.added += 1;
+        let offset = self.added * RANGE;
+        change_ids(&mut other.json["index"], &|id| id + offset);
+        for table in ["index", "paths"] {
+            for (id, entry) in entries(&other.json[table]) {
+                self.json[table][(number(id) + offset).to_string()] = entry.clone();
+            }
+        }
+    }
+
+    /// Lets each reference to an item of an added crate name that item.
+    pub fn link(&mut self) {
+        // Each crate has an id of its own for an item, but all know its path. The crate that defines it has the number 0.
+        let name = |entry: &Value| format!("{} {}", entry["kind"], entry["path"]);
+        let definitions: HashMap<_, _> = entries(&self.json["paths"])
+            .filter(|(_, entry)| entry["crate_id"] == 0)
+            .map(|(id, entry)| (name(entry), number(id)))
+            .collect();
+        let links: HashMap<_, _> = entries(&self.json["paths"])
+            .filter_map(|(id, entry)| Some((number(id), *definitions.get(&name(entry))?)))
+            .collect();
+        change_ids(&mut self.json["index"], &|id| {
+            *links.get(&id).unwrap_or(&id)
+        });
+    }
+
+    /// Whether `missing_docs` would report an item of an added crate.
+    pub fn lacks_documentation(&self, id: u32, parent: Option<u32>) -> bool {
+        let item = |id: u32| &self.json["index"][id.to_string()];
+        let is_added = u64::from(id) >= RANGE;
+        let is_impl = item(id)["inner"].get("impl").is_some();
+        let implements_trait =
+            parent.is_some_and(|parent| !item(parent)["inner"]["impl"]["trait"].is_null());
+        let name = item(id)["name"].as_str().unwrap_or_default();
+        let is_tuple_field = name.parse::<usize>().is_ok();
+        let is_exempt = is_impl || implements_trait || is_tuple_field || name.is_empty();
+        is_added && !is_exempt && item(id)["docs"].is_null()
+    }
+}
+
+fn entries(table: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    table.as_object().into_iter().flat_map(Map::iter)
+}
+
+fn number(id: &str) -> u64 {
+    id.parse().expect("the keys of the tables are ids")
+}
+
+/// Replaces each id below a value.
+fn change_ids(value: &mut Value, change: &dyn Fn(u64) -> u64) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(|item| change_ids(item, change)),
+        Value::Object(fields) => {
+            for (name, field) in fields {
+                if ID_FIELDS.contains(&name.as_str()) {
+                    change_numbers(field, change);
+                }
+                change_ids(field, change);
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Replaces a number, or the numbers directly in a list or a map.
+fn change_numbers(field: &mut Value, change: &dyn Fn(u64) -> u64) {
+    let replace = |value: &mut Value| {
+        if let Some(id) = value.as_u64() {
+            *value = change(id).into();
+        }
+    };
+    match field {
+        Value::Array(items) => items.iter_mut().for_each(replace),
+        Value::Object(entries) => entries.values_mut().for_each(replace),
+        single => replace(single),
+    }
+}

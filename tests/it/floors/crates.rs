@@ -1,0 +1,122 @@
+//! Checks the rules for the packages of the product that cargo does not know.
+
+use super::paths::{blanked, without_tests};
+use super::{assert_none, inside, root, sources, text_of};
+use std::fs;
+
+/// A library of the product.
+pub(super) struct Package {
+    /// Its folder in the repository.
+    pub(super) folder: String,
+    manifest: String,
+}
+
+impl Package {
+    /// The names and texts of its sources.
+    fn files(&self) -> impl Iterator<Item = (String, String)> {
+        let paths = sources(&root().join(&self.folder).join("src"));
+        paths
+            .into_iter()
+            .map(|path| (inside(&path, &root()), text_of(&path)))
+    }
+
+    /// Whether the table `[lib]` of its manifest has this line.
+    fn has_setting(&self, setting: &str) -> bool {
+        let from_table = self.manifest.lines().skip_while(|line| *line != "[lib]");
+        let mut table = from_table.take_while(|line| !line.is_empty());
+        table.any(|line| line == setting)
+    }
+
+    fn is_inner(&self) -> bool {
+        let is_public = ["dgate/core", "dgate/typescript"].contains(&self.folder.as_str());
+        self.folder.starts_with("dgate/") && !is_public
+    }
+}
+
+pub(super) fn product_packages() -> Vec<Package> {
+    let mut folders = vec![root().join("dgate"), root().join("dgate-macros")];
+    for parent in ["dgate", "plugins"] {
+        let children = fs::read_dir(root().join(parent)).expect("a folder of the repository");
+        folders.extend(children.flatten().map(|entry| entry.path()));
+    }
+    folders.retain(|folder| folder.join("Cargo.toml").exists());
+    let packages = folders.iter().map(|folder| Package {
+        folder: inside(folder, &root()),
+        manifest: text_of(&folder.join("Cargo.toml")),
+    });
+    packages.collect()
+}
+
+fn inner_packages() -> Vec<Package> {
+    let mut packages = product_packages();
+    packages.retain(Package::is_inner);
+    assert!(!packages.is_empty());
+    packages
+}
+
+/// Whether a source has a block of Rust in its documentation.
+fn has_example(text: &str) -> bool {
+    let comments = text.lines().filter_map(|line| {
+        let line = line.trim_start();
+        line.strip_prefix("///")
+            .or_else(|| line.strip_prefix("//!"))
+    });
+    let fences = comments.filter_map(|comment| comment.trim().strip_prefix("```"));
+    let mut languages = fences.step_by(2);
+    languages.any(|language| ["", "rust", "no_run", "compile_fail"].contains(&language))
+}
+
+/// Packages turn off the test programs that would be empty, because each takes time to link.
+#[test]
+fn no_test_is_turned_off() {
+    let mut found = Vec::new();
+    for package in product_packages() {
+        for (file, text) in package.files() {
+            let has_test = text.contains("#[test]") || text.contains("#[tokio::test");
+            if has_test && package.has_setting("test = false") {
+                found.push(format!(
+                    "{file} has a test: remove `test = false` from its package"
+                ));
+            }
+            if has_example(&text) && package.has_setting("doctest = false") {
+                found.push(format!(
+                    "{file} has an example: remove `doctest = false` from its package"
+                ));
+            }
+        }
+    }
+    assert_none(found);
+}
+
+/// Users filter by targets such as `dgate::cluster`. The default would be the name of the inner crate.
+#[test]
+fn log_records_of_inner_crates_name_their_target() {
+    let mut found = Vec::new();
+    for (file, text) in inner_packages().iter().flat_map(Package::files) {
+        let code = without_tests(blanked(&text));
+        for name in ["error", "warn", "info", "debug", "trace", "event"] {
+            for (at, call) in code.match_indices(&format!("{name}!(")) {
+                if !code[at + call.len()..].trim_start().starts_with("target:") {
+                    let line = code[..at].lines().count();
+                    found.push(format!("{file}:{line}: add `target: LOG_TARGET`"));
+                }
+            }
+        }
+    }
+    assert_none(found);
+}
+
+#[test]
+fn inner_crates_are_pinned_and_say_that_they_are_no_api() {
+    let workspace = text_of(&root().join("Cargo.toml"));
+    for Package { folder, .. } in inner_packages() {
+        let version = env!("CARGO_PKG_VERSION");
+        let pinned = format!(r#"path = "{folder}", version = "={version}""#);
+        assert!(workspace.contains(&pinned), "Cargo.toml lacks {pinned}");
+        let top = text_of(&root().join(&folder).join("src/lib.rs"));
+        assert!(
+            top.contains("an inner crate of `dgate`, and no public API"),
+            "{folder}"
+        );
+    }
+}
