@@ -1,7 +1,7 @@
 //! DGate: a function-native API gateway, as a library.
 //!
-//! This crate has the [`Builder`] and the command line. It re-exports `dgate-core`, which has layers, hooks and the
-//! upstream client, and the public parts of its inner crates. Those crates are no API: depend on `dgate` only.
+//! Start with the [`Builder`]. This crate re-exports `dgate-core`, which has layers, hooks and the upstream client, and the
+//! public parts of its inner crates. Those crates are no API: depend on `dgate` only.
 //!
 //! ```no_run
 //! use dgate::DGate;
@@ -22,9 +22,6 @@
 //! | `admin` | the Admin API |
 //! | `cli` | the command line |
 
-// The code is divided for the binary, so smaller builds do not use all of it.
-#![cfg_attr(not(feature = "server"), allow(dead_code, unused_imports, unused_mut))]
-
 pub use dgate_core::*;
 
 #[cfg(feature = "admin")]
@@ -33,25 +30,18 @@ pub mod admin;
 pub mod cli;
 pub mod config;
 pub mod control;
-mod gateway;
 #[cfg(feature = "js")]
 pub mod js;
-mod plugins;
 pub mod resource;
 pub mod server;
 pub mod snapshot;
-mod start;
 pub mod store;
 
 #[cfg(feature = "admin")]
 pub use admin::Admin;
 pub use dgate_gateway::Settings;
 pub use dgate_model::StartError;
-pub use gateway::DGate;
-pub use start::{Builder, RouteMatch};
-
-/// The result of `build`, `serve` and `run`. Its error prints one line for each problem.
-pub type Result<T, E = StartError> = std::result::Result<T, E>;
+pub use dgate_program::{Builder, DGate, Result, RouteMatch};
 
 /// All fuzz targets, for the program in `tests/fuzz`.
 #[cfg(dgate_fuzz)]

@@ -65,7 +65,10 @@ function select(names: string[], instructions: boolean): Scenario[] {
 function findBinary(): string {
   const named = process.env.DGATE_BIN;
   if (named) return existsSync(named) ? resolve(named) : refuse(`DGATE_BIN: ${named} does not exist`);
-  const { status } = spawnSync("cargo", ["build", "--release", "--locked", "-p", "dgate"], { stdio: "inherit" });
+  // Profiles need the names of functions.
+  const unstripped = ["--config", "profile.release.package.dgate.strip=false"];
+  const build = ["build", "--release", "--locked", "-p", "dgate", ...unstripped];
+  const { status } = spawnSync("cargo", build, { stdio: "inherit" });
   return status === 0 ? resolve(TARGET, "release/dgate") : refuse("the build failed", "set DGATE_BIN to a binary");
 }
 

@@ -133,7 +133,7 @@ fn configured(gateway: &Gateway, status: &Status) -> Vec<Configured> {
     all
 }
 
-/// Those of [`configured`] and of the cluster that expire within 30 days, or have expired.
+/// Those of `configured` and of the cluster that expire within 30 days, or have expired.
 pub fn expiring(gateway: &Gateway, status: &Status) -> Vec<Configured> {
     let all = configured(gateway, status).into_iter();
     #[cfg(all(feature = "run", feature = "cluster"))]

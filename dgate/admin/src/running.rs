@@ -43,12 +43,14 @@ impl Running {
 
     /// Makes `/readyz` report that the proxy has begun to answer.
     #[cfg(all(feature = "run", feature = "js"))]
+    #[doc(hidden)]
     pub fn release(&self) {
         use std::sync::atomic::Ordering::Relaxed;
         self.status.held.store(false, Relaxed);
     }
 
     /// Closes the listener and all connections, and waits until they are closed.
+    #[doc(hidden)]
     pub async fn end(mut self) {
         self.task.abort();
         let _ = (&mut self.task).await;
@@ -58,6 +60,7 @@ impl Running {
     ///
     /// # Errors
     /// The configuration is invalid, or has no authentication although the listener is not on a loopback address.
+    #[doc(hidden)]
     pub fn policy(&self, config: AdminConfig, source: Option<&Path>) -> Result<Policy, StartError> {
         let policy = Policy::new(config, Some(&self.policy.load()), source)?;
         if policy.auth.is_none() && !self.address.ip().to_canonical().is_loopback() {
@@ -71,6 +74,7 @@ impl Running {
     }
 
     /// Applies a new configuration to all later requests. The listener stays the same.
+    #[doc(hidden)]
     pub fn set_policy(&self, policy: Policy) {
         if policy.config != self.policy.load().config {
             warn(&policy.config, self.address);
@@ -85,6 +89,7 @@ impl Running {
 
     /// Reads the files of `admin.tls` again. The function makes new connections use them.
     #[cfg(feature = "run")]
+    #[doc(hidden)]
     pub fn read_certificate(&self) -> Result<impl FnOnce(), StartError> {
         let (current, config, source) = &self.tls;
         let new = super::certificate(config, source.as_deref())?;

@@ -26,6 +26,7 @@ const TRIES: usize = 8;
 
 impl Control {
     /// Whether a configuration file has declared resources before.
+    #[doc(hidden)]
     pub fn knows_a_file(&self) -> bool {
         !self.ledger.file().is_empty() || self.ledger.former_file().is_some()
     }
@@ -34,6 +35,7 @@ impl Control {
     ///
     /// # Errors
     /// A [`Rejection`] with pointers from the root of the bundle, and nothing has changed.
+    #[doc(hidden)]
     pub fn apply_file(
         &self,
         bundle: &Node,
@@ -46,11 +48,13 @@ impl Control {
     ///
     /// # Errors
     /// As for [`Self::apply_file`].
+    #[doc(hidden)]
     pub fn try_file(&self, bundle: &Node) -> Result<Applied, Rejection> {
         self.take_file(bundle, None, true)
     }
 
     /// Whether a file is valid without anything that is stored.
+    #[doc(hidden)]
     pub fn compiles_alone(&self, bundle: &Node) -> bool {
         let (Ok(read), Ok(ledger)) = (read_bundle(bundle), Ledger::in_memory()) else {
             return false;

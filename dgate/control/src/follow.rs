@@ -41,11 +41,13 @@ impl Control {
     }
 
     /// The token buckets of the plugins.
+    #[doc(hidden)]
     pub fn quota(&self) -> dgate_core::quota::Quota {
         self.writer.lock().compiler.quota.clone()
     }
 
     /// The DNS servers of the services.
+    #[doc(hidden)]
     pub fn resolvers(&self) -> Arc<dgate_core::upstream::Resolvers> {
         self.writer.lock().compiler.resolvers.clone()
     }
@@ -63,6 +65,7 @@ impl Control {
 
     /// Checks whether an entry compiles, without applying it. What the plan rejects, every node rejects in the same way
     /// when it applies the entry.
+    #[doc(hidden)]
     pub fn check(&self, entry: Entry) -> Result<(), Rejection> {
         let deletes = entry.change.deletes();
         let writer = self.writer.lock();
@@ -78,6 +81,7 @@ impl Control {
     ///
     /// # Errors
     /// The same [`Rejection`] on every node, or an error of the store.
+    #[doc(hidden)]
     pub fn follow(&self, mut entry: Entry) -> Result<Applied, Rejection> {
         let index = self.ledger.last_applied() + 1;
         entry.index = Some(index);
@@ -97,6 +101,7 @@ impl Control {
     }
 
     /// Replaces the whole state by that of another node.
+    #[doc(hidden)]
     pub fn replace(
         &self,
         lines: &mut dyn Iterator<Item = std::io::Result<String>>,
@@ -110,6 +115,7 @@ impl Control {
     }
 
     /// Goes on with the current snapshot, although the committed state does not compile.
+    #[doc(hidden)]
     pub fn keep_serving(&self, error: Rejection) {
         let mut writer = self.writer.lock();
         self.activate(writer.advance(self.committed(), error.into()));

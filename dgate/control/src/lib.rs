@@ -115,6 +115,7 @@ impl Control {
     }
 
     /// Adds to the counter in a document. Blocks.
+    #[doc(hidden)]
     pub fn increment_by(
         &self,
         author: String,
@@ -224,6 +225,7 @@ impl Control {
 
     /// Opens a ledger without serving its state. The configuration file can then repair the state before
     /// [`Self::serve_stored`] is called.
+    #[doc(hidden)]
     pub fn unserved(mut compiler: Compiler, ledger: Arc<Ledger>) -> Self {
         compiler.plugin_host.records = Some(Arc::new(PluginRecords(ledger.clone())));
         let nothing = Arc::new(Snapshot::default());
@@ -249,6 +251,7 @@ impl Control {
     ///
     /// # Errors
     /// As for [`Self::open`].
+    #[doc(hidden)]
     pub fn serve_stored(&self) -> Result<(), Rejection> {
         let mut writer = self.writer.lock();
         if writer.has_compiled {
@@ -269,6 +272,7 @@ impl Control {
 
     /// Logs the warnings about the resources that the storage had at this revision. They may depend on settings that have
     /// changed since the resources were written.
+    #[doc(hidden)]
     pub fn warn_of_stored(&self, revision: u64) {
         log::stored(&self.snapshot().load(), &self.state(), revision);
     }
@@ -280,11 +284,13 @@ impl Control {
 
     /// The state after the last commit, which may not be durable yet. Read-modify-write operations start from it. Their
     /// own write becomes durable together with it.
+    #[doc(hidden)]
     pub fn committed(&self) -> Arc<State> {
         self.ledger.committed()
     }
 
     /// Follows the revision of [`Self::state`].
+    #[doc(hidden)]
     pub fn revisions(&self) -> watch::Receiver<u64> {
         self.revisions.subscribe()
     }
@@ -300,10 +306,12 @@ impl Control {
     }
 
     /// Why the configuration file was not applied at the start.
+    #[doc(hidden)]
     pub fn conflict(&self) -> Option<&String> {
         self.conflict.get()
     }
 
+    #[doc(hidden)]
     pub fn set_conflict(&self, reason: String) {
         let _ = self.conflict.set(reason);
     }

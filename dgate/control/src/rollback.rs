@@ -50,6 +50,7 @@ impl Control {
     }
 
     /// Like [`Self::rollback`], with conditions or as a dry run.
+    #[doc(hidden)]
     pub fn rollback_with(
         &self,
         to: u64,
@@ -61,6 +62,7 @@ impl Control {
     }
 
     /// Reverts the changes of revision `id`, with the same exceptions as [`Self::rollback`]. Blocks.
+    #[doc(hidden)]
     pub fn undo(
         &self,
         id: u64,

@@ -50,6 +50,7 @@ pub struct Settings {
     /// The port for redirects to HTTPS, if the configuration names one.
     pub(super) public_https_port: Option<u16>,
     /// Why `dgate dev` has nothing to serve yet. All requests then get 503 with this text.
+    #[doc(hidden)]
     pub not_ready: Option<Arc<str>>,
     /// The headers for every response that have placeholders. They are not in `response_headers`.
     header_templates: Vec<(HeaderName, Template)>,
@@ -118,6 +119,7 @@ impl Settings {
     }
 
     /// Like [`Self::new`], with the files of the configuration from `source`.
+    #[doc(hidden)]
     pub fn read(config: &Config, base: &Path, source: Option<&Path>) -> Result<Self, ConfigError> {
         let geoip = Geoip::read(config, base, source)?.map(Arc::new);
         Ok(Self {

@@ -40,6 +40,7 @@ pub enum Op {
 
 impl Op {
     /// The resource or document that it names.
+    #[doc(hidden)]
     pub fn key(&self) -> Key {
         match self {
             Self::Put(spec, _) | Self::Restore(spec) => spec.key(),
@@ -79,6 +80,7 @@ impl ChangeSet {
     }
 
     /// The key of the deleted resource, if the changeset only deletes one.
+    #[doc(hidden)]
     pub fn deletes(&self) -> Option<Key> {
         match self.ops.as_slice() {
             [Op::Delete(key)] => Some(key.clone()),
@@ -129,27 +131,35 @@ pub struct Options {
     /// have changed after the documents were written.
     pub bypass_document_validation: bool,
     /// Names of credentials that are removed permanently. A rollback does not restore them.
+    #[doc(hidden)]
     pub revoked: Vec<String>,
     /// Rejects what only gets a warning in files and stored data. New writes of the Admin API set it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[doc(hidden)]
     pub strict: bool,
     /// The pipeline whose files the changeset has. It gets what they declare, and loses what they no longer do.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
     pub owner: Option<String>,
     /// With `owner`: takes resources of other owners, and accepts files without any of its own.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[doc(hidden)]
     pub take: bool,
     /// With `owner`: the changeset has only this part of the files.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
     pub part: Option<Part>,
     /// No resource that the changeset changes may have changed after this revision.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
     pub unchanged_since: Option<u64>,
     /// What the author may change, unless that is everything.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
     pub scope: Option<Scope>,
     /// What the proposing node has found out for the options above.
     #[serde(skip_serializing_if = "Findings::is_empty")]
+    #[doc(hidden)]
     pub findings: Findings,
 }
 
@@ -214,14 +224,19 @@ pub struct Applied {
     /// certificates of the changeset.
     pub warnings: Vec<Warning>,
     /// How many of the warnings are about resources that were not deleted.
+    #[doc(hidden)]
     pub kept: usize,
     /// The state after the changeset. It becomes durable together with the changeset.
+    #[doc(hidden)]
     pub state: Arc<State>,
     /// The document that was written last.
+    #[doc(hidden)]
     pub document: Option<StoredDocument>,
     /// The value of the counter after an increment.
+    #[doc(hidden)]
     pub counter: Option<i64>,
     /// Whether more documents were deleted than `changes` lists.
+    #[doc(hidden)]
     pub unlisted: bool,
     /// Set for a dry run.
     pub(super) dry_run: Option<Arc<DryRun>>,
@@ -244,6 +259,7 @@ impl Change {
 
 impl Applied {
     /// The result of a change without effect.
+    #[doc(hidden)]
     pub fn unchanged(state: Arc<State>) -> Self {
         Self {
             revision: state.revision(),
@@ -253,6 +269,7 @@ impl Applied {
     }
 
     /// The deleted resources for the log: the first ten, and the number of further ones.
+    #[doc(hidden)]
     pub fn deleted(&self) -> Option<String> {
         let gone: Vec<_> = self
             .changes
@@ -277,6 +294,7 @@ impl Applied {
     }
 
     /// [`Self::to_json`] as text, which takes a tenth of the memory.
+    #[doc(hidden)]
     pub fn to_text(&self) -> String {
         let mut text = String::from(r#"{"changes":["#);
         for (at, change) in self.changes.iter().enumerate() {

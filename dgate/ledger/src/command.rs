@@ -80,14 +80,14 @@ pub enum Action {
     /// The step is over.
     Advance {
         round: u64,
-        /// Replaces [`Rollout::baseline`].
+        /// Replaces `Rollout::baseline`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         baseline: Option<Arc<str>>,
     },
     /// Somebody ends the step with this index.
     Next {
         step: usize,
-        /// Replaces [`Rollout::baseline`].
+        /// Replaces `Rollout::baseline`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         baseline: Option<Arc<str>>,
     },

@@ -19,6 +19,7 @@ impl Ledger {
     ///
     /// # Errors
     /// Invalid documents, and errors of the store.
+    #[doc(hidden)]
     pub fn commit(&self, planned: Planned) -> Result<Applied, Rejection> {
         let mut inner = self.inner.lock();
         let turn = self.removal.turn()?;

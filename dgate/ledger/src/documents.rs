@@ -105,6 +105,7 @@ impl Ledger {
     ///
     /// # Errors
     /// The store cannot be read.
+    #[doc(hidden)]
     pub fn document(&self, key: &Key) -> Result<Option<StoredDocument>, LedgerError> {
         let record = self.living(key, OffsetDateTime::now_utc())?;
         Ok(record.map(|record| StoredDocument::of(key.clone(), record)))
@@ -168,6 +169,7 @@ impl Ledger {
     ///
     /// # Errors
     /// The store cannot be read.
+    #[doc(hidden)]
     pub fn document_file(
         &self,
         key: &Key,
@@ -198,6 +200,7 @@ impl Ledger {
     ///
     /// # Errors
     /// The store cannot be read.
+    #[doc(hidden)]
     pub fn documents(&self, query: &DocumentQuery<'_>) -> Result<DocumentPage, LedgerError> {
         let mut prefix = layout::documents(query.namespace, query.collection);
         if query.collection.is_some() {

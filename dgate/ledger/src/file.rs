@@ -49,11 +49,13 @@ pub struct FormerFile {
 
 impl Ledger {
     /// The digests of the configuration file that was last applied on this node.
+    #[doc(hidden)]
     pub fn file(&self) -> Arc<BTreeMap<Key, FileDigest>> {
         self.inner.lock().file.clone()
     }
 
     /// When the configuration file of this cluster node last changed.
+    #[doc(hidden)]
     pub fn file_mark(&self) -> Result<FileMark, LedgerError> {
         if let Some(bytes) = self.store.get(MARK)? {
             let unreadable = |error| Unreadable::new("mark of the configuration file", error);
@@ -69,6 +71,7 @@ impl Ledger {
 
     /// Notes what the configuration file of this cluster node declares. `mark` counts if that has changed, or if the file
     /// has no mark yet.
+    #[doc(hidden)]
     pub fn set_file(
         &self,
         declares: Arc<BTreeMap<Key, FileDigest>>,
@@ -92,12 +95,14 @@ impl Ledger {
     }
 
     /// Set until the configuration file is applied for the first time after an upgrade from format 1.
+    #[doc(hidden)]
     pub fn former_file(&self) -> Option<FormerFile> {
         self.inner.lock().meta.former_file.clone()
     }
 
     /// Adds to a batch that this node has no place in a cluster and has never applied a file, and writes it durably.
     /// The next cluster has another key for digests.
+    #[doc(hidden)]
     pub fn leave_cluster(&self, mut batch: Batch) -> Result<(), LedgerError> {
         let mut inner = self.inner.lock();
         write(&mut batch, &inner.file, &BTreeMap::new());

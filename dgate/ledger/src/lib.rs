@@ -183,11 +183,13 @@ impl Ledger {
     }
 
     /// Whether the numbers of revisions start again after a restart.
+    #[doc(hidden)]
     pub fn is_in_memory(&self) -> bool {
         self.is_in_memory
     }
 
     /// Whether a pipeline owns a resource or a document. A deleted document may still count.
+    #[doc(hidden)]
     pub fn has_owners(&self) -> Result<bool, LedgerError> {
         let mut found = self.committed().all().any(|(_, s)| s.owner.is_some());
         let prefix = layout::OWNED.as_bytes();
@@ -204,6 +206,7 @@ impl Ledger {
     }
 
     /// Whether all revisions after this one are still stored.
+    #[doc(hidden)]
     pub fn has_history_after(&self, revision: u64) -> bool {
         self.inner.lock().meta.oldest <= revision.saturating_add(1)
     }
@@ -213,6 +216,7 @@ impl Ledger {
     /// # Errors
     /// The store cannot be read.
     #[cfg(feature = "sled")]
+    #[doc(hidden)]
     pub fn is_kept_in(store: &dyn Store) -> Result<bool, StoreError> {
         Ok(store.get(META)?.is_some())
     }
@@ -279,6 +283,7 @@ impl Ledger {
     }
 
     /// Adds the initial resources of a new gateway, if nothing was committed yet. The first change stores them.
+    #[doc(hidden)]
     pub fn begin(&self, now: OffsetDateTime) {
         let mut state = (*self.committed()).clone();
         if state.revision() == 0 {
@@ -387,11 +392,13 @@ impl Ledger {
     }
 
     /// Whether values are still sealed with an older key, because the disk refused the new ones.
+    #[doc(hidden)]
     pub fn needs_old_keys(&self) -> bool {
         self.needs_old_keys
     }
 
     /// The revision that the store had when it was opened.
+    #[doc(hidden)]
     pub fn revision_at_start(&self) -> u64 {
         self.revision_at_start
     }
@@ -401,26 +408,31 @@ impl Ledger {
         self.published.load_full()
     }
 
+    #[doc(hidden)]
     pub fn publish(&self, state: Arc<State>) {
         self.published.store(state);
     }
 
     /// The state after the last commit, which may not be durable yet. The next change starts from it.
+    #[doc(hidden)]
     pub fn committed(&self) -> Arc<State> {
         self.committed.load_full()
     }
 
     /// The log of the cluster, if this node is part of one.
+    #[doc(hidden)]
     pub fn log(&self) -> Option<&Arc<dyn Log>> {
         self.log.get()
     }
 
     /// From now on, all changes go through the log of a cluster.
+    #[doc(hidden)]
     pub fn set_log(&self, log: Arc<dyn Log>) {
         let _ = self.log.set(log);
     }
 
     /// The store, where a cluster keeps its log too, and the codec for sensitive texts.
+    #[doc(hidden)]
     pub fn storage(&self) -> (&Arc<dyn Store>, &Codec) {
         (&self.store, &self.codec)
     }
@@ -467,6 +479,7 @@ impl Ledger {
     }
 
     /// Counts a rejected changeset as applied, unless the store has failed.
+    #[doc(hidden)]
     pub fn refused(&self, index: u64, position: Option<Vec<u8>>, refused: Rejection) -> Rejection {
         match refused {
             Rejection::Storage(_) | Rejection::Unreadable(_) => refused,
@@ -478,11 +491,13 @@ impl Ledger {
     ///
     /// # Errors
     /// The changeset is invalid.
+    #[doc(hidden)]
     pub fn plan(&self, entry: Entry) -> Result<Planned, Rejection> {
         self.plan_on(&self.committed(), entry)
     }
 
     /// Like [`Self::plan`], but for any state.
+    #[doc(hidden)]
     pub fn plan_on(&self, current: &State, entry: Entry) -> Result<Planned, Rejection> {
         let at = entry.at;
         let holds = |collection: &Key| self.holds_documents(collection, at);

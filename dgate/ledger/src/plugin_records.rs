@@ -17,12 +17,14 @@ const LOG_TARGET: &str = "dgate::ledger::plugin_records";
 pub(super) struct Watchers(Mutex<Vec<(&'static str, Weak<RecordWatcher>)>>);
 
 impl Ledger {
+    #[doc(hidden)]
     pub fn plugin_record(&self, plugin: &str, id: &str) -> Result<Option<Record>, LedgerError> {
         let stored = self.document(&Key::document(PLUGIN_RECORDS, plugin, id))?;
         Ok(stored.map(|stored| self.record_of(stored)))
     }
 
     /// Sends all records of a plugin to a watcher, and from then on their changes.
+    #[doc(hidden)]
     pub fn watch_plugin_records(
         &self,
         plugin: &'static str,
@@ -55,6 +57,7 @@ impl Ledger {
     }
 
     /// Sends all records again, after the whole state was replaced.
+    #[doc(hidden)]
     pub fn announce_all_records(&self) -> Result<(), LedgerError> {
         for (plugin, watcher) in self.watchers.0.lock().iter() {
             send(plugin, watcher, &self.all_records(plugin)?);

@@ -80,6 +80,7 @@ impl Codec {
         }
     }
 
+    #[doc(hidden)]
     pub fn seal(&self, place: &str, text: &str) -> String {
         #[cfg(feature = "seal")]
         if let Some(sealer) = &self.sealer {
@@ -89,6 +90,7 @@ impl Codec {
         text.to_owned()
     }
 
+    #[doc(hidden)]
     pub fn open(&self, place: &str, text: &str) -> Result<String, Unreadable> {
         #[cfg(feature = "seal")]
         if let Some(sealer) = &self.sealer {

@@ -148,11 +148,13 @@ pub(super) fn names(keys: &[Key]) -> String {
 
 impl Rejection {
     /// The error of a start whose configuration file `source` is rejected.
+    #[doc(hidden)]
     pub fn into_start_error(self, source: Option<&Path>) -> StartError {
         StartError::Config(ConfigError::invalid(source, self.into_diagnostics()))
     }
 
     /// A single error at a JSON pointer of the input.
+    #[doc(hidden)]
     pub fn invalid(pointer: impl Into<String>, detail: impl Into<String>) -> Self {
         Self::Invalid(vec![Diagnostic::new(pointer, Span::NONE, detail)])
     }
@@ -181,6 +183,7 @@ impl Rejection {
     }
 
     /// Converts the errors of the compiler. `locate` returns the JSON pointer of a resource in the input.
+    #[doc(hidden)]
     pub fn from_problems(problems: Vec<Problem>, locate: &dyn Fn(&Key) -> Option<String>) -> Self {
         let conflict = problems.iter().all(|p| p.kind == ProblemKind::Conflict);
         let diagnostics = problems

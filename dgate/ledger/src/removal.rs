@@ -307,6 +307,7 @@ impl Ledger {
 
     /// Removes dead documents for at most this time, while other writers go on. The thread does the rest, and reports
     /// errors. Blocks.
+    #[doc(hidden)]
     pub fn remove_deleted(&self, within: Duration) {
         let (shared, started) = (&self.removal.shared, std::time::Instant::now());
         while started.elapsed() < within

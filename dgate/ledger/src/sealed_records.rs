@@ -46,6 +46,7 @@ fn open(state: &State, key: &Key, data: &str) -> Option<String> {
 
 impl Ledger {
     /// Decrypts a document if it is an encrypted record.
+    #[doc(hidden)]
     pub fn reveal(&self, stored: &mut StoredDocument) {
         if let Some(plain) = open(&self.committed(), &stored.key, &stored.data) {
             stored.data = plain;

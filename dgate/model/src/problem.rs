@@ -23,6 +23,7 @@ pub struct Problem {
 
 impl Problem {
     /// An invalid value at a JSON pointer of a resource.
+    #[doc(hidden)]
     pub fn invalid(key: &Key, pointer: impl Into<String>, detail: impl Into<String>) -> Self {
         Self {
             key: key.clone(),

@@ -34,6 +34,7 @@ impl std::fmt::Debug for StartError {
 
 impl StartError {
     /// For `map_err`: the action `what` has failed.
+    #[doc(hidden)]
     pub fn io(what: impl Into<String>) -> impl FnOnce(std::io::Error) -> Self {
         let what = what.into();
         move |source| Self::Io { what, source }

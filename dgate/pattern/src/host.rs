@@ -11,7 +11,9 @@ use super::matcher::{self, PatternError};
 #[derive(Debug, Clone)]
 pub struct DomainPattern {
     /// The pattern in lower case. A regex is unchanged.
+    #[doc(hidden)]
     pub text: String,
+    #[doc(hidden)]
     pub kind: Kind,
 }
 
@@ -90,6 +92,7 @@ impl DomainPattern {
     }
 
     /// Whether a certificate can name it: `example.com`, `*.example.com` or an IP address.
+    #[doc(hidden)]
     pub fn is_certificate_name(&self) -> bool {
         let name = self.text.strip_prefix("*.").unwrap_or(&self.text);
         let is_label = |label: &str| {
@@ -102,6 +105,7 @@ impl DomainPattern {
             || self.text.len() <= 253 && name.split('.').all(is_label)
     }
 
+    #[doc(hidden)]
     pub fn takes(&self, host: &str) -> bool {
         match &self.kind {
             Kind::Exact => self.text == host,
@@ -118,6 +122,7 @@ impl DomainPattern {
         }
     }
 
+    #[doc(hidden)]
     pub fn rank(&self) -> (u8, Reverse<usize>) {
         let kind = match self.kind {
             Kind::Exact => 0,

@@ -3,9 +3,9 @@
 //!
 //! | request path | some servers read | |
 //! | --- | --- | --- |
-//! | `/admin%2Fx`, `/admin%5Cx`, `/admin\x` | `/admin/x` | [`SLASH`], [`BACKSLASH`] |
+//! | `/admin%2Fx`, `/admin%5Cx`, `/admin\x` | `/admin/x` | [`SLASH`], `BACKSLASH` |
 //! | `/admin;v=1/x` | `/admin/x` | [`PARAMETERS`] |
-//! | `/%2561dmin/x` | `/admin/x` | [`TWICE`] |
+//! | `/%2561dmin/x` | `/admin/x` | `TWICE` |
 //! | `/%40admin/x` | `/@admin/x` | [`RESERVED`] |
 //! | `/x/..;/admin`, `/x//../admin` | `/admin` | [`is_ambiguous`] |
 //!

@@ -1,38 +1,39 @@
 //! Registers the native plugins of the default binary.
+//!
+//! This is an inner crate of `dgate`, and no public API. It may use `dgate-core` and the plugins. The generic code around
+//! their hooks is compiled here, so it is optimized for speed.
 
 use dgate_core::Registry;
+use dgate_plugin_acl::Acl;
+use dgate_plugin_basic_auth::BasicAuth;
+use dgate_plugin_body_validation::BodyValidation;
+use dgate_plugin_cache::Cache;
+use dgate_plugin_compress::CompressLayer;
+use dgate_plugin_concurrency_limit::ConcurrencyLimitLayer;
+use dgate_plugin_cors::CorsLayer;
+use dgate_plugin_csrf::Csrf;
+use dgate_plugin_error_pages::ErrorPagesLayer;
+use dgate_plugin_fault_injection::FaultInjection;
+use dgate_plugin_files::Files;
+use dgate_plugin_forward_auth::ForwardAuth;
+use dgate_plugin_hmac_auth::HmacAuth;
+use dgate_plugin_ip_restriction::IpRestriction;
+use dgate_plugin_jwt::Jwt;
+use dgate_plugin_key_auth::KeyAuth;
+use dgate_plugin_mirror::Mirror;
+use dgate_plugin_mock::Mock;
+use dgate_plugin_oidc::Oidc;
+use dgate_plugin_rate_limit::RateLimitLayer;
+use dgate_plugin_redirect::Redirect;
+use dgate_plugin_request_id::RequestId;
+use dgate_plugin_request_size_limit::RequestSizeLimit;
+use dgate_plugin_request_timeout::RequestTimeoutLayer;
+use dgate_plugin_request_transform::RequestTransform;
+use dgate_plugin_response_transform::ResponseTransform;
+use dgate_plugin_traffic_split::TrafficSplit;
 
-/// All of them.
-#[cfg(feature = "plugins")]
-pub(crate) fn built_in() -> Registry {
-    use dgate_plugin_acl::Acl;
-    use dgate_plugin_basic_auth::BasicAuth;
-    use dgate_plugin_body_validation::BodyValidation;
-    use dgate_plugin_cache::Cache;
-    use dgate_plugin_compress::CompressLayer;
-    use dgate_plugin_concurrency_limit::ConcurrencyLimitLayer;
-    use dgate_plugin_cors::CorsLayer;
-    use dgate_plugin_csrf::Csrf;
-    use dgate_plugin_error_pages::ErrorPagesLayer;
-    use dgate_plugin_fault_injection::FaultInjection;
-    use dgate_plugin_files::Files;
-    use dgate_plugin_forward_auth::ForwardAuth;
-    use dgate_plugin_hmac_auth::HmacAuth;
-    use dgate_plugin_ip_restriction::IpRestriction;
-    use dgate_plugin_jwt::Jwt;
-    use dgate_plugin_key_auth::KeyAuth;
-    use dgate_plugin_mirror::Mirror;
-    use dgate_plugin_mock::Mock;
-    use dgate_plugin_oidc::Oidc;
-    use dgate_plugin_rate_limit::RateLimitLayer;
-    use dgate_plugin_redirect::Redirect;
-    use dgate_plugin_request_id::RequestId;
-    use dgate_plugin_request_size_limit::RequestSizeLimit;
-    use dgate_plugin_request_timeout::RequestTimeoutLayer;
-    use dgate_plugin_request_transform::RequestTransform;
-    use dgate_plugin_response_transform::ResponseTransform;
-    use dgate_plugin_traffic_split::TrafficSplit;
-
+/// All native plugins.
+pub fn built_in() -> Registry {
     let mut registry = Registry::default();
     registry
         .add::<RequestId>()
@@ -68,9 +69,4 @@ pub(crate) fn built_in() -> Registry {
         .add::<Redirect>()
         .add::<Mock>();
     registry
-}
-
-#[cfg(not(feature = "plugins"))]
-pub(crate) fn built_in() -> Registry {
-    Registry::default()
 }

@@ -1,28 +1,24 @@
-//! The Admin API. All changes go through [`Control`](crate::control::Control), and this module stores no
-//! state.
+//! The Admin API, as programs configure and start it.
 
-pub use dgate_admin::Running;
-pub use dgate_telemetry::metrics::Metrics;
-#[cfg(feature = "cli")]
-pub use dgate_telemetry::ring::LogLayer;
-pub use dgate_telemetry::ring::LogRing;
-
+use crate::built_in_plugins;
 use crate::gateway::DGate;
-use crate::plugins::built_in;
+use dgate_admin::Running;
 use dgate_model::StartError;
 use dgate_model::config::{AdminAuth, AdminKey, AdminTlsConfig};
+use dgate_telemetry::ring::LogRing;
 use ipnet::IpNet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The OpenAPI document.
 pub fn openapi() -> serde_json::Value {
-    dgate_admin::openapi(&built_in())
+    dgate_admin::openapi(&built_in_plugins())
 }
 
 /// The Admin API of a gateway. Without authentication, it listens on loopback addresses only.
 ///
 /// ```
+/// # use dgate_program as dgate;
 /// use dgate::Admin;
 ///
 /// let admin = Admin::on("0.0.0.0:9080").token("a secret of 16 characters or more");
@@ -34,7 +30,7 @@ pub struct Admin(pub(crate) dgate_admin::Admin);
 impl Admin {
     /// Sets the address. `127.0.0.1:0` selects a free port.
     pub fn on(address: impl Into<String>) -> Self {
-        Self(dgate_admin::Admin::new(address.into(), built_in))
+        Self(dgate_admin::Admin::new(address.into(), built_in_plugins))
     }
 
     /// Requires this key, as a bearer token or in `X-DGate-Key`. It has at least 16 characters.
@@ -76,6 +72,7 @@ impl Admin {
     /// Returns these lines at `/api/v1/logs`. Without them, it has the log of `Builder::run`, or is empty.
     ///
     /// ```
+    /// # mod dgate { pub use dgate_program::Admin; pub use dgate_telemetry::ring as admin; }
     /// use dgate::{Admin, admin::LogRing};
     /// let lines = LogRing::default();
     /// // Add `lines.layer()` to the subscriber of the program. Without it, `/api/v1/logs` is empty.

@@ -14,6 +14,7 @@ use tower_service::Service;
 /// be an axum `fallback_service`, and tests need no socket.
 ///
 /// ```no_run
+/// # use dgate_program as dgate;
 /// # async fn run() -> dgate::Result<()> {
 /// dgate::DGate::builder().proxy("/**", "http://127.0.0.1:9000").serve("0.0.0.0:8080").await
 /// # }

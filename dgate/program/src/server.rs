@@ -1,16 +1,9 @@
-//! Listeners, protocols and workers. A [`Server`] accepts connections, and a [`Handler`] answers their requests.
-//!
-//! Each worker is a thread with its own runtime, listening socket (`SO_REUSEPORT`) and upstream connections, so that all
-//! work for a connection stays on its core.
-
-#[cfg(feature = "tls")]
-pub use dgate_server::TlsKeys;
-pub use dgate_server::{
-    ConnInfo, ConnLimits, Drain, Guard, Handler, TlsInfo, Upload, check_limits,
-};
+//! The listeners and workers of a gateway, as programs start them.
 
 use crate::gateway::DGate;
 use dgate_model::StartError;
+#[cfg(feature = "tls")]
+use dgate_server::TlsKeys;
 use dgate_server::{Inherited, Listen};
 use std::net::SocketAddr;
 use std::time::Duration;

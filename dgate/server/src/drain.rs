@@ -97,6 +97,7 @@ impl Drain {
     }
 
     /// Makes HTTP/1 connections end after their next response.
+    #[doc(hidden)]
     pub fn announce(&self) {
         self.inner.raise(Level::Leaving);
     }

@@ -45,6 +45,7 @@ pub struct TlsInfo {
     /// The domain settings that requested a client certificate in the handshake.
     pub client_auth: Option<Arc<ClientAuth>>,
     /// Whether the port of the connection serves HTTP/3.
+    #[doc(hidden)]
     pub http3: bool,
 }
 

@@ -93,8 +93,10 @@ pub struct Snapshot {
     kept_of_candidates: BTreeMap<u64, compile::Kept>,
     /// The candidates of rollouts, sorted by the address of their live table.
     splits: Vec<Arc<Split>>,
+    #[doc(hidden)]
     pub shadows: split::shadow::Shadows,
     /// The rollouts whose candidates cannot serve requests, by id.
+    #[doc(hidden)]
     pub unfit: BTreeMap<u64, Unfit>,
 }
 
@@ -249,16 +251,19 @@ impl Snapshot {
     }
 
     /// Whether neither this gateway nor a trusted proxy serves the target of `redirect_https`.
+    #[doc(hidden)]
     pub fn lacks_https(&self) -> bool {
         self.kept.lacks_https
     }
 
     /// Warnings about the candidate of a rollout, or else about the live version.
+    #[doc(hidden)]
     pub fn warnings_of(&self, rollout: Option<u64>) -> impl Iterator<Item = &Warning> {
         self.kept_of(rollout).warnings()
     }
 
     /// The JSON pointer in its resource, for one of the [warnings](Self::warnings) that have a place.
+    #[doc(hidden)]
     pub fn pointer_of(&self, warning: &Warning) -> Option<&str> {
         let mut all = self.kept.notices.iter();
         all.find(|(known, _)| std::ptr::eq(known, warning))
@@ -266,6 +271,7 @@ impl Snapshot {
     }
 
     /// The modules without hooks on the routes of a rollout's candidate, or else of the live version.
+    #[doc(hidden)]
     pub fn hookless(&self, rollout: Option<u64>) -> &[compile::Hookless] {
         &self.kept_of(rollout).hookless
     }
@@ -277,11 +283,13 @@ impl Snapshot {
     }
 
     /// The candidates of all rollouts.
+    #[doc(hidden)]
     pub fn splits(&self) -> impl Iterator<Item = &Arc<Split>> {
         self.splits.iter()
     }
 
     /// The candidate for a namespace, if it has a rollout.
+    #[doc(hidden)]
     pub fn split(&self, site: &Site) -> Option<&Arc<Split>> {
         let live = |split: &Arc<Split>| Arc::as_ptr(&split.live);
         let at = self
@@ -327,22 +335,26 @@ impl Site {
     }
 
     /// Responds to an error of a request without a route, through the plugins that cover errors.
+    #[doc(hidden)]
     pub fn refuse(&self, error: Error) -> Result<Pipeline, Error> {
         stack::refuse(&self.table.first, &self.table.outer, error)
     }
 
     /// What hooks and logs see of one of its routes.
     #[inline]
+    #[doc(hidden)]
     pub fn info_of(&self, route: &CompiledRoute) -> Arc<RouteInfo> {
         self.table.info_of(route)
     }
 
     /// The name of its namespace.
+    #[doc(hidden)]
     pub fn namespace(&self) -> &Arc<str> {
         &self.table.namespace
     }
 
     /// Like [`refuse`](Self::refuse), but with the plugins of the request's route if it has one.
+    #[doc(hidden)]
     pub fn refuse_request(&self, error: Error, req: &Request) -> Result<Pipeline, Error> {
         match self.table.route_of(req) {
             Some(route) => route.refuse(error),
@@ -370,6 +382,7 @@ impl Site {
     ///
     /// # Errors
     /// The path is ambiguous, and one interpretation leads to a protected route.
+    #[doc(hidden)]
     pub fn resolve(&self, ctx: &Exchange, req: &mut Request) -> Result<Resolved, Error> {
         self.resolve_at(None, ctx, req)
     }

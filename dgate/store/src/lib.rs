@@ -276,6 +276,7 @@ pub enum StoreError {
 
 impl StoreError {
     /// Whether a full or read-only disk has refused a write. Nothing has changed then.
+    #[doc(hidden)]
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::Full { .. } | Self::ReadOnly { .. })
     }

@@ -10,6 +10,7 @@ use public_api::PublicItem;
 use std::error::Error;
 use std::fs;
 use std::path::Path;
+use std::process::ExitCode;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
@@ -19,7 +20,15 @@ const AUTO: [&str; 5] = ["Send", "Sync", "Unpin", "UnwindSafe", "RefUnwindSafe"]
 /// Auto traits and markers that programs cannot name.
 const UNSTABLE: [&str; 3] = ["Freeze", "UnsafeUnpin", "StructuralPartialEq"];
 
-fn main() -> Result<()> {
+fn main() -> ExitCode {
+    let Err(error) = write_lists() else {
+        return ExitCode::SUCCESS;
+    };
+    eprintln!("{error}");
+    ExitCode::FAILURE
+}
+
+fn write_lists() -> Result<()> {
     let arguments: Vec<_> = std::env::args().skip(1).collect();
     let [documents, lists, names @ ..] = &arguments[..] else {
         return Err("usage: dgate-api-list JSON_FOLDER LIST_FOLDER CRATE…".into());

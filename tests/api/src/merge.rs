@@ -85,7 +85,10 @@ impl Document {
             parent.is_some_and(|parent| !item(parent)["inner"]["impl"]["trait"].is_null());
         let name = item(id)["name"].as_str().unwrap_or_default();
         let is_tuple_field = name.parse::<usize>().is_ok();
-        let is_exempt = is_impl || implements_trait || is_tuple_field || name.is_empty();
+        let allows = |id: u32| item(id)["attrs"].to_string().contains("missing_docs");
+        let is_allowed = allows(id) || parent.is_some_and(allows);
+        let is_exempt =
+            is_allowed || is_impl || implements_trait || is_tuple_field || name.is_empty();
         is_added && !is_exempt && item(id)["docs"].is_null()
     }
 }

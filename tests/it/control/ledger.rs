@@ -72,8 +72,10 @@ fn document(id: &str, data: Value) -> ChangeSet {
 }
 
 fn cascade() -> Options {
-    let mut options = Options::default();
-    options.cascade = true;
+    let options = Options {
+        cascade: true,
+        ..Options::default()
+    };
     options
 }
 
@@ -176,8 +178,10 @@ fn one_of_sixteen_writers_with_the_same_version_succeeds() {
         .apply(document("a", json!(0)), &Options::default())
         .unwrap();
     for version in 1..50 {
-        let mut options = Options::default();
-        options.if_match = Some(version);
+        let options = Options {
+            if_match: Some(version),
+            ..Options::default()
+        };
         let won = std::thread::scope(|scope| {
             let (control, options) = (&control, &options);
             let write = move |n: u64| control.apply(document("a", json!(n)), options);

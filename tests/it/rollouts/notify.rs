@@ -82,7 +82,7 @@ fn verified(request: &RecordedRequest) -> Value {
         header("webhook-id"),
         header("webhook-timestamp")
     );
-    let key = EncodingKey::from_secret(&BASE64.decode(KEY["whsec_".len()..].as_bytes()).unwrap());
+    let key = EncodingKey::from_secret(&BASE64.decode(&KEY.as_bytes()["whsec_".len()..]).unwrap());
     let mac = jsonwebtoken::crypto::sign(signed.as_bytes(), &key, Algorithm::HS256).unwrap();
     let mac = BASE64.encode(&BASE64URL_NOPAD.decode(mac.as_bytes()).unwrap());
     assert_eq!(header("webhook-signature"), format!("v1,{mac}"));

@@ -64,6 +64,7 @@ pub struct Client {
     pub(crate) output: output::Output,
 }
 
+#[allow(rustdoc::bare_urls, reason = "these comments are the help texts")]
 #[derive(clap::Subcommand)]
 pub enum Command {
     /// List the resources of a kind, or the plugins

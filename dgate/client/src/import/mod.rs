@@ -1,6 +1,6 @@
 //! `dgate import`: translates the configuration of another gateway, prints it, and lists what it leaves out.
 //!
-//! This file is the frame. A format has a file or folder of its own, and a variant of [`Format`].
+//! This file is the frame. A format has a file or folder of its own, and a variant of `Format`.
 
 mod old;
 

@@ -64,6 +64,7 @@ impl Control {
     /// # Errors
     /// A [`Rejection`]. Invalid files change nothing. After other errors, `outcome` has what was done, and a repetition
     /// does the rest.
+    #[doc(hidden)]
     pub fn roll_out(&self, files: &Files, outcome: &mut Outcome) -> Result<(), Rejection> {
         let mut tries = 1;
         loop {

@@ -47,6 +47,7 @@ impl AllFigures {
 
 impl Control {
     /// Starts a rollout of a changeset. It is the last rollout in the state of the result.
+    #[doc(hidden)]
     pub fn start_rollout(
         &self,
         change: ChangeSet,
@@ -71,7 +72,8 @@ impl Control {
         self.steer_rollout_with(id, action, change, figures, Options::default())
     }
 
-    /// Like [`Self::steer_rollout`]. `change` has the author, and may have a message for the revision or the abort.
+    /// Like `Self::steer_rollout`. `change` has the author, and may have a message for the revision or the abort.
+    #[doc(hidden)]
     pub fn steer_rollout_with(
         &self,
         id: u64,
@@ -112,6 +114,7 @@ impl Control {
     }
 
     /// The figures of this node.
+    #[doc(hidden)]
     pub fn own_figures(&self) -> Vec<((u64, u64), Figures)> {
         let snapshot = self.snapshot.load();
         let splits = snapshot.splits();
@@ -121,6 +124,7 @@ impl Control {
     }
 
     /// The sums of the figures of all nodes that can be reached. Blocks.
+    #[doc(hidden)]
     pub fn figures(&self) -> AllFigures {
         let mut all: BTreeMap<_, _> = self.own_figures().into_iter().collect();
         let log = self.ledger.log().filter(|_| !all.is_empty());

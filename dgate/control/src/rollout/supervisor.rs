@@ -48,6 +48,7 @@ struct Watch {
 
 impl Control {
     /// From now on, rollouts move by themselves. A node of a cluster calls this after it has its log.
+    #[doc(hidden)]
     pub fn supervise_rollouts(self: &Arc<Self>) {
         self.supervision.lock().control = Arc::downgrade(self);
         self.wake_supervisor();

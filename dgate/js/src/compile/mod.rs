@@ -120,6 +120,7 @@ impl Engine {
     }
 
     /// Creates an engine whose network and time are simulated.
+    #[doc(hidden)]
     pub fn within(
         outside: Arc<dyn crate::engine::outside::Outside>,
         state: Option<Arc<dyn StateStore>>,
@@ -152,6 +153,7 @@ impl Engine {
     }
 
     /// Like [`Self::compile`], for a namespace that was created at `since` and has these secrets.
+    #[doc(hidden)]
     pub fn compile_since(
         &self,
         namespace: &str,
@@ -289,6 +291,7 @@ impl Modules {
     }
 
     /// Whether one of `users` imports this module, and none of its exports looks like a misspelt hook.
+    #[doc(hidden)]
     pub fn is_library_of(&self, name: &str, users: &[String]) -> bool {
         let key = key(name);
         let users = users.iter().filter_map(|user| self.0.prepared.get(user));
@@ -298,6 +301,7 @@ impl Modules {
     }
 
     /// What to do about a module that exports no hook.
+    #[doc(hidden)]
     pub fn hook_hint(&self, name: &str) -> String {
         let mut near = Vec::new();
         if let Some(one) = self.0.prepared.get(name) {

@@ -108,6 +108,7 @@ fn reaches(from: &Prepared, to: &str, all: &All) -> bool {
 impl Modules {
     /// Whether an old module runs only through the import of another old one in this list. Modules that import each other
     /// all run.
+    #[doc(hidden)]
     pub fn runs_through_import(&self, name: &str, listed: &[String]) -> bool {
         let all = &self.0.prepared;
         let old = |name: &str| all.get(name).filter(|one| one.is_old());

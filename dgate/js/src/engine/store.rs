@@ -64,6 +64,7 @@ impl StoreError {
         }
     }
 
+    #[doc(hidden)]
     pub fn invalid(errors: &[Diagnostic]) -> Self {
         let lines: Vec<_> = errors.iter().map(ToString::to_string).collect();
         Self::new("invalid", lines.join("\n"))

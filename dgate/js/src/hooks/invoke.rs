@@ -199,6 +199,7 @@ impl JsModule {
     ///
     /// # Errors
     /// A description of what the function threw, or of the limit that it exceeded.
+    #[doc(hidden)]
     pub async fn call(&self, name: &'static str, texts: (String, String)) -> Result<(), String> {
         let meta = &self.0.meta;
         let call = Call::new(meta.clone(), Held::Kept(Exchange::new(Client::default())));

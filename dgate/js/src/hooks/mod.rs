@@ -60,6 +60,7 @@ impl JsModule {
     }
 
     /// The same module with the values of a route.
+    #[doc(hidden)]
     pub fn with_env(&self, declared: &resource::Env, secrets: Secrets<'_>) -> Self {
         let mut meta = Meta::clone(&self.0.meta);
         let mut values = meta.env.values.clone();

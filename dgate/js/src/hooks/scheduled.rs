@@ -29,6 +29,7 @@ static DRIVER: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
 
 impl JsModule {
     /// Whether it has the function `scheduled`.
+    #[doc(hidden)]
     pub fn is_scheduled(&self) -> bool {
         self.0.scheduled
     }
@@ -38,6 +39,7 @@ impl JsModule {
     ///
     /// # Errors
     /// A description of what the function threw, or of the limit that it exceeded.
+    #[doc(hidden)]
     pub fn run_scheduled(&self, cron: &str, time: i64) -> Result<(), String> {
         let driver = DRIVER
             .as_ref()

@@ -51,6 +51,7 @@ pub struct Changed {
     /// The resource in this revision.
     pub after: Option<Spec>,
     /// Who had the resource before and after.
+    #[doc(hidden)]
     pub holders: (Holder, Holder),
 }
 
@@ -114,6 +115,7 @@ pub(super) struct NewRevision<'a> {
 
 impl Ledger {
     /// The last revision after `since` that has changed each resource, also if it is not durable yet. Takes no lock.
+    #[doc(hidden)]
     pub fn last_changes(&self, since: u64) -> Result<BTreeMap<Key, u64>, LedgerError> {
         let mut last = BTreeMap::new();
         let from = layout::revision(since.saturating_add(1));
@@ -128,6 +130,7 @@ impl Ledger {
     }
 
     /// What configuration files have declared for these resources.
+    #[doc(hidden)]
     pub fn declarations(
         &self,
         keys: &BTreeSet<&Key>,

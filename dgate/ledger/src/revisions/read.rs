@@ -38,6 +38,7 @@ impl Ledger {
     }
 
     /// Like [`Self::revisions`], for those that are `wanted`. The callback must not call the store.
+    #[doc(hidden)]
     pub fn revisions_where(
         &self,
         before: Option<u64>,
@@ -71,6 +72,7 @@ impl Ledger {
     }
 
     /// Lists the revisions after `after`, oldest first, until they have more than `max_bytes`.
+    #[doc(hidden)]
     pub fn revisions_after(
         &self,
         after: u64,
@@ -122,6 +124,7 @@ impl Ledger {
     }
 
     /// The changes of a revision whose resources are `wanted`. Reads no others, because there may be thousands.
+    #[doc(hidden)]
     pub fn changes_where(
         &self,
         revision: &Revision,
@@ -152,6 +155,7 @@ impl Ledger {
     }
 
     /// The earlier form of all resources that have changed since revision `id`.
+    #[doc(hidden)]
     pub fn earlier(&self, id: u64) -> Result<Earlier, LedgerError> {
         let _no_commit = self.inner.lock();
         let (mut then, mut revoked) = (BTreeMap::new(), BTreeSet::new());
@@ -171,6 +175,7 @@ impl Ledger {
     }
 
     /// What an undo of revision `id` needs, if that is stored.
+    #[doc(hidden)]
     pub fn aftermath(&self, id: u64) -> Result<Option<Aftermath>, LedgerError> {
         let _no_commit = self.inner.lock();
         let (mut own, mut later, mut revoked) = (Vec::new(), BTreeMap::new(), BTreeSet::new());

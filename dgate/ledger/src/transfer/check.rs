@@ -62,6 +62,7 @@ pub(super) fn indexes_of(key: &[u8], record: &[u8]) -> Result<Vec<Vec<u8>>, Ledg
 impl Ledger {
     /// Returns a function that checks a copy line by line, after the position. It returns true for the last line.
     /// [`Self::replace`] accepts a copy that has passed.
+    #[doc(hidden)]
     pub fn check_copy() -> impl FnMut(&str) -> Result<bool, LedgerError> + Send + 'static {
         let mut reader = Reader::default();
         move |text: &str| {

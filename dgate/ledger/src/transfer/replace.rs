@@ -25,6 +25,7 @@ impl Ledger {
     /// # Errors
     /// The store may then have documents and revisions of both states. The caller must repeat the call before it applies
     /// anything, also after a crash.
+    #[doc(hidden)]
     pub fn replace(
         &self,
         lines: &mut dyn Iterator<Item = io::Result<String>>,

@@ -83,12 +83,14 @@ impl Default for AcmeConfig {
 
 impl AcmeConfig {
     /// The URL of the directory.
+    #[doc(hidden)]
     pub fn url(&self) -> &str {
         let known = DIRECTORIES.iter().find(|(name, _)| *name == self.directory);
         known.map_or(&self.directory, |(_, url)| url)
     }
 
     /// Whether the authority is known to certify only names of the public DNS.
+    #[doc(hidden)]
     pub fn is_public(&self) -> bool {
         DIRECTORIES.iter().any(|(_, url)| *url == self.url())
     }
@@ -108,6 +110,7 @@ impl AcmeConfig {
 
 impl ExternalAccount {
     /// The bytes of the key. Authorities show it in both alphabets of Base64, with and without padding.
+    #[doc(hidden)]
     pub fn key(&self) -> Option<Vec<u8>> {
         let text = self.hmac_key.reveal().trim().trim_end_matches('=');
         let text = text.replace('+', "-").replace('/', "_");

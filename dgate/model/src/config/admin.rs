@@ -68,6 +68,7 @@ pub struct AdminTlsConfig {
 }
 
 impl AdminTlsConfig {
+    #[doc(hidden)]
     pub fn new(cert_file: PathBuf, key_file: PathBuf) -> Self {
         Self {
             cert_file,
@@ -102,6 +103,7 @@ pub enum AdminAuth {
 
 impl AdminAuth {
     /// The rights of each user, key or grant, in their order, and the pointer of their list.
+    #[doc(hidden)]
     pub fn rights(&self) -> (&'static str, Vec<Rights<'_>>) {
         macro_rules! of {
             ($entries:expr) => {
@@ -122,6 +124,7 @@ impl AdminAuth {
     }
 
     /// The pointers of rights that contradict each other, with the reasons.
+    #[doc(hidden)]
     pub fn faults_of_rights(&self) -> Vec<(String, &'static str)> {
         let (list, all) = self.rights();
         let faults = all.iter().enumerate().filter_map(|(at, rights)| {

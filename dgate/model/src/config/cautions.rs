@@ -14,6 +14,7 @@ pub struct Caution {
 
 impl Config {
     /// All warnings about the file.
+    #[doc(hidden)]
     pub fn cautions(&self) -> Vec<Caution> {
         let mut found = match self.admin.listen.get() {
             Some(address) => self.admin.cautions(!address.is_loopback()),
@@ -31,6 +32,7 @@ impl Config {
 
 impl ProxyConfig {
     /// Warnings about the proxy.
+    #[doc(hidden)]
     pub fn cautions(&self) -> impl Iterator<Item = Caution> {
         let mut templates = self
             .response_headers
@@ -70,6 +72,7 @@ impl LimitsConfig {
 
 impl AdminConfig {
     /// Warnings about the Admin API. `exposed`: it listens on other addresses than loopback.
+    #[doc(hidden)]
     pub fn cautions(&self, exposed: bool) -> Vec<Caution> {
         let mut found = Vec::new();
         if let AdminAuth::Jwt(jwt) = &self.auth

@@ -113,6 +113,7 @@ impl ClusterConfig {
     }
 
     /// A warning about a `node.id` that has no effect.
+    #[doc(hidden)]
     pub fn caution(&self, id: u64) -> Option<super::cautions::Caution> {
         (self.expect.is_some() && id != 1).then_some(super::cautions::Caution {
             pointer: "/node/id",
@@ -121,6 +122,7 @@ impl ClusterConfig {
     }
 
     /// Whether a text has the form `host:port`.
+    #[doc(hidden)]
     pub fn is_address(text: &str) -> bool {
         text.parse::<http::uri::Authority>().is_ok_and(|at| {
             !at.host().is_empty()

@@ -54,6 +54,7 @@ impl Environment {
     /// # Errors
     /// Both are set, or the file is unreadable or empty. The message has no value, because a secret may be in the place
     /// of the path.
+    #[doc(hidden)]
     pub fn value(&self, name: &str) -> Result<Option<String>, String> {
         let Some(path) = self.file_of(name) else {
             return Ok(self.get(name).map(str::to_owned));

@@ -17,8 +17,10 @@ pub struct LogConfig {
     pub format: LogFormat,
     /// Writes access records: one for each request, unless the configuration file selects some.
     pub access: bool,
+    #[doc(hidden)]
     pub client: LogClient,
     /// The share of the successful requests that get an access record.
+    #[doc(hidden)]
     pub sample: Percent,
 }
 

@@ -94,6 +94,7 @@ pub struct Config {
     pub metrics: MetricsConfig,
     /// The export of traces, metrics and logs by OpenTelemetry. Without it, `OTEL_*` variables have no effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
     pub telemetry: Option<TelemetryConfig>,
     /// When the gateway reads this file again.
     #[serde(default)]
@@ -115,6 +116,7 @@ pub struct Config {
     #[schemars(schema_with = "map_or_null")]
     pub resources: Option<serde_json::Value>,
     #[serde(skip)]
+    #[doc(hidden)]
     pub variables: Variables,
 }
 
@@ -168,6 +170,7 @@ impl Config {
     }
 
     /// Converts variables in configurations of plugins to numbers and booleans, here and in the bundle of the file.
+    #[doc(hidden)]
     pub fn type_variables(&mut self, resources: Option<&mut Node>, plugins: &Registry) {
         let variables = &self.variables;
         if variables.in_plugins.is_empty() {
@@ -201,6 +204,7 @@ impl Config {
     }
 
     /// Logs the unknown forms of variables in the file `source`.
+    #[doc(hidden)]
     pub fn warn_of_variables(&self, source: Option<&Path>) {
         let name = source.map(|path| path.display().to_string());
         for warning in told(&self.variables.warnings) {

@@ -65,6 +65,7 @@ impl ListenAddr {
     }
 
     /// Parses an address, or `unix:PATH`.
+    #[doc(hidden)]
     pub fn with_sockets(text: &str) -> Result<Self, AddressError> {
         socket_path(text)?.map_or_else(|| text.parse(), |path| Ok(Self::unix(path)))
     }

@@ -114,6 +114,7 @@ impl Diagnostic {
     }
 
     /// The same error in a larger value, in which `prefix` is the pointer of the part.
+    #[doc(hidden)]
     pub fn below(mut self, prefix: &str) -> Self {
         self.pointer.insert_str(0, prefix);
         self

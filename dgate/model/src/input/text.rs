@@ -3,7 +3,7 @@
 //! - A byte order mark is not part of the text.
 //! - UTF-16, which Windows PowerShell writes, is converted. Other encodings than that and UTF-8 are errors.
 //! - Line ends stay as they are, because a secret or a module may depend on them. Only YAML, JSON and TOML get
-//!   [`plain_lines`].
+//!   `plain_lines`.
 
 use std::borrow::Cow;
 use std::io::{self, Read};

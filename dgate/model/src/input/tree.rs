@@ -141,6 +141,7 @@ impl Node {
     }
 
     /// Sets the value at `path`. Missing parents and parents of another type are replaced with maps.
+    #[doc(hidden)]
     pub fn set(&mut self, path: &[&str], node: Node) {
         let Some((step, rest)) = path.split_first() else {
             *self = node;

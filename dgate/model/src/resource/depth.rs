@@ -7,6 +7,7 @@ use serde_json::Value as Json;
 
 impl Document {
     /// The error if `data` has too many levels.
+    #[doc(hidden)]
     pub fn too_deep(&self) -> Option<String> {
         deep(&self.data).then(|| too_deep("data"))
     }
@@ -15,6 +16,7 @@ impl Document {
 impl Spec {
     /// The pointer and the error of data with more than [`MAX_DATA_DEPTH`] levels. Documents have their own check,
     /// which also covers writes by modules.
+    #[doc(hidden)]
     pub fn too_deep(&self) -> Option<(String, String)> {
         let in_plugins = |plugins: &[PluginUse]| {
             let at = plugins.iter().position(|usage| deep(&usage.config))?;

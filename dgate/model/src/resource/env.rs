@@ -26,6 +26,7 @@ pub enum EnvValue {
 
 impl EnvValue {
     /// The resource that it names.
+    #[doc(hidden)]
     pub fn needs(&self, namespace: &str) -> Option<Key> {
         match self {
             Self::Secret(name) => Some(Key::new(Kind::Secret, namespace, name)),

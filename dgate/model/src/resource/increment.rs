@@ -36,6 +36,7 @@ impl Default for Increment {
 
 impl Increment {
     /// Reads the options of a module, or the body of a request.
+    #[doc(hidden)]
     pub fn read(node: &Node) -> Result<Self, Vec<Diagnostic>> {
         let increment: Self = typed_at(node, "")?;
         let wrong = |pointer, detail| Err(vec![Diagnostic::new(pointer, Span::NONE, detail)]);
@@ -50,6 +51,7 @@ impl Increment {
     }
 
     /// The data after the increment, with the new value of the counter. `data` is JSON, and `None` without a document.
+    #[doc(hidden)]
     pub fn apply(&self, data: Option<&str>) -> Result<(Json, i64), Diagnostic> {
         let wrong = |pointer: &str, detail| Diagnostic::new(pointer, Span::NONE, detail);
         let data = data.map(|text| serde_json::from_str::<Json>(text).unwrap_or_default());

@@ -193,10 +193,12 @@ impl Key {
         Self::new(Kind::Namespace, name, name)
     }
     /// Stands for `proxy.plugins` of the configuration file where an error names a resource. It is not a resource.
+    #[doc(hidden)]
     pub fn globals() -> Self {
         Self::new(Kind::Namespace, "", "proxy.plugins")
     }
     /// Whether this is [`Self::globals`].
+    #[doc(hidden)]
     pub fn is_globals(&self) -> bool {
         self.namespace.is_empty()
     }
@@ -273,6 +275,7 @@ impl Spec {
     ///
     /// # Errors
     /// The resource does not match its schema.
+    #[doc(hidden)]
     pub fn stored(kind: Kind, node: &Node) -> Result<Self, Vec<Diagnostic>> {
         Self::typed(kind, node, "").map(|(spec, _)| spec)
     }

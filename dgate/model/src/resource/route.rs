@@ -116,12 +116,14 @@ pub enum TrailingSlash {
 
 impl Route {
     /// The error for a route that names no request.
+    #[doc(hidden)]
     pub const NEEDS_PATHS: &str = "missing field `paths`: a route needs `paths`, `hosts` or both";
 
     /// The value of [`max_body`](Self::max_body) that is written as `none`.
     pub const UNLIMITED_BODY: Size = Size::new(u64::MAX);
 
     /// Its paths, or `/**` for a route with only hosts.
+    #[doc(hidden)]
     pub fn effective_paths(&self) -> Cow<'_, [String]> {
         match self.paths.is_empty() && !self.hosts.is_empty() {
             true => vec!["/**".to_owned()].into(),

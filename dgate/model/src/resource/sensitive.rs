@@ -8,6 +8,7 @@ pub(crate) type Sensitive = (&'static str, Json);
 
 impl Spec {
     /// The sensitive field, if it is set.
+    #[doc(hidden)]
     pub fn sensitive(&self) -> Option<Sensitive> {
         let text = |text: &Option<String>| text.clone().map(Json::String);
         match self {
@@ -22,6 +23,7 @@ impl Spec {
     }
 
     /// The declared fields and the sensitive one, as a backup contains them.
+    #[doc(hidden)]
     pub fn to_json_with_sensitive(&self) -> Json {
         self.joined(match self {
             Self::Consumer(consumer) => {
@@ -33,6 +35,7 @@ impl Spec {
     }
 
     /// Everything that is stored of a resource, for the other nodes of a cluster.
+    #[doc(hidden)]
     pub fn to_whole_json(&self) -> Json {
         self.joined(self.sensitive())
     }
@@ -49,6 +52,7 @@ impl Spec {
     }
 
     /// Keeps the stored sensitive field if the new version omits it, because clients cannot read and return it.
+    #[doc(hidden)]
     pub fn keep_sensitive(&mut self, stored: &Self) {
         match (self, stored) {
             (Self::Secret(new), Self::Secret(old)) if new.data.is_none() => {
@@ -66,6 +70,7 @@ impl Spec {
     }
 
     /// Removes `credentials` of a consumer and `data` of a secret, so that the stored value is kept.
+    #[doc(hidden)]
     pub fn leave_out_credentials(&mut self) {
         match self {
             Self::Consumer(consumer) => consumer.credentials = None,
@@ -75,6 +80,7 @@ impl Spec {
     }
 
     /// Copies `credentials` of a consumer or `data` of a secret.
+    #[doc(hidden)]
     pub fn take_credentials(&mut self, from: &Self) {
         match (self, from) {
             (Self::Consumer(to), Self::Consumer(from)) => {
@@ -86,6 +92,7 @@ impl Spec {
     }
 
     /// The pointer and error message for a required sensitive field that is neither set nor stored.
+    #[doc(hidden)]
     pub fn lacks_sensitive(&self) -> Option<(&'static str, &'static str)> {
         match self {
             Self::Secret(secret) if secret.data.is_none() => Some((

@@ -34,8 +34,11 @@ pub enum TlsError {
 /// A certificate, with a configuration for handshakes without client certificates.
 #[derive(Clone, Debug)]
 pub struct Served {
+    #[doc(hidden)]
     pub cert: Arc<CertifiedKey>,
+    #[doc(hidden)]
     pub config: Arc<ServerConfig>,
+    #[doc(hidden)]
     pub facts: Option<Arc<Facts>>,
 }
 
@@ -50,6 +53,7 @@ impl Served {
         Self::of(chain, key)
     }
 
+    #[doc(hidden)]
     pub fn of(
         chain: Vec<CertificateDer<'static>>,
         key: PrivateKeyDer<'static>,
@@ -78,6 +82,7 @@ impl Served {
     }
 
     /// Whether clients accept the certificate for this name. `*` matches one label (RFC 9525 §6.3).
+    #[doc(hidden)]
     pub fn is_for(&self, name: &str) -> bool {
         let leaf = self.cert.cert.first().map(ParsedCertificate::try_from);
         let (Some(Ok(leaf)), Ok(name)) = (leaf, ServerName::try_from(name)) else {

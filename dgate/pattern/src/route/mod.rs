@@ -31,17 +31,23 @@ const MAX_SEGMENTS: usize = 256;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pattern {
     text: String,
+    #[doc(hidden)]
     pub segments: Vec<Segment>,
+    #[doc(hidden)]
     pub rest: Option<Rest>,
+    #[doc(hidden)]
     pub names: Vec<String>,
     prefix: String,
     prefix_segments: usize,
     /// Whether the text contains repeated slashes, which count as one. Another route may have the same path without
     /// them.
+    #[doc(hidden)]
     pub doubled: bool,
     /// That of the rest if there is a rest. Otherwise that of the whole path, which then has no segments.
+    #[doc(hidden)]
     pub regex: Option<PathRegex>,
     /// Whether `trailing_slash` has added it. It ranks behind a declared pattern with the same segments.
+    #[doc(hidden)]
     pub is_twin: bool,
 }
 
@@ -144,16 +150,19 @@ impl Pattern {
     }
 
     /// Whether it is a regular expression for the whole path.
+    #[doc(hidden)]
     pub fn is_searched(&self) -> bool {
         self.regex.is_some() && self.rest.is_none()
     }
 
     /// Whether it matches only one path.
+    #[doc(hidden)]
     pub fn is_fixed(&self) -> bool {
         self.prefix_segments == self.segments.len() && self.rest.is_none() && self.regex.is_none()
     }
 
     /// The pattern with a trailing slash if this one has none, and the other way round. For `/app/**`, it is `/app`.
+    #[doc(hidden)]
     pub fn twin(&self) -> Option<Self> {
         let (mut segments, slash) = (self.segments.clone(), Segment::Static(String::new()));
         match self.rest {

@@ -151,6 +151,7 @@ impl Builder {
     /// builder. `serve` and `dev` also use its routes and layers.
     ///
     /// ```no_run
+    /// # use dgate_program as dgate;
     /// #[tokio::main]
     /// async fn main() -> std::process::ExitCode {
     ///     dgate::DGate::builder().cli().await
@@ -170,7 +171,7 @@ pub fn run() -> ExitCode {
 
 /// What the commands for a running gateway get from this crate.
 const PROGRAM: Program = Program {
-    built_in_plugins: crate::plugins::built_in,
+    built_in_plugins: crate::built_in_plugins,
     #[cfg(feature = "cluster")]
     recover: recover::run,
 };

@@ -19,6 +19,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tower_layer::Layer;
 
+const LOG_TARGET: &str = "dgate::start::builder";
+
 /// Builds a [`DGate`]. The first layer added is the outermost. All layers are outside the router.
 #[must_use = "a builder does nothing until `.build()`, `.serve(…)`, `.run()` or `.cli()`"]
 #[derive(Clone, Default)]
@@ -281,7 +283,7 @@ impl Builder {
     #[cfg(feature = "cli")]
     pub(crate) fn all_plugins(&self) -> Registry {
         let mut all = self.registry.clone();
-        all.add_defaults(crate::plugins::built_in());
+        all.add_defaults(crate::built_in_plugins());
         all
     }
 
@@ -371,12 +373,13 @@ impl Builder {
         }
         if config.telemetry.is_some() && !(self.joins_cluster && cfg!(feature = "telemetry")) {
             tracing::warn!(
+                target: LOG_TARGET,
                 "`telemetry` has no effect: only `run()` and `cli()` export it, in a build with feature `telemetry`"
             );
         }
         // Connection pools have one part per worker, so the number must be known first.
         dgate_core::upstream::set_workers(server::worker_count(config.proxy.workers));
-        self.registry.add_defaults(crate::plugins::built_in());
+        self.registry.add_defaults(crate::built_in_plugins());
         config.type_variables(self.resources.as_mut(), &self.registry);
         let globals = Settings::globals(&config);
         let settings = Settings::read(&config, &self.base, self.source.as_deref())?;
@@ -460,7 +463,7 @@ impl Builder {
             {
                 return Err(error);
             }
-            tracing::error!(%error, "the configuration file conflicts with the stored state, which stays in effect");
+            tracing::error!(target: LOG_TARGET, %error, "the configuration file conflicts with the stored state, which stays in effect");
             control.set_conflict(error.to_string());
         }
         if let Err(rejection) = control.serve_stored() {

@@ -4,6 +4,8 @@ use dgate_model::config::{Config, StorageConfig};
 use dgate_model::resource::{Kind, Spec, State};
 use std::path::Path;
 
+const LOG_TARGET: &str = "dgate::start::cautions";
+
 /// A warning if the configuration does not use the storage that a gateway without a file has left, in the working
 /// directory or in `base`. Its routes would seem to be lost.
 pub(crate) fn unused_storage(config: &Config, base: &Path) -> Option<String> {
@@ -41,6 +43,7 @@ pub(super) fn warn_of_missing_certificate(config: &Config, state: &State) {
         && !domains.any(|(_, stored)| has_cert(&stored.spec))
     {
         tracing::warn!(
+            target: LOG_TARGET,
             "HTTPS connections fail, because there is no certificate: `dgate put domain NAME patterns=HOST cert=@FILE \
              key=@FILE` adds one, and `proxy.tls.acme` orders them"
         );

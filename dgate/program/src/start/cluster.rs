@@ -11,6 +11,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+const LOG_TARGET: &str = "dgate::start::cluster";
+
 /// Takes part in the cluster of the configuration.
 pub(super) async fn start_cluster(
     gateway: &Gateway,
@@ -28,11 +30,11 @@ pub(super) async fn start_cluster(
     let node = running.node().clone();
     gateway.join_cluster(move || node.cluster().lacks_routes());
     if let Some(caution) = cluster.caution(config.node.id) {
-        tracing::warn!("{}", caution.detail);
+        tracing::warn!(target: LOG_TARGET, "{}", caution.detail);
     }
     let cluster = running.node().cluster();
     let (id, address) = cluster.identity();
-    tracing::info!(id, address, "cluster listens");
+    tracing::info!(target: LOG_TARGET, id, address, "cluster listens");
     Ok(Some(running))
 }
 
@@ -65,7 +67,7 @@ pub(super) fn declare_in_cluster(
                 return;
             };
             if let Err(error) = declare(&gateway, &cluster, &pending) {
-                tracing::error!(%error, "the cluster rejects the resources of the configuration file");
+                tracing::error!(target: LOG_TARGET, %error, "the cluster rejects the resources of the configuration file");
                 status.set_reload(Err(error.to_string()));
             }
             cluster.file_is_done();

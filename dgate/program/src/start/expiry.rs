@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 use time::OffsetDateTime;
 use tokio::task::JoinSet;
 
+const LOG_TARGET: &str = "dgate::start::expiry";
+
 const REPEAT: Duration = Duration::from_secs(24 * 60 * 60);
 const PAUSE: Duration = Duration::from_secs(10);
 /// The most records at a time. The other certificates follow after the pause.
@@ -60,6 +62,7 @@ impl Expiring {
         let service = (certificate == "service").then_some(&*one.name);
         match self.has_expired {
             true => tracing::error!(
+                target: LOG_TARGET,
                 certificate,
                 namespace,
                 domain,
@@ -68,6 +71,7 @@ impl Expiring {
                 "a certificate has expired: replace it"
             ),
             false => tracing::warn!(
+                target: LOG_TARGET,
                 certificate,
                 namespace,
                 domain,

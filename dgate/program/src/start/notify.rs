@@ -8,13 +8,15 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
+const LOG_TARGET: &str = "dgate::start::notify";
+
 /// How long a message may wait for a manager that does not read.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Sends one message. Has no effect without a service manager.
 pub(super) fn tell(states: &[NotifyState<'_>]) {
     if let Err(error) = send(states) {
-        tracing::warn!(%error, "cannot notify the service manager");
+        tracing::warn!(target: LOG_TARGET, %error, "cannot notify the service manager");
     }
 }
 

@@ -10,6 +10,8 @@ use dgate_model::config::{Config, ListenAddr, Loaded};
 use dgate_server::Server;
 use dgate_telemetry::logging;
 
+const LOG_TARGET: &str = "dgate::start::reload";
+
 /// Applies the file completely or not at all. Returns the changed settings that need a restart,
 /// and those for automatic certificates.
 pub(super) fn reload(
@@ -40,14 +42,14 @@ pub(super) fn reload(
         let mut now = loaded.config.clone();
         logging::apply(&now.log);
         for caution in now.proxy.cautions() {
-            tracing::warn!("{}", caution.detail);
+            tracing::warn!(target: LOG_TARGET, "{}", caution.detail);
         }
         if demo {
             now.storage = None;
         }
         let mut waiting: Vec<_> = waits_for_a_restart(started, &now).collect();
         for what in &waiting {
-            tracing::warn!("{what} has changed: restart to use the new one");
+            tracing::warn!(target: LOG_TARGET, "{what} has changed: restart to use the new one");
         }
         if started.proxy.listen != now.proxy.listen {
             waiting.push("proxy.listen");
@@ -57,14 +59,15 @@ pub(super) fn reload(
     let result = apply();
     match &result {
         Ok(_) => tracing::info!(
+            target: LOG_TARGET,
             revision = gateway.control().state().revision(),
             "configuration file reloaded"
         ),
         Err(error @ StartError::Storage(_)) => {
-            tracing::error!(%error, "the configuration file was not applied: reload it again")
+            tracing::error!(target: LOG_TARGET, %error, "the configuration file was not applied: reload it again")
         }
         Err(error) => {
-            tracing::error!(%error, "the configuration file is invalid, so the old configuration stays active")
+            tracing::error!(target: LOG_TARGET, %error, "the configuration file is invalid, so the old configuration stays active")
         }
     }
     result
@@ -160,6 +163,7 @@ pub(crate) fn take_over(
     };
     if !loaded.config.proxy.listen.iter().all(is_open) {
         tracing::warn!(
+            target: LOG_TARGET,
             "proxy.listen has changed: listeners are opened at start only, restart to use the new ones"
         );
     }

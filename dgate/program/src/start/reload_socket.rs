@@ -14,6 +14,8 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 
+const LOG_TARGET: &str = "dgate::start::reload_socket";
+
 /// How long the gateway waits for a client that does not read, and after an error of `accept`.
 const PATIENCE: Duration = Duration::from_secs(1);
 
@@ -61,7 +63,7 @@ impl ReloadSocket {
             Ok((UnixListener::from_std(listener)?, user))
         };
         let opened = open().inspect_err(|error| {
-            tracing::warn!(%error, "`dgate reload` cannot reach this gateway: use SIGHUP");
+            tracing::warn!(target: LOG_TARGET, %error, "`dgate reload` cannot reach this gateway: use SIGHUP");
         });
         Self(opened.ok())
     }

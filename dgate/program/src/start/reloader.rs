@@ -19,6 +19,8 @@ use dgate_server::Server;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
+const LOG_TARGET: &str = "dgate::start::reloader";
+
 pub(super) struct Reloader<'a> {
     pub(super) file: Option<ConfigFile>,
     /// The file that the start has found, and its directory.
@@ -59,13 +61,13 @@ impl Reloader<'_> {
             return std::future::pending().await;
         };
         if let Some(file) = watch.changed().await {
-            tracing::info!(file = %file.display(), "a file of the configuration has changed");
+            tracing::info!(target: LOG_TARGET, file = %file.display(), "a file of the configuration has changed");
         }
     }
 
     pub(super) async fn reload(&mut self) -> Outcome {
         let Some(mut file) = self.file.clone() else {
-            tracing::warn!("SIGHUP is ignored, because the configuration is not from a file");
+            tracing::warn!(target: LOG_TARGET, "SIGHUP is ignored, because the configuration is not from a file");
             return Outcome::Failed("the configuration is not from a file".to_owned());
         };
         if let Some(watch) = &mut self.watch {
@@ -143,7 +145,7 @@ impl Reloader<'_> {
 fn refused(error: StartError) -> StartError {
     // A service manager that has sent the signal waits for the end of a reload.
     notify::while_reloading(|| {
-        tracing::error!(%error, "the configuration file is invalid, so the old configuration stays active");
+        tracing::error!(target: LOG_TARGET, %error, "the configuration file is invalid, so the old configuration stays active");
     });
     error
 }

@@ -29,6 +29,8 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::oneshot;
 
+const LOG_TARGET: &str = "dgate::start::run";
+
 impl Builder {
     /// Does everything that `dgate serve` does: listeners, certificates, Admin API, storage, cluster and log. SIGHUP
     /// reloads the file. SIGTERM and SIGINT start a graceful shutdown, and so does dropping the future. A further
@@ -37,6 +39,7 @@ impl Builder {
     /// Without a configuration, only the program's listeners and Admin API are opened, or else 127.0.0.1:8080.
     ///
     /// ```no_run
+    /// # use dgate_program as dgate;
     /// # async fn run() -> dgate::Result<()> {
     /// dgate::DGate::builder().config_file("dgate.yaml").run().await
     /// # }
@@ -139,6 +142,7 @@ impl Builder {
         if is_demo && loaded.config.storage.take().is_some() && loaded.source.is_some() {
             // The echo upstream ends with this process, so its resources are not stored.
             tracing::warn!(
+                target: LOG_TARGET,
                 "with --demo, the storage is not used: all changes are lost when this process ends"
             );
         }
@@ -153,19 +157,19 @@ impl Builder {
         }
         let of_acme = acme::Settings::read(&config, &base, source.as_deref())?;
         if of_acme.is_some() && config.storage.is_none() {
-            tracing::warn!("no certificates are ordered, because nothing is stored");
+            tracing::warn!(target: LOG_TARGET, "no certificates are ordered, because nothing is stored");
         }
         let of_acme = of_acme.filter(|_| config.storage.is_some());
         #[cfg(feature = "telemetry")]
         let of_telemetry = super::telemetry::read(&loaded)?;
         warn_of_timeouts(&config);
         for caution in config.proxy.cautions() {
-            tracing::warn!("{}", caution.detail);
+            tracing::warn!(target: LOG_TARGET, "{}", caution.detail);
         }
         if let Some(warning) =
             cautions::unused_storage(&config, &base).filter(|_| source.is_some() && !is_demo)
         {
-            tracing::warn!("{warning}");
+            tracing::warn!(target: LOG_TARGET, "{warning}");
         }
         let mut inherited = Inherited::of_process();
         // The previous process may still use the port. This one must not answer in its place, and tries again later.
@@ -199,6 +203,7 @@ impl Builder {
             apply_bundle(gateway.control(), &declared)?;
         } else if demo::is_left_in(&gateway.control().state()) {
             tracing::warn!(
+                target: LOG_TARGET,
                 "namespace `demo` remains from an earlier start with --demo, and its domain matches all hosts without \
                  another domain: `dgate delete namespace demo --cascade` removes it"
             );
@@ -223,7 +228,7 @@ impl Builder {
                 config.admin.clone(),
                 &base,
                 source.as_deref(),
-                crate::plugins::built_in,
+                crate::built_in_plugins,
             ))
         });
         let admin = match admin {
@@ -292,19 +297,21 @@ impl Builder {
         cautions::warn_of_missing_certificate(&config, &gateway.control().state());
         for (address, tls) in server.listeners() {
             let scheme = if tls { "https" } else { "http" };
-            tracing::info!(scheme, %address, "proxy listens");
+            tracing::info!(target: LOG_TARGET, scheme, %address, "proxy listens");
         }
         if let Some(admin) = &admin {
-            tracing::info!(address = %admin.address(), "Admin API listens");
+            tracing::info!(target: LOG_TARGET, address = %admin.address(), "Admin API listens");
         }
         for address in inherited.unused() {
             tracing::warn!(
+                target: LOG_TARGET,
                 %address,
                 "clients of an inherited listener get no response: its address is neither in proxy.listen nor in admin.listen"
             );
         }
         for address in inherited.unused_udp() {
             tracing::warn!(
+                target: LOG_TARGET,
                 %address,
                 "clients of an inherited UDP socket get no response: it needs proxy.tls.http3, and its address in proxy.tls.listen"
             );
@@ -384,7 +391,7 @@ fn flush_until(log: logging::Guard, deadline: Instant) {
 }
 
 fn left() -> Result<Option<Instant>, StartError> {
-    tracing::info!("stopped before the start was complete");
+    tracing::info!(target: LOG_TARGET, "stopped before the start was complete");
     Ok(None)
 }
 
@@ -399,6 +406,7 @@ fn warn_of_timeouts(config: &Config) {
     );
     if lock < shutdown {
         tracing::warn!(
+            target: LOG_TARGET,
             "storage.lock_timeout ({lock:?}) is below proxy.shutdown_timeout ({shutdown:?}): a successor may give up \
              before this process has left the storage"
         );

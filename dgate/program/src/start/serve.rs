@@ -7,6 +7,8 @@ use dgate_model::StartError;
 use dgate_model::config::{Config, ListenAddr};
 use dgate_server::Inherited;
 
+const LOG_TARGET: &str = "dgate::start::serve";
+
 impl Builder {
     /// Builds, listens and serves until SIGTERM or SIGINT, then lets requests in flight finish. A further SIGINT ends
     /// them at once.
@@ -51,7 +53,7 @@ impl Builder {
                 .is_none_or(|admin| admin.address() != **address)
         });
         for (field, address) in closed {
-            tracing::warn!(field, %address, "`serve` does not open this listener of the configuration: use `run`");
+            tracing::warn!(target: LOG_TARGET, field, %address, "`serve` does not open this listener of the configuration: use `run`");
         }
         let mut int = terminated.await;
         let shutdown = Shutdown {

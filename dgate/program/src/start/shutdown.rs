@@ -25,6 +25,8 @@ use tokio::signal::unix::Signal;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+const LOG_TARGET: &str = "dgate::start::shutdown";
+
 /// Maximum time to wait for clients that poll `/readyz`.
 const MAX_DELAY: Duration = Duration::from_secs(10);
 /// The time for requests that a load balancer has sent before it got the 503.
@@ -81,7 +83,7 @@ impl Shutdown {
         let (arrived, interrupt) = watch::channel(false);
         let listen = async {
             if int.recv().await.is_some() {
-                tracing::warn!("SIGINT ends the shutdown at once");
+                tracing::warn!(target: LOG_TARGET, "SIGINT ends the shutdown at once");
                 arrived.send_replace(true);
             }
             pending().await
@@ -123,13 +125,13 @@ impl Shutdown {
             }
             set => (set, None),
         };
-        tracing::info!(connections = self.server.connections(), ?limit, "draining");
+        tracing::info!(target: LOG_TARGET, connections = self.server.connections(), ?limit, "draining");
         let runs = async {
             let mut runs = pin!(runs);
             let ended = (&mut runs).now_or_never().is_some()
                 || matches!(interrupt.or(timeout(limit, runs)).await, Some(Ok(())));
             if !ended {
-                tracing::warn!("scheduled runs are cut off by the shutdown");
+                tracing::warn!(target: LOG_TARGET, "scheduled runs are cut off by the shutdown");
             }
         };
         let connections = close(self.server, limit, &interrupt);
@@ -156,13 +158,13 @@ impl Shutdown {
             cluster.end().await;
         }
         if let Err(error) = ledger.close() {
-            tracing::error!(%error, "cannot close the storage properly");
+            tracing::error!(target: LOG_TARGET, %error, "cannot close the storage properly");
         }
         if successor {
-            tracing::info!("released the storage for the next process");
+            tracing::info!(target: LOG_TARGET, "released the storage for the next process");
             drained.await;
         }
-        tracing::info!("stopped");
+        tracing::info!(target: LOG_TARGET, "stopped");
         match interrupt.has_arrived() {
             true => Some(Instant::now() + FORCED),
             false => deadline,
@@ -173,7 +175,7 @@ impl Shutdown {
     async fn leave_load_balancers(&self, began: Instant) {
         if let Some(delay) = self.delay {
             if !delay.is_zero() {
-                tracing::info!(?delay, "not ready, but still accepting connections");
+                tracing::info!(target: LOG_TARGET, ?delay, "not ready, but still accepting connections");
                 sleep(delay).await;
             }
             return;
@@ -182,7 +184,7 @@ impl Shutdown {
         if pollers == 0 {
             return;
         }
-        tracing::info!(pollers, "not ready, but still accepting connections");
+        tracing::info!(target: LOG_TARGET, pollers, "not ready, but still accepting connections");
         let seen = async {
             while self.unaware_pollers(began) > 0 {
                 sleep(POLL).await;
@@ -192,6 +194,7 @@ impl Shutdown {
         let _ = timeout(MAX_DELAY, seen).await;
         if let pollers @ 1.. = self.unaware_pollers(began) {
             tracing::warn!(
+                target: LOG_TARGET,
                 pollers,
                 "closing the listeners before all clients that poll /readyz have seen the shutdown: let them poll \
                  more often, or set proxy.drain_delay"
@@ -220,10 +223,10 @@ async fn close(server: Server, limit: Duration, interrupt: &Interrupt) {
     ));
     match interrupt.or(&mut closed).await {
         Some(Ok(())) => {}
-        Some(Err(_)) => tracing::warn!("a worker has not ended in time"),
+        Some(Err(_)) => tracing::warn!(target: LOG_TARGET, "a worker has not ended in time"),
         None => {
             if let connections @ 1.. = drain.open() {
-                tracing::warn!(connections, "closing unfinished connections");
+                tracing::warn!(target: LOG_TARGET, connections, "closing unfinished connections");
             }
             drain.force();
             // The workers still write the access records.

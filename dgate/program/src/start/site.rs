@@ -11,6 +11,8 @@ use dgate_model::resource::{Key, Kind, read_bundle};
 use dgate_pattern::host::DomainPattern;
 use serde_json::{Value as Json, json};
 
+const LOG_TARGET: &str = "dgate::start::site";
+
 /// The name of the namespace, and of the domain, the service and the route in it. Other hosts do not reach the namespace.
 const NAME: &str = "app";
 
@@ -147,7 +149,7 @@ impl Site {
             .map_err(|rejection| rejection.into_start_error(None))?;
         let port = self.port.map(|port| format!(":{port}")).unwrap_or_default();
         let host = self.hosts.last().map_or("", String::as_str);
-        tracing::info!("serving https://{host}{port} with the route {NAME}/{NAME}");
+        tracing::info!(target: LOG_TARGET, "serving https://{host}{port} with the route {NAME}/{NAME}");
         Ok(())
     }
 }

@@ -13,6 +13,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
+const LOG_TARGET: &str = "dgate::start::telemetry";
+
 /// How long the last telemetry may delay the end of the process.
 const FLUSH: Duration = Duration::from_secs(2);
 
@@ -100,6 +102,7 @@ impl Telemetry {
         }
         if lacks_metrics {
             tracing::warn!(
+                target: LOG_TARGET,
                 "no metrics are recorded, because the gateway has started without telemetry, admin.listen and \
                  admin.status_listen: restart to export them"
             );

@@ -71,11 +71,13 @@ impl TlsKeys {
         Ok(Self(Served::of(vec![made.cert.into()], key)?))
     }
 
+    #[doc(hidden)]
     pub fn config(self) -> Arc<rustls::ServerConfig> {
         self.0.config
     }
 
     /// When the certificate expires.
+    #[doc(hidden)]
     pub fn not_after(&self) -> Option<time::OffsetDateTime> {
         self.0.facts.as_ref().map(|facts| facts.not_after)
     }

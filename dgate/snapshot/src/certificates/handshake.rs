@@ -62,12 +62,14 @@ impl Snapshot {
     }
 
     /// The certificate of a domain that clients accept for a name.
+    #[doc(hidden)]
     pub fn own_certificate(&self, name: &str) -> Option<&Served> {
         let of = |tls: &Arc<DomainTls>| tls.served.as_ref().is_some_and(|s| s.is_for(name));
         self.domains.certificates.find_if(name, of)?.served.as_ref()
     }
 
     /// Like [`Self::handshake`], with an automatic certificate for the name.
+    #[doc(hidden)]
     pub fn handshake_with(
         &self,
         name: &str,

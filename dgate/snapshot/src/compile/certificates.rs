@@ -47,6 +47,7 @@ impl KeptCertificate {
 #[cfg(feature = "tls")]
 impl super::Snapshot {
     /// The domains with a `cert`.
+    #[doc(hidden)]
     pub fn own_certificates(&self) -> impl Iterator<Item = (&Domain, &dgate_model::tls::Served)> {
         let all = self.domains.kept.values();
         all.filter_map(|kept| Some((kept.domain()?, kept.made.tls.as_ref()?.served.as_ref()?)))

@@ -64,10 +64,13 @@ pub struct Globals {
 #[derive(Clone)]
 pub struct Compiler {
     /// Every plugin gets it, and a cluster connects it.
+    #[doc(hidden)]
     pub quota: Quota,
     /// The records and shared values of plugins.
+    #[doc(hidden)]
     pub plugin_host: PluginHost,
     /// The DNS servers of all services.
+    #[doc(hidden)]
     pub resolvers: Arc<Resolvers>,
     /// Whether a program has got a [`Route`](super::Route). It may keep that without its snapshot, so no upstream retires.
     has_lent_routes: Arc<AtomicBool>,
@@ -82,10 +85,13 @@ pub struct Compiler {
     /// Changes with the global settings. Routes of another generation are not reused.
     generation: u64,
     /// Whether the process is known to have no HTTPS listener. Only warnings depend on this and on the next fields.
+    #[doc(hidden)]
     pub lacks_tls: bool,
     /// Whether a trusted proxy may serve HTTPS instead.
+    #[doc(hidden)]
     pub has_proxy_in_front: bool,
     /// Whether the process has started with `proxy.tls.acme`.
+    #[doc(hidden)]
     pub has_acme: bool,
 }
 
@@ -143,6 +149,7 @@ impl Compiler {
     }
 
     /// Adds a route of the program. It has one path.
+    #[doc(hidden)]
     pub fn own_route_matching(&mut self, matching: Matching, pipeline: Pipeline) {
         let (namespace, name): (Arc<str>, Arc<str>) = ("default".into(), matching.name().into());
         let mut info = RouteInfo::default();
@@ -160,6 +167,7 @@ impl Compiler {
     }
 
     /// Sets the layers around each attempt of a service.
+    #[doc(hidden)]
     pub fn with_upstream_layers(mut self, layers: Vec<PipelineLayer>) -> Self {
         self.upstream_layers = layers;
         self

@@ -104,6 +104,7 @@ impl KeptModules {
 #[cfg(feature = "js")]
 impl super::Snapshot {
     /// The schedules of all modules of the live version.
+    #[doc(hidden)]
     pub fn triggers(&self) -> impl Iterator<Item = &Trigger> {
         self.kept
             .modules
@@ -112,6 +113,7 @@ impl super::Snapshot {
     }
 
     /// A module of the live version.
+    #[doc(hidden)]
     pub fn module(&self, key: &Key) -> Option<Arc<dgate_js::JsModule>> {
         self.kept
             .modules

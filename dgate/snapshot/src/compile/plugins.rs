@@ -85,6 +85,7 @@ pub(super) struct KeptPlugin {
 
 impl Snapshot {
     /// The Admin endpoints of a plugin: those of its first instance in the live version that has some.
+    #[doc(hidden)]
     pub fn admin_handler(&self, plugin: &str) -> Option<AdminHandler> {
         let mut instances = self.kept.plugins.all.values();
         let first =

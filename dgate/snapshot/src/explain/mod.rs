@@ -34,6 +34,7 @@ pub struct Inquiry<'a> {
 
 impl Snapshot {
     /// Adds the domain and the namespace of a host.
+    #[doc(hidden)]
     pub fn explain_host(&self, host: &str, report: &mut Explanation) {
         let site = self.site(host);
         report.namespace = site.map(|site| site.namespace().to_string());
@@ -46,6 +47,7 @@ impl Snapshot {
     }
 
     /// Adds everything from the router on.
+    #[doc(hidden)]
     pub fn explain_route(&self, inquiry: &Inquiry<'_>, mut req: Request, report: &mut Explanation) {
         let normal = path::normalize(req.uri().path()).into_owned();
         report.request.normalized_path = (normal != req.uri().path()).then(|| normal.clone());

@@ -119,11 +119,13 @@ impl SledStore {
     ///
     /// # Errors
     /// As for [`open`](Self::open). [`StoreError::Full`] if the disk has no room for a copy of the used part.
+    #[doc(hidden)]
     pub fn compact(path: &Path, lock_timeout: Duration) -> Result<compact::Compacted, StoreError> {
         compact::compact(path, lock_timeout, &Space::of_the_disk())
     }
 
     /// Whether a directory has a store, or the mark of a damaged one.
+    #[doc(hidden)]
     pub fn is_in(path: &Path) -> bool {
         // If the files cannot be examined, opening them tells why.
         let there = |name| path.join(name).try_exists().unwrap_or(true);

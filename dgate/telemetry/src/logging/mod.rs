@@ -1,7 +1,7 @@
 //! Writes log lines to stderr in a separate thread, so that a slow terminal or pipe does not block workers, and keeps
 //! the latest lines in memory for `/api/v1/logs`.
 //!
-//! All lines pass through one [`Queue`]. Access records go there directly, and other lines through `tracing`.
+//! All lines pass through one `Queue`. Access records go there directly, and other lines through `tracing`.
 
 mod combined;
 mod ecs;

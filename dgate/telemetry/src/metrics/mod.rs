@@ -33,6 +33,7 @@ static INSTALLED: OnceLock<Option<Arc<Installed>>> = OnceLock::new();
 
 impl Metrics {
     /// The result of [`Self::install`], if it was called.
+    #[doc(hidden)]
     pub fn installed() -> Option<Self> {
         INSTALLED.get().cloned().map(Self)
     }
@@ -61,6 +62,7 @@ impl Metrics {
     }
 
     /// `None` if the program has installed another recorder.
+    #[doc(hidden)]
     pub fn own_recorder(&self) -> Option<Arc<Installed>> {
         self.0.clone()
     }

@@ -99,8 +99,10 @@ impl Copy {
     }
 
     fn delete(&self, second: u64, key: Key, cascade: bool) -> Result<Applied, Rejection> {
-        let mut options = Options::default();
-        options.cascade = cascade;
+        let options = Options {
+            cascade,
+            ..Options::default()
+        };
         self.apply(second, ChangeSet::delete(key), &options)
     }
 

@@ -198,7 +198,7 @@ async fn a_response_that_arrives_at_once_has_padding_only_at_its_end() {
     served.end(&[("grpc-status", "0")]);
     let mut reply = call.reply().await;
     while reply.more().await.unwrap() {}
-    let body = BASE64.decode(reply.raw).unwrap();
+    let body = BASE64.decode(&reply.raw).unwrap();
     assert_eq!(body, b"\0\0\0\0\x03abc\x80\0\0\0\x0fgrpc-status:0\r\n");
 }
 
@@ -208,7 +208,7 @@ async fn other_services_get_grpc_web_unchanged_and_their_streams_end_with_a_stat
     let gateway = TestGateway::start(proxy_to(format!("h2c://{}", server.addr)));
     for client in BROWSERS {
         let encode = |data: Vec<u8>| match client.0 {
-            TEXT => BASE64.encode(data).into_bytes(),
+            TEXT => BASE64.encode(&data).into_bytes(),
             _ => data,
         };
         let call = call(&gateway, client, &[]);

@@ -51,6 +51,7 @@ impl ConfigError {
     }
 
     /// Errors that were found after loading. Their positions are looked up in the file by their pointers.
+    #[doc(hidden)]
     pub fn placed(file: Option<&Path>, found: Vec<Diagnostic>) -> Self {
         // A pipe has already been read, and reading it again would block forever.
         let again = file.filter(|file| file.is_file());
@@ -63,11 +64,13 @@ impl ConfigError {
     }
 
     /// One error that was found after loading.
+    #[doc(hidden)]
     pub fn at(file: Option<&Path>, pointer: &str, detail: impl Into<String>) -> Self {
         Self::placed(file, vec![Diagnostic::new(pointer, Span::NONE, detail)])
     }
 
     /// An error in `cert_file` or `key_file` of the section `tls`. Its text starts with the path of that file.
+    #[doc(hidden)]
     pub fn of_certificate(
         file: Option<&Path>,
         tls: &str,
@@ -81,6 +84,7 @@ impl ConfigError {
     }
 
     /// Errors in a file and the files that it refers to.
+    #[doc(hidden)]
     pub fn of(file: Option<&Path>, mut problems: Vec<Problem>) -> Self {
         problems.sort_by(|a, b| {
             let place = |p: &Problem| p.diagnostic.span;

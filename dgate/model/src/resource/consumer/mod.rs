@@ -90,6 +90,7 @@ impl<'de> Deserialize<'de> for Consumer {
 
 impl Consumer {
     /// Its credentials with their times.
+    #[doc(hidden)]
     pub fn entries(&self) -> impl Iterator<Item = Entry> + '_ {
         let all = self.credentials.iter().flatten();
         all.map(|credential| Entry {
@@ -123,12 +124,14 @@ impl Consumer {
     }
 
     /// The expiry times of the credentials that have one.
+    #[doc(hidden)]
     pub fn expiries(&self) -> impl Iterator<Item = (CredentialId, SystemTime)> + '_ {
         let all = self.terms.iter();
         all.filter_map(|(id, terms)| Some((id.clone(), terms.expires_at?.into())))
     }
 
     /// Replaces all credentials.
+    #[doc(hidden)]
     pub fn set_entries(&mut self, entries: impl IntoIterator<Item = Entry>) {
         self.terms.clear();
         let mut credentials = Vec::new();

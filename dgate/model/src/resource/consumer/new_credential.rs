@@ -26,6 +26,7 @@ impl Consumer {
     ///
     /// # Errors
     /// All invalid fields.
+    #[doc(hidden)]
     pub fn read_wanted(node: &Node) -> Result<NewCredential, Vec<Diagnostic>> {
         let wanted: NewCredential = typed(node)?;
         match wanted.credential.as_ref().and_then(problem) {
@@ -35,11 +36,13 @@ impl Consumer {
     }
 
     /// The schema of a new credential.
+    #[doc(hidden)]
     pub fn wanted_schema() -> Arc<Json> {
         schema_of::<NewCredential>()
     }
 
     /// Adds a credential.
+    #[doc(hidden)]
     pub fn add_credential(&mut self, credential: Credential, expires_at: Option<OffsetDateTime>) {
         let terms = Terms {
             expires_at,
@@ -51,6 +54,7 @@ impl Consumer {
     }
 
     /// Removes a credential.
+    #[doc(hidden)]
     pub fn remove_credential(&mut self, id: &CredentialId) {
         let others = self.entries().filter(|entry| entry.credential.id() != *id);
         let others: Vec<_> = others.collect();

@@ -20,7 +20,7 @@ use time::OffsetDateTime;
 
 /// The key for digests of sensitive values in the state hash. Without it, nobody can verify guesses against the hash.
 #[derive(Clone, Default)]
-pub struct DigestKey(pub [u8; 32]);
+pub struct DigestKey(#[doc(hidden)] pub [u8; 32]);
 
 impl fmt::Debug for DigestKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -62,10 +62,13 @@ pub struct Stored {
     /// When it was last written.
     pub updated_at: OffsetDateTime,
     /// The digests from the configuration file, if it declares the resource.
+    #[doc(hidden)]
     pub file: Option<FileDigest>,
     /// The pipeline that owns the resource. The configuration file then leaves it alone.
+    #[doc(hidden)]
     pub owner: Option<Owner>,
     /// The author of the revision that wrote it last.
+    #[doc(hidden)]
     pub updated_by: Option<Arc<str>>,
     /// The canonical JSON for the state hash.
     canonical: Box<str>,
@@ -82,6 +85,7 @@ impl PartialEq for Stored {
 
 impl Stored {
     /// An empty namespace that was never written.
+    #[doc(hidden)]
     pub fn placeholder(name: &str) -> Self {
         let namespace = super::Namespace {
             name: name.to_owned(),
@@ -120,6 +124,7 @@ impl Stored {
 
 impl State {
     /// An empty state.
+    #[doc(hidden)]
     pub fn new(digest_key: DigestKey) -> Self {
         Self {
             digest_key,
@@ -129,6 +134,7 @@ impl State {
 
     /// Adds the initial resource of a new gateway: an empty namespace `default`. It has revision 0 until the first
     /// commit. A write before that counts as its creation.
+    #[doc(hidden)]
     pub fn begin(&mut self, now: OffsetDateTime) {
         self.insert(Stored::placeholder("default").spec, 0, now, now);
     }
@@ -144,6 +150,7 @@ impl State {
     }
 
     /// The state's own copy of a key, if it has the resource.
+    #[doc(hidden)]
     pub fn key(&self, key: &Key) -> Option<&Key> {
         self.resources.get_key_value(key).map(|(key, _)| key)
     }
@@ -156,6 +163,7 @@ impl State {
     }
 
     /// The resources of a kind in one namespace, in key order.
+    #[doc(hidden)]
     pub fn of_kind_in(
         &self,
         kind: Kind,
@@ -166,6 +174,7 @@ impl State {
     }
 
     /// The keys of the resources that differ in a `newer` state, in order, each with its old version.
+    #[doc(hidden)]
     pub fn differences<'a>(
         &'a self,
         newer: &'a Self,
@@ -180,6 +189,7 @@ impl State {
     }
 
     /// Writes a resource, which keeps its owner. Returns `false` if it is unchanged.
+    #[doc(hidden)]
     pub fn put(&mut self, spec: Spec, now: OffsetDateTime) -> bool {
         let key = spec.key();
         let known = self.resources.get(&key).filter(|s| s.revision > 0);
@@ -196,6 +206,7 @@ impl State {
     }
 
     /// Inserts a resource with existing metadata.
+    #[doc(hidden)]
     pub fn insert(
         &mut self,
         spec: Spec,
@@ -220,6 +231,7 @@ impl State {
 
     /// Stores the digests from a configuration file. Returns `false` if they are unchanged, or the resource does not
     /// exist.
+    #[doc(hidden)]
     pub fn set_file(&mut self, key: &Key, file: Option<FileDigest>) -> bool {
         match self.resources.get_mut(key) {
             Some(stored) if stored.file != file => {
@@ -230,12 +242,14 @@ impl State {
         }
     }
 
+    #[doc(hidden)]
     pub fn delete(&mut self, key: &Key) -> bool {
         self.checkpoints.forget_from(key);
         self.resources.remove(key).is_some()
     }
 
     /// Turns this state into the next revision.
+    #[doc(hidden)]
     pub fn seal(&mut self, now: OffsetDateTime) {
         if self.revision == 0 {
             // The initial resources get the first revision too.
@@ -254,11 +268,13 @@ impl State {
     }
 
     /// Sets the revision of a loaded state.
+    #[doc(hidden)]
     pub fn set_revision(&mut self, revision: u64) {
         self.revision = revision;
     }
 
     /// The HMAC-SHA-256 of a text under the digest key, in hex.
+    #[doc(hidden)]
     pub fn digest(&self, text: &str) -> String {
         let mut mac = <Hmac<Sha256>>::new_from_slice(&self.digest_key.0)
             .expect("HMAC takes keys of any length");
@@ -268,6 +284,7 @@ impl State {
 
     /// A secret key for a purpose. Only its last part may contain NUL. No [digest](Self::digest) reveals the key, because
     /// no text starts with the byte 0xff.
+    #[doc(hidden)]
     pub fn derive_key(&self, purpose: &[&[u8]]) -> [u8; 32] {
         let mut mac = <Hmac<Sha256>>::new_from_slice(&self.digest_key.0)
             .expect("HMAC takes keys of any length");
@@ -280,6 +297,7 @@ impl State {
     }
 
     /// A short digest that identifies a resource with its content.
+    #[doc(hidden)]
     pub fn version(&self, spec: &Spec) -> String {
         let mut digest = self.digest(&self.canonical(spec));
         digest.truncate(20);

@@ -64,12 +64,14 @@ impl Holder {
 
 impl Stored {
     /// The name of its owner, which may be the configuration file.
+    #[doc(hidden)]
     pub fn owner(&self) -> Option<&str> {
         let pipeline = self.owner.as_ref().map(|owner| &*owner.name);
         pipeline.or(self.file.as_ref().map(|_| Holder::FILE))
     }
 
     /// Who it belongs to.
+    #[doc(hidden)]
     pub fn holder(&self) -> Holder {
         Holder::of(self.owner.as_ref(), self.file.as_ref())
     }
@@ -77,11 +79,13 @@ impl Stored {
 
 impl State {
     /// Whether a pipeline owns a resource.
+    #[doc(hidden)]
     pub fn is_in_pipeline(&self, key: &Key) -> bool {
         self.get(key).is_some_and(|stored| stored.owner.is_some())
     }
 
     /// Gives a resource to a holder. Another name is a change of the resource, and this returns `true`.
+    #[doc(hidden)]
     pub fn hand_over(&mut self, key: &Key, holder: Holder, now: OffsetDateTime) -> bool {
         let Some(stored) = self.resources.get_mut(key).map(Arc::make_mut) else {
             return false;
@@ -99,6 +103,7 @@ impl State {
     }
 
     /// Sets the stored owner of a resource that was loaded.
+    #[doc(hidden)]
     pub fn set_owner(&mut self, key: &Key, owner: Option<Owner>) {
         if let Some(stored) = self.resources.get_mut(key) {
             Arc::make_mut(stored).owner = owner;
@@ -106,6 +111,7 @@ impl State {
     }
 
     /// Notes who has written a resource last.
+    #[doc(hidden)]
     pub fn set_author(&mut self, key: &Key, author: Option<Arc<str>>) {
         if let Some(stored) = self.resources.get_mut(key) {
             Arc::make_mut(stored).updated_by = author;
@@ -114,11 +120,13 @@ impl State {
 
     /// The digest of a value that files declare and others may replace: a document, `data` of a secret or `credentials`.
     /// It is the start of the digest that the configuration file has for the same JSON.
+    #[doc(hidden)]
     pub fn declaration(&self, value: &Json) -> Box<str> {
         self.digest(&value.to_string())[..DIGITS].into()
     }
 
     /// The [digest](Self::declaration) of `data` of a secret or `credentials` of a consumer, if they are given.
+    #[doc(hidden)]
     pub fn declared_credentials(&self, spec: &Spec) -> Option<Box<str>> {
         let has_them = matches!(spec, Spec::Secret(_) | Spec::Consumer(_));
         let (_, value) = has_them.then(|| spec.sensitive())??;

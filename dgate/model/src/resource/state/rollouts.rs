@@ -13,16 +13,19 @@ const ENDED_ROLLOUTS: usize = 200;
 
 impl State {
     /// All rollouts by id.
+    #[doc(hidden)]
     pub fn rollouts(&self) -> &BTreeMap<u64, Arc<Rollout>> {
         &self.rollouts
     }
 
     /// The running and paused rollouts.
+    #[doc(hidden)]
     pub fn active_rollouts(&self) -> impl Iterator<Item = &Arc<Rollout>> {
         self.rollouts.values().filter(|rollout| rollout.is_active())
     }
 
     /// Writes a rollout. Above the limit, the oldest other one that has ended is removed.
+    #[doc(hidden)]
     pub fn put_rollout(&mut self, rollout: Rollout) {
         let (all, id) = (Arc::make_mut(&mut self.rollouts), rollout.id);
         all.insert(id, Arc::new(rollout));
@@ -36,6 +39,7 @@ impl State {
 
     /// The resources that the routes of a candidate need: its namespace with the changes, and the secrets of global
     /// plugins.
+    #[doc(hidden)]
     pub fn candidate(&self, rollout: &Rollout) -> Self {
         let mut state = self.clone();
         state.checkpoints = Default::default();

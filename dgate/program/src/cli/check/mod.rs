@@ -1,6 +1,6 @@
 //! `dgate check`: validates configuration files, bundles and modules without a gateway.
 
-use crate::plugins::built_in;
+use crate::built_in_plugins;
 use crate::start::Builder;
 use crate::start::cautions::unused_storage;
 use crate::start::listeners::default_certificate;
@@ -223,7 +223,14 @@ fn check_config(
     }
     if let dgate_model::config::Limit::Of(address) = loaded.config.admin.listen {
         let config = loaded.config.admin.clone();
-        Admin::configured(address, config, &loaded.base_dir, Some(file), built_in).check()?;
+        Admin::configured(
+            address,
+            config,
+            &loaded.base_dir,
+            Some(file),
+            built_in_plugins,
+        )
+        .check()?;
     }
     default_certificate(&loaded.config, &loaded.base_dir, Some(file))?;
     dgate_acme::Settings::read(&loaded.config, &loaded.base_dir, Some(file))?;

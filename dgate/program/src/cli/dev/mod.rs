@@ -31,6 +31,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use watch::Watch;
 
+const LOG_TARGET: &str = "dgate::cli::dev";
+
 /// How long requests wait if the first load fails. A build that started at the same time may still write the folder.
 const HOLD: Duration = Duration::from_secs(5);
 
@@ -168,7 +170,7 @@ impl Dev {
                     config.admin.clone(),
                     &loaded.base_dir,
                     loaded.source.as_deref(),
-                    crate::plugins::built_in,
+                    crate::built_in_plugins,
                 );
                 Some(
                     admin
@@ -181,10 +183,10 @@ impl Dev {
             Limit::None => None,
         };
         for address in server.bound() {
-            tracing::info!(%address, "proxy listens");
+            tracing::info!(target: LOG_TARGET, %address, "proxy listens");
         }
         if let Some(admin) = &admin {
-            tracing::info!(address = %admin.address(), "Admin API listens");
+            tracing::info!(target: LOG_TARGET, address = %admin.address(), "Admin API listens");
         }
         let mut turn = Turn {
             gateway: &gateway,

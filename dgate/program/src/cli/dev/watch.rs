@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
+const LOG_TARGET: &str = "dgate::cli::dev::watch";
+
 /// One save causes several events, and several files are often saved together.
 const QUIET: Duration = Duration::from_millis(50);
 
@@ -91,7 +93,7 @@ impl Watch {
             match self.add(&folder) {
                 Ok(added) => new |= added,
                 Err(error) => {
-                    tracing::warn!(folder = %folder.display(), %error, "cannot watch a folder");
+                    tracing::warn!(target: LOG_TARGET, folder = %folder.display(), %error, "cannot watch a folder");
                 }
             }
         }

@@ -7,6 +7,8 @@ use dgate_model::resource::{Key, Kind, Spec, State};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 
+const LOG_TARGET: &str = "dgate::start::demo";
+
 /// Maximum size of the echoed body.
 const MAX_ECHO: usize = 64 * 1024;
 
@@ -16,7 +18,7 @@ pub(crate) async fn echo() -> std::io::Result<SocketAddr> {
     let address = listener.local_addr()?;
     tokio::spawn(async move {
         if let Err(error) = axum::serve(listener, axum::Router::new().fallback(answer)).await {
-            tracing::error!(%error, "the demo's echo upstream ended");
+            tracing::error!(target: LOG_TARGET, %error, "the demo's echo upstream ended");
         }
     });
     Ok(address)

@@ -40,7 +40,7 @@ pub struct RouteDiff {
     /// Bodies that differ and are not JSON.
     pub other_bodies: u64,
     pub bodies_not_compared: u64,
-    /// Whether differences are missing because of [`MAX_NAMES`].
+    /// Whether differences are missing because of `MAX_NAMES`.
     pub truncated: bool,
 }
 

@@ -1,5 +1,5 @@
 //! The step `shadow`. The candidate gets copies of GET and HEAD requests, which [`dgate_core::shadow`] makes and limits.
-//! Each pair of responses goes to the guard's figures, and [`compare`] adds its differences to the [`Diff`].
+//! Each pair of responses goes to the guard's figures, and `compare` adds its differences to the [`Diff`].
 
 mod compare;
 pub mod diff;

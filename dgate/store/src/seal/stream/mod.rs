@@ -1,5 +1,5 @@
 //! Encrypts a large backup in chunks, so that neither side holds it in memory. The key is derived as in
-//! [`passphrase`](super::passphrase).
+//! `passphrase`.
 //!
 //! ```text
 //! dgate-backup.v2.<memory in KiB>-<passes>-<lanes>.<salt>\n

@@ -1,0 +1,3 @@
+//! The command line. Data goes to stdout, everything else to stderr.
+
+pub use dgate_program::cli::{INVALID, run};
