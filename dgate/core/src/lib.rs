@@ -92,6 +92,8 @@ pub use sharing::places;
 pub use sharing::quota;
 #[doc(hidden)]
 pub use sharing::rate;
+#[doc(hidden)]
+pub use values::base64;
 #[cfg(feature = "json-schema")]
 pub use values::json_schema;
 #[cfg(feature = "matcher")]

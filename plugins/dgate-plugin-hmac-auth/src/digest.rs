@@ -3,7 +3,7 @@
 use crate::signed::{Message, Signed};
 use crate::standard::{bytes, dictionary};
 use bytes::Bytes;
-use data_encoding::BASE64;
+use dgate_core::base64;
 use dgate_core::{Body, Error};
 use http::HeaderMap;
 use http_body::{Body as _, Frame, SizeHint};
@@ -45,10 +45,7 @@ impl Digest {
                 .split(',')
                 .find_map(|entry| {
                     let (name, value) = entry.trim().split_once('=')?;
-                    Self::new(
-                        &name.to_ascii_lowercase(),
-                        BASE64.decode(value.as_bytes()).ok()?,
-                    )
+                    Self::new(&name.to_ascii_lowercase(), base64::decode(value)?)
                 });
             return Ok(Some(
                 known.ok_or("`Digest` needs `SHA-256=BASE64` or `SHA-512=BASE64`")?,

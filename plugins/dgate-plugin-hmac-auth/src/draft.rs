@@ -2,7 +2,7 @@
 //! [Signing HTTP Messages](https://datatracker.ietf.org/doc/html/draft-cavage-http-signatures-12).
 
 use crate::signed::{Message, Signed, check_parts, seconds};
-use data_encoding::BASE64;
+use dgate_core::base64;
 
 const MALFORMED: &str =
     "expected `Authorization: Signature keyId=\"…\",headers=\"…\",signature=\"…\"`";
@@ -58,9 +58,7 @@ pub(crate) fn parse(message: &Message<'_>, credentials: &[u8]) -> Result<Signed,
     }
     let mut signed = Signed {
         key_id: need("keyId")?.into(),
-        signature: BASE64
-            .decode(need("signature")?.as_bytes())
-            .map_err(|_| "`signature` must be in base64")?,
+        signature: base64::decode(need("signature")?).ok_or("`signature` must be in base64")?,
         base: lines.join(&b'\n'),
         parts,
         created: 0,

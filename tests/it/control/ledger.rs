@@ -72,11 +72,10 @@ fn document(id: &str, data: Value) -> ChangeSet {
 }
 
 fn cascade() -> Options {
-    let options = Options {
+    Options {
         cascade: true,
         ..Options::default()
-    };
-    options
+    }
 }
 
 /// Changesets of all kinds in order.

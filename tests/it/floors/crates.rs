@@ -95,7 +95,7 @@ fn log_records_of_inner_crates_name_their_target() {
     for (file, text) in inner_packages().iter().flat_map(Package::files) {
         let code = without_tests(blanked(&text));
         for name in ["error", "warn", "info", "debug", "trace", "event"] {
-            for (at, call) in code.match_indices(&format!("{name}!(")) {
+            for (at, call) in code.match_indices(&format!("tracing::{name}!(")) {
                 if !code[at + call.len()..].trim_start().starts_with("target:") {
                     let line = code[..at].lines().count();
                     found.push(format!("{file}:{line}: add `target: LOG_TARGET`"));

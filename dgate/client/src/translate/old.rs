@@ -4,7 +4,7 @@ use super::notes::Notes;
 use super::table::Rule::{Data, To, Void, With};
 use super::table::{Table, items, put, take, text, translate};
 use super::{Origin, routes};
-use data_encoding::BASE64;
+use dgate_core::base64;
 use dgate_model::config::Duration;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -252,9 +252,7 @@ fn methods(old: &Value) -> Value {
 
 /// A payload is base64, except in the files of version 1, which have the source itself.
 fn source(old: &Value) -> Value {
-    let decoded = BASE64
-        .decode(text(old).replace(['\r', '\n'], "").as_bytes())
-        .ok();
+    let decoded = base64::decode(text(old).replace(['\r', '\n'], ""));
     let decoded = decoded.and_then(|bytes| String::from_utf8(bytes).ok());
     decoded.map_or_else(|| old.clone(), Value::from)
 }

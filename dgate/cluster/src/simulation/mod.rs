@@ -4,7 +4,7 @@
 //! `DGATE_SCHEDULES` sets the number of schedules, and `DGATE_SEED` the seed of the first one:
 //!
 //! ```sh
-//! DGATE_SCHEDULES=5000 cargo test -p dgate --lib survives_random_faults -- --nocapture
+//! DGATE_SCHEDULES=5000 cargo test -p dgate-cluster --lib survives_random_faults -- --nocapture
 //! ```
 
 mod clients;

@@ -16,7 +16,6 @@ mod verifier;
 pub use verifier::{Limits, Verdict, Verifier};
 
 use argon2::{Argon2, PasswordHash, PasswordHasher, PasswordVerifier};
-use data_encoding::BASE64;
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
 
@@ -69,7 +68,7 @@ pub fn check(hash: &str) -> Result<(), &'static str> {
 
 /// Decodes the user name and the password after `Basic` in a header (RFC 7617).
 pub fn of_header(credentials: &[u8]) -> Option<(String, String)> {
-    let text = String::from_utf8(BASE64.decode(credentials).ok()?).ok()?;
+    let text = String::from_utf8(crate::base64::decode(credentials)?).ok()?;
     let (name, password) = text.split_once(':')?;
     Some((name.to_owned(), password.to_owned()))
 }

@@ -1,16 +1,20 @@
 //! A cache of limited size whose entries can expire.
 //!
 //! It always accepts a new entry. When it is full, the newest three quarters stay, and the last quarter keeps entries that
-//! are read often. An expired entry is never returned, but keeps its memory until it is read or evicted.
+//! are read often. An expired entry is never returned, and inserts remove such entries in time, so that they do not
+//! displace the others.
 
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
 use std::convert::Infallible;
 use std::hash::Hash;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 /// The share of the capacity for entries that are read often.
 const FREQUENT: f64 = 0.25;
+/// Expired entries are removed this often while inserts add up to the capacity. Each removal visits all entries.
+const SWEEPS: u64 = 8;
 /// Each shard has its own lock, and an equal part of the capacity.
 const MAX_SHARDS: u64 = 16;
 
@@ -62,7 +66,11 @@ impl<K, V> Weighter<K, Entry<V>> for ByWeight {
 }
 
 /// The cache. All threads can share it.
-pub struct ExpiringCache<K, V>(Cache<K, Entry<V>, ByWeight>);
+pub struct ExpiringCache<K, V> {
+    entries: Cache<K, Entry<V>, ByWeight>,
+    /// The weight of the expiring entries that were inserted since the last removal.
+    unswept: AtomicU64,
+}
 
 impl<K: Eq + Hash + Clone, V: Clone> ExpiringCache<K, V> {
     /// A cache for `count` entries with the weight 1.
@@ -83,19 +91,17 @@ impl<K: Eq + Hash + Clone, V: Clone> ExpiringCache<K, V> {
             .build()
             .expect("the capacity is set, and the share is between 0 and 1");
         let hasher = DefaultHashBuilder::default();
-        Self(Cache::with_options(
-            options,
-            ByWeight,
-            hasher,
-            DefaultLifecycle::default(),
-        ))
+        Self {
+            entries: Cache::with_options(options, ByWeight, hasher, DefaultLifecycle::default()),
+            unswept: AtomicU64::new(0),
+        }
     }
 
     /// The value of a key. Reading it counts as a use.
     pub fn get(&self, key: &K) -> Option<V> {
-        let entry = self.0.get(key)?;
+        let entry = self.entries.get(key)?;
         if entry.has_expired() {
-            self.0.remove_if(key, Entry::has_expired);
+            self.entries.remove_if(key, Entry::has_expired);
             return None;
         }
         Some(entry.value)
@@ -107,20 +113,37 @@ impl<K: Eq + Hash + Clone, V: Clone> ExpiringCache<K, V> {
             return value;
         }
         let Ok(entry) = self
-            .0
+            .entries
             .get_or_insert_with(key, || Ok::<_, Infallible>(make()));
+        self.count(&entry);
         entry.value
     }
 
     /// Adds or replaces an entry.
     pub fn insert(&self, key: K, entry: Entry<V>) {
-        self.0.insert(key, entry);
+        self.count(&entry);
+        self.entries.insert(key, entry);
     }
 
     /// Removes an entry. Returns whether the key had a value.
     pub fn remove(&self, key: &K) -> bool {
-        let removed = self.0.remove(key);
+        let removed = self.entries.remove(key);
         removed.is_some_and(|(_, entry)| !entry.has_expired())
+    }
+
+    /// Counts a new entry, and removes the expired ones if that is due.
+    fn count(&self, entry: &Entry<V>) {
+        if entry.expires.is_none() {
+            return;
+        }
+        let due = self.entries.capacity() / SWEEPS;
+        let unswept = self.unswept.fetch_add(entry.weight, Relaxed) + entry.weight;
+        // Of several threads that find it due, the swap chooses one.
+        if unswept >= due && self.unswept.swap(0, Relaxed) >= due {
+            let now = Instant::now();
+            self.entries
+                .retain(|_, entry| entry.expires.is_none_or(|time| time > now));
+        }
     }
 }
 
@@ -148,9 +171,23 @@ mod tests {
         for key in 0..100_000 {
             cache.insert(key, Entry::new(()));
         }
-        assert!(cache.0.weight() <= 16_000);
+        assert!(cache.entries.weight() <= 16_000);
         // The shards fill unevenly, so this is less than three quarters.
         assert!((90_000..100_000).all(|key| cache.get(&key).is_some()));
+    }
+
+    #[test]
+    fn expired_entries_do_not_displace_the_others() {
+        let cache = ExpiringCache::with_count(16_000);
+        let lasting = 50_000..53_000;
+        for key in 0..100_000 {
+            let mut entry = Entry::new(());
+            if !lasting.contains(&key) {
+                entry = entry.living(Duration::ZERO);
+            }
+            cache.insert(key, entry);
+        }
+        assert!(lasting.into_iter().all(|key| cache.get(&key).is_some()));
     }
 
     #[test]
@@ -160,6 +197,6 @@ mod tests {
             cache.insert(key, Entry::new(()).weighing(1_100));
             assert!(cache.get(&key).is_some(), "{key}");
         }
-        assert!(cache.0.weight() <= 32_000);
+        assert!(cache.entries.weight() <= 32_000);
     }
 }

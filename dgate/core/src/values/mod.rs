@@ -1,5 +1,7 @@
 //! The values that configurations contain.
 
+#[doc(hidden)]
+pub mod base64;
 #[cfg(feature = "json-schema")]
 pub mod json_schema;
 #[cfg(feature = "matcher")]

@@ -18,8 +18,9 @@ static OTHER_TYPE: LazyLock<Regex> = LazyLock::new(|| {
     let pattern = r"(?xi-u) ^(
         ~ | null | true | false | y | n | yes | no | on | off | << | =
         | nan | [-+]? (\.?inf | \.nan)
-        | [-+]? 0 (b [-+]? [01_]+ | o [-+]? [0-7_]+ | x [0-9a-f_]+)
-        | [-+]? (_*[0-9][0-9_]* (\.[0-9._]*)? | \.[0-9._]*) (e _* [-+]? _*[0-9][0-9_]*)?
+        # numbers; some parsers remove all underscores first
+        | [-+_]* 0 _* (b [-+]? [01_]+ | o [-+]? [0-7_]+ | x [0-9a-f_]+)
+        | _* [-+]? _* ([0-9][0-9_]* (\.[0-9._]*)? | \.[0-9._]*) (e _* [-+]? _*[0-9][0-9_]*)?
         # base 60
         | [-+]? [0-9][0-9_]* (:[0-5]?[0-9])+ (\.[0-9_]*)?
         # a date, with or without a time
@@ -69,7 +70,18 @@ fn write_value(out: &mut String, value: &Value, indent: usize) {
             write_text(out, text, is_plain(text));
             out.push('\n');
         }
+        Value::Number(number) => write_number(out, &number.to_string()),
         other => _ = writeln!(out, "{other}"),
+    }
+}
+
+fn write_number(out: &mut String, number: &str) {
+    match number.split_once('e') {
+        // In YAML 1.1, a float needs a dot.
+        Some((digits, exponent)) if !digits.contains('.') => {
+            _ = writeln!(out, "{digits}.0e{exponent}");
+        }
+        _ => _ = writeln!(out, "{number}"),
     }
 }
 
@@ -111,7 +123,11 @@ fn has_entries(value: &Value) -> bool {
 
 fn write_key(out: &mut String, key: &str, indent: usize) {
     let start = out.len();
-    write_text(out, key, is_plain(key) && !key.contains(':'));
+    write_text(
+        out,
+        key,
+        is_plain(key) && !key.contains([':', ',', '[', ']', '{', '}']),
+    );
     if out[start..].chars().count() > LONGEST_KEY {
         out.insert_str(start, "? ");
         out.push('\n');
@@ -188,7 +204,9 @@ fn write_block(out: &mut String, text: &str, indent: usize) {
     }
     out.push('\n');
     for line in text.split_terminator('\n') {
-        write_spaces(out, indent);
+        if !line.is_empty() {
+            write_spaces(out, indent);
+        }
         out.push_str(line);
         out.push('\n');
     }
@@ -398,6 +416,13 @@ mod tests {
         for scalar in [json!(null), json!(7), json!(true), json!({}), json!([])] {
             survives(&scalar);
         }
+    }
+
+    #[test]
+    fn the_text_suits_git_and_older_parsers() {
+        let value = json!({"a": "one\n\ntwo\n", "b": 1e300, "c": ["*", "10s", "127.0.0.1", "12:30"], "d,e": {}});
+        let wanted = "a: |\n  one\n\n  two\nb: 1.0e+300\nc:\n  - \"*\"\n  - 10s\n  - \"127.0.0.1\"\n  - \"12:30\"\n\"d,e\": {}\n";
+        assert_eq!(to_yaml(&value), wanted);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! The table in `docs/guard.md` comes from `table`:
 //!
 //! ```sh
-//! cargo test --release -p dgate --lib guard::simulation::table -- --ignored --nocapture
+//! cargo test --release -p dgate-control --lib guard::simulation::table -- --ignored --nocapture
 //! ```
 
 use super::{Baseline, Ending, Memory, Stage, Verdict, next_baseline, warm_up};

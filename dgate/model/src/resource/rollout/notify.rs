@@ -98,8 +98,8 @@ fn address(url: &str) -> Result<(Target, Uri), String> {
 }
 
 fn key(text: &str) -> Result<Vec<u8>, String> {
-    let key = BASE64.decode(text.strip_prefix("whsec_").unwrap_or(text).as_bytes());
-    let key = key.ok().filter(|key| (24..=64).contains(&key.len()));
+    let key = dgate_core::base64::decode(text.strip_prefix("whsec_").unwrap_or(text));
+    let key = key.filter(|key| (24..=64).contains(&key.len()));
     key.ok_or_else(|| {
         "invalid signing key: expected `whsec_` and 24 to 64 bytes in base64, such as \
          `whsec_$(openssl rand -base64 32)`"
