@@ -61,7 +61,7 @@ mod status;
 mod status_listener;
 mod stream;
 
-#[cfg(feature = "run")]
+#[cfg(feature = "tls")]
 pub use certificates::{Configured, expiring as expiring_certificates};
 pub use metrics::publish as publish_metrics;
 pub use running::Running;

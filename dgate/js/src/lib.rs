@@ -60,12 +60,9 @@ mod tests;
 pub use bridge::coding::decoded;
 #[cfg(dgate_fuzz)]
 pub use builtins::fuzz;
-#[cfg(feature = "testing")]
 pub use builtins::node_modules;
-#[cfg(feature = "testing")]
 pub use compile::compile_alone;
 pub use compile::files::LoadError;
-#[cfg(feature = "testing")]
 pub use compile::files::{InFile, beside, family, read_module, unnameable};
 pub use compile::siblings;
 pub use compile::{Engine, Fault, Modules, Source};

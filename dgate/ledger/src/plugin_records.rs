@@ -65,6 +65,7 @@ impl Ledger {
         Ok(())
     }
 
+    #[cfg_attr(not(feature = "seal"), expect(unused_mut))]
     fn record_of(&self, mut stored: StoredDocument) -> Record {
         #[cfg(feature = "seal")]
         self.reveal(&mut stored);

@@ -122,14 +122,12 @@ impl InFile {
     pub const MODULES: [&str; 4] = ["ts", "js", "mts", "mjs"];
 
     /// The same, followed by those of files that are modules only after they are bundled.
-    #[cfg(feature = "testing")]
     pub const ENTRIES: [&str; 6] = {
         let [ts, js, mts, mjs] = Self::MODULES;
         [ts, js, mts, mjs, "tsx", "jsx"]
     };
 
     /// The errors that the module has in any namespace: in its syntax, and in its imports other than `./name`.
-    #[cfg(feature = "testing")]
     pub fn faults(&self) -> Vec<Fault> {
         let (module, revision) = (&self.module, 0);
         let one = match super::prepare(&super::Source { module, revision }, None, &|_| None) {

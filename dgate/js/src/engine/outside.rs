@@ -37,7 +37,7 @@ pub struct Said {
     pub module: String,
     /// Exceptions include their source positions.
     pub message: String,
-    pub(crate) request_id: String,
+    pub request_id: String,
     /// Whether this is an exception and not console output.
     pub failure: bool,
 }

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 pub type TlsConfig = std::sync::Arc<rustls::ServerConfig>;
 /// Without the feature `tls`, there is no configuration.
 #[cfg(not(feature = "tls"))]
-pub(crate) type TlsConfig = std::convert::Infallible;
+pub type TlsConfig = std::convert::Infallible;
 
 /// A connection with or without TLS.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}

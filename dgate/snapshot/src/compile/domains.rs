@@ -61,6 +61,7 @@ fn guard(domains: Vec<Made>) -> Made {
         return Made::default();
     };
     let client_auth = first.access.as_ref().and_then(|a| a.client_auth.clone());
+    #[cfg_attr(not(feature = "tls"), allow(clippy::needless_update))]
     Made {
         access: Some(Arc::new(Access {
             redirect_https: false,

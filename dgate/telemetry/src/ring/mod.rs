@@ -2,6 +2,9 @@
 //!
 //! A tracing layer (`LogRing::layer`, feature `logging`) fills the ring.
 
+// Without the layer, nothing fills it.
+#![cfg_attr(not(feature = "logging"), allow(dead_code))]
+
 #[cfg(feature = "logging")]
 mod fields;
 mod json;
