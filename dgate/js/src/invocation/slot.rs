@@ -103,13 +103,17 @@ impl Slot {
         runtime.set_max_stack_size(STACK);
         let trigger = Arc::new(Trigger::new(context.clone()));
         let (watched, again) = (clock.clone(), Arc::downgrade(&trigger));
+        let heap = memory.clone();
         runtime.set_interrupt_handler(Some(Box::new(move || {
-            let over = watched.over();
+            if !watched.over() {
+                return false;
+            }
+            heap.make_room_for_interrupt();
             // `new Promise` turns the interruption into a rejection, so the next step must be interrupted too.
-            if over && let Some(trigger) = again.upgrade() {
+            if let Some(trigger) = again.upgrade() {
                 trigger.pull();
             }
-            over
+            true
         })));
         set_imports(runtime, code);
         runtime.set_host_promise_rejection_tracker(Some(Box::new(

@@ -332,3 +332,18 @@ async fn enforces_the_stack_limit_everywhere() {
         }
     }
 }
+
+/// The moment of the interrupt decides whether it meets the end of an async function, so the test tries many.
+#[tokio::test]
+async fn survives_the_end_of_its_time_while_the_memory_is_full() {
+    for millis in 100..130 {
+        let mut module = module(
+            "const f = async () => { try { return await f(); } finally { f(); throw 1; } };
+            export const requestHandler = () => f();",
+        );
+        module.limits.memory = Some(dgate_core::units::Size::mib(4));
+        module.limits.cpu = Some(dgate_core::units::Duration::from_millis(millis));
+        let error = answer(&compiled(&module)).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::ModuleLimit, "{error:?}");
+    }
+}

@@ -120,6 +120,9 @@ pub(crate) fn bytes_array<'js>(ctx: &Ctx<'js>, bytes: &[u8]) -> Result<TypedArra
 /// other requests.
 const RESERVE: usize = 512 * 1024;
 
+/// Memory for the error of an interrupt, beyond what an engine has at that moment.
+const FOR_INTERRUPT: usize = 64 * 1024;
+
 /// The largest allocation from the reserve.
 const SMALL: usize = 16 * 1024;
 
@@ -162,6 +165,8 @@ pub(crate) struct Memory {
     used: AtomicUsize,
     /// Memory outside the engine that its objects hold, such as bodies.
     held: AtomicUsize,
+    /// The size up to which the last interrupt may allocate, even if the reserve is used up.
+    interrupt_limit: AtomicUsize,
     exceeded: AtomicBool,
 }
 
@@ -171,9 +176,19 @@ impl Memory {
         self.exceeded.load(Relaxed) && self.exceeded.swap(false, Relaxed)
     }
 
+    /// Call it before the engine is interrupted. Without memory for the error it would throw `null`, which can be caught.
+    /// If that happens at the end of an async function, the engine aborts the process.
+    pub(crate) fn make_room_for_interrupt(&self) {
+        let limit = self.taken().saturating_add(FOR_INTERRUPT);
+        self.interrupt_limit.store(limit, Relaxed);
+    }
+
+    fn taken(&self) -> usize {
+        self.used.load(Relaxed) + self.held.load(Relaxed)
+    }
+
     fn room(&self, size: usize) -> bool {
-        let taken = self.used.load(Relaxed) + self.held.load(Relaxed);
-        let wanted = taken.saturating_add(size);
+        let wanted = self.taken().saturating_add(size);
         wanted <= self.granted.load(Relaxed) || self.grow(size, wanted)
     }
 
@@ -185,7 +200,8 @@ impl Memory {
             return true;
         }
         self.exceeded.store(true, Relaxed);
-        let most = self.granted.load(Relaxed).saturating_add(RESERVE);
+        let with_reserve = self.granted.load(Relaxed).saturating_add(RESERVE);
+        let most = with_reserve.max(self.interrupt_limit.load(Relaxed));
         size <= SMALL && wanted <= most || IN_FULL.get()
     }
 
@@ -238,6 +254,7 @@ pub(crate) fn engine(limit: usize) -> Result<(Context, Arc<Memory>)> {
         granted: AtomicUsize::new(STEP.min(limit)),
         used: AtomicUsize::new(0),
         held: AtomicUsize::new(0),
+        interrupt_limit: AtomicUsize::new(0),
         exceeded: AtomicBool::new(false),
     });
     let context = in_full(|| Context::full(&Runtime::new_with_alloc(Heap(memory.clone()))?))?;
