@@ -10,7 +10,7 @@ use http::Method;
 /// as the fields of a route in the configuration.
 ///
 /// ```
-/// # use dgate_program as dgate;
+/// # mod dgate { pub use dgate_core::{BoxError, Upstream}; pub use dgate_program::*; }
 /// use dgate::{DGate, RouteMatch, Upstream};
 /// # fn main() -> Result<(), dgate::BoxError> {
 /// let blog = Upstream::builder().endpoint("http://127.0.0.1:2368").preserve_host(true).build()?;
