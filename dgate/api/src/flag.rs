@@ -4,7 +4,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 
 /// # Errors
-/// The value is no flag.
+/// The value is not `true`, `false`, `1` or `0`.
 pub fn parse_flag(value: &str) -> Result<bool, &'static str> {
     match &*value.to_ascii_lowercase() {
         "true" | "1" => Ok(true),

@@ -12,7 +12,7 @@
 //! a module is stored under its hash, and resources and revisions refer to it. A commit marks the documents that it
 //! cannot delete in one small batch. Readers skip them, and a thread removes them (`removal.rs`).
 //!
-//! - **Records** of plugins are documents in the namespace `plugins.dgate.internal`, which is no resource. Each commit
+//! - **Records** of plugins are documents in the namespace `plugins.dgate.internal`, which is not a resource. Each commit
 //!   sends their events (`plugin_records.rs`). Automatic certificates are such records too, and those with keys are
 //!   encrypted (`sealed_records.rs`).
 //! - **A rollout** is part of the state, and each action on it is an entry (`rollouts`). An entry that changes its

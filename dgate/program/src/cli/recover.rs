@@ -34,7 +34,8 @@ pub(super) fn run(arguments: &Recover) -> Result<ExitCode, Failure> {
     let (Some(cluster), Some(mut storage)) = (loaded.config.cluster, loaded.config.storage) else {
         return Err(failure("this configuration has no `cluster`", select));
     };
-    let (base, folder) = (&loaded.base_dir, loaded.base_dir.join(&storage.path));
+    let base = &loaded.base_dir;
+    let folder = base.join(&storage.path);
     // Opening the storage would create it.
     if !folder
         .read_dir()
@@ -62,7 +63,8 @@ pub(super) fn run(arguments: &Recover) -> Result<ExitCode, Failure> {
             "nothing was changed; answer `yes`, or use --yes",
         ));
     }
-    let (id, again) = (recovery.id, "correct the cause, and repeat the command");
+    let id = recovery.id;
+    let again = "correct the cause, and repeat the command";
     runtime
         .block_on(recovery.finish())
         .map_err(|e| failure(e, again))?;
