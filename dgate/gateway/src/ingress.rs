@@ -82,7 +82,9 @@ pub(super) fn identify_client(
         forwarded.set_client(peer_ip, client.ip, named_ip);
     }
     client.address = forwarded.set_public_address(host, client.is_https());
-    if let Some(address) = &mut client.address {
+    if present.page_origin
+        && let Some(address) = &mut client.address
+    {
         address.same_origin = is_same_origin(headers, &address.host);
     }
     if is_http2_or_later {
@@ -96,6 +98,8 @@ pub(super) fn identify_client(
 #[derive(Default)]
 struct PresentHeaders {
     connection: bool,
+    /// `Origin`.
+    page_origin: bool,
     /// `X-Forwarded-*` and the like.
     origin: bool,
     /// Such a header from an untrusted peer, or with a misspelt name.
@@ -110,6 +114,7 @@ impl PresentHeaders {
         let mut present = Self::default();
         for name in headers.keys() {
             present.connection |= *name == header::CONNECTION;
+            present.page_origin |= *name == header::ORIGIN;
             if is_origin_header(name) {
                 present.origin = true;
                 present.forged_origin |= !is_trusted || is_misspelt(name);
@@ -419,11 +424,21 @@ pub(super) fn check(req: &Request, settings: &Settings, has_connection: bool) ->
     Ok(())
 }
 
+/// Whether a byte may be part of a usual host name.
+static IS_IN_NAME: [bool; 256] = {
+    let mut table = [false; 256];
+    let mut byte = 0_u8;
+    while byte.is_ascii() {
+        table[byte as usize] = byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_');
+        byte += 1;
+    }
+    table
+};
+
 /// Whether a host, with or without a port, is valid (RFC 3986 §3.2.2). Names and IPv4 addresses take a fast path;
 /// `http` parses everything else.
 fn valid_host(host: &[u8]) -> bool {
-    let plain = |b: &u8| matches!(b, b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_');
-    match host.iter().position(|b| !plain(b)) {
+    match host.iter().position(|b| !IS_IN_NAME[usize::from(*b)]) {
         None => !host.is_empty(),
         Some(at) if host[at] == b':' && host[at + 1..].iter().all(u8::is_ascii_digit) => true,
         Some(_) => !host.iter().any(|b| b"@,".contains(b)) && Authority::try_from(host).is_ok(),

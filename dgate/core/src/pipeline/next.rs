@@ -112,8 +112,8 @@ impl Next {
         if self.ctx.has_passed_module() {
             return true;
         }
-        let vars = self.ctx.vars();
-        let Some(recorded) = vars.get::<RecordedHandlers>() else {
+        let mut locals = self.ctx.locals();
+        let Some(recorded) = locals.get_mut::<RecordedHandlers>() else {
             return false;
         };
         recorded
@@ -207,7 +207,7 @@ where
     }
 }
 
-/// The handlers in the variables of an exchange, in the order listed.
+/// The handlers of an exchange, in the order listed.
 #[derive(Clone, Default)]
 struct RecordedHandlers {
     handlers: SmallVec<[RecordedHandler; 2]>,
@@ -222,7 +222,22 @@ struct RecordedHandler {
     hidden_from: u32,
 }
 
+impl RecordedHandler {
+    fn new(handler: Arc<dyn Handler>) -> Self {
+        Self {
+            handler,
+            hidden_from: 0,
+        }
+    }
+}
+
 impl RecordedHandlers {
+    fn from_first(handler: Arc<dyn Handler>) -> Self {
+        let mut recorded = Self::default();
+        recorded.handlers.push(RecordedHandler::new(handler));
+        recorded
+    }
+
     fn visible(&self) -> impl Iterator<Item = &Arc<dyn Handler>> {
         self.handlers
             .iter()
@@ -239,33 +254,29 @@ impl RecordedHandlers {
 
 /// Records a handler for the end of the stack.
 pub(crate) fn record(ctx: &Exchange, handler: &Arc<dyn Handler>) {
-    let mut vars = ctx.vars();
-    let recorded = vars.get_or_insert_default::<RecordedHandlers>();
+    ctx.note_recorded_hook();
+    let mut locals = ctx.locals();
+    let Some(recorded) = locals.get_mut::<RecordedHandlers>() else {
+        return locals.insert(RecordedHandlers::from_first(handler.clone()));
+    };
     // A retry further out passes the same layer again.
     if !recorded.visible().any(|known| Arc::ptr_eq(known, handler)) {
-        recorded.handlers.push(RecordedHandler {
-            handler: handler.clone(),
-            hidden_from: 0,
-        });
+        recorded
+            .handlers
+            .push(RecordedHandler::new(handler.clone()));
     }
-    ctx.note_recorded_hook();
 }
 
 /// Records a handler in front of all others, unless this is the stack of a running handler.
 pub(crate) fn record_first(ctx: &Exchange, handler: Arc<dyn Handler>) {
-    let mut vars = ctx.vars();
-    let recorded = vars.get_or_insert_default::<RecordedHandlers>();
-    if recorded.is_running() {
-        return;
-    }
-    recorded.handlers.insert(
-        0,
-        RecordedHandler {
-            handler,
-            hidden_from: 0,
-        },
-    );
     ctx.note_recorded_hook();
+    let mut locals = ctx.locals();
+    let Some(recorded) = locals.get_mut::<RecordedHandlers>() else {
+        return locals.insert(RecordedHandlers::from_first(handler));
+    };
+    if !recorded.is_running() {
+        recorded.handlers.insert(0, RecordedHandler::new(handler));
+    }
 }
 
 /// The first recorded handler, and what follows it up to `service`.
@@ -273,8 +284,8 @@ pub(crate) fn recorded(ctx: &Exchange, service: &Pipeline) -> Option<(Arc<dyn Ha
     if !ctx.has_recorded_hook() {
         return None;
     }
-    let vars = ctx.vars();
-    let mut visible = vars.get::<RecordedHandlers>()?.visible().cloned();
+    let mut locals = ctx.locals();
+    let mut visible = locals.get_mut::<RecordedHandlers>()?.visible().cloned();
     let first = visible.next()?;
     let next = Next {
         handlers: visible.collect(),
@@ -293,8 +304,8 @@ pub(crate) struct HiddenHandlers<'a> {
 
 impl<'a> HiddenHandlers<'a> {
     pub(crate) fn begin(ctx: &'a Exchange) -> Option<Self> {
-        let mut vars = ctx.vars();
-        let recorded = vars.get_mut::<RecordedHandlers>()?;
+        let mut locals = ctx.locals();
+        let recorded = locals.get_mut::<RecordedHandlers>()?;
         let count = recorded.handlers.len();
         if !recorded.is_running() {
             recorded.outermost = count;
@@ -308,8 +319,8 @@ impl<'a> HiddenHandlers<'a> {
 
 impl Drop for HiddenHandlers<'_> {
     fn drop(&mut self) {
-        let mut vars = self.ctx.vars();
-        let Some(recorded) = vars.get_mut::<RecordedHandlers>() else {
+        let mut locals = self.ctx.locals();
+        let Some(recorded) = locals.get_mut::<RecordedHandlers>() else {
             return;
         };
         for entry in recorded.handlers.iter_mut().take(self.count) {

@@ -32,14 +32,21 @@ pub struct Context<'js> {
     response: Option<Class<'js, Response<'js>>>,
     /// The response of the hook, if it has assigned another one.
     replaced: Option<Class<'js, Response<'js>>>,
+    /// Boxed, because each hook creates, copies and drops a context, and many need none of them.
+    accessed: Option<Box<AccessedParts<'js>>>,
+    /// Whether the hook has passed a request on.
+    #[qjs(skip_trace)]
+    pub(crate) has_passed_on: bool,
+}
+
+/// The parts of a context that are created on first access, and then stay the same object.
+#[derive(Default, Trace, JsLifetime)]
+struct AccessedParts<'js> {
     url: Option<Value<'js>>,
     query: Option<Value<'js>>,
     params: Option<Value<'js>>,
     client: Option<Value<'js>>,
     state: Option<Value<'js>>,
-    /// Whether the hook has passed a request on.
-    #[qjs(skip_trace)]
-    pub(crate) has_passed_on: bool,
 }
 
 impl<'js> Context<'js> {
@@ -55,13 +62,13 @@ impl<'js> Context<'js> {
             request: None,
             response,
             replaced: None,
-            url: None,
-            query: None,
-            params: None,
-            client: None,
-            state: None,
+            accessed: None,
             has_passed_on: false,
         }
+    }
+
+    fn accessed(&mut self) -> &mut AccessedParts<'js> {
+        self.accessed.get_or_insert_default()
     }
 
     /// The invocation.
@@ -152,7 +159,11 @@ impl<'js> Context<'js> {
     pub(crate) fn store_state(this: &Class<'js, Self>, ctx: &Ctx<'js>) -> Result<()> {
         let (state, call) = {
             let this = this.borrow();
-            match &this.state {
+            match this
+                .accessed
+                .as_ref()
+                .and_then(|parts| parts.state.as_ref())
+            {
                 Some(state) => (state.clone(), this.call.clone()),
                 None => return Ok(()),
             }
@@ -197,10 +208,13 @@ impl<'js> Context<'js> {
     /// `request = …`: replaces the request, like returning one.
     #[qjs(set, rename = "request")]
     pub fn set_request(&mut self, request: Class<'js, Request<'js>>) -> Result<()> {
-        let parsed = self.url.is_some() || self.query.is_some();
+        let parsed = self
+            .accessed
+            .as_ref()
+            .is_some_and(|parts| parts.url.is_some() || parts.query.is_some());
         if parsed && self.href()? != request.try_borrow()?.href() {
-            self.url = None;
-            self.query = None;
+            self.accessed().url = None;
+            self.accessed().query = None;
         }
         self.request = Some(request);
         Ok(())
@@ -233,26 +247,26 @@ impl<'js> Context<'js> {
     /// `url`
     #[qjs(get, rename = "url", enumerable)]
     pub fn url(&mut self, ctx: Ctx<'js>) -> Result<Value<'js>> {
-        if let Some(url) = &self.url {
+        if let Some(url) = &self.accessed().url {
             return Ok(url.clone());
         }
         let href = self.href()?;
         let vm = vm(&ctx)?;
         let glue = vm.glue()?;
-        let url: Value = glue.url.call((href, self.query.clone()))?;
-        self.url = Some(url.clone());
+        let url: Value = glue.url.call((href, self.accessed().query.clone()))?;
+        self.accessed().url = Some(url.clone());
         Ok(url)
     }
 
     /// `query`: the same object as `url.searchParams`. Most hooks need only one of the two, so it does not create `url`.
     #[qjs(get, rename = "query", enumerable)]
     pub fn query(&mut self, ctx: Ctx<'js>) -> Result<Value<'js>> {
-        if let Some(query) = &self.query {
+        if let Some(query) = &self.accessed().query {
             return Ok(query.clone());
         }
-        if let Some(url) = self.url.as_ref().and_then(Value::as_object) {
+        if let Some(url) = self.accessed().url.as_ref().and_then(Value::as_object) {
             let query: Value = url.get("searchParams")?;
-            self.query = Some(query.clone());
+            self.accessed().query = Some(query.clone());
             return Ok(query);
         }
         let href = self.href()?;
@@ -261,14 +275,14 @@ impl<'js> Context<'js> {
         let vm = vm(&ctx)?;
         let glue = vm.glue()?;
         let query: Value = glue.params.call((search,))?;
-        self.query = Some(query.clone());
+        self.accessed().query = Some(query.clone());
         Ok(query)
     }
 
     /// `params`
     #[qjs(get, rename = "params", enumerable)]
     pub fn params(&mut self, ctx: Ctx<'js>) -> Result<Value<'js>> {
-        if let Some(params) = &self.params {
+        if let Some(params) = &self.accessed().params {
             return Ok(params.clone());
         }
         let object = Object::new(ctx)?;
@@ -276,14 +290,14 @@ impl<'js> Context<'js> {
             object.set(name.as_str(), value.as_str())?;
         }
         let params = object.into_value();
-        self.params = Some(params.clone());
+        self.accessed().params = Some(params.clone());
         Ok(params)
     }
 
     /// `client`
     #[qjs(get, rename = "client", enumerable)]
     pub fn client(&mut self, ctx: Ctx<'js>) -> Result<Value<'js>> {
-        if let Some(client) = &self.client {
+        if let Some(client) = &self.accessed().client {
             return Ok(client.clone());
         }
         self.call.set_depends_on_client();
@@ -313,7 +327,7 @@ impl<'js> Context<'js> {
             object.prop("cf", Accessor::new(get, set).configurable())?;
         }
         let client = object.into_value();
-        self.client = Some(client.clone());
+        self.accessed().client = Some(client.clone());
         Ok(client)
     }
 
@@ -398,7 +412,7 @@ impl<'js> Context<'js> {
     /// `state`
     #[qjs(get, rename = "state", enumerable)]
     pub fn state(&mut self, ctx: Ctx<'js>) -> Result<Value<'js>> {
-        if let Some(state) = &self.state {
+        if let Some(state) = &self.accessed().state {
             return Ok(state.clone());
         }
         let json = {
@@ -414,7 +428,7 @@ impl<'js> Context<'js> {
             }
             None => Object::new(ctx)?.into_value(),
         };
-        self.state = Some(state.clone());
+        self.accessed().state = Some(state.clone());
         Ok(state)
     }
 

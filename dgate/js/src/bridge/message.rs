@@ -17,15 +17,18 @@ use http::header::{
 use http::{Method, StatusCode};
 use rquickjs::{Ctx, Exception, Result};
 
-/// The parts of the client's request on which the form of the response depends.
+/// The parts of the client's request on which the form of the response depends. Each hook moves it several times, so
+/// its rare parts are boxed.
 #[derive(Default)]
 pub(crate) struct Negotiation {
     is_get_or_head: bool,
     pub(super) is_head: bool,
     accept_encoding: Option<HeaderValue>,
-    if_none_match: Option<HeaderValue>,
-    /// The validators of `ctx.response`, if the hook has one.
-    original_validators: Option<Validators>,
+    if_none_match: Option<Box<HeaderValue>>,
+    /// Whether the hook has a `ctx.response`.
+    has_response: bool,
+    /// The validators of that response, if it has any.
+    original_validators: Option<Box<Validators>>,
 }
 
 impl Negotiation {
@@ -34,7 +37,8 @@ impl Negotiation {
             is_get_or_head: matches!(*method, Method::GET | Method::HEAD),
             is_head: method == Method::HEAD,
             accept_encoding: headers.get(ACCEPT_ENCODING).cloned(),
-            if_none_match: headers.get(IF_NONE_MATCH).cloned(),
+            if_none_match: headers.get(IF_NONE_MATCH).cloned().map(Box::new),
+            has_response: false,
             original_validators: None,
         }
     }
@@ -46,7 +50,11 @@ impl Negotiation {
         status: StatusCode,
         headers: &HeaderMap,
     ) -> Self {
-        self.original_validators = Some(Validators::from_headers(headers));
+        self.has_response = true;
+        let validators = Validators::from_headers(headers);
+        if !validators.is_empty() {
+            self.original_validators = Some(Box::new(validators));
+        }
         Received::status(exchange, status, headers);
         self
     }
@@ -58,11 +66,8 @@ impl Negotiation {
         }
         let fetched = Received::with(vm, |received| Some(received.validators.clone()));
         let mut renewed = false;
-        for validators in self
-            .original_validators
-            .iter()
-            .chain(fetched.iter().flatten())
-        {
+        let original = self.original_validators.as_deref();
+        for validators in original.into_iter().chain(fetched.iter().flatten()) {
             renewed |= validators.renew(headers, body);
         }
         let Some(client_tags) = &self.if_none_match else {
@@ -247,7 +252,7 @@ pub(super) fn response<'js>(
     let describes_get = negotiation.is_head
         && match &body {
             OutBody::Empty => true,
-            OutBody::Bytes(bytes) => bytes.is_empty() && negotiation.original_validators.is_none(),
+            OutBody::Bytes(bytes) => bytes.is_empty() && !negotiation.has_response,
             _ => false,
         };
     let mut length = None;

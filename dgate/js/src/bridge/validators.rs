@@ -17,10 +17,17 @@ pub(super) struct Validators([Option<HeaderValue>; 2]);
 
 impl Validators {
     pub(super) fn from_headers(headers: &HeaderMap) -> Self {
-        Self([
-            headers.get(ETAG).cloned(),
-            headers.get(LAST_MODIFIED).cloned(),
-        ])
+        let mut tag = None;
+        let mut date = None;
+        // Responses have few headers, so one pass costs less than two lookups.
+        for name in headers.keys() {
+            match *name {
+                ETAG => tag = headers.get(name).cloned(),
+                LAST_MODIFIED => date = headers.get(name).cloned(),
+                _ => {}
+            }
+        }
+        Self([tag, date])
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -21,11 +21,18 @@ pub(super) struct Arguments {
     pub(super) extra: ExtraArgument,
 }
 
-/// What a hook gets besides the request.
+/// What a hook gets besides the request. It is boxed, because the arguments move several times.
 pub(super) enum ExtraArgument {
     Nothing,
-    Response(StatusCode, HeaderMap, Option<Cursor>),
-    Error(GatewayError),
+    Response(Box<GivenResponse>),
+    Error(Box<GatewayError>),
+}
+
+/// The response for a response modifier.
+pub(super) struct GivenResponse {
+    pub(super) status: StatusCode,
+    pub(super) headers: HeaderMap,
+    pub(super) body: Option<Cursor>,
 }
 
 impl Arguments {
@@ -41,8 +48,8 @@ impl Arguments {
         };
         let (response, error) = match std::mem::replace(&mut self.extra, ExtraArgument::Nothing) {
             ExtraArgument::Nothing => (None, None),
-            ExtraArgument::Response(status, headers, body) => {
-                let response = Response::given(status, headers, body);
+            ExtraArgument::Response(given) => {
+                let response = Response::given(given.status, given.headers, given.body);
                 (Some(instance(vm, |known| &known.response, response)?), None)
             }
             ExtraArgument::Error(error) => (None, Some(error)),
@@ -97,7 +104,7 @@ impl StoredHead {
 
     /// The stored request of an exchange, and what it has asked for.
     pub(super) fn load(ctx: &Exchange) -> (Option<Incoming>, Negotiation) {
-        let stored = ctx.vars().get::<Self>().map(|head| head.0.clone());
+        let stored = ctx.locals().get_mut::<Self>().map(|head| head.0.clone());
         let negotiation = stored
             .as_ref()
             .map(|s| Negotiation::new(&s.head.method, &s.head.headers));

@@ -147,14 +147,16 @@ impl JsModule {
         };
         // The time in which another thread is still in the slot counts too.
         let begun = begun.or_else(|| slot.is_entered().then(Instant::now));
-        let mut invocation = Invocation::since(slot, call, begun);
-        let first_entry = move || match invocation.start(|ctx, vm| arguments.call(ctx, vm), convert)
-        {
-            Start::Ended(result) => Either::Left(ready(run.finish(invocation, result))),
-            Start::Waits(convert) => Either::Right(Pausable::new(async move {
-                let result = invocation.wait(convert).await;
-                run.finish(invocation, result)
-            })),
+        // The closure is copied to another stack, so it creates the large invocation there.
+        let first_entry = move || {
+            let mut invocation = Invocation::since(slot, call, begun);
+            match invocation.start(|ctx, vm| arguments.call(ctx, vm), convert) {
+                Start::Ended(result) => Either::Left(ready(run.finish(invocation, result))),
+                Start::Waits(convert) => Either::Right(Pausable::new(async move {
+                    let result = invocation.wait(convert).await;
+                    run.finish(invocation, result)
+                })),
+            }
         };
         match pausable::run(first_entry) {
             Progress::Done(called) => called,

@@ -16,7 +16,7 @@ use crate::engine::code::Hook;
 use crate::engine::env::{Env, Secrets};
 use crate::engine::meta::ModuleInfo;
 use crate::invocation::group::Group;
-use arguments::{Arguments, ExtraArgument, GatewayError, StoredHead, incoming};
+use arguments::{Arguments, ExtraArgument, GatewayError, GivenResponse, StoredHead, incoming};
 pub(super) use callees::Reachable;
 use dgate_core::hook::{Flow, HookSet, Hooks, Interrupt};
 use dgate_core::{Body, Error, Exchange, Next, Request, Response, Target};
@@ -93,7 +93,7 @@ impl JsModule {
             restore_if_match(&mut parts.headers);
         }
         if self.needs_stored_head() {
-            ctx.vars()
+            ctx.locals()
                 .insert(StoredHead::new(&parts, !body.is_end_stream(), ctx));
         }
         Request::from_parts(parts, body)
@@ -143,7 +143,7 @@ impl Hooks for JsModule {
         let backup_headers = self.continues_on_error().then(|| parts.headers.clone());
         if self.has(Hook::ErrorHandler) {
             // If this hook fails, the module's own error handler runs and sees the original request.
-            ctx.vars()
+            ctx.locals()
                 .insert(StoredHead::new(&parts, !body.is_end_stream(), ctx));
         }
         let negotiation = Negotiation::new(&parts.method, &parts.headers);
@@ -257,11 +257,11 @@ impl Hooks for JsModule {
         let arguments = Arguments {
             hook: Hook::ResponseModifier,
             request: stored,
-            extra: ExtraArgument::Response(
-                parts.status,
-                std::mem::take(&mut parts.headers),
-                cursor,
-            ),
+            extra: ExtraArgument::Response(Box::new(GivenResponse {
+                status: parts.status,
+                headers: std::mem::take(&mut parts.headers),
+                body: cursor,
+            })),
         };
         let step = self.invoke(ctx, arguments, None, move |finished, value| {
             finished.response(value, &negotiation)
@@ -294,7 +294,7 @@ impl Hooks for JsModule {
         let arguments = Arguments {
             hook: Hook::ErrorHandler,
             request: stored,
-            extra: ExtraArgument::Error(GatewayError::new(&err)),
+            extra: ExtraArgument::Error(Box::new(GatewayError::new(&err))),
         };
         let answer = self
             .invoke(

@@ -11,6 +11,7 @@ mod client;
 mod connection;
 mod id;
 mod interim;
+mod locals;
 mod notes;
 mod observer;
 mod rare;
@@ -29,6 +30,8 @@ pub use id::random_id;
 pub(crate) use id::{random_u128, write_hex};
 #[doc(hidden)]
 pub use interim::EarlyHints;
+#[doc(hidden)]
+pub use locals::Locals;
 pub(crate) use notes::{Destination, LastAttempt};
 pub use observer::Observer;
 #[doc(hidden)]
@@ -111,6 +114,7 @@ struct Inner {
     /// See [`Exchange::client_left`].
     left: OnceLock<watch::Sender<bool>>,
     vars: Mutex<http::Extensions>,
+    locals: Mutex<Locals>,
     state: Mutex<serde_json::Map<String, serde_json::Value>>,
 }
 
@@ -285,6 +289,7 @@ impl Exchange {
             upgrade: RarelySet::none(),
             left: OnceLock::new(),
             vars: Mutex::new(http::Extensions::new()),
+            locals: Mutex::default(),
             state: Mutex::new(serde_json::Map::new()),
         }))
     }

@@ -114,6 +114,7 @@ impl Exchange {
         to.hidden = from.hidden.lock().clone().into();
         to.target.set(from.target.cloned());
         to.vars = from.vars.lock().clone().into();
+        to.locals = from.locals.lock().copy().into();
         to.state = from.state.lock().clone().into();
         copy
     }

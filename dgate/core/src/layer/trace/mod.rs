@@ -173,16 +173,20 @@ fn identify(
     inspect: impl FnOnce(&HeaderValue, bool),
 ) -> Exchange {
     let headers = req.headers_mut();
-    let (id, trace) = match headers.get(&X_REQUEST_ID) {
+    let (id, trace) = match headers.entry(X_REQUEST_ID) {
         // A copy, because a clone would keep the read buffer of the connection until the exchange ends.
-        Some(id) if valid_id(id.as_bytes()) => {
-            (header_value(Bytes::copy_from_slice(id.as_bytes())), None)
+        Entry::Occupied(known) if valid_id(known.get().as_bytes()) => {
+            let id = Bytes::copy_from_slice(known.get().as_bytes());
+            (header_value(id), None)
         }
-        _ => {
+        entry => {
             let trace = traceparent(random_u128());
             // The trace id is a part of the trace header, so it shares its memory.
             let id = header_value(trace.slice(3..35));
-            headers.insert(X_REQUEST_ID, id.clone());
+            match entry {
+                Entry::Occupied(mut invalid) => drop(invalid.insert(id.clone())),
+                Entry::Vacant(absent) => _ = absent.insert(id.clone()),
+            }
             (id, Some(trace))
         }
     };
