@@ -30,6 +30,12 @@ pub enum Fact {
     Body,
     /// The choice of the service.
     Service,
+    /// The tokens that the response of a language model has used.
+    #[doc(hidden)]
+    TokenUsage,
+    /// The price of those tokens.
+    #[doc(hidden)]
+    TokenCost,
 }
 
 impl Fact {
