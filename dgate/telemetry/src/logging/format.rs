@@ -35,7 +35,8 @@ impl Format {
 
     pub(super) fn line(&mut self, out: &mut Vec<u8>, time: SystemTime, record: &AccessRecord) {
         let texts = record.all_texts();
-        let direct = texts.len() <= MAX_DIRECT_BYTES && is_plain(texts);
+        let direct =
+            texts.len() <= MAX_DIRECT_BYTES && is_plain(texts) && record.added().len() == 0;
         match self.style.format {
             LogFormat::Combined => combined::write(out, time, record),
             LogFormat::Json if direct => {

@@ -12,7 +12,7 @@ pub(super) struct Record<'a> {
     pub(super) target: &'a str,
     /// The spans of a program around the event, for the text format.
     pub(super) spans: String,
-    pub(super) fields: Vec<(&'static str, FieldValue<'a>)>,
+    pub(super) fields: Vec<(&'a str, FieldValue<'a>)>,
 }
 
 /// The value of a field.
@@ -36,7 +36,7 @@ impl<'a> Record<'a> {
         }
     }
 
-    pub(super) fn from_access(time: SystemTime, access: &AccessRecord) -> Self {
+    pub(super) fn from_access(time: SystemTime, access: &'a AccessRecord) -> Self {
         let mut record = Self::new(time, Level::INFO, "dgate::access");
         record.add("message", FieldValue::Bare(AccessRecord::MESSAGE.into()));
         access.fields(&mut |name: &'static str, value: Value<'_>| {
@@ -52,10 +52,17 @@ impl<'a> Record<'a> {
             };
             record.add(name, item);
         });
+        for (name, value) in access.added() {
+            let item = match value.as_str() {
+                Some(text) => FieldValue::Quoted(text.into()),
+                None => FieldValue::Literal(value.to_string()),
+            };
+            record.add(name, item);
+        }
         record
     }
 
-    pub(super) fn add(&mut self, name: &'static str, item: FieldValue<'a>) {
+    pub(super) fn add(&mut self, name: &'a str, item: FieldValue<'a>) {
         self.fields.push((name, item));
     }
 

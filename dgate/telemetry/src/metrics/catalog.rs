@@ -96,6 +96,8 @@ catalog! {
     dgate_storage_writable gauge Scrape "1, or 0 if the disk is full or read-only, the quota is reached, or the storage has failed.";
     dgate_telemetry_dropped_total counter Resource "Spans, data points and log records that were not exported.";
     dgate_telemetry_exported_total counter Resource "Spans, data points and log records that a collector has accepted.";
+    dgate_token_cost_total counter Scrape "The cost of the tokens of language models, in the currency of the prices.";
+    dgate_tokens_total counter Scrape "Tokens of language models, by kind.";
     dgate_upstream_attempts_total counter Resource "Retries.";
     dgate_upstream_duration_seconds histogram Resource "Time of an attempt until the response head or the failure.";
     dgate_upstream_inflight_requests gauge Scrape "Requests in flight.";

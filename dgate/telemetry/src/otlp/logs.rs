@@ -158,6 +158,17 @@ impl Record {
             Value::Thousandths(number) => self.field(name, Field::Double(number as f64 / 1e3)),
             Value::Address(ip) => self.field(name, Field::Text(&ip.to_string())),
         });
+        for (name, value) in access.added() {
+            let field = match value {
+                serde_json::Value::String(text) => Field::Text(text),
+                serde_json::Value::Bool(flag) => Field::Bool(*flag),
+                number => match number.as_i64() {
+                    Some(whole) => Field::Int(whole),
+                    None => Field::Double(number.as_f64().unwrap_or_default()),
+                },
+            };
+            self.attribute("dgate.", name, field);
+        }
     }
 
     /// Adds a field of an access record. In other records, these names can have other meanings.

@@ -20,6 +20,9 @@ pub(crate) fn fields_of(record: &AccessRecord) -> String {
         Value::Thousandths(number) => fields.plain(name, number as f64 / 1000.0),
         Value::Address(ip) => fields.plain(name, format_args!("\"{ip}\"")),
     });
+    for (name, value) in record.added() {
+        fields.plain(name, value);
+    }
     fields.text
 }
 

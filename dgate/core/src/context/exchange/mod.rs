@@ -7,23 +7,29 @@
 mod address;
 mod cache_scope;
 mod caching;
+mod choice;
 mod client;
 mod connection;
 mod id;
 mod interim;
 mod locals;
+mod log_fields;
 mod notes;
 mod observer;
+mod origin;
 mod rare;
 mod recording;
 mod shadow;
 mod sharing;
+mod usage;
 
 pub use address::PublicAddress;
 #[doc(hidden)]
 pub use cache_scope::{CacheScope, Miss, MissEnd};
 #[doc(hidden)]
 pub use caching::{CacheResult, DroppedParameters, Fallbacks, ResponseDeadline};
+#[doc(hidden)]
+pub use choice::ServiceChoice;
 pub use client::{Client, ClientCert, ClientTls};
 pub use connection::{Belongings, Connection, Link};
 pub use id::random_id;
@@ -32,11 +38,18 @@ pub(crate) use id::{random_u128, write_hex};
 pub use interim::EarlyHints;
 #[doc(hidden)]
 pub use locals::Locals;
+#[doc(hidden)]
+pub use log_fields::LogFieldError;
+pub(crate) use log_fields::LogFields;
 pub(crate) use notes::{Destination, LastAttempt};
 pub use observer::Observer;
 #[doc(hidden)]
+pub use origin::{is_misspelt, is_origin_header, is_spelling_of};
+#[doc(hidden)]
 pub use shadow::Background;
 pub(crate) use sharing::ChosenService;
+#[doc(hidden)]
+pub use usage::{TokenUsage, UsageMeter};
 
 use crate::body::Request;
 use crate::consumer::Consumers;
@@ -110,6 +123,7 @@ struct Inner {
     guest: OnceLock<Arc<Identity>>,
     hidden: Mutex<HiddenCredentials>,
     target: RarelySet<Target>,
+    service_choice: RarelySet<ServiceChoice>,
     upgrade: RarelySet<OnUpgrade>,
     /// See [`Exchange::client_left`].
     left: OnceLock<watch::Sender<bool>>,
@@ -165,6 +179,12 @@ pub struct RouteInfo {
     /// The upstreams of the services that plugins of the route have declared, for `ServiceRef::upstream`.
     #[doc(hidden)]
     pub referenced_services: Option<Arc<dyn std::any::Any + Send + Sync>>,
+    /// The services that its request handlers can choose, for `Next::find_service`.
+    #[doc(hidden)]
+    pub choosable_services: Option<Arc<dyn std::any::Any + Send + Sync>>,
+    /// Whether one of the services that can get its requests has `hide_client`.
+    #[doc(hidden)]
+    pub may_hide_client: bool,
     /// The consumers of the namespace, if there are any and a plugin of the route needs them
     /// ([`Plugin::CONSUMERS`](crate::Plugin::CONSUMERS)).
     pub consumers: Option<Arc<Consumers>>,
@@ -199,6 +219,7 @@ impl RouteInfo {
             metrics: self.metrics.share(),
             extractors: self.extractors.clone(),
             referenced_services: self.referenced_services.clone(),
+            choosable_services: self.choosable_services.clone(),
             cache_scope: self.cache_scope.clone(),
             consumers,
             ..*self
@@ -286,6 +307,7 @@ impl Exchange {
             guest: OnceLock::new(),
             hidden: Mutex::default(),
             target: RarelySet::none(),
+            service_choice: RarelySet::none(),
             upgrade: RarelySet::none(),
             left: OnceLock::new(),
             vars: Mutex::new(http::Extensions::new()),

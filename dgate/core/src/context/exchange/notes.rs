@@ -1,9 +1,10 @@
 //! What the log and the metrics say about an exchange beside its request and response: the trace, the last attempt, and a refusal that
 //! is no error.
 
-use super::Exchange;
+use super::usage::Usage;
+use super::{Exchange, LogFields};
 use crate::timeline::{Context, Timeline};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use tokio::time::Instant;
@@ -19,6 +20,14 @@ pub(super) struct Notes {
     counts_consumer: AtomicBool,
     /// The number of the result plus 1, or 0 without one.
     pub(super) cache_result: AtomicU8,
+    extras: OnceLock<Box<Mutex<Extras>>>,
+}
+
+/// What few exchanges have.
+#[derive(Default)]
+pub(super) struct Extras {
+    pub(super) log_fields: LogFields,
+    pub(super) usage: Usage,
 }
 
 impl Notes {
@@ -91,9 +100,18 @@ impl Exchange {
         self.0.notes.refusal.get().map(|detail| &**detail)
     }
 
+    pub(super) fn extras(&self) -> MutexGuard<'_, Extras> {
+        self.0.notes.extras.get_or_init(Box::default).lock()
+    }
+
+    #[inline]
+    pub(super) fn existing_extras(&self) -> Option<MutexGuard<'_, Extras>> {
+        Some(self.0.notes.extras.get()?.lock())
+    }
+
     /// Hold the guard only briefly.
     #[inline]
-    pub(crate) fn last_attempt(&self) -> parking_lot::MutexGuard<'_, Option<LastAttempt>> {
+    pub(crate) fn last_attempt(&self) -> MutexGuard<'_, Option<LastAttempt>> {
         self.0.notes.attempt.lock()
     }
 }

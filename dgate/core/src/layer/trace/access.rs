@@ -8,7 +8,7 @@
 use super::policy;
 use crate::body::{Request, observe};
 use crate::error::{Error, ErrorKind};
-use crate::exchange::{CacheResult, Exchange};
+use crate::exchange::{CacheResult, Exchange, LogFields};
 use crate::timeline::Timeline;
 use http::{HeaderValue, StatusCode, Version, header};
 use http_body::Body as _;
@@ -73,6 +73,7 @@ pub struct AccessRecord {
     upstream_micros: Option<u64>,
     cache: Option<CacheResult>,
     outcome: Outcome,
+    added: LogFields,
 }
 
 /// How an exchange has ended.
@@ -233,7 +234,8 @@ impl AccessRecord {
         if let Some(route) = ctx.route() {
             self.set_text(Text::Namespace, route.namespace.as_bytes());
             self.set_text(Text::Route, route.name.as_bytes());
-            if let Some(service) = &route.service {
+            let chosen = ctx.service_choice().map(|choice| choice.name);
+            if let Some(service) = chosen.as_ref().or(route.service.as_ref()) {
                 self.set_text(Text::Service, service.as_bytes());
             }
         } else if let Some(namespace) = ctx.namespace() {
@@ -257,6 +259,7 @@ impl AccessRecord {
         self.revision = ctx.revision();
         self.cache = ctx.cache_result();
         self.outcome = outcome;
+        self.added = ctx.log_fields();
         match SINK.get() {
             Some(sink) => sink(self),
             None => self.emit(),
@@ -296,12 +299,28 @@ impl AccessRecord {
             trace_id = text(Text::Trace).as_deref(),
             span_id = text(Text::Span).as_deref(),
             timing = text(Text::Timing).as_deref(),
+            fields = self.added_as_json(),
             "{}",
             Self::MESSAGE
         );
     }
 
-    /// Passes every field that has a value to `visitor`.
+    /// The added fields as one object, because the names of the fields of an event are constants.
+    fn added_as_json(&self) -> Option<String> {
+        if self.added.is_empty() {
+            return None;
+        }
+        let fields = self.added().map(|(name, value)| (name, value.clone()));
+        Some(serde_json::Value::from_iter(fields).to_string())
+    }
+
+    /// The fields that modules and plugins have added: texts, numbers and booleans. Their names need no escapes.
+    #[inline]
+    pub fn added(&self) -> impl ExactSizeIterator<Item = (&str, &serde_json::Value)> {
+        self.added.iter().map(|(name, value)| (&**name, value))
+    }
+
+    /// Passes every field of the gateway that has a value to `visitor`.
     #[inline]
     pub fn fields(&self, visitor: &mut impl Visitor) {
         macro_rules! fields {
@@ -400,7 +419,13 @@ impl AccessRecord {
 
     /// The memory of the record in bytes.
     pub fn memory_size(&self) -> usize {
-        size_of::<Self>() + self.texts.capacity()
+        let field_size = |(name, value): (&str, &serde_json::Value)| {
+            size_of::<(Box<str>, serde_json::Value)>()
+                + name.len()
+                + value.as_str().map_or(0, str::len)
+        };
+        let added: usize = self.added().map(field_size).sum();
+        size_of::<Self>() + self.texts.capacity() + added
     }
 
     #[inline(always)]

@@ -503,6 +503,7 @@ impl Record {
             span::end(timeline, ctx, &outcome());
         }
         if let Some(access) = self.access.take() {
+            ctx.settle_token_usage();
             access.write(ctx, outcome());
         }
     }

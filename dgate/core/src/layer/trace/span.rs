@@ -92,7 +92,8 @@ pub(super) fn end(timeline: &Timeline, ctx: &Exchange, outcome: &Outcome) {
                 span.add_text("http.route", pattern);
             }
             span.add_text("dgate.route", &route.name);
-            if let Some(service) = &route.service {
+            let chosen = ctx.service_choice().map(|choice| choice.name);
+            if let Some(service) = chosen.as_ref().or(route.service.as_ref()) {
                 span.add_text("dgate.service", service);
             }
         }

@@ -11,6 +11,7 @@ mod plugins;
 mod recent;
 mod routes;
 mod tally;
+mod tokens;
 mod watch;
 
 pub use plugins::{Counter, Gauge};
@@ -33,7 +34,8 @@ pub use {
     fault::Fault,
     latencies::Latencies,
     recent::{Traffic, TrafficReader},
-    routes::exemplars,
+    routes::{exemplars, token_usage},
+    tokens::{ConsumerUsage, TokenUsage},
 };
 
 /// The names of a subject: its namespace, its name, and a third name that depends on the kind.
@@ -45,6 +47,10 @@ pub const BUCKETS: [f64; 17] = [
     0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 7.5, 10.0,
     15.0, 30.0,
 ];
+
+/// The start of the names of the counters that modules create. They end with their module.
+#[doc(hidden)]
+pub const FUNCTION_PREFIX: &str = "dgate_function_";
 
 /// The target of a series that is set for each scrape, and ends when it is not set.
 #[doc(hidden)]

@@ -3,6 +3,7 @@
 use super::exemplars::{Exemplar, Exemplars};
 use super::family::{Family, labels};
 use super::recent::{self, Timing};
+use super::tokens::{ConsumerUsage, RouteTokens, TokenUsage};
 use super::{CLASSES, Names, Subject, Tally, class_of, tally};
 use crate::error::ErrorKind;
 use http::StatusCode;
@@ -56,6 +57,7 @@ struct Handles {
     retries: OnceLock<Counter>,
     too_large: OnceLock<Counter>,
     no_budget: OnceLock<Counter>,
+    tokens: OnceLock<Box<Mutex<RouteTokens>>>,
 }
 
 /// A route with one service.
@@ -145,6 +147,13 @@ impl RouteMetrics {
         }
     }
 
+    /// Adds the tokens of a response. `model` is `None` if it has no price.
+    #[doc(hidden)]
+    pub fn add_tokens(&self, consumer: Option<&str>, model: Option<&str>, usage: TokenUsage) {
+        let tokens = self.0.route.handles().tokens.get_or_init(Box::default);
+        tokens.lock().add(consumer, model, usage);
+    }
+
     /// Records an attempt at the upstream after the first one.
     pub fn retried(&self) {
         self.0.route.retries().increment(1);
@@ -184,6 +193,10 @@ impl Route {
     #[inline]
     fn handles(&self) -> &Handles {
         self.handles.get_or_init(Box::default)
+    }
+
+    fn tokens(&self) -> Option<&Mutex<RouteTokens>> {
+        Some(self.handles.get()?.tokens.get()?)
     }
 
     fn has_answered(&self) -> bool {
@@ -297,6 +310,7 @@ impl RouteWithService {
 
 /// Lets the counters of errors start at 0.
 pub(super) fn publish() {
+    publish_tokens();
     LazyLock::force(&UNROUTED);
     let mut all = Vec::new();
     for route in ROUTES.live_values() {
@@ -338,4 +352,24 @@ impl std::fmt::Debug for RouteMetrics {
         let [namespace, route, _] = &self.0.route.names;
         write!(f, "RouteMetrics({namespace}/{route})")
     }
+}
+
+fn publish_tokens() {
+    for route in ROUTES.live_values() {
+        if let Some(tokens) = route.tokens() {
+            tokens.lock().publish(&route.labels([]));
+        }
+    }
+}
+
+/// The tokens that the routes of this process have counted. A consumer and a model have one row for each route.
+pub fn token_usage() -> Vec<ConsumerUsage> {
+    let mut rows = Vec::new();
+    for route in ROUTES.live_values() {
+        if let Some(tokens) = route.tokens() {
+            let [namespace, ..] = &route.names;
+            rows.extend(tokens.lock().rows(namespace));
+        }
+    }
+    rows
 }

@@ -1,0 +1,148 @@
+//! The fields that modules and plugins add to the access record of an exchange.
+
+use super::Exchange;
+use serde_json::Value;
+
+/// Maximum number of fields that code adds to one record.
+const MAX_FIELDS: usize = 32;
+const MAX_NAME_BYTES: usize = 64;
+/// Longer texts are cut, because a client may decide their length, and the request must not fail for that.
+const MAX_TEXT_BYTES: usize = 1024;
+
+/// The names that a line of the log has already, with `_` for `.`, as `dgate logs` writes them.
+const RESERVED: &str = "attempt bytes cache client consumer endpoint error error_detail error_kind exchange_id fields \
+    grpc_status host kind latency_ms level message method module namespace path peer protocol referer request_bytes revision rollout \
+    route service severity span_id status target time timestamp timing tokens_cached tokens_estimated tokens_input \
+    tokens_output trace_id upstream_ms user_agent";
+
+/// Names with a text, a number or a boolean.
+pub(crate) type LogFields = Vec<(Box<str>, Value)>;
+
+/// Why a field cannot be part of the access record.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LogFieldError {
+    /// The name is not a plain word.
+    #[error(
+        "the name must start with a letter, and have up to {MAX_NAME_BYTES} letters, digits and `_`"
+    )]
+    InvalidName,
+    /// The gateway writes a field of this name.
+    #[error("the access log already has a field of this name: choose another one")]
+    Reserved,
+    /// The record is full.
+    #[error("a request can add at most {MAX_FIELDS} fields to the access log")]
+    TooMany,
+}
+
+impl Exchange {
+    /// Sets a field of the access record, or removes it for `null`. Lists and objects become texts, because lines are flat.
+    ///
+    /// # Errors
+    /// An invalid or reserved name, or too many fields.
+    #[doc(hidden)]
+    pub fn set_log_field(&self, name: &str, value: Value) -> Result<(), LogFieldError> {
+        check_name(name)?;
+        let mut extras = self.extras();
+        let fields = &mut extras.log_fields;
+        let is_new = fields.iter().all(|(known, _)| **known != *name);
+        if is_new && !value.is_null() && fields.len() >= MAX_FIELDS {
+            return Err(LogFieldError::TooMany);
+        }
+        set(fields, name, value);
+        Ok(())
+    }
+
+    /// The value of a field that was added to the access record.
+    #[doc(hidden)]
+    pub fn log_field(&self, name: &str) -> Option<Value> {
+        let extras = self.existing_extras()?;
+        let (_, value) = extras
+            .log_fields
+            .iter()
+            .find(|(known, _)| **known == *name)?;
+        Some(value.clone())
+    }
+
+    /// All fields that were added to the access record.
+    #[doc(hidden)]
+    #[inline]
+    pub fn log_fields(&self) -> LogFields {
+        match self.existing_extras() {
+            Some(extras) => extras.log_fields.clone(),
+            None => LogFields::new(),
+        }
+    }
+}
+
+fn check_name(name: &str) -> Result<(), LogFieldError> {
+    let is_word = name.starts_with(|first: char| first.is_ascii_alphabetic())
+        && name
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    if !is_word || name.len() > MAX_NAME_BYTES {
+        return Err(LogFieldError::InvalidName);
+    }
+    if RESERVED
+        .split_ascii_whitespace()
+        .any(|reserved| reserved == name)
+    {
+        return Err(LogFieldError::Reserved);
+    }
+    Ok(())
+}
+
+/// Sets a field without a check of its name.
+pub(super) fn set(fields: &mut LogFields, name: &str, value: Value) {
+    fields.retain(|(known, _)| **known != *name);
+    let flat = match value {
+        Value::Null => return,
+        Value::Bool(_) | Value::Number(_) => value,
+        Value::String(text) => shortened(&text),
+        Value::Array(_) | Value::Object(_) => shortened(&value.to_string()),
+    };
+    fields.push((name.into(), flat));
+}
+
+fn shortened(text: &str) -> Value {
+    if text.len() <= MAX_TEXT_BYTES {
+        return text.into();
+    }
+    let start = &text[..text.floor_char_boundary(MAX_TEXT_BYTES)];
+    format!("{start}…").into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::exchange::Client;
+    use serde_json::json;
+
+    #[test]
+    fn values_are_flat_and_bounded() {
+        let ctx = Exchange::new(Client::default());
+        ctx.set_log_field("list", json!([1, "a"])).unwrap();
+        ctx.set_log_field("long", "é".repeat(600).into()).unwrap();
+        ctx.set_log_field("gone", json!(1)).unwrap();
+        ctx.set_log_field("gone", Value::Null).unwrap();
+        assert_eq!(ctx.log_field("list"), Some(json!(r#"[1,"a"]"#)));
+        assert_eq!(ctx.log_field("long"), Some(json!("é".repeat(512) + "…")));
+        assert_eq!(ctx.log_field("gone"), None);
+    }
+
+    #[test]
+    fn code_cannot_forge_or_flood_a_record() {
+        let ctx = Exchange::new(Client::default());
+        let set = |name: &str| ctx.set_log_field(name, json!(true));
+        for name in ["", "a b", "a.b", "a\"", "1a", &"a".repeat(65)] {
+            assert_eq!(set(name), Err(LogFieldError::InvalidName), "{name}");
+        }
+        for name in ["namespace", "exchange_id", "tokens_input"] {
+            assert_eq!(set(name), Err(LogFieldError::Reserved), "{name}");
+        }
+        for number in 0..MAX_FIELDS {
+            set(&format!("f{number}")).unwrap();
+        }
+        assert_eq!(set("more"), Err(LogFieldError::TooMany));
+        assert_eq!(set("f0"), Ok(()));
+    }
+}

@@ -1,0 +1,136 @@
+//! The tokens of language models that a route has counted, for `/metrics` and for the dashboard.
+
+use super::CURRENT;
+use metrics::{Label, counter, gauge};
+use std::collections::BTreeMap;
+use std::ops::AddAssign;
+
+/// Maximum number of models that a route names. Further ones count as [`OTHER`].
+const MAX_MODELS: usize = 100;
+/// Maximum number of pairs of consumer and model on a route. Further consumers count as [`OTHER`].
+const MAX_ROWS: usize = 10_000;
+/// The name for a model without a price, and for what exceeds a limit.
+const OTHER: &str = "other";
+
+/// Tokens of three kinds that do not overlap, and their cost.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct TokenUsage {
+    /// Input that the provider has not read from its cache.
+    pub input: u64,
+    /// Input that the provider has read from its cache.
+    pub cached: u64,
+    /// Output, with reasoning.
+    pub output: u64,
+    /// In the currency of the prices.
+    pub cost: f64,
+}
+
+impl TokenUsage {
+    /// The tokens of all kinds.
+    pub fn tokens(&self) -> u64 {
+        self.input
+            .saturating_add(self.cached)
+            .saturating_add(self.output)
+    }
+
+    /// The cost without the noise of binary fractions, such as the last digit of 0.30000000000000004.
+    pub fn rounded_cost(&self) -> f64 {
+        (self.cost * 1e12).round() / 1e12
+    }
+}
+
+impl AddAssign for TokenUsage {
+    fn add_assign(&mut self, more: Self) {
+        self.input = self.input.saturating_add(more.input);
+        self.cached = self.cached.saturating_add(more.cached);
+        self.output = self.output.saturating_add(more.output);
+        self.cost += more.cost;
+    }
+}
+
+/// What one consumer has used of one model on one route.
+#[derive(Clone, Debug)]
+pub struct ConsumerUsage {
+    /// The namespace of the route.
+    pub namespace: String,
+    /// `None` for requests without a login.
+    pub consumer: Option<String>,
+    /// The model.
+    pub model: String,
+    /// The sums.
+    pub usage: TokenUsage,
+}
+
+/// The sums of one route.
+#[derive(Default)]
+pub(super) struct RouteTokens {
+    by_model: BTreeMap<String, TokenUsage>,
+    by_consumer: BTreeMap<(Option<String>, String), TokenUsage>,
+}
+
+impl RouteTokens {
+    pub(super) fn add(&mut self, consumer: Option<&str>, model: Option<&str>, usage: TokenUsage) {
+        let has_room =
+            |model: &&str| self.by_model.len() < MAX_MODELS || self.by_model.contains_key(*model);
+        let model = model.filter(has_room).unwrap_or(OTHER);
+        *self.by_model.entry(model.to_owned()).or_default() += usage;
+        let mut row = (consumer.map(str::to_owned), model.to_owned());
+        if self.by_consumer.len() >= MAX_ROWS && !self.by_consumer.contains_key(&row) {
+            row.0 = Some(OTHER.to_owned());
+        }
+        *self.by_consumer.entry(row).or_default() += usage;
+    }
+
+    pub(super) fn rows(&self, namespace: &str) -> impl Iterator<Item = ConsumerUsage> {
+        self.by_consumer
+            .iter()
+            .map(|((consumer, model), usage)| ConsumerUsage {
+                namespace: namespace.to_owned(),
+                consumer: consumer.clone(),
+                model: model.clone(),
+                usage: *usage,
+            })
+    }
+
+    /// Sets the series for a scrape.
+    pub(super) fn publish(&self, route_labels: &[Label]) {
+        for (model, usage) in &self.by_model {
+            let mut labels = route_labels.to_vec();
+            labels.push(Label::new("model", model.clone()));
+            let kinds = [
+                ("input", usage.input),
+                ("cached", usage.cached),
+                ("output", usage.output),
+            ];
+            for (kind, tokens) in kinds {
+                let mut labels = labels.clone();
+                labels.push(Label::new("kind", kind));
+                counter!(target: CURRENT, "dgate_tokens_total", labels).absolute(tokens);
+            }
+            // Counters of the facade have no fractions.
+            gauge!(target: CURRENT, "dgate_token_cost_total", labels).set(usage.rounded_cost());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_beyond_the_limits_count_as_other() {
+        let one = TokenUsage {
+            input: 1,
+            ..TokenUsage::default()
+        };
+        let mut tokens = RouteTokens::default();
+        for number in 0..2 * MAX_ROWS {
+            let name = number.to_string();
+            tokens.add(Some(&name), Some(&name), one);
+        }
+        assert_eq!(tokens.by_model.len(), MAX_MODELS + 1);
+        assert_eq!(tokens.by_consumer.len(), MAX_ROWS + 1);
+        let counted: u64 = tokens.rows("default").map(|row| row.usage.input).sum();
+        assert_eq!(counted, 2 * MAX_ROWS as u64);
+    }
+}
