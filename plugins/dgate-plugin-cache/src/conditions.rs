@@ -2,8 +2,8 @@
 
 use crate::directives::{date, number, split_list};
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
-use std::ops::Range;
+use dgate_core::content::cut_to_range;
+use http::{HeaderMap, HeaderName, StatusCode, header};
 
 /// The headers with which a client asks for less than the whole response.
 pub(crate) const PARTIAL_HEADERS: [HeaderName; 4] = [
@@ -42,37 +42,6 @@ fn is_unchanged(request: &HeaderMap, stored: &HeaderMap) -> bool {
     modified.is_some_and(|modified| modified <= since)
 }
 
-/// The bytes in `Range`, which are none if they are beyond the end. `None` for the whole body, also for several ranges.
-fn range(request: &HeaderMap, stored: &HeaderMap, length: usize) -> Option<Range<usize>> {
-    let (unit, text) = request.get(header::RANGE)?.to_str().ok()?.split_once('=')?;
-    let matches_stored = |validator: &HeaderValue| {
-        !validator.as_bytes().starts_with(b"W/")
-            && [header::ETAG, header::LAST_MODIFIED]
-                .iter()
-                .any(|name| stored.get(name) == Some(validator))
-    };
-    if !unit.eq_ignore_ascii_case("bytes")
-        || length == 0
-        || !request.get(header::IF_RANGE).is_none_or(matches_stored)
-    {
-        return None;
-    }
-    let position =
-        |text: &str| Some(usize::try_from(number(text.as_bytes())?).unwrap_or(usize::MAX));
-    match text.trim().split_once('-')? {
-        ("", count) => Some(length.saturating_sub(position(count)?)..length),
-        (first, "") => Some(position(first)?..length),
-        (first, last) => {
-            let first = position(first)?;
-            let last = position(last)?;
-            if first > last {
-                return None;
-            }
-            Some(first..last.saturating_add(1).min(length))
-        }
-    }
-}
-
 /// Turns a whole response into the one that a request asks for.
 pub(crate) fn apply(
     request: &HeaderMap,
@@ -96,24 +65,7 @@ pub(crate) fn apply(
     if *status != StatusCode::OK || is_head {
         return;
     }
-    let length = body.len();
-    let Some(range) = range(request, headers, length) else {
-        return;
-    };
-    let text = if range.is_empty() {
-        *status = StatusCode::RANGE_NOT_SATISFIABLE;
-        *body = Bytes::new();
-        // Other caches must not store it under the terms of the whole response.
-        headers.clear();
-        format!("bytes */{length}")
-    } else {
-        *status = StatusCode::PARTIAL_CONTENT;
-        *body = body.slice(range.clone());
-        headers.remove("content-digest");
-        format!("bytes {}-{}/{length}", range.start, range.end - 1)
-    };
-    headers.insert(header::CONTENT_LENGTH, body.len().into());
-    headers.extend(HeaderValue::try_from(text).map(|value| (header::CONTENT_RANGE, value)));
+    cut_to_range(request, status, headers, body);
 }
 
 /// The size of the whole body of a 206.

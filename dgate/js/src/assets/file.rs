@@ -2,7 +2,7 @@
 
 use super::{AssetRequest, empty};
 use bytes::Bytes;
-use dgate_core::content::list_items;
+use dgate_core::content::{cut_to_range, list_items};
 use dgate_core::{Body, Response};
 use http::header::{self, HeaderValue};
 use http::{Method, StatusCode};
@@ -43,7 +43,7 @@ impl File {
         })
     }
 
-    pub(super) fn respond(&self, status: StatusCode, request: &AssetRequest<'_>) -> Response {
+    pub(super) fn respond(&self, mut status: StatusCode, request: &AssetRequest<'_>) -> Response {
         let is_known = status == StatusCode::OK && self.is_known_to(request);
         let mut response = empty(if is_known {
             StatusCode::NOT_MODIFIED
@@ -62,9 +62,18 @@ impl File {
         if let Some(media_type) = &self.media_type {
             headers.insert(header::CONTENT_TYPE, media_type.clone());
         }
-        if request.method != Method::HEAD {
-            *response.body_mut() = Body::from(self.content.clone());
+        if status == StatusCode::OK {
+            headers.insert(header::ACCEPT_RANGES, HeaderValue::from_static("bytes"));
         }
+        if request.method == Method::HEAD {
+            return response;
+        }
+        let mut content = self.content.clone();
+        if status == StatusCode::OK {
+            cut_to_range(request.headers, &mut status, headers, &mut content);
+        }
+        *response.status_mut() = status;
+        *response.body_mut() = Body::from(content);
         response
     }
 

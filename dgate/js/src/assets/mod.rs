@@ -12,10 +12,11 @@ mod redirects;
 use dgate_core::{Body, Response};
 use dgate_model::resource::{Assets, RunWorkerFirst};
 use headers::HeaderRules;
-use http::header::{ALLOW, HeaderMap, HeaderValue, LOCATION, VARY};
+use http::header::{ALLOW, CACHE_CONTROL, HeaderMap, HeaderValue, LOCATION, VARY};
 use http::{Method, StatusCode};
 use pages::{Found, Pages};
 use pattern::Pattern;
+pub use redirects::Rewrite;
 use redirects::{Redirects, Target};
 
 const FETCH_MODE: &str = "sec-fetch-mode";
@@ -98,7 +99,7 @@ impl Site {
             }
         };
         let mut response = self.find(request, fallback)?;
-        self.headers.apply(request, response.headers_mut());
+        self.apply_headers(request, &mut response);
         Some(response)
     }
 
@@ -106,12 +107,33 @@ impl Site {
     pub(crate) fn respond(&self, request: &AssetRequest<'_>) -> Response {
         let found = self.find(request, Fallback::Always);
         let mut response = found.unwrap_or_else(|| empty(StatusCode::NOT_FOUND));
-        self.headers.apply(request, response.headers_mut());
+        self.apply_headers(request, &mut response);
         response
     }
 
+    /// The addresses of the files that a rule with status 200 might serve: all of them, or none without such a rule.
+    pub(crate) fn rewritable_addresses(&self) -> Vec<String> {
+        if !self.redirects.has_rewrites() {
+            return Vec::new();
+        }
+        self.pages.addresses()
+    }
+
+    /// The requests for which a rule with status 200 serves the file at this address.
+    pub(crate) fn rewrites_to(&self, address: &str) -> Vec<Rewrite> {
+        self.redirects.rewrites_to(address)
+    }
+
+    fn apply_headers(&self, request: &AssetRequest<'_>, response: &mut Response) {
+        self.headers.apply(request, response.headers_mut());
+        // Caches must not store this error under the terms of the file.
+        if response.status() == StatusCode::RANGE_NOT_SATISFIABLE {
+            response.headers_mut().remove(CACHE_CONTROL);
+        }
+    }
+
     fn find(&self, request: &AssetRequest<'_>, fallback: Fallback) -> Option<Response> {
-        match self.redirects.target(request) {
+        match self.redirects.target(request.path, request.query) {
             Some(Target::Redirect(status, location)) => Some(redirect(status, &location)),
             Some(Target::Rewrite(path)) => {
                 let found = self.find_file(request, &path, Fallback::Always);

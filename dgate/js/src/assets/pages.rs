@@ -82,6 +82,17 @@ impl Pages {
         moved.or(exact)
     }
 
+    /// The encoded addresses of all files, in order.
+    pub(super) fn addresses(&self) -> Vec<String> {
+        let address_of = |path: &String| match self.find(path) {
+            Some(Found::Moved(address)) => encode(&address),
+            _ => encode(path),
+        };
+        let mut addresses: Vec<_> = self.files.keys().map(address_of).collect();
+        addresses.sort();
+        addresses
+    }
+
     /// Finds the page for a path that ends like a spelling of its name.
     fn find_spelling(&self, path: &str) -> Option<Found<'_>> {
         let mut endings = [INDEX, "/index", "/"].into_iter();

@@ -2,7 +2,7 @@
 
 use super::pages::merge_slashes;
 use super::pattern::{Pattern, is_dynamic, normalize, read_lines, split_host};
-use super::{AssetRequest, with_query};
+use super::with_query;
 use dgate_model::resource::HtmlHandling;
 use http::StatusCode;
 use std::collections::HashMap;
@@ -16,6 +16,10 @@ const MAX_DYNAMIC: usize = 100;
 pub(super) struct Redirects {
     by_path: HashMap<String, Rule>,
     by_pattern: Vec<(Pattern, Rule)>,
+    /// The sources of the rules with status 200, by their targets without placeholders.
+    sources_by_path: HashMap<String, Vec<RuleSource>>,
+    /// The same for targets with placeholders.
+    sources_by_pattern: Vec<(Pattern, RuleSource)>,
 }
 
 struct Rule {
@@ -23,6 +27,21 @@ struct Rule {
     rank: usize,
     to: String,
     status: StatusCode,
+}
+
+/// Leads from the target of a rule back to its source.
+struct RuleSource {
+    line: String,
+    /// The source, with `:splat` for `*`.
+    template: String,
+}
+
+/// A request for which a rule of `_redirects` serves the file of another path.
+pub struct Rewrite {
+    /// The rule as it is written.
+    pub rule: String,
+    /// The path of the request.
+    pub path: String,
 }
 
 pub(super) enum Target {
@@ -64,6 +83,9 @@ impl Redirects {
                 .ok_or("the status must be 200, 301, 302, 303, 307 or 308")?,
         };
         rule.check(&from, html)?;
+        if rule.status == StatusCode::OK {
+            self.add_source(words.join(" "), &from, &rule.to);
+        }
         if is_dynamic(&from) {
             if self.by_pattern.len() == MAX_DYNAMIC {
                 return Err("the file can have 100 rules with patterns");
@@ -82,19 +104,65 @@ impl Redirects {
         Ok(())
     }
 
-    pub(super) fn target(&self, request: &AssetRequest<'_>) -> Option<Target> {
-        let exact = self.by_path.get(request.path);
+    fn add_source(&mut self, line: String, from: &str, to: &str) {
+        let source = RuleSource {
+            line,
+            template: from.replace('*', ":splat"),
+        };
+        let (path, _) = to.split_once(['?', '#']).unwrap_or((to, ""));
+        let path = merge_slashes(path.to_owned());
+        if !is_dynamic(from) || !is_dynamic(&path) {
+            self.sources_by_path.entry(path).or_default().push(source);
+            return;
+        }
+        if self.by_pattern.len() < MAX_DYNAMIC
+            && let Ok(pattern) = Pattern::with_placeholders(&path.replace(":splat", "*"))
+        {
+            self.sources_by_pattern.push((pattern, source));
+        }
+    }
+
+    pub(super) fn has_rewrites(&self) -> bool {
+        !self.sources_by_path.is_empty() || !self.sources_by_pattern.is_empty()
+    }
+
+    /// One request for each rule that serves the file at this address. A placeholder that the target lacks stands for
+    /// itself.
+    pub(super) fn rewrites_to(&self, address: &str) -> Vec<Rewrite> {
+        let mut rewrites = Vec::new();
+        let mut add = |source: &RuleSource, path: String| {
+            // An earlier rule may take the request.
+            if matches!(self.target(&path, None), Some(Target::Rewrite(to)) if to == address) {
+                let rule = source.line.clone();
+                rewrites.push(Rewrite { rule, path });
+            }
+        };
+        for source in self.sources_by_path.get(address).into_iter().flatten() {
+            add(source, source.template.clone());
+        }
+        for (pattern, source) in &self.sources_by_pattern {
+            if let Some(values) = pattern.values(address)
+                && let Some(path) = values.fill(&source.template)
+            {
+                add(source, path);
+            }
+        }
+        rewrites
+    }
+
+    pub(super) fn target(&self, path: &str, query: Option<&str>) -> Option<Target> {
+        let exact = self.by_path.get(path);
         let is_earlier = |rule: &Rule| exact.is_none_or(|exact| rule.rank < exact.rank);
         for (pattern, rule) in self
             .by_pattern
             .iter()
             .take_while(|(_, rule)| is_earlier(rule))
         {
-            if let Some(values) = pattern.values(request.path) {
-                return Some(rule.target(&values.fill(&rule.to)?, request.query));
+            if let Some(values) = pattern.values(path) {
+                return Some(rule.target(&values.fill(&rule.to)?, query));
             }
         }
-        exact.map(|rule| rule.target(&rule.to, request.query))
+        exact.map(|rule| rule.target(&rule.to, query))
     }
 }
 

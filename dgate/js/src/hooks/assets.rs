@@ -1,7 +1,7 @@
 //! Serves the assets of a module in front of its request handler.
 
 use super::JsModule;
-use crate::assets::{AssetRequest, Site};
+use crate::assets::{AssetRequest, Rewrite, Site};
 use dgate_core::hook::Flow;
 use dgate_core::{Exchange, Next, Request, Response};
 use futures_util::future::BoxFuture;
@@ -18,6 +18,24 @@ pub(crate) struct ModuleAssets {
 }
 
 impl JsModule {
+    /// The addresses of its assets if `_redirects` has a rule with status 200, and otherwise none.
+    #[doc(hidden)]
+    pub fn rewritable_assets(&self) -> Vec<String> {
+        match &self.0.assets {
+            Some(assets) => assets.site.rewritable_addresses(),
+            None => Vec::new(),
+        }
+    }
+
+    /// The requests for which a rule with status 200 serves the asset at this address.
+    #[doc(hidden)]
+    pub fn rewrites_to_asset(&self, address: &str) -> Vec<Rewrite> {
+        match &self.0.assets {
+            Some(assets) => assets.site.rewrites_to(address),
+            None => Vec::new(),
+        }
+    }
+
     /// Answers with an asset, or passes the request to the handler. The service stands in for a missing handler.
     #[inline(never)]
     pub(super) fn handle_with_assets<'a>(

@@ -150,6 +150,7 @@ impl Artifacts {
             routes: self.routes.clone(),
             plugins: self.plugins.clone(),
             unlikely: self.unlikely.clone(),
+            asset_rewrites: self.asset_rewrites.clone(),
             flaws: self.flaws.clone(),
             ordered_by_consumers: self.ordered_by_consumers.clone(),
             unreachable: self.unreachable.clone(),

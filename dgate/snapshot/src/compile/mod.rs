@@ -2,6 +2,8 @@
 //! previous snapshot are reused, with their connections and the state of their plugins. [`changes`] finds the others.
 
 mod admin_routes;
+#[cfg(feature = "js")]
+mod asset_rewrites;
 mod cache_scopes;
 mod certificates;
 mod changes;
@@ -131,6 +133,8 @@ pub(super) struct Artifacts {
     plugins: PluginArtifacts,
     /// Only for the resources that have warnings.
     unlikely: SharedMap<Key, Vec<Warning>>,
+    /// By namespace: the warnings about rules of assets that lead around a login.
+    asset_rewrites: SharedMap<String, Vec<Warning>>,
     /// Whether nothing is known to serve the target of `redirect_https`.
     pub(super) lacks_https: bool,
     /// The notices about the hosts and paths of routes.
@@ -288,6 +292,7 @@ impl Artifacts {
             .chain(self.domains.iter().flat_map(|all| &all.warnings))
             .chain(self.modules_without_hooks.iter().map(|h| &h.warning))
             .chain(self.unlikely.values().flatten())
+            .chain(self.asset_rewrites.values().flatten())
             .chain(self.notices.iter().map(|(warning, _)| warning))
             .chain(services.flat_map(|s| &s.warnings))
     }
@@ -363,6 +368,8 @@ impl<'a> Compilation<'a> {
         self.artifacts.domains = Some(domains.clone());
         self.artifacts.notices = self.notices(&domains.matches);
         self.check_combinations();
+        #[cfg(feature = "js")]
+        self.check_asset_rewrites();
         Some(Snapshot {
             revision: self.state.revision(),
             via: self.compiler.globals.via.clone(),

@@ -279,3 +279,57 @@ async fn the_service_stands_in_for_a_missing_handler() {
     let passed = ask(gateway.addr(), "GET /orders HTTP/1.1\r\nHost: a\r\n\r\n").await;
     assert_eq!(passed.json()["path"], "/orders");
 }
+
+#[tokio::test]
+async fn a_range_gets_a_part_of_a_file() {
+    let passes_on = "export default { fetch: (request, env) => env.ASSETS.fetch(request) };";
+    for is_worker_first in [false, true] {
+        let assets = json!({
+            "binding": "ASSETS",
+            "run_worker_first": is_worker_first,
+            "not_found_handling": "404-page",
+            "headers": "/*\n  Cache-Control: max-age=600",
+        });
+        let files = [("/film.mp4", "0123456789"), ("/404.html", "missing")];
+        let gateway = TestGateway::start(site(passes_on, with_texts(assets, &files)));
+        let addr = gateway.addr();
+        let whole = get(addr, "/film.mp4").await;
+        assert_eq!(whole.header("accept-ranges"), Some("bytes"));
+        let tag = whole.header("etag").unwrap();
+        for (range, if_range, status, content_range, body) in [
+            ("bytes=0-1", tag, 206, Some("bytes 0-1/10"), "01"),
+            ("bytes=7-", tag, 206, Some("bytes 7-9/10"), "789"),
+            ("bytes=-2", tag, 206, Some("bytes 8-9/10"), "89"),
+            ("bytes=10-", tag, 416, Some("bytes */10"), ""),
+            ("bytes=0-1", "\"other\"", 200, None, "0123456789"),
+            ("bytes=0-1,4-5", tag, 200, None, "0123456789"),
+        ] {
+            let headers = [("range", range), ("if-range", if_range)];
+            let reply = call(addr, "GET", "/film.mp4", &headers, None).await;
+            assert_eq!(reply.status, status, "{range}");
+            assert_eq!(reply.header("content-range"), content_range);
+            assert_eq!(reply.text(), body);
+            assert_eq!(reply.header("cache-control").is_none(), status == 416);
+        }
+        let missing = call(addr, "GET", "/other", &[("range", "bytes=0-1")], None).await;
+        assert_eq!((missing.status, &*missing.text()), (404, "missing"));
+    }
+}
+
+#[tokio::test]
+async fn a_modifier_that_changes_the_body_gets_the_whole_file() {
+    let source = r#"
+        export async function responseModifier(ctx) {
+            return new Response(await ctx.response.text() + "!", ctx.response);
+        }"#;
+    let gateway = serve(source, json!({}), &["/a.txt"]);
+    let reply = call(
+        gateway.addr(),
+        "GET",
+        "/a.txt",
+        &[("range", "bytes=0-1")],
+        None,
+    )
+    .await;
+    assert_eq!((reply.status, &*reply.text()), (200, "/a.txt!"));
+}

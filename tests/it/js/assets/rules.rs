@@ -104,3 +104,33 @@ https://:first.0.0.1/*
         None
     );
 }
+
+#[tokio::test]
+async fn a_rule_that_leads_around_a_login_gets_a_warning() {
+    let gateway = TestGateway::start(json!({}));
+    let redirects = "/report /private/report 200\n/open/* /:splat 200\n/moved /private/report 302\n\
+        /private/latest /private/report 200\n/logo /logo.png 200";
+    let files = ["/private/report.html", "/logo.png"];
+    let mut bundle = site("", with_files(json!({"redirects": redirects}), &files));
+    let private = json!({"name": "private", "paths": ["/private/**"], "modules": ["site"], "plugins": ["cache"]});
+    bundle["routes"].as_array_mut().unwrap().push(private);
+    let warnings = gateway.apply(bundle.clone()).await["warnings"].to_string();
+    assert!(!warnings.contains("_redirects"), "{warnings}");
+
+    // Only the route changes.
+    bundle["routes"][1]["plugins"] = json!(["key-auth"]);
+    let warnings = gateway.apply(bundle.clone()).await["warnings"].to_string();
+    for part in [
+        "`/report /private/report 200` of `_redirects` serves /private/report at /report on route `site`",
+        "`/open/* /:splat 200` of `_redirects` serves /private/report at /open/private/report",
+        "without plugin `key-auth` of route `private`",
+    ] {
+        assert!(warnings.contains(part), "{part}: {warnings}");
+    }
+    assert_eq!(warnings.matches("_redirects").count(), 2, "{warnings}");
+    assert_eq!(get(gateway.addr(), "/report").await.status, 200);
+
+    bundle["routes"][0]["plugins"] = json!(["key-auth"]);
+    let warnings = gateway.apply(bundle).await["warnings"].to_string();
+    assert!(!warnings.contains("_redirects"), "{warnings}");
+}

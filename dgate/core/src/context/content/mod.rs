@@ -4,12 +4,15 @@ mod changed;
 mod encodings;
 mod media;
 mod private;
+mod range;
 
 pub(crate) use changed::remove_digests;
 pub use changed::{about_another_body, restore_if_match};
 pub use encodings::Encodings;
 pub use media::{MediaTypes, is_stream};
 pub(crate) use private::make_private;
+#[doc(hidden)]
+pub use range::cut_to_range;
 
 use http::HeaderMap;
 use http::header::{AsHeaderName, CONTENT_ENCODING, CONTENT_LENGTH};
