@@ -183,6 +183,7 @@ impl Sources {
         #[cfg(feature = "js")]
         super::sources::StoredModules::new(connection, what)
             .bundle_all(&mut joined.bundle, &mut joined.files)?;
+        warn_of_asset_links(&joined.files);
         Ok(MergedBundle {
             streamed_documents,
             identity: identities.into_iter().reduce(Identity::merge),
@@ -218,7 +219,14 @@ pub(super) fn with_variables(
             .render(&name(&path)),
         );
     }
+    warn_of_asset_links(&files);
     Ok((tree, files))
+}
+
+fn warn_of_asset_links(files: &Files) {
+    for warning in config::asset_link_warnings(files) {
+        note(&format!("warning: {warning}"));
+    }
 }
 
 /// Asks the gateway about what the files do not tell. Usually that is nothing, and no connection is opened.
@@ -338,6 +346,7 @@ impl MergedBundle {
         joined
             .files
             .extend(main.map(|main| ("/modules/0/source".to_owned(), main.to_owned())));
+        warn_of_asset_links(&joined.files);
         Ok(Self::new(joined, false))
     }
 

@@ -60,7 +60,7 @@ pub use admin::{
     AdminAuth, AdminConfig, AdminKey, AdminTlsConfig, AdminUser, Jwt, JwtAlgorithm, SecretText,
 };
 #[doc(hidden)]
-pub use assets::{has_assets, inline_assets};
+pub use assets::{asset_link_warnings, has_assets, inline_assets};
 pub use backups::BackupsConfig;
 pub use cluster::{ClusterConfig, ClusterTlsConfig};
 pub use dns_hook::{DnsHook, DnsProvider, DnsProviderConfig};

@@ -111,3 +111,42 @@ fn a_folder_that_cannot_be_served_is_an_error() {
         "more than 32MiB: list some in `.assetsignore`; the largest are /film.mp4 (33792 KiB)",
     );
 }
+
+#[test]
+fn a_deployment_names_each_link_that_leaves_the_folder() {
+    let gateway = TestGateway::start(json!({}));
+    let module = json!({"name": "other", "assets": {"directory": "public"}});
+    let place = Place::new()
+        .variable(
+            "DGATE_ADMIN_API",
+            &format!("http://{}", gateway.admin_addr()),
+        )
+        .file(
+            "wrangler.json",
+            r#"{"name": "site", "assets": {"directory": "public"}}"#,
+        )
+        .file("bundle.json", &json!({"modules": [module]}).to_string())
+        .file("notes/plan.txt", "plan")
+        .file("public/a.txt", "a")
+        .file("public/.assetsignore", "ignored");
+    for (link, target) in [
+        ("folder", "../notes"),
+        ("file.txt", "../notes/plan.txt"),
+        ("ignored", "../notes"),
+        ("inner.txt", "a.txt"),
+    ] {
+        std::os::unix::fs::symlink(target, place.path().join("public").join(link)).unwrap();
+    }
+    for command in [&["deploy"][..], &["apply", "-f", "bundle.json"]] {
+        let done = place.run(command);
+        assert_eq!(done.code, Some(0), "{done:?}");
+        for part in ["notes at /folder:", "notes/plan.txt at /file.txt:"] {
+            assert!(done.stderr.contains(part), "{part}: {done:?}");
+        }
+        assert_eq!(
+            done.stderr.matches("leaves the folder").count(),
+            2,
+            "{done:?}"
+        );
+    }
+}

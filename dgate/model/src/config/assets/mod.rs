@@ -25,6 +25,24 @@ pub fn has_assets(files: &BTreeMap<String, PathBuf>) -> bool {
     files.keys().any(|key| key.starts_with(KEY_PREFIX))
 }
 
+/// The start of the keys of warnings about links. Their paths are those of the ignore files that could list them.
+const LINK_PREFIX: &str = "link ";
+
+/// A warning for each symbolic link that brings files from elsewhere into a folder of assets.
+#[doc(hidden)]
+pub fn asset_link_warnings(files: &BTreeMap<String, PathBuf>) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (key, ignore_file) in files {
+        if let Some(link) = key.strip_prefix(LINK_PREFIX) {
+            let ignore_file = ignore_file.display();
+            warnings.push(format!(
+                "{link}: to keep it private, list the link in {ignore_file}"
+            ));
+        }
+    }
+    warnings
+}
+
 /// Replaces each `assets.directory`. `dir` gets the position of a relative path, and returns its base. `files` gets the
 /// paths that were read, under keys that are not JSON pointers, and a path in each folder, so that it can be watched.
 ///
@@ -46,30 +64,28 @@ pub fn inline_assets(
             continue;
         };
         assets.retain(|name, _| name != "directory");
-        let inputs = match directory.as_str() {
+        let filled = match directory.as_str() {
             None if directory.value == Value::Null => continue,
             None | Some("") => Err("`directory` must be the path of a folder".to_owned()),
             Some(_) if assets.get("files").is_some() => {
                 Err("`directory` and `files` are both set: remove one of them".to_owned())
             }
-            Some(path) => fill(assets, &dir(directory.span).join(path)),
+            Some(path) => fill(assets, &dir(directory.span).join(path), files),
         };
-        match inputs {
-            Ok(inputs) => {
-                let keyed = |input: PathBuf| (format!("{KEY_PREFIX}{}", input.display()), input);
-                files.extend(inputs.into_iter().map(keyed));
-            }
-            Err(detail) => {
-                let pointer = format!("/modules/{at}/assets/directory");
-                errors.push(Diagnostic::new(pointer, directory.span, detail));
-            }
+        if let Err(detail) = filled {
+            let pointer = format!("/modules/{at}/assets/directory");
+            errors.push(Diagnostic::new(pointer, directory.span, detail));
         }
     }
     errors
 }
 
-/// Sets the fields that a folder stands for. Returns the paths to watch.
-fn fill(assets: &mut Node, root: &Path) -> Result<Vec<PathBuf>, String> {
+/// Sets the fields that a folder stands for. Adds the paths to watch, and the links that leave the folder, to `files`.
+fn fill(
+    assets: &mut Node,
+    root: &Path,
+    files: &mut BTreeMap<String, PathBuf>,
+) -> Result<(), String> {
     // Drops each `.` after the start, for messages.
     let root: PathBuf = root.components().collect();
     if !root.is_dir() {
@@ -94,6 +110,7 @@ fn fill(assets: &mut Node, root: &Path) -> Result<Vec<PathBuf>, String> {
         files: Vec::new(),
         inputs: Vec::new(),
         ancestors: Vec::new(),
+        outward_links: Vec::new(),
     };
     listing.add_folder(&root, "")?;
     let found = listing.read()?;
@@ -106,7 +123,13 @@ fn fill(assets: &mut Node, root: &Path) -> Result<Vec<PathBuf>, String> {
         }
         listing.inputs.push(file);
     }
-    Ok(listing.inputs)
+    for input in listing.inputs {
+        files.insert(format!("{KEY_PREFIX}{}", input.display()), input);
+    }
+    for link in listing.outward_links {
+        files.insert(format!("{LINK_PREFIX}{link}"), ignore_file.clone());
+    }
+    Ok(())
 }
 
 fn optional_text(path: &Path) -> Result<Option<String>, String> {
@@ -126,8 +149,10 @@ struct Listing {
     ignored: IgnoreList,
     files: Vec<ListedFile>,
     inputs: Vec<PathBuf>,
-    /// The real paths of the folders that are being listed.
+    /// The real paths of the folders that are being listed. The first one is the root.
     ancestors: Vec<PathBuf>,
+    /// A description of each link whose target is outside the root.
+    outward_links: Vec<String>,
 }
 
 struct ListedFile {
@@ -138,7 +163,7 @@ struct ListedFile {
 }
 
 impl Listing {
-    /// Adds a folder whose files are served below `prefix`. Links are followed.
+    /// Adds a folder whose files are served below `prefix`. Links are followed, as wrangler does.
     fn add_folder(&mut self, folder: &Path, prefix: &str) -> Result<(), String> {
         let real = folder
             .canonicalize()
@@ -170,6 +195,9 @@ impl Listing {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             Err(error) => return Err(failed(&file, error)),
         };
+        if file.is_symlink() {
+            self.note_link(&file, &path)?;
+        }
         if metadata.is_dir() {
             return self.add_folder(&file, &path);
         }
@@ -185,6 +213,23 @@ impl Listing {
         self.inputs.push(file.clone());
         let size = metadata.len();
         self.files.push(ListedFile { path, file, size });
+        Ok(())
+    }
+
+    fn note_link(&mut self, link: &Path, path: &str) -> Result<(), String> {
+        let target = link.canonicalize().map_err(|error| failed(link, error))?;
+        if self
+            .ancestors
+            .first()
+            .is_some_and(|root| target.starts_with(root))
+        {
+            return Ok(());
+        }
+        self.outward_links.push(format!(
+            "the link {} leaves the folder of the assets, and publishes {} at {path}",
+            link.display(),
+            target.display()
+        ));
         Ok(())
     }
 
