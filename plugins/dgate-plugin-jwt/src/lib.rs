@@ -30,7 +30,7 @@ pub use dgate_core::jwt::{Algorithm, check};
 
 use dgate_core::authenticate::{self, Access, Proof};
 use dgate_core::consumer::{Consumers, Credential};
-use dgate_core::jwt::bearer::{self, CHALLENGE, MIN_FETCH_INTERVAL, refused};
+use dgate_core::jwt::bearer::{self, CHALLENGE, MIN_FETCH_INTERVAL, refused_with};
 use dgate_core::jwt::{
     Issuer, Refresh, Refused, Rejected, Rules, Signatures, Token, algorithm_of, proof_of,
 };
@@ -39,7 +39,7 @@ use dgate_core::units::Duration;
 use dgate_core::{
     BoxError, Error, Exchange, FieldError, Flow, Guard, Plugin, Request, Setup, plugin,
 };
-use http::{HeaderValue, header};
+use http::{HeaderValue, Uri, header};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::sync::Arc;
@@ -72,6 +72,8 @@ pub struct JwtConfig {
     /// Consumer for requests without a token. Without it, they are rejected. Invalid tokens are always rejected.
     #[schemars(length(min = 1))]
     pub anonymous: Option<String>,
+    /// URL of the metadata of this API (RFC 9728), which a 401 names in `WWW-Authenticate`. MCP clients find the login there.
+    pub resource_metadata: Option<String>,
 }
 
 impl Default for JwtConfig {
@@ -86,6 +88,7 @@ impl Default for JwtConfig {
             refresh: Duration::from_secs(600),
             hide_credentials: true,
             anonymous: None,
+            resource_metadata: None,
         }
     }
 }
@@ -95,6 +98,8 @@ const KEY_CLAIM: &str = "iss";
 /// The plugin `jwt`.
 pub struct Jwt {
     access: Access,
+    /// The value of `WWW-Authenticate`, without a reason.
+    challenge: HeaderValue,
     anonymous: Option<String>,
     keys: Keys,
     hide: bool,
@@ -141,6 +146,22 @@ fn recognize(config: &JwtConfig, value: &str, consumers: &Consumers) -> Recognit
     }
 }
 
+/// The challenge that names this URL exactly as it is written.
+fn challenge_with_metadata(url: &str) -> Result<HeaderValue, FieldError> {
+    let invalid = || {
+        let detail = "expected a URL such as `https://mcp.example.com/.well-known/oauth-protected-resource/mcp`";
+        FieldError::new("/resource_metadata", detail)
+    };
+    let uri = Uri::try_from(url).map_err(|_| invalid())?;
+    let is_absolute = matches!(uri.scheme_str(), Some("http" | "https"));
+    if !is_absolute || !url.is_ascii() || url.contains(['"', '\\', ' ']) {
+        return Err(invalid());
+    }
+    let parameter = format!(", resource_metadata=\"{url}\"");
+    HeaderValue::try_from([CHALLENGE.as_bytes(), parameter.as_bytes()].concat())
+        .map_err(|_| invalid())
+}
+
 #[plugin]
 impl Plugin for Jwt {
     const NAME: &'static str = "jwt";
@@ -167,9 +188,14 @@ impl Plugin for Jwt {
                           tokens are accepted too; set the `iss` of your tokens";
             setup.warn("/jwks_uri", detail);
         }
+        let challenge = match &config.resource_metadata {
+            Some(url) => challenge_with_metadata(url)?,
+            None => CHALLENGE,
+        };
         Ok(Self {
             keys: Keys::new(&config)?,
-            access: Access::new(CHALLENGE).anonymous(config.anonymous.clone()),
+            access: Access::new(challenge.clone()).anonymous(config.anonymous.clone()),
+            challenge,
             anonymous: config.anonymous,
             hide: config.hide_credentials,
         })
@@ -182,7 +208,9 @@ impl Plugin for Jwt {
     /// Decides all requests except those for which the key set has to be fetched.
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
         let authorization = authenticate::shown(ctx, req.headers(), &header::AUTHORIZATION);
-        let proof = match bearer::find(&authorization).map_err(refused)? {
+        let refused = |reason: Refused| refused_with(&self.challenge, reason);
+        let token = bearer::find(&authorization).map_err(|reason| refused(reason.into()))?;
+        let proof = match token {
             None => Proof::Missing,
             Some(text) => match self.verify(ctx, text).map_err(refused)? {
                 Some(proof) => proof,
@@ -198,7 +226,7 @@ impl Plugin for Jwt {
         let proof = self
             .verify_with_new_keys(&authorization)
             .await
-            .map_err(refused)?;
+            .map_err(|reason| refused_with(&self.challenge, reason))?;
         self.admit(ctx, &mut req, proof)?;
         Ok(req)
     }

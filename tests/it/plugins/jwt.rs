@@ -321,3 +321,31 @@ async fn reports_errors_in_credentials_and_configurations_with_positions() {
         "/routes/0/plugins/0/config/algorithms/0"
     );
 }
+
+#[tokio::test]
+async fn each_refusal_names_the_resource_metadata_as_it_is_written() {
+    let with_url = |url: &str| {
+        let mut bundle = proxy_to("http://127.0.0.1:9");
+        let jwt = json!({"name": "jwt", "config": {"resource_metadata": url}});
+        bundle["routes"][0]["plugins"] = json!([jwt]);
+        bundle
+    };
+    let gateway = TestGateway::start(with_url("https://MCP.test"));
+    let start = r#"Bearer realm="dgate", resource_metadata="https://MCP.test""#;
+    let send = async |headers| {
+        dgate_tests::gateway::call(gateway.addr(), "POST", "/", headers, None).await
+    };
+    assert_eq!(send(&[]).await.header("www-authenticate"), Some(start));
+    let invalid = send(&[("authorization", "Bearer a.b.c")]).await;
+    let challenge = invalid.header("www-authenticate").unwrap();
+    let expected = format!(r#"{start}, error="invalid_token", "#);
+    assert!(challenge.starts_with(&expected), "{challenge}");
+
+    for url in ["", "/metadata", "mcp.test/a", "https://mcp.test/a\"b"] {
+        let reply = gateway
+            .admin("POST", "/api/v1/apply", Some(with_url(url)))
+            .await;
+        assert_eq!(reply.status, 422, "{url}");
+        assert!(reply.text().contains("resource_metadata"), "{url}");
+    }
+}

@@ -35,13 +35,18 @@ pub fn find(authorization: &[HeaderValue]) -> Result<Option<&[u8]>, Rejected> {
 
 /// The error response for a rejected token.
 pub fn refused(reason: impl Into<Refused>) -> Error {
+    refused_with(&CHALLENGE, reason)
+}
+
+/// Like [`refused`], with another challenge in front of the reason.
+#[doc(hidden)]
+pub fn refused_with(start: &HeaderValue, reason: impl Into<Refused>) -> Error {
     match reason.into() {
         Refused::Rejected(rejected) => {
             let text = rejected.text();
-            let challenge = format!(
-                "Bearer realm=\"dgate\", error=\"invalid_token\", error_description=\"{text}\""
-            );
-            let challenge = HeaderValue::try_from(challenge).unwrap_or(CHALLENGE);
+            let reason = format!(", error=\"invalid_token\", error_description=\"{text}\"");
+            let challenge = [start.as_bytes(), reason.as_bytes()].concat();
+            let challenge = HeaderValue::try_from(challenge).unwrap_or_else(|_| start.clone());
             refusal(&challenge).with_detail(text)
         }
         Refused::Unavailable => {
