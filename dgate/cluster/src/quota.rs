@@ -99,16 +99,23 @@ impl Buckets {
 }
 
 /// The claims of this node's plugins. One message at a time carries them, so a flood cannot displace heartbeats.
-struct Queue(mpsc::Sender<Waiting>);
+struct Queue {
+    sender: mpsc::Sender<Waiting>,
+    node: u64,
+}
 
 impl Source for Queue {
     fn claim(&self, claim: Claim) -> BoxFuture<Option<Grant>> {
-        let queue = self.0.clone();
+        let queue = self.sender.clone();
         Box::pin(async move {
             let (sender, grant) = oneshot::channel();
             queue.send((claim, sender)).await.ok()?;
             grant.await.ok()
         })
+    }
+
+    fn node(&self) -> u64 {
+        self.node
     }
 }
 
@@ -116,7 +123,9 @@ impl Node {
     /// Connects the plugins of this node to the buckets.
     pub(super) fn share_quota(self: &Arc<Self>) {
         let (sender, receiver) = mpsc::channel(MAX_CLAIMS);
-        self.cluster().control.quota().connect(Queue(sender));
+        let cluster = self.cluster();
+        let node = cluster.id;
+        cluster.control.quota().connect(Queue { sender, node });
         host::spawn(self.clone().serve_claims(receiver));
     }
 

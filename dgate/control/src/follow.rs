@@ -52,6 +52,12 @@ impl Control {
         file.dropped.is_empty() && file.declares.iter().all(needs_no_new_digest)
     }
 
+    /// What the gateway provides for its plugins. `None` while a change is being compiled.
+    #[doc(hidden)]
+    pub fn plugin_host(&self) -> Option<dgate_core::plugin::PluginHost> {
+        Some(self.writer.try_lock()?.compiler.plugin_host.clone())
+    }
+
     /// The token buckets of the plugins.
     #[doc(hidden)]
     pub fn quota(&self) -> dgate_core::quota::Quota {

@@ -92,6 +92,7 @@ pub const INVENTORY: &[(Item, Fate)] = &[
         Records("dgate.runs"),
         Throwaway("the claim of a scheduled run concerns the nodes of one cluster"),
     ),
+    (Records("rate-limit"), BackedUp),
     // A restored gateway has the key of the cookies, so they must stay logged out.
     (Records("oidc"), BackedUp),
     (

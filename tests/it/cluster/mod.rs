@@ -2,6 +2,7 @@
 
 mod assets;
 mod backup;
+mod budgets;
 #[cfg(target_os = "linux")]
 mod clocks;
 mod counters;

@@ -2,6 +2,7 @@
 
 mod authentication;
 mod body_validation;
+pub(crate) mod budgets;
 mod cache_changes;
 mod cache_consumers;
 mod cache_flights;

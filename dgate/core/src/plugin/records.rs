@@ -8,6 +8,8 @@ use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
+const NO_GATEWAY: &str = "records need a gateway: register the plugin with `Builder::plugin`";
+
 /// The records of a plugin, from [`Setup::records`](super::Setup::records). All nodes of a cluster have the same ones,
 /// and backups contain them. They are not encrypted in the storage.
 ///
@@ -79,6 +81,18 @@ impl Records {
             .await
     }
 
+    /// Like [`Self::put`], for a thread without a runtime.
+    #[doc(hidden)]
+    pub fn put_blocking(
+        &self,
+        id: &str,
+        data: impl Serialize,
+        ttl: Duration,
+    ) -> Result<(), BoxError> {
+        let store = self.store.as_ref().ok_or(NO_GATEWAY)?;
+        store.put(self.plugin, Record::with_ttl(id, data, Some(ttl))?)
+    }
+
     /// Like [`Self::put`], unless the record exists. Returns whether it has written. Of several nodes, only one does.
     #[doc(hidden)]
     pub async fn create(
@@ -144,8 +158,7 @@ impl Records {
         &self,
         write: impl FnOnce(&dyn RecordStore, &str) -> Result<T, BoxError> + Send + 'static,
     ) -> Result<T, BoxError> {
-        let outside = "records need a gateway: register the plugin with `Builder::plugin`";
-        let store = self.store.clone().ok_or(outside)?;
+        let store = self.store.clone().ok_or(NO_GATEWAY)?;
         let plugin = self.plugin;
         tokio::task::spawn_blocking(move || write(&*store, plugin)).await?
     }

@@ -21,6 +21,7 @@ use std::any::{Any, TypeId};
 use std::collections::HashMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Weak};
 
 /// The place of a plugin in the configuration, and its access to the gateway.
@@ -256,6 +257,14 @@ impl Setup {
         Records::new(self.link.plugin, self.link.host.records.clone())
     }
 
+    /// Lets a shutdown wait a moment until this number of changes, which the plugin still has to write, is 0.
+    #[doc(hidden)]
+    pub fn delay_shutdown(&self, unsaved: &Arc<AtomicU64>) {
+        let mut all = self.link.host.unsaved.lock();
+        all.retain(|count| count.strong_count() > 0);
+        all.push(Arc::downgrade(unsaved));
+    }
+
     /// The source of keys that all instances of the plugin share, on all nodes and after a restart.
     pub fn secret_key(&self) -> SecretKey {
         SecretKey {
@@ -460,6 +469,17 @@ pub struct PluginHost {
     /// The folder of the configuration file. Empty for the working directory.
     pub folder: PathBuf,
     shared: Arc<Mutex<SharedValues>>,
+    /// From [`Setup::delay_shutdown`].
+    unsaved: Arc<Mutex<Vec<Weak<AtomicU64>>>>,
+}
+
+impl PluginHost {
+    /// Whether a plugin still has records to write.
+    pub fn has_unsaved_changes(&self) -> bool {
+        let all = self.unsaved.lock();
+        let mut counts = all.iter().filter_map(Weak::upgrade);
+        counts.any(|count| count.load(SeqCst) > 0)
+    }
 }
 
 /// By the name of the plugin and the type. Weak, so that a value ends with the last instance.

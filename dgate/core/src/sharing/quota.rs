@@ -46,6 +46,12 @@ pub struct Grant {
 pub trait Source: Send + Sync + 'static {
     /// Takes tokens from a bucket, in a limited time. Returns `None` if the source has stopped.
     fn claim(&self, claim: Claim) -> BoxFuture<Option<Grant>>;
+
+    /// The id of this node in its cluster.
+    #[doc(hidden)]
+    fn node(&self) -> u64 {
+        0
+    }
 }
 
 /// The shared buckets of a gateway. The cluster starts after the first plugins, so the source can appear later.

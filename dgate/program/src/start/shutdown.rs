@@ -31,6 +31,9 @@ const LOG_TARGET: &str = "dgate::start::shutdown";
 const MAX_DELAY: Duration = Duration::from_secs(10);
 /// The time for requests that a load balancer has sent before it got the 503.
 const TRANSIT_TIME: Duration = Duration::from_millis(500);
+/// How long plugins may take to write their last records.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// What remains of the default timeout after a long `proxy.drain_delay`.
 const MIN_DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long workers may take to end after their connections were closed.
@@ -147,6 +150,10 @@ impl Shutdown {
             () = &mut drained => false,
             () = async { successor_waits(ledger).await; sleep(HANDOVER_GRACE).await } => true,
         };
+        let saved = timeout(SAVE_TIMEOUT, plugins_have_saved(self.gateway.control()));
+        if let Some(Err(_)) = interrupt.race(saved).await {
+            tracing::warn!(target: LOG_TARGET, "the last changes of budgets may not be saved");
+        }
         // These end after the proxy, so that `/readyz` returns 503 during the shutdown, and before the storage, because
         // the next process needs their ports.
         #[cfg(feature = "admin")]
@@ -238,6 +245,16 @@ async fn close(server: Server, limit: Duration, interrupt: &Interrupt) {
             // The workers still write the access records.
             let _ = timeout(WORKER_EXIT_TIMEOUT, closed).await;
         }
+    }
+}
+
+/// Returns when no plugin has records to write.
+async fn plugins_have_saved(control: &dgate_control::Control) {
+    while control
+        .plugin_host()
+        .is_none_or(|host| host.has_unsaved_changes())
+    {
+        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -13,6 +13,7 @@ use std::sync::Arc;
 pub(super) struct RouteFlaws {
     flaws: Vec<Flaw>,
     service: Option<Arc<str>>,
+    has_modules: bool,
     /// The resources whose plugins take part.
     causes: Vec<Key>,
 }
@@ -107,6 +108,7 @@ impl Compilation<'_> {
         Some(RouteFlaws {
             flaws,
             service,
+            has_modules: !route.order.modules().is_empty(),
             causes,
         })
     }
@@ -179,6 +181,16 @@ impl Compilation<'_> {
         for (key, route) in self.artifacts.flaws.iter() {
             let namespace = key.namespace.as_str();
             for flaw in &route.flaws {
+                // Decided here, because a change of such a service does not compile the route again.
+                if let Some(usage) = flaw.missing_usage
+                    && route.has_modules
+                    && self
+                        .artifacts
+                        .plugins
+                        .is_provided_by_a_service(namespace, &usage.fact())
+                {
+                    continue;
+                }
                 let owner = match flaw.listing.owner {
                     Some(Kind::Route) => key.name.as_str(),
                     Some(Kind::Service) => route.service.as_deref().unwrap_or_default(),

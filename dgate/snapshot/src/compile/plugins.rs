@@ -7,7 +7,7 @@ use super::{Compilation, Snapshot};
 use dgate_core::Registry;
 use dgate_core::consumer::Consumers;
 use dgate_core::handover::Handover;
-use dgate_core::plugin::{AdminHandler, Declarations, FieldError, Plugged, Setup};
+use dgate_core::plugin::{AdminHandler, Declarations, Fact, FieldError, Plugged, Setup};
 use dgate_model::config::{Node, PluginUse, join, validate_hiding};
 use dgate_model::resource::{Key, Kind, SharedMap, Spec};
 use std::sync::Arc;
@@ -68,6 +68,17 @@ impl PluginArtifacts {
         from.take_while(move |((known, _), _)| known.as_ref() == owner)
     }
 
+    /// Whether a plugin of any service of a namespace provides a fact.
+    pub(super) fn is_provided_by_a_service(&self, namespace: &str, fact: &Fact) -> bool {
+        let is_of_service = |key: &Key| key.kind == Kind::Service && &*key.namespace == namespace;
+        let first = Key::new(Kind::Service, namespace, "");
+        self.all
+            .iter_from(&(Some(first), 0))
+            .take_while(|((owner, _), _)| owner.as_ref().is_some_and(is_of_service))
+            .flat_map(|(_, plugin)| &plugin.declared.role.outputs)
+            .any(|output| output.fact == *fact)
+    }
+
     pub(super) fn remove_all_of(&mut self, owner: Option<&Key>) {
         let slots: Vec<_> = self.all_of(owner).map(|(slot, _)| slot.clone()).collect();
         for slot in &slots {
@@ -107,13 +118,14 @@ impl Snapshot {
 }
 
 /// The settings of logins that decide neither who passes, nor which headers the upstream can trust.
-const NEUTRAL_FIELDS: [&str; 7] = [
+const NEUTRAL_FIELDS: [&str; 8] = [
     "client_headers",
     "hide_credentials",
     "in",
     "key_names",
     "realm",
     "refresh",
+    "resource_metadata",
     "timeout",
 ];
 

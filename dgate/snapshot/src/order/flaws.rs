@@ -2,7 +2,7 @@
 
 use super::member::{Listing, Member};
 use super::repair::misplacement;
-use dgate_core::plugin::{Dependence, Input};
+use dgate_core::plugin::{Dependence, Fact, Input};
 use dgate_model::resource::Kind;
 
 /// Something that does not work on one route.
@@ -14,6 +14,24 @@ pub(crate) struct Flaw {
     pub(crate) detail: String,
     /// Whether it is fine on some routes of the plugin, like a limit by consumer on a public route.
     pub(crate) is_fine_on_some_routes: bool,
+    /// Set if it is about usage, which a service may provide when a module chooses it.
+    pub(crate) missing_usage: Option<Usage>,
+}
+
+/// What a budget counts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Usage {
+    Tokens,
+    Cost,
+}
+
+impl Usage {
+    pub(crate) fn fact(self) -> Fact {
+        match self {
+            Self::Tokens => Fact::TokenUsage,
+            Self::Cost => Fact::TokenCost,
+        }
+    }
 }
 
 impl Flaw {
@@ -23,6 +41,7 @@ impl Flaw {
             pointer: pointer.to_owned(),
             detail: format!("plugin `{}`: {detail}", member.name()),
             is_fine_on_some_routes: false,
+            missing_usage: None,
         }
     }
 }
@@ -54,6 +73,8 @@ pub(crate) fn find_flaws(members: &[Member<'_>], has_program_layers: bool) -> Ve
             let mut inputs = member.role.inputs.iter();
             flaws.extend(inputs.find_map(|input| input_without_provider(running, member, input)));
         }
+        let mut inputs = member.role.inputs.iter();
+        flaws.extend(inputs.find_map(|input| usage_without_provider(running, member, input)));
         if let Some((pointer, detail)) = &member.role.warning_behind_login
             && running.iter().any(Member::requires_login)
         {
@@ -113,6 +134,28 @@ fn input_without_provider(
     let detail = format!("{} needs {lack}", subject(input));
     Some(Flaw {
         is_fine_on_some_routes: !is_needed,
+        ..Flaw::new(member, &input.pointer, &detail)
+    })
+}
+
+/// A budget that nothing is charged to.
+fn usage_without_provider(
+    running: &[Member<'_>],
+    member: &Member<'_>,
+    input: &Input,
+) -> Option<Flaw> {
+    let (usage, advice) = match input.fact {
+        Fact::TokenUsage => (Usage::Tokens, "tokens: add `token-usage`"),
+        Fact::TokenCost => (Usage::Cost, "a cost: add `token-usage` with `prices`"),
+        _ => return None,
+    };
+    if running.iter().any(|other| other.sets(&input.fact)) {
+        return None;
+    }
+    let detail = format!("it never refuses a request, because no plugin finds {advice}");
+    Some(Flaw {
+        is_fine_on_some_routes: true,
+        missing_usage: Some(usage),
         ..Flaw::new(member, &input.pointer, &detail)
     })
 }

@@ -1,0 +1,223 @@
+//! What each key has spent. Unlike a bucket of [GCRA](crate::gcra), an account holds an amount and not a time. So it
+//! keeps its meaning when the limit changes, and has room for fractions and debts.
+
+use crate::gcra::{KEYS_PER_SHARD, SHARDS};
+use parking_lot::{Mutex, MutexGuard};
+use serde::{Deserialize, Serialize};
+use std::collections::HashMap;
+
+/// An amount that falls evenly. Times are in seconds since 1970.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Balance {
+    pub(super) spent: f64,
+    /// When it had this amount.
+    pub(super) at: f64,
+    /// How much it falls in a second.
+    pub(super) rate: f64,
+}
+
+impl Balance {
+    pub(super) fn spent_at(self, time: f64) -> f64 {
+        let elapsed = (time - self.at).max(0.0);
+        (self.spent - elapsed * self.rate).max(0.0)
+    }
+
+    /// When nothing is left of it.
+    pub(super) fn end(self) -> f64 {
+        self.at + self.spent / self.rate.max(f64::MIN_POSITIVE)
+    }
+}
+
+/// A balance as a node tells it to the others.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Statement {
+    #[serde(with = "hexadecimal")]
+    pub(super) key: u128,
+    pub(super) balance: Balance,
+    /// The part of the balance that the node has not told before.
+    pub(super) added: f64,
+}
+
+/// JSON numbers have too few digits for a key.
+mod hexadecimal {
+    use serde::{Deserialize, Deserializer, Serializer, de};
+
+    pub(super) fn serialize<S: Serializer>(key: &u128, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(&format_args!("{key:x}"))
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(input: D) -> Result<u128, D::Error> {
+        u128::from_str_radix(&String::deserialize(input)?, 16).map_err(de::Error::custom)
+    }
+}
+
+/// The account of a request, with the terms of its limit.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct AccountRef {
+    pub(super) key: u128,
+    pub(super) rate: f64,
+    /// Whether it goes into the journal.
+    pub(super) is_recorded: bool,
+}
+
+#[derive(Debug, Default)]
+struct Account {
+    balance: Balance,
+    is_recorded: bool,
+    /// Set if the journal lacks the balance: the amount that this node has added.
+    unrecorded: Option<f64>,
+}
+
+type Shard = HashMap<u128, Account>;
+
+/// The accounts of all budgets of a node.
+#[derive(Debug)]
+pub(super) struct Accounts(Box<[Mutex<Shard>]>);
+
+/// The result of [`Accounts::charge`].
+pub(super) struct Charged {
+    pub(super) spent_before: f64,
+    pub(super) needs_record: bool,
+}
+
+impl Accounts {
+    pub(super) fn new() -> Self {
+        Self((0..SHARDS).map(|_| Mutex::default()).collect())
+    }
+
+    /// Adds an amount, unless more than `ceiling` is spent. From now on, the balance falls at the rate of `to`.
+    pub(super) fn charge(&self, to: AccountRef, amount: f64, ceiling: f64, now: f64) -> Charged {
+        let mut shard = self.shard(to.key);
+        let known = shard.get(&to.key).map(|account| account.balance);
+        let spent_before = known.map_or(0.0, |balance| balance.spent_at(now));
+        let amount = if spent_before > ceiling { 0.0 } else { amount };
+        let has_new_rate = known.is_some_and(|balance| balance.rate != to.rate);
+        let is_changed = amount > 0.0 || has_new_rate;
+        if is_changed {
+            let account = open(&mut shard, to.key, now);
+            account.balance = Balance {
+                spent: spent_before + amount,
+                at: account.balance.at.max(now),
+                rate: to.rate,
+            };
+            if to.is_recorded {
+                account.is_recorded = true;
+                *account.unrecorded.get_or_insert_default() += amount;
+            }
+        }
+        Charged {
+            spent_before,
+            needs_record: is_changed && to.is_recorded,
+        }
+    }
+
+    /// Adds what another node has spent. Returns whether the sum needs a record, because both have spent at once.
+    pub(super) fn merge(&self, statement: Statement, now: f64) -> bool {
+        let mut shard = self.shard(statement.key);
+        let account = open(&mut shard, statement.key, now);
+        let own = account.balance;
+        let other = statement.balance;
+        let newest = if other.at > own.at { other } else { own };
+        let spent_there = other.spent_at(newest.at);
+        // A node that was cut off tells amounts of which a part has been refilled since.
+        let added = statement.added.min(spent_there);
+        let spent = (own.spent_at(newest.at) + added).max(spent_there);
+        account.balance = Balance { spent, ..newest };
+        account.is_recorded = true;
+        let needs_record = added > 0.0 && spent > spent_there * (1.0 + 1e-6);
+        if needs_record {
+            account.unrecorded.get_or_insert_default();
+        }
+        needs_record
+    }
+
+    /// Takes up to `limit` changes, and adds all other balances of one shard.
+    pub(super) fn statements(&self, whole_shard: usize, limit: usize, now: f64) -> Vec<Statement> {
+        let mut statements = Vec::new();
+        // Begins at another shard each time, so that each one gets its turn under the limit.
+        for index in (whole_shard..SHARDS).chain(0..whole_shard) {
+            for (key, account) in self.0[index].lock().iter_mut() {
+                let is_due = index == whole_shard && account.is_recorded;
+                let is_wanted =
+                    account.unrecorded.is_some() || is_due && account.balance.end() > now;
+                if is_wanted && statements.len() < limit {
+                    statements.push(Statement {
+                        key: *key,
+                        balance: account.balance,
+                        added: account.unrecorded.take().unwrap_or_default(),
+                    });
+                }
+            }
+        }
+        statements
+    }
+
+    fn shard(&self, key: u128) -> MutexGuard<'_, Shard> {
+        self.0[key as usize % SHARDS].lock()
+    }
+}
+
+fn open(shard: &mut Shard, key: u128, now: f64) -> &mut Account {
+    if shard.len() >= KEYS_PER_SHARD && !shard.contains_key(&key) {
+        // Forgets at least the quarter that is refilled first.
+        let mut ends: Vec<f64> = shard.values().map(|known| known.balance.end()).collect();
+        let (_, end, _) = ends.select_nth_unstable_by(KEYS_PER_SHARD / 4, f64::total_cmp);
+        let threshold = end.max(now);
+        shard.retain(|_, known| known.balance.end() > threshold);
+    }
+    shard.entry(key).or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ANN: AccountRef = AccountRef {
+        key: 7,
+        rate: 1.0,
+        is_recorded: true,
+    };
+
+    fn charge(accounts: &Accounts, to: AccountRef, amount: f64, now: f64) -> f64 {
+        accounts.charge(to, amount, f64::MAX, now).spent_before
+    }
+
+    #[test]
+    fn a_new_rate_keeps_the_amount() {
+        let accounts = Accounts::new();
+        charge(&accounts, ANN, 100.0, 0.0);
+        let raised = AccountRef { rate: 5.0, ..ANN };
+        assert_eq!(charge(&accounts, raised, 0.0, 10.0), 90.0);
+        assert_eq!(charge(&accounts, raised, 0.0, 20.0), 40.0);
+        assert_eq!(charge(&accounts, raised, 0.0, 99.0), 0.0);
+    }
+
+    #[test]
+    fn amounts_of_two_nodes_add_up_once() {
+        let nodes = [Accounts::new(), Accounts::new()];
+        charge(&nodes[0], ANN, 100.0, 0.0);
+        charge(&nodes[1], ANN, 30.0, 0.0);
+        for _ in 0..3 {
+            let told = nodes.each_ref().map(|node| node.statements(7, 10, 0.0));
+            for (node, statements) in nodes.iter().rev().zip(told) {
+                node.merge(statements[0], 0.0);
+            }
+        }
+        for node in &nodes {
+            assert_eq!(charge(node, ANN, 0.0, 10.0), 120.0);
+            assert!(node.statements(0, 10, 10.0).is_empty());
+        }
+    }
+
+    #[test]
+    fn a_flood_of_keys_forgets_no_large_debt() {
+        let accounts = Accounts::new();
+        charge(&accounts, ANN, 1e6, 0.0);
+        for key in 1..5000 {
+            let key = ANN.key + key * SHARDS as u128;
+            charge(&accounts, AccountRef { key, ..ANN }, 10.0, 0.0);
+        }
+        assert!(accounts.shard(ANN.key).len() <= KEYS_PER_SHARD);
+        assert_eq!(charge(&accounts, ANN, 0.0, 0.0), 1e6);
+    }
+}

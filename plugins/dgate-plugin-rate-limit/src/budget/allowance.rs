@@ -1,0 +1,107 @@
+//! The limit that applies to one request: `limit`, or the number of its consumer.
+
+use crate::config::{Count, MAX_AMOUNT, RateLimitConfig};
+use crate::gcra::Verdict;
+use dgate_core::Exchange;
+use dgate_core::rate::LogRateLimit;
+use serde_json::Value;
+use std::time::Duration;
+
+const LOG_TARGET: &str = "dgate::plugins::rate_limit";
+
+/// The longest time that a response names, in seconds.
+const MAX_WAIT: f64 = 10.0 * 366.0 * 86_400.0;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Allowance {
+    pub(super) limit: f64,
+    pub(super) burst: f64,
+    /// The refill in a second.
+    pub(super) rate: f64,
+    /// A request passes if this much is left.
+    needed: f64,
+}
+
+impl Allowance {
+    pub(super) fn new(config: &RateLimitConfig, ctx: &Exchange) -> Self {
+        let own_limit = config
+            .limit_from
+            .as_ref()
+            .and_then(|name| number(ctx, name));
+        let mut limit = own_limit.unwrap_or(config.exact_limit());
+        let mut burst = limit * (config.exact_burst() / config.exact_limit());
+        let mut needed = 1.0;
+        if config.count == Count::Cost {
+            // The refill is continuous, so "more than nothing" would be left at once after a budget is spent.
+            needed = (burst / 1000.0).min(1.0);
+        } else {
+            limit = limit.floor();
+            burst = burst.round().max(1.0);
+        }
+        Self {
+            limit,
+            burst,
+            rate: limit / config.window.as_secs_f64(),
+            needed,
+        }
+    }
+
+    pub(super) fn is_zero(self) -> bool {
+        self.limit == 0.0
+    }
+
+    /// The highest spent amount at which a request passes.
+    pub(super) fn ceiling(self) -> f64 {
+        self.burst - self.needed
+    }
+
+    /// The verdict for a request that finds `spent`, and takes `price` if it passes.
+    pub(super) fn verdict(self, spent: f64, price: f64) -> Verdict {
+        let excess = spent - self.ceiling();
+        let is_refused = excess > 0.0;
+        let spent = if is_refused { spent } else { spent + price };
+        Verdict {
+            wait: is_refused.then(|| self.time_for(excess)),
+            remaining: (self.burst - spent) as u64,
+            full: self.time_for(spent),
+        }
+    }
+
+    /// Like [`Rate::reset`](crate::gcra::Rate::reset).
+    pub(super) fn reset(self, verdict: Verdict) -> Duration {
+        match verdict.wait {
+            Some(wait) => wait,
+            None if verdict.remaining > 0 => verdict.full,
+            None => verdict.full.saturating_sub(self.time_for(self.ceiling())),
+        }
+    }
+
+    /// The time in which an amount is refilled.
+    fn time_for(self, amount: f64) -> Duration {
+        Duration::try_from_secs_f64((amount / self.rate).min(MAX_WAIT)).unwrap_or_default()
+    }
+}
+
+/// The number with this name in the metadata of the consumer. Claims and variables often have it as a text.
+fn number(ctx: &Exchange, name: &str) -> Option<f64> {
+    static NO_NUMBER: LogRateLimit = LogRateLimit::new(1);
+    let consumer = ctx.identity()?;
+    let number = match consumer.metadata.get(name)? {
+        Value::Null => return None,
+        Value::String(text) => text.trim().parse().ok(),
+        other => other.as_f64(),
+    };
+    let number = number.filter(|number| number.is_finite());
+    if number.is_none()
+        && let Some(suppressed) = NO_NUMBER.admit()
+    {
+        tracing::warn!(
+            target: LOG_TARGET,
+            consumer = consumer.name,
+            limit_from = name,
+            suppressed,
+            "the metadata of a consumer has no number for `limit_from`, so `limit` applies"
+        );
+    }
+    Some(number?.clamp(0.0, MAX_AMOUNT))
+}

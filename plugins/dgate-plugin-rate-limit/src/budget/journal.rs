@@ -1,0 +1,276 @@
+//! Writes the [accounts](super::accounts) to the records of the plugin, which brings them to the other nodes and over a
+//! restart. No request waits for that, and a node that is cut off tells its amounts later.
+//!
+//! Each node has a ring of records, one for each shard. A page has the changes since the last one, and all balances of
+//! its shard. So a change has been repeated by the time that its page is overwritten.
+
+use super::accounts::{AccountRef, Accounts, Statement};
+use crate::gcra::SHARDS;
+use dgate_core::plugin::{Record, RecordEvent, Records, Subscription};
+use dgate_core::quota::Quota;
+use dgate_core::{BoxError, Setup};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::{Arc, OnceLock, Weak};
+use std::thread::{self, Thread};
+use std::time::{Duration, UNIX_EPOCH};
+
+const LOG_TARGET: &str = "dgate::plugins::rate_limit";
+
+/// The shortest time between two pages.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// A full page adds to the pause, so that a node writes less than 1 MB a second.
+const PAUSE_PER_STATEMENT: Duration = Duration::from_micros(150);
+
+const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(1);
+
+/// More than a shard has, and less than fits into a record.
+const MAX_STATEMENTS: usize = 4096;
+
+/// The range for the lifetime of a page, in seconds.
+const MIN_TTL: f64 = 60.0;
+const MAX_TTL: f64 = 10.0 * 366.0 * 86_400.0;
+
+/// The data of a record.
+#[derive(Debug, Serialize, Deserialize)]
+struct Page {
+    node: u64,
+    position: Position,
+    statements: Vec<Statement>,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+struct Position {
+    /// Tells the processes of a node apart.
+    process: u64,
+    /// Counts the pages of the node.
+    number: u64,
+}
+
+/// The accounts of a node, with their records. All instances of the plugin share it.
+#[derive(Debug)]
+pub(super) struct Journal {
+    accounts: Accounts,
+    records: Records,
+    quota: Quota,
+    process: u64,
+    /// The last page of each node.
+    positions: Mutex<HashMap<u64, Position>>,
+    /// The number of changes that are not durable yet.
+    unsaved: Arc<AtomicU64>,
+    writer: OnceLock<Thread>,
+    subscription: OnceLock<Subscription>,
+}
+
+impl Journal {
+    /// The journal of the gateway. The first caller reads the records.
+    pub(super) fn from_setup(setup: &Setup) -> Result<Arc<Self>, BoxError> {
+        let journal = setup.shared(|| {
+            Ok(Self {
+                accounts: Accounts::new(),
+                records: setup.records(),
+                quota: setup.quota.clone(),
+                process: (now() * 1e6) as u64,
+                positions: Mutex::default(),
+                unsaved: Arc::default(),
+                writer: OnceLock::new(),
+                subscription: OnceLock::new(),
+            })
+        })?;
+        if journal.writer.get().is_some() || !journal.records.are_stored() {
+            return Ok(journal);
+        }
+        let for_events = Arc::downgrade(&journal);
+        let subscription = journal.records.watch(move |event| {
+            if let Some(journal) = for_events.upgrade() {
+                journal.read(event);
+            }
+        })?;
+        let _ = journal.subscription.set(subscription);
+        // Not a task, because the runtimes of the workers end before the last charge is written.
+        let for_writer = Arc::downgrade(&journal);
+        let writer = thread::Builder::new()
+            .name("dgate-budgets".to_owned())
+            .spawn(move || write_until_dropped(&for_writer))?;
+        let _ = journal.writer.set(writer.thread().clone());
+        journal.wake_writer();
+        setup.delay_shutdown(&journal.unsaved);
+        Ok(journal)
+    }
+
+    /// The id of this node, in a cluster.
+    pub(super) fn node(&self) -> Option<u64> {
+        self.quota.source().map(|source| source.node())
+    }
+
+    /// Adds an amount, unless more than `ceiling` is spent. Returns what was spent before.
+    pub(super) fn charge(&self, to: AccountRef, amount: f64, ceiling: f64) -> f64 {
+        let charged = self.accounts.charge(to, amount, ceiling, now());
+        if charged.needs_record {
+            self.note_change();
+        }
+        charged.spent_before
+    }
+
+    fn note_change(&self) {
+        if self.unsaved.fetch_add(1, SeqCst) == 0 {
+            self.wake_writer();
+        }
+    }
+
+    fn wake_writer(&self) {
+        if let Some(writer) = self.writer.get() {
+            writer.unpark();
+        }
+    }
+
+    fn read(&self, event: &RecordEvent) {
+        match event {
+            RecordEvent::All(records) => self.read_all(records),
+            RecordEvent::Put(record) => self.read_new(record),
+            _ => {}
+        }
+    }
+
+    /// Takes the newest balance of each key.
+    fn read_all(&self, records: &[Record]) {
+        let mut newest = HashMap::<u128, Statement>::new();
+        for page in records.iter().filter_map(parse) {
+            self.advance(&page);
+            for statement in page.statements {
+                let rank = |told: &Statement| (told.balance.at, told.balance.spent);
+                let known = newest.entry(statement.key).or_insert(statement);
+                if rank(&statement) > rank(known) {
+                    *known = statement;
+                }
+            }
+        }
+        let now = now();
+        for mut statement in newest.into_values() {
+            statement.added = 0.0;
+            self.accounts.merge(statement, now);
+        }
+    }
+
+    fn read_new(&self, record: &Record) {
+        let Some(page) = parse(record) else {
+            return;
+        };
+        // A node repeats a page if it does not know whether that has arrived.
+        let is_repeated = !self.advance(&page);
+        if page.position.process == self.process {
+            return;
+        }
+        let now = now();
+        for mut statement in page.statements {
+            if is_repeated {
+                statement.added = 0.0;
+            }
+            if self.accounts.merge(statement, now) {
+                self.note_change();
+            }
+        }
+    }
+
+    /// Notes the position of a page. Returns false if it is known already.
+    fn advance(&self, page: &Page) -> bool {
+        let mut positions = self.positions.lock();
+        let last = positions.entry(page.node).or_default();
+        let is_same_process = page.position.process == last.process;
+        let is_later = (page.position.process, page.position.number) > (last.process, last.number);
+        if is_later {
+            *last = page.position;
+        }
+        is_later || !is_same_process
+    }
+
+    fn next_page(&self) -> Page {
+        let node = self.node().unwrap_or_default();
+        let last = self.positions.lock().get(&node).copied();
+        let number = last.map_or(0, |last| last.number.wrapping_add(1));
+        let position = Position {
+            process: self.process,
+            number,
+        };
+        self.positions.lock().insert(node, position);
+        let shard = number as usize % SHARDS;
+        Page {
+            node,
+            position,
+            statements: self.accounts.statements(shard, MAX_STATEMENTS, now()),
+        }
+    }
+
+    fn write(&self, page: &Page) -> Result<(), BoxError> {
+        let ends = page.statements.iter().map(|told| told.balance.end());
+        let ttl = (ends.fold(0.0, f64::max) - now()).clamp(MIN_TTL, MAX_TTL);
+        let id = format!("{}-{}", page.node, page.position.number as usize % SHARDS);
+        self.records
+            .put_blocking(&id, page, Duration::from_secs_f64(ttl))
+    }
+}
+
+impl Drop for Journal {
+    fn drop(&mut self) {
+        self.wake_writer();
+    }
+}
+
+/// A page that is being written.
+struct Draft {
+    page: Page,
+    /// How many of the unsaved changes it settles.
+    changes: u64,
+    has_failed: bool,
+}
+
+fn write_until_dropped(journal: &Weak<Journal>) {
+    let mut failed = None;
+    while let Some(journal) = journal.upgrade() {
+        let pause = write_next(&journal, &mut failed);
+        drop(journal);
+        match pause {
+            Some(pause) => thread::sleep(pause),
+            None => thread::park(),
+        }
+    }
+}
+
+/// Writes the page that has `failed`, or a new one. Returns the time until the next one, or `None` if all is saved.
+fn write_next(journal: &Journal, failed: &mut Option<Draft>) -> Option<Duration> {
+    let changes = journal.unsaved.load(SeqCst);
+    if changes == 0 {
+        return None;
+    }
+    let mut draft = failed.take().unwrap_or_else(|| Draft {
+        page: journal.next_page(),
+        changes,
+        has_failed: false,
+    });
+    if let Err(error) = journal.write(&draft.page) {
+        if !draft.has_failed {
+            tracing::warn!(target: LOG_TARGET, %error, "cannot save budgets: this node counts alone, and tries again");
+        }
+        draft.has_failed = true;
+        *failed = Some(draft);
+        return Some(PAUSE_AFTER_FAILURE);
+    }
+    let statements = draft.page.statements.len();
+    if statements < MAX_STATEMENTS {
+        journal.unsaved.fetch_sub(draft.changes, SeqCst);
+    }
+    Some(PAUSE + PAUSE_PER_STATEMENT * statements as u32)
+}
+
+fn parse(record: &Record) -> Option<Page> {
+    Page::deserialize(&record.data).ok()
+}
+
+/// Seconds since 1970.
+fn now() -> f64 {
+    let elapsed = dgate_core::clock::now().duration_since(UNIX_EPOCH);
+    elapsed.unwrap_or_default().as_secs_f64()
+}

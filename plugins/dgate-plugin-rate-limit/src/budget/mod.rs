@@ -1,0 +1,295 @@
+//! Budgets: limits with `count: tokens`, `count: cost` or `limit_from`.
+//!
+//! A budget has no state of its own. Its accounts are found by its place, `count`, `by` and `window`, so they outlast
+//! every other change, and both versions of a rollout charge the same ones.
+
+mod accounts;
+mod allowance;
+mod journal;
+mod plans;
+
+use crate::config::{Count, MAX_AMOUNT, RateLimitConfig, Scope};
+use crate::gcra::Verdict;
+use crate::headers::{self, RateLimitHeaders, seconds};
+use crate::lease::{Decision, Leases};
+use accounts::AccountRef;
+use allowance::Allowance;
+use dgate_core::exchange::TokenUsage;
+use dgate_core::key::Keys;
+use dgate_core::pipeline::Answer;
+use dgate_core::{
+    BoxError, BoxFuture, Error, ErrorKind, Exchange, Pipeline, Request, Response, Setup,
+};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
+use journal::Journal;
+use plans::Plans;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+/// Accounts with a shorter window do not outlast a restart.
+const MIN_STORED_WINDOW: Duration = Duration::from_secs(3600);
+
+/// Client libraries sleep for `Retry-After`. Above this number of seconds, they are told not to.
+const MAX_RETRY_WAIT: u64 = 60;
+
+const SHOULD_RETRY: HeaderName = HeaderName::from_static("x-should-retry");
+
+#[derive(Debug)]
+pub(crate) struct Budget {
+    config: RateLimitConfig,
+    status: StatusCode,
+    /// Identifies the accounts. It is part of their stored keys, so it must not change between releases.
+    name: String,
+    is_of_service: bool,
+    keys: Keys,
+    journal: Arc<Journal>,
+    /// Set for requests with `scope: cluster`.
+    plans: Option<Plans>,
+}
+
+/// In the variables of an exchange: the accounts that its usage goes to. A request can pass a budget twice, or two
+/// budgets with the same accounts, and still pays once.
+#[derive(Clone, Default)]
+struct Payers(Vec<(u128, Arc<AtomicBool>)>);
+
+/// In the extensions of a response: the remaining tokens that its headers name.
+#[derive(Clone, Copy)]
+struct ShownTokens(u64);
+
+impl Budget {
+    pub(crate) fn new(
+        config: RateLimitConfig,
+        status: StatusCode,
+        setup: &Setup,
+    ) -> Result<Self, BoxError> {
+        let Setup {
+            namespace, place, ..
+        } = setup;
+        let count = config.count.word();
+        let window = config.window.as_nanos();
+        let has_plans = config.count == Count::Requests && config.scope == Scope::Cluster;
+        Ok(Self {
+            name: format!("{namespace} {place} {count} {} {window}", config.by),
+            is_of_service: place.starts_with("service/"),
+            keys: Keys::new(config.by.clone()),
+            journal: Journal::from_setup(setup)?,
+            plans: has_plans.then(|| Plans::new(setup)),
+            status,
+            config,
+        })
+    }
+
+    fn account(&self, allowance: Allowance, ctx: &Exchange, headers: &HeaderMap) -> AccountRef {
+        let node = self.journal.node();
+        let key = match node {
+            Some(node) if self.config.scope == Scope::Node => {
+                let name = format!("{} on {node}", self.name);
+                self.keys.shared(&name, ctx, headers)
+            }
+            _ => self.keys.shared(&self.name, ctx, headers),
+        };
+        let is_shared =
+            node.is_some() && self.config.scope == Scope::Cluster && self.plans.is_none();
+        AccountRef {
+            key,
+            rate: allowance.rate,
+            is_recorded: is_shared || self.config.window.get() >= MIN_STORED_WINDOW,
+        }
+    }
+
+    /// Takes `price` from an account, if that has enough left.
+    fn take(&self, account: AccountRef, allowance: Allowance, price: f64) -> Verdict {
+        if allowance.is_zero() {
+            return Verdict {
+                wait: Some(self.config.window.get()),
+                remaining: 0,
+                full: self.config.window.get(),
+            };
+        }
+        let spent = self.journal.charge(account, price, allowance.ceiling());
+        allowance.verdict(spent, price)
+    }
+
+    /// Counts a request in its account and in the leases of its plan.
+    async fn take_in_cluster(
+        &self,
+        leases: Arc<Leases>,
+        lease_key: u128,
+        account: AccountRef,
+        allowance: Allowance,
+    ) -> Verdict {
+        let known = self.take(account, allowance, 0.0);
+        if !known.allowed() {
+            return known;
+        }
+        let leased = match leases.take(|_| lease_key) {
+            Decision::Now(verdict) => Some(verdict),
+            Decision::Later(pending) => pending.await.ok(),
+        };
+        match leased {
+            Some(verdict) if !verdict.allowed() => verdict,
+            _ => self.take(account, allowance, 1.0),
+        }
+    }
+
+    /// Charges the usage of an exchange to an account, while the result is true.
+    fn charge_usage(&self, ctx: &Exchange, account: AccountRef) -> Arc<AtomicBool> {
+        let mut vars = ctx.vars();
+        let payers = &mut vars.get_or_insert_default::<Payers>().0;
+        if let Some((_, pays)) = payers.iter().find(|(key, _)| *key == account.key) {
+            pays.store(true, Relaxed);
+            return pays.clone();
+        }
+        let pays = Arc::new(AtomicBool::new(true));
+        payers.push((account.key, pays.clone()));
+        drop(vars);
+        let journal = self.journal.clone();
+        let count = self.config.count;
+        let still_pays = pays.clone();
+        ctx.on_token_usage(move |usage: TokenUsage| {
+            let amount = match count {
+                Count::Cost => usage.cost,
+                _ => usage.tokens() as f64,
+            };
+            if amount > 0.0 && still_pays.load(Relaxed) {
+                journal.charge(account, amount.min(MAX_AMOUNT), f64::INFINITY);
+            }
+        });
+        pays
+    }
+
+    fn refusal(&self, allowance: Allowance, verdict: Verdict) -> Error {
+        let wait = seconds(verdict.wait.unwrap_or_default());
+        let limit = allowance.limit;
+        let window = self.config.window;
+        let reached = match self.config.count {
+            Count::Cost => format!("the budget of {limit} in {window} is spent"),
+            count => format!(
+                "the limit of {limit} {} in {window} is reached",
+                count.word()
+            ),
+        };
+        let advice = if allowance.is_zero() {
+            "ask for a higher one".to_owned()
+        } else {
+            format!("try again in {wait} s")
+        };
+        let mut headers = HeaderMap::new();
+        headers.insert(header::RETRY_AFTER, wait.into());
+        self.add_ratelimit_headers(allowance, verdict, &mut headers);
+        if self.config.count == Count::Tokens {
+            headers::set_token_headers(allowance.limit as u64, verdict, &mut headers);
+        }
+        let is_hopeless = wait > MAX_RETRY_WAIT || allowance.is_zero();
+        if is_hopeless && self.config.count != Count::Requests {
+            headers.insert(SHOULD_RETRY, HeaderValue::from_static("false"));
+        }
+        let mut error = Error::new(ErrorKind::RateLimited)
+            .with_status(self.status)
+            .with_detail(format!("{reached}: {advice}"));
+        for (name, value) in &headers {
+            error = error.with_header(name.clone(), value.clone());
+        }
+        error
+    }
+
+    fn add_headers(&self, allowance: Allowance, verdict: Verdict, response: &mut Response) {
+        self.add_ratelimit_headers(allowance, verdict, response.headers_mut());
+        // Of several budgets, the one with the fewest tokens left shows.
+        let shown = response.extensions().get::<ShownTokens>();
+        let is_tightest = shown.is_none_or(|shown| verdict.remaining < shown.0);
+        if self.config.count == Count::Tokens && is_tightest {
+            headers::set_token_headers(allowance.limit as u64, verdict, response.headers_mut());
+            let shown = ShownTokens(verdict.remaining);
+            response.extensions_mut().insert(shown);
+        }
+    }
+
+    fn add_ratelimit_headers(&self, allowance: Allowance, verdict: Verdict, to: &mut HeaderMap) {
+        // These headers have only whole numbers.
+        if self.config.count == Count::Cost {
+            return;
+        }
+        let headers = RateLimitHeaders::new(&self.config, allowance.limit as u64);
+        let reset = allowance.reset(verdict);
+        headers.write(verdict.remaining, reset, |name, value| {
+            to.append(name, value);
+        });
+    }
+}
+
+/// A [`Budget`] in a stack.
+#[derive(Clone)]
+pub(crate) struct Budgeted {
+    pub(crate) budget: Arc<Budget>,
+    pub(crate) inner: Pipeline,
+}
+
+impl Answer for Budgeted {
+    fn answer(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        self.answer_in(Exchange::ensure(&mut req), req)
+    }
+
+    fn answer_in(&self, ctx: Exchange, req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        if ctx.is_shadow() {
+            return self.inner.answer_in(ctx, req);
+        }
+        let budget = &self.budget;
+        let allowance = Allowance::new(&budget.config, &ctx);
+        let account = budget.account(allowance, &ctx, req.headers());
+        let plans = budget.plans.as_ref();
+        if let Some(leases) = plans.and_then(|plans| plans.leases(&budget.config, allowance)) {
+            let lease_key = budget.keys.shared(&leases.name, &ctx, req.headers());
+            let this = self.clone();
+            return Box::pin(async move {
+                let budget = &this.budget;
+                let verdict = budget
+                    .take_in_cluster(leases, lease_key, account, allowance)
+                    .await;
+                this.enforce(account, allowance, verdict, ctx, req).await
+            });
+        }
+        let counts_requests = budget.config.count == Count::Requests;
+        let price = if counts_requests { 1.0 } else { 0.0 };
+        let verdict = budget.take(account, allowance, price);
+        self.enforce(account, allowance, verdict, ctx, req)
+    }
+}
+
+impl Budgeted {
+    /// Rejects the request or passes it on.
+    fn enforce(
+        &self,
+        account: AccountRef,
+        allowance: Allowance,
+        verdict: Verdict,
+        ctx: Exchange,
+        req: Request,
+    ) -> BoxFuture<Result<Response, BoxError>> {
+        let budget = self.budget.clone();
+        let counts_usage = budget.config.count != Count::Requests;
+        let is_free = counts_usage && req.method() != Method::POST;
+        if !verdict.allowed() && !is_free {
+            let error = budget.refusal(allowance, verdict);
+            return Box::pin(std::future::ready(Err(error.into())));
+        }
+        // Also for other methods, because a module may send a POST for them.
+        let pays = counts_usage.then(|| budget.charge_usage(&ctx, account));
+        let answer = self.inner.answer_in(ctx, req);
+        Box::pin(async move {
+            let result = answer.await;
+            let is_success = result.as_ref().is_ok_and(|res| res.status().is_success());
+            // A module may try another service now, for which this one does not pay.
+            if let Some(pays) = pays
+                && budget.is_of_service
+                && !is_success
+            {
+                pays.store(false, Relaxed);
+            }
+            let mut response = result?;
+            budget.add_headers(allowance, verdict, &mut response);
+            Ok(response)
+        })
+    }
+}

@@ -1,0 +1,52 @@
+//! `limit_from` for requests with `scope: cluster`. Nodes hear of each other's accounts a moment later, in which each
+//! could admit a whole burst. So requests also take [leases](crate::lease), as those of a fixed limit do.
+
+use super::allowance::Allowance;
+use crate::config::RateLimitConfig;
+use crate::gcra::Rate;
+use crate::lease::Leases;
+use dgate_core::Setup;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::num::NonZeroU32;
+use std::sync::Arc;
+
+const SHARDS: usize = 16;
+const PLANS_PER_SHARD: usize = 64;
+
+/// The leases for each number that consumers have.
+#[derive(Debug)]
+pub(super) struct Plans {
+    setup: Setup,
+    shards: [Mutex<HashMap<NonZeroU32, Arc<Leases>>>; SHARDS],
+}
+
+impl Plans {
+    pub(super) fn new(setup: &Setup) -> Self {
+        Self {
+            setup: setup.clone(),
+            shards: Default::default(),
+        }
+    }
+
+    /// `None` without a cluster, and for a limit that is too high for leases.
+    pub(super) fn leases(&self, config: &RateLimitConfig, plan: Allowance) -> Option<Arc<Leases>> {
+        self.setup.quota.source()?;
+        let limit = NonZeroU32::new(u32::try_from(plan.limit as u64).ok()?)?;
+        // Plans are round numbers, which a prime spreads better.
+        let mut shard = self.shards[limit.get() as usize % 251 % SHARDS].lock();
+        if let Some(leases) = shard.get(&limit) {
+            return Some(leases.clone());
+        }
+        let rate = Rate::new(limit.get(), config.window.get(), plan.burst as u32)?;
+        let mut config = config.clone();
+        config.limit = limit;
+        let leases = Arc::new(Leases::new(&config, rate, &self.setup, None));
+        if shard.len() >= PLANS_PER_SHARD {
+            // The cluster has the counts, so this loses only spare tokens.
+            shard.clear();
+        }
+        shard.insert(limit, leases.clone());
+        Some(leases)
+    }
+}

@@ -1,0 +1,267 @@
+//! The configuration. [`Fields`] is its written form, whose numbers are wider than those of [`RateLimitConfig`].
+
+use dgate_core::units::Duration;
+use dgate_core::{FieldError, Key};
+use http::StatusCode;
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
+use std::num::NonZeroU32;
+
+const MIN_AMOUNT: f64 = 0.000_001;
+
+/// Up to here, a header can name a number, and an `f64` counts single tokens.
+pub(crate) const MAX_AMOUNT: f64 = 999_999_999_999_999.0;
+
+/// Limits the number of requests per time.
+#[non_exhaustive]
+#[derive(Clone, Debug, Deserialize)]
+#[serde(from = "Fields")]
+pub struct RateLimitConfig {
+    /// Maximum number of requests per key in a window, at most 1000000 per second.
+    pub limit: NonZeroU32,
+    /// Time window of `limit`.
+    pub window: Duration,
+    /// Maximum number of requests at once. By default, `limit`.
+    pub burst: Option<NonZeroU32>,
+    /// Key of the limit.
+    pub by: Key,
+    /// Which gateways share a count.
+    pub scope: Scope,
+    /// Response status above the limit.
+    pub status: u16,
+    /// Also sends the headers of earlier drafts.
+    pub legacy_headers: bool,
+    /// The unit of `limit` and `burst`.
+    pub count: Count,
+    /// Name of a number in the consumer's metadata that replaces `limit`.
+    pub limit_from: Option<String>,
+    /// A parsed number that `limit` cannot hold.
+    wide_limit: Option<f64>,
+    /// The same for `burst`.
+    wide_burst: Option<f64>,
+}
+
+/// Limits requests, tokens or cost per time.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, rename = "RateLimitConfig")]
+struct Fields {
+    /// Maximum per key in a window, in the unit of `count`. At most 1000000 requests per second.
+    #[schemars(with = "f64", range(min = MIN_AMOUNT, max = MAX_AMOUNT))]
+    limit: Amount,
+    /// Time window of `limit`. The quota refills continuously, not all at once. Default 1m.
+    #[serde(default = "minute")]
+    window: Duration,
+    /// Maximum at once. By default, `limit`.
+    #[schemars(with = "Option<f64>", range(min = MIN_AMOUNT, max = MAX_AMOUNT))]
+    burst: Option<Amount>,
+    /// Key of the limit: `client_ip` (IPv6: the /64 network), `consumer`, `header:NAME`, `route` or `global` (one limit
+    /// for all requests). Requests without the consumer or header are limited by address. Default `client_ip`.
+    #[serde(default)]
+    by: Key,
+    /// `node`: each gateway has its own count. `cluster`: all gateways of a cluster share one. Default `node`.
+    #[serde(default)]
+    scope: Scope,
+    /// Response status above the limit. Default 429.
+    #[serde(default = "too_many")]
+    #[schemars(range(min = 400, max = 599))]
+    status: u16,
+    /// Also sends `RateLimit-Limit`, `RateLimit-Remaining` and `RateLimit-Reset`, for clients that use earlier drafts.
+    /// Default false.
+    #[serde(default)]
+    legacy_headers: bool,
+    /// What is limited: `requests`, or the `tokens` or the `cost` that the plugin `token-usage` finds. Default `requests`.
+    #[serde(default)]
+    count: Count,
+    /// Name of a number in the consumer's `metadata` that replaces `limit`.
+    #[serde(default)]
+    #[schemars(length(min = 1))]
+    limit_from: Option<String>,
+}
+
+/// A number of requests or tokens, or a cost.
+#[derive(Clone, Copy, Deserialize)]
+#[serde(try_from = "f64")]
+struct Amount(f64);
+
+impl TryFrom<f64> for Amount {
+    type Error = String;
+
+    fn try_from(number: f64) -> Result<Self, String> {
+        if (MIN_AMOUNT..=MAX_AMOUNT).contains(&number) {
+            return Ok(Self(number));
+        }
+        Err(format!(
+            "expected a number from {MIN_AMOUNT} to {MAX_AMOUNT}"
+        ))
+    }
+}
+
+impl Amount {
+    fn narrow(self) -> NonZeroU32 {
+        NonZeroU32::new(self.0 as u32).unwrap_or(NonZeroU32::MIN)
+    }
+
+    /// The number, unless [`Self::narrow`] is exact.
+    fn wide(self) -> Option<f64> {
+        (f64::from(self.narrow().get()) != self.0).then_some(self.0)
+    }
+}
+
+impl From<Fields> for RateLimitConfig {
+    fn from(fields: Fields) -> Self {
+        Self {
+            limit: fields.limit.narrow(),
+            window: fields.window,
+            burst: fields.burst.map(Amount::narrow),
+            by: fields.by,
+            scope: fields.scope,
+            status: fields.status,
+            legacy_headers: fields.legacy_headers,
+            count: fields.count,
+            limit_from: fields.limit_from,
+            wide_limit: fields.limit.wide(),
+            wide_burst: fields.burst.and_then(Amount::wide),
+        }
+    }
+}
+
+impl JsonSchema for RateLimitConfig {
+    fn schema_name() -> Cow<'static, str> {
+        Fields::schema_name()
+    }
+    fn schema_id() -> Cow<'static, str> {
+        Fields::schema_id()
+    }
+    fn inline_schema() -> bool {
+        false
+    }
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        Fields::json_schema(generator)
+    }
+}
+
+/// What a limit counts.
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(inline)]
+pub enum Count {
+    /// Requests, when they arrive.
+    #[default]
+    Requests,
+    /// The tokens of language models, when a response ends.
+    Tokens,
+    /// The price of those tokens.
+    Cost,
+}
+
+impl Count {
+    pub(crate) fn word(self) -> &'static str {
+        match self {
+            Self::Requests => "requests",
+            Self::Tokens => "tokens",
+            Self::Cost => "cost",
+        }
+    }
+}
+
+/// Which gateways share a count.
+#[non_exhaustive]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+#[schemars(inline)]
+pub enum Scope {
+    /// Each node alone.
+    #[default]
+    Node,
+    /// All nodes of the cluster.
+    Cluster,
+}
+
+fn minute() -> Duration {
+    Duration::from_secs(60)
+}
+
+fn too_many() -> u16 {
+    429
+}
+
+impl RateLimitConfig {
+    /// Limits each client address to `limit` requests per window.
+    pub fn new(limit: NonZeroU32, window: std::time::Duration) -> Self {
+        Self {
+            limit,
+            window: window.into(),
+            burst: None,
+            by: Key::default(),
+            scope: Scope::default(),
+            status: too_many(),
+            legacy_headers: false,
+            count: Count::default(),
+            limit_from: None,
+            wide_limit: None,
+            wide_burst: None,
+        }
+    }
+
+    /// Limits each client address to this number of requests per second. 0 counts as 1.
+    pub fn per_second(limit: u32) -> Self {
+        let limit = NonZeroU32::new(limit).unwrap_or(NonZeroU32::MIN);
+        Self::new(limit, std::time::Duration::from_secs(1))
+    }
+
+    /// Sets the key by which requests are counted.
+    pub fn by(mut self, key: Key) -> Self {
+        self.by = key;
+        self
+    }
+
+    /// Sets how many requests may arrive at once.
+    pub fn burst(mut self, burst: NonZeroU32) -> Self {
+        self.burst = Some(burst);
+        self.wide_burst = None;
+        self
+    }
+
+    pub(crate) fn exact_limit(&self) -> f64 {
+        self.wide_limit.unwrap_or(self.limit.get().into())
+    }
+
+    pub(crate) fn exact_burst(&self) -> f64 {
+        let burst = self.burst.map(|burst| burst.get().into());
+        self.wide_burst.or(burst).unwrap_or(self.exact_limit())
+    }
+
+    /// Checks what the schema cannot express. Returns the status of a refusal.
+    pub(crate) fn validate(&self) -> Result<StatusCode, FieldError> {
+        if self.window.is_zero() {
+            let detail = "the window must be longer than 0s";
+            return Err(FieldError::new("/window", detail));
+        }
+        for (pointer, wide) in [("/limit", self.wide_limit), ("/burst", self.wide_burst)] {
+            let Some(number) = wide else {
+                continue;
+            };
+            let expected = match self.count {
+                Count::Requests => "expected a whole number of requests, from 1 to 4294967295",
+                Count::Tokens if number.fract() > 0.0 => "expected a whole number of tokens",
+                Count::Tokens | Count::Cost => continue,
+            };
+            return Err(FieldError::new(pointer, expected));
+        }
+        if self.limit_from.is_some() && matches!(self.by, Key::Route | Key::Global) {
+            let detail = format!(
+                "with `by: {}`, consumers share a count, so they cannot have their own limits: set `by: consumer`",
+                self.by
+            );
+            return Err(FieldError::new("/limit_from", detail));
+        }
+        StatusCode::from_u16(self.status)
+            .ok()
+            .filter(|status| status.is_client_error() || status.is_server_error())
+            .ok_or_else(|| FieldError::new("/status", "expected a status from 400 to 599"))
+    }
+}

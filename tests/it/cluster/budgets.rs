@@ -1,0 +1,39 @@
+//! Budgets of `rate-limit` on several nodes, and after a crash.
+
+use super::*;
+use crate::plugins::budgets::{provider, token_usage};
+use dgate_tests::gateway::proxy_to;
+
+async fn chat(node: &Process, method: &str, tokens: &str) -> Reply {
+    let body = (method == "POST").then(|| json!({"model": "m"}));
+    let headers = [("tokens", tokens)];
+    call(node.addr(), method, "/v1/chat/completions", &headers, body).await
+}
+
+#[tokio::test]
+async fn nodes_add_up_their_costs_and_remember_them() {
+    let provider = provider();
+    let first = node(1, &free_address(), json!({"bootstrap": true}));
+    let address = free_address();
+    let second = node(2, &address, json!({}));
+    members(&first, "add", json!({"id": 2, "address": address})).await;
+    let budget = json!({"count": "cost", "limit": 0.001, "window": "30d", "by": "global", "scope": "cluster"});
+    let mut bundle = proxy_to(provider.url());
+    bundle["routes"][0]["plugins"] =
+        json!([token_usage(), {"name": "rate-limit", "config": budget}]);
+    let applied = insist(&second, "POST", "apply", Some(bundle)).await;
+    assert_eq!(applied.status, 200, "{}", applied.text());
+
+    for node in [&second, &first] {
+        let passes = async || chat(node, "POST", "600").await.status == 200;
+        poll_until(DEADLINE, "a chat", passes).await;
+    }
+    for node in [&first, &second] {
+        let refuses = async || chat(node, "POST", "0").await.status == 429;
+        poll_until(DEADLINE, "the sum of both nodes", refuses).await;
+    }
+    let second = second.kill().serve(&[]);
+    let refuses = async || chat(&second, "POST", "0").await.status == 429;
+    poll_until(3 * DEADLINE, "the sum after a crash", refuses).await;
+    assert_eq!(chat(&second, "GET", "0").await.status, 200);
+}

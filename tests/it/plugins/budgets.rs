@@ -1,0 +1,283 @@
+//! `rate-limit` with `count` and `limit_from`, in a whole gateway.
+
+use dgate_tests::client::Reply;
+use dgate_tests::gateway::{TestGateway, call, proxy_to};
+use dgate_tests::upstream::{RecordedRequest, TestUpstream};
+use http::Response;
+use serde_json::{Value, json};
+
+/// Uses as many tokens as the header `tokens` says. Each costs 0.000001.
+pub(crate) fn provider() -> TestUpstream {
+    TestUpstream::with(|req: RecordedRequest| {
+        let tokens: u64 = req.header("tokens").map_or(0, |text| text.parse().unwrap());
+        let usage =
+            json!({"prompt_tokens": 0, "completion_tokens": tokens, "total_tokens": tokens});
+        let body =
+            json!({"object": "chat.completion", "model": "m", "choices": [], "usage": usage});
+        let response = Response::builder()
+            .header("content-type", "application/json")
+            .header("x-ratelimit-limit-tokens", "7")
+            .body(body.to_string());
+        std::future::ready(response.unwrap())
+    })
+}
+
+pub(crate) fn token_usage() -> Value {
+    json!({"name": "token-usage", "config": {"prices": {"m": {"input": 1, "output": 1}}}})
+}
+
+fn limit(mut config: Value) -> Value {
+    config["by"] = json!("consumer");
+    if config["window"].is_null() {
+        config["window"] = json!("1d");
+    }
+    json!({"name": "rate-limit", "config": config})
+}
+
+fn consumer(name: &str, plan: Value) -> Value {
+    let credentials = json!([{"key": format!("{name}-0123456789abcdef")}]);
+    json!({"name": name, "credentials": credentials, "metadata": {"plan": plan}})
+}
+
+struct Team {
+    gateway: TestGateway,
+    provider: TestUpstream,
+}
+
+impl Team {
+    async fn with(limits: &[Value]) -> Self {
+        let provider = provider();
+        let mut bundle = proxy_to(provider.url());
+        bundle["consumers"] = json!([consumer("ann", Value::Null), consumer("bob", Value::Null)]);
+        let gateway = TestGateway::start(bundle);
+        let team = Self { gateway, provider };
+        team.set(limits).await;
+        team
+    }
+
+    fn routes(&self, limits: &[Value]) -> Value {
+        let mut plugins = vec![json!({"name": "key-auth"})];
+        plugins.extend(limits.iter().cloned().map(limit));
+        plugins.push(token_usage());
+        let mut routes = proxy_to(self.provider.url())["routes"].take();
+        routes[0]["plugins"] = plugins.into();
+        json!({"routes": routes})
+    }
+
+    async fn set(&self, limits: &[Value]) {
+        self.gateway.apply(self.routes(limits)).await;
+    }
+
+    async fn set_plan(&self, name: &str, plan: Value) {
+        let bundle = json!({"consumers": [consumer(name, plan)]});
+        self.gateway.apply(bundle).await;
+    }
+
+    async fn send(&self, method: &str, name: &str, tokens: u64) -> Reply {
+        let key = format!("{name}-0123456789abcdef");
+        let tokens = tokens.to_string();
+        let headers = [("apikey", &*key), ("tokens", &*tokens)];
+        let body = (method == "POST").then(|| json!({"model": "m"}));
+        let path = "/v1/chat/completions";
+        call(self.gateway.addr(), method, path, &headers, body).await
+    }
+
+    /// The number of chats that pass until one is refused.
+    async fn chats(&self, name: &str, tokens: u64) -> usize {
+        for passed in 0..20 {
+            let reply = self.send("POST", name, tokens).await;
+            if reply.status != 200 {
+                assert_eq!(reply.status, 429, "{}", reply.text());
+                return passed;
+            }
+        }
+        panic!("no chat was refused");
+    }
+}
+
+#[tokio::test]
+async fn budgets_count_small_and_large_amounts() {
+    for (config, tokens, expected) in [
+        (json!({"count": "tokens", "limit": 1000}), 300, 4),
+        (json!({"count": "tokens", "limit": 1000}), 500, 2),
+        (
+            json!({"count": "tokens", "limit": 1000, "burst": 100}),
+            60,
+            2,
+        ),
+        (
+            json!({"count": "tokens", "limit": 50_000_000_000u64, "burst": 1_000_000, "window": "3000d"}),
+            900_000,
+            2,
+        ),
+        (json!({"count": "cost", "limit": 0.00001}), 3, 4),
+        (json!({"count": "cost", "limit": 1}), 500_000, 2),
+    ] {
+        let team = Team::with(std::slice::from_ref(&config)).await;
+        assert_eq!(team.chats("ann", tokens).await, expected, "{config}");
+        assert_eq!(team.chats("bob", tokens).await, expected, "{config}");
+    }
+}
+
+#[tokio::test]
+async fn a_response_above_the_limit_leaves_a_debt_and_lists_stay_free() {
+    let team = Team::with(&[json!({"count": "tokens", "limit": 100})]).await;
+    let first = team.send("POST", "ann", 250).await;
+    assert_eq!(first.header("x-ratelimit-limit-tokens"), Some("100"));
+    let refused = team.send("POST", "ann", 1).await;
+    assert_eq!(refused.status, 429);
+    assert_eq!(refused.header("x-ratelimit-remaining-tokens"), Some("0"));
+    assert_eq!(refused.header("x-should-retry"), Some("false"));
+    let wait: u64 = refused.header("retry-after").unwrap().parse().unwrap();
+    assert!(wait > 86_400, "{wait}");
+    assert_eq!(team.send("GET", "ann", 0).await.status, 200);
+}
+
+#[tokio::test]
+async fn libraries_may_retry_within_a_minute() {
+    let team = Team::with(&[json!({"count": "tokens", "limit": 1, "window": "1m"})]).await;
+    assert_eq!(team.chats("ann", 1).await, 1);
+    let refused = team.send("POST", "ann", 1).await;
+    assert_eq!(refused.status, 429);
+    assert_eq!(refused.header("x-should-retry"), None);
+}
+
+#[tokio::test]
+async fn changes_and_rollouts_keep_what_is_spent_unless_the_window_changes() {
+    let tokens = |limit: u64| json!({"count": "tokens", "limit": limit, "limit_from": "plan"});
+    let team = Team::with(&[tokens(1000)]).await;
+    assert_eq!(team.chats("ann", 300).await, 4);
+    team.set(&[tokens(2000)]).await;
+    assert_eq!(team.chats("ann", 300).await, 3);
+    team.set_plan("ann", json!(2500)).await;
+    assert_eq!(team.chats("ann", 300).await, 2);
+    team.set_plan("ann", Value::Null).await;
+
+    let changes = team.routes(&[tokens(2100)]);
+    let rollout = json!({"changes": changes, "steps": ["50%"], "sticky": "none"});
+    let started = team
+        .gateway
+        .admin("POST", "/api/v1/rollout", Some(rollout))
+        .await;
+    assert!(started.status < 300, "{}", started.text());
+    for _ in 0..10 {
+        assert_eq!(team.chats("ann", 300).await, 0);
+    }
+    assert_eq!(team.chats("bob", 450).await, 5);
+
+    let team = Team::with(&[tokens(1000)]).await;
+    assert_eq!(team.chats("ann", 300).await, 4);
+    team.set(&[json!({"count": "tokens", "limit": 1000, "window": "25h"})])
+        .await;
+    assert_eq!(team.chats("ann", 300).await, 4);
+}
+
+#[tokio::test]
+async fn several_budgets_charge_once_and_the_tightest_shows() {
+    let tokens = |limit: u64, window| json!({"count": "tokens", "limit": limit, "window": window});
+    let team = Team::with(&[tokens(5000, "1d"), tokens(1000, "1d"), tokens(9000, "7d")]).await;
+    let first = team.send("POST", "ann", 300).await;
+    assert_eq!(first.header("x-ratelimit-limit-tokens"), Some("1000"));
+    assert_eq!(team.chats("ann", 300).await, 3);
+}
+
+#[tokio::test]
+async fn the_number_of_a_consumer_replaces_the_limit() {
+    let team = Team::with(&[json!({"limit": 2, "limit_from": "plan"})]).await;
+    let plans = [
+        (json!(4), 4),
+        (json!("3"), 3),
+        (json!(1.5), 1),
+        (json!(0), 0),
+        (json!(-1), 0),
+        (json!("gold"), 2),
+        (json!([5]), 2),
+        (Value::Null, 2),
+    ];
+    for (index, (plan, expected)) in plans.into_iter().enumerate() {
+        let name = format!("user{index}");
+        team.set_plan(&name, plan.clone()).await;
+        assert_eq!(team.chats(&name, 0).await, expected, "{plan}");
+    }
+    team.set_plan("ann", json!(1e300)).await;
+    assert_eq!(team.send("GET", "ann", 0).await.status, 200);
+    assert_eq!(team.send("GET", "user0", 0).await.status, 429);
+}
+
+#[tokio::test]
+async fn a_budget_that_nothing_is_charged_to_gets_a_warning() {
+    let gateway = TestGateway::start(proxy_to("http://127.0.0.1:9"));
+    let budget = |count| json!({"name": "rate-limit", "config": {"count": count, "limit": 5}});
+    let without_prices = json!({"name": "token-usage"});
+    let source = "export const requestHandler = (ctx) => new Response('');";
+    let only_budget = || json!([budget("tokens")]);
+    let none = || json!([]);
+    for (plugins, modules, of_other_service, expected) in [
+        (only_budget(), none(), none(), "`token-usage`"),
+        (
+            only_budget(),
+            none(),
+            json!([token_usage()]),
+            "`token-usage`",
+        ),
+        (only_budget(), json!(["m"]), none(), "`token-usage`"),
+        (only_budget(), json!(["m"]), json!([token_usage()]), ""),
+        (
+            json!([budget("tokens"), without_prices]),
+            none(),
+            none(),
+            "",
+        ),
+        (
+            json!([budget("cost"), without_prices]),
+            none(),
+            none(),
+            "`prices`",
+        ),
+        (json!([token_usage(), budget("cost")]), none(), none(), ""),
+    ] {
+        let mut bundle = proxy_to("http://127.0.0.1:9");
+        bundle["routes"][0]["plugins"] = plugins;
+        bundle["routes"][0]["modules"] = modules;
+        bundle["modules"] = json!([{"name": "m", "source": source}]);
+        bundle["services"][0]["name"] = json!("other");
+        bundle["services"][0]["plugins"] = of_other_service;
+        let path = "/api/v1/apply?dry_run=true";
+        let reply = gateway.admin("POST", path, Some(bundle.clone())).await;
+        assert_eq!(reply.status, 200, "{}", reply.text());
+        let warnings = reply.json()["warnings"].to_string();
+        assert_eq!(
+            warnings.contains("never refuses"),
+            !expected.is_empty(),
+            "{bundle}: {warnings}"
+        );
+        assert!(warnings.contains(expected), "{bundle}: {warnings}");
+    }
+}
+
+#[tokio::test]
+async fn numbers_must_fit_what_is_counted() {
+    let gateway = TestGateway::start(proxy_to("http://127.0.0.1:9"));
+    for (config, expected) in [
+        (json!({"limit": 1.5}), "whole number of requests"),
+        (
+            json!({"limit": 5e9, "window": "30d"}),
+            "whole number of requests",
+        ),
+        (
+            json!({"limit": 5, "burst": 0.5, "count": "tokens"}),
+            "whole number of tokens",
+        ),
+        (json!({"limit": 0, "count": "cost"}), "limit"),
+        (
+            json!({"limit": 5, "limit_from": "plan", "by": "global"}),
+            "by: consumer",
+        ),
+    ] {
+        let mut bundle = proxy_to("http://127.0.0.1:9");
+        bundle["routes"][0]["plugins"] = json!([{"name": "rate-limit", "config": config}]);
+        let reply = gateway.admin("POST", "/api/v1/apply", Some(bundle)).await;
+        assert_eq!(reply.status, 422, "{config}");
+        assert!(reply.text().contains(expected), "{}", reply.text());
+    }
+}
