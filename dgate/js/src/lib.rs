@@ -59,6 +59,8 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 
+#[doc(hidden)]
+pub use assets::Rewrite;
 pub use bridge::coding::decoded;
 #[cfg(dgate_fuzz)]
 pub use builtins::fuzz;
@@ -71,6 +73,7 @@ pub use compile::files::{
 pub use compile::limits::size_problem;
 pub use compile::siblings;
 pub use compile::{Engine, Fault, Modules, Source};
+pub use engine::counters::CounterSeries;
 pub use engine::failure::Limit;
 pub use engine::host_environment::{HostEnvironment, LogRecord, quietly};
 pub use engine::metrics::ModuleMetrics;

@@ -1,5 +1,6 @@
 //! Applies the route's `timeouts.idle` to a fetched body that a module passes on, because `wall` ends with the hook.
 
+use crate::engine::call::Call;
 use crate::engine::vm::Vm;
 use dgate_core::body::limit_pauses;
 use dgate_core::{Body, Error, ErrorKind};
@@ -13,8 +14,20 @@ pub(super) fn limited(vm: &Vm<'_>, body: Body) -> Body {
     let current = vm.current.borrow();
     let of_route = current
         .as_ref()
-        .and_then(|call| Some(call.exchange().route()?.idle_timeout));
-    limit_pauses(body, of_route.unwrap_or(Some(DEFAULT)), |limit| {
+        .and_then(|call| call.exchange().idle_timeout());
+    limited_to(body, of_route.unwrap_or(Some(DEFAULT)))
+}
+
+/// Limits the pauses in a body that the module reads. They may always last as long as `wall`.
+pub(super) fn limited_for_reading(call: &Call, body: Body) -> Body {
+    let exchange = call.exchange();
+    let of_route = exchange.idle_timeout();
+    let idle = of_route.unwrap_or(Some(DEFAULT));
+    limited_to(body, idle.map(|idle| idle.max(call.module.limits.wall)))
+}
+
+fn limited_to(body: Body, limit: Option<Duration>) -> Body {
+    limit_pauses(body, limit, |limit| {
         let cause = format!("no data of a fetched body for {limit:?} (timeouts.idle)");
         Error::new(ErrorKind::UpstreamTimeout).with_cause(cause)
     })

@@ -15,6 +15,7 @@ pub(super) mod headers;
 mod idle;
 pub(super) mod incoming;
 mod json;
+mod log_fields;
 pub(super) mod message;
 pub(super) mod next;
 pub(super) mod operation;

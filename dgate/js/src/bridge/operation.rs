@@ -2,6 +2,7 @@
 
 use super::class::instance;
 use super::response::Response;
+use super::tape::BodySource;
 use crate::engine::call::Call;
 use crate::engine::operation::{IntoObject, Outcome};
 use crate::engine::vm::{Vm, vm};
@@ -15,10 +16,25 @@ pub(crate) struct Answer {
     pub(crate) redirected: bool,
 }
 
+/// The response to `ctx.next`. The timeouts of its service limit the pauses of its body.
+pub(super) struct ServiceAnswer(pub(super) Answer);
+
+impl Answer {
+    fn into_value<'js>(self, ctx: &Ctx<'js>, source: BodySource) -> Result<Value<'js>> {
+        let response = Response::fetched(self.response, self.url, self.redirected, source);
+        instance(&*vm(ctx)?, |known| &known.response, response).map(Class::into_value)
+    }
+}
+
 impl IntoObject for Answer {
     fn into_object<'js>(self: Box<Self>, ctx: &Ctx<'js>) -> Result<Value<'js>> {
-        let response = Response::fetched(self.response, self.url, self.redirected);
-        instance(&*vm(ctx)?, |known| &known.response, response).map(Class::into_value)
+        self.into_value(ctx, BodySource::Fetched)
+    }
+}
+
+impl IntoObject for ServiceAnswer {
+    fn into_object<'js>(self: Box<Self>, ctx: &Ctx<'js>) -> Result<Value<'js>> {
+        self.0.into_value(ctx, BodySource::Service)
     }
 }
 

@@ -8,7 +8,7 @@ use super::headers::{Headers, HeadersCell, to_header_map};
 use super::json::to_json;
 use super::message::{self, Negotiation, Received, is_bodiless};
 use super::request::not_absolute;
-use super::tape::{BODY_GONE_MESSAGE, Cursor};
+use super::tape::{BODY_GONE_MESSAGE, BodySource, Cursor};
 use super::whole::ReadAs;
 use crate::engine::raw;
 use crate::engine::text::{coerced, text};
@@ -81,9 +81,14 @@ impl<'js> Response<'js> {
     }
 
     /// A response returned by `fetch`.
-    pub(crate) fn fetched(response: dgate_core::Response, url: String, redirected: bool) -> Self {
+    pub(crate) fn fetched(
+        response: dgate_core::Response,
+        url: String,
+        redirected: bool,
+        source: BodySource,
+    ) -> Self {
         let (mut parts, body) = response.into_parts();
-        let mut body = Cursor::fetched(body);
+        let mut body = Cursor::fetched(body, source);
         if is_bodiless(parts.status.as_u16()) {
             body = None;
         }

@@ -9,14 +9,17 @@ use crate::engine::operation::Outcome;
 use crate::engine::raw;
 use crate::engine::text::Text;
 use crate::engine::vm::{Vm, vm};
+use crate::engine::waits::{Awaited, Wait};
 use bytes::Bytes;
 use dgate_core::layer::body_limit::apply_named;
 use dgate_core::{Body, Error, ErrorKind, Request};
+use futures_util::task::AtomicWaker;
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use rquickjs::class::Trace;
 use rquickjs::{Class, Ctx, Exception, JsLifetime, Object, Promise, Result, Value};
 use std::future::poll_fn;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
@@ -26,13 +29,22 @@ use std::task::{Context, Poll, Waker};
 pub struct StreamSource<'js> {
     #[qjs(skip_trace)]
     pub(super) whole: SharedCursor,
-    /// The decoded body between two reads.
     #[qjs(skip_trace)]
-    pub(super) rest: Arc<Mutex<Option<Body>>>,
+    pub(super) rest: Arc<Remainder>,
     #[qjs(skip_trace)]
     pub(super) origin: BodyStart,
     /// The signal of the `fetch` that returned the body.
     pub(super) signal: Option<Value<'js>>,
+}
+
+/// What is left of a body after its first read.
+#[derive(Default)]
+pub(super) struct Remainder {
+    /// The decoded body between two reads, and what a read of it waits for.
+    body: Mutex<Option<(Body, Option<Awaited>)>>,
+    is_cancelled: AtomicBool,
+    /// The running read. It holds the body, so it must end for the upstream to see a cancellation.
+    reader: AtomicWaker,
 }
 
 /// Starts a read for the current invocation. An abort of the signal ends it and rejects the promise with the signal's
@@ -70,31 +82,49 @@ fn decoded(cursor: Cursor, call: &Call) -> std::result::Result<Body, Error> {
     Ok(request.into_body())
 }
 
+/// The body for reading it as a stream, and what a read waits for, if that has a timeout of its own.
+fn open(cursor: Cursor, call: &Call) -> std::result::Result<(Body, Option<Awaited>), Error> {
+    let source = cursor.source();
+    let body = decoded(cursor, call)?;
+    Ok(match source {
+        BodySource::Service | BodySource::Response => (body, Some(Awaited::ServiceChunk)),
+        BodySource::Fetched if call.module.limits.is_default_wall => {
+            let body = super::idle::limited_for_reading(call, body);
+            (body, Some(Awaited::FetchedChunk))
+        }
+        _ => (body, None),
+    })
+}
+
 #[rquickjs::methods]
 impl<'js> StreamSource<'js> {
     /// Returns a promise for the next chunk: a `Uint8Array`, or null at the end.
     pub fn pull(&self, ctx: Ctx<'js>) -> Result<Promise<'js>> {
         let vm = vm(&ctx)?;
         let call = vm.call(&ctx, "reading a body")?;
+        let body = self.rest.body.lock().take();
         // A first chunk that is there at once may be the module's own text, which must not restart its limits.
-        let mut renews_limits = self.rest.lock().is_some();
-        let body = self.rest.lock().take();
-        let mut body = match body {
+        let mut renews_limits = body.is_some();
+        let (mut body, awaited) = match body {
             Some(body) => body,
             None => {
                 let cursor = self.whole.lock().take().or_else(|| self.origin.rewind());
                 let cursor =
                     cursor.ok_or_else(|| Exception::throw_type(&ctx, BODY_GONE_MESSAGE))?;
                 cursor.count(&Budget::current(&ctx, &vm));
-                decoded(cursor, &call)
-                    .map_err(|error| Exception::throw_type(&ctx, error.detail()))?
+                open(cursor, &call).map_err(|error| Exception::throw_type(&ctx, error.detail()))?
             }
         };
         let rest = self.rest.clone();
         let owner = call.clone();
         let work = async move {
+            let _wait = awaited.and_then(|awaited| Wait::begin(&owner, awaited));
             loop {
                 let frame = poll_fn(|cx| {
+                    rest.reader.register(cx.waker());
+                    if rest.is_cancelled.load(Relaxed) {
+                        return Poll::Ready(None);
+                    }
                     let polled = std::pin::pin!(body.frame()).poll(cx);
                     renews_limits |= polled.is_pending();
                     polled
@@ -115,7 +145,7 @@ impl<'js> StreamSource<'js> {
                     if renews_limits {
                         owner.chunk_passed();
                     }
-                    *rest.lock() = Some(body);
+                    *rest.body.lock() = Some((body, awaited));
                     return Outcome::Bytes(data);
                 }
             }
@@ -126,7 +156,9 @@ impl<'js> StreamSource<'js> {
     /// Drops the rest.
     pub fn cancel(&self) {
         self.whole.lock().take();
-        self.rest.lock().take();
+        self.rest.is_cancelled.store(true, Relaxed);
+        self.rest.body.lock().take();
+        self.rest.reader.wake();
     }
 }
 

@@ -63,6 +63,8 @@ pub(crate) enum BodySource {
     Response,
     /// The response to a `fetch`.
     Fetched,
+    /// The response to `ctx.next`.
+    Service,
     /// Bytes of the module.
     Made,
 }
@@ -256,7 +258,10 @@ impl Cursor {
                 first: 0,
                 at_end: 1,
                 length: 0,
-                keep: !matches!(side, BodySource::Fetched | BodySource::Made),
+                keep: !matches!(
+                    side,
+                    BodySource::Fetched | BodySource::Service | BodySource::Made
+                ),
                 share: None,
                 waiting: Vec::new(),
             })),
@@ -275,9 +280,9 @@ impl Cursor {
         }
     }
 
-    /// The body of a response to `fetch`. `None` if it is empty.
-    pub(super) fn fetched(body: Body) -> Option<Self> {
-        (!body.is_end_stream()).then(|| Self::on(Input::Open(body), BodySource::Fetched))
+    /// The body of a response to `fetch` or `ctx.next`. `None` if it is empty.
+    pub(super) fn fetched(body: Body, side: BodySource) -> Option<Self> {
+        (!body.is_end_stream()).then(|| Self::on(Input::Open(body), side))
     }
 
     /// Bytes of the module, which its engine counts.

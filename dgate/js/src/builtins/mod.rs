@@ -15,6 +15,7 @@ pub(super) mod host;
 mod html;
 mod intl;
 mod language;
+mod metrics;
 mod node;
 mod secrets;
 mod service_binding;

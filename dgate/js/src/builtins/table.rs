@@ -3,8 +3,8 @@
 
 use super::builtin::Builtin;
 use super::{
-    cache, caches, console, crypto, fetch, host, html, intl, language, node, secrets, socket,
-    state, v1, web, workers,
+    cache, caches, console, crypto, fetch, host, html, intl, language, metrics, node, secrets,
+    socket, state, v1, web, workers,
 };
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -38,6 +38,10 @@ const BASE: &[Builtin] = &[
     module!("dgate:web", "web/web.js").natives(&[web::install]),
     module!("dgate", "dgate.js").public(),
     module!("dgate/cache", "cache.js").natives(&[cache::install]).public(),
+    module!("dgate/events", "event_stream/events.ts").optional().public(),
+    part!("event_stream/format"),
+    module!("dgate/metrics", "metrics.ts").optional().natives(&[metrics::install]).public(),
+    part!("log_fields").hints(&["ctx.log"]),
     module!("dgate/secrets", "secrets.js").natives(&[secrets::install]).public(),
     module!("dgate/state", "state.js").natives(&[state::install]).public(),
     #[cfg(feature = "testing")]

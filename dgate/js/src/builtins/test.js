@@ -179,6 +179,16 @@ class Gateway {
   settled() {
     return native.testSettled(this.#id);
   }
+  counted(name, labels = {}) {
+    const { counts } = JSON.parse(native.testRecorded(this.#id));
+    const wanted = Object.entries(labels);
+    const hasLabels = (series) => wanted.every(([label, value]) => (series.labels[label] ?? "") === String(value ?? ""));
+    const matching = counts.filter((series) => series.name === name && hasLabels(series));
+    return matching.reduce((sum, series) => sum + series.sum, 0);
+  }
+  get logFields() {
+    return JSON.parse(native.testRecorded(this.#id)).logFields;
+  }
   get logs() {
     return Object.freeze(JSON.parse(native.testLogs(this.#id)).map(Object.freeze));
   }

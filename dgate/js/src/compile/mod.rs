@@ -348,6 +348,7 @@ fn limits(module: &Module) -> Limits {
     Limits {
         cpu: module.limits.cpu(),
         wall: module.limits.wall(),
+        is_default_wall: module.limits.wall.is_none(),
         memory: module.limits.memory(),
         fetches: module.limits.fetches(),
     }

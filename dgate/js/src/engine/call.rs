@@ -7,6 +7,7 @@ use super::failure::{Failure, Limit};
 use super::meta::ModuleInfo;
 use super::operation::StartedOperation;
 use super::pass_on::PassOn;
+use super::waits::Waits;
 use dgate_core::exchange::{Client, WeakExchange};
 use dgate_core::{Error, ErrorKind, Exchange};
 use futures_util::task::AtomicWaker;
@@ -33,8 +34,9 @@ pub(crate) struct Call {
     pub(crate) last_entry_nanos: AtomicU64,
     /// Whether a chunk of a stream has passed since the last entry began.
     streamed: AtomicBool,
-    /// Nanoseconds from the start of the invocation until its time limits last started again.
+    /// Nanoseconds of the invocation that `wall` does not count: until the time limits last started again, and `waits`.
     renewed: AtomicU64,
+    pub(crate) waits: Waits,
     fetches: AtomicU32,
     /// The first exceeded limit. It ended the invocation with all its operations.
     pub(crate) exceeded: OnceLock<Limit>,
@@ -89,6 +91,7 @@ impl Call {
             spent_nanos: AtomicU64::new(0),
             streamed: AtomicBool::new(false),
             renewed: AtomicU64::new(0),
+            waits: Waits::default(),
             fetches: AtomicU32::new(0),
             exceeded: OnceLock::new(),
             interrupted: OnceLock::new(),
@@ -168,6 +171,11 @@ impl Call {
     pub(crate) fn restart_limits(&self, age: Duration) -> Duration {
         self.renewed.store(age.as_nanos() as u64, Relaxed);
         Duration::from_nanos(self.spent_nanos.swap(0, Relaxed))
+    }
+
+    /// Takes this time out of `wall`.
+    pub(crate) fn extend_wall(&self, time: Duration) {
+        self.renewed.fetch_add(time.as_nanos() as u64, Relaxed);
     }
 
     /// The age at which the invocation exceeds `wall`.

@@ -1,7 +1,8 @@
 //! Replaces the environment of modules outside a gateway: `dgate module run` receives their log.
 //! `dgate module test` and the tries of the Admin API also answer their `fetch` calls.
 
-use dgate_core::{BoxFuture, Request, Response};
+use super::counters::CounterSeries;
+use dgate_core::{BoxFuture, Exchange, Request, Response};
 use std::cell::Cell;
 use url::Url;
 
@@ -15,6 +16,12 @@ pub trait HostEnvironment: Send + Sync + 'static {
 
     /// Receives console output and exceptions of modules.
     fn log(&self, record: LogRecord);
+
+    /// Called for each `count` of `dgate/metrics`.
+    fn count(&self, _: &CounterSeries, _by: u64) {}
+
+    /// Called after each change of `ctx.log`.
+    fn log_fields_changed(&self, _: &Exchange) {}
 
     /// Called when a hook starts. Work passed to `waitUntil` belongs to it.
     fn began(&self) {}

@@ -21,6 +21,8 @@ use std::time::Duration;
 pub(crate) struct Limits {
     pub(crate) cpu: Duration,
     pub(crate) wall: Duration,
+    /// Whether the module sets no `wall`. Only then does it leave out the waits of `waits.rs`.
+    pub(crate) is_default_wall: bool,
     /// In bytes.
     pub(crate) memory: usize,
     pub(crate) fetches: u32,

@@ -1,6 +1,7 @@
 //! The metrics of a module. All its versions share them, and they end with the last one.
 
 use super::code::{HOOKS, Hook};
+use super::counters::Counters;
 use super::failure::Limit;
 use dgate_core::hook::HookSet;
 use dgate_core::metrics::{Family, Names, Subject, Tally, tally};
@@ -34,12 +35,14 @@ fn exceeded(limit: Limit) -> Series {
 pub struct ModuleMetrics {
     names: Names,
     /// Whether its values reach the recorder.
-    is_registered: bool,
+    pub(super) is_registered: bool,
     tally: Arc<Tally>,
     durations: [OnceLock<Histogram>; Hook::Scheduled as usize + 1],
     entries: OnceLock<Histogram>,
     /// Only failures and scrapes use them.
     counters: Mutex<BTreeMap<Series, OnceLock<Counter>>>,
+    /// Those of `dgate/metrics`.
+    pub(crate) of_code: Counters,
 }
 
 impl ModuleMetrics {
@@ -132,7 +135,7 @@ impl ModuleMetrics {
             .increment(count);
     }
 
-    fn labels(&self, extra_label: Option<(&'static str, &'static str)>) -> Vec<Label> {
+    pub(super) fn labels(&self, extra_label: Option<(&'static str, &'static str)>) -> Vec<Label> {
         let [namespace, module, _] = self.names.clone();
         let own = [
             Label::new("namespace", namespace),

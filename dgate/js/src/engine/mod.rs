@@ -1,9 +1,9 @@
 //! The base of a JavaScript engine. It knows no class of the web and no built-in module.
 //!
 //! - Per gateway: `services`, with `cache`, `store`, `threads` and `host_environment`.
-//! - Per module: `code`, `env` with `links` and `redaction`, `imports`, `meta`, `sockets`, and `trace` for source positions.
+//! - Per module: `code`, `env` with `links` and `redaction`, `imports`, `meta`, `counters`, `sockets`, and `trace` for source positions.
 //! - Per engine: `vm` and `glue`; `clock`, `watchdog`, `turns` and `pausable` for time; `raw` for all `unsafe` code.
-//! - Per run of a hook: `call`, `pass_on`, `operation`, `channel` and `failure`.
+//! - Per run of a hook: `call`, `pass_on`, `operation`, `waits`, `channel` and `failure`.
 //! - Values: `text`, and `json` with its `keys`.
 
 pub(super) mod cache;
@@ -11,6 +11,7 @@ pub(super) mod call;
 pub(super) mod channel;
 pub(super) mod clock;
 pub(super) mod code;
+pub(super) mod counters;
 pub(super) mod env;
 pub(super) mod failure;
 pub(super) mod frames;
@@ -35,4 +36,5 @@ pub(super) mod threads;
 pub(super) mod trace;
 pub(super) mod turns;
 pub(super) mod vm;
+pub(super) mod waits;
 pub(super) mod watchdog;

@@ -110,7 +110,13 @@ impl JsModule {
             let group = self.0.group.for_request(ctx).clone();
             let timed_call = call.clone();
             let begun = Instant::now();
-            let deadline = move || begun + timed_call.wall_deadline();
+            let deadline = move || {
+                if timed_call.waits.is_empty() {
+                    return begun + timed_call.wall_deadline();
+                }
+                // The deadline moves only when the wait has ended.
+                Instant::now() + timed_call.module.limits.wall
+            };
             let begin = as_begin_fn(move |ctx, vm| arguments.call(ctx, vm));
             return Either::Right(Pausable::new(async move {
                 let thread_group = group.clone();

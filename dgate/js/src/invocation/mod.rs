@@ -9,6 +9,7 @@ mod loading;
 mod operations;
 mod queued;
 pub(super) mod slot;
+mod wall;
 
 use crate::bridge::response::as_response;
 use crate::engine::call::Call;
@@ -25,6 +26,7 @@ use rquickjs::{Ctx, Value};
 use slot::Slot;
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::num::NonZeroU64;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -78,6 +80,8 @@ pub(crate) struct Invocation {
     /// `None` if the invocation begins with its first entry. Most end there too, and need no clock of their own.
     begun: Option<Instant>,
     wall: Option<Pin<Box<Sleep>>>,
+    /// The age in nanoseconds since which `wall` does not count.
+    wall_stopped_at: Option<NonZeroU64>,
 }
 
 /// The progress of an invocation.
@@ -124,6 +128,7 @@ impl Invocation {
             ended: VecDeque::new(),
             begun,
             wall: None,
+            wall_stopped_at: None,
         }
     }
 
@@ -261,6 +266,7 @@ impl Invocation {
         mut entry: impl FnMut(&mut Self) -> Result<Option<T>, Failure>,
     ) -> Poll<Result<Option<T>, Failure>> {
         let mut streamed = Duration::ZERO;
+        self.resume_wall();
         loop {
             self.call.waker.register(cx.waker());
             self.take_ended(cx);
@@ -339,18 +345,6 @@ impl Invocation {
         }
     }
 
-    /// Ready when the total time is over. The timer is created only when the invocation waits.
-    fn poll_wall(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let end = self.start_time() + self.call.wall_deadline();
-        let wall = self
-            .wall
-            .get_or_insert_with(|| Box::pin(tokio::time::sleep_until(end)));
-        if wall.deadline() != end {
-            wall.as_mut().reset(end);
-        }
-        wall.as_mut().poll(cx)
-    }
-
     /// Moves everything into a new invocation at this stage.
     fn take(&mut self, stage: Stage) -> Self {
         Self {
@@ -366,6 +360,7 @@ impl Invocation {
             ended: std::mem::take(&mut self.ended),
             begun: Some(self.start_time()),
             wall: self.wall.take(),
+            wall_stopped_at: self.wall_stopped_at.take(),
         }
     }
 

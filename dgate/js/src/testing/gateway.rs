@@ -2,6 +2,7 @@
 
 use super::{FileContext, GatewayPlan, Owner, Serve};
 use crate::compile::Engine;
+use crate::engine::counters::CounterSeries;
 use crate::engine::host_environment::{HostEnvironment, LogRecord};
 use crate::engine::store::{
     Document, MemorySecrets, MemoryState, Page, Query, SecretStore, StateStore, StoreError,
@@ -9,11 +10,11 @@ use crate::engine::store::{
 };
 use async_trait::async_trait;
 use dgate_core::units;
-use dgate_core::{BoxFuture, Request, Response};
+use dgate_core::{BoxFuture, Exchange, Request, Response};
 use dgate_model::config::{Node, validate};
 use dgate_model::resource::Increment;
 use parking_lot::Mutex;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock, Weak};
@@ -76,6 +77,16 @@ impl Gateway {
 
     pub(super) fn logs(&self) -> Vec<LogRecord> {
         self.environment.gateway_log.lock().clone()
+    }
+
+    /// What the modules have counted and added to the access log, as `{counts, logFields}`.
+    pub(super) fn recorded(&self) -> Value {
+        let counts = self.environment.counts.lock();
+        let counts: Vec<_> = counts
+            .iter()
+            .map(|(series, sum)| json!({"name": series.name, "labels": series.labels, "sum": sum}))
+            .collect();
+        json!({"counts": counts, "logFields": *self.environment.log_fields.lock()})
     }
 
     /// Waits for hooks and their work in `waitUntil`.
@@ -147,6 +158,9 @@ pub(super) struct TestEnvironment {
     /// The log of the running test.
     log: Arc<Mutex<Vec<LogRecord>>>,
     running_hooks: AtomicUsize,
+    counts: Mutex<HashMap<CounterSeries, u64>>,
+    /// Those of the last request that has changed `ctx.log`.
+    log_fields: Mutex<Map<String, Value>>,
 }
 
 impl TestEnvironment {
@@ -156,6 +170,8 @@ impl TestEnvironment {
             gateway_log: Mutex::default(),
             log,
             running_hooks: AtomicUsize::new(0),
+            counts: Mutex::default(),
+            log_fields: Mutex::default(),
         }
     }
 }
@@ -178,6 +194,17 @@ impl HostEnvironment for TestEnvironment {
     fn log(&self, record: LogRecord) {
         self.gateway_log.lock().push(record.clone());
         self.log.lock().push(record);
+    }
+
+    fn count(&self, series: &CounterSeries, by: u64) {
+        let mut counts = self.counts.lock();
+        let sum = counts.entry(series.clone()).or_default();
+        *sum = sum.saturating_add(by);
+    }
+
+    fn log_fields_changed(&self, exchange: &Exchange) {
+        let fields = exchange.log_fields().into_iter();
+        *self.log_fields.lock() = fields.map(|(name, value)| (name.into(), value)).collect();
     }
 
     fn began(&self) {

@@ -274,6 +274,7 @@ impl FileContext {
             limits: Limits {
                 cpu,
                 wall,
+                is_default_wall: false,
                 memory: MEMORY_LIMIT,
                 fetches: u32::MAX,
             },

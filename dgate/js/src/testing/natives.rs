@@ -28,6 +28,7 @@ pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("testFetch", Func::from(fetch))?;
     native.set("testState", Func::from(state))?;
     native.set("testLogs", Func::from(logs))?;
+    native.set("testRecorded", Func::from(recorded))?;
     native.set("testSettled", Func::from(settled))
 }
 
@@ -164,6 +165,11 @@ fn logs(ctx: Ctx<'_>, id: f64) -> Result<String> {
         })
         .collect();
     Ok(json!(lines).to_string())
+}
+
+fn recorded(ctx: Ctx<'_>, id: f64) -> Result<String> {
+    let gateway = find_gateway(&ctx, &*file_context(&ctx)?, id)?;
+    Ok(gateway.recorded().to_string())
 }
 
 fn settled(ctx: Ctx<'_>, id: f64) -> Result<Promise<'_>> {

@@ -8,6 +8,7 @@ mod life;
 mod limits;
 mod slots;
 mod tables;
+mod wall;
 
 use super::JsModule;
 use dgate_core::hook::{Flow, Hooks, Interrupt};

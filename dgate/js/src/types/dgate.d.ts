@@ -1,8 +1,8 @@
 // Types of DGate modules: what `dgate module types` prints.
 //
 // One ambient file: it declares the modules "dgate", "dgate/state", "dgate/cache", "dgate/secrets",
-// "dgate/crypto" and "dgate/test", and the web globals that exist in a module. Use it without the DOM
-// library and without @types/node, so that the editor reports APIs that modules do not have:
+// "dgate/crypto", "dgate/events", "dgate/metrics" and "dgate/test", and the web globals that exist in a module.
+// Use it without the DOM library and without @types/node, so that the editor reports APIs that modules do not have:
 //
 //   { "compilerOptions": { "strict": true, "noEmit": true, "target": "ES2022", "lib": ["ES2023"], "types": [],
 //                          "module": "esnext", "moduleResolution": "bundler", "skipLibCheck": true } }
@@ -63,6 +63,11 @@ declare module "dgate" {
      */
     readonly state: Record<string, unknown>;
     /**
+     * Fields for the line of this request in the access log: `ctx.log.team = "red"`. An invalid name, or one that the
+     * log already has, throws a TypeError.
+     */
+    readonly log: Record<string, unknown>;
+    /**
      * Lets work continue after the response or after a disconnect, up to the `wall` limit. The other limits apply
      * too. A rejection is only logged.
      */
@@ -77,8 +82,9 @@ declare module "dgate" {
     /**
      * Sends a request, by default `ctx.request`, through the rest of the route: later handlers, then the service. A
      * service that fails gives the response that the client would get. Only in `fetch` and `requestHandler`.
+     * `service` names another service of the namespace, which gets the request through its own plugins.
      */
-    next(request?: Request | URL | string, init?: RequestInit): Promise<Response>;
+    next(request?: Request | URL | string, init?: RequestInit & { service?: string }): Promise<Response>;
     /** If `fetch` throws after this call and has not read the body, the request goes to the service. */
     passThroughOnException(): void;
     /** Has no data in DGate. Frameworks such as Hono expect it in the type of the context. */
@@ -355,6 +361,39 @@ declare module "dgate/cache" {
   export { remove as delete };
 }
 
+/** Event streams (`text/event-stream`). */
+declare module "dgate/events" {
+  /** An event has only the fields that the stream gave it. */
+  export interface ServerEvent {
+    /** The type. Browsers take "message" if there is none. */
+    event?: string;
+    id?: string;
+    data: string;
+    /** The milliseconds after which the client should connect again. */
+    retry?: number;
+  }
+
+  /** The events of a response. The loop throws if the response breaks off, and leaving it cancels the response. */
+  export function events(response: Response): AsyncIterableIterator<ServerEvent>;
+
+  /** A response of these events, with the status and headers of `response`. A client that leaves cancels `response`. */
+  export function eventStream(
+    events: AsyncIterable<ServerEvent> | Iterable<ServerEvent>,
+    response?: Response | ResponseInit,
+  ): Response;
+}
+
+/** Counters among the metrics of the gateway. */
+declare module "dgate/metrics" {
+  export type Labels = Record<string, string | number | boolean | null | undefined>;
+
+  /**
+   * Adds to `dgate_function_<name>_total`. A module has up to 1,000 series, and further ones are dropped.
+   * @param by an integer of 0 or more, 1 by default
+   */
+  export function count(name: string, by?: number, labels?: Labels): void;
+}
+
 /** Secrets of the namespace that the module's `permissions.secrets` lists. */
 declare module "dgate/secrets" {
   /** The current value. Fails with a {@link SecretError} if the secret does not exist or is not permitted. */
@@ -498,6 +537,8 @@ declare module "dgate/test" {
     route?: Record<string, unknown>;
     /** The upstreams, or a service resource with upstreams in its `urls`. */
     service?: Upstream | Upstream[] | ServiceOptions;
+    /** Further services by name, for `ctx.next(request, { service })`. */
+    services?: Record<string, Upstream | Upstream[] | ServiceOptions>;
     /** Collections: names, or resources with a `schema` or `ttl`. */
     collections?: (string | { name: string; schema?: object; ttl?: Duration })[];
     /** Secrets by name. Modules without `permissions` can read all of them. */
@@ -533,7 +574,7 @@ declare module "dgate/test" {
     on_error?: "fail" | "continue";
   }
 
-  export type EnvOptions = Record<string, string | { secret: string } | { collection: string }>;
+  export type EnvOptions = Record<string, string | { json: unknown } | { secret: string } | { collection: string }>;
 
   /** A service, with any field of the resource. */
   export interface ServiceOptions {
@@ -561,6 +602,10 @@ declare module "dgate/test" {
     settled(): Promise<void>;
     /** Console output and exceptions of the modules, oldest first. */
     readonly logs: readonly LogEntry[];
+    /** `ctx.log` of the last request that has changed it. */
+    readonly logFields: Record<string, unknown>;
+    /** The sum of a counter of `dgate/metrics`, over the series that have these labels. */
+    counted(name: string, labels?: import("dgate/metrics").Labels): number;
   }
 
   export interface LogEntry {

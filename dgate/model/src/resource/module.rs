@@ -101,7 +101,8 @@ pub struct ModuleLimits {
     /// CPU time of JavaScript, without waiting: `1ms` to `1m`. Default 500ms.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpu: Option<Duration>,
-    /// Total time of a call, including waiting and work after the response: `1ms` to `1h`. Default 30s.
+    /// Total time of a call, including waiting and work after the response: `1ms` to `1h`. Default 30s, without
+    /// the wait for `ctx.next` and the pauses of a stream that is passed on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wall: Option<Duration>,
     /// Memory of the JavaScript engine: `4MiB` to `2GiB`. Default 128MiB.

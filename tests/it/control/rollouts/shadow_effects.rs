@@ -265,3 +265,20 @@ async fn copies_end_with_their_rollout() {
     let diff = site.read(&format!("rollout/{id}/diff")).await;
     assert_eq!(diff["routes"], json!([]));
 }
+
+#[tokio::test]
+async fn copies_add_nothing_to_the_counters_of_a_module() {
+    let site = Site::new().await;
+    let source = "import { count } from 'dgate/metrics';
+        export const requestHandler = () => { count('not_copied'); return 'ok'; };";
+    let live = json!({"modules": [{"name": "counts", "source": source}],
+        "routes": [{"name": "all", "paths": ["/**"], "modules": ["counts"]}]});
+    site.apply(live.clone()).await;
+    let id = site.shadow(tagged(live)).await;
+    assert_eq!(site.get("/", &[]).await.status, 200);
+    super::shadow::assert_same(&site.compared(id, 1).await);
+    let metrics = call(site.0.admin_addr(), "GET", "/metrics", &[], None).await;
+    let metrics = metrics.text();
+    let series = r#"dgate_function_not_copied_total{namespace="default",module="counts"} 1"#;
+    assert!(metrics.contains(series), "{metrics}");
+}

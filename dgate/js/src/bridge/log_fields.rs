@@ -1,0 +1,60 @@
+//! `ctx.log`: the fields that a module adds to the access record. The object is in `builtins/log_fields.ts`.
+
+use super::json::{from_json, to_json};
+use crate::engine::call::Call;
+use crate::engine::redaction::without_secrets_of_engine;
+use crate::engine::text::{Text, replace_lone_escapes};
+use crate::engine::vm::{Vm, vm};
+use rquickjs::function::Func;
+use rquickjs::{Ctx, Exception, Function, Object, Result, Value};
+use serde_json::{Map, Value as Json};
+use std::sync::Arc;
+
+/// Creates `ctx.log`. It does not refer to its context, which a cycle would keep until the next garbage collection.
+pub(super) fn object<'js>(ctx: &Ctx<'js>, call: &Arc<Call>) -> Result<Value<'js>> {
+    let load = vm(ctx)?.glue()?.load.clone();
+    let exports: Object = load.call(("dgate:log_fields",))?;
+    let create: Function = exports.get("logFields")?;
+    let reader = call.clone();
+    let writer = call.clone();
+    let get = move |ctx: Ctx<'js>| get(&ctx, &reader);
+    let set =
+        move |ctx: Ctx<'js>, Text(name): Text, value: Value<'js>| set(&ctx, &writer, &name, value);
+    create.call((Func::from(get), Func::from(set)))
+}
+
+fn get<'js>(ctx: &Ctx<'js>, call: &Call) -> Result<Value<'js>> {
+    let fields = call.exchange().log_fields().into_iter();
+    let fields: Map<_, _> = fields.map(|(name, value)| (name.into(), value)).collect();
+    from_json(ctx, Json::Object(fields).to_string().as_bytes())
+}
+
+fn set<'js>(ctx: &Ctx<'js>, call: &Call, name: &str, value: Value<'js>) -> Result<()> {
+    let throw =
+        |problem: String| Exception::throw_type(ctx, &format!("ctx.log.{name:.64}: {problem}"));
+    let mut json = to_json(ctx, value)?.unwrap_or_else(|| b"null".into());
+    replace_lone_escapes(&mut json);
+    let value = serde_json::from_slice(&json).map_err(|error| throw(error.to_string()))?;
+    let value = without_secrets(&*vm(ctx)?, value);
+    let exchange = call.exchange();
+    let stored = exchange.set_log_field(name, value);
+    stored.map_err(|error| throw(error.to_string()))?;
+    if let Some(host_environment) = &call.module.services.host_environment {
+        host_environment.log_fields_changed(&exchange);
+    }
+    Ok(())
+}
+
+/// A value that contains a secret becomes a text without it.
+fn without_secrets(vm: &Vm<'_>, value: Json) -> Json {
+    let text = match &value {
+        Json::Null => return value,
+        Json::String(text) => text.clone(),
+        other => other.to_string(),
+    };
+    let hidden = without_secrets_of_engine(vm, &text);
+    if hidden == text {
+        return value;
+    }
+    hidden.into()
+}

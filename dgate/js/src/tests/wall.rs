@@ -1,0 +1,71 @@
+//! What the default of `limits.wall` counts. Time is paused, so minutes take no time.
+
+use super::{compiled, module, text};
+use dgate_core::hook::Interrupt;
+use dgate_core::{Body, Error, ErrorKind, Exchange, ModuleLayer, Pipeline, Request, Response};
+use futures_util::{StreamExt, stream};
+use std::time::Duration;
+use tower::ServiceExt;
+
+const PAUSE: Duration = Duration::from_secs(100);
+
+const PASSES_ON: &str = "const response = await ctx.next();
+    return new Response(response.body.pipeThrough(new TransformStream()), response);";
+
+/// Pauses before its head, and before each of two chunks.
+async fn slow_service(_: Exchange) -> Response {
+    tokio::time::sleep(PAUSE).await;
+    let chunks = stream::iter(["a", "b"]).then(|chunk| async move {
+        tokio::time::sleep(PAUSE).await;
+        Ok::<_, Error>(chunk)
+    });
+    Response::new(Body::from_stream(chunks))
+}
+
+/// The body that a client gets from a handler with this code.
+async fn outcome(code: &str, wall: Option<u64>) -> Result<String, ErrorKind> {
+    let mut module = module(format!(
+        "import {{ sleep }} from 'dgate'; export const requestHandler = async (ctx) => {{ {code} }};"
+    ));
+    module.limits.wall = wall.map(dgate_core::units::Duration::from_secs);
+    let route = Pipeline::builder()
+        .layer(ModuleLayer::new(compiled(&module)))
+        .service(Pipeline::handler(slow_service));
+    let response = route.oneshot(Request::new(Body::empty())).await;
+    let body = text(response.map_err(Interrupt::Fail)).await;
+    body.map_err(|error| error.kind())
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_default_does_not_count_the_silence_of_a_service() {
+    let reads_first = "const reader = (await ctx.next()).body.getReader();
+        await reader.read();
+        await reader.read();
+        return 'ab';";
+    let has_time_left = "await sleep(20000); await ctx.next(); await sleep(9000); return 'ab';";
+    for code in [PASSES_ON, reads_first, has_time_left] {
+        assert_eq!(outcome(code, None).await.as_deref(), Ok("ab"), "{code}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wall_that_the_module_sets_counts_it() {
+    let exceeded = Err(ErrorKind::ModuleLimit);
+    assert_eq!(outcome(PASSES_ON, Some(30)).await, exceeded);
+    assert_eq!(outcome(PASSES_ON, Some(150)).await, exceeded);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_default_counts_every_other_wait() {
+    for code in [
+        "await sleep(20000); await ctx.next(); await sleep(20000); return '';",
+        "ctx.next(); await new Promise(() => {});",
+        "return (await ctx.next()).text();",
+        "const { body } = await ctx.next();
+            const stalls = new TransformStream({ transform: () => new Promise(() => {}) });
+            return new Response(body.pipeThrough(stalls));",
+    ] {
+        let outcome = outcome(code, None).await;
+        assert_eq!(outcome, Err(ErrorKind::ModuleLimit), "{code}");
+    }
+}

@@ -1,0 +1,123 @@
+//! Tests of `dgate/events`.
+
+use super::gateway;
+use dgate_tests::client::{Conn, get, poll_until};
+use dgate_tests::upstream::RawUpstream;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+const IMPORT: &str = "import { events, eventStream } from 'dgate/events';";
+
+const COPY: &str =
+    "async function* copy(response) { for await (const event of events(response)) yield event; }
+    export const requestHandler = async (ctx) => {
+        const response = await ctx.next();
+        return eventStream(copy(response), response);
+    };";
+
+/// The head of a stream, and its first event.
+const START: &str = "HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ntransfer-encoding: chunked\r\n\r\n9\r\ndata: a\n\n\r\n";
+
+/// The value that this code returns. `bytewise(text)` is a response with a chunk for each byte.
+async fn evaluate(code: &str) -> Value {
+    let source = format!(
+        "{IMPORT}
+        const chunksOf = (text) => Array.from(new TextEncoder().encode(text), (byte) => Uint8Array.of(byte));
+        const bytewise = (text) => new Response(ReadableStream.from(chunksOf(text)));
+        const failure = (work) => work().then(() => 'none', (error) => error.name);
+        export const requestHandler = async () => {{ {code} }};"
+    );
+    let gateway = gateway(&[("m", &source, json!({"limits": {"cpu": "30s"}}))], None);
+    get(gateway.addr(), "/m/").await.json()
+}
+
+#[tokio::test]
+async fn events_are_the_same_for_all_line_ends_and_chunks() {
+    let found = evaluate(
+        r"const text = '\ufeffevent: a\nid: 1\ndata: 😀\ndata:two\ndata\n\n: comment\n\nretry: 5\n\nevent: lost\n\ndata:  b\nx: y\n\ndata: cut';
+        const texts = ['\n', '\r', '\r\n'].map((end) => text.replaceAll('\n', end));
+        const responses = texts.flatMap((text) => [new Response(text), bytewise(text)]);
+        return Promise.all(responses.map((response) => Array.fromAsync(events(response))));",
+    );
+    let events =
+        json!([{"event": "a", "id": "1", "data": "😀\ntwo\n"}, {"data": " b", "retry": 5}]);
+    assert_eq!(found.await, json!(vec![events; 6]));
+}
+
+#[tokio::test]
+async fn a_written_stream_closes_each_event_and_keeps_its_head() {
+    let found = evaluate(
+        r"const original = new Response('{}', { status: 201, headers: { 'x-a': 'b', 'content-length': '2' } });
+        const made = eventStream([{ event: 'a', id: '1', data: 'x\r\ny' }, { data: '[DONE]' }], original);
+        return [made.status, Object.fromEntries(made.headers), await made.text()];",
+    );
+    let headers = json!({"content-type": "text/event-stream", "x-a": "b"});
+    let text = "event: a\nid: 1\ndata: x\ndata: y\n\ndata: [DONE]\n\n";
+    assert_eq!(found.await, json!([201, headers, text]));
+}
+
+#[tokio::test]
+async fn invalid_and_endless_events_throw() {
+    let found = evaluate(
+        r"const endless = (line) => {
+            const chunk = new TextEncoder().encode(line);
+            return new Response(new ReadableStream({ pull: (out) => out.enqueue(chunk) }));
+        };
+        const long = 'x'.repeat(1 << 20);
+        return [
+            await failure(() => events(endless(long)).next()),
+            await failure(() => events(endless(`data: ${long}\n`)).next()),
+            await failure(async () => events(new Response('', { headers: { 'content-encoding': 'lzw' } }))),
+            await failure(() => eventStream([{ data: {} }]).text()),
+            await failure(() => eventStream([{ id: '1\ndata: forged', data: '' }]).text()),
+        ];",
+    );
+    let range = "RangeError";
+    let kind = "TypeError";
+    assert_eq!(found.await, json!([range, range, kind, kind, kind]));
+}
+
+#[tokio::test]
+async fn a_broken_upstream_breaks_the_stream_of_the_client() {
+    let upstream = RawUpstream::start(|mut conn| async move {
+        conn.read_head().await?;
+        conn.write(START).await?;
+        conn.close().await
+    });
+    let source = format!("{IMPORT}{COPY}");
+    let gateway = gateway(&[("m", &source, json!({}))], Some(&upstream.url()));
+    let mut client = Conn::open(gateway.addr()).await;
+    client.send("GET /m/ HTTP/1.1\r\nHost: h\r\n\r\n").await;
+    assert!(client.try_response().await.is_err());
+}
+
+#[tokio::test]
+async fn a_client_that_leaves_ends_a_silent_upstream_while_others_stay() {
+    let has_ended = Arc::new(AtomicBool::new(false));
+    let reported = has_ended.clone();
+    let upstream = RawUpstream::start(move |mut conn| {
+        let reported = reported.clone();
+        async move {
+            conn.read_head().await?;
+            conn.write(START).await?;
+            let ended = conn.read_to_end().await;
+            reported.store(true, Relaxed);
+            ended.map(drop)
+        }
+    });
+    let source = format!("{IMPORT}{COPY}");
+    let gateway = gateway(&[("m", &source, json!({}))], Some(&upstream.url()));
+    let mut clients = Vec::new();
+    for _ in 0..2 {
+        let mut client = Conn::open(gateway.addr()).await;
+        client.send("GET /m/ HTTP/1.1\r\nHost: h\r\n\r\n").await;
+        client.read_head().await;
+        client.read_exact(12).await;
+        clients.push(client);
+    }
+    clients.pop();
+    let has_ended = async || has_ended.load(Relaxed);
+    poll_until(Duration::from_secs(10), "the upstream's end", has_ended).await;
+}
