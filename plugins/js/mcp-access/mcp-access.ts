@@ -1,0 +1,130 @@
+// Decides which groups see and call which tools of an MCP server. It reads the body, because clients of older
+// revisions send no `Mcp-Name`.
+
+import type { Context } from "dgate";
+import { type ServerEvent, eventStream, events } from "dgate/events";
+import { count } from "dgate/metrics";
+
+/** `TOOLS` in `env`: the tools of each group. A name that ends with `*` is a prefix. */
+type Tools = Record<string, string[]>;
+type IsAllowed = (tool: unknown) => boolean;
+
+const MESSAGE_KEYS = ["jsonrpc", "id", "method", "params", "result", "error"];
+/** Error codes of JSON-RPC. */
+const INVALID_REQUEST = -32600;
+const INVALID_PARAMS = -32602;
+
+export async function requestHandler(ctx: Context): Promise<Response> {
+  const { request } = ctx;
+  const isAllowed = toolsOfConsumer(ctx);
+  if (request.headers.has("upgrade")) return invalid("WebSockets are not supported");
+  if (request.method !== "POST") {
+    if (request.body !== null) return invalid("only POST can have a body");
+    // The stream of a GET can carry the response to an earlier `tools/list`.
+    return filtered(await ctx.next(), isAllowed);
+  }
+
+  const message = await readObject(request);
+  if (!message) return invalid("the body must be one JSON-RPC message, and no batch");
+  const problem = ambiguity(message, request.headers);
+  if (problem) return invalid(problem);
+  if (message.method === "tools/call") {
+    const tool = message.params?.name;
+    ctx.log.tool = tool;
+    if (!isAllowed(tool)) {
+      count("tool_calls_refused");
+      // With another status than 200, clients end their session.
+      return failure(200, message.id, INVALID_PARAMS, `Unknown tool: ${JSON.stringify(tool)}`);
+    }
+  }
+  const response = await ctx.next(withBody(request, message));
+  return message.method === "tools/list" ? filtered(response, isAllowed) : response;
+}
+
+function toolsOfConsumer(ctx: Context): IsAllowed {
+  const tools: Tools | undefined = ctx.env.TOOLS;
+  if (typeof tools !== "object") throw new Error("the module needs `TOOLS: {json: …}` in `env`");
+  const groups = ctx.consumer?.groups ?? [];
+  const names = Object.entries(tools).flatMap(([group, names]) => (groups.includes(group) ? names : []));
+  return (tool) =>
+    typeof tool === "string" && names.some((name) => (name.endsWith("*") ? tool.startsWith(name.slice(0, -1)) : tool === name));
+}
+
+/** Why a server could read another call than this module does. Some ignore case, or look at the headers. */
+function ambiguity(message: Record<string, any>, headers: Headers): string | undefined {
+  const { method = "", params } = message;
+  if (Object.keys(message).some((key) => !MESSAGE_KEYS.includes(key))) return "the message has an unknown key";
+  if (typeof method !== "string" || !/^[\w/.$-]*$/.test(method)) return "invalid `method`";
+  if (/^tools\//i.test(method) && method !== "tools/call" && method !== "tools/list") return "unknown method for tools";
+  if ((headers.get("mcp-method") ?? method) !== method) return "Mcp-Method differs from the body";
+  if (method !== "tools/call") return undefined;
+  if (Object.keys(params ?? {}).some((key) => key !== "name" && key.toLowerCase() === "name")) return "invalid key in `params`";
+  const name = String(params?.name);
+  const encoded = `=?base64?${btoa(String.fromCharCode(...new TextEncoder().encode(name.slice(0, 1024))))}?=`;
+  return [null, name, encoded].includes(headers.get("mcp-name")) ? undefined : "Mcp-Name differs from the body";
+}
+
+async function filtered(response: Response, isAllowed: IsAllowed): Promise<Response> {
+  if (!response.ok || response.body === null) return response;
+  response.headers.set("cache-control", "private, no-store");
+  if (response.headers.get("content-type")?.toLowerCase().startsWith("text/event-stream")) {
+    return eventStream(filterEvents(events(response), isAllowed), response);
+  }
+  const text = await response.text();
+  // Status 202 can have a body that is no message.
+  if (response.status === 202) return new Response(null, response);
+  return new Response(text && filterMessage(text, isAllowed), response);
+}
+
+async function* filterEvents(stream: AsyncIterable<ServerEvent>, isAllowed: IsAllowed): AsyncGenerator<ServerEvent> {
+  for await (const event of stream) {
+    const isMessage = /^\s*[{[]/.test(event.data);
+    yield isMessage ? { ...event, data: filterMessage(event.data, isAllowed) } : event;
+  }
+}
+
+/** Removes hidden tools, and keeps the cursor of the next page. It throws for a text that is not JSON. */
+function filterMessage(text: string, isAllowed: IsAllowed): string {
+  const parsed = JSON.parse(text, keepDigits);
+  for (const { result } of [parsed].flat()) {
+    if (!Array.isArray(result?.tools)) continue;
+    result.tools = result.tools.filter((tool: { name?: unknown }) => isAllowed(tool.name));
+    // The list now depends on the consumer.
+    result.cacheScope &&= "private";
+  }
+  return JSON.stringify(parsed);
+}
+
+function invalid(problem: string): Response {
+  return failure(400, null, INVALID_REQUEST, `Invalid request: ${problem}`);
+}
+
+function failure(status: number, id: unknown, code: number, message: string): Response {
+  const body = JSON.stringify({ jsonrpc: "2.0", id: id ?? null, error: { code, message } });
+  return new Response(body, { status, headers: { "content-type": "application/json" } });
+}
+
+/** Keeps the digits of a large integer, which a number would round. */
+function keepDigits(_key: string, value: unknown, context?: { source: string }): unknown {
+  if (typeof value !== "number" || Math.abs(value) <= Number.MAX_SAFE_INTEGER) return value;
+  return (JSON as JSON & { rawJSON(text: string): unknown }).rawJSON(context!.source);
+}
+
+/** The JSON object in the body of a request, or undefined if the body is anything else. */
+async function readObject(request: Request): Promise<Record<string, any> | undefined> {
+  if (!request.headers.get("content-type")?.toLowerCase().startsWith("application/json")) return undefined;
+  const text = await request.text();
+  try {
+    return text.trimStart().startsWith("{") ? JSON.parse(text, keepDigits) : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+/** The request with a body that is written anew. The upstream then reads what was checked, also if a key came twice. */
+function withBody(request: Request, body: object): Request {
+  const changed = new Request(request, { body: JSON.stringify(body) });
+  changed.headers.set("content-type", "application/json");
+  changed.headers.delete("content-encoding");
+  return changed;
+}

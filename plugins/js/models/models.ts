@@ -1,0 +1,154 @@
+// Gives language models names of your own. Each name has providers, which are tried in order, and groups that may use it.
+
+import type { Context } from "dgate";
+import { type ServerEvent, events } from "dgate/events";
+import { count } from "dgate/metrics";
+
+/** A value of `MODELS` in `env`. */
+interface Model {
+  /** Without it, everyone may use the model. */
+  groups?: string[];
+  providers: { service: string; model: string }[];
+}
+
+/** Other paths are refused, because a provider's key also opens its files, batches and stored responses. */
+const PATHS = [
+  "/v1/chat/completions",
+  "/v1/completions",
+  "/v1/embeddings",
+  "/v1/messages",
+  "/v1/messages/count_tokens",
+  "/v1/responses",
+];
+const LIST_PATH = "/v1/models";
+/** A stream without content stays with its provider after this time, so that the client gets its head and pings. */
+const MAX_HOLD_MS = 15_000;
+/** These events say nothing yet, so an error can still follow. */
+const OPENING_EVENTS = ["message_start", "ping", "response.created", "response.in_progress", "response.queued"];
+
+/** Whether the next provider is tried. A timeout is 504. */
+const isFailure = (status: number) => status === 429 || status >= 500;
+
+export async function requestHandler(ctx: Context): Promise<Response> {
+  const models = modelsOfConsumer(ctx);
+  const { method } = ctx.request;
+  const path = ctx.url.pathname;
+  if (method === "GET" && path === LIST_PATH) return list([...models.keys()]);
+  if (method === "GET" && path.startsWith(`${LIST_PATH}/`)) return describe([...models.keys()], path);
+  if (method !== "POST" || !PATHS.includes(path)) return refuse(404, "unknown_url", `Unknown endpoint: ${method} ${path}`);
+
+  const body = await readObject(ctx.request);
+  if (typeof body?.model !== "string") return refuse(400, "invalid_body", "The body must be a JSON object with `model`.");
+  // Some providers ignore the case of keys, or take further models from `models`.
+  const otherKey = Object.keys(body).find((key) => key !== "model" && /^models?$/iu.test(key));
+  if (otherKey) return refuse(400, "invalid_body", `\`${otherKey}\` is not allowed: use \`model\`.`);
+  const providers = models.get(body.model)?.providers ?? [];
+  ctx.log.requested_model = body.model;
+
+  // `ctx.url` is the path as it was checked, without dot segments.
+  const request = new Request(ctx.url, { method, headers: ctx.request.headers });
+  for (const [index, { service, model }] of providers.entries()) {
+    const response = await ctx.next(withBody(request, { ...body, model }), { service });
+    const isLast = index === providers.length - 1;
+    if (isLast || (await isUsable(response))) return response;
+    response.body?.cancel().catch(() => {});
+    count("model_fallbacks", 1, { model: body.model, service });
+  }
+  return unknownModel();
+}
+
+function modelsOfConsumer(ctx: Context): Map<string, Model> {
+  const all: Record<string, Model> | undefined = ctx.env.MODELS;
+  if (typeof all !== "object") throw new Error("the module needs `MODELS: {json: …}` in `env`");
+  const own = ctx.consumer?.groups ?? [];
+  const isAllowed = ({ groups }: Model) => groups === undefined || own.some((group) => [groups].flat().includes(group));
+  return new Map(Object.entries(all).filter(([, model]) => isAllowed(model) && model.providers.length > 0));
+}
+
+/** Reads a copy of a stream up to its first content, so that the response itself passes without this code. */
+async function isUsable(response: Response): Promise<boolean> {
+  if (isFailure(response.status)) return false;
+  if (!response.ok || !response.headers.get("content-type")?.startsWith("text/event-stream")) return true;
+  const stream = events(response.clone());
+  let isSlow = false;
+  const timer = setTimeout(() => {
+    isSlow = true;
+    stream.return?.();
+  }, MAX_HOLD_MS);
+  try {
+    for await (const event of stream) {
+      const kind = kindOf(event);
+      if (kind !== "opening") return kind === "content";
+    }
+    return isSlow;
+  } catch {
+    // The stream broke off, or was silent for longer than `timeouts.idle`.
+    return false;
+  } finally {
+    clearTimeout(timer);
+  }
+}
+
+function kindOf({ event, data }: ServerEvent): "opening" | "content" | "error" {
+  if (event === "error") return "error";
+  if (!data.trimStart().startsWith("{")) return data === "" ? "opening" : "content";
+  const { type, error, choices } = JSON.parse(data);
+  if (error || type === "error" || type === "response.failed") return "error";
+  if (!Array.isArray(choices)) return OPENING_EVENTS.includes(type) ? "opening" : "content";
+  // A chat begins with chunks that have only a role, or no choices.
+  const hasContent = (choice: any) =>
+    choice.finish_reason || choice.text || Object.entries(choice.delta ?? {}).some(([key, value]) => key !== "role" && value);
+  return choices.some(hasContent) ? "content" : "opening";
+}
+
+/** A model with the fields of both OpenAI and Anthropic. */
+function entry(id: string) {
+  return { id, object: "model", created: 0, owned_by: "gateway", type: "model", display_name: id, created_at: new Date(0) };
+}
+
+const PRIVATE = { headers: { "cache-control": "private, no-store" } };
+
+function list(names: string[]): Response {
+  const page = { has_more: false, first_id: names.at(0) ?? null, last_id: names.at(-1) ?? null };
+  return Response.json({ object: "list", data: names.map(entry), ...page }, PRIVATE);
+}
+
+function describe(names: string[], path: string): Response {
+  const asked = path.slice(LIST_PATH.length + 1);
+  const name = names.find((name) => asked === name || asked === encodeURIComponent(name));
+  return name === undefined ? unknownModel() : Response.json(entry(name), PRIVATE);
+}
+
+function unknownModel(): Response {
+  return refuse(404, "model_not_found", `The model does not exist, or you may not use it. See GET ${LIST_PATH}.`);
+}
+
+/** An error that the libraries of OpenAI and Anthropic show. */
+function refuse(status: number, code: string, message: string): Response {
+  return Response.json({ type: "error", error: { type: "invalid_request_error", code, message } }, { status, ...PRIVATE });
+}
+
+/** Keeps the digits of a large integer, which a number would round. */
+function keepDigits(_key: string, value: unknown, context?: { source: string }): unknown {
+  if (typeof value !== "number" || Math.abs(value) <= Number.MAX_SAFE_INTEGER) return value;
+  return (JSON as JSON & { rawJSON(text: string): unknown }).rawJSON(context!.source);
+}
+
+/** The JSON object in the body of a request, or undefined if the body is anything else. */
+async function readObject(request: Request): Promise<Record<string, any> | undefined> {
+  if (!request.headers.get("content-type")?.toLowerCase().startsWith("application/json")) return undefined;
+  const text = await request.text();
+  try {
+    return text.trimStart().startsWith("{") ? JSON.parse(text, keepDigits) : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+/** The request with a body that is written anew. The upstream then reads what was checked, also if a key came twice. */
+function withBody(request: Request, body: object): Request {
+  const changed = new Request(request, { body: JSON.stringify(body) });
+  changed.headers.set("content-type", "application/json");
+  changed.headers.delete("content-encoding");
+  return changed;
+}
