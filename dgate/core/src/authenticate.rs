@@ -255,6 +255,27 @@ pub fn hide(ctx: &Exchange, headers: &mut HeaderMap, name: &HeaderName) {
     }
 }
 
+/// Removes the credentials that a login has hidden from another copy of the client's request.
+#[doc(hidden)]
+pub fn hide_again(ctx: &Exchange, headers: &mut HeaderMap) {
+    for (name, hidden) in &ctx.hidden_credentials().headers {
+        retain_values(headers, name, |value| value != hidden);
+    }
+}
+
+/// Keeps only some values of a header.
+#[doc(hidden)]
+pub fn retain_values(headers: &mut HeaderMap, name: &HeaderName, keep: impl Fn(&HeaderValue) -> bool) {
+    let Ok(header::Entry::Occupied(entry)) = headers.try_entry(name) else {
+        return;
+    };
+    let (name, values) = entry.remove_entry_mult();
+    let kept: SmallVec<[HeaderValue; 1]> = values.filter(keep).collect();
+    for value in kept {
+        headers.append(&name, value);
+    }
+}
+
 /// The request target as the client has sent it, if credentials were removed from it.
 pub fn shown_target(ctx: &Exchange) -> Option<Uri> {
     ctx.hidden_credentials().target.clone()

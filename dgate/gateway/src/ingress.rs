@@ -53,7 +53,9 @@ pub(super) fn identify_client(
     let mut named_ip = None;
     client.ip = peer_ip;
     if let Some(names) = &settings.client_ip_headers {
-        if !is_trusted {
+        if is_trusted {
+            client.ip_headers = Some(names.clone());
+        } else {
             drop_all(headers, |name| {
                 names.iter().any(|known| is_spelling_of(name, known))
             });

@@ -47,7 +47,7 @@ pub struct Settings {
     /// The load balancers that may name their clients with the PROXY protocol.
     pub(super) proxy_protocol: Vec<IpNet>,
     /// The headers with the client address. `None` for only `X-Forwarded-For`.
-    pub(super) client_ip_headers: Option<Vec<HeaderName>>,
+    pub(super) client_ip_headers: Option<std::sync::Arc<[HeaderName]>>,
     /// The port for redirects to HTTPS, if the configuration names one.
     pub(super) public_https_port: Option<u16>,
     /// Why `dgate dev` has nothing to serve yet. All requests then get 503 with this text.
@@ -114,7 +114,9 @@ impl Settings {
             workers: proxy.workers,
             shutdown_timeout: proxy.shutdown_timeout.into(),
             proxy_protocol: proxy.proxy_protocol.clone(),
-            client_ip_headers: Some(client_ip_headers).filter(|names| *names != [FOR]),
+            client_ip_headers: Some(client_ip_headers)
+                .filter(|names| *names != [FOR])
+                .map(Into::into),
             public_https_port: proxy.tls.as_ref().and_then(|tls| tls.public_port),
             not_ready: None,
             header_templates,

@@ -38,11 +38,13 @@
 
 mod ambiguity;
 pub mod certificates;
+mod choice;
 mod compile;
 mod consumers;
 pub mod domain;
 pub mod explain;
 pub mod extractors;
+mod on_request;
 mod order;
 pub mod router;
 pub mod split;

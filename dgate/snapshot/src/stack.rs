@@ -4,7 +4,7 @@ use super::order::Step;
 use dgate_core::hook::{Handlers, with_whole_responses};
 use dgate_core::layer::grpc_timeout::GrpcTimeoutLayer;
 use dgate_core::layer::rewrite::to_other_slash;
-use dgate_core::layer::{BodyLimitLayer, UpstreamPathLayer};
+use dgate_core::layer::{BodyLimitLayer, PingLayer, UpstreamPathLayer};
 use dgate_core::pipeline::Answer;
 use dgate_core::placeholder::Reads;
 use dgate_core::plugin::{Declarations, Plugged};
@@ -23,6 +23,7 @@ pub(super) struct OuterLayers {
     serving: Vec<Arc<Declarations>>,
     /// What the placeholders of the route read.
     pub(super) reads: Reads,
+    pub(super) ping: Option<PingLayer>,
 }
 
 impl OuterLayers {
@@ -72,7 +73,11 @@ impl OuterLayers {
     pub(super) fn around(&self, inner: Pipeline) -> Pipeline {
         // Error pages and their headers cover the errors of all plugins, in whatever order those are listed.
         let layers = self.plugins.iter().flat_map(|plugin| &plugin.outer);
-        let stack = layers.rev().fold(inner, |inner, layer| layer.layer(inner));
+        let mut stack = layers.rev().fold(inner, |inner, layer| layer.layer(inner));
+        // No plugin or module gets pings, and the streams that they make or hold back have them too.
+        if let Some(ping) = &self.ping {
+            stack = ping.layer(stack);
+        }
         // Placeholders have the values that the client has sent.
         self.reads.around(stack)
     }

@@ -7,6 +7,19 @@ use dgate_core::Upstream;
 use dgate_core::upstream::UpstreamBuilder;
 use dgate_model::resource::{Route, Service, is_default};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// The default of `timeouts.idle`.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// `timeouts.idle` of a route, or else of its service. `None`: no limit.
+pub(crate) fn idle_timeout(route: &Route, service: Option<&Service>) -> Option<Duration> {
+    let of_service = service.and_then(|service| service.timeouts.idle);
+    match route.timeouts.idle.or(of_service) {
+        Some(limit) => limit.get().map(Into::into),
+        None => Some(IDLE_TIMEOUT),
+    }
+}
 
 /// A builder with the rules that change requests and responses. It has no endpoints.
 pub(crate) fn forwarding_builder(service: &Service) -> UpstreamBuilder {
@@ -14,6 +27,7 @@ pub(crate) fn forwarding_builder(service: &Service) -> UpstreamBuilder {
         .preserve_host(service.preserve_host)
         .rewrite_location(service.rewrite_location.unwrap_or(true))
         .disable_query_params(service.disable_query_params)
+        .hide_client(service.hide_client)
         .hide_dgate_headers(service.hide_dgate_headers);
     for (from, to) in &service.cookie_path {
         builder = builder.cookie_path(from, to);

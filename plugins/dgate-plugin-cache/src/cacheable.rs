@@ -157,16 +157,20 @@ impl CacheableRequest {
         let route = ctx
             .cache_scope()
             .map_or(0, |scope| Arc::as_ptr(scope).addr());
+        let choice = req
+            .extensions()
+            .get::<dgate_core::exchange::ServiceChoice>();
         let deviations = (
             ctx.diverting_rollout(),
             ctx.chosen_service(),
+            choice.map(|choice| choice.version),
             rewritten_host,
             rewritten_target,
             original_spelling,
         );
         let origin = match deviations {
             // The usual case needs no hash, which is the largest cost of a hit.
-            (None, None, None, None, None) => route as CacheKey,
+            (None, None, None, None, None, None) => route as CacheKey,
             _ => shared.seed.key((route, deviations)),
         };
         Self {

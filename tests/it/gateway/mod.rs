@@ -4,6 +4,8 @@ mod applications;
 mod chaos;
 mod cookies;
 mod forwarding;
+mod hidden_client;
+mod pings;
 mod service_settings;
 mod streaming;
 mod tunnels;

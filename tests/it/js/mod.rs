@@ -6,6 +6,7 @@ mod assets;
 mod background;
 mod bindings;
 mod bodies;
+mod chosen_services;
 mod chunks;
 mod codings;
 mod context;

@@ -47,6 +47,11 @@ impl FetchUpstreamLayer {
     }
 }
 
+/// Asks a hook once for each request, before the service gets it.
+pub(super) fn in_front_of(hooks: Arc<dyn Hooks>, service: Pipeline) -> Pipeline {
+    service.layer(FetchUpstreamLayer(hooks))
+}
+
 /// The `fetch_upstream` hooks in the variables of an exchange, in the order listed.
 #[derive(Clone, Default)]
 struct RecordedHooks(Vec<Arc<dyn Hooks>>);

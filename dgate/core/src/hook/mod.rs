@@ -24,6 +24,8 @@ pub use error_handler::{ErrorHandler, ErrorHandlerLayer};
 pub use fetch_upstream::{FetchUpstream, FetchUpstreamLayer};
 pub use module_layer::ModuleLayer;
 #[doc(hidden)]
+pub use module_layer::with_late_hooks;
+#[doc(hidden)]
 pub use partial::ask_for_whole_response;
 pub use request_handler::{Handlers, RequestHandler, RequestHandlerLayer};
 pub use request_modifier::{RequestModifier, RequestModifierLayer};

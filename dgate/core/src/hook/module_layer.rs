@@ -46,6 +46,8 @@ pub struct ModuleLayer {
     hooks: Arc<dyn Hooks>,
     /// The first word in the names of its spans.
     kind: &'static str,
+    /// The hooks that it leaves out.
+    skipped: HookSet,
 }
 
 impl ModuleLayer {
@@ -56,21 +58,45 @@ impl ModuleLayer {
 
     /// Creates the layer from shared hooks.
     pub fn shared(hooks: Arc<dyn Hooks>) -> Self {
-        let kind = "module";
-        Self { hooks, kind }
+        Self {
+            hooks,
+            kind: "module",
+            skipped: HookSet::NONE,
+        }
     }
 
     pub(crate) fn from_plugin(hooks: Arc<dyn Hooks>) -> Self {
-        let kind = "plugin";
-        Self { hooks, kind }
+        Self {
+            kind: "plugin",
+            ..Self::shared(hooks)
+        }
     }
+
+    /// Leaves `request_handler` and `fetch_upstream` to [`with_late_hooks`].
+    pub(crate) fn without_late_hooks(self) -> Self {
+        let skipped = HookSet::REQUEST_HANDLER.union(HookSet::FETCH_UPSTREAM);
+        Self { skipped, ..self }
+    }
+}
+
+/// Puts the `request_handler` and `fetch_upstream` hooks directly in front of a service. Recorded in the exchange, they would
+/// also get its requests to other services.
+pub fn with_late_hooks(all: &[Arc<dyn Hooks>], mut service: Pipeline) -> Pipeline {
+    let having = |point| all.iter().filter(move |hooks| hooks.points().contains(point));
+    for hooks in having(HookSet::FETCH_UPSTREAM).rev() {
+        service = fetch_upstream::in_front_of(hooks.clone(), service);
+    }
+    let handlers = having(HookSet::REQUEST_HANDLER).cloned();
+    let handlers = handlers.map(request_handler::handler_of).collect();
+    Pipeline::of(next::FixedHandlers { handlers, service })
 }
 
 impl<S: Inner> Layer<S> for ModuleLayer {
     type Service = Pipeline;
     fn layer(&self, inner: S) -> Pipeline {
+        let points = self.hooks.points().without(self.skipped);
         Pipeline::of(TraceableModule {
-            plain: Module::new(self.hooks.clone(), Pipeline::new(inner)),
+            plain: Module::new(self.hooks.clone(), points, Pipeline::new(inner)),
             timed: OnceLock::new(),
             kind: self.kind,
         })
@@ -92,7 +118,7 @@ impl TraceableModule {
             let hooks = self.plain.hooks.clone();
             let kind = self.kind;
             let timed = Arc::new(Timed { hooks, kind });
-            Box::new(Module::new(timed, self.plain.inner.clone()))
+            Box::new(Module::new(timed, self.plain.points, self.plain.inner.clone()))
         })
     }
 }
@@ -216,8 +242,7 @@ pub(super) async fn run_response_hooks(
 }
 
 impl Module {
-    fn new(hooks: Arc<dyn Hooks>, inner: Pipeline) -> Self {
-        let points = hooks.points();
+    fn new(hooks: Arc<dyn Hooks>, points: HookSet, inner: Pipeline) -> Self {
         let handles = points.contains(HookSet::REQUEST_HANDLER);
         Self {
             inner,

@@ -16,6 +16,7 @@
 //! # }
 //! ```
 
+mod choice;
 mod course;
 pub(crate) mod foreign;
 pub(crate) mod next;
@@ -23,6 +24,8 @@ pub(crate) mod outcome;
 pub(crate) mod step;
 pub(crate) mod timer;
 
+#[doc(hidden)]
+pub use choice::{ChoiceError, FoundService, ServiceFinder};
 #[doc(hidden)]
 pub use course::HandlerCourse;
 pub use next::Next;

@@ -332,6 +332,27 @@ impl Drop for HiddenHandlers<'_> {
     }
 }
 
+/// Handlers in front of a service, which the exchange does not record.
+pub(crate) struct FixedHandlers {
+    pub(crate) handlers: Vec<Arc<dyn Handler>>,
+    pub(crate) service: Pipeline,
+}
+
+impl Answer for FixedHandlers {
+    fn answer(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        self.answer_in(Exchange::ensure(&mut req), req)
+    }
+
+    fn answer_in(&self, ctx: Exchange, req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        let next = Next {
+            ctx,
+            handlers: self.handlers.clone(),
+            service: self.service.clone(),
+        };
+        next.run(req)
+    }
+}
+
 /// The innermost service of a stack. Recorded handlers answer before it.
 pub(crate) struct StackEnd(pub(crate) Pipeline);
 

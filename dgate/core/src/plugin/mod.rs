@@ -291,9 +291,22 @@ impl Plugged {
 impl Layer<Pipeline> for Plugged {
     type Service = Pipeline;
     fn layer(&self, inner: Pipeline) -> Pipeline {
+        self.around(ModuleLayer::from_plugin(self.hooks.clone()), inner)
+    }
+}
+
+impl Plugged {
+    /// Adds the plugin to a pipeline that ends in [`with_late_hooks`](crate::hook::with_late_hooks).
+    #[doc(hidden)]
+    pub fn layer_without_late_hooks(&self, inner: Pipeline) -> Pipeline {
+        let hooks = ModuleLayer::from_plugin(self.hooks.clone());
+        self.around(hooks.without_late_hooks(), inner)
+    }
+
+    fn around(&self, hooks: ModuleLayer, inner: Pipeline) -> Pipeline {
         let inner = match self.hooks.points() {
             HookSet::NONE => inner,
-            _ => ModuleLayer::from_plugin(self.hooks.clone()).layer(inner),
+            _ => hooks.layer(inner),
         };
         match &self.layer {
             Some(own) => timed::around(own, self.hooks.clone(), inner),

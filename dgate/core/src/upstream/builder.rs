@@ -46,6 +46,7 @@ pub struct UpstreamBuilder {
     preserve_host: bool,
     drop_query: bool,
     hide: bool,
+    hide_client: bool,
     keep_location: bool,
     cookie_paths: Vec<(String, String)>,
     cookie_domains: Vec<(String, String)>,
@@ -188,6 +189,12 @@ impl UpstreamBuilder {
         self.hide = hide;
         self
     }
+    /// Removes the headers that describe the client: its address, consumer, cookies and page, the id of the request, `Via`
+    /// and traces. Requests get `CDN-Loop`, so that loops are detected. A [layer](Self::layer) can set such headers again.
+    pub fn hide_client(mut self, hide: bool) -> Self {
+        self.hide_client = hide;
+        self
+    }
     /// Sets the resolver for host names. The default uses the system's DNS servers and `/etc/hosts`.
     pub fn resolver(mut self, resolver: Arc<dyn Resolve>) -> Self {
         self.resolver = Some(resolver);
@@ -260,6 +267,18 @@ impl UpstreamBuilder {
         Ok(())
     }
 
+    /// Checks that the other settings allow [`Self::hide_client`].
+    ///
+    /// # Errors
+    /// The message for the field `hide_client`.
+    #[doc(hidden)]
+    pub fn check_hide_client(proxy_protocol: ProxyProtocol) -> Result<(), &'static str> {
+        if proxy_protocol != ProxyProtocol::default() {
+            return Err("`proxy_protocol` sends the client's address, which `hide_client` hides: remove one of them");
+        }
+        Ok(())
+    }
+
     fn cookie_rules(&self) -> Result<CookieRules, String> {
         let mut rules = CookieRules::default();
         for (from, to) in &self.cookie_paths {
@@ -292,6 +311,12 @@ impl UpstreamBuilder {
     pub fn build(self) -> Result<Upstream, BoxError> {
         self.connections.check()?;
         self.balancing.check_sticky()?;
+        let mut hide_client_from = None;
+        if self.hide_client {
+            Self::check_hide_client(self.proxy_protocol)?;
+            let name = self.name.as_ref().map_or("", |(_, name)| name);
+            hide_client_from = Some(name.into());
+        }
         if self.grpc_web {
             Self::check_grpc_web(self.protocol, self.urls.iter().map(|(url, _)| url.as_str()))?;
         }
@@ -357,6 +382,7 @@ impl UpstreamBuilder {
                 keep_query: !self.drop_query,
                 preserve_host: self.preserve_host,
                 hide_via: self.hide,
+                hide_client_from,
                 rewrite_location: !self.keep_location,
                 cookies: (!cookies.is_empty()).then(|| Arc::new(cookies)),
                 keeps_headers: endpoints.reads_headers(),

@@ -73,6 +73,9 @@ pub struct TimeoutsConfig {
     /// Maximum pause in a response body while the client sends nothing either. Its total time is not limited. Default 60s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle: Option<Limit<Text>>,
+    /// Silence after which an event stream gets a comment, so that load balancers keep it open. Default none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ping: Option<Limit<Text>>,
 }
 
 /// Limits for the connections to an upstream. Missing fields have their default.
@@ -229,6 +232,7 @@ pub(crate) struct Timeouts {
     pub(crate) request: Option<Duration>,
     pub(crate) attempt: Option<Duration>,
     pub(crate) idle: Option<Duration>,
+    pub(crate) ping: Option<Duration>,
 }
 
 impl Default for Timeouts {
@@ -240,6 +244,7 @@ impl Default for Timeouts {
             request: secs(60),
             attempt: None,
             idle: secs(60),
+            ping: None,
         }
     }
 }
@@ -254,6 +259,7 @@ impl Timeouts {
             request: over(&config.request, self.request),
             attempt: over(&config.attempt, self.attempt),
             idle: over(&config.idle, self.idle),
+            ping: over(&config.ping, self.ping),
         }
     }
 }

@@ -17,7 +17,7 @@ use crate::layer::grpc_timeout::GrpcTimeoutLayer;
 use crate::layer::retry::RetryPolicy;
 use crate::layer::rewrite::StripRule;
 use crate::layer::{
-    CircuitBreakerLayer, GrpcWebLayer, MaxInflightLayer, RetryLayer, StripPrefixLayer, TimeoutLayer,
+    CircuitBreakerLayer, GrpcWebLayer, MaxInflightLayer, PingLayer, RetryLayer, StripPrefixLayer, TimeoutLayer,
 };
 use crate::pipeline::step::{Around, Call, Step};
 use crate::pipeline::{Answer, Pipeline};
@@ -132,7 +132,11 @@ pub(super) fn assemble(parts: &UpstreamParts) -> Pipeline {
     });
     // The layers for gRPC are no steps, so that they do not enlarge the future of other requests. `grpc-timeout` includes
     // the time in the queue.
-    let stack = Pipeline::of(Calls(stack).inside(GrpcTimeoutLayer));
+    let mut stack = Pipeline::of(Calls(stack).inside(GrpcTimeoutLayer));
+    if let Some(interval) = timeouts.ping {
+        // Outside `timeouts.idle`, which pings must not start again. On a route, a layer further out sends them.
+        stack = tower_layer::Layer::layer(&PingLayer::for_upstream(interval), stack);
+    }
     if parts.grpc_web {
         // Everything inside sees gRPC, and all attempts share one translation.
         Pipeline::of(stack.inside(GrpcWebLayer::new()))

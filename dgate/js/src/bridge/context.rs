@@ -110,13 +110,14 @@ impl<'js> Context<'js> {
         ctx: &Ctx<'js>,
         vm: &Vm<'js>,
         request: Request<'js>,
+        service: Option<dgate_core::pipeline::FoundService>,
     ) -> Result<Promise<'js>> {
         let (call, given) = {
             let mut this = this.try_borrow_mut()?;
             this.has_passed_on = true;
             (this.call.clone(), this.given(vm)?)
         };
-        next::begin(ctx, vm, call, given, request)
+        next::begin(ctx, vm, call, given, request, service)
     }
 
     /// The request, if JavaScript has neither accessed nor replaced it.
@@ -455,6 +456,8 @@ impl<'js> Context<'js> {
     ) -> Result<Promise<'js>> {
         let vm = vm(&ctx)?;
         let begin = || {
+            let call = this.0.try_borrow()?.call.clone();
+            let service = next::chosen_service(&ctx, &call, init.0.as_ref())?;
             let input = match input.0.filter(|input| !input.is_undefined()) {
                 Some(input) => input,
                 None => this
@@ -463,7 +466,8 @@ impl<'js> Context<'js> {
                     .request_in_place(&vm)?
                     .into_js(&ctx)?,
             };
-            Self::pass_on(&this.0, &ctx, &vm, Request::construct(&ctx, input, init.0)?)
+            let request = Request::construct(&ctx, input, init.0)?;
+            Self::pass_on(&this.0, &ctx, &vm, request, service)
         };
         begin().or_else(|error| rejected(&ctx, error))
     }

@@ -11,13 +11,15 @@ use super::validators::restore_if_match;
 use crate::engine::call::Call;
 use crate::engine::operation::{Outcome, throw_dom};
 use crate::engine::pass_on::PassOn;
+use crate::engine::text::Text;
 use crate::engine::vm::Vm;
+use dgate_core::pipeline::{ChoiceError, FoundService};
 use dgate_core::reply::{problem, respond_early};
 use dgate_core::{Error, Next, Response};
 use http::header::{CONTENT_TYPE, HeaderMap};
 use http::request::Parts;
 use parking_lot::MappedMutexGuard;
-use rquickjs::{Class, Ctx, Exception, Object, Promise, Result};
+use rquickjs::{Class, Ctx, Exception, FromJs, Object, Promise, Result, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -26,6 +28,30 @@ const LOG_TARGET: &str = "dgate::js::bridge::next";
 
 /// Maximum number of calls by one handler, unless `limits.fetches` is higher.
 const MAX_CALLS: u32 = 50;
+
+/// The options of `ctx.next`: `service`, and those of `RequestInit` in the standard and in Workers. Most have no effect.
+const OPTIONS: [&str; 20] = [
+    "service",
+    "method",
+    "headers",
+    "body",
+    "signal",
+    "redirect",
+    "duplex",
+    "cache",
+    "credentials",
+    "integrity",
+    "keepalive",
+    "mode",
+    "priority",
+    "referrer",
+    "referrerPolicy",
+    "window",
+    "cf",
+    "encodeResponseBody",
+    "fetcher",
+    "url",
+];
 
 /// The request heads for `ctx.passThroughOnException()` by the name of the module, in the variables of the exchange.
 #[derive(Clone, Default)]
@@ -50,6 +76,56 @@ fn pass_on<'a>(ctx: &Ctx<'_>, call: &'a Call, what: &str) -> Result<MappedMutexG
             )
         }
     })
+}
+
+/// Checks the options of `ctx.next`, and finds the service that they name.
+pub(super) fn chosen_service<'js>(
+    ctx: &Ctx<'js>,
+    call: &Call,
+    options: Option<&Value<'js>>,
+) -> Result<Option<FoundService>> {
+    let Some(options) = options.and_then(Value::as_object) else {
+        return Ok(None);
+    };
+    check_option_names(ctx, options)?;
+    let name: Value = options.get("service")?;
+    if name.is_undefined() {
+        return Ok(None);
+    }
+    if !name.is_string() {
+        let message = "ctx.next: `service` must be the name of a service";
+        return Err(Exception::throw_type(ctx, message));
+    }
+    let Text(name) = Text::from_js(ctx, name)?;
+    let next = pass_on(ctx, call, "ctx.next")?.next.clone();
+    let reason = match next.find_service(&name) {
+        Ok(service) => return Ok(Some(service)),
+        Err(ChoiceError::Unknown) => {
+            format!("it does not exist in namespace `{}`", call.module.namespace)
+        }
+        Err(ChoiceError::NotOffered) => {
+            "only a module on a route can choose one, and its source must name the option: write `ctx.next(request, { service })`".to_owned()
+        }
+    };
+    let message = format!("ctx.next: cannot use service `{name}`: {reason}");
+    Err(Exception::throw_type(ctx, &message))
+}
+
+fn check_option_names<'js>(ctx: &Ctx<'js>, options: &Object<'js>) -> Result<()> {
+    // Frameworks add properties of their own to requests.
+    if options.instance_of::<Request<'js>>() {
+        return Ok(());
+    }
+    for name in options.keys::<String>() {
+        let name = name?;
+        if !OPTIONS.contains(&name.as_str()) {
+            let message = format!(
+                "ctx.next: unknown option `{name}`: expected `service`, or an option of `new Request`"
+            );
+            return Err(Exception::throw_type(ctx, &message));
+        }
+    }
+    Ok(())
 }
 
 /// The context of the `fetch` handler that passes this request on. `None` if the request is for the network.
@@ -88,10 +164,11 @@ pub(super) fn begin<'js>(
     call: Arc<Call>,
     original: Option<Class<'js, Request<'js>>>,
     mut request: Request<'js>,
+    service: Option<FoundService>,
 ) -> Result<Promise<'js>> {
     operation::begin(ctx, vm, request.signal_if_any(), || {
         let current = vm.call(ctx, "ctx.next")?;
-        let next = count_call(ctx, &call)?;
+        let mut next = count_call(ctx, &call)?;
         let url = request.href();
         let original = original.ok_or(rquickjs::Error::Unknown)?;
         // A copy may go on as it came.
@@ -103,6 +180,12 @@ pub(super) fn begin<'js>(
         let mut request = build_request(&*pass_on(ctx, &call, "ctx.next")?, sent, is_fetch);
         narrow_accept_encoding(request.headers_mut());
         restore_if_match(request.headers_mut());
+        if let Some(service) = service {
+            next = next.choose(service, &mut request);
+        }
+        // An earlier handler may have chosen too.
+        let choice = request.extensions().get().cloned();
+        call.exchange().note_service_choice(choice);
         if !request.method().is_idempotent() {
             // The service must not get it twice.
             call.exchange().vars().remove::<PassThrough>();

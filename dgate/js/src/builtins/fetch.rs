@@ -61,7 +61,7 @@ fn fetch<'js>(
 fn begin<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, mut request: Request<'js>) -> Result<Promise<'js>> {
     if let Some(context) = next::handler_of(ctx, vm, &request)? {
         let context = context.as_class().ok_or(rquickjs::Error::Unknown)?;
-        return Context::pass_on(context, ctx, vm, request);
+        return Context::pass_on(context, ctx, vm, request, None);
     }
     operation::begin(ctx, vm, request.signal_if_any(), || {
         let (call, work) = prepare_fetch(ctx, vm, &mut request, None)?;

@@ -81,6 +81,10 @@ pub struct Service {
     /// Adds no `Via` to requests and responses. Requests get `CDN-Loop` instead, so that loops are detected.
     #[serde(default, skip_serializing_if = "is_default")]
     pub hide_dgate_headers: bool,
+    /// Tells the upstream nothing about the client: not its address, consumer, credentials or cookies, nor the id or the
+    /// trace of the request. Headers that the plugins of this service set still arrive.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub hide_client: bool,
     /// Removes the query string from requests to the upstream.
     #[serde(default, skip_serializing_if = "is_default")]
     pub disable_query_params: bool,

@@ -7,6 +7,7 @@
 //! | a consumer | the routes on which a plugin sets a constant in the place of a credential |
 //! | a domain | the table of all domains |
 //! | another service | the services that fall back to it, and the routes that use it |
+//! | any service that is compiled or deleted | also the routes whose modules can choose a service |
 //! | another secret | the services and routes that name it; if a module does, as for that module |
 //! | a deleted consumer | also the routes whose plugins name it |
 //! | a module, a deleted collection | the modules of the namespace, and its routes with modules |
@@ -98,6 +99,14 @@ impl<'a> Changes<'a> {
                 }
             }
         }
+        let services = keys.iter().filter(|key| key.kind == Kind::Service);
+        let with_services: BTreeSet<_> = services.map(|key| key.namespace.as_str()).collect();
+        for namespace in with_services {
+            let choosing = base.choosing_routes(namespace);
+            keys.extend(
+                choosing.filter_map(|name| state.key(&Key::new(Kind::Route, namespace, name))),
+            );
+        }
         Self(keys)
     }
 
@@ -123,6 +132,16 @@ impl<'a> Changes<'a> {
 }
 
 impl Artifacts {
+    /// The names of the routes whose modules can choose a service.
+    fn choosing_routes(&self, namespace: &str) -> impl Iterator<Item = &str> {
+        let modules = self.modules.get(namespace);
+        let may_choose = modules.is_some_and(|modules| modules.may_choose_services);
+        let routes = self.routes.get(namespace).filter(|_| may_choose);
+        let all = routes.into_iter().flat_map(|all| all.iter());
+        let choosing = all.filter(|(_, route)| route.namespace_services().is_some());
+        choosing.map(|(name, _)| &**name)
+    }
+
     /// Whether a compilation can start from these parts. Otherwise it looks at every resource.
     pub(super) fn is_base_for(&self, state: &State, compiler: &Compiler) -> bool {
         let is_same = |name: &str| {

@@ -55,6 +55,8 @@ pub(super) struct ModuleArtifacts {
     /// The secrets that their `env` names.
     pub(super) secrets: Vec<Arc<Stored>>,
     hooks: BTreeMap<String, Arc<dyn Hooks>>,
+    /// Whether a source may call `ctx.next` with a service. Otherwise no route depends on all services.
+    pub(super) may_choose_services: bool,
     pub(super) warnings: Vec<Warning>,
     #[cfg(feature = "js")]
     pub(super) compiled: dgate_js::Modules,
@@ -235,7 +237,13 @@ impl Compilation<'_> {
             let key = Key::new(Kind::Module, &module.namespace, &module.name);
             warnings.extend(dgate_js::size_problem(module).map(|detail| Warning { key, detail }));
         }
+        let mentions = |word| {
+            sources
+                .iter()
+                .any(|source| source.module.source.contains(word))
+        };
         Some(ModuleArtifacts {
+            may_choose_services: mentions(".next") && mentions("service"),
             secrets,
             schedule: schedule.into(),
             hooks: hooks.collect(),

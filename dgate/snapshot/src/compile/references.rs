@@ -1,15 +1,154 @@
-//! Checks the services and consumers that plugins declare in their `Setup`, and finds the services for each route.
+//! Checks the services and consumers that plugins declare in their `Setup`, and finds the services for each route:
+//! those of its plugins, and those that its modules can choose.
 
+use super::super::choice::{ChoosableService, ChoosableServices};
+use super::super::order::{Member, Order, note_credentials, note_intended};
 use super::plugins::PluginArtifact;
 use super::services::ServiceArtifact;
 use super::{Compilation, Problem, ProblemKind};
-use dgate_model::resource::{Key, Kind};
+use dgate_core::Upstream;
+use dgate_core::plugin::{Plugged, Setup};
+use dgate_model::resource::{Key, Kind, Service, Spec};
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// The services that the plugins of a route have declared, by name.
 pub(super) type ReferencedServices = BTreeMap<String, ServiceArtifact>;
 
+/// All services of a namespace, for the routes whose modules can choose one.
+#[derive(Default)]
+pub(super) struct NamespaceServices {
+    pub(super) choosable: Arc<ChoosableServices>,
+    /// What those were compiled from. It also keeps their upstreams from retiring.
+    sources: BTreeMap<Arc<str>, ServiceSources>,
+    /// The services that their plugins name.
+    pub(super) referenced: ReferencedServices,
+    /// Whether one of their plugins needs the consumers.
+    pub(super) wants_consumers: bool,
+}
+
+struct ServiceSources {
+    service: ServiceArtifact,
+    fallback: Option<ServiceArtifact>,
+    plugins: Vec<Plugged>,
+}
+
+impl ServiceSources {
+    fn is_same(&self, other: &Self) -> bool {
+        let upstream = |service: &ServiceArtifact| Arc::as_ptr(&service.upstream);
+        let address = |plugin: &Plugged| Arc::as_ptr(&plugin.hooks).cast::<()>();
+        upstream(&self.service) == upstream(&other.service)
+            && self.fallback.as_ref().map(upstream) == other.fallback.as_ref().map(upstream)
+            && self
+                .plugins
+                .iter()
+                .map(address)
+                .eq(other.plugins.iter().map(address))
+    }
+}
+
+impl super::Artifacts {
+    /// All routes of a namespace that can choose a service have the same ones.
+    fn namespace_services(&self, namespace: &str) -> Option<&Arc<NamespaceServices>> {
+        let mut routes = self.routes.get(namespace)?.values();
+        routes.find_map(|route| route.namespace_services())
+    }
+}
+
 impl Compilation<'_> {
+    /// The services of a namespace with their plugins. It is the previous value if none has changed.
+    pub(super) fn namespace_services(&mut self, namespace: &str) -> Arc<NamespaceServices> {
+        if let Some(current) = self.artifacts.namespace_services(namespace) {
+            return current.clone();
+        }
+        let previous = self.old.and_then(|old| old.namespace_services(namespace));
+        let previous = previous.cloned().unwrap_or_default();
+        let services = self
+            .artifacts
+            .services
+            .get(namespace)
+            .cloned()
+            .unwrap_or_default();
+        let mut all = NamespaceServices::default();
+        let mut choosable = ChoosableServices::new();
+        let mut is_unchanged = services.len() == previous.sources.len();
+        for (name, service) in services.iter() {
+            let Spec::Service(spec) = &service.stored.spec else {
+                continue;
+            };
+            let key = service.stored.spec.key();
+            let setup = Setup::new(namespace, format!("service/{name}"));
+            let fallback = service
+                .fallback
+                .as_ref()
+                .map(|stored| stored.spec.key().name);
+            let sources = ServiceSources {
+                service: service.clone(),
+                fallback: fallback
+                    .and_then(|name| services.get(name.as_str()))
+                    .cloned(),
+                plugins: self.plugins(Some(&key), &spec.plugins, &setup),
+            };
+            let is_same = previous
+                .sources
+                .get(name)
+                .is_some_and(|old| old.is_same(&sources));
+            let compiled = match previous.choosable.get(name) {
+                Some(old) if is_same => old.clone(),
+                _ => Arc::new(self.choosable_service(&key, spec, &sources)),
+            };
+            is_unchanged &= is_same;
+            for plugin in (0..).map_while(|at| self.artifacts.plugins.get(&(Some(key.clone()), at)))
+            {
+                let entry = self.compiler.registry.get(&plugin.usage.name);
+                all.wants_consumers |= entry.is_some_and(|entry| entry.consumers());
+                for reference in &plugin.declared.services {
+                    let found = services.get(reference.name.as_str()).cloned();
+                    all.referenced
+                        .extend(found.map(|found| (reference.name.clone(), found)));
+                }
+            }
+            choosable.insert(name.clone(), compiled);
+            all.sources.insert(name.clone(), sources);
+        }
+        if is_unchanged {
+            return previous;
+        }
+        all.choosable = Arc::new(choosable);
+        Arc::new(all)
+    }
+
+    fn choosable_service(
+        &self,
+        key: &Key,
+        spec: &Service,
+        sources: &ServiceSources,
+    ) -> ChoosableService {
+        static NEXT_VERSION: AtomicU64 = AtomicU64::new(0);
+        let listed = self.artifacts.plugins_of([key.clone()].into_iter());
+        let members = self.members(&key.namespace, &listed);
+        let plugins = sources.plugins.clone();
+        let mut order = Order::new(&self.compiler.registry, &[&spec.plugins], plugins, &[]);
+        order.repair(&members);
+        if spec.hide_client {
+            order.watch(&members, note_credentials);
+            order.watch(&members, |member| note_intended(member, &spec.name));
+        }
+        let upstream = |service: &ServiceArtifact| Upstream::clone(&service.upstream);
+        ChoosableService {
+            stored: sources.service.stored.clone(),
+            version: NEXT_VERSION.fetch_add(1, Relaxed),
+            upstream: upstream(&sources.service),
+            fallback: sources.fallback.as_ref().map(upstream),
+            outer: self
+                .outer_layers([key.clone()])
+                .without(&self.outer_layers([])),
+            changes_body: order.arrange(&members).iter().any(Member::transforms_body),
+            order,
+        }
+    }
+
     /// Reports references to missing resources. This includes unchanged plugins, because the resource may have been
     /// deleted. The problems of a global plugin are reported at each route, whose namespace decides.
     pub(super) fn check_references(&mut self) {

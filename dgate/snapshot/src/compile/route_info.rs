@@ -7,15 +7,13 @@ use super::errors;
 use super::references::ReferencedServices;
 use dgate_core::Upstream;
 use dgate_core::exchange::RouteInfo;
+use dgate_core::layer::PingLayer;
 use dgate_core::metrics::RouteMetrics;
 use dgate_model::config::PluginUse;
 use dgate_model::resource::{Key, Namespace, Route, Service};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// The default of `timeouts.idle`.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The default of `timeouts.request`.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -55,22 +53,17 @@ impl<'a> Specs<'a> {
         info.parameters.shrink_to_fit();
         info.max_body = route.max_body.map(|size| size.bytes());
         let mut request_timeout = route.timeouts.request;
-        let mut idle_timeout = route.timeouts.idle;
         if let Some(service) = self.service {
             info.service_tags.clone_from(&service.tags);
             info.sticky_cookie.clone_from(&service.load_balancer.sticky);
             info.service_urls = service.urls.iter().map(|e| e.url().to_owned()).collect();
             request_timeout = request_timeout.or(service.timeouts.request);
-            idle_timeout = idle_timeout.or(service.timeouts.idle);
         }
         info.body_timeout = match request_timeout {
             Some(limit) => limit.get().map(Into::into),
             None => Some(BODY_TIMEOUT),
         };
-        info.idle_timeout = match idle_timeout {
-            Some(limit) => limit.get().map(Into::into),
-            None => Some(IDLE_TIMEOUT),
-        };
+        info.idle_timeout = upstream::idle_timeout(route, self.service);
         info
     }
 }
@@ -107,4 +100,18 @@ pub(super) fn add_referenced_services(
         upstreams.insert(name.clone(), [shared, for_route]);
     }
     info.referenced_services = Some(Arc::new(upstreams));
+}
+
+/// The layer for `timeouts.ping` of a route, or else of the services that can get its requests. `None` if none has it.
+pub(super) fn ping_layer(route: &Route, services: &[&Service]) -> Option<PingLayer> {
+    if let Some(own) = route.timeouts.ping {
+        return Some(PingLayer::new(own.get()?.into()));
+    }
+    let mut intervals = BTreeMap::new();
+    for service in services {
+        if let Some(interval) = service.timeouts.ping.and_then(|ping| ping.get()) {
+            intervals.insert(service.name.as_str().into(), interval.into());
+        }
+    }
+    (!intervals.is_empty()).then(|| PingLayer::by_service(intervals))
 }

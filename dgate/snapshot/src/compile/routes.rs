@@ -2,13 +2,13 @@
 
 use super::super::CompiledRoute;
 use super::super::ambiguity::RouteResources;
-use super::super::order::Order;
+use super::super::order::{Member, Order, note_credentials, note_intended};
 use super::super::router::Pattern;
-use super::super::{stack, upstream};
+use super::super::{choice, stack, upstream};
 use super::cache_scopes::CachedRoute;
 use super::dropped_parameters::may_leave_cache_key;
-use super::references::ReferencedServices;
-use super::route_info::{Specs, add_referenced_services, route_metrics};
+use super::references::{NamespaceServices, ReferencedServices};
+use super::route_info::{Specs, add_referenced_services, ping_layer, route_metrics};
 use super::services::UpstreamLease;
 use super::{Compilation, secrets};
 use dgate_core::exchange::RouteInfo;
@@ -48,6 +48,11 @@ impl RouteArtifact {
             .is_none_or(|inputs| !inputs.modules.is_empty())
     }
 
+    /// Present if its modules can choose among the services of the namespace.
+    pub(super) fn namespace_services(&self) -> Option<&Arc<NamespaceServices>> {
+        self.inputs.as_ref()?.namespace_services.as_ref()
+    }
+
     /// The secrets that it was compiled with.
     pub(super) fn secrets(&self) -> impl Iterator<Item = &Arc<Stored>> {
         let own = self.inputs.iter().flat_map(|inputs| &inputs.secrets);
@@ -81,6 +86,8 @@ pub(super) struct Inputs {
     /// The service that takes over when the circuit of `service` is open.
     pub(super) fallback: Option<Arc<Stored>>,
     pub(super) modules: Vec<Arc<dyn Hooks>>,
+    /// Present if the modules can choose a service.
+    namespace_services: Option<Arc<NamespaceServices>>,
     /// The secrets that the route, its plugins and its services name.
     secrets: Vec<Arc<Stored>>,
 }
@@ -88,6 +95,26 @@ pub(super) struct Inputs {
 impl Inputs {
     fn services(&self) -> impl Iterator<Item = &Arc<Stored>> {
         self.service.iter().chain(&self.fallback)
+    }
+
+    /// All services that can get the requests of the route. Some may occur twice.
+    fn reachable_services<'a>(
+        &'a self,
+        referenced: &'a ReferencedServices,
+    ) -> Vec<&'a resource::Service> {
+        let choosable = self
+            .namespace_services
+            .iter()
+            .flat_map(|all| all.choosable.values());
+        let all = self
+            .services()
+            .chain(referenced.values().map(|service| &service.stored))
+            .chain(choosable.map(|service| &service.stored));
+        let specs = all.filter_map(|stored| match &stored.spec {
+            Spec::Service(service) => Some(&**service),
+            _ => None,
+        });
+        specs.collect()
     }
 
     /// The resources that list plugins, from the least to the most specific one.
@@ -123,6 +150,8 @@ impl Inputs {
             && Arc::ptr_eq(&self.namespace, &other.namespace)
             && same(&self.service, &other.service)
             && same(&self.fallback, &other.fallback)
+            && self.namespace_services.as_ref().map(Arc::as_ptr)
+                == other.namespace_services.as_ref().map(Arc::as_ptr)
             && modules.eq(other.modules.iter().map(address))
             && secrets::are_same_versions(&self.secrets, &other.secrets)
     }
@@ -132,6 +161,27 @@ impl CompiledRoute {
     /// Replaces a route that does not compile. A snapshot with such a route is never used.
     fn placeholder() -> Self {
         Self::new(Arc::default(), Pipeline::of(Handlers))
+    }
+}
+
+/// Follows what the plugins of a route's own service set, if that must not reach other services, or must pass `hide_client`.
+fn watch_service_plugins(
+    order: &mut Order,
+    members: &[Member<'_>],
+    service: &resource::Service,
+    inputs: &Inputs,
+) {
+    let is_transform =
+        |member: &Member<'_>| member.listing.owner == Some(Kind::Service) && member.may_transform();
+    if service.hide_client {
+        order.watch(members, |member| {
+            is_transform(member).then(|| note_intended(member, &service.name))?
+        });
+    }
+    if inputs.namespace_services.is_some() {
+        order.watch(members, |member| {
+            is_transform(member).then(choice::record_changes)
+        });
     }
 }
 
@@ -197,7 +247,12 @@ impl Compilation<'_> {
         if !is_complete {
             return None;
         }
+        let is_handler = |hooks: &Arc<dyn Hooks>| hooks.points().contains(HookSet::REQUEST_HANDLER);
+        let of_namespace = self.artifacts.modules.get(&key.namespace);
+        let may_choose = of_namespace.is_some_and(|all| all.may_choose_services)
+            && modules.iter().any(is_handler);
         let mut inputs = Inputs {
+            namespace_services: may_choose.then(|| self.namespace_services(&key.namespace)),
             route: stored.clone(),
             namespace,
             fallback: service.as_ref().and_then(|s| self.fallback_of(key, s)),
@@ -319,7 +374,9 @@ impl Compilation<'_> {
         let registry = &self.compiler.registry;
         let global = &self.compiler.globals.plugins;
         let wants = |usage: &PluginUse| registry.get(&usage.name).is_some_and(|p| p.consumers());
+        let choosable = inputs.namespace_services.as_ref();
         inputs.plugins().chain(global).any(wants)
+            || choosable.is_some_and(|all| all.wants_consumers)
     }
 
     /// Checks the consumers that plugins refer to by name. For plugins outside the route, the problem is reported at
@@ -416,12 +473,25 @@ impl Compilation<'_> {
             return None;
         }
         let (prefixes, upstream_path) = self.path_rules(key, spec, paths)?;
-        let referenced = self.referenced_services(key, spec.service.as_deref())?;
+        let mut referenced = self.referenced_services(key, spec.service.as_deref())?;
+        if let Some(all) = &inputs.namespace_services {
+            referenced.extend(all.referenced.clone());
+        }
+        let reachable = inputs.reachable_services(&referenced);
+        let may_hide_client = reachable.iter().any(|service| service.hide_client);
         let consumers = plugins.iter().filter_map(|p| p.consumer.clone()).collect();
         let mut order = Order::new(&self.compiler.registry, &lists, plugins, &spec.modules);
         if listed_count > 0 {
             let owners = inputs.plugin_owners().map(|owner| owner.spec.key());
-            order.repair(&self.members(&key.namespace, &self.artifacts.plugins_of(owners)));
+            let listed = self.artifacts.plugins_of(owners);
+            let members = self.members(&key.namespace, &listed);
+            order.repair(&members);
+            if may_hide_client {
+                order.watch(&members, note_credentials);
+            }
+            if let Some(service) = service {
+                watch_service_plugins(&mut order, &members, service, inputs);
+            }
         }
 
         let mut info = specs.route_info(key, paths);
@@ -430,7 +500,16 @@ impl Compilation<'_> {
         info.notes_dropped_parameters = may_leave_cache_key(order.plugins(), &lists);
         info.is_candidate = self.live.is_some();
         info.metrics = route_metrics(&info, service, &order);
+        info.may_hide_client = may_hide_client;
         add_referenced_services(&mut info, spec, &referenced);
+        if let Some(all) = &inputs.namespace_services {
+            let finder = choice::finder(
+                all.choosable.clone(),
+                inputs.route.clone(),
+                info.prefixes.clone(),
+            );
+            info.choosable_services = Some(Arc::new(finder));
+        }
 
         let upstream = self.route_upstream(spec, inputs, &info);
         let modules = self.module_hooks(spec, &order);
@@ -445,6 +524,7 @@ impl Compilation<'_> {
         );
         let mut outer = self.outer_layers(inputs.plugin_owners().map(|owner| owner.spec.key()));
         outer.add_upstream_path(upstream_path.as_ref());
+        outer.ping = ping_layer(spec, &reachable);
         let pipeline = outer.around(with_plugins);
 
         let route = CompiledRoute {

@@ -292,6 +292,12 @@ impl Compilation<'_> {
             self.invalid(key, "/health_check/active/grpc", detail);
             is_valid = false;
         }
+        if spec.hide_client
+            && let Err(detail) = UpstreamBuilder::check_hide_client(spec.proxy_protocol)
+        {
+            self.invalid(key, "/hide_client", detail);
+            is_valid = false;
+        }
         let connections = spec.connections.clone().unwrap_or_default();
         if let Err(detail) = connections.check() {
             self.invalid(key, "/connections/max_response_header_bytes", detail);

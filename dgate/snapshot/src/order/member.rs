@@ -133,6 +133,22 @@ impl<'a> Member<'a> {
         self.login.is_some_and(|login| login.hides_credentials) && self.has_credential(fact)
     }
 
+    /// Whether it may set something for the upstream. What a login sets is about the client.
+    pub(crate) fn may_transform(&self) -> bool {
+        let is_in_head = |fact: &Fact| matches!(fact, Fact::Header(_) | Fact::Query(_));
+        let changes_head = self
+            .role
+            .outputs
+            .iter()
+            .any(|output| is_in_head(&output.fact));
+        self.login.is_none() && (self.is_unknown || changes_head)
+    }
+
+    /// Whether it is a transform that can add something to the body.
+    pub(crate) fn transforms_body(&self) -> bool {
+        self.name() == "request-transform" && self.effect_on(&Fact::Body).is_some()
+    }
+
     pub(super) fn changes_requests(&self) -> bool {
         self.role
             .outputs

@@ -3,16 +3,19 @@
 
 mod constants;
 mod flaws;
+mod hidden_client;
 mod impact;
 mod member;
 mod repair;
 mod strangers;
 
 pub(crate) use flaws::{Flaw, find_flaws};
+pub(crate) use hidden_client::{note_credentials, note_intended};
 pub(crate) use member::{Listing, Member};
 
 use constants::{Constant, constants_for};
 use dgate_core::consumer::Consumers;
+use dgate_core::hook::with_late_hooks;
 use dgate_core::plugin::{LoginWatch, Plugged};
 use dgate_core::{Pipeline, Registry};
 use dgate_model::config::PluginUse;
@@ -32,6 +35,8 @@ pub struct Order {
     /// Those that are listed in front of their login.
     constants: Box<[Constant]>,
     moves: Box<[Move]>,
+    /// Further layers directly around plugins, with the positions of those.
+    watches: Vec<(usize, LoginWatch)>,
 }
 
 /// A plugin that does not run where it is listed.
@@ -46,17 +51,23 @@ struct Move {
 /// A plugin as a layer of a stack.
 pub(crate) struct Step<'a> {
     plugin: &'a Plugged,
-    /// For a login: the watches of the plugins that have moved behind it.
+    /// Innermost first. A login also has those of the plugins that have moved behind it.
     watches: Vec<&'a LoginWatch>,
 }
 
 impl Layer<Pipeline> for Step<'_> {
     type Service = Pipeline;
-    fn layer(&self, mut stack: Pipeline) -> Pipeline {
+    fn layer(&self, stack: Pipeline) -> Pipeline {
+        self.around(stack, |plugin, inner| plugin.layer(inner))
+    }
+}
+
+impl Step<'_> {
+    fn around(&self, mut stack: Pipeline, add: fn(&Plugged, Pipeline) -> Pipeline) -> Pipeline {
         for watch in &self.watches {
             stack = watch.after.layer(stack);
         }
-        stack = self.plugin.layer(stack);
+        stack = add(self.plugin, stack);
         for watch in &self.watches {
             stack = watch.before.layer(stack);
         }
@@ -178,10 +189,38 @@ impl Order {
                 .moves
                 .iter()
                 .filter(|moved| moved.passed_logins.contains(&position));
-            let watches = passing.filter_map(|moved| moved.watch.as_ref()).collect();
+            let mut watches: Vec<_> = passing.filter_map(|moved| moved.watch.as_ref()).collect();
+            let own = self.watches.iter().filter(|(at, _)| *at == position);
+            watches.extend(own.map(|(_, watch)| watch));
             steps.push(Step { plugin, watches });
         }
         steps
+    }
+
+    /// Puts the layers that `watch_for` returns around their plugins. Call it after [`Self::repair`].
+    pub(crate) fn watch(
+        &mut self,
+        all: &[Member<'_>],
+        watch_for: impl Fn(&Member<'_>) -> Option<LoginWatch>,
+    ) {
+        for (position, member) in self.arrange(all).iter().enumerate() {
+            self.watches
+                .extend(watch_for(member).map(|watch| (position, watch)));
+        }
+    }
+
+    /// Puts the plugins around a service that a handler has chosen.
+    pub(crate) fn around_service(&self, service: Pipeline) -> Pipeline {
+        let hooks: Vec<_> = self
+            .plugins
+            .iter()
+            .map(|plugin| plugin.hooks.clone())
+            .collect();
+        let mut stack = with_late_hooks(&hooks, service);
+        for step in self.steps().iter().rev() {
+            stack = step.around(stack, Plugged::layer_without_late_hooks);
+        }
+        stack
     }
 
     /// Where a moved plugin runs, and why.

@@ -123,6 +123,8 @@ fn forked(
     // The outer layers of the live version cover the errors of the authentication, when the version is not known yet.
     let mut outer = live.outer.clone();
     outer.reads = outer.reads.max(candidate.outer.reads);
+    // Each branch has its own.
+    outer.ping = None;
     let pipeline = outer.around(stack::route(
         &live.order.steps()[..shared_count],
         live.exclusive_plugins.len(),

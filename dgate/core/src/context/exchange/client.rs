@@ -23,6 +23,9 @@ pub struct Client {
     /// Set if a load balancer has ended the client's TLS, and has said so with the PROXY protocol.
     #[doc(hidden)]
     pub balancer_tls: Option<TlsVersion>,
+    /// The headers in which a trusted proxy names the client, if they are not the usual ones.
+    #[doc(hidden)]
+    pub ip_headers: Option<Arc<[http::HeaderName]>>,
 }
 
 impl Client {

@@ -88,14 +88,14 @@ impl Exchange {
         names
     }
 
-    /// Adds to [`Self::id_headers`], if the route has a cache.
+    /// Adds to [`Self::id_headers`], if the route has a cache or may hide the client.
     #[doc(hidden)]
     #[inline]
     pub fn add_id_header(&self, name: &HeaderName) {
-        let has_cache = self
+        let is_wanted = self
             .route()
-            .is_some_and(|route| route.cache_scope.get().is_some());
-        if !has_cache || name == "x-request-id" {
+            .is_some_and(|route| route.cache_scope.get().is_some() || route.may_hide_client);
+        if !is_wanted || name == "x-request-id" {
             return;
         }
         let mut vars = self.vars();

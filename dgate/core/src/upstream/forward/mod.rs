@@ -3,11 +3,13 @@
 
 mod advice;
 mod cookies;
+mod hidden_client;
 mod location;
 mod request;
 
 pub(super) use advice::HostAdvice;
 pub use cookies::CookieRules;
+pub use hidden_client::ClientHeaders;
 
 use super::endpoint::Attempt;
 use super::hop::{self, Via};
@@ -27,6 +29,8 @@ pub(super) struct ForwardLayer {
     pub(super) preserve_host: bool,
     /// Whether to leave out `Via`.
     pub(super) hide_via: bool,
+    /// With `hide_client`, the name of the service. It is empty if the upstream has none.
+    pub(super) hide_client_from: Option<Arc<str>>,
     pub(super) rewrite_location: bool,
     pub(super) cookies: Option<Arc<CookieRules>>,
     /// Whether a retry needs the original headers. Otherwise, the first attempt gets them without a copy.
@@ -65,7 +69,9 @@ impl ForwardLayer {
         if let Some(deadline) = call.deadline() {
             deadline.pass_on(&mut request.headers);
         }
-        if let Some(timing) = &attempt.timing {
+        if let Some(service) = &self.hide_client_from {
+            ClientHeaders::remove(&call.ctx, service, &mut request.headers, |_| true);
+        } else if let Some(timing) = &attempt.timing {
             timing.propagate(&mut request.headers);
         }
         Ok(())

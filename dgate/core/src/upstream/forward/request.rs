@@ -101,7 +101,7 @@ pub(super) fn outgoing(
             headers.insert(header::CONNECTION, HeaderValue::from_static("te"));
         }
     }
-    if rules.hide_via {
+    if rules.hide_via || rules.hide_client_from.is_some() {
         headers.append(CDN_LOOP, rules.via.name.clone());
     } else {
         headers.append(header::VIA, rules.via.value(head.version).clone());

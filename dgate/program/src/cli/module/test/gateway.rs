@@ -29,6 +29,8 @@ struct Options {
     route: Map<String, Value>,
     service: Option<Value>,
     #[serde(default)]
+    services: Map<String, Value>,
+    #[serde(default)]
     collections: Value,
     #[serde(default)]
     secrets: Map<String, Value>,
@@ -107,8 +109,10 @@ pub(super) fn build_gateway(
     route.insert("name".to_owned(), "test".into());
     route.insert("paths".to_owned(), paths);
     route.insert("modules".to_owned(), json!(names));
-    let service = options.service.map(service);
-    if service.is_some() {
+    let named = options.services.into_iter();
+    let mut services: Vec<_> = named.map(|(name, given)| service(&name, given)).collect();
+    if let Some(given) = options.service {
+        services.push(service("service", given));
         route.insert("service".to_owned(), "service".into());
     }
     // The test has its own stores, but `env` can name only resources that exist.
@@ -118,10 +122,13 @@ pub(super) fn build_gateway(
             .filter_map(|module| module["env"].as_object());
         envs.flat_map(Map::values).any(|value| value[kind] == name)
     };
+    let services = Value::Array(services);
+    let services_text = services.to_string();
+    let in_services = |name: &str| services_text.contains(&format!("${{secret:{name}}}"));
     let secrets = options
         .secrets
         .iter()
-        .filter(|(name, _)| in_env("secret", name));
+        .filter(|(name, _)| in_env("secret", name) || in_services(name));
     let secrets = secrets.map(|(name, data)| json!({"name": name, "data": data}));
     let collections = options.collections.as_array().into_iter().flatten();
     let collections = collections.filter_map(|one| one.as_str().or(one["name"].as_str()));
@@ -131,7 +138,7 @@ pub(super) fn build_gateway(
         "collections": Vec::from_iter(collections.map(|name| json!({"name": name}))),
         "namespaces": [{"name": options.namespace.as_deref().unwrap_or("default")}],
         "modules": modules,
-        "services": service.into_iter().collect::<Vec<_>>(),
+        "services": services,
         "routes": [route],
     });
     if let Some(namespace) = &options.namespace {
@@ -211,13 +218,13 @@ fn find_module_file(folder: &Path, name: &str) -> Result<PathBuf, String> {
 }
 
 /// The service resource. Retries in tests do not wait.
-fn service(given: Value) -> Value {
+fn service(name: &str, given: Value) -> Value {
     let mut service = match given {
         Value::Object(fields) => fields,
         Value::Array(urls) => Map::from_iter([("urls".to_owned(), Value::Array(urls))]),
         url => Map::from_iter([("urls".to_owned(), json!([url]))]),
     };
-    service.insert("name".to_owned(), "service".into());
+    service.insert("name".to_owned(), name.into());
     let retry = service.entry("retry").or_insert_with(|| json!({}));
     if let Some(retry) = retry.as_object_mut() {
         retry

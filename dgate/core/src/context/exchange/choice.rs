@@ -1,0 +1,43 @@
+//! The service that a request handler has chosen by name, as caches, the log and timeouts see it. `pipeline/choice.rs`
+//! finds its stack.
+
+use super::Exchange;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// In the extensions of a request on its way to a chosen service. One exchange may call several services at once.
+#[derive(Clone, Debug)]
+pub struct ServiceChoice {
+    /// The name of the service.
+    pub name: Arc<str>,
+    /// Differs between services, and after a change of the service or its secrets.
+    pub version: u64,
+    /// Whether plugins of the service have yet to see the request. A cache must not answer in front of them.
+    pub awaits_plugins: bool,
+    /// Its `timeouts.idle`, unless the route has one.
+    pub idle_timeout: Option<Duration>,
+}
+
+impl Exchange {
+    /// Records the service to which a handler has last passed a request. `None` stands for that of the route.
+    #[doc(hidden)]
+    pub fn note_service_choice(&self, choice: Option<ServiceChoice>) {
+        self.0.service_choice.set(choice);
+    }
+
+    /// `timeouts.idle` of the route, or else of the service that was last called. `None` without a route.
+    #[doc(hidden)]
+    pub fn idle_timeout(&self) -> Option<Option<Duration>> {
+        match self.service_choice() {
+            Some(choice) => Some(choice.idle_timeout),
+            None => Some(self.route()?.idle_timeout),
+        }
+    }
+
+    /// What [`Self::note_service_choice`] has recorded.
+    #[doc(hidden)]
+    #[inline]
+    pub fn service_choice(&self) -> Option<ServiceChoice> {
+        self.0.service_choice.cloned()
+    }
+}

@@ -1,0 +1,276 @@
+//! `timeouts.ping`: sends comments in a silent event stream, so that load balancers on the way keep it open.
+//!
+//! A ping is one comment line. A blank line after it would make some client libraries report an empty event.
+//!
+//! ```
+//! use dgate_core::layer::PingLayer;
+//! use dgate_core::{Body, Exchange, Pipeline, Request};
+//! use http_body_util::BodyExt;
+//! use std::{convert::Infallible, time::Duration};
+//! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), dgate_core::BoxError> {
+//! let silent = Pipeline::handler(|_: Exchange| async {
+//!     let events = futures_util::stream::pending::<Result<String, Infallible>>();
+//!     ([("content-type", "text/event-stream")], Body::from_stream(events))
+//! });
+//! let stack = silent.layer(PingLayer::new(Duration::from_millis(10)));
+//! let mut body = stack.answer(Request::new(Body::empty())).await?.into_body();
+//! assert_eq!(body.frame().await.unwrap()?.into_data().unwrap(), ":\n");
+//! # Ok(()) }
+//! ```
+
+use crate::body::{Body, BoxError, BoxFuture, Request, Response};
+use crate::exchange::Exchange;
+use crate::pipeline::{Answer, Inner, Pipeline};
+use bytes::{Buf, Bytes};
+use http::{HeaderValue, Method, StatusCode, header};
+use http_body::{Body as _, Frame};
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::time::{Sleep, sleep};
+use tower_layer::Layer;
+
+const PING: Bytes = Bytes::from_static(b":\n");
+
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+
+/// An interval of 0 would flood the client.
+const MIN_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Sends a comment between two events of a `text/event-stream` that has been silent for some time. Compressed streams
+/// get none. Of several such layers in a stack, only the outermost one sends pings.
+#[derive(Clone, Debug)]
+pub struct PingLayer {
+    intervals: Intervals,
+    /// Whether it asks the upstream not to compress what may be an event stream.
+    asks_for_plain_streams: bool,
+}
+
+#[derive(Clone, Debug)]
+enum Intervals {
+    Fixed(Duration),
+    ByService(Arc<BTreeMap<Arc<str>, Duration>>),
+}
+
+impl PingLayer {
+    /// Creates the layer. The interval is at least 10 ms.
+    pub fn new(interval: Duration) -> Self {
+        Self {
+            intervals: Intervals::Fixed(interval),
+            asks_for_plain_streams: false,
+        }
+    }
+
+    /// The layer for a route, with the interval of the service that has got the request.
+    #[doc(hidden)]
+    pub fn by_service(intervals: BTreeMap<Arc<str>, Duration>) -> Self {
+        Self {
+            intervals: Intervals::ByService(Arc::new(intervals)),
+            asks_for_plain_streams: false,
+        }
+    }
+
+    /// The layer in the stack of an upstream, where logins have checked the signatures of a request.
+    pub(crate) fn for_upstream(interval: Duration) -> Self {
+        Self {
+            asks_for_plain_streams: true,
+            ..Self::new(interval)
+        }
+    }
+}
+
+impl Intervals {
+    fn get(&self, ctx: &Exchange) -> Option<Duration> {
+        let intervals = match self {
+            Self::Fixed(interval) => return Some(*interval),
+            Self::ByService(intervals) => intervals,
+        };
+        let by_handler = ctx.service_choice().map(|choice| choice.name);
+        let chosen = by_handler.or_else(|| ctx.chosen_service());
+        let service = chosen.or_else(|| ctx.route()?.service.clone())?;
+        intervals.get(&service).copied()
+    }
+}
+
+impl<S: Inner> Layer<S> for PingLayer {
+    type Service = Pipeline;
+    fn layer(&self, inner: S) -> Pipeline {
+        Pipeline::of(Ping {
+            layer: self.clone(),
+            inner: Pipeline::new(inner),
+        })
+    }
+}
+
+struct Ping {
+    layer: PingLayer,
+    inner: Pipeline,
+}
+
+/// In the variables of an exchange: a layer further out sends the pings, so that hooks do not get them.
+#[derive(Clone)]
+struct HasOuterLayer;
+
+impl Answer for Ping {
+    fn answer(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        self.answer_in(Exchange::ensure(&mut req), req)
+    }
+
+    fn answer_in(&self, ctx: Exchange, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        if self.layer.asks_for_plain_streams && may_get_events(&req) {
+            let identity = HeaderValue::from_static("identity");
+            req.headers_mut().insert(header::ACCEPT_ENCODING, identity);
+        }
+        if req.method() == Method::HEAD || ctx.vars().get::<HasOuterLayer>().is_some() {
+            return self.inner.answer_in(ctx, req);
+        }
+        // Nothing is inside the layer of an upstream, and a retry further out may pass it again.
+        if !self.layer.asks_for_plain_streams {
+            ctx.vars().insert(HasOuterLayer);
+        }
+        let answer = self.inner.answer_in(ctx.clone(), req);
+        let intervals = self.layer.intervals.clone();
+        Box::pin(async move {
+            let response = answer.await?;
+            if is_plain_event_stream(&response)
+                && let Some(interval) = intervals.get(&ctx)
+            {
+                return Ok(with_pings(response, interval.max(MIN_INTERVAL)));
+            }
+            Ok(response)
+        })
+    }
+}
+
+/// The libraries for language models ask for a stream in the body of a `POST`, and not in `Accept`.
+fn may_get_events(req: &Request) -> bool {
+    let lists = req.headers().get_all(header::ACCEPT).iter();
+    let mut accepted = lists.flat_map(|list| list.as_bytes().split(|byte| *byte == b','));
+    req.method() == Method::POST || accepted.any(is_type_of_events)
+}
+
+fn is_type_of_events(media_type: &[u8]) -> bool {
+    let name = media_type.split(|byte| *byte == b';').next().unwrap_or_default();
+    name.trim_ascii().eq_ignore_ascii_case(b"text/event-stream")
+}
+
+fn is_plain_event_stream(response: &Response) -> bool {
+    let headers = response.headers();
+    let media_type = headers.get(header::CONTENT_TYPE);
+    let mut encodings = headers.get_all(header::CONTENT_ENCODING).iter();
+    media_type.is_some_and(|value| is_type_of_events(value.as_bytes()))
+        && encodings.all(|encoding| encoding == "identity")
+        && response.status() != StatusCode::PARTIAL_CONTENT
+        && !response.body().is_end_stream()
+}
+
+fn with_pings(mut response: Response, interval: Duration) -> Response {
+    response.headers_mut().remove(header::CONTENT_LENGTH);
+    response.map(|body| {
+        Body::new(BodyWithPings {
+            body,
+            interval,
+            timer: Box::pin(sleep(interval)),
+            is_timer_running: false,
+            position: Position::default(),
+            began_with_ping: false,
+        })
+    })
+}
+
+struct BodyWithPings {
+    body: Body,
+    interval: Duration,
+    timer: Pin<Box<Sleep>>,
+    /// Whether the timer has started after the last frame.
+    is_timer_running: bool,
+    position: Position,
+    began_with_ping: bool,
+}
+
+impl BodyWithPings {
+    fn pass_on(&mut self, mut data: Bytes) -> Bytes {
+        // Clients skip the mark only at the very start.
+        if self.position.last_byte.is_none() && data.starts_with(BYTE_ORDER_MARK) {
+            if self.began_with_ping {
+                data.advance(BYTE_ORDER_MARK.len());
+            } else {
+                self.position.advance(&data[BYTE_ORDER_MARK.len()..]);
+                return data;
+            }
+        }
+        self.position.advance(&data);
+        data
+    }
+}
+
+impl http_body::Body for BodyWithPings {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        let this = self.get_mut();
+        match Pin::new(&mut this.body).poll_frame(cx) {
+            Poll::Ready(Some(Ok(frame))) => {
+                this.is_timer_running = false;
+                return Poll::Ready(Some(Ok(frame.map_data(|data| this.pass_on(data)))));
+            }
+            Poll::Ready(Some(Err(error))) => return Poll::Ready(Some(Err(error.into_inner()))),
+            Poll::Ready(None) => return Poll::Ready(None),
+            Poll::Pending => {}
+        }
+        if !this.position.is_between_events() {
+            return Poll::Pending;
+        }
+        if !this.is_timer_running {
+            this.timer.set(sleep(this.interval));
+            this.is_timer_running = true;
+        }
+        ready!(this.timer.as_mut().poll(cx));
+        this.is_timer_running = false;
+        this.began_with_ping |= this.position.last_byte.is_none();
+        Poll::Ready(Some(Ok(Frame::data(PING))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+}
+
+/// The place in an event stream after the bytes so far.
+#[derive(Default)]
+struct Position {
+    last_byte: Option<u8>,
+    is_in_line: bool,
+    /// Whether a field has come since the last blank line.
+    is_in_event: bool,
+    has_crlf: bool,
+}
+
+impl Position {
+    fn advance(&mut self, data: &[u8]) {
+        for &byte in data {
+            match byte {
+                b'\n' if self.last_byte == Some(b'\r') => self.has_crlf = true,
+                b'\n' | b'\r' if self.is_in_line => self.is_in_line = false,
+                b'\n' | b'\r' => self.is_in_event = false,
+                _ if self.is_in_line => {}
+                _ => {
+                    self.is_in_line = true;
+                    self.is_in_event |= byte != b':';
+                }
+            }
+            self.last_byte = Some(byte);
+        }
+    }
+
+    fn is_between_events(&self) -> bool {
+        let is_in_line_end = self.has_crlf && self.last_byte == Some(b'\r');
+        !self.is_in_line && !self.is_in_event && !is_in_line_end
+    }
+}

@@ -1,0 +1,124 @@
+//! The services that the modules of a route can choose with `ctx.next(request, {service})`.
+//!
+//! ```text
+//! plugins of the route ─▶ handlers ─┬─ the route's own service
+//!                                   └─ undo its transforms ─▶ plugins of the chosen service ─▶ that service
+//! ```
+//!
+//! The plugins of a chosen service run behind all handlers, so no module sees the key that they add. The routes of a namespace
+//! share one [`ChoosableServices`], and a stack is assembled for each call.
+
+mod undo;
+
+pub(crate) use undo::record_changes;
+
+use super::order::Order;
+use super::stack::OuterLayers;
+use super::upstream;
+use dgate_core::authenticate::hide_again;
+use dgate_core::exchange::ServiceChoice;
+use dgate_core::pipeline::{Answer, FoundService, ServiceFinder};
+use dgate_core::{
+    BoxError, BoxFuture, Error, ErrorKind, Exchange, Pipeline, Request, Response, Upstream,
+};
+use dgate_model::resource::{Route, Service, Spec, Stored};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The services of a namespace by name.
+pub(crate) type ChoosableServices = BTreeMap<Arc<str>, Arc<ChoosableService>>;
+
+/// A service with its plugins, without the settings of a route.
+pub(crate) struct ChoosableService {
+    pub(crate) stored: Arc<Stored>,
+    /// See [`ServiceChoice::version`].
+    pub(crate) version: u64,
+    pub(crate) upstream: Upstream,
+    pub(crate) fallback: Option<Upstream>,
+    pub(crate) order: Order,
+    pub(crate) outer: OuterLayers,
+    /// Whether one of its plugins changes request bodies. That cannot be undone.
+    pub(crate) changes_body: bool,
+}
+
+impl ChoosableService {
+    pub(crate) fn spec(&self) -> Option<&Service> {
+        match &self.stored.spec {
+            Spec::Service(service) => Some(service),
+            _ => None,
+        }
+    }
+
+    fn upstream_for(&self, route: &Route, prefixes: &Arc<[Box<str>]>) -> Pipeline {
+        let mut own = upstream::for_route(&self.upstream, route, prefixes);
+        if let Some(fallback) = &self.fallback {
+            own = own.with_fallback(upstream::for_route(fallback, route, prefixes));
+        }
+        own.pipeline()
+    }
+}
+
+/// Offers the services to the handlers of a route. `prefixes` are those that `strip_path` removes.
+pub(crate) fn finder(
+    services: Arc<ChoosableServices>,
+    route: Arc<Stored>,
+    prefixes: Arc<[Box<str>]>,
+) -> ServiceFinder {
+    ServiceFinder::new(move |name| {
+        let Spec::Route(route) = &route.spec else {
+            return None;
+        };
+        let (name, service) = services.get_key_value(name)?;
+        let mut choice = ServiceChoice {
+            name: name.clone(),
+            version: service.version,
+            awaits_plugins: false,
+            idle_timeout: upstream::idle_timeout(route, service.spec()),
+        };
+        let mut stack = service.upstream_for(route, &prefixes);
+        let own_name = route.service.as_deref();
+        // The plugins of the route's own service have run in front of the modules.
+        if own_name == Some(name) {
+            return Some(FoundService { choice, stack });
+        }
+        choice.awaits_plugins = !service.order.plugins().is_empty();
+        stack = service.outer.around(service.order.around_service(stack));
+        let changes_body = |own: &&str| services.get(*own).is_some_and(|own| own.changes_body);
+        let entrance = Entrance {
+            body_changed_by: own_name.filter(changes_body).map(str::to_owned),
+            inner: stack,
+        };
+        let stack = Pipeline::of(entrance);
+        Some(FoundService { choice, stack })
+    })
+}
+
+/// Removes what is not meant for the chosen service, before its plugins get the request.
+struct Entrance {
+    /// The route's own service, if its plugins change bodies.
+    body_changed_by: Option<String>,
+    inner: Pipeline,
+}
+
+impl Answer for Entrance {
+    fn answer(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        self.answer_in(Exchange::ensure(&mut req), req)
+    }
+
+    fn answer_in(&self, ctx: Exchange, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        if let Some(own) = &self.body_changed_by {
+            let cause = format!(
+                "a plugin of service `{own}` changes the body before the modules run, so no other service may get it: remove `service` from the route, and choose it with `ctx.next`"
+            );
+            let error = Error::new(ErrorKind::Internal).with_cause(cause);
+            return Box::pin(std::future::ready(Err(error.into())));
+        }
+        undo::undo_changes(&ctx, &mut req);
+        // A login of the service in an earlier call has hidden them in that copy only.
+        hide_again(&ctx, req.headers_mut());
+        if let Some(choice) = req.extensions_mut().get_mut::<ServiceChoice>() {
+            choice.awaits_plugins = false;
+        }
+        self.inner.answer_in(ctx, req)
+    }
+}

@@ -1,0 +1,129 @@
+//! Takes back the headers and query parameters that the plugins of a route's own service have set, such as its key.
+//!
+//! Those plugins run in front of the modules, when the service is not chosen yet. What they have removed stays removed,
+//! because a later plugin or a module may want that too.
+
+use crate::on_request::on_request;
+use dgate_core::authenticate::retain_values;
+use dgate_core::plugin::LoginWatch;
+use dgate_core::{Exchange, Request, query};
+use http::uri::PathAndQuery;
+use http::{HeaderMap, Uri};
+
+/// The parts of a request that can be restored.
+#[derive(Clone)]
+struct Head {
+    headers: HeaderMap,
+    query: String,
+}
+
+/// In the variables of an exchange, while a plugin runs.
+#[derive(Clone)]
+struct BeforePlugin(Head);
+
+#[derive(Clone)]
+struct Change {
+    before: Head,
+    after: Head,
+}
+
+/// In the variables of an exchange, in the order of the plugins.
+#[derive(Clone, Default)]
+struct Changes(Vec<Change>);
+
+impl From<&Request> for Head {
+    fn from(req: &Request) -> Self {
+        Self {
+            headers: req.headers().clone(),
+            query: req.uri().query().unwrap_or_default().to_owned(),
+        }
+    }
+}
+
+/// The layers around a plugin that record its changes.
+pub(crate) fn record_changes() -> LoginWatch {
+    let before = on_request(|ctx, req| {
+        ctx.vars().insert(BeforePlugin(Head::from(&*req)));
+    });
+    let after = on_request(|ctx, req| {
+        let mut vars = ctx.vars();
+        if let Some(BeforePlugin(before)) = vars.remove() {
+            let after = Head::from(&*req);
+            let Changes(changes) = vars.get_or_insert_default();
+            changes.push(Change { before, after });
+        }
+    });
+    LoginWatch { before, after }
+}
+
+/// Takes back the recorded changes. Values that a module has set stay.
+pub(super) fn undo_changes(ctx: &Exchange, req: &mut Request) {
+    let Some(Changes(changes)) = ctx.vars().get().cloned() else {
+        return;
+    };
+    for change in changes.iter().rev() {
+        change.undo_headers(req.headers_mut());
+        change.undo_query(req.uri_mut());
+    }
+}
+
+impl Change {
+    fn undo_headers(&self, headers: &mut HeaderMap) {
+        for name in self.after.headers.keys() {
+            let before = self.before.headers.get_all(name);
+            let after = self.after.headers.get_all(name);
+            if before == after {
+                continue;
+            }
+            if headers.get_all(name) == after {
+                headers.remove(name);
+                for value in before {
+                    headers.append(name, value.clone());
+                }
+                continue;
+            }
+            // A module that appends to a header joins its values.
+            let added: Vec<_> = after
+                .iter()
+                .filter(|value| !before.iter().any(|old| old == *value))
+                .collect();
+            retain_values(headers, name, |value| {
+                !added
+                    .iter()
+                    .any(|added| contains(value.as_bytes(), added.as_bytes()))
+            });
+        }
+    }
+
+    fn undo_query(&self, uri: &mut Uri) {
+        if self.before.query == self.after.query {
+            return;
+        }
+        // Compares decoded texts, because a module may have written the query anew.
+        let has = |query: &str, wanted: &query::Parameter<'_>| {
+            query::parameters(query)
+                .any(|other| other.name() == wanted.name() && other.value() == wanted.value())
+        };
+        let mut kept = Vec::new();
+        for parameter in query::parameters(uri.query().unwrap_or_default()) {
+            if !has(&self.after.query, &parameter) || has(&self.before.query, &parameter) {
+                kept.push(parameter.raw);
+                continue;
+            }
+            let replaced = query::parameters(&self.before.query)
+                .find(|old| old.name() == parameter.name() && !has(&self.after.query, old));
+            kept.extend(replaced.map(|old| old.raw));
+        }
+        let target = match kept.join("&").as_str() {
+            "" => uri.path().to_owned(),
+            query => format!("{}?{query}", uri.path()),
+        };
+        let mut parts = std::mem::take(uri).into_parts();
+        parts.path_and_query = PathAndQuery::try_from(target).ok();
+        *uri = Uri::from_parts(parts).unwrap_or_default();
+    }
+}
+
+fn contains(text: &[u8], part: &[u8]) -> bool {
+    !part.is_empty() && text.windows(part.len()).any(|window| window == part)
+}

@@ -1,0 +1,116 @@
+//! Tests of `hide_client`.
+
+use crate::tables::send;
+use dgate_core::{Body, Request, Upstream};
+use dgate_tests::gateway::{TestGateway, proxy_to};
+use dgate_tests::upstream::TestUpstream;
+use serde_json::{Value, json};
+use tower::ServiceExt;
+
+const KEY: &str = "key-of-ann-0123456789";
+
+fn hiding(url: String, transform: Value) -> Value {
+    let mut bundle = proxy_to(url);
+    bundle["services"][0]["hide_client"] = true.into();
+    bundle["services"][0]["plugins"] = json!([{"name": "request-transform", "config": transform}]);
+    bundle["consumers"] =
+        json!([{"name": "ann", "groups": ["staff"], "credentials": [{"key": KEY}]}]);
+    bundle
+}
+
+fn names_at(upstream: &TestUpstream) -> Vec<String> {
+    let seen = upstream.requests().pop().unwrap();
+    let mut names: Vec<_> = seen.headers.keys().map(ToString::to_string).collect();
+    names.sort();
+    names
+}
+
+#[tokio::test]
+async fn the_upstream_gets_nothing_about_the_client_even_through_a_trusted_proxy() {
+    for hides_credentials in [true, false] {
+        let upstream = TestUpstream::echo();
+        let mut bundle = hiding(
+            upstream.url(),
+            json!({"add": {"headers": {"X-Api-Key": "of-provider"}}}),
+        );
+        let login = json!({"key_names": ["authorization"], "hide_credentials": hides_credentials});
+        bundle["routes"][0]["plugins"] = json!([
+            {"name": "key-auth", "config": login},
+            {"name": "request-id", "config": {"header_name": "X-Ticket"}},
+        ]);
+        let proxy = json!({"trusted_proxies": ["127.0.0.1"], "client_ip_headers": ["X-Visitor"]});
+        let gateway = TestGateway::configured(bundle, json!({"proxy": proxy}));
+        let mut request = format!("GET /\nAuthorization: Bearer {KEY}\nAnthropic-Beta: tools");
+        for name in [
+            "X-Visitor",
+            "CF-Connecting-IP",
+            "True-Client-IP",
+            "Forwarded",
+            "X-Forwarded-For",
+            "Cookie",
+            "Origin",
+            "Referer",
+            "Via",
+            "Baggage",
+            "X-B3-TraceId",
+            "X-Request-Id",
+        ] {
+            request += &format!("\n{name}: 203.0.113.7");
+        }
+        assert_eq!(send(&gateway, &request).await.status, 200);
+        assert_eq!(
+            names_at(&upstream),
+            ["anthropic-beta", "cdn-loop", "host", "x-api-key"]
+        );
+    }
+}
+
+#[tokio::test]
+async fn headers_that_the_service_sets_arrive_without_the_values_of_the_client() {
+    let upstream = TestUpstream::echo();
+    let transform = json!({
+        "add": {"headers": {"Referer": "https://shop.test", "X-Request-Id": "ours"}},
+        "append": {"headers": {"Cookie": "region=eu"}},
+        "replace": {"headers": {"X-Forwarded-For": "192.0.2.1"}},
+    });
+    let gateway = TestGateway::start(hiding(upstream.url(), transform));
+    send(
+        &gateway,
+        "GET /\nReferer: https://private.test\nCookie: session=1",
+    )
+    .await;
+    let seen = upstream.requests().pop().unwrap();
+    for (name, value) in [
+        ("referer", "https://shop.test"),
+        ("x-request-id", "ours"),
+        ("cookie", "region=eu"),
+        ("x-forwarded-for", "192.0.2.1"),
+    ] {
+        assert_eq!(Vec::from_iter(seen.headers.get_all(name)), [value]);
+    }
+}
+
+#[tokio::test]
+async fn a_loop_is_detected() {
+    let gateway = TestGateway::start(json!({}));
+    gateway.apply(hiding(gateway.url(), json!({}))).await;
+    assert_eq!(
+        send(&gateway, "GET /").await.json()["code"],
+        "loop_detected"
+    );
+}
+
+#[tokio::test]
+async fn the_builder_hides_the_client_too() {
+    let origin = TestUpstream::echo();
+    let builder = || Upstream::builder().endpoint(origin.url()).hide_client(true);
+    let mut request = Request::new(Body::empty());
+    request
+        .headers_mut()
+        .insert("x-real-ip", "203.0.113.7".parse().unwrap());
+    builder().build().unwrap().oneshot(request).await.unwrap();
+    assert_eq!(names_at(&origin), ["cdn-loop", "host"]);
+    let with_address = builder().proxy_protocol(dgate_core::upstream::ProxyProtocol::V2);
+    let error = with_address.build().unwrap_err().to_string();
+    assert!(error.contains("remove one of them"), "{error}");
+}

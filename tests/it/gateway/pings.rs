@@ -1,0 +1,112 @@
+//! Tests of `timeouts.ping`.
+
+use dgate_core::layer::PingLayer;
+use dgate_core::{Body, Exchange, Pipeline, Request};
+use dgate_tests::client::Conn;
+use dgate_tests::gateway::{TestGateway, proxy_to};
+use dgate_tests::upstream::RawUpstream;
+use futures_util::{StreamExt, stream};
+use http_body_util::BodyExt;
+use serde_json::{Value, json};
+use std::convert::Infallible;
+use std::time::Duration;
+
+/// What a client gets of a stream that is silent for 1.5 intervals before each part.
+async fn pinged(encoding: &'static str, parts: &'static [&'static str]) -> String {
+    let service = Pipeline::handler(move |_: Exchange| async move {
+        let parts = stream::iter(parts).then(async |part| {
+            tokio::time::sleep(Duration::from_secs(15)).await;
+            Ok::<_, Infallible>(*part)
+        });
+        let headers = [
+            ("content-type", "text/event-stream; charset=utf-8"),
+            ("content-encoding", encoding),
+        ];
+        (headers, Body::from_stream(parts))
+    });
+    let stack = service.layer(PingLayer::new(Duration::from_secs(10)));
+    let response = stack.answer(Request::new(Body::empty())).await.unwrap();
+    let body = response.into_body().collect().await.unwrap().to_bytes();
+    String::from_utf8(body.into()).unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_ping_is_one_line_between_two_events() {
+    for (parts, expected) in [
+        (
+            &["id: 1\ndata: a\n\n", "data: b\n\n"][..],
+            ":\nid: 1\ndata: a\n\n:\ndata: b\n\n",
+        ),
+        (&["id: 1\n", "da", "ta: a\n", "\n"], ":\nid: 1\ndata: a\n\n"),
+        (
+            &["data: a\r\n\r", "\n", "data"],
+            ":\ndata: a\r\n\r\n:\ndata",
+        ),
+        (&["data: a\r\r", "data"], ":\ndata: a\r\r:\ndata"),
+        (&[": wait", "ing\n", "data"], ":\n: waiting\n:\ndata"),
+        (&["\u{feff}data: a\n\n"], ":\ndata: a\n\n"),
+    ] {
+        assert_eq!(pinged("identity", parts).await, expected);
+    }
+    assert_eq!(pinged("gzip", &["a\n\n", "b"]).await, "a\n\nb");
+}
+
+#[tokio::test]
+async fn a_silent_stream_gets_pings_until_idle_ends_it() {
+    let passes_on = "export async function requestHandler(ctx: Context) {
+      const response = await ctx.next(ctx.request, { service: 'events' });
+      return new Response(response.body!.pipeThrough(new TransformStream()), response);
+    }";
+    let plugins = json!([{"name": "compress"}, {"name": "cache", "config": {"ttl": "1h"}}]);
+    let ping = json!({"ping": "20ms"});
+    for (route, service_ping) in [
+        (json!({"service": "events"}), "20ms"),
+        (
+            json!({"service": "events", "timeouts": ping, "plugins": plugins}),
+            "none",
+        ),
+        (json!({"modules": ["pass"], "plugins": plugins}), "20ms"),
+        (json!({"modules": ["pass"], "timeouts": ping}), "1h"),
+    ] {
+        let upstream = RawUpstream::start(async |mut conn| {
+            conn.read_head().await?;
+            conn.write("HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nTransfer-Encoding: chunked\r\n\r\n").await?;
+            conn.hold().await
+        });
+        let mut route: Value = route;
+        route["name"] = "all".into();
+        route["paths"] = json!(["/**"]);
+        let gateway = TestGateway::start(json!({
+            "namespaces": [{"name": "default"}],
+            "services": [{"name": "events", "urls": [upstream.url()], "timeouts": {"ping": service_ping, "idle": "500ms"}}],
+            "modules": [{"name": "pass", "source": passes_on}],
+            "routes": [route],
+        }));
+        let mut conn = Conn::open(gateway.addr()).await;
+        conn.send("POST / HTTP/1.1\r\nHost: h\r\nAccept-Encoding: gzip\r\n\r\n")
+            .await;
+        assert_eq!(conn.read_head().await.header("content-encoding"), None);
+        let body = String::from_utf8(conn.read_to_close().await).unwrap();
+        assert!(!body.is_empty(), "{route}");
+        assert_eq!(body.replace("2\r\n:\n\r\n", ""), "", "{route}");
+        let head = String::from_utf8(upstream.received(0)).unwrap();
+        assert!(head.contains("accept-encoding: identity"), "{head}");
+    }
+}
+
+#[tokio::test]
+async fn a_stream_that_a_module_makes_gets_pings() {
+    let source = "export const requestHandler = () =>
+      new Response(new ReadableStream({ pull: () => new Promise((done) => setTimeout(done, 20_000)) }), {
+        headers: { 'content-type': 'text/event-stream' },
+      });";
+    let mut bundle = proxy_to(RawUpstream::silent().url());
+    bundle["modules"] = json!([{"name": "make", "source": source}]);
+    bundle["routes"][0]["modules"] = json!(["make"]);
+    bundle["routes"][0]["timeouts"] = json!({"ping": "20ms"});
+    let gateway = TestGateway::start(bundle);
+    let mut conn = Conn::open(gateway.addr()).await;
+    conn.send("GET / HTTP/1.1\r\nHost: h\r\n\r\n").await;
+    assert_eq!(conn.read_head().await.status, 200);
+    assert_eq!(conn.read_exact(7).await, b"2\r\n:\n\r\n");
+}

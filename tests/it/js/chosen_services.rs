@@ -1,0 +1,239 @@
+//! Tests of `ctx.next(request, {service})`.
+
+use crate::tables::send;
+use dgate_tests::gateway::TestGateway;
+use dgate_tests::process::Process;
+use dgate_tests::upstream::{RecordedRequest, TestUpstream};
+use serde_json::{Value, json};
+
+const KEY: &str = "key-of-ann-0123456789";
+
+/// Tries the services in the query parameter `to` until one succeeds.
+const FALLBACK: &str = r#"export async function requestHandler(ctx: Context) {
+  let response;
+  for (const service of ctx.query.get("to")!.split(",")) {
+    try {
+      response = await ctx.next(ctx.request.clone(), { service });
+    } catch (error) {
+      return new Response(String(error), { status: 400 });
+    }
+    if (response.ok) break;
+  }
+  return response;
+}"#;
+
+fn failing() -> TestUpstream {
+    TestUpstream::with(async |_| http::Response::builder().status(503).body("").unwrap())
+}
+
+fn last(upstream: &TestUpstream) -> RecordedRequest {
+    upstream.requests().pop().unwrap()
+}
+
+fn plugin(name: &str, config: Value) -> Value {
+    json!({"name": name, "config": config})
+}
+
+/// With `remove`, it moves behind a login of the route that reads the same header.
+fn adds(fields: Value) -> Value {
+    plugin(
+        "request-transform",
+        json!({"remove": {"headers": ["Authorization"]}, "add": fields}),
+    )
+}
+
+fn login() -> Value {
+    plugin("key-auth", json!({"key_names": ["authorization"]}))
+}
+
+/// The services `a` and `b` with these plugins, and a route without a service.
+fn bundle(a: &TestUpstream, b: &TestUpstream, plugins: [Value; 2]) -> Value {
+    json!({
+        "namespaces": [{"name": "default"}],
+        "consumers": [{"name": "ann", "credentials": [{"key": KEY}]}],
+        "services": [
+            {"name": "a", "urls": [a.url()], "plugins": plugins[0], "retry": {"attempts": 0}},
+            {"name": "b", "urls": [b.url()], "plugins": plugins[1]},
+        ],
+        "modules": [{"name": "choose", "source": FALLBACK}],
+        "routes": [{"name": "all", "paths": ["/**"], "modules": ["choose"]}],
+    })
+}
+
+fn keys() -> [Value; 2] {
+    [
+        json!([adds(
+            json!({"headers": {"Authorization": "key-a", "X-Only-A": "1"}, "query": {"key": "key-a"}})
+        )]),
+        json!([adds(json!({"headers": {"Authorization": "key-b"}}))]),
+    ]
+}
+
+#[tokio::test]
+async fn the_second_service_gets_the_whole_body_and_nothing_of_the_first() {
+    for own in [Value::Null, json!("a"), json!("b")] {
+        let (a, b) = (failing(), TestUpstream::echo());
+        let mut bundle = bundle(&a, &b, keys());
+        let limit = plugin("rate-limit", json!({"limit": 1, "window": "1h"}));
+        bundle["routes"][0]["plugins"] = json!([login(), limit]);
+        if !own.is_null() {
+            bundle["routes"][0]["service"] = own.clone();
+        }
+        let gateway = TestGateway::start(bundle);
+        let request = format!("POST /?to=a,b\nAuthorization: Bearer {KEY}\n\nhello");
+        assert_eq!(send(&gateway, &request).await.status, 200, "{own}");
+        let (first, second) = (last(&a), last(&b));
+        assert_eq!(first.header("authorization"), Some("key-a"), "{own}");
+        assert_eq!(first.uri, "/?to=a,b&key=key-a", "{own}");
+        assert_eq!(second.header("authorization"), Some("key-b"), "{own}");
+        assert_eq!(second.header("x-only-a"), None, "{own}");
+        assert_eq!(
+            (second.uri.query(), &*second.body),
+            (Some("to=a,b"), &b"hello"[..])
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_service_without_a_key_does_not_get_that_of_the_own_service() {
+    let (a, b) = (failing(), TestUpstream::echo());
+    let [key_of_a, _] = keys();
+    let mut bundle = bundle(&a, &b, [key_of_a, json!([])]);
+    bundle["routes"][0]["service"] = "a".into();
+    send(&TestGateway::start(bundle), "GET /?to=a,b").await;
+    assert_eq!(last(&a).header("authorization"), Some("key-a"));
+    assert_eq!(last(&b).header("authorization"), None);
+}
+
+#[tokio::test]
+async fn a_body_that_the_own_service_has_changed_reaches_no_other() {
+    let (a, b) = (failing(), TestUpstream::echo());
+    let plugins = [json!([adds(json!({"json": {"/key": "key-a"}}))]), json!([])];
+    let mut bundle = bundle(&a, &b, plugins);
+    bundle["routes"][0]["service"] = "a".into();
+    let request = "POST /?to=a,b\nContent-Type: application/json\n\n{}";
+    assert_eq!(send(&TestGateway::start(bundle), request).await.status, 500);
+    assert!(b.requests().is_empty());
+}
+
+#[tokio::test]
+async fn logins_on_both_services_hide_the_key_of_the_client() {
+    let (a, b) = (failing(), TestUpstream::echo());
+    let key = plugin(
+        "request-transform",
+        json!({"add": {"headers": {"Authorization": "key-b"}}}),
+    );
+    let plugins = [json!([login()]), json!([login(), key])];
+    let gateway = TestGateway::start(bundle(&a, &b, plugins));
+    assert_eq!(send(&gateway, "GET /?to=a,b").await.status, 401);
+    let request = format!("GET /?to=a,b\nAuthorization: Bearer {KEY}");
+    assert_eq!(send(&gateway, &request).await.status, 200);
+    assert_eq!(last(&b).header("authorization"), Some("key-b"));
+}
+
+#[tokio::test]
+async fn a_limit_on_a_service_leads_to_the_next_one() {
+    let (a, b) = (TestUpstream::echo(), TestUpstream::echo());
+    let limit = plugin("rate-limit", json!({"limit": 1, "window": "1h"}));
+    let gateway = TestGateway::start(bundle(&a, &b, [json!([limit]), json!([])]));
+    for _ in 0..3 {
+        assert_eq!(send(&gateway, "GET /?to=a,b").await.status, 200);
+    }
+    assert_eq!((a.requests().len(), b.requests().len()), (1, 2));
+}
+
+#[tokio::test]
+async fn new_changed_and_deleted_services_are_seen_at_once() {
+    let (a, b) = (TestUpstream::echo(), TestUpstream::echo());
+    let gateway = TestGateway::start(bundle(&a, &b, keys()));
+    let unknown = send(&gateway, "GET /?to=c").await.text();
+    assert!(
+        unknown.contains("`c`: it does not exist in namespace `default`"),
+        "{unknown}"
+    );
+    let key = adds(json!({"headers": {"X-Key": "${secret:key}"}}));
+    let secret = |data: &str| json!([{"name": "key", "data": data}]);
+    let service = |upstream: &TestUpstream| json!([{"name": "c", "urls": [upstream.url()], "plugins": [key]}]);
+    for (change, upstream, key) in [
+        (
+            json!({"secrets": secret("one"), "services": service(&a)}),
+            &a,
+            "one",
+        ),
+        (json!({"services": service(&b)}), &b, "one"),
+        (json!({"secrets": secret("two")}), &b, "two"),
+    ] {
+        gateway.apply(change).await;
+        assert_eq!(send(&gateway, "GET /?to=c").await.status, 200);
+        assert_eq!(last(upstream).header("x-key"), Some(key));
+    }
+    gateway
+        .admin("DELETE", "/api/v1/service/default/c", None)
+        .await;
+    assert_eq!(send(&gateway, "GET /?to=c").await.status, 400);
+}
+
+#[tokio::test]
+async fn a_later_module_keeps_the_choice_and_does_not_see_the_key() {
+    let (a, b) = (TestUpstream::echo(), TestUpstream::echo());
+    let mut bundle = bundle(&a, &b, keys());
+    let source = r#"export const requestHandler = (ctx: Context) =>
+      ctx.next(ctx.request, { headers: { "x-seen": String(ctx.request.headers.get("authorization")) } });"#;
+    let modules = bundle["modules"].as_array_mut().unwrap();
+    modules.push(json!({"name": "later", "source": source}));
+    bundle["routes"][0]["modules"] = json!(["choose", "later"]);
+    send(&TestGateway::start(bundle), "GET /?to=b").await;
+    let seen = last(&b);
+    assert_eq!(
+        (seen.header("x-seen"), seen.header("authorization")),
+        (Some("null"), Some("key-b"))
+    );
+}
+
+#[tokio::test]
+async fn a_cache_keeps_services_apart_and_never_skips_their_plugins() {
+    let (a, b) = (TestUpstream::named("a"), TestUpstream::named("b"));
+    let cache = plugin("cache", json!({"ttl": "1h"}));
+    let limit = plugin("rate-limit", json!({"limit": 2, "window": "1h"}));
+    for (of_route, of_b, statuses) in [
+        (json!([cache]), json!([]), [200, 200, 200]),
+        (json!([]), json!([cache]), [200, 200, 200]),
+        (json!([cache]), json!([limit, cache]), [200, 200, 429]),
+    ] {
+        let mut bundle = bundle(&a, &b, [json!([]), of_b]);
+        bundle["routes"][0]["plugins"] = of_route;
+        bundle["modules"][0]["source"] = r#"export const requestHandler = (ctx: Context) =>
+          ctx.next("http://a.test/same", { service: ctx.url.pathname.slice(1) });"#
+            .into();
+        let gateway = TestGateway::start(bundle);
+        let before = b.requests().len();
+        send(&gateway, "GET /a").await;
+        for status in statuses {
+            assert_eq!(send(&gateway, "GET /b").await.status, status);
+        }
+        assert_eq!(b.requests().len(), before + 1);
+    }
+}
+
+#[tokio::test]
+async fn the_handler_of_one_service_does_not_answer_for_another() {
+    let (a, b) = (TestUpstream::echo(), TestUpstream::echo());
+    let mock = plugin("mock", json!({"status": 418}));
+    let mut bundle = bundle(&a, &b, [json!([mock]), json!([])]);
+    bundle["modules"][0]["source"] = r#"export async function requestHandler(ctx: Context) {
+      const all = await Promise.all(["a", "b", "a"].map((service) => ctx.next(ctx.request.url, { service })));
+      return Response.json(all.map((response) => response.status));
+    }"#.into();
+    let statuses = send(&TestGateway::start(bundle), "GET /").await.json();
+    assert_eq!(statuses, json!([418, 200, 418]));
+}
+
+#[tokio::test]
+async fn the_access_log_names_the_last_service() {
+    let (a, b) = (failing(), TestUpstream::echo());
+    let resources = bundle(&a, &b, keys());
+    let process = Process::start(json!({"log": {"format": "json"}, "resources": resources}));
+    dgate_tests::client::get(process.addr(), "/?to=a,b").await;
+    let record: Value = serde_json::from_str(&process.wait_for_line("answered")).unwrap();
+    assert_eq!(record["service"], "b");
+}
