@@ -112,7 +112,7 @@ impl Entry {
     /// | `h` | routing fields (`needs_routing`) |
     /// | `w` | options for teams (`needs_teams`), or a message for an action on a rollout |
     /// | `g` | protocol fields (`needs_protocols`) |
-    /// | `f` | later fields of plugins (`newest_field`) |
+    /// | `f` | later fields, plugins and built-in modules (`newest_field`) |
     /// | `k` | a gRPC health check (`newest_field`) |
     /// | `b` | the identity of a backup |
     pub fn kind(&self) -> char {

@@ -2,13 +2,15 @@
 //!
 //! The text is searched and not parsed, so an import statement in a comment counts too.
 
-const NEW_MODULES: [&str; 16] = [
+const NEW_MODULES: [&str; 18] = [
     "async_hooks",
     "cloudflare:email",
     "cloudflare:sockets",
     "cloudflare:workers",
     "cloudflare:workflows",
     "console",
+    "dgate/events",
+    "dgate/metrics",
     "diagnostics_channel",
     "module",
     "perf_hooks",
@@ -23,10 +25,13 @@ const NEW_MODULES: [&str; 16] = [
 
 /// The name of the first new module, or new function, that a source imports.
 pub(crate) fn first_new(source: &str) -> Option<&'static str> {
-    source.split("import").skip(1).find_map(new_in_statement)
+    let after = |word| source.split(word).skip(1);
+    after("import")
+        .chain(after("export"))
+        .find_map(new_in_statement)
 }
 
-/// `statement` is the text after the word `import`.
+/// `statement` is the text after the word `import` or `export`.
 fn new_in_statement(statement: &str) -> Option<&'static str> {
     let quotes = ['"', '\''];
     let (names, rest) = statement.split_once(quotes)?;

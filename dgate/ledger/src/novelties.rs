@@ -6,16 +6,22 @@ use dgate_model::resource::{EnvValue, ModuleApi, Spec};
 use dgate_pattern::path_regex::has_regex;
 
 /// The plugins and their fields that need a release that knows the letter `f`.
-const NEW_PLUGIN_FIELDS: [(&str, &str); 8] = [
+const NEW_PLUGIN_FIELDS: [(&str, &str); 11] = [
     ("cache", "force_ttl"),
     ("cache", "ignore_headers"),
     ("cache", "per_consumer"),
     ("files", "try_files"),
+    ("jwt", "resource_metadata"),
     ("oidc", "bearer_audiences"),
     ("oidc", "callback_host"),
     ("oidc", "cookie_domain"),
     ("oidc", "internal_url"),
+    ("rate-limit", "count"),
+    ("rate-limit", "limit_from"),
 ];
+
+/// The plugins that need a release that knows the letter `f`.
+const NEW_PLUGINS: [&str; 1] = ["token-usage"];
 
 /// A field that only some releases know.
 pub struct NewField {
@@ -52,11 +58,79 @@ pub fn newest_field(spec: &Spec) -> Option<NewField> {
     }
     let description = new_env_value(spec)
         .or_else(|| new_permission(spec))
+        .or_else(|| new_upstream_field(spec))
+        .or_else(|| new_use_of_context(spec))
         .or_else(|| new_plugin_field(spec))?;
     Some(NewField {
         kind: 'f',
         description,
     })
+}
+
+/// Describes a field of a service or a route that needs the letter `f`.
+fn new_upstream_field(spec: &Spec) -> Option<String> {
+    if !matches!(spec, Spec::Service(_) | Spec::Route(_)) {
+        return None;
+    }
+    // A declared default is written too.
+    let written = spec.to_json();
+    let fields = [
+        ("/hide_client", "hide_client"),
+        ("/timeouts/ping", "timeouts.ping"),
+    ];
+    let (_, name) = fields
+        .iter()
+        .find(|(pointer, _)| written.pointer(pointer).is_some())?;
+    Some(format!("`{name}` in {}", spec.key()))
+}
+
+/// Describes a use of `ctx` that an earlier release compiles, and then gets wrong: it would call the route's own service.
+/// The text is searched and not parsed, so options in a variable are not found.
+fn new_use_of_context(spec: &Spec) -> Option<String> {
+    let Spec::Module(module) = spec else {
+        return None;
+    };
+    if module
+        .source
+        .split(".next(")
+        .skip(1)
+        .any(has_service_option)
+    {
+        return Some(format!("`ctx.next` with `service` in {}", spec.key()));
+    }
+    let mut after_log = module.source.split("ctx.log.").skip(1);
+    let is_assignment = |text: &str| {
+        let rest = text.trim_start_matches(|c: char| c.is_alphanumeric() || c == '_');
+        rest.trim_start().starts_with('=')
+    };
+    after_log
+        .any(is_assignment)
+        .then(|| format!("`ctx.log` in {}", spec.key()))
+}
+
+/// `call` is the text after the opening parenthesis of a call.
+fn has_service_option(call: &str) -> bool {
+    let mut depth = 1;
+    let arguments = call
+        .split(|c| {
+            match c {
+                '(' => depth += 1,
+                ')' => depth -= 1,
+                _ => {}
+            }
+            depth == 0
+        })
+        .next();
+    let compact: String = arguments.unwrap_or_default().split_whitespace().collect();
+    let spellings = [
+        "{service:",
+        "{service,",
+        "{service}",
+        ",service:",
+        ",service}",
+        "\"service\":",
+    ];
+    spellings.iter().any(|option| compact.contains(option))
 }
 
 /// Describes an entry `*` of `permissions.net`, which needs the letter `f`.
@@ -109,6 +183,9 @@ fn new_plugin_field(spec: &Spec) -> Option<String> {
         _ => return None,
     };
     for plugin in plugins {
+        if NEW_PLUGINS.contains(&plugin.name.as_str()) {
+            return Some(format!("plugin `{}` in {}", plugin.name, spec.key()));
+        }
         for (name, field) in NEW_PLUGIN_FIELDS {
             if plugin.name == name && plugin.config.get(field).is_some() {
                 return Some(format!("`{field}` of plugin `{name}` in {}", spec.key()));
@@ -203,6 +280,86 @@ mod tests {
             fields["urls"] = json!(["h2c://a"]);
             let spec = Spec::stored(Kind::Service, &Node::from_json(&fields)).unwrap();
             assert_eq!(needs_protocols(&spec), needs, "{fields}");
+        }
+    }
+
+    #[test]
+    fn what_language_models_need_is_named_for_the_operator() {
+        let plugin = |name: &str, config| json!({"plugins": [{"name": name, "config": config}]});
+        let source = |text: &str| json!({"source": text});
+        for (kind, mut fields, named) in [
+            (
+                Kind::Service,
+                json!({"urls": [], "hide_client": false}),
+                Some("hide_client"),
+            ),
+            (
+                Kind::Service,
+                json!({"urls": [], "timeouts": {"ping": "none"}}),
+                Some("timeouts.ping"),
+            ),
+            (
+                Kind::Service,
+                json!({"urls": [], "timeouts": {"idle": "1s"}}),
+                None,
+            ),
+            (
+                Kind::Route,
+                json!({"paths": ["/"], "timeouts": {"ping": "1s"}}),
+                Some("timeouts.ping"),
+            ),
+            (
+                Kind::Namespace,
+                plugin("token-usage", json!({})),
+                Some("token-usage"),
+            ),
+            (
+                Kind::Namespace,
+                plugin("rate-limit", json!({"count": "requests"})),
+                Some("count"),
+            ),
+            (
+                Kind::Namespace,
+                plugin("rate-limit", json!({"limit_from": "a"})),
+                Some("limit_from"),
+            ),
+            (
+                Kind::Namespace,
+                plugin("rate-limit", json!({"limit": 1})),
+                None,
+            ),
+            (
+                Kind::Namespace,
+                plugin("jwt", json!({"resource_metadata": "a"})),
+                Some("resource_metadata"),
+            ),
+            (
+                Kind::Module,
+                source("import { events } from 'dgate/events'"),
+                Some("dgate/events"),
+            ),
+            (
+                Kind::Module,
+                source("export { count } from 'dgate/metrics'"),
+                Some("dgate/metrics"),
+            ),
+            (
+                Kind::Module,
+                source("ctx.next(new Request(a), { service })"),
+                Some("ctx.next"),
+            ),
+            (Kind::Module, source("ctx.next(a); log({ service })"), None),
+            (
+                Kind::Module,
+                source("ctx.log.plan = 'gold'"),
+                Some("ctx.log"),
+            ),
+        ] {
+            fields["name"] = "a".into();
+            let spec = Spec::stored(kind, &Node::from_json(&fields)).unwrap();
+            let found = newest_field(&spec).map(|field| field.description);
+            let first_name = found.as_deref().and_then(|text| text.split('`').nth(1));
+            assert_eq!(first_name, named, "{fields}");
         }
     }
 
