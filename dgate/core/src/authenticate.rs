@@ -265,7 +265,11 @@ pub fn hide_again(ctx: &Exchange, headers: &mut HeaderMap) {
 
 /// Keeps only some values of a header.
 #[doc(hidden)]
-pub fn retain_values(headers: &mut HeaderMap, name: &HeaderName, keep: impl Fn(&HeaderValue) -> bool) {
+pub fn retain_values(
+    headers: &mut HeaderMap,
+    name: &HeaderName,
+    keep: impl Fn(&HeaderValue) -> bool,
+) {
     let Ok(header::Entry::Occupied(entry)) = headers.try_entry(name) else {
         return;
     };

@@ -82,7 +82,10 @@ impl ModuleLayer {
 /// Puts the `request_handler` and `fetch_upstream` hooks directly in front of a service. Recorded in the exchange, they would
 /// also get its requests to other services.
 pub fn with_late_hooks(all: &[Arc<dyn Hooks>], mut service: Pipeline) -> Pipeline {
-    let having = |point| all.iter().filter(move |hooks| hooks.points().contains(point));
+    let having = |point| {
+        all.iter()
+            .filter(move |hooks| hooks.points().contains(point))
+    };
     for hooks in having(HookSet::FETCH_UPSTREAM).rev() {
         service = fetch_upstream::in_front_of(hooks.clone(), service);
     }
@@ -118,7 +121,11 @@ impl TraceableModule {
             let hooks = self.plain.hooks.clone();
             let kind = self.kind;
             let timed = Arc::new(Timed { hooks, kind });
-            Box::new(Module::new(timed, self.plain.points, self.plain.inner.clone()))
+            Box::new(Module::new(
+                timed,
+                self.plain.points,
+                self.plain.inner.clone(),
+            ))
         })
     }
 }

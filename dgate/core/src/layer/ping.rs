@@ -152,7 +152,10 @@ fn may_get_events(req: &Request) -> bool {
 }
 
 fn is_type_of_events(media_type: &[u8]) -> bool {
-    let name = media_type.split(|byte| *byte == b';').next().unwrap_or_default();
+    let name = media_type
+        .split(|byte| *byte == b';')
+        .next()
+        .unwrap_or_default();
     name.trim_ascii().eq_ignore_ascii_case(b"text/event-stream")
 }
 

@@ -274,7 +274,9 @@ impl UpstreamBuilder {
     #[doc(hidden)]
     pub fn check_hide_client(proxy_protocol: ProxyProtocol) -> Result<(), &'static str> {
         if proxy_protocol != ProxyProtocol::default() {
-            return Err("`proxy_protocol` sends the client's address, which `hide_client` hides: remove one of them");
+            return Err(
+                "`proxy_protocol` sends the client's address, which `hide_client` hides: remove one of them",
+            );
         }
         Ok(())
     }

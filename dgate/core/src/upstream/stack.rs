@@ -17,7 +17,8 @@ use crate::layer::grpc_timeout::GrpcTimeoutLayer;
 use crate::layer::retry::RetryPolicy;
 use crate::layer::rewrite::StripRule;
 use crate::layer::{
-    CircuitBreakerLayer, GrpcWebLayer, MaxInflightLayer, PingLayer, RetryLayer, StripPrefixLayer, TimeoutLayer,
+    CircuitBreakerLayer, GrpcWebLayer, MaxInflightLayer, PingLayer, RetryLayer, StripPrefixLayer,
+    TimeoutLayer,
 };
 use crate::pipeline::step::{Around, Call, Step};
 use crate::pipeline::{Answer, Pipeline};

@@ -6,14 +6,40 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 
 /// Beside the headers for the client's address and for its consumer.
 const NAMES: [&str; 22] = [
-    "b3", "baggage", "cf-ray", "client-cert", "client-cert-chain", "cookie", "from", "grpc-trace-bin", "origin",
-    "referer", "remote-email", "remote-groups", "remote-name", "remote-user", "sentry-trace", "traceparent", "tracestate",
-    "uber-trace-id", "via", "x-cloud-trace-context", "x-correlation-id", "x-request-id",
+    "b3",
+    "baggage",
+    "cf-ray",
+    "client-cert",
+    "client-cert-chain",
+    "cookie",
+    "from",
+    "grpc-trace-bin",
+    "origin",
+    "referer",
+    "remote-email",
+    "remote-groups",
+    "remote-name",
+    "remote-user",
+    "sentry-trace",
+    "traceparent",
+    "tracestate",
+    "uber-trace-id",
+    "via",
+    "x-cloud-trace-context",
+    "x-correlation-id",
+    "x-request-id",
 ];
 
 /// The starts of further names.
 const FAMILIES: [&str; 9] = [
-    "cf-access-", "cf-ip", "cf-region", "cloudfront-viewer-", "x-amzn-oidc-", "x-amzn-trace-", "x-auth-request-", "x-b3-",
+    "cf-access-",
+    "cf-ip",
+    "cf-region",
+    "cloudfront-viewer-",
+    "x-amzn-oidc-",
+    "x-amzn-trace-",
+    "x-auth-request-",
+    "x-b3-",
     "x-datadog-",
 ];
 
@@ -39,7 +65,9 @@ impl ClientHeaders {
         let values = headers.get_all(name).iter();
         let mut vars = ctx.vars();
         let known = vars.get_or_insert_default::<Self>();
-        known.credentials.extend(values.map(|value| (name.clone(), value.clone())));
+        known
+            .credentials
+            .extend(values.map(|value| (name.clone(), value.clone())));
     }
 
     /// Lets the present values of a header reach a service.
@@ -76,9 +104,16 @@ impl ClientHeaders {
         };
         let mut kept = HeaderMap::new();
         for intended in known.intended {
-            let is_present = headers.get_all(&intended.name).iter().any(|value| *value == intended.value);
-            let is_kept = kept.get_all(&intended.name).iter().any(|value| *value == intended.value);
-            if *intended.service == *service && is_hidden(&intended.name) && is_present && !is_kept {
+            let is_present = headers
+                .get_all(&intended.name)
+                .iter()
+                .any(|value| *value == intended.value);
+            let is_kept = kept
+                .get_all(&intended.name)
+                .iter()
+                .any(|value| *value == intended.value);
+            if *intended.service == *service && is_hidden(&intended.name) && is_present && !is_kept
+            {
                 kept.append(intended.name, intended.value);
             }
         }
@@ -91,5 +126,7 @@ fn describes_client(name: &HeaderName) -> bool {
     is_origin_header(name)
         || claims_identity(name)
         || NAMES.iter().any(|known| is_spelling_of(name, known))
-        || FAMILIES.iter().any(|start| name.as_str().starts_with(start))
+        || FAMILIES
+            .iter()
+            .any(|start| name.as_str().starts_with(start))
 }
