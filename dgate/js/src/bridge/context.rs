@@ -6,7 +6,7 @@ use super::json::{from_json, to_json};
 use super::message::Negotiation;
 use super::request::Request;
 use super::response::Response;
-use super::{cf, env, next};
+use super::{cf, env, log_fields, next};
 use crate::engine::call::Call;
 use crate::engine::operation::{rejected, throw_dom};
 use crate::engine::text::replace_lone_escapes;
@@ -47,6 +47,7 @@ struct AccessedParts<'js> {
     params: Option<Value<'js>>,
     client: Option<Value<'js>>,
     state: Option<Value<'js>>,
+    log: Option<Value<'js>>,
 }
 
 impl<'js> Context<'js> {
@@ -431,6 +432,24 @@ impl<'js> Context<'js> {
         };
         self.accessed().state = Some(state.clone());
         Ok(state)
+    }
+
+    /// `log`: not enumerable, so that a copy of `ctx` does not create it.
+    #[qjs(get, rename = "log")]
+    pub fn log(&mut self, ctx: Ctx<'js>) -> Result<Value<'js>> {
+        if let Some(log) = &self.accessed().log {
+            return Ok(log.clone());
+        }
+        let log = log_fields::object(&ctx, &self.call)?;
+        self.accessed().log = Some(log.clone());
+        Ok(log)
+    }
+
+    /// `log = …`: modules may use the name for a value of their own.
+    #[qjs(set, rename = "log")]
+    pub fn set_log(&self, this: This<Object<'js>>, value: Value<'js>) -> Result<()> {
+        let own = Property::from(value).writable().enumerable().configurable();
+        this.0.prop("log", own)
     }
 
     /// `env`: not enumerable, so that a logged `ctx` shows no secrets.

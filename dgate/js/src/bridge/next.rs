@@ -5,7 +5,7 @@
 use super::cf::CONNECTING_IP;
 use super::coding::narrow_accept_encoding;
 use super::message::Received;
-use super::operation::{self, Answer};
+use super::operation::{self, Answer, ServiceAnswer};
 use super::request::{ReplacementRequest, Request};
 use super::validators::restore_if_match;
 use crate::engine::call::Call;
@@ -13,9 +13,11 @@ use crate::engine::operation::{Outcome, throw_dom};
 use crate::engine::pass_on::PassOn;
 use crate::engine::text::Text;
 use crate::engine::vm::Vm;
+use crate::engine::waits::{Awaited, Wait};
 use dgate_core::pipeline::{ChoiceError, FoundService};
 use dgate_core::reply::{problem, respond_early};
 use dgate_core::{Error, Next, Response};
+use futures_util::FutureExt;
 use http::header::{CONTENT_TYPE, HeaderMap};
 use http::request::Parts;
 use parking_lot::MappedMutexGuard;
@@ -190,7 +192,9 @@ pub(super) fn begin<'js>(
             // The service must not get it twice.
             call.exchange().vars().remove::<PassThrough>();
         }
-        Ok((current, run(call, next, request, url)))
+        let wait = Wait::begin(&current, Awaited::Next);
+        let work = run(call, next, request, url).inspect(move |_| drop(wait));
+        Ok((current, work))
     })
 }
 
@@ -265,11 +269,11 @@ async fn run(call: Arc<Call>, next: Next, request: dgate_core::Request, url: Str
     if let Some(pass_on) = &mut *call.pass_on.lock() {
         pass_on.progress.get_or_insert_default().last = Some((response.status(), carried));
     }
-    Outcome::Object(Box::new(Answer {
+    Outcome::Object(Box::new(ServiceAnswer(Answer {
         response,
         url,
         redirected: false,
-    }))
+    })))
 }
 
 /// Gives the response of a handler the marks of the one that it has passed on. An error is then logged, and handled, as
