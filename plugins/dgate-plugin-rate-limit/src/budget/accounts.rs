@@ -64,6 +64,8 @@ pub(super) struct AccountRef {
 struct Account {
     balance: Balance,
     is_recorded: bool,
+    /// Whether this process has charged it.
+    is_charged_here: bool,
     /// Set if the journal lacks the balance: the amount that this node has added.
     unrecorded: Option<f64>,
 }
@@ -100,6 +102,7 @@ impl Accounts {
                 at: account.balance.at.max(now),
                 rate: to.rate,
             };
+            account.is_charged_here |= amount > 0.0;
             if to.is_recorded {
                 account.is_recorded = true;
                 *account.unrecorded.get_or_insert_default() += amount;
@@ -119,8 +122,14 @@ impl Accounts {
         let other = statement.balance;
         let newest = if other.at > own.at { other } else { own };
         let spent_there = other.spent_at(newest.at);
-        // A node that was cut off tells amounts of which a part has been refilled since.
-        let added = statement.added.min(spent_there);
+        // Only the nodes that spend add up, and they tell the sum. Statements from a backup come in any order, so a
+        // balance may include them already.
+        let added = if account.is_charged_here {
+            // A node that was cut off tells amounts of which a part has been refilled since.
+            statement.added.min(spent_there)
+        } else {
+            0.0
+        };
         let spent = (own.spent_at(newest.at) + added).max(spent_there);
         account.balance = Balance { spent, ..newest };
         account.is_recorded = true;
@@ -207,6 +216,19 @@ mod tests {
             assert_eq!(charge(node, ANN, 0.0, 10.0), 120.0);
             assert!(node.statements(0, 10, 10.0).is_empty());
         }
+    }
+
+    #[test]
+    fn restored_statements_count_once_in_any_order() {
+        let old = Accounts::new();
+        let told = [100.0, 30.0].map(|amount| {
+            charge(&old, ANN, amount, 0.0);
+            old.statements(0, 10, 0.0)[0]
+        });
+        let new = Accounts::new();
+        new.merge(told[1], 0.0);
+        new.merge(told[0], 0.0);
+        assert_eq!(charge(&new, ANN, 0.0, 0.0), 130.0);
     }
 
     #[test]

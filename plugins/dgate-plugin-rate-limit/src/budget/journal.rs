@@ -159,7 +159,7 @@ impl Journal {
         let Some(page) = parse(record) else {
             return;
         };
-        // A node repeats a page if it does not know whether that has arrived.
+        // A node repeats a page if it does not know whether that has arrived. So does a restore.
         let is_repeated = !self.advance(&page);
         if page.position.process == self.process {
             return;
@@ -175,16 +175,15 @@ impl Journal {
         }
     }
 
-    /// Notes the position of a page. Returns false if it is known already.
+    /// Notes the position of a page. Returns false if it is not the newest one of its node.
     fn advance(&self, page: &Page) -> bool {
         let mut positions = self.positions.lock();
         let last = positions.entry(page.node).or_default();
-        let is_same_process = page.position.process == last.process;
         let is_later = (page.position.process, page.position.number) > (last.process, last.number);
         if is_later {
             *last = page.position;
         }
-        is_later || !is_same_process
+        is_later
     }
 
     fn next_page(&self) -> Page {
