@@ -21,7 +21,7 @@ fn lists_plugins_and_shows_their_fields() {
     assert!(all.as_array().unwrap().contains(&one), "{one}");
     assert_eq!(one["schema"]["required"], json!(["limit"]));
     let text = does(&place, &["get", "plugins", "rate-limit"]);
-    assert!(text.contains("\nlimit (integer, required)\n"), "{text}");
+    assert!(text.contains("\nlimit (number, required)\n"), "{text}");
     fails(
         &place,
         &["get", "plugin", "rate-limt"],

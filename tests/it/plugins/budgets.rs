@@ -11,7 +11,7 @@ pub(crate) fn provider() -> TestUpstream {
     TestUpstream::with(|req: RecordedRequest| {
         let tokens: u64 = req.header("tokens").map_or(0, |text| text.parse().unwrap());
         let usage =
-            json!({"prompt_tokens": 0, "completion_tokens": tokens, "total_tokens": tokens});
+            json!({"prompt_tokens": tokens, "completion_tokens": 0, "total_tokens": tokens});
         let body =
             json!({"object": "chat.completion", "model": "m", "choices": [], "usage": usage});
         let response = Response::builder()

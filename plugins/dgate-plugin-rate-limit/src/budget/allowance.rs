@@ -29,13 +29,15 @@ impl Allowance {
             .as_ref()
             .and_then(|name| number(ctx, name));
         let mut limit = own_limit.unwrap_or(config.exact_limit());
+        if config.count != Count::Cost {
+            limit = limit.floor();
+        }
         let mut burst = limit * (config.exact_burst() / config.exact_limit());
         let mut needed = 1.0;
         if config.count == Count::Cost {
             // The refill is continuous, so "more than nothing" would be left at once after a budget is spent.
             needed = (burst / 1000.0).min(1.0);
         } else {
-            limit = limit.floor();
             burst = burst.round().max(1.0);
         }
         Self {
