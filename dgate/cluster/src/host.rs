@@ -51,3 +51,17 @@ pub(super) async fn blocking<T: Send + 'static>(
     }
     Ok(dgate_model::blocking::spawn_blocking(work).await?)
 }
+
+/// A command with more bytes takes so long to read or write that heartbeats must not wait for it.
+pub(super) const LARGE_COMMAND_BYTES: usize = 1 << 20;
+
+/// Does work whose time grows with `bytes`. Only for a large command is it worth the change to another thread.
+pub(super) async fn blocking_if_large<T: Send + 'static>(
+    bytes: usize,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
+    if bytes <= LARGE_COMMAND_BYTES {
+        return Ok(work());
+    }
+    blocking(work).await
+}

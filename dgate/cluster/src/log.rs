@@ -256,7 +256,6 @@ impl RaftLogStorage<Types> for LogStore {
         I: IntoIterator<Item = LogEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let codec = self.ledger.storage().1;
         let mut batch = Batch::new();
         let mut first = u64::MAX;
         // The commands are only parsed when the disk is almost full.
@@ -271,8 +270,15 @@ impl RaftLogStorage<Types> for LogStore {
             let (head, text) = EntryHead::from_entry(&entry);
             let mut value = serde_json::to_vec(&head).map_err(write_error)?;
             if let Some(text) = text {
+                let ledger = self.ledger.clone();
+                let place = place_of(head.place.index);
+                let bytes = text.len();
+                let seal = move || ledger.storage().1.seal(&place, &text);
+                let sealed = host::blocking_if_large(bytes, seal)
+                    .await
+                    .map_err(write_error)?;
                 value.push(b'\n');
-                value.extend(codec.seal(&place_of(head.place.index), &text).into_bytes());
+                value.extend(sealed.into_bytes());
             }
             self.machine
                 .entry_sizes()

@@ -20,6 +20,9 @@ const LOG_TARGET: &str = "dgate::cluster::write";
 /// How long the leader waits for a majority that does not answer.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(2500);
 
+/// A large command gets more time than [`WRITE_TIMEOUT`]: one second for this many bytes, up to [`APPLY_TIMEOUT`].
+const MIN_BYTES_PER_SECOND: usize = 256 << 10;
+
 /// The longest time for one step of a change while the cluster works. Large changes take long to compile.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -48,7 +51,10 @@ impl ClusterLog {
 impl Log for ClusterLog {
     fn propose(&self, entry: Entry) -> Result<Applied, Rejection> {
         let cluster = self.0.cluster();
-        self.wait(async move { cluster.propose(entry).await })
+        // A large entry takes long to write out, which must not happen on the runtime of the heartbeats.
+        let id = random_id();
+        let command = command_for(&id, &entry)?;
+        self.wait(async move { cluster.propose_command(&id, command, entry).await })
     }
 
     fn catch_up(&self) -> Result<(), Rejection> {
@@ -147,9 +153,19 @@ impl Cluster {
         self.is_valid_member() && !self.is_halted()
     }
 
+    #[cfg(test)]
     pub(super) async fn propose(&self, entry: Entry) -> Result<Applied, Rejection> {
         let id = random_id();
         let command = command_for(&id, &entry)?;
+        self.propose_command(&id, command, entry).await
+    }
+
+    async fn propose_command(
+        &self,
+        id: &str,
+        command: Command,
+        entry: Entry,
+    ) -> Result<Applied, Rejection> {
         // The leader would commit the change, and this node could never confirm it.
         if !self.follows() || !self.machine.has_state() {
             let reason = self
@@ -160,9 +176,9 @@ impl Cluster {
         if self.stops_without_majority() {
             return Err(Rejection::NoQuorum);
         }
-        let replicated = self.replicate(&id, command, entry);
+        let replicated = self.replicate(id, command, entry);
         let outcome = self.unless_stopping_alone(replicated).await;
-        self.machine.stop_waiting_for(&id);
+        self.machine.stop_waiting_for(id);
         outcome.unwrap_or(Err(Rejection::Unconfirmed))
     }
 
@@ -264,8 +280,12 @@ impl Cluster {
                 reason,
             };
         }
-        let (id, work) = match command.read() {
-            Ok((id, work)) => (id.to_owned(), work),
+        let bytes = command.0.len();
+        let unread = command.clone();
+        let read = move || unread.read().map(|(id, work)| (id.to_owned(), work));
+        let read = host::blocking_if_large(bytes, read).await;
+        let (id, work) = match read.unwrap_or_else(|error| Err(error.to_string())) {
+            Ok(read) => read,
             Err(reason) => {
                 let after = None;
                 return WriteOutcome::Refused { after, reason };
@@ -278,7 +298,10 @@ impl Cluster {
             return WriteOutcome::NoQuorum;
         }
         entry.stamp();
-        let command = Command::change(&id, &entry);
+        let encode = move || (Command::change(&id, &entry), entry);
+        let Ok((command, entry)) = host::blocking_if_large(bytes, encode).await else {
+            return WriteOutcome::NoQuorum;
+        };
         if entry.only_documents() {
             return self.write(command).await;
         }
@@ -370,7 +393,14 @@ impl Cluster {
     }
 
     async fn write(&self, command: Command) -> WriteOutcome {
-        let earliest_timeout = Instant::now() + WRITE_TIMEOUT;
+        let bytes = command.0.len();
+        let extra_time = Duration::from_secs((bytes / MIN_BYTES_PER_SECOND) as u64);
+        let earliest_timeout = Instant::now() + WRITE_TIMEOUT + extra_time;
+        let _heartbeats = if bytes > host::LARGE_COMMAND_BYTES {
+            self.start_heartbeats(earliest_timeout)
+        } else {
+            Vec::new()
+        };
         let may_commit =
             || Instant::now() < earliest_timeout || (self.is_leader() && self.has_quorum());
         match run_while(may_commit, self.raft.client_write(command)).await {
@@ -378,6 +408,34 @@ impl Cluster {
             // It may be in the log of another node, which may lead next.
             Some(Err(_)) | None => WriteOutcome::Unconfirmed,
         }
+    }
+
+    /// Sends heartbeats to the other members until the tasks are dropped. openraft sends none while it stores an entry
+    /// or reads it again, and for a large one that takes longer than the election timeout.
+    ///
+    /// They end at `deadline` or when the disk refuses writes, so that a leader with a bad disk still gives way.
+    fn start_heartbeats(&self, deadline: Instant) -> Vec<host::Task<()>> {
+        let vote = self.raft.metrics().borrow().vote;
+        let mut tasks = Vec::new();
+        if !vote.is_committed() || vote.leader_id().node_id != self.id {
+            return tasks;
+        }
+        let interval = self.timeouts.heartbeat;
+        let members = self.members();
+        for (id, member) in members.nodes().filter(|(id, _)| **id != self.id) {
+            let to = Recipient::member(*id, member);
+            let peers = self.peers.clone();
+            let machine = self.machine.clone();
+            let metrics = self.raft.metrics();
+            let leads = move || metrics.borrow().vote == vote && machine.disk().refusal().is_none();
+            tasks.push(host::spawn_owned(async move {
+                while Instant::now() < deadline && leads() {
+                    peers.send_heartbeat(&to, vote).await;
+                    sleep(interval).await;
+                }
+            }));
+        }
+        tasks
     }
 
     pub(super) fn is_leader(&self) -> bool {

@@ -332,6 +332,18 @@ impl Peers {
         synced.map_err(|error| CallError::Lost("the disk".to_owned(), error))
     }
 
+    /// Tells a node that its leader lives. The message says nothing about the log, and openraft does not get the answer.
+    pub(super) async fn send_heartbeat(&self, to: &Recipient, vote: Vote<u64>) {
+        let message = wire::encode_append(&AppendEntriesRequest {
+            vote,
+            prev_log_id: None,
+            leader_commit: None,
+            entries: Vec::new(),
+        });
+        let within = 2 * self.0.timeouts.heartbeat;
+        let _ = self.call_to(to, "append", message, within).await;
+    }
+
     /// Sends heartbeats until a long message is answered, because the node would start an election without them.
     async fn with_heartbeats<T>(
         &self,
@@ -344,13 +356,7 @@ impl Peers {
         loop {
             let heartbeat = async {
                 tokio::time::sleep(interval).await;
-                let message = wire::encode_append(&AppendEntriesRequest {
-                    vote,
-                    prev_log_id: None,
-                    leader_commit: None,
-                    entries: Vec::new(),
-                });
-                let _ = self.call_to(to, "append", message, 2 * interval).await;
+                self.send_heartbeat(to, vote).await;
             };
             tokio::select! {
                 biased;
