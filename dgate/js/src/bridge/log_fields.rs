@@ -2,7 +2,6 @@
 
 use super::json::{from_json, to_json};
 use crate::engine::call::Call;
-use crate::engine::redaction::without_secrets_of_engine;
 use crate::engine::text::{Text, replace_lone_escapes};
 use crate::engine::vm::{Vm, vm};
 use rquickjs::function::Func;
@@ -52,7 +51,7 @@ fn without_secrets(vm: &Vm<'_>, value: Json) -> Json {
         Json::String(text) => text.clone(),
         other => other.to_string(),
     };
-    let hidden = without_secrets_of_engine(vm, &text);
+    let hidden = vm.without_secrets(&text);
     if hidden == text {
         return value;
     }

@@ -3,13 +3,13 @@
 use super::budget::Budget;
 use super::tape::{BODY_GONE_MESSAGE, BodySource, BodyStart, Cursor, SharedCursor};
 use super::whole::failed;
-use crate::engine::call::Call;
+use crate::engine::call::{Call, Wait};
 use crate::engine::channel::Channel;
 use crate::engine::operation::Outcome;
 use crate::engine::raw;
 use crate::engine::text::Text;
 use crate::engine::vm::{Vm, vm};
-use crate::engine::waits::{Awaited, Wait};
+use crate::engine::waits::Awaited;
 use bytes::Bytes;
 use dgate_core::layer::body_limit::apply_named;
 use dgate_core::{Body, Error, ErrorKind, Request};

@@ -1,6 +1,5 @@
 //! The native functions of `console`.
 
-use crate::engine::redaction::without_secrets_of_engine;
 use crate::engine::text::text;
 use crate::engine::vm::vm;
 use rquickjs::function::Func;
@@ -13,7 +12,7 @@ pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
 fn hide<'js>(ctx: Ctx<'js>, string: JsString<'js>) -> Result<JsString<'js>> {
     let vm = vm(&ctx)?;
     let original = text(&string)?;
-    let hidden = without_secrets_of_engine(&vm, &original);
+    let hidden = vm.without_secrets(&original);
     if hidden == original {
         return Ok(string);
     }

@@ -1,7 +1,6 @@
 //! `dgate/metrics`: checks the arguments of `count`. The counters are in `engine/counters.rs`.
 
 use crate::engine::counters::{CounterSeries, MAX_SERIES};
-use crate::engine::redaction::without_secrets_of_engine;
 use crate::engine::text::Text;
 use crate::engine::vm::vm;
 use rquickjs::convert::List;
@@ -32,7 +31,7 @@ fn count(ctx: Ctx<'_>, Text(name): Text, by: f64, given: Vec<List<(Text, Text)>>
     let mut labels = BTreeMap::new();
     for List((Text(label), Text(value))) in given {
         check_label(&label).map_err(throw)?;
-        let value = without_secrets_of_engine(&vm, &value);
+        let value = vm.without_secrets(&value);
         // For Prometheus, an empty label is the same as none.
         if !value.is_empty() {
             let end = value.floor_char_boundary(MAX_VALUE_BYTES);
@@ -46,7 +45,7 @@ fn count(ctx: Ctx<'_>, Text(name): Text, by: f64, given: Vec<List<(Text, Text)>>
     let module = &call.module;
     let series = CounterSeries { name, labels };
     let by = by as u64;
-    match module.metrics.of_code.add(&module.metrics, &series, by) {
+    match module.metrics.count_for_code(&series, by) {
         Ok(()) => {
             if let Some(host_environment) = &module.services.host_environment {
                 host_environment.count(&series, by);

@@ -7,7 +7,7 @@ use super::failure::{Failure, Limit};
 use super::meta::ModuleInfo;
 use super::operation::StartedOperation;
 use super::pass_on::PassOn;
-use super::waits::Waits;
+use super::waits::{Awaited, Waits};
 use dgate_core::exchange::{Client, WeakExchange};
 use dgate_core::{Error, ErrorKind, Exchange};
 use futures_util::task::AtomicWaker;
@@ -338,5 +338,29 @@ impl Timeout {
 impl Drop for Timeout {
     fn drop(&mut self) {
         self.0.timeouts.fetch_sub(1, Relaxed);
+    }
+}
+
+/// A running wait. It must be part of an operation of its call, so that its end wakes the invocation.
+pub(crate) struct Wait {
+    call: Arc<Call>,
+    awaited: Awaited,
+}
+
+impl Wait {
+    /// `None` if the module sets its own `wall`, which counts every wait.
+    pub(crate) fn begin(call: &Arc<Call>, awaited: Awaited) -> Option<Self> {
+        if !call.module.limits.is_default_wall {
+            return None;
+        }
+        call.waits.add(awaited);
+        let call = call.clone();
+        Some(Self { call, awaited })
+    }
+}
+
+impl Drop for Wait {
+    fn drop(&mut self) {
+        self.call.waits.remove(self.awaited);
     }
 }

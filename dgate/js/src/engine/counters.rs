@@ -1,6 +1,5 @@
 //! The counters that the code of a module creates with `dgate/metrics`.
 
-use super::metrics::ModuleMetrics;
 use dgate_core::metrics::FUNCTION_PREFIX;
 use metrics::{Counter, Label, counter};
 use parking_lot::RwLock;
@@ -31,11 +30,12 @@ pub(crate) struct TooManySeries {
 }
 
 impl Counters {
-    pub(crate) fn add(
+    /// `module_labels` returns `None` for a module that has no series.
+    pub(super) fn add(
         &self,
-        module: &ModuleMetrics,
         series: &CounterSeries,
         by: u64,
+        module_labels: impl FnOnce() -> Option<Vec<Label>>,
     ) -> Result<(), TooManySeries> {
         if let Some(handle) = self.handles.read().get(series) {
             handle.increment(by);
@@ -51,17 +51,16 @@ impl Counters {
             return Err(TooManySeries { is_first });
         }
         let handle = handles.entry(series.clone());
-        let handle = handle.or_insert_with(|| register(module, series));
+        let handle = handle.or_insert_with(|| register(module_labels(), series));
         handle.increment(by);
         Ok(())
     }
 }
 
-fn register(module: &ModuleMetrics, series: &CounterSeries) -> Counter {
-    if !module.is_registered {
+fn register(module_labels: Option<Vec<Label>>, series: &CounterSeries) -> Counter {
+    let Some(mut labels) = module_labels else {
         return Counter::noop();
-    }
-    let mut labels = module.labels(None);
+    };
     for (name, value) in &series.labels {
         labels.push(Label::new(name.clone(), value.clone()));
     }

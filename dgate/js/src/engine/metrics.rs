@@ -1,7 +1,7 @@
 //! The metrics of a module. All its versions share them, and they end with the last one.
 
 use super::code::{HOOKS, Hook};
-use super::counters::Counters;
+use super::counters::{CounterSeries, Counters, TooManySeries};
 use super::failure::Limit;
 use dgate_core::hook::HookSet;
 use dgate_core::metrics::{Family, Names, Subject, Tally, tally};
@@ -35,14 +35,14 @@ fn exceeded(limit: Limit) -> Series {
 pub struct ModuleMetrics {
     names: Names,
     /// Whether its values reach the recorder.
-    pub(super) is_registered: bool,
+    is_registered: bool,
     tally: Arc<Tally>,
     durations: [OnceLock<Histogram>; Hook::Scheduled as usize + 1],
     entries: OnceLock<Histogram>,
     /// Only failures and scrapes use them.
     counters: Mutex<BTreeMap<Series, OnceLock<Counter>>>,
     /// Those of `dgate/metrics`.
-    pub(crate) of_code: Counters,
+    of_code: Counters,
 }
 
 impl ModuleMetrics {
@@ -53,6 +53,16 @@ impl ModuleMetrics {
             tally: tally(Subject::Module, namespace, module, ""),
             ..Self::default()
         })
+    }
+
+    /// Adds to a counter of `dgate/metrics`.
+    pub(crate) fn count_for_code(
+        &self,
+        series: &CounterSeries,
+        by: u64,
+    ) -> Result<(), TooManySeries> {
+        let labels = || self.is_registered.then(|| self.labels(None));
+        self.of_code.add(series, by, labels)
     }
 
     /// Lets the counters for a module with these hooks start at 0.
@@ -135,7 +145,7 @@ impl ModuleMetrics {
             .increment(count);
     }
 
-    pub(super) fn labels(&self, extra_label: Option<(&'static str, &'static str)>) -> Vec<Label> {
+    fn labels(&self, extra_label: Option<(&'static str, &'static str)>) -> Vec<Label> {
         let [namespace, module, _] = self.names.clone();
         let own = [
             Label::new("namespace", namespace),

@@ -1,6 +1,5 @@
 //! Keeps the secrets of `env` out of the log.
 
-use super::vm::Vm;
 use std::borrow::Cow;
 use std::cmp::Reverse;
 
@@ -8,14 +7,6 @@ const REPLACEMENT: &str = "<hidden>";
 
 /// A shorter secret is hidden only where it is a whole text or JSON string, because ordinary words contain it by chance.
 const MIN_SEARCHED_BYTES: usize = 6;
-
-/// The text without the secrets that this engine has got: those of the running hook, and those of all its modules.
-pub(crate) fn without_secrets_of_engine<'t>(vm: &Vm<'_>, text: &'t str) -> Cow<'t, str> {
-    let current = vm.current.borrow();
-    let running = current.iter().map(|call| &call.module.env);
-    let loaded = vm.top_level.iter().map(|module| &module.env);
-    without_secrets(text, running.chain(loaded).flat_map(|env| env.secrets()))
-}
 
 /// The text without these secrets, as they are and as JSON writes them.
 pub(crate) fn without_secrets<'t, 's>(

@@ -12,10 +12,12 @@ use super::json::Parser;
 use super::keys::Keys;
 use super::operation::{Outcome, StartedOperation, dom_exception, settle, throw_dom};
 use super::raw::{Memory, MemoryCharge};
+use super::redaction::without_secrets;
 use super::trace::SourceMaps;
 use futures_util::future::{AbortHandle, BoxFuture};
 use rquickjs::runtime::UserDataGuard;
 use rquickjs::{Ctx, Exception, Function, JsLifetime, Object, Promise, Result, Value};
+use std::borrow::Cow;
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -469,6 +471,14 @@ impl<'js> Vm<'js> {
     pub(crate) fn forget(&self, id: u64) {
         self.calls.borrow_mut().remove(&id);
         self.contexts.borrow_mut().remove(id);
+    }
+
+    /// The text without the secrets that this engine has got: those of the running hook, and those of all its modules.
+    pub(crate) fn without_secrets<'t>(&self, text: &'t str) -> Cow<'t, str> {
+        let current = self.current.borrow();
+        let running = current.iter().map(|call| &call.module.env);
+        let loaded = self.top_level.iter().map(|module| &module.env);
+        without_secrets(text, running.chain(loaded).flat_map(|env| env.secrets()))
     }
 }
 

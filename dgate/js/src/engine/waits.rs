@@ -1,8 +1,6 @@
 //! The waits of a hook that have a timeout of their own. The default of `limits.wall` does not count them.
 //! `invocation/wall.rs` decides when each kind applies.
 
-use super::call::Call;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 
 /// What a hook waits for.
@@ -21,35 +19,19 @@ pub(crate) enum Awaited {
 pub(crate) struct Waits([AtomicU16; 3]);
 
 impl Waits {
+    pub(super) fn add(&self, awaited: Awaited) {
+        self.0[awaited as usize].fetch_add(1, Relaxed);
+    }
+
+    pub(super) fn remove(&self, awaited: Awaited) {
+        self.0[awaited as usize].fetch_sub(1, Relaxed);
+    }
+
     pub(crate) fn has(&self, awaited: Awaited) -> bool {
         self.0[awaited as usize].load(Relaxed) > 0
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         self.0.iter().all(|count| count.load(Relaxed) == 0)
-    }
-}
-
-/// A running wait. It must be part of an operation of its call, so that its end wakes the invocation.
-pub(crate) struct Wait {
-    call: Arc<Call>,
-    awaited: Awaited,
-}
-
-impl Wait {
-    /// `None` if the module sets its own `wall`, which counts every wait.
-    pub(crate) fn begin(call: &Arc<Call>, awaited: Awaited) -> Option<Self> {
-        if !call.module.limits.is_default_wall {
-            return None;
-        }
-        call.waits.0[awaited as usize].fetch_add(1, Relaxed);
-        let call = call.clone();
-        Some(Self { call, awaited })
-    }
-}
-
-impl Drop for Wait {
-    fn drop(&mut self) {
-        self.call.waits.0[self.awaited as usize].fetch_sub(1, Relaxed);
     }
 }
