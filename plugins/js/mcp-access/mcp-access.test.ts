@@ -59,7 +59,7 @@ test("a resumed stream is filtered too", async () => {
 
 test("a list that cannot be read does not pass", async () => {
   const { post } = setUp(["support"], (text) => new Response(`${text}${text}`));
-  expect((await post({ id: 1, method: "tools/list" })).status).toBe(500);
+  expect((await post({ id: 1, method: "tools/list" })).status).toBe(502);
 });
 
 test.each([0, "a"])("a refused call gets an error with its id %j, and the next call works", async (id) => {

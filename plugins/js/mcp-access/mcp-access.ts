@@ -13,6 +13,7 @@ const MESSAGE_KEYS = ["jsonrpc", "id", "method", "params", "result", "error"];
 /** Error codes of JSON-RPC. */
 const INVALID_REQUEST = -32600;
 const INVALID_PARAMS = -32602;
+const INTERNAL_ERROR = -32603;
 
 export async function requestHandler(ctx: Context): Promise<Response> {
   const { request } = ctx;
@@ -73,7 +74,11 @@ async function filtered(response: Response, isAllowed: IsAllowed): Promise<Respo
   const text = await response.text();
   // Status 202 can have a body that is no message.
   if (response.status === 202) return new Response(null, response);
-  return new Response(text && filterMessage(text, isAllowed), response);
+  try {
+    return new Response(text && filterMessage(text, isAllowed), response);
+  } catch {
+    return failure(502, null, INTERNAL_ERROR, "The response of the MCP server is neither JSON nor an event stream");
+  }
 }
 
 async function* filterEvents(stream: AsyncIterable<ServerEvent>, isAllowed: IsAllowed): AsyncGenerator<ServerEvent> {

@@ -96,6 +96,15 @@ test.each([
   }
 });
 
+test("a name is found however a library encodes it", async () => {
+  const MODELS = { "@cf/llava:13b": { providers: [{ service: "first", model: "llava" }] } };
+  const gw = gateway({ modules: ["./models"], env: { MODELS: { json: MODELS } } });
+  for (const name of ["@cf%2Fllava:13b", "%40cf%2fllava%3A13b", "@cf/llava:13b"]) {
+    expect((await gw.fetch(`/v1/models/${name}`)).status).toBe(200);
+  }
+  expect((await gw.fetch("/v1/models/%ff")).status).toBe(404);
+});
+
 test("no other model or endpoint reaches a provider", async () => {
   const first = upstream();
   const { post } = setUp(first);

@@ -114,9 +114,12 @@ function list(names: string[]): Response {
 }
 
 function describe(names: string[], path: string): Response {
-  const asked = path.slice(LIST_PATH.length + 1);
-  const name = names.find((name) => asked === name || asked === encodeURIComponent(name));
-  return name === undefined ? unknownModel() : Response.json(entry(name), PRIVATE);
+  try {
+    const name = decodeURIComponent(path.slice(LIST_PATH.length + 1));
+    return names.includes(name) ? Response.json(entry(name), PRIVATE) : unknownModel();
+  } catch {
+    return unknownModel();
+  }
 }
 
 function unknownModel(): Response {

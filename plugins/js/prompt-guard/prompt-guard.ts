@@ -41,7 +41,14 @@ function textsOf(value: unknown, key = ""): string[] {
   if (typeof value === "object" && value !== null) return Object.entries(value).flatMap(([key, part]) => textsOf(part, key));
   if (typeof value !== "string") return [];
   const isNoPrompt = ["role", "type", "url", "image_url", "data", "file_data"].includes(key) && !value.includes(" ");
-  return isNoPrompt ? [] : [value];
+  if (isNoPrompt) return [];
+  // The arguments and results of tools are JSON in a text, where a line break is a backslash and a letter.
+  if (!/^\s*[{[]/.test(value)) return [value];
+  try {
+    return [value, ...textsOf(JSON.parse(value))];
+  } catch {
+    return [value];
+  }
 }
 
 async function guarded(response: Response): Promise<Response> {
