@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
+import { createServer } from "node:http";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { test } from "node:test";
@@ -88,6 +89,30 @@ test("the first gateway serves a Hono application, asks for a password, and undo
   assert.match(await run(withoutPassword), /^HTTP\/1.1 401/);
   assert.match(await run(block("dgate undo")), /basic-auth/);
   assert.match(await run(withoutPassword), /^HTTP\/1.1 200/);
+});
+
+test("the gateway for language models counts a chat, keeps the keys apart, and ends a budget", async (t) => {
+  const seen = [];
+  const provider = createServer((request, response) => {
+    seen.push([request.headers.authorization, request.headers["x-api-key"]]);
+    const usage = { input_tokens: 10, output_tokens: 1_500_000 };
+    response.setHeader("content-type", "application/json").end(JSON.stringify({ model: "gpt-5", usage }));
+  });
+  await once(provider.listen(0, "127.0.0.1"), "listening");
+  t.after(() => provider.close());
+  const { block, folder, run, serve } = reader(t, "docs/start/models.md");
+  const address = `http://127.0.0.1:${provider.address().port}`;
+  folder.write({ "dgate.yaml": block("hide_client").replaceAll(/https:\/\/api\.\w+\.com/g, address) });
+  const keys = await run(`${block("openssl")} echo "export ANN_KEY=$ANN_KEY BOB_KEY=$BOB_KEY"`);
+  await serve(`${keys} OPENAI_KEY=for-openai ANTHROPIC_KEY=for-anthropic ${block("dgate serve")}`);
+  const chat = keys + block("When is tea?");
+  assert.match(await run(chat), /1500000/);
+  assert.match(await run(chat.replace("chat/completions", "messages")), /cost=15/);
+  assert.match(await run(chat), /rate_limit_error/);
+  assert.deepEqual(seen, [
+    ["Bearer for-openai", undefined],
+    [undefined, "for-anthropic"],
+  ]);
 });
 
 test("a second application gets the requests for its host", async (t) => {

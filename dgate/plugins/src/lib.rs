@@ -30,6 +30,7 @@ use dgate_plugin_request_size_limit::RequestSizeLimit;
 use dgate_plugin_request_timeout::RequestTimeoutLayer;
 use dgate_plugin_request_transform::RequestTransform;
 use dgate_plugin_response_transform::ResponseTransform;
+use dgate_plugin_token_usage::TokenUsage;
 use dgate_plugin_traffic_split::TrafficSplit;
 
 /// All native plugins.
@@ -63,6 +64,7 @@ pub fn built_in() -> Registry {
         .add::<TrafficSplit>()
         .add::<Mirror>()
         .add::<FaultInjection>()
+        .add::<TokenUsage>()
         // Responses without an upstream.
         .add::<Cache>()
         .add::<Files>()

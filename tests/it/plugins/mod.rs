@@ -26,6 +26,7 @@ mod jwt;
 mod lifecycle;
 mod mirror;
 mod oidc;
+mod token_usage;
 mod traffic_split;
 mod warnings;
 

@@ -34,6 +34,7 @@ pub(super) const FILES: &[(&str, &str)] = files![
     "modules/view.ts",
     "overview/chart.ts",
     "overview/status.ts",
+    "overview/tokens.ts",
     "overview/view.ts",
     "overview/welcome.ts",
     "resources/edit.ts",

@@ -6,7 +6,7 @@
 use crate::auth::{Caller, caller};
 use crate::blocking::run_blocking;
 use crate::call::{ApiResult, Call};
-use crate::figures::History;
+use crate::figures::{History, token_figures};
 use dgate_api::messages::{Latency, RecentFigures, Stats, StatsRow};
 use dgate_core::metrics::{Counts, Names, Seen, Subject, since, tallies, watched};
 use std::collections::BTreeMap;
@@ -17,7 +17,12 @@ use time::format_description::well_known::Rfc3339;
 pub(super) async fn figures(call: Call) -> ApiResult<RecentFigures> {
     let history = call.shared.status.history()?.clone();
     let caller = caller();
-    run_blocking(move || ApiResult::Ok(history.report(&caller).figures.clone())).await
+    run_blocking(move || {
+        let mut figures = history.report(&caller).figures.clone();
+        figures.tokens = token_figures(&caller);
+        ApiResult::Ok(figures)
+    })
+    .await
 }
 
 pub(super) async fn stats(call: Call) -> ApiResult<Stats> {

@@ -1,8 +1,10 @@
 //! The figures of recent requests, for the dashboard and the status. A thread takes the requests from the workers every
 //! few seconds and adds them to a [`Window`], so the history is complete before anybody asks.
 
+mod tokens;
 mod window;
 
+pub(super) use tokens::token_figures;
 pub(super) use window::Report;
 
 use super::auth::Caller;

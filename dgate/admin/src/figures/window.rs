@@ -221,6 +221,7 @@ impl Window {
             history,
             busiest: list(MAX_LISTED_ROUTES, |sum| sum.requests),
             failing: list(MAX_LISTED_ROUTES, |sum| sum.errors),
+            tokens: None,
         };
         let broken = list(1, |sum| if sum.is_problem() { sum.errors } else { 0 });
         Report { figures, broken }

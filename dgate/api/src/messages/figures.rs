@@ -33,6 +33,24 @@ pub struct RecentFigures {
     pub busiest: Shortened<RouteFigures>,
     /// The routes with the most errors in the last five minutes.
     pub failing: Shortened<RouteFigures>,
+    /// What `token-usage` has counted on this node since its start, the highest cost first. Absent if it has counted nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tokens: Option<Shortened<TokenFigures>>,
+}
+
+/// The tokens of one consumer and one model, on all routes of a namespace that still exist.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+pub struct TokenFigures {
+    pub namespace: String,
+    /// Null for requests without a login.
+    pub consumer: Option<String>,
+    /// `other` for models without a price.
+    pub model: String,
+    pub input: u64,
+    pub cached: u64,
+    pub output: u64,
+    /// In the currency of the prices.
+    pub cost: f64,
 }
 
 /// The requests of the last five minutes.

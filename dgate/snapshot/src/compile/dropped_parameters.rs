@@ -31,6 +31,7 @@ const HARMLESS: &[&str] = &[
     "request-timeout",
     "request-transform",
     "response-transform",
+    "token-usage",
     "traffic-split",
 ];
 

@@ -7,6 +7,7 @@ import { href, type View } from "../router.ts";
 import { empty, heading, panel, table } from "../ui.ts";
 import { chart, type Series } from "./chart.ts";
 import { attention, type Bounded, gateway, health, named, type Status } from "./status.ts";
+import { type TokenFigures, tokens } from "./tokens.ts";
 import { welcome } from "./welcome.ts";
 
 type Latencies = Record<`latency_p${50 | 95 | 99}_ms`, number | null>;
@@ -35,6 +36,7 @@ interface Traffic {
   history: Point[];
   busiest: Bounded<Route>;
   failing: Bounded<Route>;
+  tokens?: Bounded<TokenFigures>;
 }
 
 /** The log of a point. It has a margin, because the gateway does not count a request when it logs it. */
@@ -112,6 +114,7 @@ export async function show({ root, signal }: View): Promise<void> {
     { class: "charts" },
     plots.map(({ element }) => element),
   );
+  const spent = h("div", { class: "panels" });
   const period = h("span", { class: "muted" });
   await poll(signal, 2500, async () => {
     const [status, traffic] = await Promise.all([
@@ -136,8 +139,9 @@ export async function show({ root, signal }: View): Promise<void> {
       !isIdle && routes("Failing routes", traffic.failing, "No route has failed", "5xx"),
     );
     update(troubled, attention(status));
+    update(spent, traffic.tokens && tokens(traffic.tokens));
     update(about, gateway(status));
     for (const plot of plots) plot.draw(traffic.history, traffic.step_seconds);
   });
-  root.append(heading("Overview", period), state, start, numbers, drawn, troubled, lists, about);
+  root.append(heading("Overview", period), state, start, numbers, drawn, troubled, lists, spent, about);
 }

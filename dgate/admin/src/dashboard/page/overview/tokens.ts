@@ -1,0 +1,43 @@
+// The panel with the tokens of language models, by consumer and model.
+
+import { h } from "../dom.ts";
+import { count } from "../format.ts";
+import { href } from "../router.ts";
+import { empty, panel, table } from "../ui.ts";
+import { type Bounded, named } from "./status.ts";
+
+export interface TokenFigures {
+  namespace: string;
+  consumer: string | null;
+  model: string;
+  input: number;
+  cached: number;
+  output: number;
+  cost: number;
+}
+
+/** A single request often costs less than a cent. */
+function cost(value: number): string {
+  const digits = value > 0 && value < 1 ? { maximumSignificantDigits: 3 } : { maximumFractionDigits: 2 };
+  return value.toLocaleString("en-US", digits);
+}
+
+function consumerLink({ namespace, consumer }: TokenFigures) {
+  if (consumer === null) return h("span", { class: "muted" }, `no login in ${namespace}`);
+  return named(href(["logs"], { namespace, consumer }), namespace, consumer);
+}
+
+export function tokens({ items, omitted }: Bounded<TokenFigures>): HTMLElement {
+  const title = "Tokens since the start of this node";
+  const numbers = ["Input", "Cached", "Output", "Cost"].map((name) => ({ title: name, number: true as const }));
+  const rows = items.map((row) => [
+    consumerLink(row),
+    row.model,
+    count(row.input),
+    count(row.cached),
+    count(row.output),
+    cost(row.cost),
+  ]);
+  const rest = omitted > 0 && empty(`${count(omitted)} more with a lower cost`);
+  return panel(title, table(title, ["Consumer", "Model", ...numbers], rows), rest);
+}

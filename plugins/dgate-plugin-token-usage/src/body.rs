@@ -1,0 +1,166 @@
+//! The body of a response that a meter reads while the client gets it.
+
+use crate::events::EventReader;
+use crate::meter::{Meter, Reader};
+use crate::scan::Scanner;
+use bytes::Bytes;
+use dgate_core::content::{about_another_body, is_encoded, list_items};
+use dgate_core::transform::is_json;
+use dgate_core::{Body, BoxError, Error, ErrorKind, Response};
+use flate2::write::MultiGzDecoder;
+use http::HeaderMap;
+use http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE};
+use http_body::{Frame, SizeHint};
+use std::io::{self, Write};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+/// A compressed chunk that decodes to more than this would keep its worker for too long.
+const MAX_DECODED_CHUNK: usize = 16 << 20;
+
+/// Lets a meter read a response. With `hides_usage`, a stream loses the event that the client has not asked for.
+pub(crate) fn metered(mut response: Response, meter: Arc<Meter>, hides_usage: bool) -> Response {
+    let headers = response.headers_mut();
+    let is_gzip = is_gzip(headers);
+    let is_readable = is_gzip || !is_encoded(headers);
+    let mut is_changed = false;
+    if is_readable && is_event_stream(headers) {
+        meter.set_reader(Reader::Events(EventReader::new(hides_usage)));
+        is_changed = hides_usage;
+    } else if is_readable && is_json(headers) {
+        meter.set_reader(Reader::Document(Scanner::default()));
+    }
+    if is_changed {
+        headers.remove(CONTENT_LENGTH);
+        headers.remove(CONTENT_ENCODING);
+        about_another_body(headers, false);
+    }
+    let decoder = is_gzip.then(|| Box::new(MultiGzDecoder::new(Decoded::default())));
+    response.map(|inner| {
+        Body::new(MeteredBody {
+            inner,
+            meter,
+            decoder,
+            is_changed,
+            has_ended: false,
+        })
+    })
+}
+
+fn is_gzip(headers: &HeaderMap) -> bool {
+    let mut codings = list_items(headers, CONTENT_ENCODING);
+    let is_first_gzip = codings
+        .next()
+        .is_some_and(|name| name.eq_ignore_ascii_case(b"gzip"));
+    is_first_gzip && codings.next().is_none()
+}
+
+fn is_event_stream(headers: &HeaderMap) -> bool {
+    const MEDIA_TYPE: &[u8] = b"text/event-stream";
+    let start = headers
+        .get(CONTENT_TYPE)
+        .and_then(|value| value.as_bytes().get(..MEDIA_TYPE.len()));
+    start.is_some_and(|start| start.eq_ignore_ascii_case(MEDIA_TYPE))
+}
+
+struct MeteredBody {
+    inner: Body,
+    meter: Arc<Meter>,
+    decoder: Option<Box<MultiGzDecoder<Decoded>>>,
+    /// Whether the client gets what the meter returns, and not the provider's bytes.
+    is_changed: bool,
+    has_ended: bool,
+}
+
+impl MeteredBody {
+    /// Returns what the client gets for a chunk.
+    fn pass(&mut self, chunk: Bytes) -> Result<Bytes, Error> {
+        let Some(decoder) = &mut self.decoder else {
+            return Ok(self.meter.feed(chunk));
+        };
+        match decode(decoder, &chunk) {
+            Ok(decoded) => {
+                let output = self.meter.feed(decoded);
+                Ok(if self.is_changed { output } else { chunk })
+            }
+            Err(cause) if self.is_changed => {
+                Err(Error::new(ErrorKind::UpstreamProtocol).with_cause(cause))
+            }
+            Err(_) => {
+                self.decoder = None;
+                self.meter.set_reader(Reader::Nothing);
+                Ok(chunk)
+            }
+        }
+    }
+}
+
+impl http_body::Body for MeteredBody {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        while !self.has_ended {
+            let Some(frame) = ready!(Pin::new(&mut self.inner).poll_frame(cx)) else {
+                self.has_ended = true;
+                let held = self.meter.end();
+                return Poll::Ready((!held.is_empty()).then(|| Ok(Frame::data(held))));
+            };
+            let chunk = match frame.map_err(|error| error.into_inner())?.into_data() {
+                Ok(chunk) => chunk,
+                Err(trailers) => return Poll::Ready(Some(Ok(trailers))),
+            };
+            let output = self.pass(chunk)?;
+            // Readers do not poll a body that has ended.
+            if self.is_end_stream() {
+                self.meter.end();
+            }
+            if !output.is_empty() {
+                return Poll::Ready(Some(Ok(Frame::data(output))));
+            }
+        }
+        Poll::Ready(None)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.has_ended || !self.is_changed && self.inner.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        if self.is_changed {
+            SizeHint::default()
+        } else {
+            self.inner.size_hint()
+        }
+    }
+}
+
+fn decode(decoder: &mut MultiGzDecoder<Decoded>, chunk: &[u8]) -> io::Result<Bytes> {
+    decoder.write_all(chunk)?;
+    decoder.flush()?;
+    Ok(std::mem::take(&mut decoder.get_mut().0).into())
+}
+
+/// The decoded bytes of one chunk.
+#[derive(Default)]
+struct Decoded(Vec<u8>);
+
+impl Write for Decoded {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.0.len() + bytes.len() > MAX_DECODED_CHUNK {
+            return Err(io::Error::other(
+                "a compressed chunk of the response is too large",
+            ));
+        }
+        self.0.extend_from_slice(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

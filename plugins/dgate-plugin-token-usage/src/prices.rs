@@ -1,0 +1,149 @@
+//! The prices of models, by patterns of their names.
+
+use dgate_core::FieldError;
+use dgate_core::exchange::TokenUsage;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+/// Higher prices are mistakes, and their sums could overflow.
+const MAX_PRICE: f64 = 1e12;
+
+/// The price of a million tokens, in any currency.
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(inline)]
+pub struct Price {
+    /// The price of a million tokens of input, in any currency.
+    #[schemars(range(min = 0))]
+    pub input: f64,
+    /// The price of input from the provider's cache. By default, `input`.
+    #[serde(default)]
+    #[schemars(range(min = 0))]
+    pub cached: Option<f64>,
+    /// The price of output.
+    #[schemars(range(min = 0))]
+    pub output: f64,
+}
+
+impl Price {
+    pub(crate) fn cost(&self, usage: TokenUsage) -> f64 {
+        let input = usage.input as f64 * self.input;
+        let cached = usage.cached as f64 * self.cached.unwrap_or(self.input);
+        let output = usage.output as f64 * self.output;
+        (input + cached + output) / 1e6
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Prices {
+    /// The most specific pattern first.
+    patterns: Vec<(String, Price)>,
+    has_warned: AtomicBool,
+}
+
+impl Prices {
+    pub(crate) fn new(prices: BTreeMap<String, Price>) -> Result<Self, FieldError> {
+        for (pattern, price) in &prices {
+            check(pattern, price)?;
+        }
+        let mut patterns: Vec<_> = prices.into_iter().collect();
+        patterns.sort_by_key(|(pattern, _)| {
+            let stars = pattern.matches('*').count();
+            (Reverse(pattern.len() - stars), stars)
+        });
+        Ok(Self {
+            patterns,
+            has_warned: AtomicBool::new(false),
+        })
+    }
+
+    pub(crate) fn find(&self, model: &str) -> Option<&Price> {
+        let (_, price) = self
+            .patterns
+            .iter()
+            .find(|(pattern, _)| matches(pattern, model))?;
+        Some(price)
+    }
+
+    /// Logs the first model without a price, because a budget of cost does not limit it.
+    pub(crate) fn warn_of_missing(&self, model: &str) {
+        if !self.patterns.is_empty() && !self.has_warned.swap(true, Relaxed) {
+            tracing::warn!(
+                target: "dgate::plugin::token_usage",
+                model,
+                "a model has no price and costs nothing: add its name or `*` to `prices` of `token-usage`"
+            );
+        }
+    }
+}
+
+fn check(pattern: &str, price: &Price) -> Result<(), FieldError> {
+    let fields = [
+        ("input", price.input),
+        ("cached", price.cached.unwrap_or_default()),
+        ("output", price.output),
+    ];
+    for (field, value) in fields {
+        if !(0.0..=MAX_PRICE).contains(&value) {
+            let key = pattern.replace('~', "~0").replace('/', "~1");
+            let detail = format!("expected the price of a million tokens, from 0 to {MAX_PRICE}");
+            return Err(FieldError::new(format!("/prices/{key}/{field}"), detail));
+        }
+    }
+    Ok(())
+}
+
+fn matches(pattern: &str, model: &str) -> bool {
+    let Some((start, after_start)) = pattern.split_once('*') else {
+        return pattern == model;
+    };
+    let Some(mut rest) = model.strip_prefix(start) else {
+        return false;
+    };
+    let (middle, end) = after_start.rsplit_once('*').unwrap_or(("", after_start));
+    for part in middle.split('*') {
+        let Some((_, after_part)) = rest.split_once(part) else {
+            return false;
+        };
+        rest = after_part;
+    }
+    rest.ends_with(end)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_most_specific_pattern_counts() {
+        let patterns = ["*", "gpt-5", "gpt-5*", "gpt-5-mini*", "*/llama-*b", "aa*aa"];
+        let price = |index: usize| Price {
+            input: index as f64,
+            cached: None,
+            output: 0.0,
+        };
+        let numbered = patterns
+            .iter()
+            .enumerate()
+            .map(|(index, pattern)| (pattern.to_string(), price(index)));
+        let prices = Prices::new(numbered.collect()).unwrap();
+        for (model, pattern) in [
+            ("gpt-5", "gpt-5"),
+            ("gpt-5-2025", "gpt-5*"),
+            ("gpt-5-mini", "gpt-5-mini*"),
+            ("meta/llama-70b", "*/llama-*b"),
+            ("meta/llama-70", "*"),
+            ("aaa", "*"),
+        ] {
+            assert_eq!(
+                patterns[prices.find(model).unwrap().input as usize],
+                pattern,
+                "{model}"
+            );
+        }
+    }
+}

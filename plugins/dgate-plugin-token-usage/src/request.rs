@@ -1,0 +1,194 @@
+//! Prepares a request so that its response can be counted.
+
+use crate::scan::Scanner;
+use bytes::Bytes;
+use dgate_core::body::patient;
+use dgate_core::content::{about_another_body, is_encoded, list_items};
+use dgate_core::{Body, BoxError, Error, Exchange, Request};
+use http::header::{ACCEPT_ENCODING, CONTENT_LENGTH, TRANSFER_ENCODING};
+use http::{HeaderMap, HeaderValue};
+use http_body::{Body as _, Frame, SizeHint};
+use http_body_util::BodyExt;
+use parking_lot::Mutex;
+use serde_json::value::{RawValue, to_raw_value};
+use serde_json::{Map, Value};
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+/// An API whose requests cost tokens.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Api {
+    /// Its streams tell their usage only on request.
+    Completions,
+    /// Responses, embeddings and messages.
+    Other,
+}
+
+impl Api {
+    /// Providers differ in the start of their paths.
+    pub(crate) fn from_path(path: &str) -> Option<Self> {
+        let (_, last_segment) = path.trim_end_matches('/').rsplit_once('/')?;
+        match last_segment {
+            "completions" => Some(Self::Completions),
+            "responses" | "embeddings" | "messages" => Some(Self::Other),
+            _ => None,
+        }
+    }
+}
+
+/// Leaves only gzip in `Accept-Encoding`, and no coding for a stream that will lose an event.
+pub(crate) fn accept_readable_codings(headers: &mut HeaderMap, will_change_stream: bool) {
+    if !headers.contains_key(ACCEPT_ENCODING) {
+        return;
+    }
+    let accepts_gzip = list_items(headers, ACCEPT_ENCODING).any(is_accepted_gzip);
+    let coding = if accepts_gzip && !will_change_stream {
+        "gzip"
+    } else {
+        "identity"
+    };
+    headers.insert(ACCEPT_ENCODING, HeaderValue::from_static(coding));
+}
+
+fn is_accepted_gzip(item: &[u8]) -> bool {
+    let item = String::from_utf8_lossy(item).to_ascii_lowercase();
+    let (name, weight) = item.split_once(';').unwrap_or((&item, ""));
+    let weight = weight.trim().trim_start_matches("q=");
+    name.trim() == "gzip" && weight.parse() != Ok(0.0)
+}
+
+/// Sets `stream_options.include_usage` if the request is for a stream and lacks it. Returns whether it did.
+///
+/// A body above the limit for buffered bodies goes on as it is, and its usage is estimated.
+pub(crate) async fn ask_for_usage(ctx: &Exchange, req: &mut Request) -> Result<bool, Error> {
+    let limit = ctx.max_buffered_body();
+    if is_encoded(req.headers()) || req.body().size_hint().lower() > limit {
+        return Ok(false);
+    }
+    let timeout = ctx.route().and_then(|route| route.body_timeout);
+    let mut rest = patient(std::mem::take(req.body_mut()), timeout);
+    let mut start = Vec::new();
+    while let Some(frame) = rest.frame().await {
+        let frame = frame.map_err(|error| Error::classify(error.into_inner()))?;
+        start.extend_from_slice(&frame.into_data().unwrap_or_default());
+        if start.len() as u64 > limit {
+            *req.body_mut() = Body::new(PartlyRead {
+                start: start.into(),
+                rest,
+            });
+            return Ok(false);
+        }
+    }
+    let changed = with_usage_option(&start);
+    let has_asked = changed.is_some();
+    let whole = changed.unwrap_or(start);
+    let headers = req.headers_mut();
+    headers.remove(TRANSFER_ENCODING);
+    headers.insert(CONTENT_LENGTH, whole.len().into());
+    if has_asked {
+        about_another_body(headers, false);
+    }
+    *req.body_mut() = Body::from(whole);
+    Ok(has_asked)
+}
+
+/// The other values stay as they are written, because their order and their digits can matter.
+fn with_usage_option(json: &[u8]) -> Option<Vec<u8>> {
+    let mut members: BTreeMap<String, &RawValue> = serde_json::from_slice(json).ok()?;
+    if members.get("stream")?.get() != "true" {
+        return None;
+    }
+    let given = members
+        .get("stream_options")
+        .map_or("null", |options| options.get());
+    let options: Option<Map<String, Value>> = serde_json::from_str(given).ok()?;
+    let mut options = options.unwrap_or_default();
+    if options.insert("include_usage".to_owned(), true.into()) == Some(true.into()) {
+        return None;
+    }
+    let options = to_raw_value(&options).ok()?;
+    members.insert("stream_options".to_owned(), &options);
+    serde_json::to_vec(&members).ok()
+}
+
+/// A body whose start was already read.
+struct PartlyRead {
+    start: Bytes,
+    rest: Body,
+}
+
+impl http_body::Body for PartlyRead {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        if !self.start.is_empty() {
+            return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut self.start)))));
+        }
+        Pin::new(&mut self.rest)
+            .poll_frame(cx)
+            .map_err(|error| error.into_inner())
+    }
+}
+
+/// What has been sent of a request, for an estimate if the response does not tell its usage.
+pub(crate) struct Prompt(Arc<Mutex<Scanner>>);
+
+impl Prompt {
+    pub(crate) fn model(&self) -> Option<String> {
+        self.0.lock().findings.model_name()
+    }
+
+    pub(crate) fn text_bytes(&self) -> u64 {
+        self.0.lock().findings.string_bytes
+    }
+}
+
+/// Reads the body of a request while it is sent.
+pub(crate) fn watch_prompt(req: &mut Request) -> Prompt {
+    let scanner = Arc::<Mutex<Scanner>>::default();
+    if !is_encoded(req.headers()) {
+        let inner = std::mem::take(req.body_mut());
+        *req.body_mut() = Body::new(WatchedPrompt {
+            inner,
+            scanner: scanner.clone(),
+        });
+    }
+    Prompt(scanner)
+}
+
+struct WatchedPrompt {
+    inner: Body,
+    scanner: Arc<Mutex<Scanner>>,
+}
+
+impl http_body::Body for WatchedPrompt {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        let polled = Pin::new(&mut self.inner).poll_frame(cx);
+        if let Poll::Ready(Some(Ok(frame))) = &polled
+            && let Some(chunk) = frame.data_ref()
+        {
+            self.scanner.lock().feed(chunk);
+        }
+        polled.map_err(|error| error.into_inner())
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.inner.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.inner.size_hint()
+    }
+}

@@ -1,0 +1,307 @@
+//! Finds the usage, the model and the amount of text in a JSON document that arrives in pieces.
+//!
+//! A parser would keep whole strings, and a response can have images of many megabytes. This scanner keeps at most
+//! [`MAX_USAGE_BYTES`]. It does not check the syntax: an invalid document only gives wrong or no findings.
+
+/// A larger `usage` is ignored.
+const MAX_USAGE_BYTES: usize = 8 << 10;
+/// Only this much of a string is kept, so longer names of models are ignored.
+const MAX_NAME_BYTES: usize = 200;
+
+/// The member that a value belongs to.
+#[derive(Clone, Copy, Default, PartialEq)]
+enum Key {
+    Usage,
+    Model,
+    Type,
+    Choices,
+    Error,
+    /// An object in an event that has `usage` and `model` in place of the event.
+    Envelope,
+    /// What a model has written.
+    Text,
+    /// An image, a sound or a file, whose size says nothing about its tokens.
+    Media,
+    #[default]
+    Other,
+}
+
+impl Key {
+    fn from_name(name: &[u8]) -> Self {
+        match name {
+            b"usage" => Self::Usage,
+            b"model" => Self::Model,
+            b"type" => Self::Type,
+            b"choices" => Self::Choices,
+            b"error" => Self::Error,
+            b"response" | b"message" | b"x_groq" => Self::Envelope,
+            b"content" | b"text" | b"delta" | b"arguments" | b"partial_json" | b"thinking"
+            | b"reasoning" | b"reasoning_content" | b"refusal" => Self::Text,
+            b"url" | b"data" | b"image_url" | b"file_data" | b"encrypted_content"
+            | b"signature" => Self::Media,
+            _ => Self::Other,
+        }
+    }
+}
+
+/// What a document has had so far. Texts are as they are written in JSON, without their quotes.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Findings {
+    /// The whole object, or empty.
+    pub(crate) usage: Vec<u8>,
+    pub(crate) model: Vec<u8>,
+    /// The `type` of an event.
+    pub(crate) kind: Vec<u8>,
+    pub(crate) has_choice: bool,
+    pub(crate) has_error: bool,
+    /// Whether the document starts with `[`, as `[DONE]` does.
+    pub(crate) is_list: bool,
+    /// Whether the document has ended.
+    pub(crate) is_complete: bool,
+    /// The size of what a model has written.
+    pub(crate) output_bytes: u64,
+    /// The size of all strings but names and media.
+    pub(crate) string_bytes: u64,
+}
+
+impl Findings {
+    /// The model, if the document names one.
+    pub(crate) fn model_name(&self) -> Option<String> {
+        if self.model.is_empty() {
+            return None;
+        }
+        let quoted = [b"\"", &self.model[..], b"\""].concat();
+        serde_json::from_slice(&quoted).ok()
+    }
+}
+
+#[derive(Clone, Copy, Default, PartialEq)]
+enum Position {
+    #[default]
+    BetweenTokens,
+    InString,
+    AfterBackslash,
+}
+
+#[derive(Default)]
+pub(crate) struct Scanner {
+    pub(crate) findings: Findings,
+    position: Position,
+    depth: usize,
+    /// The last key, and the last one of the outermost object.
+    key: Key,
+    outer_key: Key,
+    /// The start and the size of the last string. The next token says whether it is a key or a value.
+    string: Vec<u8>,
+    string_size: usize,
+    /// While inside `usage`: the depth around it, and its bytes so far.
+    usage_depth: Option<usize>,
+    usage: Vec<u8>,
+}
+
+impl Scanner {
+    /// Starts the next document. It keeps the buffers, so that an event needs no allocation.
+    pub(crate) fn reset(&mut self) {
+        let emptied = |buffer: &mut Vec<u8>| {
+            buffer.clear();
+            std::mem::take(buffer)
+        };
+        let findings = Findings {
+            model: emptied(&mut self.findings.model),
+            kind: emptied(&mut self.findings.kind),
+            ..Findings::default()
+        };
+        *self = Self {
+            findings,
+            string: emptied(&mut self.string),
+            ..Self::default()
+        };
+    }
+
+    /// Reads the next piece.
+    pub(crate) fn feed(&mut self, mut input: &[u8]) {
+        while !input.is_empty() {
+            let is_in_usage = self.usage_depth.is_some();
+            let size = match self.position {
+                Position::BetweenTokens => self.read_token(input),
+                Position::InString => self.read_string(input),
+                Position::AfterBackslash => {
+                    self.add_to_string(&input[..1]);
+                    self.position = Position::InString;
+                    1
+                }
+            };
+            let (read, rest) = input.split_at(size);
+            if is_in_usage {
+                self.add_to_usage(read);
+            }
+            input = rest;
+        }
+    }
+
+    /// Reads up to the next byte that gives structure, and returns the number of bytes read.
+    fn read_token(&mut self, input: &[u8]) -> usize {
+        let is_structural =
+            |byte: &u8| matches!(byte, b'"' | b':' | b',' | b'{' | b'}' | b'[' | b']');
+        let Some(index) = input.iter().position(is_structural) else {
+            return input.len();
+        };
+        match input[index] {
+            b'"' => self.position = Position::InString,
+            b':' => self.end_key(),
+            b',' => self.end_value(),
+            b'{' => self.open_object(),
+            b'[' => {
+                self.findings.is_list |= self.depth == 0;
+                self.depth += 1;
+            }
+            _ => {
+                self.end_value();
+                self.depth = self.depth.saturating_sub(1);
+                self.findings.is_complete |= self.depth == 0;
+            }
+        }
+        index + 1
+    }
+
+    /// Reads up to the next quote or backslash, and returns the number of bytes read.
+    fn read_string(&mut self, input: &[u8]) -> usize {
+        let Some(index) = memchr::memchr2(b'"', b'\\', input) else {
+            self.add_to_string(input);
+            return input.len();
+        };
+        if input[index] == b'"' {
+            self.add_to_string(&input[..index]);
+            self.position = Position::BetweenTokens;
+        } else {
+            self.add_to_string(&input[..=index]);
+            self.position = Position::AfterBackslash;
+        }
+        index + 1
+    }
+
+    fn add_to_string(&mut self, part: &[u8]) {
+        self.string_size += part.len();
+        if self.string_size <= MAX_NAME_BYTES {
+            self.string.extend_from_slice(part);
+        } else {
+            self.string.clear();
+        }
+    }
+
+    fn end_key(&mut self) {
+        self.key = Key::from_name(&self.string);
+        if self.depth == 1 {
+            self.outer_key = self.key;
+        }
+        self.string.clear();
+        self.string_size = 0;
+    }
+
+    /// Takes the last string as a value, if there is one.
+    fn end_value(&mut self) {
+        if self.string_size == 0 {
+            return;
+        }
+        let size = self.string_size as u64;
+        match self.key {
+            Key::Model if self.is_at_top() => self.findings.model.clone_from(&self.string),
+            Key::Type if self.depth == 1 => self.findings.kind.clone_from(&self.string),
+            Key::Text => self.findings.output_bytes += size,
+            _ => {}
+        }
+        if self.key != Key::Media {
+            self.findings.string_bytes += size;
+        }
+        self.string.clear();
+        self.string_size = 0;
+    }
+
+    /// The size of a text of the model that has not ended yet.
+    pub(crate) fn unfinished_output_bytes(&self) -> u64 {
+        if self.key == Key::Text {
+            self.string_size as u64
+        } else {
+            0
+        }
+    }
+
+    fn open_object(&mut self) {
+        if self.key == Key::Usage && self.is_at_top() && self.usage_depth.is_none() {
+            self.usage_depth = Some(self.depth);
+            self.usage = b"{".to_vec();
+        }
+        self.findings.has_choice |= self.depth == 2 && self.outer_key == Key::Choices;
+        self.findings.has_error |= self.depth == 1 && self.key == Key::Error;
+        self.depth += 1;
+    }
+
+    /// Whether the current member describes the whole response.
+    fn is_at_top(&self) -> bool {
+        self.depth == 1 || self.depth == 2 && self.outer_key == Key::Envelope
+    }
+
+    fn add_to_usage(&mut self, part: &[u8]) {
+        if self.usage.len() + part.len() > MAX_USAGE_BYTES {
+            self.usage_depth = None;
+            return;
+        }
+        self.usage.extend_from_slice(part);
+        if self.usage_depth == Some(self.depth) {
+            self.usage_depth = None;
+            self.findings.usage = std::mem::take(&mut self.usage);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DOCUMENT: &str = r#"{"type": "response.completed", "note": "\"usage\": {\\", "tools": [{"usage": {"a": 1}, "model": "inner"}],
+        "response": {"model": "meta\/llama", "output": [{"text": "four"}], "usage": {"input_tokens": 3, "details": {"x": "}"}}}}"#;
+
+    fn scan<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Scanner {
+        let mut scanner = Scanner::default();
+        pieces.into_iter().for_each(|piece| scanner.feed(piece));
+        scanner
+    }
+
+    #[test]
+    fn finds_only_what_describes_the_whole_response() {
+        let findings = scan([DOCUMENT.as_bytes()]).findings;
+        assert_eq!(
+            findings.usage,
+            br#"{"input_tokens": 3, "details": {"x": "}"}}"#
+        );
+        assert_eq!(findings.model_name().as_deref(), Some("meta/llama"));
+        assert_eq!(findings.kind, b"response.completed");
+        assert_eq!(findings.output_bytes, 4);
+        assert!(findings.is_complete);
+    }
+
+    #[test]
+    fn the_pieces_of_any_input_do_not_matter() {
+        let mut random = fastrand::Rng::with_seed(1);
+        for _ in 0..3000 {
+            let mut input = DOCUMENT.as_bytes().to_vec();
+            for _ in 0..random.usize(..6) {
+                let index = random.usize(..input.len());
+                input[index] = *random.choice(b"\"\\{}[]:, a\xff").unwrap();
+            }
+            let in_pieces = scan(input.chunks(random.usize(1..20)));
+            assert_eq!(in_pieces.findings, scan([&input[..]]).findings);
+        }
+    }
+
+    #[test]
+    fn keeps_little_of_a_large_document() {
+        let large = "x".repeat(1 << 20);
+        let document =
+            format!(r#"{{"model": "{large}", "usage": {{"a": "{large}"}}, "text": "{large}"}}"#);
+        let scanner = scan(document.as_bytes().chunks(100));
+        assert!(scanner.findings.usage.is_empty() && scanner.findings.model.is_empty());
+        assert_eq!(scanner.findings.output_bytes, 1 << 20);
+        assert!(scanner.usage.capacity() + scanner.string.capacity() < 4 * MAX_USAGE_BYTES);
+    }
+}
