@@ -21,6 +21,7 @@ const MAX_DECODED_CHUNK: usize = 16 << 20;
 
 /// Lets a meter read a response. With `hides_usage`, a stream loses the event that the client has not asked for.
 pub(crate) fn metered(mut response: Response, meter: Arc<Meter>, hides_usage: bool) -> Response {
+    meter.accept(&mut response);
     let headers = response.headers_mut();
     let is_gzip = is_gzip(headers);
     let is_readable = is_gzip || !is_encoded(headers);

@@ -1,6 +1,6 @@
 //! `token-usage`: counts the tokens in the responses of language models, and their cost.
 //!
-//! `request` asks the provider for the usage, and `body` passes the response on. `events` and `scan` read it in passing, `tally`
+//! `request` asks the provider for the usage, `prompt` measures the request, and `body` passes the response on. `events` and `scan` read it in passing, `tally`
 //! makes numbers of what they find, and `meter` reports them to the log, the metrics and the budgets.
 //!
 //! ```
@@ -20,6 +20,7 @@ mod errors;
 mod events;
 mod meter;
 mod prices;
+mod prompt;
 mod request;
 mod scan;
 mod tally;
@@ -31,8 +32,9 @@ pub use prices::Price;
 use dgate_core::plugin::{CacheRole, Fact};
 use dgate_core::{BoxError, Exchange, Flow, Next, Plugin, Request, Response, Setup, plugin};
 use http::Method;
-use meter::Meter;
+use meter::{Meter, OuterInstance};
 use prices::Prices;
+use prompt::Prompt;
 use request::Api;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -93,15 +95,22 @@ impl Plugin for TokenUsage {
         if req.method() != Method::POST {
             return Ok(next.run(req).await?);
         }
+        if let Some(refusal) = ctx.usage_refusal(meter::chosen_service(&req).as_deref()) {
+            return Err(refusal.into());
+        }
         let api = Api::from_path(req.uri().path());
+        let outer = req.extensions().get::<OuterInstance>();
+        let was_asked = outer.is_some_and(|outer| outer.has_asked);
         let mut has_asked = false;
-        if self.ask_for_usage && api == Some(Api::Completions) {
-            has_asked = request::ask_for_usage(ctx, &mut req).await?;
+        // The innermost instance decides, because it knows the provider.
+        if api == Some(Api::Completions) && self.ask_for_usage != was_asked {
+            let is_changed = request::set_usage_option(ctx, &mut req, self.ask_for_usage).await?;
+            has_asked = is_changed && self.ask_for_usage;
         }
         request::accept_readable_codings(req.headers_mut(), has_asked);
-        let prompt = api.map(|_| request::watch_prompt(&mut req));
+        let prompt = Prompt::watch(&mut req, api.is_some());
         // If the client leaves during the wait, dropping the meter counts the prompt.
-        let meter = Meter::start(ctx, &mut req, self.prices.clone(), prompt);
+        let meter = Meter::start(ctx, &mut req, &self.prices, prompt, has_asked);
         match next.run(req).await {
             Ok(response) if response.status().is_success() => {
                 Ok(body::metered(response, meter, has_asked))

@@ -1,20 +1,18 @@
 //! Prepares a request so that its response can be counted.
 
-use crate::scan::Scanner;
 use bytes::Bytes;
 use dgate_core::body::patient;
 use dgate_core::content::{about_another_body, is_encoded, list_items};
 use dgate_core::{Body, BoxError, Error, Exchange, Request};
 use http::header::{ACCEPT_ENCODING, CONTENT_LENGTH, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderValue};
-use http_body::{Body as _, Frame, SizeHint};
+use http_body::{Body as _, Frame};
 use http_body_util::BodyExt;
-use parking_lot::Mutex;
+use percent_encoding::percent_decode_str;
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 
 /// An API whose requests cost tokens.
@@ -30,7 +28,9 @@ impl Api {
     /// Providers differ in the start of their paths.
     pub(crate) fn from_path(path: &str) -> Option<Self> {
         let (_, last_segment) = path.trim_end_matches('/').rsplit_once('/')?;
-        match last_segment {
+        // Servers decode the path, and some ignore its case.
+        let last_segment = percent_decode_str(last_segment).decode_utf8_lossy();
+        match &*last_segment.to_ascii_lowercase() {
             "completions" => Some(Self::Completions),
             "responses" | "embeddings" | "messages" => Some(Self::Other),
             _ => None,
@@ -59,10 +59,14 @@ fn is_accepted_gzip(item: &[u8]) -> bool {
     name.trim() == "gzip" && weight.parse() != Ok(0.0)
 }
 
-/// Sets `stream_options.include_usage` if the request is for a stream and lacks it. Returns whether it did.
+/// Sets or removes `stream_options.include_usage` in a request for a stream. Returns whether that has changed it.
 ///
 /// A body above the limit for buffered bodies goes on as it is, and its usage is estimated.
-pub(crate) async fn ask_for_usage(ctx: &Exchange, req: &mut Request) -> Result<bool, Error> {
+pub(crate) async fn set_usage_option(
+    ctx: &Exchange,
+    req: &mut Request,
+    is_wanted: bool,
+) -> Result<bool, Error> {
     let limit = ctx.max_buffered_body();
     if is_encoded(req.headers()) || req.body().size_hint().lower() > limit {
         return Ok(false);
@@ -81,35 +85,38 @@ pub(crate) async fn ask_for_usage(ctx: &Exchange, req: &mut Request) -> Result<b
             return Ok(false);
         }
     }
-    let changed = with_usage_option(&start);
-    let has_asked = changed.is_some();
+    let changed = with_usage_option(&start, is_wanted);
+    let is_changed = changed.is_some();
     let whole = changed.unwrap_or(start);
     let headers = req.headers_mut();
     headers.remove(TRANSFER_ENCODING);
     headers.insert(CONTENT_LENGTH, whole.len().into());
-    if has_asked {
+    if is_changed {
         about_another_body(headers, false);
     }
     *req.body_mut() = Body::from(whole);
-    Ok(has_asked)
+    Ok(is_changed)
 }
 
 /// The other values stay as they are written, because their order and their digits can matter.
-fn with_usage_option(json: &[u8]) -> Option<Vec<u8>> {
+fn with_usage_option(json: &[u8], is_wanted: bool) -> Option<Vec<u8>> {
     let mut members: BTreeMap<String, &RawValue> = serde_json::from_slice(json).ok()?;
     if members.get("stream")?.get() != "true" {
         return None;
     }
-    let given = members
-        .get("stream_options")
-        .map_or("null", |options| options.get());
-    let options: Option<Map<String, Value>> = serde_json::from_str(given).ok()?;
-    let mut options = options.unwrap_or_default();
-    if options.insert("include_usage".to_owned(), true.into()) == Some(true.into()) {
+    let given = members.remove("stream_options").map_or("", RawValue::get);
+    let mut options: Map<String, Value> = serde_json::from_str(given).unwrap_or_default();
+    let is_set = options.remove("include_usage") == Some(true.into());
+    if is_set == is_wanted {
         return None;
     }
-    let options = to_raw_value(&options).ok()?;
-    members.insert("stream_options".to_owned(), &options);
+    if is_wanted {
+        options.insert("include_usage".to_owned(), true.into());
+    }
+    let written_options = to_raw_value(&options).ok()?;
+    if !options.is_empty() {
+        members.insert("stream_options".to_owned(), &written_options);
+    }
     serde_json::to_vec(&members).ok()
 }
 
@@ -133,62 +140,5 @@ impl http_body::Body for PartlyRead {
         Pin::new(&mut self.rest)
             .poll_frame(cx)
             .map_err(|error| error.into_inner())
-    }
-}
-
-/// What has been sent of a request, for an estimate if the response does not tell its usage.
-pub(crate) struct Prompt(Arc<Mutex<Scanner>>);
-
-impl Prompt {
-    pub(crate) fn model(&self) -> Option<String> {
-        self.0.lock().findings.model_name()
-    }
-
-    pub(crate) fn text_bytes(&self) -> u64 {
-        self.0.lock().findings.string_bytes
-    }
-}
-
-/// Reads the body of a request while it is sent.
-pub(crate) fn watch_prompt(req: &mut Request) -> Prompt {
-    let scanner = Arc::<Mutex<Scanner>>::default();
-    if !is_encoded(req.headers()) {
-        let inner = std::mem::take(req.body_mut());
-        *req.body_mut() = Body::new(WatchedPrompt {
-            inner,
-            scanner: scanner.clone(),
-        });
-    }
-    Prompt(scanner)
-}
-
-struct WatchedPrompt {
-    inner: Body,
-    scanner: Arc<Mutex<Scanner>>,
-}
-
-impl http_body::Body for WatchedPrompt {
-    type Data = Bytes;
-    type Error = BoxError;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        let polled = Pin::new(&mut self.inner).poll_frame(cx);
-        if let Poll::Ready(Some(Ok(frame))) = &polled
-            && let Some(chunk) = frame.data_ref()
-        {
-            self.scanner.lock().feed(chunk);
-        }
-        polled.map_err(|error| error.into_inner())
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.inner.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.inner.size_hint()
     }
 }

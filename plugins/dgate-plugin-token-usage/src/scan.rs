@@ -182,6 +182,10 @@ impl Scanner {
 
     fn add_to_string(&mut self, part: &[u8]) {
         self.string_size += part.len();
+        // Base64 and URLs have no spaces.
+        if self.key == Key::Media && (memchr::memchr(b' ', part).is_some() || !part.is_ascii()) {
+            self.key = Key::Other;
+        }
         if self.string_size <= MAX_NAME_BYTES {
             self.string.extend_from_slice(part);
         } else {

@@ -397,7 +397,6 @@ async fn only_chat_streams_ask_for_their_usage() {
         (json!({"ask_for_usage": false}), CHAT, STREAM),
         (json!({}), "/v1/responses", STREAM),
         (json!({}), CHAT, r#"{ "stream": false }"#),
-        (json!({}), CHAT, r#"{"stream": true, "stream_options": 7}"#),
         (json!({}), CHAT, r#"{"stream": true"#),
     ] {
         assert_eq!(
@@ -411,4 +410,61 @@ async fn only_chat_streams_ask_for_their_usage() {
         forwarded(json!({}), CHAT, too_large, 6).await,
         format!("gzip {STREAM}")
     );
+}
+
+#[tokio::test]
+async fn other_spellings_of_a_request_ask_for_the_usage_too() {
+    let asked = r#"identity {"stream":true,"stream_options":{"include_usage":true}}"#;
+    for (path, body) in [
+        ("/v1/chat/%63ompletionS/", r#"{"stream": true}"#),
+        (CHAT, r#"{"stream": true, "stream_options": false}"#),
+    ] {
+        assert_eq!(forwarded(json!({}), path, body.into(), 1000).await, asked);
+    }
+}
+
+#[tokio::test]
+async fn no_form_of_a_request_makes_its_prompt_free() {
+    let text = "a b ".repeat(100);
+    for (path, coding, body) in [
+        ("/generate", "identity", json!({"prompt": text}).to_string()),
+        (CHAT, "identity", json!({"data": text}).to_string()),
+        (CHAT, "gzip", "z".repeat(100)),
+    ] {
+        let request = http::Request::post(path).header("content-encoding", coding);
+        let mut req = request.body(Body::from(body)).unwrap();
+        let ctx = Exchange::ensure(&mut req);
+        let stack = streaming(&[event(&word("a")), DONE.to_owned()]).layer(priced(1));
+        stack
+            .answer(req)
+            .await
+            .unwrap()
+            .into_body()
+            .collect()
+            .await
+            .unwrap();
+        assert_eq!(logged(&ctx), ([100, 0, 1], true), "{path} {coding}");
+    }
+}
+
+#[tokio::test]
+async fn an_inner_instance_takes_back_the_option_and_uses_the_outer_prices() {
+    let strict = serving(|req: Request| async {
+        let body = req.into_body().collect().await.unwrap().to_bytes();
+        assert!(!String::from_utf8_lossy(&body).contains("stream_options"));
+        ([("content-type", EVENTS)], only_usage())
+    });
+    let (ctx, req) = request(CHAT);
+    let stack = strict
+        .layer(plugin(json!({"ask_for_usage": false})))
+        .layer(priced(1));
+    stack
+        .answer(req)
+        .await
+        .unwrap()
+        .into_body()
+        .collect()
+        .await
+        .unwrap();
+    assert_eq!(ctx.log_field("cost"), Some(json!(0.000015)));
 }

@@ -2,8 +2,9 @@
 
 use super::budgets::{provider, token_usage};
 use dgate_tests::client::ask;
-use dgate_tests::gateway::call;
+use dgate_tests::gateway::{TestGateway, call};
 use dgate_tests::process::Process;
+use dgate_tests::upstream::{RecordedRequest, TestUpstream};
 use serde_json::{Value, json};
 
 const TOKEN: &str = "the-token-of-the-red-team-0123456789";
@@ -39,9 +40,15 @@ async fn chat(process: &Process, consumer: &str, tokens: &str) {
 async fn each_format_of_the_log_has_the_tokens() {
     let provider = provider();
     for (format, expected) in [
-        ("text", r#"tokens.output=30 cost=0.00003"#),
-        ("json", r#""tokens.output":30,"cost":0.00003"#),
-        ("ecs", r#""tokens_output":30"#),
+        (
+            "text",
+            r#"tokens.input=30 tokens.cached=0 tokens.output=0 cost=0.00003"#,
+        ),
+        (
+            "json",
+            r#""tokens.input":30,"tokens.cached":0,"tokens.output":0,"cost":0.00003"#,
+        ),
+        ("ecs", r#""tokens_input":30"#),
     ] {
         let process = start(&provider.url(), json!({"log": {"format": format}}));
         chat(&process, "red", "30").await;
@@ -77,11 +84,135 @@ async fn a_team_sees_only_the_tokens_of_its_namespace() {
         .await;
         reply.json()["tokens"]["items"].take()
     };
-    let row = |name: &str, output: u64, cost: f64| json!({"namespace": name, "consumer": name, "model": "m", "input": 0, "cached": 0, "output": output, "cost": cost});
+    let row = |name: &str, input: u64, cost: f64| json!({"namespace": name, "consumer": name, "model": "m", "input": input, "cached": 0, "output": 0, "cost": cost});
     let red = row("red", 42, 0.000042);
     assert_eq!(
         rows(&format!("{TOKEN}-root")).await,
         json!([row("blue", 500, 0.0005), red])
     );
     assert_eq!(rows(TOKEN).await, json!([red]));
+}
+
+/// Sends a POST to each service in the query, whatever the client has sent, and returns the last response.
+const CALL_EACH: &str = r#"export async function requestHandler(ctx) {
+  let response;
+  for (const service of ctx.query.getAll("to")) {
+    await response?.text();
+    response = await ctx.next(new Request(ctx.request, { method: "POST", body: "{}" }), { service });
+  }
+  return response;
+}"#;
+
+fn budget(tokens: u64) -> Value {
+    json!({"name": "rate-limit", "config": {"count": "tokens", "limit": tokens, "window": "30d", "by": "global"}})
+}
+
+/// The services `a` and `b` behind [`CALL_EACH`].
+fn two_providers(url: &str, of_route: Value, of_a: Value, of_b: Value) -> TestGateway {
+    TestGateway::start(json!({
+        "namespaces": [{"name": "default"}],
+        "services": [{"name": "a", "urls": [url], "plugins": of_a}, {"name": "b", "urls": [url], "plugins": of_b}],
+        "modules": [{"name": "each", "source": CALL_EACH}],
+        "routes": [{"name": "all", "paths": ["/**"], "modules": ["each"], "plugins": of_route}],
+    }))
+}
+
+/// The status of a request whose calls use 100 tokens each.
+async fn status(gateway: &TestGateway, method: &str, query: &str) -> u16 {
+    let path = format!("/generate?{query}");
+    call(gateway.addr(), method, &path, &[("tokens", "100")], None)
+        .await
+        .status
+}
+
+#[tokio::test]
+async fn the_route_counts_a_fallback_after_a_service_that_counts_itself() {
+    let provider = provider();
+    let of_route = json!([token_usage(), budget(150)]);
+    let gateway = two_providers(&provider.url(), of_route, json!([token_usage()]), json!([]));
+    assert_eq!(status(&gateway, "POST", "to=a&to=b").await, 200);
+    assert_eq!(status(&gateway, "POST", "to=b").await, 429);
+}
+
+#[tokio::test]
+async fn a_response_that_two_instances_see_is_charged_once() {
+    let provider = provider();
+    let of_route = json!([token_usage(), budget(150)]);
+    let gateway = two_providers(&provider.url(), of_route, json!([token_usage()]), json!([]));
+    for expected in [200, 200, 429] {
+        assert_eq!(status(&gateway, "POST", "to=a").await, expected);
+    }
+}
+
+#[tokio::test]
+async fn the_budget_of_a_service_pays_only_for_that_service() {
+    let provider = provider();
+    let of_a = json!([token_usage(), budget(150)]);
+    let gateway = two_providers(&provider.url(), json!([]), of_a, json!([token_usage()]));
+    assert_eq!(status(&gateway, "POST", "to=a&to=b").await, 200);
+    assert_eq!(status(&gateway, "POST", "to=a").await, 200);
+    assert_eq!(status(&gateway, "POST", "to=a").await, 429);
+    assert_eq!(status(&gateway, "POST", "to=b").await, 200);
+}
+
+#[tokio::test]
+async fn a_spent_budget_refuses_the_post_that_a_module_sends_for_a_get() {
+    let provider = provider();
+    let gateway = two_providers(
+        &provider.url(),
+        json!([budget(50)]),
+        json!([token_usage()]),
+        json!([]),
+    );
+    assert_eq!(status(&gateway, "GET", "to=a").await, 200);
+    assert_eq!(status(&gateway, "GET", "to=a").await, 429);
+}
+
+#[tokio::test]
+async fn a_provider_gets_its_key_in_the_header_of_the_login_and_no_other_service_does() {
+    let upstream = TestUpstream::with(|req: RecordedRequest| {
+        let key = req.header("authorization").unwrap_or_default().to_owned();
+        std::future::ready(http::Response::new(key))
+    });
+    let transform = json!({"name": "request-transform", "config": {"add": {"headers": {"Authorization": "${secret:key}"}}}});
+    let login = json!({"name": "key-auth", "config": {"key_names": ["authorization", "x-api-key"], "in": ["header"]}});
+    let service =
+        json!({"name": "a", "urls": [upstream.url()], "hide_client": true, "plugins": [transform]});
+    let gateway = TestGateway::start(json!({
+        "namespaces": [{"name": "default"}],
+        "secrets": [{"name": "key", "data": "Bearer key-for-a"}],
+        "consumers": [{"name": "ann", "credentials": [{"key": key_of("ann")}]}],
+        "services": [service, {"name": "b", "urls": [upstream.url()]}],
+        "routes": [{"name": "all", "paths": ["/**"], "service": "a", "plugins": [login]}],
+    }));
+    for header in ["authorization", "x-api-key"] {
+        let reply = call(
+            gateway.addr(),
+            "POST",
+            "/",
+            &[(header, &key_of("ann"))],
+            None,
+        )
+        .await;
+        assert_eq!(reply.text(), "Bearer key-for-a");
+    }
+    assert_eq!(
+        call(gateway.addr(), "POST", "/", &[], None).await.status,
+        401
+    );
+
+    let fallback = json!({"circuit_breaker": {"fallback": {"service": "b"}}});
+    let mirror = json!({"plugins": [{"name": "mirror", "config": {"service": "b"}}]});
+    for (path, patch) in [
+        ("/api/v1/service/default/a", fallback),
+        ("/api/v1/route/default/all", mirror),
+    ] {
+        let reply = gateway.admin("PATCH", path, Some(patch)).await;
+        assert_eq!(reply.status, 422, "{}", reply.text());
+        assert!(
+            reply.text().contains("would send to another service"),
+            "{}",
+            reply.text()
+        );
+    }
 }

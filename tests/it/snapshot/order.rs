@@ -229,7 +229,6 @@ async fn what_no_move_repairs_gets_a_warning() {
         ("| key? acl jwt?", "list it after `jwt`"),
         ("| swap bearer", "replaces the credential"),
         ("swap | forward", "replaces the credential"),
-        ("add | bearer", "the upstream never gets it"),
         ("replace | bearer", "`replace` never finds"),
         ("| key-auth limit-key", "`by` never finds"),
         ("| split", "service `members` without the `key-auth`"),

@@ -8,6 +8,7 @@ use super::services::ServiceArtifact;
 use super::{Compilation, Problem, ProblemKind};
 use dgate_core::Upstream;
 use dgate_core::plugin::{Plugged, Setup};
+use dgate_model::config::PluginUse;
 use dgate_model::resource::{Key, Kind, Service, Spec};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -79,6 +80,7 @@ impl Compilation<'_> {
             };
             let key = service.stored.spec.key();
             let setup = Setup::new(namespace, format!("service/{name}"));
+            self.check_shared_key(&key, spec, &[&spec.plugins]);
             let fallback = service
                 .fallback
                 .as_ref()
@@ -147,6 +149,43 @@ impl Compilation<'_> {
             changes_body: order.arrange(&members).iter().any(Member::transforms_body),
             order,
         }
+    }
+
+    /// Refuses to send the key of another company's API to a second service. A fallback, `traffic-split` and `mirror` send a
+    /// request as the plugins of the first service have made it. `lists` are the plugins that the request passes.
+    pub(super) fn check_shared_key(&mut self, at: &Key, service: &Service, lists: &[&[PluginUse]]) {
+        if !service.hide_client {
+            return;
+        }
+        let owner = Key::new(Kind::Service, &*at.namespace, &*service.name);
+        let mut plugins =
+            (0..).map_while(|index| self.artifacts.plugins.get(&(Some(owner.clone()), index)));
+        if !plugins.any(|plugin| {
+            plugin.usage.name == "request-transform" && !plugin.secret_fields.is_empty()
+        }) {
+            return;
+        }
+        let artifact = self
+            .artifacts
+            .services
+            .get(&at.namespace)
+            .and_then(|all| all.get(&*service.name));
+        let has_fallback = artifact.is_some_and(|artifact| artifact.fallback.is_some());
+        let mut names = lists
+            .iter()
+            .copied()
+            .flatten()
+            .map(|plugin| plugin.name.as_str());
+        let way = match names.find(|name| matches!(*name, "traffic-split" | "mirror")) {
+            Some(plugin) => format!("plugin `{plugin}`"),
+            None if has_fallback => "the fallback of its circuit breaker".to_owned(),
+            None => return,
+        };
+        let detail = format!(
+            "service `{}` has `hide_client` and a secret in `request-transform`, which {way} would send to another service: choose between providers with `ctx.next`, or list the transform on the route if both take the same key",
+            service.name
+        );
+        self.invalid(at, "", detail);
     }
 
     /// Reports references to missing resources. This includes unchanged plugins, because the resource may have been

@@ -472,6 +472,9 @@ impl Compilation<'_> {
             self.report_missing_handler(key, spec);
             return None;
         }
+        if let Some(service) = service {
+            self.check_shared_key(key, service, &lists);
+        }
         let (prefixes, upstream_path) = self.path_rules(key, spec, paths)?;
         let mut referenced = self.referenced_services(key, spec.service.as_deref())?;
         if let Some(all) = &inputs.namespace_services {

@@ -20,6 +20,8 @@ pub(super) enum Impact {
     ClosesOtherPlace,
     /// It sets a default that never gets past the login.
     AddsInVain,
+    /// The same, and the login refuses both that value and requests without one. So a move lets no stranger in.
+    AddsRefused,
 }
 
 impl Impact {
@@ -78,7 +80,13 @@ pub(super) fn impact(
     }
     let is_always_taken = later.requires_login() && places.len() == 1;
     let is_lost = login.hides_credentials && (is_refused || is_always_taken);
-    (is_lost && has_effect_anywhere(Effect::SetsDefault)).then_some(Impact::AddsInVain)
+    if !is_lost || !has_effect_anywhere(Effect::SetsDefault) {
+        return None;
+    }
+    if is_refused && later.requires_login() {
+        return Some(Impact::AddsRefused);
+    }
+    Some(Impact::AddsInVain)
 }
 
 /// The headers among the places of a credential, or else all places.

@@ -75,7 +75,8 @@ impl<'a> Passing<'a> {
         let mut staying = Vec::new();
         for other in others {
             let has_to_stay = |member: &Member<'_>| {
-                may_prepare(member, other) || works_in_front(earlier, member, other, others)
+                may_prepare(earlier, member, other)
+                    || works_in_front(earlier, member, other, others)
             };
             if moving.iter().any(has_to_stay) {
                 return None;
@@ -94,12 +95,15 @@ impl<'a> Passing<'a> {
 }
 
 /// Whether a plugin may do something for a later one that cannot move with it.
-fn may_prepare(member: &Member<'_>, later: &Member<'_>) -> bool {
+fn may_prepare(earlier: &[Member<'_>], member: &Member<'_>, later: &Member<'_>) -> bool {
     let Some(login) = later.login else {
         return later.is_unknown && member.changes_requests();
     };
     if login.is_delegated || login.credentials.is_empty() {
         return member.changes_requests();
+    }
+    if impact(earlier, member, later) == Some(Impact::AddsRefused) {
+        return false;
     }
     login.credentials.iter().any(|credential| {
         matches!(
@@ -255,6 +259,10 @@ fn broken_login(members: &[Member<'_>], position: usize, after: usize) -> Option
                 "it sets a credential with which everybody may pass `{name}` (if that is meant, use `anonymous` instead)"
             ),
             true,
+        ),
+        Impact::AddsRefused if is_for_upstream => found(
+            format!("it adds the key of the upstream where `{name}` looks for a credential"),
+            false,
         ),
         Impact::AddsInVain if is_for_upstream => found(
             format!(

@@ -140,6 +140,22 @@ impl Accounts {
         needs_record
     }
 
+    /// Lets the next pages have all recorded balances. Returns whether there are any.
+    pub(super) fn record_again(&self) -> bool {
+        let mut has_any = false;
+        for shard in &self.0 {
+            for account in shard
+                .lock()
+                .values_mut()
+                .filter(|account| account.is_recorded)
+            {
+                account.unrecorded.get_or_insert_default();
+                has_any = true;
+            }
+        }
+        has_any
+    }
+
     /// Takes up to `limit` changes, and adds all other balances of one shard.
     pub(super) fn statements(&self, whole_shard: usize, limit: usize, now: f64) -> Vec<Statement> {
         let mut statements = Vec::new();

@@ -173,6 +173,10 @@ impl Journal {
                 self.note_change();
             }
         }
+        // A restored page has replaced one of this process, and its place in the ring says nothing about the next ones.
+        if page.node == self.node().unwrap_or_default() && self.accounts.record_again() {
+            self.note_change();
+        }
     }
 
     /// Notes the position of a page. Returns false if it is not the newest one of its node.

@@ -14,7 +14,7 @@ use crate::headers::{self, RateLimitHeaders, seconds};
 use crate::lease::{Decision, Leases};
 use accounts::AccountRef;
 use allowance::Allowance;
-use dgate_core::exchange::TokenUsage;
+use dgate_core::exchange::{TokenUsage, UsagePayer};
 use dgate_core::key::Keys;
 use dgate_core::pipeline::Answer;
 use dgate_core::{
@@ -24,7 +24,6 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use journal::Journal;
 use plans::Plans;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 /// Accounts with a shorter window do not outlast a restart.
@@ -41,17 +40,13 @@ pub(crate) struct Budget {
     status: StatusCode,
     /// Identifies the accounts. It is part of their stored keys, so it must not change between releases.
     name: String,
-    is_of_service: bool,
+    /// Set if a service lists it. It then pays only for that service, although a module may call others.
+    service: Option<String>,
     keys: Keys,
     journal: Arc<Journal>,
     /// Set for requests with `scope: cluster`.
     plans: Option<Plans>,
 }
-
-/// In the variables of an exchange: the accounts that its usage goes to. A request can pass a budget twice, or two
-/// budgets with the same accounts, and still pays once.
-#[derive(Clone, Default)]
-struct Payers(Vec<(u128, Arc<AtomicBool>)>);
 
 /// In the extensions of a response: the remaining tokens that its headers name.
 #[derive(Clone, Copy)]
@@ -71,7 +66,7 @@ impl Budget {
         let has_plans = config.count == Count::Requests && config.scope == Scope::Cluster;
         Ok(Self {
             name: format!("{namespace} {place} {count} {} {window}", config.by),
-            is_of_service: place.starts_with("service/"),
+            service: place.strip_prefix("service/").map(str::to_owned),
             keys: Keys::new(config.by.clone()),
             journal: Journal::from_setup(setup)?,
             plans: has_plans.then(|| Plans::new(setup)),
@@ -133,30 +128,8 @@ impl Budget {
         }
     }
 
-    /// Charges the usage of an exchange to an account, while the result is true.
-    fn charge_usage(&self, ctx: &Exchange, account: AccountRef) -> Arc<AtomicBool> {
-        let mut vars = ctx.vars();
-        let payers = &mut vars.get_or_insert_default::<Payers>().0;
-        if let Some((_, pays)) = payers.iter().find(|(key, _)| *key == account.key) {
-            pays.store(true, Relaxed);
-            return pays.clone();
-        }
-        let pays = Arc::new(AtomicBool::new(true));
-        payers.push((account.key, pays.clone()));
-        drop(vars);
-        let journal = self.journal.clone();
-        let count = self.config.count;
-        let still_pays = pays.clone();
-        ctx.on_token_usage(move |usage: TokenUsage| {
-            let amount = match count {
-                Count::Cost => usage.cost,
-                _ => usage.tokens() as f64,
-            };
-            if amount > 0.0 && still_pays.load(Relaxed) {
-                journal.charge(account, amount.min(MAX_AMOUNT), f64::INFINITY);
-            }
-        });
-        pays
+    fn covers(&self, service: Option<&str>) -> bool {
+        self.service.is_none() || self.service.as_deref() == service
     }
 
     fn refusal(&self, allowance: Allowance, verdict: Verdict) -> Error {
@@ -219,6 +192,39 @@ impl Budget {
     }
 }
 
+/// The account of one request in a budget of tokens or cost.
+struct Payer {
+    budget: Arc<Budget>,
+    account: AccountRef,
+    allowance: Allowance,
+    verdict: Verdict,
+}
+
+impl UsagePayer for Payer {
+    fn account(&self) -> u128 {
+        self.account.key
+    }
+
+    fn pay(&self, usage: TokenUsage, service: Option<&str>) {
+        let amount = match self.budget.config.count {
+            Count::Cost => usage.cost,
+            _ => usage.tokens() as f64,
+        };
+        if amount > 0.0 && self.budget.covers(service) {
+            self.budget
+                .journal
+                .charge(self.account, amount.min(MAX_AMOUNT), f64::INFINITY);
+        }
+    }
+
+    fn refusal(&self, service: Option<&str>) -> Option<Error> {
+        if self.verdict.allowed() || !self.budget.covers(service) {
+            return None;
+        }
+        Some(self.budget.refusal(self.allowance, self.verdict))
+    }
+}
+
 /// A [`Budget`] in a stack.
 #[derive(Clone)]
 pub(crate) struct Budgeted {
@@ -275,19 +281,18 @@ impl Budgeted {
             return Box::pin(std::future::ready(Err(error.into())));
         }
         // Also for other methods, because a module may send a POST for them.
-        let pays = counts_usage.then(|| budget.charge_usage(&ctx, account));
+        if counts_usage {
+            let budget = budget.clone();
+            ctx.add_usage_payer(Arc::new(Payer {
+                budget,
+                account,
+                allowance,
+                verdict,
+            }));
+        }
         let answer = self.inner.answer_in(ctx, req);
         Box::pin(async move {
-            let result = answer.await;
-            let is_success = result.as_ref().is_ok_and(|res| res.status().is_success());
-            // A module may try another service now, for which this one does not pay.
-            if let Some(pays) = pays
-                && budget.is_of_service
-                && !is_success
-            {
-                pays.store(false, Relaxed);
-            }
-            let mut response = result?;
+            let mut response = answer.await?;
             budget.add_headers(allowance, verdict, &mut response);
             Ok(response)
         })

@@ -49,7 +49,7 @@ pub use origin::{is_misspelt, is_origin_header, is_spelling_of};
 pub use shadow::Background;
 pub(crate) use sharing::ChosenService;
 #[doc(hidden)]
-pub use usage::{TokenUsage, UsageMeter};
+pub use usage::{TokenUsage, UsageMeter, UsagePayer};
 
 use crate::body::Request;
 use crate::consumer::Consumers;

@@ -1,9 +1,10 @@
 //! The tokens of language models that an exchange has used.
 //!
-//! `token-usage` reports them, and budgets listen. Neither needs to know where the other one is listed.
+//! `token-usage` reports them, and budgets pay for them. Neither needs to know where the other one is listed.
 
 use super::Exchange;
 use super::log_fields;
+use crate::error::Error;
 pub use crate::metrics::TokenUsage;
 use std::sync::{Arc, Weak};
 
@@ -13,25 +14,48 @@ pub trait UsageMeter: Send + Sync {
     fn settle(&self);
 }
 
+/// A budget that pays for the tokens of an exchange. It must not hold the exchange. `service` is the provider.
+pub trait UsagePayer: Send + Sync {
+    /// Tells it from the other payers of the exchange.
+    fn account(&self) -> u128;
+    /// Takes a further usage, before the response ends for the client.
+    fn pay(&self, usage: TokenUsage, service: Option<&str>);
+    /// The error for a request that costs tokens, if the budget is spent.
+    fn refusal(&self, service: Option<&str>) -> Option<Error>;
+}
+
 /// What an exchange knows about tokens.
 #[derive(Default)]
 pub(super) struct Usage {
-    listeners: Vec<Arc<dyn Fn(TokenUsage) + Send + Sync>>,
+    payers: Vec<Arc<dyn UsagePayer>>,
     /// Weak, because a meter has the exchange.
     meters: Vec<Weak<dyn UsageMeter>>,
     total: TokenUsage,
 }
 
 impl Exchange {
-    /// Calls `listener` with each further usage, before the response ends for the client. It must not hold the exchange.
+    /// Adds a budget. A request can pass one twice, or two with the same account, and still pays once.
     #[doc(hidden)]
-    pub fn on_token_usage(&self, listener: impl Fn(TokenUsage) + Send + Sync + 'static) {
-        self.extras().usage.listeners.push(Arc::new(listener));
+    pub fn add_usage_payer(&self, payer: Arc<dyn UsagePayer>) {
+        let payers = &mut self.extras().usage.payers;
+        payers.retain(|known| known.account() != payer.account());
+        payers.push(payer);
     }
 
-    /// Adds to the usage in the access record, and tells the listeners.
+    /// The refusal of a spent budget. That has let a request without a cost pass, for which a module now calls a model.
     #[doc(hidden)]
-    pub fn report_token_usage(&self, usage: TokenUsage) {
+    pub fn usage_refusal(&self, service: Option<&str>) -> Option<Error> {
+        let extras = self.existing_extras()?;
+        extras
+            .usage
+            .payers
+            .iter()
+            .find_map(|payer| payer.refusal(service))
+    }
+
+    /// Adds to the usage in the access record, and charges the budgets.
+    #[doc(hidden)]
+    pub fn report_token_usage(&self, usage: TokenUsage, service: Option<&str>) {
         let mut extras = self.extras();
         extras.usage.total += usage;
         let total = extras.usage.total;
@@ -42,10 +66,10 @@ impl Exchange {
         if total.cost > 0.0 {
             log_fields::set(fields, "cost", total.rounded_cost().into());
         }
-        let listeners = extras.usage.listeners.clone();
+        let payers = extras.usage.payers.clone();
         drop(extras);
-        for listener in listeners {
-            listener(usage);
+        for payer in payers {
+            payer.pay(usage, service);
         }
     }
 
