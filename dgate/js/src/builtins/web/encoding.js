@@ -1,5 +1,5 @@
 import native from "dgate:native";
-import { bytesOf, define, dictionary, need } from "dgate:idl";
+import { bytesOf, dictionary, need, tag } from "dgate:idl";
 
 const { utf8Encode, utf8EncodeInto, encodingName, decodeAll, decoder } = native;
 
@@ -62,4 +62,5 @@ export class TextDecoder {
   }
 }
 
-define(TextEncoder, TextDecoder);
+tag(TextEncoder);
+tag(TextDecoder);

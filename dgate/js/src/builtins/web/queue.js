@@ -1,4 +1,4 @@
-import { define, dictionary, isObject, need } from "dgate:idl";
+import { dictionary } from "dgate:idl";
 
 const noop = () => {};
 
@@ -83,41 +83,3 @@ export class Queue {
     this.total = 0;
   }
 }
-
-function markOf(init, what) {
-  need([init], 1, what);
-  if (!isObject(init) || init.highWaterMark === undefined) throw new TypeError(`${what} needs { highWaterMark }`);
-  return Number(init.highWaterMark);
-}
-
-const byteSize = { size: (chunk) => chunk.byteLength }.size, countSize = { size: () => 1 }.size;
-
-export class ByteLengthQueuingStrategy {
-  #mark;
-  constructor(init) {
-    this.#mark = markOf(init, "ByteLengthQueuingStrategy");
-  }
-  get highWaterMark() {
-    return this.#mark;
-  }
-  get size() {
-    const _ = this.#mark;
-    return byteSize;
-  }
-}
-
-export class CountQueuingStrategy {
-  #mark;
-  constructor(init) {
-    this.#mark = markOf(init, "CountQueuingStrategy");
-  }
-  get highWaterMark() {
-    return this.#mark;
-  }
-  get size() {
-    const _ = this.#mark;
-    return countSize;
-  }
-}
-
-define(ByteLengthQueuingStrategy, CountQueuingStrategy);

@@ -1,7 +1,6 @@
 import { later } from "dgate:idl";
 import "dgate:events";
 import "dgate:url";
-import "dgate:encoding";
 
 export { hrefOf, urlWith } from "dgate:url";
 export { isSignal, newSignal, abortSignal, onAbort } from "dgate:events";
@@ -10,6 +9,8 @@ export { readAll, streamFrom, isStream, isDisturbed, isLocked } from "dgate:stre
 later("dgate:console", ["console"], false);
 later("dgate:console", ["reportError"], true);
 
+later("dgate:encoding", ["TextDecoder", "TextEncoder"], false);
+later("dgate:strategies", ["ByteLengthQueuingStrategy", "CountQueuingStrategy"], false);
 later("dgate:clone", ["structuredClone"], true);
 later("dgate:transform", ["TransformStream", "TransformStreamDefaultController"], false);
 later("dgate:writable", ["WritableStream", "WritableStreamDefaultController", "WritableStreamDefaultWriter"], false);
