@@ -25,7 +25,8 @@ pub use dgate_model::config::{
     DnsHook, DnsProvider, DnsProviderConfig, Environment, ExternalAccount, Files, Format, Jwt,
     JwtAlgorithm, Key, LISTEN_FORMAT, LimitsConfig, ListenAddr, Loaded, LogConfig, LogFormat,
     LogLevel, MAX_DATA_DEPTH, MAX_DEPTH, MetricsConfig, NETWORK_FORMAT, Node, NodeConfig,
-    OnDemandConfig, PluginUse, Problem, ProxyConfig, ProxyTlsConfig, Reload, SecretText, Span,
-    StorageConfig, Value, Within, bundle, check, find, join, load, load_file, looks_like_bundle,
-    parse, parse_network, read, schema_of, steps, typed, typed_at, validate, validate_at,
+    OnDemandConfig, PluginUse, Problem, ProxyConfig, ProxyStreamsConfig, ProxyTlsConfig, Reload,
+    SecretText, Span, StorageConfig, Value, Within, bundle, check, find, join, load, load_file,
+    looks_like_bundle, parse, parse_network, read, schema_of, steps, typed, typed_at, validate,
+    validate_at,
 };

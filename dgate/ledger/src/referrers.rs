@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 /// The resources that prevent the deletion of another one. Documents are not included.
 pub(super) fn referrers(state: &State, key: &Key) -> Vec<Key> {
     let kinds: &[Kind] = match key.kind {
-        Kind::Namespace => &Kind::ALL,
+        Kind::Namespace => &Kind::EVERY,
         Kind::Secret => &[Kind::Namespace, Kind::Service, Kind::Module, Kind::Route],
         Kind::Collection => &[Kind::Module, Kind::Route],
         Kind::Service => &[Kind::Service, Kind::Route],

@@ -154,7 +154,7 @@ fn the_examples_of_the_manual_fit_the_schemas() {
             } else if has("permissions") {
                 let module = json!({"name": "m", "source": "", "permissions": part["permissions"]});
                 (&BUNDLE, json!({"modules": [module]}))
-            } else if Kind::ALL.iter().any(|kind| has(kind.plural())) {
+            } else if Kind::EVERY.iter().any(|kind| has(kind.plural())) {
                 (&BUNDLE, part)
             } else {
                 part["version"] = 1.into();
@@ -273,7 +273,7 @@ routes: [{ namespace: a, name: a, paths: [/a], modules: [{ name: a, env: { B: b 
     };
     let applied = call("POST", "apply?owner=team", Some(bundle)).await;
     assert_fits(&document, "post", "/api/v1/apply", 200, &applied);
-    for kind in Kind::ALL {
+    for kind in Kind::EVERY {
         let (key, names) = match kind {
             Kind::Namespace => ("a", "{name}"),
             Kind::Document => ("a/a/a", "{namespace}/{collection}/{id}"),

@@ -32,7 +32,7 @@ const TABLE_HEAD: &str = "| Field | Type | Default | Description |\n| --- | --- 
 #[test]
 fn field_tables_match_the_schemas() {
     let mut parts = settings_by_section();
-    for kind in Kind::ALL {
+    for kind in Kind::EVERY {
         parts.push((kind.singular(), table(&kind.schema())));
     }
     check("reference/configuration.md", &parts);

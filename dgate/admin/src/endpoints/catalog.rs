@@ -24,7 +24,7 @@ pub(super) async fn schema(call: Call) -> ApiResult {
 }
 
 fn unknown_schema(name: &str) -> ApiError {
-    let kinds = Kind::ALL.map(Kind::singular).join(", ");
+    let kinds = Kind::EVERY.map(Kind::singular).join(", ");
     ApiError::not_found(format!(
         "unknown kind `{name}`: use one of {kinds}, or `bundle` or `config` for a file"
     ))

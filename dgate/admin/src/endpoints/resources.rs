@@ -26,7 +26,7 @@ const DOCUMENT_ADDRESS: &str = "the path of a document is /document/NAMESPACE/CO
 
 pub(super) fn kind(text: &str) -> Result<Kind, ApiError> {
     Kind::parse(text).ok_or_else(|| {
-        let known: Vec<_> = Kind::ALL.iter().map(|k| k.singular()).collect();
+        let known: Vec<_> = Kind::EVERY.iter().map(|k| k.singular()).collect();
         ApiError::not_found(format!(
             "unknown kind `{text}`: use one of {}",
             known.join(", ")

@@ -22,7 +22,7 @@ pub(super) fn document(operations: &[Operation], plugins: &Registry) -> Value {
     let mut tags = BTreeSet::new();
     for operation in operations.iter().filter(|one| !one.summary.is_empty()) {
         let kinds = if operation.path.starts_with("/api/v1/{kind}") {
-            Kind::ALL.map(Some).to_vec()
+            Kind::EVERY.map(Some).to_vec()
         } else {
             vec![None]
         };

@@ -153,7 +153,7 @@ fn tag(path: &str) -> &'static str {
         .strip_prefix(API)
         .and_then(|rest| rest.split('/').nth(1));
     let others = ["cache", "certificate", "cluster", "revision", "rollout"];
-    let mut tags = Kind::ALL.map(Kind::singular).into_iter().chain(others);
+    let mut tags = Kind::EVERY.map(Kind::singular).into_iter().chain(others);
     match subject {
         Some("rollback") => "revision",
         Some("apply" | "export") => "bundle",
@@ -236,11 +236,11 @@ fn path_parameters(path: &str) -> Vec<Value> {
             "id" if path.contains("{name}") => json!({"type": "string", "minLength": 1}),
             "id" => json!({"type": "integer", "minimum": 1}),
             "kind" if path.contains("/schema/") => {
-                let kinds = Kind::ALL.map(Kind::singular).into_iter();
+                let kinds = Kind::EVERY.map(Kind::singular).into_iter();
                 let names: Vec<_> = kinds.chain(["bundle", "config"]).collect();
                 json!({"type": "string", "enum": names})
             }
-            "kind" => json!({"type": "string", "enum": Kind::ALL.map(Kind::singular)}),
+            "kind" => json!({"type": "string", "enum": Kind::EVERY.map(Kind::singular)}),
             _ => json!({"type": "string", "pattern": NAME}),
         };
         json!({"name": name, "in": "path", "required": true, "schema": schema})

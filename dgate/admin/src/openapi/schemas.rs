@@ -23,7 +23,7 @@ pub(super) fn schemas(mut messages: Map<String, Value>, plugins: &Registry) -> M
     let increment = all.hoist("Increment", &schema_of::<Increment>());
     all.insert("Increment", increment);
     let mut lists = Map::new();
-    for kind in Kind::ALL {
+    for kind in Kind::EVERY {
         let name = name_of(kind);
         let mut schema = all.hoist(&name, &with_read_only(kind));
         if let Some(required) = schema.get_mut("required").and_then(Value::as_array_mut) {

@@ -12,7 +12,7 @@ pub struct SearchQuery {
     /// Words that must all occur in the name, the namespace, a tag or the summary, in any case. `tag:NAME` needs exactly this tag.
     pub q: Option<String>,
     /// Only resources of this kind.
-    #[schemars(extend("enum" = Kind::ALL.map(Kind::singular)))]
+    #[schemars(extend("enum" = Kind::EVERY.map(Kind::singular)))]
     pub kind: Option<String>,
     /// Only resources of this namespace.
     pub namespace: Option<String>,

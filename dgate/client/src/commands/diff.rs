@@ -159,5 +159,5 @@ fn declarations(bundle: &Value) -> HashMap<(Kind, String), Value> {
         let specs = array_items(&bundle[kind.plural()]).iter().filter_map(read);
         specs.map(move |spec| ((kind, spec.key().path()), spec.to_json()))
     };
-    Kind::ALL.into_iter().flat_map(of_kind).collect()
+    Kind::EVERY.into_iter().flat_map(of_kind).collect()
 }

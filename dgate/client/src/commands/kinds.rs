@@ -12,7 +12,7 @@ use dgate_model::resource::Kind;
 
 /// The output of `dgate list kinds`.
 pub(super) fn list(output: &Output) -> Result<(), Failure> {
-    let all = Kind::ALL
+    let all = Kind::EVERY
         .map(|kind| json!({"name": kind.singular(), "description": kind.schema()["description"]}));
     let cells = |item: &Value| vec![cell_text(&item["name"]), description(item)];
     output.show(&all.as_slice().into(), |all| {
@@ -28,7 +28,7 @@ pub(super) fn list(output: &Output) -> Result<(), Failure> {
 pub(super) fn get(api: &Api, name: &str, output: &Output) -> Result<(), Failure> {
     let what = format!("get kind {name}");
     let Some(kind) = Kind::parse(&name.to_lowercase()) else {
-        let meant = nearest(name, Kind::ALL.map(Kind::singular))
+        let meant = nearest(name, Kind::EVERY.map(Kind::singular))
             .map(|meant| format!(", did you mean `{meant}`?"));
         let cause = format!("unknown kind `{name}`{}", meant.unwrap_or_default());
         return Err(Failure::usage(

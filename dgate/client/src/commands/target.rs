@@ -32,7 +32,7 @@ impl TypedValueParser for KindParser {
     }
 
     fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
-        let values = Kind::ALL
+        let values = Kind::EVERY
             .iter()
             .map(|kind| PossibleValue::new(kind.singular()).alias(kind.plural()));
         Some(Box::new(values))
@@ -94,11 +94,11 @@ fn unknown_kind(
     extra_names: &[&'static str],
 ) -> clap::Error {
     let mut error = invalid_value(cmd, arg, text);
-    let singular = Kind::ALL.iter().map(|kind| kind.singular());
+    let singular = Kind::EVERY.iter().map(|kind| kind.singular());
     let known: Vec<_> = singular.chain(extra_names.first().copied()).collect();
     let listed = known.iter().map(|&kind| kind.to_owned()).collect();
     error.insert(ContextKind::ValidValue, ContextValue::Strings(listed));
-    let plural = Kind::ALL.iter().map(|kind| kind.plural());
+    let plural = Kind::EVERY.iter().map(|kind| kind.plural());
     let all = known
         .into_iter()
         .chain(plural)

@@ -21,7 +21,7 @@ pub(super) fn convert(tree: &mut Node, mut pointers: Vec<String>, settings: &Jso
             return true;
         }
         let path: Vec<_> = steps(in_bundle(pointer)).collect();
-        match Kind::ALL
+        match Kind::EVERY
             .iter()
             .find(|kind| path.first().is_some_and(|list| list == kind.plural()))
         {

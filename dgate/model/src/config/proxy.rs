@@ -17,7 +17,7 @@ use std::path::PathBuf;
 #[serde(deny_unknown_fields, default)]
 #[non_exhaustive]
 pub struct ProxyConfig {
-    /// Address for HTTP, `unix:PATH` for a unix socket, or a list. It can be empty if `tls` has an address.
+    /// Address for HTTP, `unix:PATH` for a unix socket, or a list. It can be empty if `tls` or `streams` has an address.
     #[serde(deserialize_with = "address::with_sockets")]
     #[schemars(schema_with = "address::with_sockets_schema")]
     pub listen: Vec<ListenAddr>,
@@ -27,6 +27,9 @@ pub struct ProxyConfig {
     pub socket_mode: Option<String>,
     /// Addresses and default certificate for HTTPS.
     pub tls: Option<ProxyTlsConfig>,
+    /// Addresses for streams, which forward TCP connections.
+    #[serde(skip_serializing_if = "crate::resource::is_default")]
+    pub streams: ProxyStreamsConfig,
     /// Number of worker threads. 0 means one per core.
     pub workers: usize,
     /// Plugins for every route, before those of namespaces, services and routes.
@@ -127,6 +130,7 @@ impl Default for ProxyConfig {
             listen: vec![ListenAddr::loopback(8080)],
             socket_mode: None,
             tls: None,
+            streams: ProxyStreamsConfig::default(),
             workers: 0,
             plugins: Vec::new(),
             via: None,
@@ -176,6 +180,17 @@ pub struct ProxyTlsConfig {
     /// Gets and renews certificates for the names of domains and routes. `{}` uses Let's Encrypt, and accepts its terms.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub acme: Option<AcmeConfig>,
+}
+
+/// Addresses for streams.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
+pub struct ProxyStreamsConfig {
+    /// Address for the streams that name its port in `ports`, or a list.
+    #[serde(deserialize_with = "address::one_or_many")]
+    #[schemars(schema_with = "address::one_or_many_schema::<ListenAddr>")]
+    pub listen: Vec<ListenAddr>,
 }
 
 /// Limits for clients. `none` removes a limit where that is possible.

@@ -14,7 +14,7 @@ pub type Bundle = Vec<(Spec, String)>;
 /// Unknown kinds, values that are not lists, items that do not match their schema, and duplicate keys.
 pub fn read_bundle(node: &Node) -> Result<Bundle, Vec<Diagnostic>> {
     // Checks only the outline: known kinds, each with a list. The items are validated below with their own schemas.
-    let lists: Map<String, Json> = Kind::ALL
+    let lists: Map<String, Json> = Kind::EVERY
         .iter()
         .map(|k| (k.plural().to_owned(), json!({"type": ["array", "null"]})))
         .collect();
@@ -23,7 +23,7 @@ pub fn read_bundle(node: &Node) -> Result<Bundle, Vec<Diagnostic>> {
     errors.retain(|error| !error.pointer.strip_prefix('/').is_some_and(is_extension));
     let mut bundle = Bundle::new();
     let mut valid = Vec::new();
-    for kind in Kind::ALL {
+    for kind in Kind::EVERY {
         let mut list = ListReader::new(kind);
         if let Some(Value::List(items)) = node.get(kind.plural()).map(|n| &n.value) {
             for item in items {
@@ -126,7 +126,7 @@ pub fn write_bundle<'a>(specs: impl Iterator<Item = &'a Spec>) -> Json {
 
 /// The JSON Schema of a bundle.
 pub fn schema() -> Json {
-    let lists: Map<String, Json> = Kind::ALL
+    let lists: Map<String, Json> = Kind::EVERY
         .iter()
         .map(|k| {
             (

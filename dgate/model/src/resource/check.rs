@@ -22,6 +22,7 @@ pub(super) fn texts(kind: Kind, node: &Node, prefix: &str) -> Vec<Diagnostic> {
     };
     match kind {
         Kind::Domain => check.each("/patterns", |text| DomainPattern::parse(text).err()),
+        Kind::Stream => check.each("/hosts", |text| DomainPattern::parse(text).err()),
         Kind::Route => {
             if node.get("paths").is_none()
                 && check.list_at("/hosts").is_empty()

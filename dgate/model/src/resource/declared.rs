@@ -111,6 +111,7 @@ impl Spec {
             Self::Service(s) => serde_json::to_value(s),
             Self::Module(m) => serde_json::to_value(m),
             Self::Route(r) => r.written(),
+            Self::Stream(s) => serde_json::to_value(s),
             Self::Document(d) => serde_json::to_value(d),
         };
         json.expect("resources hold strings, numbers, lists and maps with string keys")
@@ -126,6 +127,7 @@ impl Spec {
             Self::Service(s) => &s.declared,
             Self::Module(m) => &m.declared,
             Self::Route(r) => &r.declared,
+            Self::Stream(s) => &s.declared,
             Self::Document(_) => return None,
         })
     }
@@ -140,6 +142,7 @@ impl Spec {
             Self::Service(s) => &mut s.declared,
             Self::Module(m) => &mut m.declared,
             Self::Route(r) => &mut r.declared,
+            Self::Stream(s) => &mut s.declared,
             Self::Document(_) => return None,
         })
     }

@@ -38,7 +38,11 @@ impl Spec {
             Self::Namespace(namespace) => in_plugins(&namespace.plugins),
             Self::Service(service) => in_plugins(&service.plugins),
             Self::Route(route) => in_plugins(&route.plugins),
-            Self::Secret(_) | Self::Domain(_) | Self::Module(_) | Self::Document(_) => None,
+            Self::Secret(_)
+            | Self::Domain(_)
+            | Self::Module(_)
+            | Self::Stream(_)
+            | Self::Document(_) => None,
         }?;
         let detail = too_deep(pointer.trim_start_matches('/'));
         Some((pointer, detail))

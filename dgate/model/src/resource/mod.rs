@@ -30,6 +30,7 @@ mod sensitive;
 mod service;
 mod shared_map;
 mod state;
+mod stream;
 mod timestamp;
 
 pub use assets::{
@@ -62,6 +63,7 @@ pub use service::{Balancing, Endpoint, LoadBalancer, Service};
 pub use shared_map::SharedMap;
 pub use state::{DigestKey, State, Stored};
 pub use state::{FileDigest, KeyRing, Owner, Ownership, StateKey};
+pub use stream::{Stream, StreamTls};
 pub use timestamp::rfc3339;
 
 use crate::input::{Diagnostic, Node, Value, join, schema_of, typed_at};
@@ -105,10 +107,32 @@ pub enum Kind {
     Route,
     /// A JSON value in a collection.
     Document,
+    /// Ports or server names whose TCP connections go to a service.
+    Stream,
 }
 
 impl Kind {
-    /// All kinds, in order.
+    /// All kinds, in the order of bundles. Documents come last, because they can be many.
+    #[doc(hidden)]
+    pub const EVERY: [Self; 10] = [
+        Self::Namespace,
+        Self::Secret,
+        Self::Collection,
+        Self::Consumer,
+        Self::Domain,
+        Self::Service,
+        Self::Module,
+        Self::Route,
+        Self::Stream,
+        Self::Document,
+    ];
+
+    /// All kinds, in the order of bundles.
+    pub fn all() -> impl Iterator<Item = Self> {
+        Self::EVERY.into_iter()
+    }
+
+    /// The first nine kinds. [`Self::all`] also has those that came later, since the length is part of this type.
     pub const ALL: [Self; 9] = [
         Self::Namespace,
         Self::Secret,
@@ -133,6 +157,7 @@ impl Kind {
             Self::Module => ["module", "modules", "mod"],
             Self::Route => ["route", "routes", "rt"],
             Self::Document => ["document", "documents", "doc"],
+            Self::Stream => ["stream", "streams", "str"],
         }
     }
 
@@ -146,11 +171,9 @@ impl Kind {
         self.names()[1]
     }
 
-    /// Parses the singular, plural or short form (`ns sec col con dom svc mod rt doc`).
+    /// Parses the singular, plural or short form (`ns sec col con dom svc mod rt str doc`).
     pub fn parse(text: &str) -> Option<Self> {
-        Self::ALL
-            .into_iter()
-            .find(|kind| kind.names().contains(&text))
+        Self::all().find(|kind| kind.names().contains(&text))
     }
 
     /// The JSON Schema of one resource, with `namespace` and `name`.
@@ -165,6 +188,7 @@ impl Kind {
             Self::Module => schema_of::<Module>(),
             Self::Route => schema_of::<Route>(),
             Self::Document => schema_of::<Document>(),
+            Self::Stream => schema_of::<Stream>(),
         }
     }
 }
@@ -259,6 +283,8 @@ pub enum Spec {
     Route(Box<Route>),
     /// A document.
     Document(Box<Document>),
+    /// A stream.
+    Stream(Box<Stream>),
 }
 
 impl Spec {
@@ -337,6 +363,11 @@ impl Spec {
                 let errors = document.check(&node, prefix);
                 (Self::Document(document), errors)
             }
+            Kind::Stream => {
+                let stream: Box<Stream> = typed_at(&node, prefix)?;
+                let errors = stream.check(&node, prefix);
+                (Self::Stream(stream), errors)
+            }
         };
         if let Some(assets) = spec.assets_mut() {
             assets.drop_unused_contents();
@@ -395,6 +426,7 @@ impl Spec {
             Self::Service(s) => Key::new(Kind::Service, &*s.namespace, &*s.name),
             Self::Module(m) => Key::new(Kind::Module, &*m.namespace, &*m.name),
             Self::Route(r) => Key::new(Kind::Route, &*r.namespace, &*r.name),
+            Self::Stream(s) => Key::new(Kind::Stream, &*s.namespace, &*s.name),
             Self::Document(d) => Key::document(&d.namespace, &d.collection, &d.id),
         }
     }
@@ -410,6 +442,7 @@ impl Spec {
             Self::Service(s) => &s.tags,
             Self::Module(m) => &m.tags,
             Self::Route(r) => &r.tags,
+            Self::Stream(s) => &s.tags,
             Self::Document(_) => &[],
         }
     }

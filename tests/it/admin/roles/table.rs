@@ -30,7 +30,7 @@ fn case(id: &str, path: &str) -> (Expected, &'static str, Value) {
         _ if path.contains("{namespace}") || path.starts_with("/api/v1/namespace/") => {
             (Refused, "", json!({}))
         }
-        _ if Kind::ALL.iter().any(is_list) => (Nothing, "", Value::Null),
+        _ if Kind::EVERY.iter().any(is_list) => (Nothing, "", Value::Null),
         _ if path.starts_with("/api/v1/schema/") => (Nothing, "", Value::Null),
         "backup" | "change_cluster" => (ForAdmins, "", json!({})),
         "rollback" => (ForAdmins, "", json!({"to": 1})),

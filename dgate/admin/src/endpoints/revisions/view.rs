@@ -97,7 +97,9 @@ impl RevisionView {
 }
 
 fn kind(text: &str) -> ApiResult<Kind> {
-    let with_history = Kind::ALL.into_iter().filter(|kind| *kind != Kind::Document);
+    let with_history = Kind::EVERY
+        .into_iter()
+        .filter(|kind| *kind != Kind::Document);
     let known: Vec<_> = with_history.map(Kind::singular).collect();
     let known = known.join(", ");
     match Kind::parse(text) {

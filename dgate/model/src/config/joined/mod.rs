@@ -65,7 +65,7 @@ impl Default for JoinedBundle {
 impl JoinedBundle {
     /// The number of resources, with documents.
     pub fn count(&self) -> usize {
-        let lists = Kind::ALL
+        let lists = Kind::EVERY
             .iter()
             .map(|kind| resources_of_kind(&self.bundle, *kind).len());
         lists.sum::<usize>() + self.documents.len()
@@ -207,7 +207,7 @@ fn resources_of_kind(bundle: &Node, kind: Kind) -> &[Node] {
 
 /// The kind whose list has this name.
 fn kind_of(list: &str) -> Option<Kind> {
-    Kind::ALL.into_iter().find(|kind| kind.plural() == list)
+    Kind::EVERY.into_iter().find(|kind| kind.plural() == list)
 }
 
 /// The key of a resource that is not validated yet. With `env`, its names may still have variables.

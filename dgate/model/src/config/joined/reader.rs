@@ -301,7 +301,7 @@ fn is_only_name(item: &Node) -> bool {
 fn entries_of(tree: Node) -> Result<Vec<(Key, Node)>, &'static str> {
     const NO_MAP: &str = "a bundle is a map from kinds in the plural to lists";
     let has = |names: &[&str]| names.iter().any(|name| tree.get(name).is_some());
-    let has_settings = has(&["version", "proxy", "admin"]) && !has(&Kind::ALL.map(Kind::plural));
+    let has_settings = has(&["version", "proxy", "admin"]) && !has(&Kind::EVERY.map(Kind::plural));
     let is_config = !looks_like_bundle(&tree) && (has(&["resources"]) || has_settings);
     match tree.value {
         Value::Null => Ok(Vec::new()),

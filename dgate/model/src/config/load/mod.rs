@@ -39,11 +39,12 @@ const NAMES: [&str; 4] = ["dgate.yaml", "dgate.yml", "dgate.json", "dgate.toml"]
 const SYSTEM: &str = "/etc/dgate/dgate.yaml";
 
 /// The top-level keys of a bundle.
-const BUNDLE_KEYS: [&str; 9] = [
+const BUNDLE_KEYS: [&str; 10] = [
     "namespaces",
     "domains",
     "services",
     "routes",
+    "streams",
     "modules",
     "collections",
     "documents",

@@ -61,7 +61,7 @@ impl Definitions {
             Some(Json::Object(defs)) => defs,
             _ => Map::new(),
         };
-        let kinds = Kind::ALL.map(name_of);
+        let kinds = Kind::EVERY.map(name_of);
         let mut renamed = BTreeMap::new();
         // A definition also differs from a known one if it refers to one that has been renamed.
         while let Some(name) = defs.iter().find_map(|(name, def)| {

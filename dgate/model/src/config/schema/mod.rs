@@ -101,7 +101,7 @@ pub fn type_name(words: &str) -> String {
 /// Adds the kinds to the definitions, and returns the schema of a map with a list of each.
 fn resource_lists(defs: &mut Definitions) -> Json {
     let mut lists = Map::new();
-    for kind in Kind::ALL {
+    for kind in Kind::EVERY {
         let name = name_of(kind);
         let mut schema = defs.hoist(&name, &with_read_only(kind));
         add_file_fields(kind, &mut schema);

@@ -45,7 +45,7 @@ impl State {
         let mut state = self.clone();
         state.checkpoints = Default::default();
         state.resources.retain(|key| match key.kind {
-            Kind::Domain => false,
+            Kind::Domain | Kind::Stream => false,
             Kind::Namespace | Kind::Secret if key.namespace == "default" => true,
             _ => key.namespace == rollout.settings.namespace,
         });

@@ -303,7 +303,7 @@ fn pointers(file: &Node) -> HashMap<Key, String> {
     } else {
         ""
     };
-    for kind in Kind::ALL {
+    for kind in Kind::EVERY {
         let list = format!("{prefix}/{}", kind.plural());
         let Some(Value::List(items)) = file.at(&list).map(|list| &list.value) else {
             continue;
