@@ -131,6 +131,12 @@ pub struct ExplainedRoute {
     /// The host pattern that matches, if the route has hosts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
+    /// The listener's port, which is that of the URL, if the route has `ports`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub port: Option<u16>,
+    /// The address or network that matches, if the route has `clients`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client: Option<String>,
     /// Empty if the route takes all methods.
     pub methods: Vec<String>,
     pub priority: i32,
@@ -160,6 +166,8 @@ pub enum Reason {
     Method,
     Header,
     Query,
+    Port,
+    Client,
     TrailingSlash,
     Case,
     Host,

@@ -104,6 +104,8 @@ pub use values::base64;
 pub use values::json_schema;
 #[cfg(feature = "matcher")]
 pub use values::matcher;
+#[doc(hidden)]
+pub use values::networks;
 #[cfg(feature = "origin-pattern")]
 pub use values::origin_pattern;
 #[doc(hidden)]

@@ -33,10 +33,13 @@ pub(super) fn identify_client(
 ) -> (Client, bool) {
     let mut client = Client::default();
     client.connection = conn.map(|conn| Connection::new(conn, req.version()));
-    client.peer = match conn {
-        Some(conn) => Some(conn.peer),
-        None => embedded_peer(req),
-    };
+    match conn {
+        Some(conn) => {
+            client.peer = Some(conn.peer);
+            client.listener_port = conn.listener_port;
+        }
+        None => client.peer = embedded_peer(req),
+    }
     client.tls = conn.and_then(|c| Some(c.tls.as_ref()?.client.clone()));
     client.balancer_tls = conn.and_then(|conn| conn.balancer_tls);
     let peer_ip = client.peer.map(|p| p.ip());

@@ -177,7 +177,7 @@ impl Gateway {
                 access::record_client_auth(&ctx, conn);
                 self.choose_stack(&ctx, &mut req, host, &settings)
             }
-            Err(error) => edge.refuse(error, &req, host).map(Cow::Owned),
+            Err(error) => edge.refuse(error, &ctx, &req, host).map(Cow::Owned),
         };
 
         // Start it.
@@ -310,6 +310,7 @@ impl Edge {
     fn refuse(
         &self,
         error: Error,
+        ctx: &Exchange,
         req: &Request,
         host: Option<&HeaderValue>,
     ) -> Result<Pipeline, Error> {
@@ -319,7 +320,7 @@ impl Edge {
         );
         let host = host.and_then(|h| h.to_str().ok()).unwrap_or("");
         match self.snapshot.load().site(host) {
-            Some(site) if is_too_large => site.refuse_request(error, req),
+            Some(site) if is_too_large => site.refuse_request(error, ctx, req),
             _ => Err(error),
         }
     }

@@ -76,6 +76,8 @@ fn new_upstream_field(spec: &Spec) -> Option<String> {
     let written = spec.to_json();
     let fields = [
         ("/hide_client", "hide_client"),
+        ("/ports", "ports"),
+        ("/clients", "clients"),
         ("/timeouts/ping", "timeouts.ping"),
     ];
     let (_, name) = fields
@@ -307,6 +309,16 @@ mod tests {
                 Kind::Route,
                 json!({"paths": ["/"], "timeouts": {"ping": "1s"}}),
                 Some("timeouts.ping"),
+            ),
+            (
+                Kind::Route,
+                json!({"paths": ["/"], "ports": []}),
+                Some("ports"),
+            ),
+            (
+                Kind::Route,
+                json!({"paths": ["/"], "clients": ["10.0.0.0/8"]}),
+                Some("clients"),
             ),
             (
                 Kind::Namespace,

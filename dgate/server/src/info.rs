@@ -22,6 +22,9 @@ pub struct ConnInfo {
     pub peer: SocketAddr,
     /// The local address.
     pub local: SocketAddr,
+    /// The listener's own port, which no PROXY header replaces. 0 for a unix socket.
+    #[doc(hidden)]
+    pub listener_port: u16,
     /// The TLS session, if there is one.
     pub tls: Option<TlsInfo>,
     /// Set if a load balancer has ended the client's TLS, and has said so with the PROXY protocol.
@@ -141,11 +144,13 @@ impl ConnInfo {
     pub(super) fn from_addresses(
         peer: &Address,
         local: &Address,
+        listener_port: u16,
         tls: Option<TlsInfo>,
         balancer_tls: Option<TlsVersion>,
         permit: Permit,
     ) -> Arc<Self> {
         let mut info = Self::new(peer.socket_addr(), local.socket_addr(), tls, Some(permit));
+        info.listener_port = listener_port;
         info.balancer_tls = balancer_tls;
         Arc::new(info)
     }
@@ -160,6 +165,7 @@ impl ConnInfo {
         Self {
             peer: SocketAddr::new(peer.ip().to_canonical(), peer.port()),
             local,
+            listener_port: local.port(),
             tls,
             balancer_tls: None,
             state: Arc::default(),

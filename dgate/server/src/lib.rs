@@ -462,6 +462,7 @@ impl<H: Host> Worker<H> {
                     let info = ConnInfo::from_addresses(
                         &accepted.peer,
                         &accepted.local,
+                        accepted.listener_port,
                         None,
                         accepted.balancer_tls,
                         accepted.permit,

@@ -365,8 +365,13 @@ impl Site {
 
     /// Like [`refuse`](Self::refuse), but with the plugins of the request's route if it has one.
     #[doc(hidden)]
-    pub fn refuse_request(&self, error: Error, req: &Request) -> Result<Pipeline, Error> {
-        match self.table.route_of(req) {
+    pub fn refuse_request(
+        &self,
+        error: Error,
+        ctx: &Exchange,
+        req: &Request,
+    ) -> Result<Pipeline, Error> {
+        match self.table.route_of(ctx.client(), req) {
             Some(route) => route.refuse(error),
             None => self.refuse(error),
         }
@@ -429,7 +434,7 @@ impl Site {
         } else {
             path::normalize(sent)
         };
-        let lookup = self.table.lookup(host, req, &normal);
+        let lookup = self.table.lookup(host, ctx.client(), req, &normal);
         if lookup.has_ambiguous_host() {
             return Err(Error::new(ErrorKind::BadRequest)
                 .with_detail("invalid Host header")

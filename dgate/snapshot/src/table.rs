@@ -1,13 +1,12 @@
 //! The routes of one namespace, with the rules for HEAD requests and CORS preflights.
 
 use super::consumers::ConsumerVersion;
-use super::router::{HostRouter, Match, Methods};
+use super::router::{Conditions, HostRouter, Match, Methods};
 use super::{CompiledRoute, stack};
 use dgate_core::Request;
-use dgate_core::exchange::RouteInfo;
+use dgate_core::exchange::{Client, RouteInfo};
 use dgate_core::plugin::Plugged;
 use dgate_model::resource::SharedMap;
-use dgate_pattern::matcher::Matchers;
 use dgate_pattern::path;
 use http::{HeaderMap, Method, header};
 use std::sync::Arc;
@@ -38,9 +37,28 @@ pub(super) struct Lookup<'a> {
     pub(super) path: &'a str,
     headers: &'a HeaderMap,
     query: Option<&'a str>,
+    client: &'a Client,
 }
 
 impl Lookup<'_> {
+    #[inline]
+    fn meets(&self, conditions: Option<&Conditions>) -> bool {
+        conditions.is_none_or(|conditions| {
+            conditions.audience.includes(self.client)
+                && conditions.matchers.matches(self.headers, self.query)
+        })
+    }
+
+    /// Whether the request after this preflight may meet the conditions. It has the same port and client.
+    fn may_meet(&self, conditions: Option<&Conditions>, certain: bool) -> bool {
+        conditions.is_none_or(|conditions| {
+            conditions.audience.includes(self.client)
+                && conditions
+                    .matchers
+                    .may_match(self.headers, self.query, certain)
+        })
+    }
+
     /// Whether an upstream may take the host for another one, such as `a.test..` or `a.test;x` for `a.test`.
     pub(super) fn has_ambiguous_host(&self) -> bool {
         let is_usual = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte);
@@ -72,6 +90,7 @@ impl Table {
     pub(super) fn lookup<'a>(
         &self,
         host: Option<&'a str>,
+        client: &'a Client,
         req: &'a Request,
         path: &'a str,
     ) -> Lookup<'a> {
@@ -90,13 +109,14 @@ impl Table {
             path,
             headers: req.headers(),
             query: req.uri().query(),
+            client,
         }
     }
 
     /// The route of a request, without the checks for ambiguous paths.
-    pub(super) fn route_of(&self, req: &Request) -> Option<&Arc<CompiledRoute>> {
+    pub(super) fn route_of(&self, client: &Client, req: &Request) -> Option<&Arc<CompiledRoute>> {
         let normal = path::normalize(req.uri().path());
-        let lookup = self.lookup(None, req, &normal);
+        let lookup = self.lookup(None, client, req, &normal);
         let found = self
             .preflight(&lookup)
             .or_else(|| self.find(&lookup, &normal).ok());
@@ -109,14 +129,14 @@ impl Table {
         request: &Lookup<'_>,
         path: &'p str,
     ) -> Result<RouteMatch<'t, 'p>, Methods> {
-        let admitted = |m: &Matchers, _: &_| m.matches(request.headers, request.query);
+        let admitted = |conditions: Option<&Conditions>, _: &_| request.meets(conditions);
         self.search(request.host, request.method, path, &admitted)
     }
 
     /// Whether a route matches a request, even if another one takes precedence.
     pub(super) fn matches(&self, route: &Arc<CompiledRoute>, request: &Lookup<'_>) -> bool {
-        let is_this_route = |m: &Matchers, other: &_| {
-            Arc::ptr_eq(other, route) && m.matches(request.headers, request.query)
+        let is_this_route = |conditions: Option<&Conditions>, other: &_| {
+            Arc::ptr_eq(other, route) && request.meets(conditions)
         };
         self.search(request.host, request.method, request.path, &is_this_route)
             .is_ok()
@@ -132,10 +152,9 @@ impl Table {
         let method = Method::from_bytes(method.as_bytes()).ok()?;
         let search = |certain: bool| {
             // A route that only may match must not hide another one that responds to the preflight.
-            let admitted = |m: &Matchers, route: &Arc<CompiledRoute>| {
-                m.may_match(lookup.headers, lookup.query, certain)
-                    && (!route.exclusive_plugins.is_empty()
-                        || m.matches(lookup.headers, lookup.query))
+            let admitted = |conditions: Option<&Conditions>, route: &Arc<CompiledRoute>| {
+                lookup.may_meet(conditions, certain)
+                    && (!route.exclusive_plugins.is_empty() || lookup.meets(conditions))
             };
             self.search(lookup.host, &method, lookup.path, &admitted)
                 .ok()
@@ -154,7 +173,7 @@ impl Table {
         host: &str,
         method: &Method,
         path: &'p str,
-        admitted: &impl Fn(&Matchers, &Arc<CompiledRoute>) -> bool,
+        admitted: &impl Fn(Option<&Conditions>, &Arc<CompiledRoute>) -> bool,
     ) -> Result<RouteMatch<'t, 'p>, Methods> {
         self.router
             .search(host, method, path, admitted)

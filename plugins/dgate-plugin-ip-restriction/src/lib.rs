@@ -22,12 +22,12 @@ mod network;
 
 pub use network::{Network, NetworkError};
 
+use dgate_core::networks::Networks;
 use dgate_core::plugin::CacheRole;
 use dgate_core::{
     BoxError, Error, ErrorKind, Exchange, FieldError, Flow, Guard, Plugin, Request, Setup, plugin,
 };
 use http::StatusCode;
-use network::Addresses;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::net::IpAddr;
@@ -73,8 +73,8 @@ impl IpRestrictionConfig {
 /// The plugin `ip-restriction`.
 #[derive(Debug)]
 pub struct IpRestriction {
-    allow: Addresses,
-    deny: Addresses,
+    allow: Networks,
+    deny: Networks,
     status: StatusCode,
 }
 
@@ -93,8 +93,8 @@ impl IpRestriction {
             .filter(|status| status.is_client_error() || status.is_server_error())
             .ok_or_else(|| FieldError::new("/status", "expected a status from 400 to 599"))?;
         Ok(Self {
-            allow: Addresses::new(&config.allow),
-            deny: Addresses::new(&config.deny),
+            allow: set_of(&config.allow),
+            deny: set_of(&config.deny),
             status,
         })
     }
@@ -129,11 +129,15 @@ impl Plugin for IpRestriction {
     }
 }
 
+fn set_of(networks: &[Network]) -> Networks {
+    Networks::new(networks.iter().map(|network| network.0))
+}
+
 /// Warns about the entries that decide about no client.
 fn warn_of_no_effect(config: &IpRestrictionConfig, setup: &Setup) {
-    let denied = Addresses::new(&config.deny);
+    let denied = set_of(&config.deny);
     // To deny some of the allowed networks for a time is no mistake.
-    if !config.allow.is_empty() && config.allow.iter().all(|network| denied.covers(*network)) {
+    if !config.allow.is_empty() && config.allow.iter().all(|network| denied.covers(network.0)) {
         let detail = "`deny` wins and covers all of `allow`, so nobody passes: remove `deny`, because `allow` alone refuses all other addresses";
         setup.warn("/deny", detail);
     }

@@ -1,11 +1,11 @@
-//! Networks in the configuration, and sets of networks with a fast lookup.
+//! Networks in the configuration.
 
-use ipnet::{IpNet, Ipv4Net};
+use dgate_core::networks::parse_network;
+use ipnet::IpNet;
 use schemars::JsonSchema;
 use serde::de::{self, Deserializer};
 use serde::{Deserialize, Serialize, Serializer};
 use std::borrow::Cow;
-use std::net::IpAddr;
 use std::str::FromStr;
 
 /// A network such as `10.0.0.0/8` or `2001:db8::/32`, or a single address.
@@ -16,31 +16,15 @@ pub struct Network(pub IpNet);
 
 /// An invalid [`Network`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("invalid network `{0}`: write an address and a prefix length, for example `10.0.0.0/8`")]
+#[error("{0}")]
 pub struct NetworkError(String);
 
 impl FromStr for Network {
     type Err = NetworkError;
 
     fn from_str(text: &str) -> Result<Self, NetworkError> {
-        let address = text.parse::<IpAddr>().map(IpNet::from).ok();
-        let network = address.or_else(|| text.parse().ok());
-        network
-            .map(Self)
-            .ok_or_else(|| NetworkError(text.to_owned()))
+        parse_network(text).map(Self).map_err(NetworkError)
     }
-}
-
-/// Converts IPv4-mapped IPv6 networks (`::ffff:10.0.0.0/104`) to IPv4, as for addresses.
-fn canonical(network: IpNet) -> IpNet {
-    if let IpNet::V6(v6) = network
-        && let Some(prefix_len) = v6.prefix_len().checked_sub(96)
-        && let Some(ip) = v6.addr().to_ipv4_mapped()
-        && let Ok(v4) = Ipv4Net::new(ip, prefix_len)
-    {
-        return IpNet::V4(v4);
-    }
-    network
 }
 
 impl Serialize for Network {
@@ -53,139 +37,5 @@ impl<'de> Deserialize<'de> for Network {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = Cow::<'de, str>::deserialize(deserializer)?;
         text.parse().map_err(de::Error::custom)
-    }
-}
-
-/// A set of addresses as sorted, disjoint ranges, with IPv4 and IPv6 separated. A lookup is one binary search,
-/// regardless of the number of networks.
-#[derive(Debug, Default)]
-pub(crate) struct Addresses {
-    v4: Vec<(u128, u128)>,
-    v6: Vec<(u128, u128)>,
-}
-
-fn number(ip: IpAddr) -> u128 {
-    match ip {
-        IpAddr::V4(ip) => ip.to_bits().into(),
-        IpAddr::V6(ip) => ip.to_bits(),
-    }
-}
-
-impl Addresses {
-    pub(crate) fn new(networks: &[Network]) -> Self {
-        let mut all = Self::default();
-        for Network(network) in networks {
-            let network = canonical(*network);
-            let ranges = match network {
-                IpNet::V4(_) => &mut all.v4,
-                IpNet::V6(_) => &mut all.v6,
-            };
-            ranges.push((number(network.network()), number(network.broadcast())));
-        }
-        for ranges in [&mut all.v4, &mut all.v6] {
-            ranges.sort_unstable();
-            ranges.dedup_by(|(first, last), (_, previous_last)| {
-                let touches = *first <= previous_last.saturating_add(1);
-                if touches {
-                    *previous_last = u128::max(*previous_last, *last);
-                }
-                touches
-            });
-        }
-        all
-    }
-
-    /// Whether a network contains the address. IPv4-mapped IPv6 addresses (`::ffff:10.0.0.1`) count as IPv4.
-    pub(crate) fn contains(&self, ip: IpAddr) -> bool {
-        let ip = ip.to_canonical();
-        let ranges = match ip {
-            IpAddr::V4(_) => &self.v4,
-            IpAddr::V6(_) => &self.v6,
-        };
-        let ip = number(ip);
-        let after = ranges.partition_point(|(first, _)| *first <= ip);
-        after > 0 && ip <= ranges[after - 1].1
-    }
-
-    /// Whether the set has all addresses of a network.
-    pub(crate) fn covers(&self, Network(network): Network) -> bool {
-        let network = canonical(network);
-        let ranges = match network {
-            IpNet::V4(_) => &self.v4,
-            IpNet::V6(_) => &self.v6,
-        };
-        let after = ranges.partition_point(|(first, _)| *first <= number(network.network()));
-        after > 0 && number(network.broadcast()) <= ranges[after - 1].1
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.v4.is_empty() && self.v6.is_empty()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn set(networks: &[&str]) -> Addresses {
-        let networks: Vec<_> = networks.iter().map(|n| n.parse().unwrap()).collect();
-        Addresses::new(&networks)
-    }
-
-    #[test]
-    fn sets_contain_the_addresses_of_their_networks() {
-        let set = set(&[
-            "10.0.0.0/8",
-            "10.1.0.0/16",
-            "11.0.0.0/8",
-            "192.0.2.7",
-            "2001:db8::/32",
-        ]);
-        assert_eq!(set.v4.len(), 2, "10/8 and 11/8 are one range");
-        for (ip, inside) in [
-            ("9.255.255.255", false),
-            ("10.0.0.0", true),
-            ("10.1.2.3", true),
-            ("11.255.255.255", true),
-            ("12.0.0.0", false),
-            ("192.0.2.6", false),
-            ("192.0.2.7", true),
-            ("192.0.2.8", false),
-            ("::ffff:10.0.0.1", true),
-            ("2001:db8::1", true),
-            ("2001:db9::", false),
-            ("::1", false),
-        ] {
-            assert_eq!(set.contains(ip.parse().unwrap()), inside, "{ip}");
-        }
-    }
-
-    #[test]
-    fn treats_ipv4_mapped_addresses_as_ipv4() {
-        for (network, inside, outside) in [
-            ("::ffff:10.0.0.0/104", "10.9.9.9", "11.0.0.0"),
-            ("::ffff:192.0.2.7", "192.0.2.7", "192.0.2.8"),
-            ("::ffff:0:0/96", "203.0.113.7", "::1"),
-        ] {
-            let set = set(&[network]);
-            assert!(set.contains(inside.parse().unwrap()), "{network}");
-            assert!(!set.contains(outside.parse().unwrap()), "{network}");
-        }
-    }
-
-    #[test]
-    fn separates_address_families() {
-        let ip = |text: &str| text.parse::<IpAddr>().unwrap();
-        assert!(set(&["0.0.0.0/0"]).contains(ip("255.255.255.255")));
-        assert!(!set(&["0.0.0.0/0"]).contains(ip("2001:db8::1")));
-        assert!(set(&["::/0"]).contains(ip("ffff::")));
-        assert!(!set(&["::/0"]).contains(ip("10.0.0.1")));
-    }
-
-    #[test]
-    fn rejects_invalid_networks() {
-        for text in ["", "10.0.0.0/99", "10.0.0/8", "host", "10.0.0.1-10.0.0.9"] {
-            assert!(text.parse::<Network>().is_err(), "{text}");
-        }
     }
 }

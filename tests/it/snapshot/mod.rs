@@ -8,6 +8,7 @@ mod hosts;
 mod order;
 mod patterns;
 mod placeholders;
+mod ports_and_clients;
 mod program;
 mod upstream_path;
 

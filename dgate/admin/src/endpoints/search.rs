@@ -156,10 +156,12 @@ fn summary(key: &Key, stored: &Stored) -> ResourceSummary {
 fn main_fields(spec: &Spec) -> String {
     match spec {
         Spec::Route(route) => {
+            let ports: Vec<_> = route.ports.iter().map(|port| format!(":{port}")).collect();
             let request = [&route.methods, &route.hosts, &route.paths];
             let targets: Vec<_> = route.modules.iter().chain(&route.service).collect();
             let arrows = targets.into_iter().flat_map(|name| ["→", name.as_str()]);
             let words = request.into_iter().flatten().map(String::as_str);
+            let words = words.chain(ports.iter().chain(&route.clients).map(String::as_str));
             words.chain(arrows).collect::<Vec<_>>().join(" ")
         }
         Spec::Service(service) => {

@@ -133,6 +133,7 @@ fn begin(request: &mut Request) -> Exchange {
     let mut client = Client::default();
     client.peer = Some(peer);
     client.ip = Some(peer.ip());
+    client.listener_port = uri.port_u16().unwrap_or(if is_https { 443 } else { 80 });
     client.tls = is_https.then(|| Arc::new(ClientTls::new("TLSv1.3", uri.host().map(Into::into))));
     client.address = Some(PublicAddress::new(is_https, host.clone()));
     let scheme = if is_https { "https" } else { "http" };

@@ -12,7 +12,8 @@ fn main_fields(kind: Kind) -> &'static [&'static str] {
         "domain" => &["patterns", "priority", "tags"],
         "service" => &["urls", "protocol", "plugins", "tags"],
         "route" => &[
-            "hosts", "paths", "methods", "service", "modules", "plugins", "tags",
+            "hosts", "paths", "methods", "ports", "clients", "service", "modules", "plugins",
+            "tags",
         ],
         "module" => &["type", "source", "isolation", "on_error", "tags"],
         "collection" => &["visibility", "ttl", "tags"],

@@ -6,6 +6,8 @@ pub mod base64;
 pub mod json_schema;
 #[cfg(feature = "matcher")]
 pub mod matcher;
+#[doc(hidden)]
+pub mod networks;
 #[cfg(feature = "origin-pattern")]
 pub mod origin_pattern;
 #[doc(hidden)]

@@ -228,15 +228,7 @@ pub(crate) fn with_sockets_schema(_: &mut SchemaGenerator) -> Schema {
 /// # Errors
 /// The text is neither a network nor an address.
 pub fn parse_network(text: &str) -> Result<IpNet, AddressError> {
-    let network = match text.parse::<IpAddr>() {
-        Ok(address) => Some(IpNet::from(address)),
-        Err(_) => text.parse().ok(),
-    };
-    network.ok_or_else(|| {
-        AddressError(format!(
-            "invalid network `{text}`: write an address and a prefix length, for example `10.0.0.0/8`"
-        ))
-    })
+    dgate_core::networks::parse_network(text).map_err(AddressError)
 }
 
 /// Deserializes a list of networks with [`parse_network`].

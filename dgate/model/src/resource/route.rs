@@ -2,7 +2,7 @@
 
 use super::declared::Declared;
 use super::{EnvValue, default_namespace, is_default};
-use crate::input::{NAME, PluginUse};
+use crate::input::{NAME, PluginUse, address};
 use dgate_core::units::{Limit, Size};
 use dgate_core::upstream::TimeoutsConfig;
 use schemars::JsonSchema;
@@ -42,6 +42,15 @@ pub struct Route {
     /// Required query parameters: an exact value or `/regex/`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub query: BTreeMap<String, String>,
+    /// Ports of the gateway's listeners on which the route matches. The `Host` header does not decide. Default: all.
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(inner(range(min = 1)))]
+    pub ports: Vec<u16>,
+    /// Addresses and networks of the clients for which the route matches, such as `10.0.0.0/8`. Other clients go on to
+    /// the next route. Default: all.
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(schema_with = "address::networks_schema")]
+    pub clients: Vec<String>,
     /// The route with the highest priority wins, whatever the paths are. Default 0.
     #[serde(default, skip_serializing_if = "is_default")]
     pub priority: i32,

@@ -186,6 +186,24 @@ impl Builder {
         self.listeners.iter().map(parse).collect()
     }
 
+    /// The ports on which the gateway will serve HTTP and HTTPS. `None` if the system chooses one of them.
+    fn http_ports(&self, config: &Config) -> Option<Vec<u16>> {
+        let own = self.own_listeners().ok()?;
+        let numbered = own.iter().filter(|listen| listen.address.path().is_none());
+        let mut ports: Vec<_> = numbered
+            .map(|listen| listen.address.socket_addr().port())
+            .collect();
+        if self.is_started_by_run || self.source.is_some() && own.is_empty() {
+            let tls = config.proxy.tls.iter().flat_map(|tls| &tls.listen);
+            let configured = config.proxy.listen.iter().chain(tls);
+            let numbered = configured.filter(|address| address.path().is_none());
+            ports.extend(numbered.map(|address| address.port()));
+        }
+        ports.sort_unstable();
+        ports.dedup();
+        (!ports.contains(&0)).then_some(ports)
+    }
+
     /// Forwards requests for a path to an upstream, with the default retries and time limits of a service.
     pub fn proxy(mut self, path: &str, url: impl Into<String>) -> Self {
         self.routes
@@ -448,6 +466,7 @@ impl Builder {
         let is_plain = |listener: &Listener| matches!(listener, Listener::Plain(_));
         compiler.lacks_tls =
             has_listeners && config.proxy.tls.is_none() && self.listeners.iter().all(is_plain);
+        compiler.http_ports = self.http_ports(config);
         compiler.has_program_layers = !self.layers.is_empty();
         compiler.has_proxy_in_front =
             !config.proxy.trusted_proxies.is_empty() || !config.proxy.proxy_protocol.is_empty();

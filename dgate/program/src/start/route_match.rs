@@ -3,8 +3,9 @@
 use dgate_model::resource::TrailingSlash;
 use dgate_snapshot::Matching;
 use dgate_snapshot::domain::DomainPattern;
-use dgate_snapshot::router::Pattern;
+use dgate_snapshot::router::{Audience, Pattern};
 use http::Method;
+use std::sync::Arc;
 
 /// A path with further conditions, for [`Builder::route_matching`](crate::Builder::route_matching). They mean the same
 /// as the fields of a route in the configuration.
@@ -23,6 +24,8 @@ pub struct RouteMatch {
     pub(super) path: String,
     hosts: Vec<String>,
     methods: Vec<Method>,
+    ports: Vec<u16>,
+    clients: Vec<String>,
     priority: i32,
     trailing_slash: TrailingSlash,
 }
@@ -34,6 +37,8 @@ impl RouteMatch {
             path: pattern.into(),
             hosts: Vec::new(),
             methods: Vec::new(),
+            ports: Vec::new(),
+            clients: Vec::new(),
             priority: 0,
             trailing_slash: TrailingSlash::Strict,
         }
@@ -48,6 +53,19 @@ impl RouteMatch {
     /// Adds a method. Without any, all methods match.
     pub fn method(mut self, method: Method) -> Self {
         self.methods.push(method);
+        self
+    }
+
+    /// Adds the port of one of the gateway's listeners. Without any, all requests match. A request that the program
+    /// passes to the gateway as a service has no port.
+    pub fn port(mut self, port: u16) -> Self {
+        self.ports.push(port);
+        self
+    }
+
+    /// Adds a client address or a network, such as `10.0.0.0/8`. Without any, all clients match.
+    pub fn client(mut self, network: impl Into<String>) -> Self {
+        self.clients.push(network.into());
         self
     }
 
@@ -74,6 +92,8 @@ impl RouteMatch {
         if !self.methods.is_empty() {
             matching.methods = self.methods.iter().cloned().collect();
         }
+        let audience = Audience::parse(&self.ports, &self.clients);
+        matching.audience = Arc::new(audience.map_err(|(_, message)| message)?);
         matching.priority = self.priority;
         matching.trailing_slash = self.trailing_slash;
         Ok(matching)

@@ -46,6 +46,8 @@ pub struct Accepted {
     pub stream: TcpStream,
     pub peer: Address,
     pub(crate) local: Address,
+    /// The listener's own port, which no PROXY header replaces. 0 for a unix socket.
+    pub(crate) listener_port: u16,
     /// The peer may name its client with the PROXY protocol, so the permit does not count for an address yet.
     pub(super) is_load_balancer: bool,
     /// Set if the PROXY header says that the load balancer has ended the client's TLS.
@@ -111,6 +113,7 @@ impl Listener {
                 stream,
                 peer: Address::Tcp(peer),
                 local,
+                listener_port: listen.socket_addr().port(),
                 is_load_balancer,
                 balancer_tls: None,
                 permit,

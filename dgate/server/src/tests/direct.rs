@@ -36,7 +36,8 @@ where
     let limits = Server::start(|_| ()).app.limits;
     let (listener, addr) = listen();
     let on_accept = move |a: Accepted| {
-        let info = ConnInfo::from_addresses(&a.peer, &a.local, None, None, a.permit);
+        let info =
+            ConnInfo::from_addresses(&a.peer, &a.local, a.listener_port, None, None, a.permit);
         tokio::spawn(serve(a.stream, info, limits, handler.clone(), a.guard));
     };
     tokio::spawn(listener.accept(Drain::new(), Arc::default(), |_| false, on_accept));

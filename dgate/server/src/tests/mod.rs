@@ -171,7 +171,14 @@ impl Server {
             let app = app.clone();
             move |a: Accepted| {
                 assert!(a.stream.nodelay().unwrap());
-                let info = ConnInfo::from_addresses(&a.peer, &a.local, None, None, a.permit);
+                let info = ConnInfo::from_addresses(
+                    &a.peer,
+                    &a.local,
+                    a.listener_port,
+                    None,
+                    None,
+                    a.permit,
+                );
                 tokio::spawn(serve(a.stream, info, limits, app.clone(), a.guard));
             }
         };

@@ -149,6 +149,7 @@ pub(super) fn accept<H: Host>(
     tokio::spawn(async move {
         let peer = accepted.peer;
         let local = accepted.local;
+        let port = accepted.listener_port;
         let balancer_tls = accepted.balancer_tls;
         let permit = accepted.permit;
         let stream = accepted.stream;
@@ -164,7 +165,7 @@ pub(super) fn accept<H: Host>(
         // A method begins with a letter, and a TLS record does not.
         if first.is_ascii_alphabetic() {
             Reason::TlsHandshake.report_error(peer.socket_addr(), &"plain HTTP on a TLS listener");
-            let info = ConnInfo::from_addresses(&peer, &local, None, balancer_tls, permit);
+            let info = ConnInfo::from_addresses(&peer, &local, port, None, balancer_tls, permit);
             let response = refusal::needs_tls(handler.header_case());
             let connection = serve(BatchedStream::new(stream), info, limits, handler, guard);
             tokio::spawn(connection.refusing(response));
@@ -187,7 +188,7 @@ pub(super) fn accept<H: Host>(
                 }
             };
         drop(name);
-        let info = ConnInfo::from_addresses(&peer, &local, Some(tls), balancer_tls, permit);
+        let info = ConnInfo::from_addresses(&peer, &local, port, Some(tls), balancer_tls, permit);
         serve(stream, info, limits, handler, guard).await;
     });
 }

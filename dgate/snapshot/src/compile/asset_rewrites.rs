@@ -51,13 +51,13 @@ impl Compilation<'_> {
             return Vec::new();
         }
         let mut warnings = BTreeMap::new();
-        for host in self.hosts_of_module(key) {
+        for (host, port) in self.entrances_of_module(key) {
             for address in &addresses {
-                let Some(owner) = route_at(table, &host, address) else {
+                let Some(owner) = route_at(table, &host, port, address) else {
                     continue;
                 };
                 for rewrite in module.rewrites_to_asset(address) {
-                    let Some(entry) = route_at(table, &host, &rewrite.path) else {
+                    let Some(entry) = route_at(table, &host, port, &rewrite.path) else {
                         continue;
                     };
                     let case = (rewrite.rule.clone(), &owner.name);
@@ -83,17 +83,23 @@ impl Compilation<'_> {
         warnings.into_values().collect()
     }
 
-    /// A host for each pattern of the routes that list a module. The empty one stands for any other host.
-    fn hosts_of_module(&self, module: &Key) -> BTreeSet<String> {
+    /// The hosts and ports of the routes that list a module. The empty host and port 0 stand for any other one.
+    fn entrances_of_module(&self, module: &Key) -> BTreeSet<(String, u16)> {
         let mut hosts = BTreeSet::from([String::new()]);
+        let mut ports = BTreeSet::from([0]);
         for (_, stored) in self.state.of_kind_in(Kind::Route, &module.namespace) {
             if let Spec::Route(route) = &stored.spec
                 && route.modules.contains(&module.name)
             {
                 hosts.extend(route.hosts.iter().map(|host| host.replace('*', "any-name")));
+                ports.extend(&route.ports);
             }
         }
-        hosts
+        let mut entrances = BTreeSet::new();
+        for host in hosts {
+            entrances.extend(ports.iter().map(|port| (host.clone(), *port)));
+        }
+        entrances
     }
 
     /// Names a plugin or a module that can refuse a request on `owner`, and that `entry` lacks.
@@ -135,14 +141,18 @@ impl Compilation<'_> {
     }
 }
 
-/// The route of a GET without headers and query.
-fn route_at<'t>(table: &'t Table, host: &str, path: &str) -> Option<&'t Route> {
+/// The route of a GET without headers and query, from a client that no route lists.
+fn route_at<'t>(table: &'t Table, host: &str, port: u16, path: &str) -> Option<&'t Route> {
     let headers = HeaderMap::new();
     let path = dgate_pattern::path::normalize(path);
     let found = table
         .router
-        .search(host, &Method::GET, &path, &|matchers, _| {
-            matchers.matches(&headers, None)
+        .search(host, &Method::GET, &path, &|conditions, _| {
+            conditions.is_none_or(|conditions| {
+                conditions.audience.includes_port(port)
+                    && !conditions.audience.has_clients()
+                    && conditions.matchers.matches(&headers, None)
+            })
         });
     let route: &CompiledRoute = found.ok()?.value;
     route.resources.as_ref()?.route_spec()

@@ -2,7 +2,7 @@
 
 use super::super::CompiledRoute;
 use super::super::domain::DomainPattern;
-use super::super::router::{Entry, Methods, Pattern};
+use super::super::router::{Audience, Entry, Methods, Pattern, ScopedEntry, port_list};
 use super::Compilation;
 use super::routes::RouteArtifact;
 use dgate_model::config::join;
@@ -18,6 +18,7 @@ pub struct Matching {
     pub(super) paths: Vec<Pattern>,
     pub methods: Methods,
     matchers: Matchers,
+    pub audience: Arc<Audience>,
     pub priority: i32,
     pub trailing_slash: TrailingSlash,
 }
@@ -30,18 +31,26 @@ impl Matching {
             paths: vec![path],
             methods: Methods::all(),
             matchers: Matchers::default(),
+            audience: Arc::default(),
             priority: 0,
             trailing_slash: TrailingSlash::Strict,
         }
     }
 
-    /// The name for a route of a program: its path, after its methods and hosts if it has some.
+    /// The name for a route of a program: its methods, hosts, path, ports and clients, if it has them.
     pub fn name(&self) -> String {
         let methods = (!self.methods.is_all()).then(|| self.methods.allow_header() + " ");
         let hosts: Vec<_> = self.hosts.iter().map(DomainPattern::as_str).collect();
-        methods.unwrap_or_default()
+        let mut name = methods.unwrap_or_default()
             + &hosts.join(",")
-            + &self.paths.iter().map(Pattern::as_str).collect::<String>()
+            + &self.paths.iter().map(Pattern::as_str).collect::<String>();
+        if self.audience.has_ports() {
+            name += &format!(" on {}", port_list(self.audience.ports()));
+        }
+        if self.audience.has_clients() {
+            name += &format!(" for {}", self.audience.clients().join(","));
+        }
+        name
     }
 
     /// The entries of a route, each with its hosts.
@@ -49,7 +58,7 @@ impl Matching {
         &self,
         name: &str,
         route: &Arc<CompiledRoute>,
-    ) -> Vec<(Vec<DomainPattern>, Entry<Arc<CompiledRoute>>)> {
+    ) -> Vec<ScopedEntry<Arc<CompiledRoute>>> {
         let declared = self.paths.iter().map(|pattern| (pattern.clone(), route));
         let twins = self
             .twins()
@@ -62,7 +71,12 @@ impl Matching {
             matchers: self.matchers.clone(),
             value: route.clone(),
         });
-        entries.map(|entry| (self.hosts.clone(), entry)).collect()
+        let scoped = |entry| ScopedEntry {
+            hosts: self.hosts.clone(),
+            audience: self.audience.clone(),
+            entry,
+        };
+        entries.map(scoped).collect()
     }
 
     /// The paths that `trailing_slash` adds.
@@ -128,11 +142,18 @@ impl Compilation<'_> {
         if hosts.len() < spec.hosts.len() {
             paths.clear();
         }
+        let audience = Audience::parse(&spec.ports, &spec.clients);
+        let audience = audience.unwrap_or_else(|(pointer, message)| {
+            self.invalid(key, pointer, message);
+            paths.clear();
+            Audience::default()
+        });
         Matching {
             hosts,
             paths,
             methods,
             matchers,
+            audience: Arc::new(audience),
             priority: spec.priority,
             trailing_slash: spec.trailing_slash,
         }

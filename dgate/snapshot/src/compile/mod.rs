@@ -101,6 +101,9 @@ pub struct Compiler {
     /// Whether the process is known to have no HTTPS listener. Only warnings depend on this and on the next fields.
     #[doc(hidden)]
     pub lacks_tls: bool,
+    /// The ports of the listeners for HTTP and HTTPS. `None` if they are not known before they open.
+    #[doc(hidden)]
+    pub http_ports: Option<Vec<u16>>,
     /// Whether a trusted proxy may serve HTTPS instead.
     #[doc(hidden)]
     pub has_proxy_in_front: bool,
@@ -165,6 +168,7 @@ impl Compiler {
             has_lent_routes: Arc::default(),
             generation: 0,
             lacks_tls: false,
+            http_ports: None,
             has_proxy_in_front: false,
             has_acme: false,
             has_program_layers: false,

@@ -93,7 +93,7 @@ impl Compilation<'_> {
                 {
                     let matching = self.matching(&key, spec, artifact);
                     entries.extend(matching.entries(name, &artifact.route));
-                    entries.extend(plugin_paths.entries(&artifact.route, &matching.hosts));
+                    entries.extend(plugin_paths.entries(&artifact.route, &matching));
                 }
             }
         }

@@ -1,6 +1,7 @@
 //! Warnings about valid values that can hardly be meant, and about settings that have no effect without another one.
 //! They are not errors, because stored resources and files with such values must keep working.
 
+use super::super::router::port_list;
 use super::{Compilation, Compiler, Warning, overruled};
 use dgate_core::matcher::unlikely_conditions;
 use dgate_core::placeholder::{Escape, foreign_variable};
@@ -62,6 +63,7 @@ fn check_resource(compiler: &Compiler, spec: &Spec, warnings: &mut Vec<String>) 
         Spec::Service(spec) => check_service(spec, warnings),
         Spec::Route(spec) => {
             check_route(spec, warnings);
+            warnings.extend(check_route_ports(compiler, spec));
             if compiler.has_acme {
                 warnings.extend(without_certificate(&spec.hosts));
             }
@@ -175,6 +177,27 @@ fn check_route(route: &Route, warnings: &mut Vec<String>) {
     {
         warnings.push(format!("`upstream_path`: {detail}"));
     }
+}
+
+/// A port without a listener is no error, because the nodes of a cluster may have different listeners.
+fn check_route_ports(compiler: &Compiler, route: &Route) -> Option<String> {
+    let open = compiler.http_ports.as_ref()?;
+    let mut closed = route.ports.clone();
+    closed.retain(|port| !open.contains(port));
+    if closed.is_empty() {
+        return None;
+    }
+    let closed = port_list(&closed);
+    if open.is_empty() {
+        return Some(format!(
+            "the route gets no request on {closed}, because the gateway has no HTTP listener with a port: remove `ports`"
+        ));
+    }
+    Some(format!(
+        "the route gets no request on {closed}, because the gateway listens for HTTP only on {}: \
+         write the listener's own port in `ports`, also if a load balancer or a container maps another one to it",
+        port_list(open)
+    ))
 }
 
 /// Whether a path is written like a regular expression for a host or a header.

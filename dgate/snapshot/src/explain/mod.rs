@@ -56,8 +56,9 @@ impl Snapshot {
     ) {
         let normal = path::normalize(req.uri().path()).into_owned();
         report.request.normalized_path = (normal != req.uri().path()).then(|| normal.clone());
+        let client = inquiry.ctx.client();
         let Some(live) = self.site(inquiry.host) else {
-            let mut rivals = CompetingRoutes::new(None, inquiry.host, &req, &normal);
+            let mut rivals = CompetingRoutes::new(None, inquiry.host, client, &req, &normal);
             rivals.add_namespaces(self);
             rivals.report(report);
             report.reject(&no_route(&req));
@@ -72,7 +73,8 @@ impl Snapshot {
         let artifacts = self.artifacts_of(versions.as_ref().and_then(|v| v.candidate));
         let found = site.find_route(None, inquiry.ctx, &req);
         if found.is_ok() {
-            let mut rivals = CompetingRoutes::new(Some(&*site.table), inquiry.host, &req, &normal);
+            let mut rivals =
+                CompetingRoutes::new(Some(&*site.table), inquiry.host, client, &req, &normal);
             rivals.add_own();
             rivals.add_namespaces(self);
             if let Some(versions) = &versions {

@@ -1,11 +1,12 @@
 //! Names the route that wins, and says why others lose: those that match too, and those that nearly match.
 
-use super::super::router::{Candidate, Methods, Pattern};
+use super::super::router::{Audience, Candidate, Methods, Pattern, port_list};
 use super::super::table::Table;
 use super::super::{CompiledRoute, Snapshot};
 use super::similar;
 use dgate_api::explanation::{ExplainedRoute, Explanation, OtherRoute, Reason};
 use dgate_core::Request;
+use dgate_core::exchange::Client;
 use dgate_model::resource::Spec;
 use dgate_pattern::matcher::Matchers;
 use http::{Method, header};
@@ -30,6 +31,7 @@ pub(super) struct CompetingRoutes<'a> {
     /// The namespace of the host.
     table: Option<&'a Table>,
     host: &'a str,
+    client: &'a Client,
     req: &'a Request,
     /// The normalized path.
     path: &'a str,
@@ -45,10 +47,11 @@ impl<'a> CompetingRoutes<'a> {
     pub(super) fn new(
         table: Option<&'a Table>,
         host: &'a str,
+        client: &'a Client,
         req: &'a Request,
         path: &'a str,
     ) -> Self {
-        let found = table.and_then(|table| winner(table, host, req, path));
+        let found = table.and_then(|table| winner(table, host, client, req, path));
         let is_preflight = found
             .as_ref()
             .is_some_and(|(_, is_preflight)| *is_preflight);
@@ -62,6 +65,7 @@ impl<'a> CompetingRoutes<'a> {
         Self {
             table,
             host,
+            client,
             req,
             path,
             method,
@@ -157,7 +161,7 @@ impl<'a> CompetingRoutes<'a> {
 
     /// Adds the route that wins in the other version of a rollout.
     pub(super) fn add_version(&mut self, other: &Table, name: &str) {
-        if let Some((entry, _)) = winner(other, self.host, self.req, self.path) {
+        if let Some((entry, _)) = winner(other, self.host, self.client, self.req, self.path) {
             let detail = format!("it gets this request in {name}");
             self.add(&entry, vec![(Reason::Rollout, detail)]);
         }
@@ -165,10 +169,19 @@ impl<'a> CompetingRoutes<'a> {
 
     /// Adds the winner and the nearest losers to the report.
     pub(super) fn report(mut self, report: &mut Explanation) {
+        let Client {
+            listener_port, ip, ..
+        } = *self.client;
         report.route = self.winner.as_ref().map(|winner| ExplainedRoute {
             name: winner.value.info.name.to_string(),
             path: winner.path.to_owned(),
             host: winner.host.map(|(pattern, _)| pattern.to_owned()),
+            port: winner
+                .conditions
+                .audience
+                .has_ports()
+                .then_some(listener_port),
+            client: ip.and_then(|ip| winner.conditions.audience.network_of(ip).cloned()),
             methods: if winner.methods.is_all() {
                 Vec::new()
             } else {
@@ -252,11 +265,13 @@ impl<'a> CompetingRoutes<'a> {
             let detail = format!("it takes only {}", entry.methods.allow_header());
             mismatches.push((Reason::Method, detail));
         }
-        if self.meets(entry.matchers) {
+        mismatches.extend(self.audience_mismatches(&entry.conditions.audience));
+        let matchers = &entry.conditions.matchers;
+        if self.meets(matchers) {
             return mismatches;
         }
         // The expected values are not shown, because a condition may be a shared secret.
-        for condition in &entry.matchers.headers {
+        for condition in &matchers.headers {
             let mut one = Matchers::default();
             one.headers.push(condition.clone());
             let name = &condition.0;
@@ -270,7 +285,7 @@ impl<'a> CompetingRoutes<'a> {
             };
             mismatches.push((Reason::Header, detail));
         }
-        for condition in &entry.matchers.query {
+        for condition in &matchers.query {
             let mut one = Matchers::default();
             one.query.push(condition.clone());
             let name = &condition.0;
@@ -283,6 +298,24 @@ impl<'a> CompetingRoutes<'a> {
                 format!("it needs the query parameter `{name}`")
             };
             mismatches.push((Reason::Query, detail));
+        }
+        mismatches
+    }
+
+    fn audience_mismatches(&self, audience: &Audience) -> Vec<Mismatch> {
+        let mut mismatches = Vec::new();
+        let port = self.client.listener_port;
+        if !audience.includes_port(port) {
+            let ports = port_list(audience.ports());
+            let detail = format!("it is only for {ports}, and the URL has port {port}");
+            mismatches.push((Reason::Port, detail));
+        }
+        if !audience.includes_address(self.client.ip) {
+            let detail = match self.client.ip {
+                Some(ip) => format!("its `clients` do not include {ip}"),
+                None => "it has `clients`, and the client's address is unknown".to_owned(),
+            };
+            mismatches.push((Reason::Client, detail));
         }
         mismatches
     }
@@ -313,10 +346,11 @@ impl<'a> CompetingRoutes<'a> {
 fn winner<'t>(
     table: &'t Table,
     host: &str,
+    client: &Client,
     req: &Request,
     path: &str,
 ) -> Option<(RouteCandidate<'t>, bool)> {
-    let lookup = table.lookup(None, req, path);
+    let lookup = table.lookup(None, client, req, path);
     let preflight = table.preflight(&lookup);
     let is_preflight = preflight.is_some();
     let found = preflight.or_else(|| table.find(&lookup, path).ok())?;
@@ -377,8 +411,10 @@ fn outranked(loser: &RouteCandidate<'_>, winner: &RouteCandidate<'_>) -> Mismatc
         _ if !is_regex(winner) && !is_same_path(path, loser.path) => {
             format!("`{path}` is more specific")
         }
-        _ if winner.matchers.count() > loser.matchers.count() => {
-            format!("route `{name}` has more conditions on headers and the query")
+        _ if winner.conditions.count() > loser.conditions.count() => {
+            format!(
+                "route `{name}` has more conditions in `headers`, `query`, `ports` and `clients`"
+            )
         }
         _ if loser.methods.is_all() && !winner.methods.is_all() => {
             format!("route `{name}` names its methods")

@@ -1,7 +1,7 @@
 //! Lists all routes that match a path, for explanations. It is the router's own search, in which no route is admitted.
 
 use super::trie::Trie;
-use super::{Matchers, Methods};
+use super::{Conditions, Methods};
 use http::Method;
 use std::cell::RefCell;
 
@@ -14,7 +14,7 @@ pub(crate) struct Candidate<'r, T> {
     pub(crate) is_twin: bool,
     pub(crate) priority: i32,
     pub(crate) methods: &'r Methods,
-    pub(crate) matchers: &'r Matchers,
+    pub(crate) conditions: &'r Conditions,
     /// The host pattern, and whether it matches the request.
     pub(crate) host: Option<(&'r str, bool)>,
 }
@@ -40,7 +40,7 @@ impl<T> Trie<T> {
                 is_twin: route.is_twin,
                 priority: route.priority,
                 methods: &route.methods,
-                matchers: &route.matchers,
+                conditions: route.conditions(),
                 host,
             })
             .collect()

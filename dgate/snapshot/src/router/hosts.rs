@@ -12,11 +12,16 @@ use http::Method;
 use smallvec::SmallVec;
 
 use super::trie::{Edit, Route, Trie};
-use super::{Conflict, Entry, MAX_CONFLICTS, Match, Matchers, Methods, hash};
+use super::{Audience, Conditions, Conflict, Entry, MAX_CONFLICTS, Match, Methods, hash};
 use dgate_pattern::host::{DomainPattern, Kind, normalize_host};
 
-/// One path of a route, with the hosts of the route.
-type EntryWithHosts<T> = (Vec<DomainPattern>, Entry<T>);
+/// An entry with the hosts, the listeners and the clients that it is for.
+pub(crate) struct ScopedEntry<T> {
+    /// Empty for all hosts.
+    pub(crate) hosts: Vec<DomainPattern>,
+    pub(crate) audience: Arc<Audience>,
+    pub(crate) entry: Entry<T>,
+}
 
 pub(crate) struct HostRouter<T> {
     /// By their [names](name_of).
@@ -82,15 +87,15 @@ impl<T: Clone> HostRouter<T> {
     /// The conflicts of [`Trie::with_changes`], between routes with the same host pattern or without one.
     pub(crate) fn with_changes(
         &self,
-        removed: Vec<EntryWithHosts<T>>,
-        added: Vec<EntryWithHosts<T>>,
+        removed: Vec<ScopedEntry<T>>,
+        added: Vec<ScopedEntry<T>>,
     ) -> Result<Self, Vec<Conflict>> {
-        let removed = removed
-            .into_iter()
-            .map(|(hosts, entry)| (hosts, Edit::remove(entry.name, entry.pattern)));
+        let removed = removed.into_iter().map(|ScopedEntry { hosts, entry, .. }| {
+            (hosts, Edit::remove(entry.name, entry.pattern))
+        });
         let added = added
             .into_iter()
-            .map(|(hosts, entry)| (hosts, Edit::add(entry)));
+            .map(|scoped| (scoped.hosts, Edit::add(scoped.entry, scoped.audience)));
         let edits: Vec<_> = removed.chain(added).collect();
         let mut by_host = BTreeMap::new();
         let mut any_host = Vec::new();
@@ -182,9 +187,9 @@ impl<T> HostRouter<T> {
         host: &str,
         method: &Method,
         path: &'p str,
-        admitted: &impl Fn(&Matchers, &T) -> bool,
+        admitted: &impl Fn(Option<&Conditions>, &T) -> bool,
     ) -> Result<Match<'r, 'p, T>, Methods> {
-        let admitted = &|route: &Route<T>| admitted(&route.matchers, &route.value);
+        let admitted = &|route: &Route<T>| admitted(route.conditions.as_deref(), &route.value);
         if !self.reads_host() {
             return self.any_host.search(method, path, admitted);
         }

@@ -1,24 +1,25 @@
-//! Finds the route for a request with a trie of path segments. Its leaves check the methods, headers and query.
+//! Finds the route for a request with a trie of path segments. Its leaves check the methods and the conditions.
 //!
 //! | criterion | first |
 //! | --- | --- |
 //! | `priority`, before everything else | the higher |
 //! | then the kind of path | fixed text, then `~regex` (the longer first), then all others |
 //! | then segment by segment | `users`, then `{a}-{b}` (more literal characters first), `{id:regex}`, `{id}`, `*`, `{*rest:regex}`, `{*rest}` and `**` |
-//! | for equal paths | more matchers, explicit methods before all methods, `{*rest}` before `**`, the name |
+//! | for equal paths | more conditions, explicit methods before all methods, `{*rest}` before `**`, the name |
 //!
 //! Repeated slashes count as one, except in the rest of a path, which is kept as sent.
 //!
-//! If the method, headers or query of a route do not match, the next wider route is checked. That is why this does not
+//! If the method or the conditions of a route do not match, the next wider route is checked. That is why this does not
 //! use `matchit`, which returns only one candidate per path.
 //!
 //! # Bound
 //! A lookup is one traversal in the order of precedence. It visits each node at most once and skips branches whose
 //! priority is too low. Static segments cost one hash each, so usually the time depends on the number of segments and
 //! not on the number of routes. The time is linear only in the number of mixed segments (`{a}-{b}`) below one node, and
-//! in the number of routes for the same path that differ only in matchers or methods. All `~regex` paths share one automaton.
+//! in the number of routes for the same path that differ only in conditions or methods. All `~regex` paths share one automaton.
 
 mod candidates;
+mod conditions;
 mod hosts;
 mod methods;
 mod search;
@@ -28,9 +29,12 @@ mod trie;
 
 use http::{HeaderMap, Method};
 use smallvec::SmallVec;
+use std::sync::Arc;
 
 pub(super) use self::candidates::Candidate;
-pub(super) use self::hosts::HostRouter;
+pub use self::conditions::Audience;
+pub(super) use self::conditions::{Conditions, port_list};
+pub(super) use self::hosts::{HostRouter, ScopedEntry};
 pub use self::methods::Methods;
 use self::trie::{Edit, Trie};
 use dgate_pattern::matcher::Matchers;
@@ -134,17 +138,19 @@ impl<T> Router<T> {
     /// route that repeats a path is not a conflict; the repetition is ignored. Paths that differ only in repeated
     /// slashes are not a conflict either, and the one with the repeated slashes comes last.
     pub fn build(entries: Vec<Entry<T>>) -> Result<Self, Vec<Conflict>> {
+        let everybody = Arc::new(Audience::default());
         let mut edits = Vec::new();
         let mut values = Vec::new();
         for entry in entries {
-            edits.push(Edit::add(Entry {
+            let indexed = Entry {
                 name: entry.name,
                 pattern: entry.pattern,
                 priority: entry.priority,
                 methods: entry.methods,
                 matchers: entry.matchers,
                 value: values.len(),
-            }));
+            };
+            edits.push(Edit::add(indexed, everybody.clone()));
             values.push(entry.value);
         }
         let trie = Trie::default().with_changes(edits.iter().collect())?;
@@ -156,8 +162,11 @@ impl<T> Router<T> {
     /// Does not allocate, except for more than four path parameters, for escapes in a query that a matcher reads, and
     /// for skipped routes with non-standard methods.
     pub fn find<'r, 'p>(&'r self, request: &Lookup<'p>) -> Found<'r, 'p, T> {
-        let admitted =
-            |route: &trie::Route<usize>| route.matchers.matches(request.headers, request.query);
+        let admitted = |route: &trie::Route<usize>| {
+            route.conditions.as_ref().is_none_or(|conditions| {
+                conditions.matchers.matches(request.headers, request.query)
+            })
+        };
         match self.trie.search(request.method, request.path, admitted) {
             Ok(Match { value, params, .. }) => Found::Route {
                 value: &self.values[*value],

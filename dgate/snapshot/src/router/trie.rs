@@ -8,12 +8,12 @@ use std::sync::{Arc, LazyLock};
 use dgate_core::buckets::Buckets;
 use regex::bytes::RegexSet;
 
-use super::{Conflict, Entry, MAX_CONFLICTS, Matchers, Methods, Pattern, hash};
+use super::{Audience, Conditions, Conflict, Entry, MAX_CONFLICTS, Methods, Pattern, hash};
 use dgate_pattern::path_regex::PathRegex;
 use dgate_pattern::route::{MixedSegment, Rest, Segment};
 
-/// Shared by the routes without conditions on headers and query.
-static NO_MATCHERS: LazyLock<Arc<Matchers>> = LazyLock::new(Arc::default);
+/// Stands in for the conditions of a route that has none.
+static NO_CONDITIONS: LazyLock<Conditions> = LazyLock::new(Conditions::default);
 
 #[derive(Debug, Clone)]
 pub(super) struct Trie<T> {
@@ -50,7 +50,8 @@ pub(super) struct Route<T> {
     name: Box<str>,
     pub(super) priority: i32,
     pub(super) methods: Methods,
-    pub(super) matchers: Arc<Matchers>,
+    /// `None` if it has none, so that a request checks only one pointer.
+    pub(super) conditions: Option<Box<Conditions>>,
     /// The names of its parameters.
     pub(super) names: Box<[String]>,
     pub(super) rest: Option<Rest>,
@@ -81,7 +82,11 @@ enum Action<T> {
 }
 
 impl<T> Edit<T> {
-    pub(super) fn add(entry: Entry<T>) -> Self {
+    pub(super) fn add(entry: Entry<T>, audience: Arc<Audience>) -> Self {
+        let conditions = Conditions {
+            matchers: entry.matchers,
+            audience,
+        };
         let pattern = entry.pattern;
         let is_searched = pattern.is_whole_path_regex();
         let is_fixed = pattern.is_fixed();
@@ -89,10 +94,7 @@ impl<T> Edit<T> {
             name: entry.name.into(),
             priority: entry.priority,
             methods: entry.methods,
-            matchers: match entry.matchers.count() {
-                0 => NO_MATCHERS.clone(),
-                _ => Arc::new(entry.matchers),
-            },
+            conditions: (conditions.count() > 0).then(|| Box::new(conditions)),
             is_fixed,
             path: pattern.as_str().into(),
             is_twin: pattern.is_twin,
@@ -329,7 +331,7 @@ fn edited<T>(
 
 /// Finds the conflicts in a sorted list, and removes the paths that a route repeats.
 fn find_conflicts<T>(routes: &mut Vec<&Arc<Route<T>>>, conflicts: &mut Vec<Conflict>) {
-    // Entries that may differ only in their methods.
+    // Entries that may differ only in their methods, ports and clients.
     let mut groups: HashMap<_, Vec<&Arc<Route<T>>>> = HashMap::new();
     routes.retain(|&route| {
         let remaining_reports = MAX_CONFLICTS - conflicts.len();
@@ -341,13 +343,15 @@ fn find_conflicts<T>(routes: &mut Vec<&Arc<Route<T>>>, conflicts: &mut Vec<Confl
             route.rest,
             route.priority,
             route.methods.is_all(),
-            route.matchers.identity(),
+            route.conditions().matchers.identity(),
             route.regex.as_deref().map(PathRegex::as_str),
         );
         let group = groups.entry(key).or_default();
+        let audience = &route.conditions().audience;
         let overlapping = group
             .iter()
             .filter(|other| other.methods.overlaps(&route.methods))
+            .filter(|other| other.conditions().audience.competes_with(audience))
             .filter(|other| {
                 let doubled = route.doubled || other.doubled;
                 !doubled || route.name == other.name || route.path == other.path
@@ -370,6 +374,10 @@ fn find_conflicts<T>(routes: &mut Vec<&Arc<Route<T>>>, conflicts: &mut Vec<Confl
 }
 
 impl<T> Route<T> {
+    pub(super) fn conditions(&self) -> &Conditions {
+        self.conditions.as_deref().unwrap_or_else(|| &NO_CONDITIONS)
+    }
+
     /// The order of precedence in a list.
     fn order(&self, other: &Self) -> Ordering {
         let rank = |route: &Self| {
@@ -377,7 +385,7 @@ impl<T> Route<T> {
                 route.priority,
                 !route.is_twin,
                 route.regex.as_ref().map(|regex| regex.as_str().len()),
-                route.matchers.count(),
+                route.conditions().count(),
                 !route.methods.is_all(),
             ));
             (descending, route.rest, route.doubled)

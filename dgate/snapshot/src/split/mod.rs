@@ -126,7 +126,7 @@ impl Split {
             Version::Live => (live, &self.candidate),
             Version::Candidate => (&self.candidate, live),
         };
-        let other = other.table.route_of(req);
+        let other = other.table.route_of(ctx.client(), req);
         let routed = chosen.resolve(ctx, req)?;
         let route = match &routed {
             Resolved::Route(route, _) => Some(route),

@@ -5,7 +5,7 @@ use super::{Shop, bundle, oidc};
 use crate::tables::diagnoses;
 use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::upstream::TestUpstream;
-use serde_json::json;
+use serde_json::{Value, json};
 
 #[tokio::test]
 async fn returns_to_the_requested_page_on_the_same_host() {
@@ -309,4 +309,16 @@ async fn rejects_invalid_configurations() {
         ],
     ]);
     diagnoses("oidc", rows).await;
+}
+
+#[tokio::test]
+async fn the_callback_is_served_only_on_the_ports_of_its_route() {
+    let shop = Shop::start(json!({}));
+    let on = |ports: Value| move |bundle: &mut Value| bundle["routes"][0]["ports"] = ports;
+    let own_port = shop.gateway.addr().port();
+    shop.apply(json!({}), on(json!([1, own_port]))).await;
+    let mut browser = shop.logged_in().await;
+    assert_eq!(browser.open("/").await.status, 200);
+    shop.apply(json!({}), on(json!([1]))).await;
+    assert_eq!(browser.open("/oidc/callback").await.status, 404);
 }

@@ -296,3 +296,18 @@ async fn alt_svc_names_the_port_of_host_unless_the_configuration_sets_it() {
     let edge = Edge::start(proxy_to(upstream.url()), own);
     assert_eq!(offered(&edge, HOST).await, "clear");
 }
+
+#[tokio::test]
+async fn the_ports_of_a_route_include_http3() {
+    let upstream = TestUpstream::echo();
+    let edge = Edge::start(json!({"namespaces": [{"name": "default"}]}), json!({}));
+    let mut bundle = proxy_to(upstream.url());
+    bundle["namespaces"] = json!([]);
+    bundle["routes"][0]["ports"] = json!([edge.addr.port()]);
+    let admin = edge.process.admin_addr();
+    let reply = dgate_tests::gateway::call(admin, "POST", "/api/v1/apply", &[], Some(bundle)).await;
+    assert_eq!(reply.status, 200, "{}", reply.text());
+    assert_eq!(edge.client().await.get("/", &[]).await.status(), 200);
+    let plain = dgate_tests::client::get(edge.process.addr(), "/").await;
+    assert_eq!(plain.status, 404);
+}

@@ -168,10 +168,20 @@ fn route(route: &ExplainedRoute) -> Node {
     let name = &route.name;
     let path = &route.path;
     let host = host.unwrap_or_default();
+    let port = route.port.map(|port| format!(", port {port}"));
+    let port = port.unwrap_or_default();
+    let client = route
+        .client
+        .as_ref()
+        .map(|client| format!(", for {client}"));
+    let client = client.unwrap_or_default();
     let params = route.params.iter();
     node(
         "route",
-        format!("{name}: {methods}{path}{host}{}", priority(route.priority)),
+        format!(
+            "{name}: {methods}{path}{host}{port}{client}{}",
+            priority(route.priority)
+        ),
     )
     .with(params.map(|(name, value)| node("", format!("{name} = {value}"))))
 }

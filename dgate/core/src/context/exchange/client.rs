@@ -23,6 +23,9 @@ pub struct Client {
     /// Set if a load balancer has ended the client's TLS, and has said so with the PROXY protocol.
     #[doc(hidden)]
     pub balancer_tls: Option<TlsVersion>,
+    /// The port of the gateway's listener. 0 for a unix socket, and without a listener.
+    #[doc(hidden)]
+    pub listener_port: u16,
     /// The headers in which a trusted proxy names the client, if they are not the usual ones.
     #[doc(hidden)]
     pub ip_headers: Option<Arc<[http::HeaderName]>>,

@@ -91,8 +91,8 @@ impl Split {
         if !is_copied {
             return None;
         }
-        let live = self.live.route_of(req);
-        let candidate = self.candidate.table.route_of(req);
+        let live = self.live.route_of(ctx.client(), req);
+        let candidate = self.candidate.table.route_of(ctx.client(), req);
         if address(live) == address(candidate) {
             return None;
         }

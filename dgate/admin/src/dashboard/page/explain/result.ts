@@ -39,7 +39,15 @@ export interface Explanation {
   request: { method: string; scheme: string; host: string; path: string; normalized_path?: string; client_ip: string };
   domain?: { name: string; pattern: string };
   namespace?: string;
-  route?: { name: string; path: string; host?: string; methods: string[]; params: Record<string, string> };
+  route?: {
+    name: string;
+    path: string;
+    host?: string;
+    port?: number;
+    client?: string;
+    methods: string[];
+    params: Record<string, string>;
+  };
   other_routes: { namespace: string; name: string; path: string; reason: string; detail: string }[];
   other_routes_omitted: number;
   plugins: Layer[];
@@ -119,6 +127,8 @@ export function result(found: Explanation): Child {
         row(
           link("route", namespace, route.name),
           code(`${route.methods.join(", ")} ${route.host ?? ""}${route.path}`),
+          route.port !== undefined && muted(`port ${route.port}`),
+          route.client && muted(`for ${route.client}`),
           found.max_body && muted(`body limit ${found.max_body}`),
         ),
         pairs(route.params),

@@ -38,8 +38,9 @@ const REACH = [
 export async function sampleRequest(users: Summary[], signal: AbortSignal): Promise<{ method: string; url: string }> {
   const key = users.find(({ kind }) => kind === "route")?.key;
   if (!key) return { method: "GET", url: "/" };
-  type Route = { namespace: string; paths?: string[]; hosts?: string[]; methods?: string[] };
-  const { namespace, paths = [], hosts = [], methods = [] } = await get<Route>(pathOf("route", key), {}, signal);
+  type Route = { namespace: string; paths?: string[]; hosts?: string[]; methods?: string[]; ports?: number[] };
+  const route = await get<Route>(pathOf("route", key), {}, signal);
+  const { namespace, paths = [], hosts = [], methods = [], ports = [] } = route;
   if (hosts.length === 0 && namespace !== "default") {
     const { items } = await get<{ items: { patterns: string[] }[] }>("domain", { namespace, limit: 10 }, signal);
     hosts.push(...items.flatMap(({ patterns }) => patterns));
@@ -47,7 +48,8 @@ export async function sampleRequest(users: Summary[], signal: AbortSignal): Prom
   const host = hosts.find((one) => !one.startsWith("/"))?.replaceAll("*", "www");
   const pattern = paths.find((one) => one.startsWith("/")) ?? "/";
   const sample = pattern.replace(/\/\*\*$/, "").replace(/\{(?:[^{}]|\{[^{}]*\})*\}|\*/g, "1") || "/";
-  return { method: methods[0] ?? "GET", url: host ? `http://${host}${sample}` : sample };
+  const authority = ports.length > 0 ? `${host ?? "localhost"}:${ports[0]}` : host;
+  return { method: methods[0] ?? "GET", url: authority ? `http://${authority}${sample}` : sample };
 }
 
 /** `onthrown` gets the exceptions that have a line in the editor. */

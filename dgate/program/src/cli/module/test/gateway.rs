@@ -101,6 +101,8 @@ pub(super) fn build_gateway(
         Value::Object(fields)
     });
     let mut route = options.route;
+    // A test has no listener, so its requests count as those of the route's ports.
+    route.remove("ports");
     let paths = match options.path {
         Some(Value::Array(paths)) => Value::Array(paths),
         Some(path) => json!([path]),

@@ -1,0 +1,247 @@
+//! The fields `ports` and `clients` of a route.
+
+use super::hosts::send;
+use dgate::{Body, DGate, Exchange, Pipeline, RouteMatch};
+use dgate_tests::client::{Conn, DEADLINE, ask, poll_until};
+use dgate_tests::gateway::{TestGateway, loaded, proxy_to};
+use dgate_tests::upstream::TestUpstream;
+use serde_json::{Value, json};
+use tower::ServiceExt;
+
+const OFFICE: &str = "192.0.2.0/24";
+const FROM_OFFICE: &str = "X-Forwarded-For: 192.0.2.7\r\n";
+const FROM_AWAY: &str = "X-Forwarded-For: 198.51.100.1\r\n";
+
+/// A route that responds with its name, by default on all paths.
+fn says(name: &str, fields: Value) -> Value {
+    let mock = json!({"name": "mock", "config": {"body": name}});
+    let mut route = json!({"name": name, "paths": ["/**"], "plugins": [mock]});
+    for (field, value) in fields.as_object().unwrap() {
+        route[field] = value.clone();
+    }
+    route
+}
+
+fn with_login(mut route: Value) -> Value {
+    let plugins = route["plugins"].as_array_mut().unwrap();
+    plugins.insert(0, json!({"name": "basic-auth"}));
+    route
+}
+
+/// A gateway that trusts the test as a proxy and as a load balancer.
+fn behind_proxy(routes: Value) -> TestGateway {
+    let bundle = json!({"namespaces": [{"name": "default"}], "routes": routes});
+    let proxy = json!({"trusted_proxies": ["127.0.0.1"], "proxy_protocol": ["127.0.0.1"]});
+    TestGateway::configured(bundle, json!({"proxy": proxy}))
+}
+
+async fn explain(gateway: &TestGateway, url: &str, client: &str) -> Value {
+    let request = json!({"url": url, "client_ip": client});
+    let reply = gateway.admin("POST", "/api/v1/explain", Some(request));
+    reply.await.json()
+}
+
+#[tokio::test]
+async fn only_the_port_of_the_listener_counts() {
+    let gateway = behind_proxy(json!([]));
+    let port = gateway.addr().port();
+    let routes = [
+        says("own", json!({"ports": [port]})),
+        says("web", json!({"ports": [80, 443]})),
+    ];
+    gateway.apply(json!({"routes": routes})).await;
+    for request in [
+        "GET / HTTP/1.1\r\nHost: a.test:443\r\n\r\n",
+        "GET / HTTP/1.1\r\nHost: a.test\r\nX-Forwarded-Port: 443\r\n\r\n",
+        "PROXY TCP4 192.0.2.1 198.51.100.1 4000 443\r\nGET / HTTP/1.1\r\nHost: a.test\r\n\r\n",
+    ] {
+        let reply = ask(gateway.addr(), request).await;
+        assert_eq!(reply.text(), "own", "{request}");
+    }
+    for (url, name, explained_port) in [
+        (gateway.url().as_str(), "own", port),
+        ("http://a.test/", "web", 80),
+        ("https://a.test/", "web", 443),
+    ] {
+        let report = explain(&gateway, url, "192.0.2.7").await;
+        assert_eq!(report["route"]["name"], name);
+        assert_eq!(report["route"]["port"], explained_port);
+        assert_eq!(report["other_routes"][0]["reason"], "port");
+    }
+}
+
+#[tokio::test]
+async fn a_port_without_a_listener_gets_a_warning_with_the_real_ones() {
+    let resources = loaded(json!({"namespaces": [{"name": "default"}]}), json!({}));
+    let builder = DGate::builder().loaded(resources);
+    // The test gateway does not open these.
+    let builder = builder.listen("127.0.0.1:8081").listen("127.0.0.1:8082");
+    let gateway = TestGateway::serving(builder);
+    let on = |ports: Value| json!({"routes": [says("a", json!({"ports": ports}))]});
+    let answer = gateway.apply(on(json!([8081, 30080]))).await.to_string();
+    assert!(answer.contains("no request on port 30080"), "{answer}");
+    assert!(answer.contains("only on ports 8081, 8082"), "{answer}");
+    let answer = gateway.apply(on(json!([8082]))).await.to_string();
+    assert!(!answer.contains("no request"), "{answer}");
+}
+
+#[tokio::test]
+async fn the_forwarded_address_chooses_the_route_for_each_request() {
+    let routes = json!([
+        with_login(says("away", json!({}))),
+        says("office", json!({"clients": [OFFICE]})),
+    ]);
+    let gateway = behind_proxy(routes.clone());
+    let mut conn = Conn::open(gateway.addr()).await;
+    for (address, status) in [
+        ("192.0.2.7", 200),
+        ("198.51.100.1", 401),
+        ("::ffff:192.0.2.7", 200),
+        ("192.0.2.7, unknown", 401),
+    ] {
+        let head = format!("GET / HTTP/1.1\r\nHost: a\r\nX-Forwarded-For: {address}\r\n\r\n");
+        conn.send(head).await;
+        assert_eq!(conn.read_response().await.status, status, "{address}");
+    }
+    let report = explain(&gateway, "/", "192.0.2.7").await;
+    assert_eq!(report["route"]["client"], OFFICE);
+    let report = explain(&gateway, "/", "198.51.100.1").await;
+    assert_eq!(report["other_routes"][0]["reason"], "client");
+
+    let direct = TestGateway::start(json!({"namespaces": [{"name": "default"}], "routes": routes}));
+    assert_eq!(send(direct.addr(), "/", FROM_OFFICE).await.status, 401);
+}
+
+#[tokio::test]
+async fn routes_of_equal_rank_conflict_if_their_lists_overlap() {
+    let gateway = behind_proxy(json!([]));
+    let cases = json!([
+        [{"ports": [80]}, {"ports": [443]}, true],
+        [{"ports": [80, 443]}, {"ports": [443]}, false],
+        [{"ports": [80]}, {"clients": [OFFICE]}, true],
+        [{"clients": [OFFICE]}, {"clients": ["192.0.3.0/24", "::/0"]}, true],
+        [{"clients": [OFFICE]}, {"clients": ["10.0.0.0/8", "::ffff:192.0.2.255"]}, false],
+        [{"clients": ["192.0.2.0"]}, {"clients": [OFFICE]}, false],
+        [{"clients": ["192.0.2.0"], "priority": 1}, {"clients": [OFFICE]}, true],
+        [{"ports": [80], "clients": [OFFICE]}, {"ports": [443], "clients": [OFFICE]}, true],
+    ]);
+    for case in cases.as_array().unwrap() {
+        let routes = [says("a", case[0].clone()), says("b", case[1].clone())];
+        let bundle = Some(json!({"routes": routes}));
+        let reply = gateway.admin("POST", "/api/v1/apply", bundle).await;
+        assert_eq!(reply.status == 200, case[2], "{case}: {}", reply.text());
+        assert_ne!(reply.text().contains("match the same requests"), case[2]);
+    }
+}
+
+#[tokio::test]
+async fn invalid_items_name_their_place() {
+    let gateway = behind_proxy(json!([]));
+    for (fields, pointer) in [
+        (json!({"ports": [80, 0]}), "/ports/1"),
+        (json!({"ports": [65536]}), "/ports/0"),
+        (json!({"clients": [OFFICE, "office"]}), "/clients/1"),
+    ] {
+        let route = Some(says("a", fields));
+        let reply = gateway.admin("PUT", "/api/v1/route/default/a", route).await;
+        assert_eq!(reply.status, 422);
+        assert!(reply.text().contains(pointer), "{}", reply.text());
+    }
+}
+
+#[tokio::test]
+async fn other_clients_learn_nothing_of_a_route() {
+    let cors = json!({"name": "cors", "config": {"allow_origins": ["https://a.test"]}});
+    let mut form = says(
+        "form",
+        json!({"paths": ["/form/"], "methods": ["PUT"], "clients": [OFFICE], "trailing_slash": "redirect"}),
+    );
+    form["plugins"].as_array_mut().unwrap().insert(0, cors);
+    let gateway = behind_proxy(json!([form]));
+    let preflight = "Origin: https://a.test\r\nAccess-Control-Request-Method: PUT\r\n";
+    for (request, headers, status) in [
+        ("GET /form/", "", 405),
+        ("PUT /form", "", 308),
+        ("OPTIONS /form/", preflight, 204),
+    ] {
+        let reply = send(gateway.addr(), request, &format!("{FROM_OFFICE}{headers}")).await;
+        assert_eq!(reply.status, status, "{request}");
+        let reply = send(gateway.addr(), request, &format!("{FROM_AWAY}{headers}")).await;
+        assert_eq!(reply.status, 404, "{request}");
+    }
+}
+
+#[tokio::test]
+async fn ambiguous_paths_are_checked_against_the_routes_of_their_client() {
+    let gateway = behind_proxy(json!([
+        says("site", json!({})),
+        with_login(says("admin", json!({"paths": ["/admin/**"]}))),
+        says(
+            "office",
+            json!({"paths": ["/admin/**"], "clients": [OFFICE]})
+        ),
+    ]));
+    let reply = send(gateway.addr(), "/admin/a%2Fb", FROM_OFFICE).await;
+    assert_eq!(reply.text(), "office");
+    for path in ["/admin%2Fx", "/admin;v=1/x"] {
+        assert_eq!(send(gateway.addr(), path, FROM_AWAY).await.status, 400);
+    }
+}
+
+#[tokio::test]
+async fn two_routes_share_no_stored_response() {
+    let upstream = TestUpstream::echo();
+    let gateway = behind_proxy(json!([]));
+    let mut bundle = proxy_to(upstream.url());
+    let cache = json!({"name": "cache", "config": {"ttl": "1h", "force_ttl": true}});
+    bundle["services"][0]["plugins"] = json!([cache]);
+    bundle["routes"] = json!([
+        {"name": "away", "paths": ["/**"], "service": "svc"},
+        {"name": "office", "paths": ["/**"], "service": "svc", "clients": [OFFICE]},
+    ]);
+    gateway.apply(bundle).await;
+    for (client, fetched) in [(FROM_OFFICE, 1), (FROM_OFFICE, 1), (FROM_AWAY, 2)] {
+        assert_eq!(send(gateway.addr(), "/", client).await.status, 200);
+        assert_eq!(upstream.requests().len(), fetched);
+    }
+}
+
+#[tokio::test]
+async fn a_shadow_copy_has_the_port_and_the_client_of_its_original() {
+    let upstream = TestUpstream::echo();
+    let gateway = behind_proxy(json!([says("site", json!({}))]));
+    let mut changes = proxy_to(upstream.url());
+    changes["routes"] = json!([
+        {"name": "new", "paths": ["/**"], "service": "svc", "ports": [gateway.addr().port()], "clients": [OFFICE]},
+    ]);
+    let rollout = json!({"changes": changes, "steps": ["shadow", "50%"], "interval": "1h"});
+    let reply = gateway
+        .admin("POST", "/api/v1/rollout", Some(rollout))
+        .await;
+    assert_eq!(reply.status, 201, "{}", reply.text());
+    assert_eq!(send(gateway.addr(), "/", FROM_OFFICE).await.text(), "site");
+    poll_until(DEADLINE, "the copy", async || {
+        upstream.requests().len() == 1
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_request_without_a_listener_has_no_port_and_no_client() {
+    let all = || RouteMatch::path("/**");
+    let mut builder = DGate::builder();
+    for (name, matching) in [
+        ("others", all()),
+        ("port", all().port(80)),
+        ("local", all().client("0.0.0.0/0")),
+    ] {
+        let handler = Pipeline::handler(move |_: Exchange| async move { [("x-route", name)] });
+        builder = builder.route_matching(matching, handler);
+    }
+    let gateway = TestGateway::serving(builder);
+    let reply = send(gateway.addr(), "/", "").await;
+    assert_eq!(reply.header("x-route"), Some("local"));
+    let request = http::Request::get("http://localhost:80/").body(Body::empty());
+    let response = gateway.gateway().clone().oneshot(request.unwrap()).await;
+    assert_eq!(response.unwrap().headers()["x-route"], "others");
+}
