@@ -76,6 +76,7 @@ struct Listener {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ListenerRole {
     Proxy,
+    Stream,
     Admin,
     #[cfg(feature = "run")]
     Status,
@@ -92,6 +93,9 @@ impl Status {
         });
         for (address, tls) in server.listeners() {
             status.add_listener(ListenerRole::Proxy, address, tls);
+        }
+        for address in server.stream_listeners() {
+            status.add_listener(ListenerRole::Stream, address, false);
         }
         status
     }
@@ -127,6 +131,7 @@ impl Status {
                     ("proxy", vec![http1, http2, "h3"])
                 }
                 ListenerRole::Proxy => ("proxy", vec![http1, http2]),
+                ListenerRole::Stream => ("stream", vec!["tcp"]),
                 ListenerRole::Admin => ("admin", vec![http1]),
                 #[cfg(feature = "run")]
                 ListenerRole::Status => ("status", vec![http1]),

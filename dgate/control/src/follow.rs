@@ -110,6 +110,7 @@ impl Control {
             if let Ok(outcome) = &outcome {
                 self.warn_of_admin_routes(&writer, &mut planned, outcome);
             }
+            self.warn_of_stream_ports(&mut planned);
             Ok((self.ledger.commit(planned)?, outcome))
         });
         let (applied, outcome) =

@@ -51,6 +51,7 @@ mod rollout;
 #[cfg(feature = "js")]
 mod schedule;
 mod stale;
+mod stream_ports;
 mod taken;
 mod withheld;
 mod writer;
@@ -66,6 +67,7 @@ pub use modules::ModuleStores;
 pub use plugins::PluginRecords;
 pub use rollout::AllFigures;
 pub use stale::Stale;
+pub use stream_ports::StreamPorts;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use dgate_core::Registry;
@@ -93,6 +95,8 @@ pub struct Control {
     conflict: OnceLock<String>,
     /// The address of the Admin API, if it has no authentication.
     open_admin: Mutex<Option<SocketAddr>>,
+    /// Empty if the listeners are not known, as in a program that only builds a gateway.
+    stream_ports: OnceLock<StreamPorts>,
     supervision: Mutex<rollout::OnDemandThread>,
     notifying: Mutex<rollout::OnDemandThread>,
     #[cfg(feature = "js")]
@@ -165,6 +169,7 @@ impl Control {
         let mut planned = self.ledger.plan(entry)?;
         let outcome = writer.compile(&mut planned, globals, &self.committed(), deletes)?;
         self.check_admin_routes(&writer, &mut planned, &outcome)?;
+        self.warn_of_stream_ports(&mut planned);
         let applied = self.ledger.commit(planned)?;
         if dry_run {
             return Ok(applied);
@@ -250,6 +255,7 @@ impl Control {
             stale: ArcSwapOption::empty(),
             conflict: OnceLock::new(),
             open_admin: Mutex::default(),
+            stream_ports: OnceLock::new(),
             supervision: Mutex::default(),
             #[cfg(feature = "js")]
             scheduler: schedule::Scheduler::default(),

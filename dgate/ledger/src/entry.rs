@@ -7,7 +7,7 @@ use super::change::{ChangeSet, Op, Options};
 use super::clock::now;
 use super::command::{Command, RolloutCommand};
 use super::file::FileDeclarations;
-use super::novelties::{NewField, needs_protocols, needs_routing, newest_field};
+use super::novelties::{NewField, needs_protocols, needs_routing, new_kind, newest_field};
 use super::{Unreadable, layout};
 use dgate_model::config::Node;
 use dgate_model::resource::{FileDigest, Increment, Key, Kind, Spec};
@@ -112,7 +112,7 @@ impl Entry {
     /// | `h` | routing fields (`needs_routing`) |
     /// | `w` | options for teams (`needs_teams`), or a message for an action on a rollout |
     /// | `g` | protocol fields (`needs_protocols`) |
-    /// | `f` | later fields, plugins and built-in modules (`newest_field`) |
+    /// | `f` | streams, and later fields, plugins and built-in modules (`newest_field`) |
     /// | `k` | a gRPC health check (`newest_field`) |
     /// | `b` | the identity of a backup |
     pub fn kind(&self) -> char {
@@ -162,8 +162,17 @@ impl Entry {
     pub fn newest_field(&self) -> Option<NewField> {
         let fields = self.change.ops.iter().filter_map(|op| match op {
             Op::Put(spec, _) | Op::Restore(spec) => newest_field(spec),
-            Op::Write(_) | Op::Delete(_) => None,
+            Op::Delete(key) => new_kind(key),
+            Op::Write(_) => None,
         });
+        let file = match &self.command {
+            Command::Change { file, .. } => file.as_ref(),
+            _ => None,
+        };
+        let keys_of_file = file
+            .into_iter()
+            .flat_map(|file| file.declares.keys().chain(&file.dropped));
+        let fields = fields.chain(keys_of_file.filter_map(new_kind));
         // Of equal ones, the last counts, and the message should name the first.
         fields
             .rev()

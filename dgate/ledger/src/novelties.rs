@@ -2,7 +2,7 @@
 
 use dgate_core::consumer::Credential;
 use dgate_model::config::PluginUse;
-use dgate_model::resource::{EnvValue, ModuleApi, Spec};
+use dgate_model::resource::{EnvValue, Key, Kind, ModuleApi, Spec};
 use dgate_pattern::path_regex::has_regex;
 
 /// The plugins and their fields that need a release that knows the letter `f`.
@@ -31,8 +31,19 @@ pub struct NewField {
     pub description: String,
 }
 
+/// The kind of a key, if it needs the letter `f`. An earlier release cannot even read the deletion of such a key.
+pub(super) fn new_kind(key: &Key) -> Option<NewField> {
+    (key.kind == Kind::Stream).then(|| NewField {
+        kind: 'f',
+        description: format!("streams, such as `{}`", key.path()),
+    })
+}
+
 /// The field of a resource that needs the latest release, among those with the letters `f` and `k`.
 pub fn newest_field(spec: &Spec) -> Option<NewField> {
+    if let Spec::Stream(_) = spec {
+        return new_kind(&spec.key());
+    }
     if spec.assets().is_some() {
         let description = format!("`assets` in {}", spec.key());
         return Some(NewField {
@@ -71,6 +82,9 @@ pub fn newest_field(spec: &Spec) -> Option<NewField> {
 fn new_upstream_field(spec: &Spec) -> Option<String> {
     if !matches!(spec, Spec::Service(_) | Spec::Route(_)) {
         return None;
+    }
+    if spec.is_tcp_service() {
+        return Some(format!("`tcp://` URLs in {}", spec.key()));
     }
     // A declared default is written too.
     let written = spec.to_json();
@@ -266,7 +280,6 @@ fn is_new(plugin: &PluginUse) -> bool {
 mod tests {
     use super::*;
     use dgate_model::config::Node;
-    use dgate_model::resource::Kind;
     use serde_json::json;
 
     #[test]

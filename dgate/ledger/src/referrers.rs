@@ -9,7 +9,7 @@ pub(super) fn referrers(state: &State, key: &Key) -> Vec<Key> {
         Kind::Namespace => &Kind::EVERY,
         Kind::Secret => &[Kind::Namespace, Kind::Service, Kind::Module, Kind::Route],
         Kind::Collection => &[Kind::Module, Kind::Route],
-        Kind::Service => &[Kind::Service, Kind::Route],
+        Kind::Service => &[Kind::Service, Kind::Route, Kind::Stream],
         Kind::Module => &[Kind::Route],
         _ => &[],
     };
@@ -26,6 +26,7 @@ fn refers(spec: &Spec, key: &Key) -> bool {
     match (key.kind, spec) {
         (Kind::Namespace, _) => !matches!(spec, Spec::Namespace(_)),
         (Kind::Service, Spec::Route(route)) => route.service.as_deref() == Some(&key.name),
+        (Kind::Service, Spec::Stream(stream)) => stream.service == key.name,
         (Kind::Service, Spec::Service(service)) => fallback(service) == Some(&key.name),
         (Kind::Module, Spec::Route(route)) => route.modules.contains(&key.name),
         (Kind::Collection, Spec::Document(document)) => document.collection == key.name,
@@ -71,6 +72,9 @@ pub fn references(spec: &Spec) -> BTreeSet<Key> {
         }
         Spec::Service(service) => {
             needs.extend(fallback(service).map(|name| key(Kind::Service, name)));
+        }
+        Spec::Stream(stream) => {
+            needs.insert(key(Kind::Service, &stream.service));
         }
         Spec::Module(module) => {
             for import in module.source.split("./").skip(1) {

@@ -14,7 +14,7 @@ pub struct Grant {
     pub role: AdminRole,
     /// `None` stands for all namespaces.
     pub namespaces: Option<BTreeSet<String>>,
-    /// The hosts that domains of `namespaces` may have.
+    /// The hosts that domains and streams of `namespaces` may have.
     pub hosts: Vec<String>,
 }
 
@@ -71,10 +71,14 @@ impl Scope {
         let grants: Vec<_> = covering.filter(|grant| Some(grant.role) == role).collect();
         let is_unlimited = grants.iter().any(|grant| grant.namespaces.is_none());
         // A viewer of everything reviews the files of admins too.
-        if key.kind == Kind::Namespace && (!is_unlimited || role == Some(AdminRole::Editor)) {
+        let reviews_admins = is_unlimited && role != Some(AdminRole::Editor);
+        if key.kind == Kind::Namespace && !reviews_admins {
             return Err(format!(
                 "only the role `admin` writes {key}: ask an admin, and give only its name in your files"
             ));
+        }
+        if !reviews_admins {
+            check_ports(key, before, after)?;
         }
         if is_unlimited {
             return Ok(());
@@ -96,9 +100,34 @@ impl Scope {
     }
 }
 
-fn check_hosts(key: &Key, spec: &Spec, hosts: &[&String]) -> Result<(), String> {
-    let Spec::Domain(domain) = spec else {
+/// Refuses a stream that takes more of the ports than an admin has given it. All namespaces share them.
+fn check_ports(key: &Key, before: Option<&Spec>, after: Option<&Spec>) -> Result<(), String> {
+    let Some(Spec::Stream(stream)) = after else {
         return Ok(());
+    };
+    let (assigned, had_hosts) = match before {
+        Some(Spec::Stream(before)) => (&before.ports[..], !before.hosts.is_empty()),
+        _ => (&[][..], false),
+    };
+    if let Some(port) = stream.ports.iter().find(|port| !assigned.contains(port)) {
+        return Err(format!(
+            "only the role `admin` assigns `ports`, and {key} does not have the port {port}: ask an admin"
+        ));
+    }
+    if had_hosts && stream.hosts.is_empty() {
+        return Err(format!(
+            "without `hosts`, {key} would get all other connections of its `ports`, which only the role `admin` \
+             assigns: ask an admin"
+        ));
+    }
+    Ok(())
+}
+
+fn check_hosts(key: &Key, spec: &Spec, hosts: &[&String]) -> Result<(), String> {
+    let patterns = match spec {
+        Spec::Domain(domain) => &domain.patterns,
+        Spec::Stream(stream) if !stream.hosts.is_empty() => &stream.hosts,
+        _ => return Ok(()),
     };
     if hosts.is_empty() {
         return Err(format!(
@@ -106,7 +135,7 @@ fn check_hosts(key: &Key, spec: &Spec, hosts: &[&String]) -> Result<(), String> 
         ));
     }
     let is_own = |pattern: &&String| hosts.iter().any(|host| includes(host, pattern));
-    let Some(foreign) = domain.patterns.iter().find(|pattern| !is_own(pattern)) else {
+    let Some(foreign) = patterns.iter().find(|pattern| !is_own(pattern)) else {
         return Ok(());
     };
     let hosts: Vec<_> = hosts.iter().map(|host| host.as_str()).collect();

@@ -258,6 +258,8 @@ services:
     timeouts: { idle: none }
     retry: { attempts: null, on: [reset, 503] }
     plugins: [{ name: rate-limit, config: { limit: 1, window: 1m } }]
+  - { namespace: a, name: db, urls: ["tcp://127.0.0.1:9"] }
+streams: [{ namespace: a, name: a, ports: [5432], service: db, idle_timeout: none, max_connections: 1 }]
 modules: [{ namespace: a, name: a, env: { A: { secret: a } } }]
 routes: [{ namespace: a, name: a, paths: [/a], modules: [{ name: a, env: { B: b } }], max_body: 1024 }]
 "#,

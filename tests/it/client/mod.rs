@@ -16,6 +16,7 @@ mod other_servers;
 mod pipelines;
 mod plugin;
 mod resources;
+mod streams;
 
 use dgate_tests::process::{Done, Place, Process};
 use serde_json::{Value, json};

@@ -160,6 +160,7 @@ fn complete(part: Value) -> Value {
         "services",
         "modules",
         "routes",
+        "streams",
         "collections",
         "consumers",
     ] {

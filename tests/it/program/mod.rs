@@ -14,6 +14,7 @@ mod next;
 mod parity;
 mod programs;
 mod shutdown;
+mod streams;
 mod watch;
 
 use dgate::pipeline::Inner;

@@ -169,6 +169,11 @@ fn main_fields(spec: &Spec) -> String {
             urls.join(" ")
         }
         Spec::Domain(domain) => domain.patterns.join(" "),
+        Spec::Stream(stream) => {
+            let mut words: Vec<_> = stream.ports.iter().map(|port| format!(":{port}")).collect();
+            words.extend(stream.hosts.iter().cloned());
+            format!("{} → {}", words.join(" "), stream.service)
+        }
         Spec::Module(module) => {
             #[deny(clippy::wildcard_enum_match_arm)]
             let language = match module.language {

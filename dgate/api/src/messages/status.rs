@@ -90,12 +90,12 @@ pub struct ResourceCounts {
 
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct OpenListener {
-    #[schemars(extend("enum" = ["proxy", "admin", "status", "cluster"]))]
+    #[schemars(extend("enum" = ["proxy", "stream", "admin", "status", "cluster"]))]
     pub role: String,
     /// `HOST:PORT` or `unix:PATH`.
     pub address: String,
     pub tls: bool,
-    /// `http/1.1`, `h2`, `h2c` or `h3`.
+    /// `http/1.1`, `h2`, `h2c`, `h3` or `tcp`.
     pub protocols: Vec<String>,
 }
 

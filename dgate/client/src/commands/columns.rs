@@ -15,6 +15,7 @@ fn main_fields(kind: Kind) -> &'static [&'static str] {
             "hosts", "paths", "methods", "ports", "clients", "service", "modules", "plugins",
             "tags",
         ],
+        "stream" => &["ports", "hosts", "tls", "service", "clients", "tags"],
         "module" => &["type", "source", "isolation", "on_error", "tags"],
         "collection" => &["visibility", "ttl", "tags"],
         "document" => &["version", "data", "expires_at"],

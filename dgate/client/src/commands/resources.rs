@@ -19,7 +19,7 @@ use dgate_model::resource::Kind;
 /// Arguments of `dgate list`.
 #[derive(clap::Args)]
 pub struct List {
-    /// Kind of resource: singular, plural or short (ns dom svc rt mod col doc sec con), `plugins` or `kinds`
+    /// Kind of resource: singular, plural or short (ns dom svc rt str mod col doc sec con), `plugins` or `kinds`
     #[arg(value_name = "KIND", value_parser = ListableParser, hide_possible_values = true)]
     kind: Listable,
     /// Only resources of this namespace
@@ -128,7 +128,7 @@ pub(super) fn pages<T: DeserializeOwned>(
 /// What names one resource.
 #[derive(clap::Args)]
 pub(super) struct ResourceArg {
-    /// Kind of resource: singular, plural or short (ns dom svc rt mod col doc sec con)
+    /// Kind of resource: singular, plural or short (ns dom svc rt str mod col doc sec con)
     #[arg(value_name = "KIND", value_parser = KindParser, hide_possible_values = true)]
     kind: Kind,
     /// namespace/name, or a name in the namespace `default`; for documents, [namespace/]collection/id
@@ -149,7 +149,7 @@ pub(super) fn list_hint(kind: Kind) -> String {
 /// Arguments of `dgate get`.
 #[derive(clap::Args)]
 pub struct Get {
-    /// Kind of resource: singular, plural or short (ns dom svc rt mod col doc sec con), `plugin`, or `kind` for the fields of a kind
+    /// Kind of resource: singular, plural or short (ns dom svc rt str mod col doc sec con), `plugin`, or `kind` for the fields of a kind
     #[arg(value_name = "KIND", value_parser = ListableParser, hide_possible_values = true)]
     kind: Listable,
     /// namespace/name, or a name in the namespace `default`; for documents, [namespace/]collection/id

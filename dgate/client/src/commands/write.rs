@@ -25,7 +25,7 @@ use dgate_model::resource::{Kind, is_read_only};
 /// Arguments of `dgate put` and `dgate patch`.
 #[derive(clap::Args)]
 pub struct Write {
-    /// Kind of resource: singular, plural or short (ns dom svc rt mod col doc sec con)
+    /// Kind of resource: singular, plural or short (ns dom svc rt str mod col doc sec con)
     #[arg(value_name = "KIND", value_parser = KindParser, hide_possible_values = true)]
     kind: Kind,
     /// namespace/name, or a name in the namespace `default`; for documents, [namespace/]collection/id. Without it,

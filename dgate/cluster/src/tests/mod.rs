@@ -135,6 +135,33 @@ fn a_new_field_of_a_plugin_needs_every_member_and_the_error_names_it() {
 }
 
 #[test]
+fn streams_and_their_services_need_every_member() {
+    let older = Member {
+        commands: known_command_kinds().replace('f', ""),
+        ..Member::default()
+    };
+    let members = Members::new(vec![[2].into()], BTreeMap::from([(2, older)]));
+    let read = |kind, fields| Spec::stored(kind, &Node::from_json(&fields)).unwrap();
+    let stream = read(
+        Kind::Stream,
+        json!({"name": "a", "ports": [1], "service": "a"}),
+    );
+    let service = read(
+        Kind::Service,
+        json!({"name": "a", "urls": [{"url": "tcp://a:1", "weight": 1}]}),
+    );
+    for (change, named) in [
+        (ChangeSet::delete(stream.key()), "streams"),
+        (ChangeSet::put(stream), "streams"),
+        (ChangeSet::put(service), "`tcp://` URLs"),
+    ] {
+        let command = Command::change(&random_id(), &Entry::now(change, Options::default()));
+        let refusal = releases::check_members_know_kind(&members, &command).unwrap_err();
+        assert!(refusal.contains(named), "{refusal}");
+    }
+}
+
+#[test]
 fn a_grpc_health_check_needs_every_member_and_the_error_names_it() {
     let older = Member {
         commands: known_command_kinds().replace('k', ""),

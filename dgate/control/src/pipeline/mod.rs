@@ -90,6 +90,22 @@ impl Control {
     }
 }
 
+/// The services that are for streams according to a bundle.
+fn services_for_streams(bundle: &Bundle) -> BTreeSet<Key> {
+    let service = |spec: &Spec| match spec {
+        Spec::Stream(stream) => Some(Key::new(
+            Kind::Service,
+            &*stream.namespace,
+            &*stream.service,
+        )),
+        _ => spec.is_tcp_service().then(|| spec.key()),
+    };
+    bundle
+        .iter()
+        .filter_map(|(spec, _)| service(spec))
+        .collect()
+}
+
 impl Attempt<'_> {
     fn run(&mut self) -> Result<(), Rejection> {
         let files = self.files;
@@ -158,9 +174,12 @@ impl Attempt<'_> {
         dry_run: &Applied,
     ) -> Result<(Vec<Op>, BTreeMap<String, Edit>), Rejection> {
         let current = &dry_run.state;
-        // A new namespace has no live version.
+        let new_for_streams = services_for_streams(&self.files.bundle);
         let is_gradual = |key: &Key| {
-            has_versions(key.kind) && current.get(&Key::namespace(&key.namespace)).is_some()
+            let serves_streams = current.serves_streams(key) || new_for_streams.contains(key);
+            // A new namespace has no live version.
+            let is_live = current.get(&Key::namespace(&key.namespace)).is_some();
+            has_versions(key.kind) && is_live && !serves_streams
         };
         let changed: BTreeSet<_> = dry_run.changes.iter().map(|change| &change.key).collect();
         let mut direct = Vec::new();

@@ -101,7 +101,7 @@ fn start(
     let now = entry.at;
     let author = entry.change.author.clone();
     let mut planned = plan::plan(current, entry, deletions, has_documents)?;
-    let errors = unsupported_changes(&planned, &namespace);
+    let errors = unsupported_changes(current, &planned, &namespace);
     if !errors.is_empty() {
         return Err(Rejection::Invalid(errors));
     }
@@ -152,13 +152,18 @@ fn start(
 
 /// The errors for changes that cannot be rolled out. Unchanged resources are accepted, so that the file of a whole
 /// namespace works for both `apply` and a rollout.
-fn unsupported_changes(planned: &Planned, namespace: &str) -> Vec<Diagnostic> {
+fn unsupported_changes(current: &State, planned: &Planned, namespace: &str) -> Vec<Diagnostic> {
+    let next = planned.next_state.as_ref().unwrap_or(current);
     let resources = planned.changes.iter().filter_map(|Change { key, .. }| {
         let pointer = planned
             .input_pointers
             .get(key)
             .map_or("/changes", String::as_str);
-        let detail = why_unsupported(key, namespace)?;
+        let detail = if current.serves_streams(key) || next.serves_streams(key) {
+            format!("{key}: a service of streams cannot have two versions at once: apply it before the rollout")
+        } else {
+            why_unsupported(key, namespace)?
+        };
         Some(Diagnostic::new(pointer, Span::NONE, detail))
     });
     // Only the commit knows whether a document changes.

@@ -95,7 +95,8 @@ impl Config {
 
     fn check_listeners(&self, node: &Node, errors: &mut Vec<Diagnostic>) {
         let tls = self.proxy.tls.as_ref().map_or(&[][..], |tls| &tls.listen);
-        if self.proxy.listen.is_empty() && tls.is_empty() {
+        let streams = self.proxy.streams.listen.as_slice();
+        if self.proxy.listen.is_empty() && tls.is_empty() && streams.is_empty() {
             errors.push(node.diagnose("/proxy/listen", "nothing to listen on"));
         }
         let mut owners: HashMap<SocketAddr, &str> = HashMap::new();
@@ -105,6 +106,7 @@ impl Config {
             ("proxy.tls.listen", tls),
             ("admin.listen", admin.as_slice()),
             ("admin.status_listen", self.admin.status_listen.as_slice()),
+            ("proxy.streams.listen", streams),
         ] {
             for (i, address) in list.iter().enumerate() {
                 // With port 0, each listener gets a different port.

@@ -1,7 +1,7 @@
 //! A stream: forwards the TCP connections of some ports or server names to a service.
 
 use super::declared::Declared;
-use super::{default_namespace, is_default, wrong_field};
+use super::{Spec, default_namespace, is_default, wrong_field};
 use crate::input::{Diagnostic, NAME, Node};
 use dgate_core::units::{Duration, Limit};
 use schemars::JsonSchema;
@@ -64,6 +64,20 @@ pub enum StreamTls {
     Passthrough,
     /// The gateway, with the certificate of the name's domain. It forwards plain bytes. This needs `hosts`.
     Terminate,
+}
+
+impl Spec {
+    /// Whether it is a service with a `tcp://` URL, which only streams can use.
+    #[doc(hidden)]
+    pub fn is_tcp_service(&self) -> bool {
+        let Self::Service(service) = self else {
+            return false;
+        };
+        service.urls.iter().any(|endpoint| {
+            let scheme = endpoint.url().trim_start().split(':').next();
+            scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case("tcp"))
+        })
+    }
 }
 
 impl Stream {

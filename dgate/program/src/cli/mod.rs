@@ -295,7 +295,7 @@ fn refused_in(format: LogFormat, error: &StartError) -> ExitCode {
         other => {
             let hint = match other {
                 StartError::Io { source, .. } if source.kind() == ErrorKind::AddrInUse => Some(
-                    "another process uses the address: stop it, or set another one in proxy.listen, proxy.tls.listen or admin.listen (DGATE_PROXY__LISTEN, DGATE_PROXY__TLS__LISTEN, DGATE_ADMIN__LISTEN)",
+                    "another process uses the address: stop it, or set another one in proxy.listen, proxy.tls.listen, proxy.streams.listen or admin.listen (DGATE_PROXY__LISTEN, DGATE_PROXY__TLS__LISTEN, DGATE_PROXY__STREAMS__LISTEN, DGATE_ADMIN__LISTEN)",
                 ),
                 StartError::Io { what, source }
                     if what == "start" && source.kind() == ErrorKind::PermissionDenied =>

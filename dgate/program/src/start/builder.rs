@@ -2,9 +2,10 @@
 
 use super::in_thread;
 use super::route_match::RouteMatch;
+use super::streams::{self, ProgramStream};
 use crate::gateway::DGate;
 use crate::start::open_storage;
-use dgate_control::Control;
+use dgate_control::{Control, StreamPorts};
 use dgate_core::layer::RetryConfig;
 use dgate_core::pipeline::Inner;
 use dgate_core::registry::{Factory, Mode};
@@ -30,6 +31,8 @@ pub struct Builder {
     upstream_layers: Vec<PipelineLayer>,
     pub(super) listeners: Vec<Listener>,
     routes: Vec<(RouteMatch, RouteTarget)>,
+    /// The streams that are not among the declared resources yet.
+    pub(super) streams: Vec<ProgramStream>,
     registry: Registry,
     /// Whether a function of the program creates a plugin. It may wait for the program's runtime.
     has_factories: bool,
@@ -62,6 +65,9 @@ pub(super) enum ConfigFile {
     Searched,
     /// One of the others, with other defaults for the fields at some JSON pointers.
     WithDefaults(Option<PathBuf>, Vec<(&'static str, serde_json::Value)>),
+    /// One of the others, with the streams of the program among its resources.
+    #[cfg(feature = "cli")]
+    WithStreams(Box<ConfigFile>, Vec<ProgramStream>),
 }
 
 impl ConfigFile {
@@ -73,6 +79,12 @@ impl ConfigFile {
             Self::WithDefaults(path, defaults) => {
                 config::load_with_defaults(path.as_deref(), &environment, Path::new(""), defaults)
             }
+            #[cfg(feature = "cli")]
+            Self::WithStreams(file, streams) => {
+                let mut loaded = file.load()?;
+                streams::declare(streams, &mut loaded.resources);
+                Ok(loaded)
+            }
         }
     }
 
@@ -82,6 +94,9 @@ impl ConfigFile {
         match (self, source) {
             (Self::Searched, Some(source)) => Self::Named(source),
             (Self::WithDefaults(None, defaults), source) => Self::WithDefaults(source, defaults),
+            (Self::WithStreams(file, streams), source) => {
+                Self::WithStreams(file.at(source).into(), streams)
+            }
             (other, _) => other,
         }
     }
@@ -91,6 +106,7 @@ impl ConfigFile {
 #[derive(Clone)]
 pub(super) enum Listener {
     Plain(String),
+    Stream(String),
     #[cfg(feature = "tls")]
     Tls(String, Arc<rustls::ServerConfig>),
 }
@@ -174,9 +190,53 @@ impl Builder {
         self
     }
 
+    /// Listens on a fixed port, and forwards each TCP connection to a `tcp://` URL.
+    ///
+    /// This declares a stream and a service named `port-PORT` in namespace `default`, like resources of the configuration.
+    ///
+    /// ```no_run
+    /// # use dgate_program as dgate;
+    /// # async fn run() -> dgate::Result<()> {
+    /// let builder = dgate::DGate::builder().stream("0.0.0.0:5432", "tcp://10.0.0.5:5432");
+    /// builder.serve("0.0.0.0:8080").await
+    /// # }
+    /// ```
+    pub fn stream(mut self, address: impl AsRef<str>, url: impl Into<String>) -> Self {
+        let address = address.as_ref().to_owned();
+        self.streams
+            .extend(ProgramStream::new(&address, url.into()));
+        self.listeners.push(Listener::Stream(address));
+        self
+    }
+
+    /// The ports that can lead to streams, if the listeners are known.
+    fn stream_ports(&self, config: &Config) -> Result<Option<StreamPorts>, StartError> {
+        let tls = config.proxy.tls.iter().flat_map(|tls| &tls.listen);
+        let plain = config.proxy.streams.listen.iter();
+        let mut ports = StreamPorts {
+            plain: plain.map(|address| address.port()).collect(),
+            tls: tls.map(|address| address.port()).collect(),
+        };
+        for listener in &self.listeners {
+            if let Listener::Stream(address) = listener {
+                ports.plain.insert(streams::port(address)?);
+            }
+        }
+        Ok(self.has_listeners().then_some(ports))
+    }
+
+    /// Whether the configuration names the listeners. A program that only builds a gateway may have its own.
+    fn has_listeners(&self) -> bool {
+        self.is_started_by_run || self.source.is_some()
+    }
+
     pub(crate) fn own_listeners(&self) -> Result<Vec<Listen>, StartError> {
         let parse = |listener: &Listener| match listener {
             Listener::Plain(address) => Listen::parse(address),
+            Listener::Stream(address) => Listen::parse(address).map(|plain| Listen {
+                is_for_streams: true,
+                ..plain
+            }),
             #[cfg(feature = "tls")]
             Listener::Tls(address, tls) => Listen::parse(address).map(|plain| Listen {
                 tls: Some(server::Tls::Fixed(tls.clone())),
@@ -188,7 +248,8 @@ impl Builder {
 
     /// The ports on which the gateway will serve HTTP and HTTPS. `None` if the system chooses one of them.
     fn http_ports(&self, config: &Config) -> Option<Vec<u16>> {
-        let own = self.own_listeners().ok()?;
+        let mut own = self.own_listeners().ok()?;
+        own.retain(|listen| !listen.is_for_streams);
         let numbered = own.iter().filter(|listen| listen.address.path().is_none());
         let mut ports: Vec<_> = numbered
             .map(|listen| listen.address.socket_addr().port())
@@ -406,6 +467,7 @@ impl Builder {
         config.type_variables(self.resources.as_mut(), &self.registry);
         let globals = Settings::globals(&config);
         let settings = Settings::read(&config, &self.base_dir, self.source.as_deref())?;
+        let stream_ports = self.stream_ports(&config)?;
         let ledger = open_storage(config.storage.as_ref(), &self.base_dir)?;
         if config.cluster.is_none() {
             require_complete_storage(&ledger)?;
@@ -415,9 +477,10 @@ impl Builder {
         add_routes(&mut compiler, self.routes, &self.upstream_layers)?;
         let control = Control::open_inactive(compiler, ledger);
         let stored_revision = control.state().revision();
-        let resources = self
+        let mut resources = self
             .resources
             .or_else(|| config.resources.as_ref().map(Node::from_json));
+        streams::declare(&self.streams, &mut resources);
         let declared = resources.as_ref().map(|bundle| DeclaredBundle {
             bundle,
             files: &self.files,
@@ -438,6 +501,9 @@ impl Builder {
             control.keep_serving(rejection);
         }
         control.warn_of_stored(stored_revision);
+        if let Some(ports) = stream_ports {
+            control.set_stream_ports(ports);
+        }
         let gateway = Gateway::new(settings, control, &self.layers);
         if config.cluster.is_none() {
             gateway.control().supervise_rollouts();
@@ -461,11 +527,11 @@ impl Builder {
             .with_upstream_layers(self.upstream_layers.clone());
         compiler.plugin_host.folder.clone_from(&self.base_dir);
         compiler.resolvers.set(&config.proxy.resolvers);
-        // A program that only builds a gateway may serve HTTPS itself.
-        let has_listeners = self.is_started_by_run || self.source.is_some();
-        let is_plain = |listener: &Listener| matches!(listener, Listener::Plain(_));
-        compiler.lacks_tls =
-            has_listeners && config.proxy.tls.is_none() && self.listeners.iter().all(is_plain);
+        let is_plain =
+            |listener: &Listener| matches!(listener, Listener::Plain(_) | Listener::Stream(_));
+        compiler.lacks_tls = self.has_listeners()
+            && config.proxy.tls.is_none()
+            && self.listeners.iter().all(is_plain);
         compiler.http_ports = self.http_ports(config);
         compiler.has_program_layers = !self.layers.is_empty();
         compiler.has_proxy_in_front =

@@ -9,7 +9,7 @@ use dgate_server::acceptor::Address;
 use dgate_server::{DefaultCertificate, Listen, Tls, TlsKeys};
 use std::path::Path;
 
-/// The listeners of `proxy.listen` and `proxy.tls.listen`.
+/// The listeners of `proxy.listen`, `proxy.tls.listen` and `proxy.streams.listen`.
 pub(crate) fn listeners(
     config: &Config,
     base_dir: &Path,
@@ -24,6 +24,7 @@ pub(crate) fn listeners(
     let listen = |address: &ListenAddr, tls| Listen {
         address: Address::from_config(*address, base_dir, mode),
         tls,
+        is_for_streams: false,
     };
     let plain = config.proxy.listen.iter();
     let mut all: Vec<_> = plain.map(|address| listen(address, None)).collect();
@@ -57,6 +58,11 @@ pub(crate) fn listeners(
         };
         all.extend(tls.listen.iter().map(secure));
     }
+    let for_streams = |address| Listen {
+        is_for_streams: true,
+        ..listen(address, None)
+    };
+    all.extend(config.proxy.streams.listen.iter().map(for_streams));
     Ok(all)
 }
 

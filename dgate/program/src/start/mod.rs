@@ -44,6 +44,7 @@ mod site;
 #[cfg(feature = "cli")]
 mod status_endpoints;
 mod storage;
+mod streams;
 #[cfg(feature = "telemetry")]
 mod telemetry;
 #[cfg(feature = "cli")]

@@ -114,6 +114,10 @@ fn changes_that_need_restart(started: &Config, new: &Config) -> impl Iterator<It
             self_signed(started) != self_signed(new),
         ),
         ("proxy.tls.http3", http3(started) != http3(new)),
+        (
+            "proxy.streams.listen",
+            started.proxy.streams != new.proxy.streams,
+        ),
         ("admin.listen", started.admin.listen != new.admin.listen),
         (
             "admin.status_listen",

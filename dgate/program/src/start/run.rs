@@ -46,11 +46,15 @@ impl Builder {
         // A reload blocks its thread, so it must not run on the program's runtime.
         let run = move || {
             let site = self.take_site()?;
+            // The start, a cluster and each reload must declare the same resources.
+            let streams = std::mem::take(&mut self.streams);
             let file = self.file.clone();
+            let file = file.map(|file| ConfigFile::WithStreams(file.into(), streams.clone()));
             let load_began = SystemTime::now();
             // Another thread frees the tree of the file. An allocator would keep that memory for this one, which stays idle.
             let loaded = in_scoped_thread("dgate-load", || self.take_config())??;
             let mut loaded = loaded.unwrap_or_else(|| self.default_config());
+            super::streams::declare(&streams, &mut loaded.resources);
             let (log, log_ring) = logging::init(&loaded.config.log)?;
             dgate_server::raise_descriptor_limit();
             let watch = if file.is_some() {

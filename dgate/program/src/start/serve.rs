@@ -41,10 +41,8 @@ impl Builder {
             None => None,
         };
         unopened.retain(|(_, address)| {
-            !server
-                .bound()
-                .iter()
-                .any(|open| open.socket_addr() == **address && open.path() == address.path())
+            let mut opened = server.bound().iter().chain(server.stream_listeners());
+            !opened.any(|open| open.socket_addr() == **address && open.path() == address.path())
         });
         #[cfg(feature = "admin")]
         unopened.retain(|(_, address)| {
@@ -84,6 +82,8 @@ fn configured_listeners(config: &Config, from_file: bool) -> Vec<(&'static str, 
     if let Some(tls) = &config.proxy.tls {
         all.extend(tls.listen.iter().map(|a| ("proxy.tls.listen", *a)));
     }
+    let streams = config.proxy.streams.listen.iter();
+    all.extend(streams.map(|a| ("proxy.streams.listen", *a)));
     if from_file || config.admin.listen != default.admin.listen {
         all.extend(config.admin.listen.get().map(|a| ("admin.listen", a)));
     }

@@ -94,7 +94,8 @@ impl StartPlan {
         let inherited_count = inherited.unused().count();
         let server = gateway.listen_held(listen, config.proxy.workers, inherited)?;
         let used_inherited_count = inherited_count - inherited.unused().count();
-        let is_socket_activated = used_inherited_count == server.bound().len();
+        let listener_count = server.bound().len() + server.stream_listeners().count();
+        let is_socket_activated = used_inherited_count == listener_count;
         // After the ports are open, because the certificate authority connects to them. Before the first handshake.
         let mut auto_certificates = AutoCertificates::default();
         auto_certificates
@@ -331,6 +332,9 @@ fn log_listeners(server: &Server, admin: Option<&Running>, inherited: &Inherited
         let scheme = if tls { "https" } else { "http" };
         tracing::info!(target: LOG_TARGET, scheme, %address, "proxy listens");
     }
+    for address in server.stream_listeners() {
+        tracing::info!(target: LOG_TARGET, %address, "streams listen");
+    }
     if let Some(admin) = admin {
         tracing::info!(target: LOG_TARGET, address = %admin.address(), "Admin API listens");
     }
@@ -338,7 +342,7 @@ fn log_listeners(server: &Server, admin: Option<&Running>, inherited: &Inherited
         tracing::warn!(
             target: LOG_TARGET,
             %address,
-            "clients of an inherited listener get no response: its address is neither in proxy.listen nor in admin.listen"
+            "clients of an inherited listener get no response: its address is neither in proxy.listen, proxy.tls.listen or proxy.streams.listen nor in admin.listen"
         );
     }
     for address in inherited.unused_udp() {

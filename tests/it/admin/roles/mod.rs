@@ -2,6 +2,7 @@
 
 mod grants;
 mod reads;
+mod streams;
 mod table;
 mod writes;
 

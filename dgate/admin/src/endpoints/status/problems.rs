@@ -127,6 +127,19 @@ pub(super) fn check_redirects(domains: &[Key]) -> Option<StatusProblem> {
     problem(WARNING, "configuration", &summary, Some(detail))
 }
 
+/// Only a warning, because another node may have the listener.
+pub(super) fn check_stream_ports(warnings: &[Warning]) -> Option<StatusProblem> {
+    let count = counted(warnings.len(), "stream lacks", "streams lack")?;
+    let summary = format!("{count} a listener on this node");
+    let Warning { key, detail } = warnings.first()?;
+    problem(
+        WARNING,
+        "configuration",
+        &summary,
+        Some(format!("{key}: {detail}")),
+    )
+}
+
 pub(super) fn check_admin_routes(warnings: &[Warning]) -> Option<StatusProblem> {
     let count = counted(warnings.len(), "route leads", "routes lead")?;
     let summary = format!("{count} to the Admin API, which has no authentication");

@@ -49,10 +49,13 @@ fn compute(shared: &Shared, state: &State, caller: &Caller) -> Arc<ResourceHealt
     let certificates = super::certificates::alerts(shared, caller);
     #[cfg(not(feature = "tls"))]
     let certificates = Vec::new();
+    let mut unreached_streams = shared.gateway.control().stream_port_warnings();
+    unreached_streams.retain(|warning| caller.sees(&warning.key));
     let found = [
         // Without authentication, every caller sees all routes.
         problems::check_admin_routes(&shared.gateway.control().admin_route_warnings()),
         problems::check_redirects(&unserved_redirects(shared, state, caller)),
+        problems::check_stream_ports(&unreached_streams),
         problems::check_endpoints(&endpoints),
         problems::check_circuits(&circuits),
         problems::check_certificates(&certificates),

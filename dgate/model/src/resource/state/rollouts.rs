@@ -38,6 +38,22 @@ impl State {
         }
     }
 
+    /// Whether a key is that of a service for streams. Only requests are split, so a rollout cannot change it.
+    #[doc(hidden)]
+    pub fn serves_streams(&self, key: &Key) -> bool {
+        if key.kind != Kind::Service {
+            return false;
+        }
+        let is_tcp = self
+            .get(key)
+            .is_some_and(|stored| stored.spec.is_tcp_service());
+        // A service without URLs has no scheme.
+        let uses_it =
+            |spec: &Spec| matches!(spec, Spec::Stream(stream) if stream.service == key.name);
+        let mut streams = self.of_kind_in(Kind::Stream, &key.namespace);
+        is_tcp || streams.any(|(_, stored)| uses_it(&stored.spec))
+    }
+
     /// The resources that the routes of a candidate need: its namespace with the changes, and the secrets of global
     /// plugins.
     #[doc(hidden)]

@@ -279,8 +279,10 @@ fn snapshot_warnings(gateway: &Gateway, file: &Node, admin: &AdminConfig) -> Vec
         Some(address) if admin.auth == AdminAuth::None => snapshot.admin_routes(address.get()),
         _ => Vec::new(),
     };
+    let unreached_streams = gateway.control().stream_port_warnings();
     let warnings = snapshot
         .warnings()
+        .chain(&unreached_streams)
         .chain(admin_routes.iter().map(|route| &route.warning));
     let placed = warnings.map(|warning| {
         let text = format!("warning: {}: {}", warning.key, warning.detail);

@@ -226,6 +226,9 @@ impl Dev {
         for address in server.bound() {
             tracing::info!(target: LOG_TARGET, %address, "proxy listens");
         }
+        for address in server.stream_listeners() {
+            tracing::info!(target: LOG_TARGET, %address, "streams listen");
+        }
         if let Some(admin) = &admin {
             tracing::info!(target: LOG_TARGET, address = %admin.address(), "Admin API listens");
         }

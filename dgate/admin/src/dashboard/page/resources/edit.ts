@@ -19,6 +19,7 @@ interface Schema {
 const TEMPLATES: Record<string, string> = {
   route: "paths:\n  - /**\nservice: SERVICE\n",
   service: "urls:\n  - http://127.0.0.1:9000\n",
+  stream: "ports:\n  - 5432\nservice: SERVICE\n",
   domain: "patterns:\n  - example.com\n",
   consumer: "groups: []\n# credentials:\n#   - key: …\n",
 };

@@ -7,7 +7,17 @@ import { count } from "../format.ts";
 import { href, type View } from "../router.ts";
 import { badge, button, empty, field, heading, problem, table } from "../ui.ts";
 
-export const KINDS = ["route", "service", "module", "domain", "consumer", "secret", "collection", "namespace"];
+export const KINDS = [
+  "route",
+  "service",
+  "module",
+  "stream",
+  "domain",
+  "consumer",
+  "secret",
+  "collection",
+  "namespace",
+];
 
 interface Results {
   items: Summary[];

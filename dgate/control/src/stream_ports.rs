@@ -1,0 +1,98 @@
+//! Warns of streams that no listener of this node leads to. They are valid, because other nodes may have the listener.
+
+use super::{Control, log};
+use dgate_ledger::Planned;
+use dgate_model::problem::Warning;
+use dgate_model::resource::{Key, Kind, Spec, State, Stream};
+use std::collections::BTreeSet;
+
+/// The ports of this node that can lead to streams. Port 0 may become any port.
+pub struct StreamPorts {
+    /// Those of `proxy.streams.listen`, and of the program's streams.
+    pub plain: BTreeSet<u16>,
+    /// Those of `proxy.tls.listen`.
+    pub tls: BTreeSet<u16>,
+}
+
+impl StreamPorts {
+    /// Why some connections cannot reach a stream.
+    fn missing_for(&self, stream: &Stream) -> Option<String> {
+        let (open, settings) = if stream.hosts.is_empty() {
+            (self.plain.clone(), "`proxy.streams.listen`")
+        } else {
+            let settings = "`proxy.streams.listen` or `proxy.tls.listen`";
+            (&self.plain | &self.tls, settings)
+        };
+        if open.contains(&0) {
+            return None;
+        }
+        if open.is_empty() {
+            return Some(format!(
+                "this node has no listener for the stream: add an address to {settings}, and restart"
+            ));
+        }
+        let missing: Vec<_> = stream
+            .ports
+            .iter()
+            .filter(|port| !open.contains(port))
+            .collect();
+        if missing.is_empty() {
+            return None;
+        }
+        Some(format!(
+            "this node has no listener for the stream on port {}, only on {}: correct `ports`, or add an address to \
+             {settings} and restart",
+            list(missing),
+            list(&open)
+        ))
+    }
+}
+
+fn list<'a>(ports: impl IntoIterator<Item = &'a u16>) -> String {
+    let texts: Vec<_> = ports.into_iter().map(u16::to_string).collect();
+    texts.join(", ")
+}
+
+impl Control {
+    /// Sets the ports, and logs the streams that they do not lead to. Only a restart changes listeners.
+    #[doc(hidden)]
+    pub fn set_stream_ports(&self, ports: StreamPorts) {
+        if self.stream_ports.set(ports).is_ok() {
+            log::possible_errors(&self.stream_port_warnings());
+        }
+    }
+
+    /// One warning for each stream that lacks a listener.
+    #[doc(hidden)]
+    pub fn stream_port_warnings(&self) -> Vec<Warning> {
+        let state = self.state();
+        let streams = state.of_kind(Kind::Stream);
+        streams
+            .filter_map(|(key, _)| self.stream_port_warning(&state, key))
+            .collect()
+    }
+
+    /// Adds the warnings about the streams in the input of a change.
+    pub(super) fn warn_of_stream_ports(&self, planned: &mut Planned) {
+        let Some(next) = planned.configuration() else {
+            return;
+        };
+        let streams = planned
+            .input_pointers
+            .keys()
+            .filter(|key| key.kind == Kind::Stream);
+        let warnings: Vec<_> = streams
+            .filter_map(|key| self.stream_port_warning(next, key))
+            .collect();
+        planned.warnings.extend(warnings);
+    }
+
+    fn stream_port_warning(&self, state: &State, key: &Key) -> Option<Warning> {
+        let Spec::Stream(stream) = &state.get(key)?.spec else {
+            return None;
+        };
+        let detail = self.stream_ports.get()?.missing_for(stream)?;
+        let key = key.clone();
+        Some(Warning { key, detail })
+    }
+}

@@ -1,0 +1,71 @@
+//! Streams of teams: ports belong to admins, and names to the team that has them in `hosts`.
+
+use super::Teams;
+use serde_json::{Value, json};
+
+const PUT: &str = "PUT stream/shop/db";
+
+async fn with_service() -> Teams {
+    let teams = Teams::start();
+    let service = json!({"urls": ["tcp://127.0.0.1:9"]});
+    teams.allowed("shop", "PUT service/shop/db", service).await;
+    teams
+}
+
+fn stream(mut fields: Value) -> Value {
+    fields["service"] = "db".into();
+    fields
+}
+
+#[tokio::test]
+async fn only_an_admin_assigns_ports() {
+    let teams = with_service().await;
+    let on_port = stream(json!({"ports": [5432]}));
+    for who in ["shop", "dev"] {
+        let detail = teams.refused(who, PUT, on_port.clone()).await;
+        assert!(detail.contains("assigns `ports`"), "{detail}");
+    }
+    let dry_run = format!("{PUT}?dry_run=true");
+    teams.allowed("guest", &dry_run, on_port.clone()).await;
+    teams.allowed("ops", PUT, on_port).await;
+
+    let narrower = stream(json!({"ports": [5432], "clients": ["10.0.0.0/8"]}));
+    teams.allowed("shop", PUT, narrower).await;
+    teams
+        .refused("shop", PUT, stream(json!({"ports": [5432, 22]})))
+        .await;
+    teams
+        .allowed("shop", "DELETE stream/shop/db", Value::Null)
+        .await;
+}
+
+#[tokio::test]
+async fn a_team_has_only_its_own_names_also_on_a_port_that_it_shares() {
+    let teams = with_service().await;
+    teams
+        .allowed("shop", PUT, stream(json!({"hosts": ["db.shop.test"]})))
+        .await;
+    for foreign in ["db.blog.test", "*", "/db/"] {
+        let detail = teams
+            .refused("shop", PUT, stream(json!({"hosts": [foreign]})))
+            .await;
+        assert!(detail.contains("not within your hosts"), "{detail}");
+    }
+    let shared = stream(json!({"ports": [5432], "hosts": ["db.shop.test"]}));
+    teams.allowed("ops", PUT, shared).await;
+    let detail = teams
+        .refused("shop", PUT, stream(json!({"ports": [5432]})))
+        .await;
+    assert!(detail.contains("all other connections"), "{detail}");
+
+    assert!(
+        teams
+            .read("shop", "search?q=5432")
+            .await
+            .contains(":5432 db.shop.test → db")
+    );
+    for list in ["stream", "search?q=5432", "export", "status"] {
+        let text = teams.read("blog", list).await;
+        assert!(!text.contains("shop"), "{list}: {text}");
+    }
+}

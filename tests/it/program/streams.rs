@@ -1,0 +1,33 @@
+//! The streams that a program adds with its builder.
+
+use dgate::DGate;
+use dgate::resource::{Key, Kind};
+use dgate_tests::gateway::{loaded, proxy_to};
+use serde_json::json;
+
+#[tokio::test]
+async fn a_stream_of_the_program_stands_beside_the_resources_of_the_configuration() {
+    let configured = DGate::builder().loaded(loaded(proxy_to("http://127.0.0.1:9"), json!({})));
+    for (builder, services) in [(DGate::builder(), 1), (configured, 2)] {
+        let builder = builder
+            .stream("127.0.0.1:5432", "tcp://127.0.0.1:9")
+            .stream("[::1]:5432", "tcp://127.0.0.1:9");
+        let state = builder.build().await.unwrap().control().state();
+        let stream = state.get(&Key::new(Kind::Stream, "default", "port-5432"));
+        assert_eq!(stream.unwrap().spec.to_json()["ports"], json!([5432]));
+        assert_eq!(state.of_kind(Kind::Service).count(), services);
+    }
+}
+
+#[tokio::test]
+async fn a_stream_of_the_program_needs_a_fixed_port_and_a_tcp_url() {
+    for (address, url, says) in [
+        ("127.0.0.1:0", "tcp://127.0.0.1:9", "fixed TCP port"),
+        ("unix:db.sock", "tcp://127.0.0.1:9", "fixed TCP port"),
+        ("127.0.0.1:5432", "http://127.0.0.1:9", "tcp://"),
+    ] {
+        let built = DGate::builder().stream(address, url).build().await;
+        let error = built.err().unwrap().to_string();
+        assert!(error.contains(says), "{error}");
+    }
+}
