@@ -30,6 +30,7 @@ mod listen;
 mod origin;
 mod recording;
 mod settings;
+mod streams;
 mod trailers;
 
 pub use declared::{DeclaredBundle, apply_bundle, apply_file_resources};
@@ -337,6 +338,9 @@ impl Edge {
         ctx.set_revision(snapshot.revision());
         ctx.set_max_body(max_body.unwrap_or(u64::MAX));
         let host = host.and_then(|h| h.to_str().ok()).unwrap_or("");
+        if snapshot.has_streams() {
+            streams::check_host(&snapshot, ctx, host)?;
+        }
         let Some(site) = snapshot.site(host) else {
             if self.lacks_routes() {
                 return Err(ingress::not_ready());

@@ -10,7 +10,10 @@ use dgate_core::upstream::{HeaderCase, TunnelGuard};
 use dgate_model::StartError;
 #[cfg(feature = "tls")]
 use dgate_model::tls::{Handshake, Served};
-use dgate_server::{ConnInfo, ConnLimits, Drain, Handler, Host, Inherited, Listen, Server, Upload};
+use dgate_server::{
+    ConnInfo, ConnLimits, Drain, Handler, Host, Inherited, Listen, Server, StreamHandler,
+    StreamPort, Upload,
+};
 use http::StatusCode;
 use std::sync::Arc;
 
@@ -35,11 +38,14 @@ impl Gateway {
         inherited: &mut Inherited,
     ) -> Result<Server, StartError> {
         #[cfg(feature = "tls")]
-        let first_tls = listen.iter().position(|one| one.tls.is_some());
-        #[cfg(feature = "tls")]
-        let on_80 = listen
+        let first_tls = listen
             .iter()
-            .any(|one| one.tls.is_none() && one.address.socket_addr().port() == 80);
+            .filter(|one| !one.is_for_streams)
+            .position(|one| one.tls.is_some());
+        #[cfg(feature = "tls")]
+        let on_80 = listen.iter().any(|one| {
+            one.tls.is_none() && !one.is_for_streams && one.address.socket_addr().port() == 80
+        });
         #[cfg(feature = "tls")]
         for one in &listen {
             if let Some(dgate_server::Tls::Domains { default, http3, .. }) = &one.tls {
@@ -83,6 +89,22 @@ impl Host for Gateway {
             .proxy_protocol
             .iter()
             .any(|net| net.contains(&peer))
+    }
+
+    fn has_named_streams(&self, port: StreamPort) -> bool {
+        let snapshot = self.0.edge.snapshot.load();
+        snapshot.has_named_streams(port.number, port.has_https)
+    }
+
+    fn find_stream(&self, port: StreamPort, name: Option<&str>) -> Option<StreamHandler> {
+        let snapshot = self.0.edge.snapshot.load();
+        let stream = snapshot
+            .find_stream(port.number, port.has_https, name)?
+            .clone();
+        let gateway = self.clone();
+        Some(Box::new(move |incoming| {
+            gateway.serve_stream(stream, incoming)
+        }))
     }
 
     #[cfg(feature = "tls")]

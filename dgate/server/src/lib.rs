@@ -18,6 +18,8 @@
 //! pieces, and everything invalid. So requests whose end could be ambiguous stay with its well-tested parser. Tests
 //! compare the responses of both.
 //!
+//! `tcp` gives a connection to a stream instead, by its port or by the server name in its ClientHello.
+//!
 //! HTTP/3 shares the limits and the `Drain` of the proxy. One worker reads the UDP socket of an address, and hands the
 //! connections to all workers in turn (`http3/endpoint.rs`). `http3/session.rs` chooses the TLS configuration after the
 //! ClientHello, so certificates and `mtls` are those of TCP.
@@ -42,6 +44,7 @@ mod http2;
 mod http3;
 mod info;
 mod inherited;
+mod peek;
 mod protocol;
 mod proxy_protocol;
 mod read_ahead;
@@ -52,6 +55,7 @@ mod scrape;
 mod state;
 mod streams;
 mod target;
+mod tcp;
 #[cfg(test)]
 mod tests;
 #[cfg(feature = "tls")]
@@ -67,10 +71,11 @@ pub use handler::Handler;
 pub use http2::WebSocketHandshake;
 pub use info::{ConnInfo, ConnLimits, TlsInfo, check_limits};
 pub use scrape::publish_metrics;
+pub use tcp::{Incoming, StreamHandler, StreamPort};
 #[cfg(feature = "tls")]
 pub use tls::TlsKeys;
 #[cfg(feature = "tls")]
-pub use tls::{DefaultCertificate, ResetSecret, Tls};
+pub use tls::{DefaultCertificate, ResetSecret, Tls, terminate};
 pub use upload::Upload;
 
 use acceptor::{Accepted, Address, ConnectionLimiter, Listener, SocketFile};
@@ -98,6 +103,8 @@ pub struct Server {
     limiter: Arc<ConnectionLimiter>,
     addresses: Vec<SocketAddr>,
     bound: Vec<Address>,
+    /// The listeners of streams, which are not in `bound`.
+    of_streams: Vec<Address>,
     /// Whether each of them has TLS.
     uses_tls: Vec<bool>,
     /// Whether each of them has HTTP/3.
@@ -126,6 +133,10 @@ pub trait Host: Clone + Send + Sync + 'static {
     fn max_connections(&self) -> (Option<usize>, Option<u32>);
     /// Whether this peer may name its client with the PROXY protocol.
     fn is_load_balancer(&self, peer: std::net::IpAddr) -> bool;
+    /// Whether server names choose streams on this port.
+    fn has_named_streams(&self, port: StreamPort) -> bool;
+    /// The stream for a server name, or else the one without names.
+    fn find_stream(&self, port: StreamPort, name: Option<&str>) -> Option<StreamHandler>;
     /// Chooses the certificate for a server name.
     #[cfg(feature = "tls")]
     fn handshake(&self, name: &str, default: Option<&Served>) -> Option<Handshake>;
@@ -151,6 +162,8 @@ pub struct Listen {
     pub address: Address,
     #[cfg(feature = "tls")]
     pub tls: Option<Tls>,
+    /// Whether its connections go to streams, and never to HTTP.
+    pub is_for_streams: bool,
 }
 
 impl Listen {
@@ -164,6 +177,7 @@ impl Listen {
             address: Address::from_config(address, Path::new(""), None),
             #[cfg(feature = "tls")]
             tls: None,
+            is_for_streams: false,
         })
     }
 
@@ -247,8 +261,10 @@ impl Server {
             .iter()
             .map(|entry| entry.address.socket_addr())
             .collect();
-        let uses_tls = listen.iter().map(Listen::has_tls).collect();
-        let http3 = listen.iter().map(Listen::has_http3).collect();
+        let for_http = listen.iter().filter(|entry| !entry.is_for_streams);
+        let uses_tls = for_http.clone().map(Listen::has_tls).collect();
+        let http3 = for_http.map(Listen::has_http3).collect();
+        let mut of_streams = Vec::new();
         for entry in listen {
             let only_v6 = shares_port_with_v4(entry.address.socket_addr(), &configured);
             let with_address = |error: io::Error| {
@@ -273,7 +289,11 @@ impl Server {
                     reset_secret: *reset_secret,
                 });
             }
-            addresses.push(bound[0].address().clone());
+            if entry.is_for_streams {
+                of_streams.push(bound[0].address().clone());
+            } else {
+                addresses.push(bound[0].address().clone());
+            }
             #[cfg(feature = "tls")]
             if let Some(Tls::Domains { default: tls, .. }) = &entry.tls
                 && default.is_none()
@@ -307,6 +327,7 @@ impl Server {
             limiter,
             addresses: addresses.iter().map(Address::socket_addr).collect(),
             bound: addresses,
+            of_streams,
             uses_tls,
             http3,
             files,
@@ -335,6 +356,11 @@ impl Server {
     /// Each of [`Self::bound`], and whether it has TLS.
     pub fn listeners(&self) -> impl Iterator<Item = (&Address, bool)> {
         self.bound.iter().zip(self.uses_tls.iter().copied())
+    }
+
+    /// The bound addresses of the listeners for streams.
+    pub fn stream_listeners(&self) -> impl Iterator<Item = &Address> {
+        self.of_streams.iter()
     }
 
     /// Those of [`Self::bound`] that have HTTP/3.
@@ -452,12 +478,22 @@ impl<H: Host> Worker<H> {
             for (listener, listen) in sockets {
                 let handler = self.host.handler(self.drain.clone());
                 let host = self.host.clone();
+                let is_for_streams = listen.is_for_streams;
                 let on_connection = move |accepted: Accepted| {
+                    if is_for_streams {
+                        return tcp::accept(accepted, &host);
+                    }
                     let limits = host.limits();
                     let handler = handler.clone();
                     #[cfg(feature = "tls")]
                     if let Some(tls) = &listen.tls {
-                        return tls::accept(tls, accepted, limits, host.clone(), handler);
+                        return tcp::named::accept_tls(
+                            tls,
+                            accepted,
+                            limits,
+                            host.clone(),
+                            handler,
+                        );
                     }
                     let info = ConnInfo::from_addresses(
                         &accepted.peer,
@@ -478,6 +514,7 @@ impl<H: Host> Worker<H> {
                     drain,
                     limiter,
                     host,
+                    is_for_streams,
                     on_connection,
                 ));
             }

@@ -8,15 +8,14 @@ use super::acceptor::{Accepted, Address, ConnectionLimiter, Listener};
 use super::conn::first_byte;
 use super::drain::Drain;
 use super::info::ConnLimits;
+use super::peek::{has_more_than, is_silent};
 use super::report::{Details, Reason};
 use dgate_core::BoxError;
-use dgate_core::proxy_protocol::{Addresses, MAX_HEADER, Parsed, V2, parse};
-use socket2::SockRef;
+use dgate_core::proxy_protocol::{Addresses, MAX_HEADER, Parsed, parse};
 use std::io;
-use std::mem::MaybeUninit;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, Interest};
+use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -31,6 +30,7 @@ pub(super) async fn accept(
     drain: Drain,
     limiter: Arc<ConnectionLimiter>,
     host: impl Host,
+    is_for_streams: bool,
     serve: impl Fn(Accepted) + Send + Sync + 'static,
 ) {
     let serve = Arc::new(serve);
@@ -43,7 +43,13 @@ pub(super) async fn accept(
         let listen = listen.clone();
         let limits = host.limits();
         tokio::spawn(async move {
-            if let Some(accepted) = identify_client(accepted, &listen, limits).await {
+            // The header is optional, and the client of a stream may wait for the server.
+            if is_for_streams && is_silent(&accepted.stream).await {
+                let mut accepted = accepted;
+                if accepted.permit.count(accepted.peer.socket_addr(), &listen) {
+                    serve(accepted);
+                }
+            } else if let Some(accepted) = identify_client(accepted, &listen, limits).await {
                 serve(accepted);
             }
         });
@@ -118,27 +124,10 @@ async fn take_header(stream: &mut TcpStream) -> Result<Option<Addresses>, BoxErr
     }
 }
 
-/// Waits until the socket has more than the `known` bytes of a signature. Returns `false` if the peer closes before.
-async fn has_more_than(stream: &TcpStream, known: usize) -> io::Result<bool> {
-    loop {
-        let is_closed = stream.ready(Interest::READABLE).await?.is_read_closed();
-        // After `WouldBlock`, the socket is not ready until further bytes arrive.
-        let peek_more =
-            || match SockRef::from(stream).peek(&mut [MaybeUninit::uninit(); V2.len()])? {
-                seen if seen > known || is_closed => Ok(seen > known),
-                _ => Err(io::ErrorKind::WouldBlock.into()),
-            };
-        match stream.try_io(Interest::READABLE, peek_more) {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            result => return result,
-        }
-    }
-}
-
 /// Whether a connection begins with a header instead of its TLS handshake. That is reported.
 #[cfg(feature = "tls")]
 pub(super) fn precedes_tls(stream: &TcpStream, first: u8, peer: &Address) -> bool {
-    use dgate_core::proxy_protocol::V1;
+    use dgate_core::proxy_protocol::{V1, V2};
     use futures_util::FutureExt;
 
     let mut start = [0; V2.len()];

@@ -49,6 +49,7 @@ mod order;
 pub mod router;
 pub mod split;
 pub mod stack;
+pub mod streams;
 mod table;
 pub mod upstream;
 
@@ -92,6 +93,7 @@ pub struct Snapshot {
     /// The name in `Via`, for explanations.
     via: Option<dgate_core::upstream::Via>,
     domains: Arc<Domains>,
+    streams: Arc<streams::Streams>,
     /// One for each pattern of a domain.
     sites: Box<[OnceLock<Option<Box<Site>>>]>,
     /// The namespace for hosts without a domain.

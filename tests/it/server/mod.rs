@@ -11,6 +11,7 @@ mod limits;
 mod listeners;
 mod monitoring;
 mod proxy_protocol;
+mod streams;
 pub(crate) mod tls;
 mod tolerance;
 mod trailers;

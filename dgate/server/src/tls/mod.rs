@@ -27,7 +27,7 @@ use tokio_rustls::server::TlsStream;
 
 /// The same as nginx's `client_header_timeout`, which also applies to handshakes. At 1 KB/s, the certificate chain
 /// alone takes 5 s.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The fatal alert `unrecognized_name` (RFC 6066 §3) as an unencrypted record. If there is no certificate for a name,
 /// rustls sends `access_denied`, which does not explain the problem.
@@ -173,24 +173,65 @@ pub(super) fn accept<H: Host>(
         }
         let stream = BatchedStream::new(stream);
         let mut name = None;
-        let (stream, tls) =
-            match handshake_until(deadline, handshake(stream, &tls, &host, &mut name)).await {
-                Ok(Some(done)) => done,
-                Ok(None) => return,
-                Err(error) => {
-                    return Reason::TlsHandshake.report(Details {
-                        client: Some(peer.socket_addr()),
-                        listen: Some(&local),
-                        server_name: name.as_deref(),
-                        error: Some(&error),
-                        ..Details::default()
-                    });
-                }
-            };
+        let (stream, tls) = match handshake_until(
+            deadline,
+            handshake(stream, &tls, &host, &mut name, Carries::Http),
+        )
+        .await
+        {
+            Ok(Some(done)) => done,
+            Ok(None) => return,
+            Err(error) => {
+                return Reason::TlsHandshake.report(Details {
+                    client: Some(peer.socket_addr()),
+                    listen: Some(&local),
+                    server_name: name.as_deref(),
+                    error: Some(&error),
+                    ..Details::default()
+                });
+            }
+        };
         drop(name);
         let info = ConnInfo::from_addresses(&peer, &local, port, Some(tls), balancer_tls, permit);
         serve(stream, info, limits, handler, guard).await;
     });
+}
+
+/// Ends the TLS of a stream. `None` after the challenge of a certificate authority.
+///
+/// # Errors
+/// The handshake fails, or takes too long.
+pub async fn terminate(
+    stream: BatchedStream,
+    tls: &Tls,
+    host: &impl Host,
+) -> Result<Option<TlsStream<BatchedStream>>, BoxError> {
+    let deadline = Instant::now() + HANDSHAKE_TIMEOUT;
+    let mut name = None;
+    let done = handshake_until(
+        deadline,
+        handshake(stream, tls, host, &mut name, Carries::AnyProtocol),
+    )
+    .await?;
+    Ok(done.map(|(stream, _)| stream))
+}
+
+/// What a connection speaks after its handshake.
+#[derive(Clone, Copy, PartialEq)]
+enum Carries {
+    Http,
+    AnyProtocol,
+}
+
+/// The protocol that a stream confirms. Clients such as `psql` insist on theirs, and the upstream cannot be asked. Every HTTP server
+/// speaks HTTP/1.1, and clients of gRPC list another name before `h2`.
+fn protocol_of_stream<'a>(offered: impl Iterator<Item = &'a [u8]>) -> Option<Vec<u8>> {
+    let rank = |protocol: &&[u8]| match *protocol {
+        b"http/1.1" => 0,
+        b"h2" => 1,
+        _ => 2,
+    };
+    offered.min_by_key(rank).map(<[u8]>::to_vec)
 }
 
 /// Stores the name that the client asks for in `requested_name`. `None` after the challenge of a certificate authority.
@@ -199,6 +240,7 @@ async fn handshake(
     tls: &Tls,
     host: &impl Host,
     requested_name: &mut Option<String>,
+    carries: Carries,
 ) -> Result<Option<(TlsStream<BatchedStream>, TlsInfo)>, BoxError> {
     let mut started = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
     let hello = started.client_hello();
@@ -224,7 +266,7 @@ async fn handshake(
             client_auth: None,
         }),
     };
-    let Some(chosen) = chosen else {
+    let Some(mut chosen) = chosen else {
         let error = if name.is_empty() {
             "no certificate for a client without a server name: add the IP address to a domain, or set a default certificate".to_owned()
         } else {
@@ -234,6 +276,10 @@ async fn handshake(
         started.io.shutdown().await?;
         return Err(error.into());
     };
+    if carries == Carries::AnyProtocol && !is_challenge {
+        let protocol = started.client_hello().alpn().and_then(protocol_of_stream);
+        Arc::make_mut(&mut chosen.config).alpn_protocols = protocol.into_iter().collect();
+    }
     let mut stream = started.into_stream(chosen.config).await?;
     // This handshake has not asked for a client certificate, so no request may follow.
     if is_challenge {

@@ -6,6 +6,7 @@
 //! | a route, a new service or secret, a new or changed collection | nothing |
 //! | a consumer | the routes on which a plugin sets a constant in the place of a credential |
 //! | a domain | the table of all domains |
+//! | a stream, a service, a domain, a namespace | the table of all streams |
 //! | another service | the services that fall back to it, and the routes that use it |
 //! | any service that is compiled or deleted | also the routes whose modules can choose a service |
 //! | another secret | the services and routes that name it; if a module does, as for that module |
@@ -42,7 +43,8 @@ impl<'a> Changes<'a> {
                 with_consumers.insert(namespace);
             }
             match (key.kind, old) {
-                (Kind::Route | Kind::Domain, _) | (Kind::Service | Kind::Secret, None) => continue,
+                (Kind::Route | Kind::Domain | Kind::Stream, _)
+                | (Kind::Service | Kind::Secret, None) => continue,
                 (Kind::Consumer | Kind::Collection, _) if state.get(key).is_some() => continue,
                 (Kind::Service | Kind::Secret, Some(old)) => replaced.insert(Arc::as_ptr(old)),
                 (Kind::Consumer, _) => deleted_consumers.insert((namespace, key.name.as_str())),
@@ -165,6 +167,7 @@ impl Artifacts {
             tables: self.tables.clone(),
             modules: self.modules.clone(),
             domains: self.domains.clone(),
+            streams: self.streams.clone(),
             services: self.services.clone(),
             routes: self.routes.clone(),
             plugins: self.plugins.clone(),
@@ -180,6 +183,12 @@ impl Artifacts {
         for key in changes.keys() {
             let namespace = &key.namespace;
             let name = key.name.as_str();
+            if matches!(
+                key.kind,
+                Kind::Stream | Kind::Service | Kind::Domain | Kind::Namespace
+            ) {
+                artifacts.streams = None;
+            }
             match key.kind {
                 Kind::Service => drop(
                     artifacts

@@ -28,6 +28,8 @@ pub(crate) struct MatchedDomain {
     pub(crate) name: String,
     pub(crate) pattern: String,
     pub(crate) priority: i32,
+    /// The result of [`DomainPattern::rank`].
+    pub(crate) rank: (u8, std::cmp::Reverse<usize>),
     /// Its place in the sites of a snapshot.
     index: usize,
     security: HostSecurity,
@@ -112,6 +114,7 @@ impl Compilation<'_> {
                     name: spec.name.clone(),
                     pattern: text.clone(),
                     priority: spec.priority,
+                    rank: pattern.rank(),
                     index: all.len(),
                     security: security.clone(),
                 };

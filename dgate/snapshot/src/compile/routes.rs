@@ -474,9 +474,13 @@ impl Compilation<'_> {
         }
         if let Some(service) = service {
             self.check_shared_key(key, service, &lists);
+            self.check_speaks_http(key, "/service", &service.name);
         }
         let (prefixes, upstream_path) = self.path_rules(key, spec, paths)?;
         let mut referenced = self.referenced_services(key, spec.service.as_deref())?;
+        for name in referenced.keys() {
+            self.check_speaks_http(key, "", name);
+        }
         if let Some(all) = &inputs.namespace_services {
             referenced.extend(all.referenced.clone());
         }

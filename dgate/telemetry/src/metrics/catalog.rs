@@ -96,6 +96,9 @@ catalog! {
     dgate_storage_writable gauge Scrape "1, or 0 if the disk is full or read-only, the quota is reached, or the storage has failed.";
     dgate_telemetry_dropped_total counter Resource "Spans, data points and log records that were not exported.";
     dgate_telemetry_exported_total counter Resource "Spans, data points and log records that a collector has accepted.";
+    dgate_stream_bytes_total counter Scrape "Bytes of the ended connections of a stream, sent to clients or received from them.";
+    dgate_stream_connections_total counter Scrape "Ended connections of a stream, by the cause of their end.";
+    dgate_stream_open_connections gauge Scrape "Open connections of a stream.";
     dgate_token_cost_total counter Scrape "The cost of the tokens of language models, in the currency of the prices.";
     dgate_tokens_total counter Scrape "Tokens of language models, by kind.";
     dgate_upstream_attempts_total counter Resource "Retries.";

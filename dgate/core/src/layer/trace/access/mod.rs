@@ -5,6 +5,10 @@
 //!
 //! This module is public for the package `dgate` only.
 
+mod stream;
+
+pub use stream::StreamRecord;
+
 use super::policy;
 use crate::body::{Request, observe};
 use crate::error::{Error, ErrorKind};
@@ -260,6 +264,11 @@ impl AccessRecord {
         self.cache = ctx.cache_result();
         self.outcome = outcome;
         self.added = ctx.log_fields();
+        self.send();
+    }
+
+    #[inline]
+    fn send(self: Box<Self>) {
         match SINK.get() {
             Some(sink) => sink(self),
             None => self.emit(),

@@ -1,0 +1,231 @@
+//! Compiles the table of streams. Snapshots share it until a stream, a service, a domain or a namespace changes.
+
+use super::super::domain::{DomainPattern, DomainTable};
+use super::super::streams::{Counts, NamedStream, Stream, Streams};
+use super::{Compilation, Domains, Problem};
+use dgate_core::Upstream;
+use dgate_core::networks::Networks;
+use dgate_model::resource::{self, Key, Kind, Spec, StreamTls};
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+/// An entry of a [`DomainTable`].
+type NameEntry = (DomainPattern, i32, String, NamedStream);
+
+impl Compilation<'_> {
+    pub(super) fn streams(&mut self, domains: &Domains) -> Arc<Streams> {
+        if let Some(unchanged) = &self.artifacts.streams {
+            return unchanged.clone();
+        }
+        let mut streams = Streams::default();
+        // Rollouts change no streams, and a candidate has only a part of the state.
+        if self.live.is_none() && self.state.of_kind(Kind::Stream).next().is_some() {
+            self.fill_streams(&mut streams, domains);
+        }
+        self.artifacts.streams.insert(Arc::new(streams)).clone()
+    }
+
+    fn fill_streams(&mut self, streams: &mut Streams, domains: &Domains) {
+        let mut claimed = HashMap::<_, Vec<_>>::new();
+        for domain in domains.matches.values() {
+            if let Ok(pattern) = DomainPattern::parse(&domain.pattern) {
+                claimed.entry(pattern.text).or_default().push(Key::new(
+                    Kind::Domain,
+                    &*domain.namespace,
+                    &*domain.name,
+                ));
+            }
+        }
+        // By port. `None` stands for the streams without `ports`.
+        let mut names = BTreeMap::<Option<u16>, Vec<NameEntry>>::new();
+        for (key, stored) in self.state.of_kind(Kind::Stream) {
+            let Spec::Stream(spec) = &stored.spec else {
+                continue;
+            };
+            let patterns = self.stream_patterns(key, spec, &claimed);
+            let Some(stream) = self.stream(key, spec) else {
+                continue;
+            };
+            streams.all.insert(
+                [stream.namespace.clone(), stream.name.clone()],
+                stream.clone(),
+            );
+            if spec.hosts.is_empty() {
+                self.add_unnamed(streams, key, &spec.ports, &stream);
+                continue;
+            }
+            let mut ports: Vec<_> = spec.ports.iter().copied().map(Some).collect();
+            if ports.is_empty() {
+                ports.push(None);
+            }
+            for port in ports {
+                let entries = patterns.iter().map(|pattern| {
+                    let named = NamedStream {
+                        pattern: pattern.clone(),
+                        stream: stream.clone(),
+                    };
+                    (pattern.clone(), 0, key.path(), named)
+                });
+                names.entry(port).or_default().extend(entries);
+            }
+        }
+        for (port, entries) in names {
+            let table = self.name_table(port, entries);
+            match port {
+                Some(port) => drop(streams.named.insert(port, table)),
+                None => streams.anywhere = table,
+            }
+        }
+    }
+
+    fn stream(&mut self, key: &Key, spec: &resource::Stream) -> Option<Arc<Stream>> {
+        self.namespace_of(key);
+        let clients = Networks::parse(&spec.clients)
+            .map_err(|(index, detail)| self.invalid(key, format!("/clients/{index}"), detail));
+        let upstream = self.stream_upstream(key, &spec.service)?;
+        let namespace: Arc<str> = key.namespace.as_str().into();
+        let name: Arc<str> = key.name.as_str().into();
+        Some(Arc::new(Stream {
+            counts: Counts::for_stream(namespace.clone(), name.clone()),
+            namespace,
+            name,
+            service: spec.service.clone(),
+            upstream,
+            ends_tls: spec.tls == StreamTls::Terminate,
+            idle_timeout: spec.idle_limit(),
+            max_connections: spec.max_connections,
+            clients: clients.ok()?,
+        }))
+    }
+
+    fn stream_upstream(&mut self, key: &Key, service: &str) -> Option<Upstream> {
+        let needed = Key::new(Kind::Service, &*key.namespace, service);
+        let Some(Spec::Service(spec)) = self.state.get(&needed).map(|stored| &stored.spec) else {
+            let detail = format!(
+                "service `{service}` does not exist in namespace `{}`",
+                key.namespace
+            );
+            let problem = Problem::invalid(key, "/service", detail);
+            self.problems.push(Problem {
+                other: Some(needed),
+                ..problem
+            });
+            return None;
+        };
+        // Missing if the service does not compile, which is reported there.
+        let upstream = self.artifacts.upstream(&key.namespace, service)?.clone();
+        // A service without endpoints is of neither kind, as while an application has no instances.
+        if !upstream.is_tcp() && !spec.urls.is_empty() {
+            let detail = format!(
+                "service `{service}` speaks HTTP: a stream needs a service with `tcp://` URLs"
+            );
+            self.invalid(key, "/service", detail);
+            return None;
+        }
+        Some(upstream)
+    }
+
+    /// Refuses a service for streams where HTTP is sent to it.
+    pub(super) fn check_speaks_http(&mut self, route: &Key, pointer: &str, service: &str) {
+        let upstream = self.artifacts.upstream(&route.namespace, service);
+        if upstream.is_some_and(Upstream::is_tcp) {
+            let detail = format!(
+                "service `{service}` has `tcp://` URLs, which only a stream can use: a route needs `http://` or `https://`"
+            );
+            self.invalid(route, pointer, detail);
+        }
+    }
+
+    /// The valid patterns in `hosts`. `claimed` has the domains by their patterns.
+    fn stream_patterns(
+        &mut self,
+        key: &Key,
+        spec: &resource::Stream,
+        claimed: &HashMap<String, Vec<Key>>,
+    ) -> Vec<DomainPattern> {
+        let mut patterns = Vec::new();
+        for (index, text) in spec.hosts.iter().enumerate() {
+            let pointer = format!("/hosts/{index}");
+            let pattern = match DomainPattern::parse(text) {
+                Ok(pattern) => pattern,
+                Err(error) => {
+                    self.invalid(key, pointer, error.to_string());
+                    continue;
+                }
+            };
+            if pattern.text.parse::<std::net::IpAddr>().is_ok() {
+                self.invalid(
+                    key,
+                    &*pointer,
+                    "clients send no address as a server name: use a host name, or `ports`",
+                );
+            }
+            let mut domains = claimed.get(&pattern.text).into_iter().flatten();
+            if let Some(other) = domains.find(|domain| domain.namespace != key.namespace) {
+                let detail = format!(
+                    "stream `{}` and domain `{}` are in different namespaces, and both have `{text}`",
+                    key.path(),
+                    other.path()
+                );
+                self.conflict(key, other.clone(), &pointer, detail);
+            }
+            patterns.push(pattern);
+        }
+        patterns
+    }
+
+    fn add_unnamed(
+        &mut self,
+        streams: &mut Streams,
+        key: &Key,
+        ports: &[u16],
+        stream: &Arc<Stream>,
+    ) {
+        for port in ports {
+            let first = streams
+                .unnamed
+                .entry(*port)
+                .or_insert_with(|| stream.clone());
+            if !Arc::ptr_eq(first, stream) {
+                let other = Key::new(Kind::Stream, &*first.namespace, &*first.name);
+                let detail = format!(
+                    "streams `{}` and `{}` both have port {port} without `hosts`",
+                    other.path(),
+                    key.path()
+                );
+                self.conflict(key, other, "/ports", detail);
+            }
+        }
+    }
+
+    fn name_table(
+        &mut self,
+        port: Option<u16>,
+        entries: Vec<NameEntry>,
+    ) -> DomainTable<NamedStream> {
+        let conflicts = match DomainTable::build(entries) {
+            Ok(table) => return table,
+            Err(conflicts) => conflicts,
+        };
+        let key = |path: &str| {
+            let (namespace, name) = path.split_once('/').unwrap_or(("", path));
+            Key::new(Kind::Stream, namespace, name)
+        };
+        let place = port
+            .map(|port| format!(" on port {port}"))
+            .unwrap_or_default();
+        for conflict in conflicts {
+            let detail = format!(
+                "streams `{}` and `{}` both have `{}`{place}",
+                conflict.first, conflict.second, conflict.pattern
+            );
+            self.conflict(
+                &key(&conflict.second),
+                key(&conflict.first),
+                "/hosts",
+                detail,
+            );
+        }
+        DomainTable::default()
+    }
+}

@@ -1,0 +1,228 @@
+//! The compiled streams: which one gets a TCP connection, and what all versions of a stream count together.
+
+use crate::Snapshot;
+use crate::domain::{DomainPattern, DomainTable};
+use dgate_core::metrics::{Counter, Family, Gauge};
+use dgate_core::networks::Networks;
+use dgate_core::{Setup, Upstream};
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::num::NonZeroU32;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::time::Duration;
+
+/// A compiled stream.
+pub struct Stream {
+    pub namespace: Arc<str>,
+    pub name: Arc<str>,
+    pub service: String,
+    pub upstream: Upstream,
+    pub ends_tls: bool,
+    pub idle_timeout: Option<Duration>,
+    pub(crate) max_connections: Option<NonZeroU32>,
+    /// Empty for all clients.
+    pub(crate) clients: Networks,
+    pub(crate) counts: Arc<Counts>,
+}
+
+impl Stream {
+    /// Whether a client may have connections.
+    pub fn allows(&self, client: IpAddr) -> bool {
+        self.clients.is_empty() || self.clients.contains(client)
+    }
+
+    /// Counts a connection until the result is dropped. `None` if the stream has its maximum.
+    pub fn admit(&self) -> Option<OpenConnection> {
+        let max = self.max_connections.map_or(u32::MAX, NonZeroU32::get);
+        let one_more = |open: u32| (open < max).then(|| open + 1);
+        self.counts
+            .open
+            .fetch_update(Relaxed, Relaxed, one_more)
+            .ok()?;
+        self.counts.open_gauge.add(1);
+        Some(OpenConnection(self.counts.clone()))
+    }
+
+    /// The counters of all its versions.
+    pub fn counts(&self) -> Arc<Counts> {
+        self.counts.clone()
+    }
+}
+
+/// A place in `max_connections`.
+pub struct OpenConnection(Arc<Counts>);
+
+impl Drop for OpenConnection {
+    fn drop(&mut self) {
+        self.0.open.fetch_sub(1, Relaxed);
+        self.0.open_gauge.add(-1);
+    }
+}
+
+/// Why a connection has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum End {
+    ClientClosed,
+    UpstreamClosed,
+    ClientReset,
+    UpstreamReset,
+    Idle,
+    /// Its stream was deleted, or no longer allows the client.
+    Revoked,
+    Shutdown,
+    Denied,
+    Full,
+    HandshakeFailed,
+    ConnectFailed,
+}
+
+impl End {
+    /// The words of the log and the metrics, in the order of the variants.
+    const WORDS: [&str; 11] = [
+        "client_closed",
+        "upstream_closed",
+        "client_reset",
+        "upstream_reset",
+        "idle",
+        "revoked",
+        "shutdown",
+        "denied",
+        "full",
+        "handshake_failed",
+        "connect_failed",
+    ];
+
+    /// Its word in the log.
+    pub fn as_str(self) -> &'static str {
+        Self::WORDS[self as usize]
+    }
+}
+
+/// The counters of a stream. They outlast its changes.
+pub struct Counts {
+    open: AtomicU32,
+    open_gauge: Gauge,
+    ended: [Counter; End::WORDS.len()],
+    sent: Counter,
+    received: Counter,
+}
+
+impl Counts {
+    pub(crate) fn for_stream(namespace: Arc<str>, name: Arc<str>) -> Arc<Self> {
+        static ALL: Family<Counts> = Family::new();
+        ALL.get([namespace, name, Arc::default()], |[namespace, name, _]| {
+            let setup = Setup::default();
+            let of_namespace = ("namespace", &*namespace);
+            let of_stream = ("stream", &*name);
+            let counter = |metric, label| setup.counter(metric, &[of_namespace, of_stream, label]);
+            Self {
+                open: AtomicU32::new(0),
+                open_gauge: setup
+                    .gauge("dgate_stream_open_connections", &[of_namespace, of_stream]),
+                ended: End::WORDS
+                    .map(|end| counter("dgate_stream_connections_total", ("end", end))),
+                sent: counter("dgate_stream_bytes_total", ("direction", "sent")),
+                received: counter("dgate_stream_bytes_total", ("direction", "received")),
+            }
+        })
+    }
+
+    /// Counts a connection that has ended.
+    pub fn add(&self, end: End, sent: u64, received: u64) {
+        self.ended[end as usize].add(1);
+        self.sent.add(sent);
+        self.received.add(received);
+    }
+}
+
+/// A stream with one of its patterns.
+pub(crate) struct NamedStream {
+    pub(crate) pattern: DomainPattern,
+    pub(crate) stream: Arc<Stream>,
+}
+
+/// All streams of a snapshot.
+#[derive(Default)]
+pub(crate) struct Streams {
+    /// By namespace and name.
+    pub(crate) all: HashMap<[Arc<str>; 2], Arc<Stream>>,
+    /// Those without `hosts`, by port.
+    pub(crate) unnamed: HashMap<u16, Arc<Stream>>,
+    /// Those with `hosts` and `ports`, by port.
+    pub(crate) named: HashMap<u16, DomainTable<NamedStream>>,
+    /// Those without `ports`.
+    pub(crate) anywhere: DomainTable<NamedStream>,
+}
+
+impl Streams {
+    /// The tables for the names on a port. A stream without `ports` must not make a port wait for a ClientHello.
+    fn tables(
+        &self,
+        port: u16,
+        has_https: bool,
+    ) -> impl Iterator<Item = &DomainTable<NamedStream>> {
+        let takes_any = has_https || !self.unnamed.contains_key(&port);
+        let anywhere = takes_any.then_some(&self.anywhere);
+        self.named.get(&port).into_iter().chain(anywhere)
+    }
+}
+
+impl Snapshot {
+    /// Whether it has any stream.
+    #[doc(hidden)]
+    #[inline]
+    pub fn has_streams(&self) -> bool {
+        !self.streams.all.is_empty()
+    }
+
+    /// Whether server names choose streams on the port of a listener.
+    #[doc(hidden)]
+    pub fn has_named_streams(&self, port: u16, has_https: bool) -> bool {
+        self.has_streams()
+            && self
+                .streams
+                .tables(port, has_https)
+                .any(|table| !table.values().is_empty())
+    }
+
+    /// The stream for a connection. `None` means HTTPS on a listener that has it.
+    #[doc(hidden)]
+    pub fn find_stream(
+        &self,
+        port: u16,
+        has_https: bool,
+        name: Option<&str>,
+    ) -> Option<&Arc<Stream>> {
+        let named = name.and_then(|name| {
+            let found = self
+                .streams
+                .tables(port, has_https)
+                .filter_map(|table| table.find(name));
+            let best = found.min_by_key(|found| found.pattern.rank())?;
+            let is_taken = has_https && self.has_closer_domain(name, best);
+            (!is_taken).then_some(&best.stream)
+        });
+        if has_https {
+            return named;
+        }
+        named.or_else(|| self.streams.unnamed.get(&port))
+    }
+
+    /// Whether a domain matches a name more exactly than a stream does. A stream that ends TLS needs the domains of its own
+    /// namespace for their certificates, so those take nothing from it.
+    fn has_closer_domain(&self, name: &str, found: &NamedStream) -> bool {
+        let Some(domain) = self.domains.matches.find(name) else {
+            return false;
+        };
+        let is_for_certificate =
+            found.stream.ends_tls && domain.namespace == found.stream.namespace;
+        domain.rank < found.pattern.rank() && !is_for_certificate
+    }
+
+    /// A stream by namespace and name.
+    #[doc(hidden)]
+    pub fn stream(&self, names: &[Arc<str>; 2]) -> Option<&Arc<Stream>> {
+        self.streams.all.get(names)
+    }
+}

@@ -1,0 +1,84 @@
+//! What ends the connection of a stream, and what does not.
+
+use super::{Gateway, assert_echoes, collector, greeter, send_all};
+use dgate_tests::client::Conn;
+use dgate_tests::upstream::RawUpstream;
+use serde_json::json;
+use std::io::ErrorKind;
+use std::time::Duration;
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpStream;
+
+#[tokio::test]
+async fn a_large_answer_follows_a_half_close_and_the_record_counts_it() {
+    let (gateway, db) = (Gateway::start(), collector("d"));
+    gateway.by_port(&db, json!({})).await;
+    let sent = vec![7; 1 << 20];
+    assert!(send_all(gateway.plain, &[&sent]).await[1..] == sent);
+    let record = gateway.record("client_closed");
+    assert_eq!(record["stream"], "db");
+    assert_eq!(record["bytes"], sent.len() + 1);
+    assert_eq!(record["request_bytes"], sent.len());
+    let endpoint = record["endpoint"].as_str().unwrap();
+    assert!(endpoint.contains(&db.addr().to_string()), "{record}");
+}
+
+#[tokio::test]
+async fn the_reset_of_an_upstream_is_no_orderly_end_for_the_client() {
+    let gateway = Gateway::start();
+    let crashing = RawUpstream::start(|mut conn| async move {
+        conn.write("half").await?;
+        conn.reset().await
+    });
+    gateway.by_port(&crashing, json!({})).await;
+    let mut client = TcpStream::connect(gateway.plain).await.unwrap();
+    let end = client.read_to_end(&mut Vec::new()).await;
+    assert_eq!(end.unwrap_err().kind(), ErrorKind::ConnectionReset);
+}
+
+#[tokio::test]
+async fn silence_frees_the_place_of_a_connection() {
+    let (gateway, db) = (Gateway::start(), greeter("d"));
+    let limits = json!({ "idle_timeout": "100ms", "max_connections": 1 });
+    gateway.by_port(&db, limits).await;
+    assert_eq!(Conn::open(gateway.plain).await.read_to_close().await, b"d");
+    assert_eq!(gateway.record("idle")["status"], 200);
+    assert_eq!(Conn::open(gateway.plain).await.read_to_close().await, b"d");
+}
+
+#[tokio::test]
+async fn a_change_cuts_only_the_connections_that_are_no_longer_allowed() {
+    let gateway = Gateway::start();
+    let (old, new) = (greeter("o"), greeter("n"));
+    gateway.by_port(&old, json!({})).await;
+    let mut open = gateway.greeted().await;
+
+    let narrower = json!({ "max_connections": 1, "clients": ["127.0.0.0/8"] });
+    gateway.by_port(&new, narrower).await;
+    assert_echoes(&mut open).await;
+    assert_eq!(Conn::open(gateway.plain).await.read_to_close().await, b"");
+    assert_eq!(gateway.record("full")["status"], 503);
+
+    let others = json!({ "clients": ["192.0.2.0/24"] });
+    gateway.by_port(&new, others).await;
+    assert_eq!(open.read_to_close().await, b"");
+    assert_eq!(gateway.record("revoked")["status"], 403);
+
+    gateway.by_port(&new, json!({})).await;
+    let mut open = gateway.greeted().await;
+    let path = "stream/default/db";
+    assert!(gateway.admin("DELETE", path, "").await.0 < 300);
+    assert_eq!(open.read_to_close().await, b"");
+}
+
+#[tokio::test]
+async fn a_shutdown_ends_a_connection_after_its_timeout_and_records_that() {
+    let proxy = json!({ "shutdown_timeout": "200ms", "drain_delay": "0s" });
+    let (mut gateway, db) = (Gateway::with(proxy), greeter("d"));
+    gateway.by_port(&db, json!({})).await;
+    let mut open = gateway.greeted().await;
+    gateway.process.signal("TERM");
+    assert_eq!(open.read_to_close().await, b"");
+    assert_eq!(gateway.record("shutdown")["stream"], "db");
+    assert_eq!(gateway.process.wait(Duration::from_secs(30)), Some(0));
+}

@@ -1,0 +1,165 @@
+//! Streams that the server name of TLS chooses.
+
+use super::{Gateway, collector, greeter, send_all};
+use crate::server::tls::client::{Authority, Client};
+use dgate_tests::client::Conn;
+use serde_json::json;
+use std::sync::Arc;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::{ClientConfig, ClientConnection};
+
+fn offering(authority: &Authority, protocols: Vec<Vec<u8>>) -> Arc<ClientConfig> {
+    let mut config = Arc::unwrap_or_clone(authority.config(None));
+    config.alpn_protocols = protocols;
+    Arc::new(config)
+}
+
+/// A ClientHello, in records of at most `record_bytes`.
+fn hello(name: &str, protocols: Vec<Vec<u8>>, record_bytes: usize) -> Vec<u8> {
+    let config = offering(&Authority::new("any"), protocols);
+    let name = name.to_owned().try_into().unwrap();
+    let mut bytes = Vec::new();
+    let mut client = ClientConnection::new(config, name).unwrap();
+    client.write_tls(&mut bytes).unwrap();
+    let mut message = Vec::new();
+    let mut unread = &bytes[..];
+    while let [_, _, _, high, low, rest @ ..] = unread {
+        let (content, later) = rest.split_at(u16::from_be_bytes([*high, *low]).into());
+        message.extend(content);
+        unread = later;
+    }
+    let record = |part: &[u8]| {
+        let length = u16::try_from(part.len()).unwrap().to_be_bytes();
+        [&[22, 3, 1], &length[..], part].concat()
+    };
+    message.chunks(record_bytes).flat_map(record).collect()
+}
+
+fn plain_hello(name: &str) -> Vec<u8> {
+    hello(name, Vec::new(), 16_384)
+}
+
+/// Names of protocols that make a hello this much larger.
+fn padding(bytes: usize) -> Vec<Vec<u8>> {
+    vec![vec![b'p'; 249]; bytes / 250]
+}
+
+#[tokio::test]
+async fn a_hello_arrives_unchanged_however_it_is_split_and_up_to_a_limit() {
+    let (gateway, vault) = (Gateway::start(), collector("v"));
+    let hosts = json!({ "hosts": ["vault.test"] });
+    gateway.stream("vault", &vault, hosts).await;
+    for address in [gateway.plain, gateway.https] {
+        for (more, record_bytes, write_bytes) in [(0, 16_384, 1), (0, 50, 7), (15_000, 900, 1400)] {
+            let hello = hello("vault.test", padding(more), record_bytes);
+            let parts: Vec<_> = hello.chunks(write_bytes).collect();
+            let answer = send_all(address, &parts).await;
+            assert_eq!(answer, [b"v", &hello[..]].concat());
+        }
+        let too_large = hello("vault.test", padding(40_000), 16_384);
+        let cut_off = &plain_hello("vault.test")[..60];
+        let malformed = [22, 3, 1, 0, 4, 1, 0, 0, 0];
+        for wrong in [&too_large[..], cut_off, &malformed] {
+            assert_eq!(send_all(address, &[wrong]).await, b"");
+        }
+    }
+    assert_eq!(vault.connections(), 6);
+}
+
+#[tokio::test]
+async fn the_challenge_of_a_certificate_authority_reaches_the_upstream() {
+    let (gateway, vault) = (Gateway::start(), collector("v"));
+    let hosts = json!({ "hosts": ["vault.test"] });
+    gateway.stream("vault", &vault, hosts).await;
+    let hello = hello("vault.test", vec![b"acme-tls/1".to_vec()], 16_384);
+    assert_eq!(send_all(gateway.https, &[&hello]).await[1..], hello);
+}
+
+#[tokio::test]
+async fn the_most_exact_name_wins_among_streams_and_domains() {
+    let (gateway, authority) = (Gateway::start(), Authority::new("ca"));
+    let (any, exact) = (collector("a"), collector("e"));
+    gateway.site(&authority, "app.shop.test").await;
+    let wildcard = json!({ "hosts": ["*.shop.test"] });
+    gateway.stream("any", &any, wildcard).await;
+    let one_name = json!({ "hosts": ["DB.shop.test"] });
+    gateway.stream("exact", &exact, one_name).await;
+    for (name, letter) in [("db.SHOP.test", b'e'), ("mail.shop.test", b'a')] {
+        let answer = send_all(gateway.https, &[&plain_hello(name)]).await;
+        assert_eq!(answer[0], letter, "{name}");
+    }
+    let config = authority.config(None);
+    let client = Client::open(gateway.https, &config, "app.shop.test").await;
+    let (_, _, text) = client.unwrap().get("app.shop.test").await.unwrap();
+    assert_eq!(text, "https");
+}
+
+#[tokio::test]
+async fn a_browser_that_reuses_a_connection_for_the_name_of_a_stream_must_connect_again() {
+    let (gateway, authority) = (Gateway::start(), Authority::new("ca"));
+    let vault = collector("v");
+    gateway.site(&authority, "*.shop.test").await;
+    let hosts = json!({ "hosts": ["vault.shop.test"] });
+    gateway.stream("vault", &vault, hosts).await;
+    let config = authority.config(None);
+    let client = Client::open(gateway.https, &config, "app.shop.test").await;
+    let mut client = client.unwrap();
+    assert_eq!(client.get("blog.shop.test").await.unwrap().0, 200);
+    assert_eq!(client.get("vault.shop.test").await.unwrap().0, 421);
+}
+
+#[tokio::test]
+async fn terminate_agrees_to_the_protocol_of_the_client_and_passes_a_half_close() {
+    let (gateway, authority) = (Gateway::start(), Authority::new("ca"));
+    let db = collector("d");
+    gateway.site(&authority, "db.test").await;
+    let fields = json!({ "hosts": ["db.test"], "tls": "terminate" });
+    gateway.stream("db", &db, fields).await;
+    let cases: [(&[&str], _); 3] = [
+        (&[], None),
+        (&["postgresql"], Some("postgresql")),
+        (&["h2", "http/1.1"], Some("http/1.1")),
+    ];
+    for address in [gateway.plain, gateway.https] {
+        for (offered, selected) in cases {
+            let offered = offered.iter().map(|name| name.as_bytes().to_vec());
+            let connector = TlsConnector::from(offering(&authority, offered.collect()));
+            let socket = TcpStream::connect(address).await.unwrap();
+            let name = "db.test".try_into().unwrap();
+            let mut client = connector.connect(name, socket).await.unwrap();
+            let protocol = client.get_ref().1.alpn_protocol();
+            assert_eq!(protocol, selected.map(str::as_bytes));
+            client.write_all(b"query").await.unwrap();
+            client.shutdown().await.unwrap();
+            let mut answer = String::new();
+            client.read_to_string(&mut answer).await.unwrap();
+            assert_eq!(answer, "dquery");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_stream_without_hosts_gets_what_no_name_takes() {
+    let gateway = Gateway::start();
+    let (vault, db) = (collector("v"), collector("d"));
+    let named = json!({ "hosts": ["vault.test"], "ports": [gateway.plain.port()] });
+    gateway.stream("vault", &vault, named).await;
+    // PostgreSQL asks with these bytes whether the server has TLS.
+    let prelude = [0, 0, 0, 8, 4, 210, 22, 47];
+    assert_eq!(send_all(gateway.plain, &[&prelude]).await, b"");
+
+    gateway.by_port(&db, json!({})).await;
+    let other_name = plain_hello("other.test");
+    for sent in [&prelude[..], &other_name, &[22], b"abc", b""] {
+        let answer = send_all(gateway.plain, &[sent]).await;
+        assert_eq!(answer, [b"d", sent].concat());
+    }
+    let answer = send_all(gateway.plain, &[&plain_hello("vault.test")]).await;
+    assert_eq!(answer[0], b'v');
+
+    let speaks_first = greeter("g");
+    gateway.by_port(&speaks_first, json!({})).await;
+    assert_eq!(Conn::open(gateway.plain).await.read_exact(1).await, b"g");
+}

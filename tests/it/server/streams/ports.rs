@@ -1,0 +1,55 @@
+//! Streams that the port chooses, and the addresses of their clients.
+
+use super::{Gateway, assert_echoes, collector, greeter, send_all};
+use dgate_tests::client::Conn;
+use serde_json::json;
+
+#[tokio::test]
+async fn a_server_that_speaks_first_is_heard_beside_a_stream_with_hosts() {
+    let gateway = Gateway::start();
+    let (mail, vault) = (greeter("m"), greeter("v"));
+    gateway.by_port(&mail, json!({})).await;
+    let hosts = json!({ "hosts": ["vault.test"] });
+    gateway.stream("vault", &vault, hosts).await;
+    let mut conn = Conn::open(gateway.plain).await;
+    assert_eq!(conn.read_exact(1).await, b"m");
+    assert_echoes(&mut conn).await;
+}
+
+#[tokio::test]
+async fn the_proxy_header_of_a_listed_peer_is_optional_and_names_the_client() {
+    let gateway = Gateway::with(json!({ "proxy_protocol": ["127.0.0.1/32"] }));
+    let db = collector("d");
+    let clients = json!({ "clients": ["127.0.0.1", "192.0.2.0/24"] });
+    gateway.by_port(&db, clients).await;
+    for (sent, answer) in [
+        ("PROXY TCP4 192.0.2.7 10.0.0.1 5 6\r\nPING", "dPING"),
+        ("PROXY TCP4 198.51.100.7 10.0.0.1 5 6\r\nPING", ""),
+        ("PROXY UNKNOWN\r\nPING", "dPING"),
+        ("PING", "dPING"),
+        ("P", "dP"),
+    ] {
+        let got = send_all(gateway.plain, &[sent.as_bytes()]).await;
+        assert_eq!(String::from_utf8_lossy(&got), answer, "{sent}");
+    }
+    assert_eq!(gateway.record("denied")["client"], "198.51.100.7");
+
+    let mail = greeter("m");
+    gateway.by_port(&mail, json!({})).await;
+    assert_eq!(Conn::open(gateway.plain).await.read_exact(1).await, b"m");
+}
+
+#[tokio::test]
+async fn the_upstream_gets_the_client_in_a_header_before_the_client_speaks() {
+    let gateway = Gateway::with(json!({ "proxy_protocol": ["127.0.0.1/32"] }));
+    let mail = greeter("m");
+    gateway.by_port(&mail, json!({})).await;
+    let url = format!("tcp://{}", mail.addr());
+    let service = json!({ "urls": [url], "proxy_protocol": "v1" });
+    gateway.put("service/default/db", service).await;
+    let header = "PROXY TCP6 2001:db8::7 2001:db8::1 5000 25\r\n";
+    let mut conn = Conn::open(gateway.plain).await;
+    conn.send(header).await;
+    let echoed = conn.read_exact(1 + header.len()).await;
+    assert_eq!(String::from_utf8_lossy(&echoed[1..]), header);
+}
