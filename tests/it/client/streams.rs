@@ -46,11 +46,12 @@ fn a_stream_is_listed_compared_deleted_and_brought_back() {
 #[test]
 fn an_owner_prunes_a_stream_together_with_its_service() {
     let gateway = gateway();
-    let place = client(&gateway).file("db.yaml", BUNDLE);
+    let kept = "collections: [{ name: kept }]";
+    let place = client(&gateway).file("db.yaml", &format!("{BUNDLE}{kept}"));
     let apply = ["apply", "-f", "db.yaml", "--owner", "data"];
     does(&place, &apply);
     assert_eq!(json_of(&place, &["get", "stream", "db"])["owner"], "data");
-    place.write("db.yaml", "services: [{ name: other, urls: [] }]");
+    place.write("db.yaml", kept);
     does(&place, &apply);
     assert_eq!(streams(&place), [Value::Null; 0]);
 }

@@ -92,13 +92,14 @@ fn free_address(last: u8) -> SocketAddr {
 async fn serve_opens_the_listeners_of_the_file_and_of_the_program() {
     let upstream = TestUpstream::echo();
     let authority = Authority::new("test");
-    let [configured, plain, tls] = [1, 2, 3].map(free_address);
+    let [configured, plain, tls, stream] = [1, 2, 3, 9].map(free_address);
     // The log is global, and other tests may share this process.
     let log = json!({"level": "error", "access": false});
     let config = json!({"proxy": {"listen": configured}, "admin": {"listen": "none"}, "log": log});
     let program = DGate::builder()
         .loaded(loaded(proxy_to(upstream.url()), config))
         .listen(plain.to_string())
+        .stream(stream.to_string(), upstream.url().replace("http:", "tcp:"))
         .listen_tls(tls.to_string(), authority.issue(&["a.test"]).server());
     let running = tokio::spawn(serve::serve(program, None, false));
     poll_until(DEADLINE, "the start", async || {
@@ -111,7 +112,10 @@ async fn serve_opens_the_listeners_of_the_file_and_of_the_program() {
         .await
         .unwrap();
     client.get("a.test").await.unwrap();
+    // A stream adds no headers.
+    get(stream, "/").await;
     let seen = upstream.requests();
+    assert_eq!(seen.len(), 4);
     let schemes: Vec<_> = seen
         .iter()
         .filter_map(|req| req.header("x-forwarded-proto"))
