@@ -162,7 +162,7 @@ async fn other_clients_learn_nothing_of_a_route() {
     for (request, headers, status) in [
         ("GET /form/", "", 405),
         ("PUT /form", "", 308),
-        ("OPTIONS /form/", preflight, 204),
+        ("OPTIONS /form/", preflight, 200),
     ] {
         let reply = send(gateway.addr(), request, &format!("{FROM_OFFICE}{headers}")).await;
         assert_eq!(reply.status, status, "{request}");
