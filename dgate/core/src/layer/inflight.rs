@@ -121,7 +121,7 @@ impl Inflight {
     }
 
     /// Like [`Self::enter`], and records the time in the queue. A shadow request takes no place, and is discarded if none is free.
-    async fn enter_for(&self, ctx: &Exchange) -> Result<Option<Place>, Error> {
+    pub(crate) async fn enter_for(&self, ctx: &Exchange) -> Result<Option<Place>, Error> {
         let terms = self.allowance.limits_for(|| ctx.is_candidate());
         if ctx.is_shadow() {
             if self.places.has_room(terms) {

@@ -1,7 +1,6 @@
 //! The destination of one attempt. A hook chooses any URL; the load balancer chooses one of its endpoints.
 
 use http::Uri;
-use http::uri::Scheme;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::net::IpAddr;
@@ -16,8 +15,7 @@ use std::str::FromStr;
 /// ```
 #[derive(Clone, PartialEq, Eq)]
 pub struct Target {
-    https: bool,
-    h2c: bool,
+    scheme: Scheme,
     /// Whether `host` is the path of a unix socket.
     unix: bool,
     host: Box<str>,
@@ -32,9 +30,21 @@ pub struct Target {
     alternative: Alternative,
 }
 
+const HTTP_SCHEMES: &str =
+    "the scheme must be http:// or https://, or h2c:// for HTTP/2 without TLS";
+
 /// The longest path of a unix socket that all systems accept.
 #[doc(hidden)]
 pub const MAX_SOCKET_PATH: usize = 103;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scheme {
+    Http,
+    Https,
+    H2c,
+    /// Only [`Target::service_endpoint`] accepts it.
+    Tcp,
+}
 
 /// Which addresses are allowed.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -132,6 +142,53 @@ impl Target {
             Err(error) => fail(error.reason),
         }
     }
+    /// Like [`Self::endpoint`], and also accepts `tcp://host:port` and `tcp://` with an SRV name.
+    ///
+    /// # Errors
+    /// The URL is invalid.
+    #[doc(hidden)]
+    pub fn service_endpoint(url: &str) -> Result<Self, TargetError> {
+        let fail = |reason| TargetError {
+            url: without_userinfo(url),
+            reason,
+        };
+        let Some(rest) = strip_tcp_scheme(url) else {
+            return Self::endpoint(url).map_err(|error| match error.reason {
+                HTTP_SCHEMES => fail(
+                    "the scheme must be http:// or https://, or h2c:// for HTTP/2 without TLS, or tcp:// for a stream",
+                ),
+                _ => error,
+            });
+        };
+        let target: Result<Self, _> = format!("http://{rest}").parse();
+        let target = target.map_err(|error| fail(error.reason))?;
+        if rest.strip_suffix('/').unwrap_or(rest) != target.authority() {
+            return Err(fail(
+                "a tcp:// URL has no path: write only host and port, as in `tcp://10.0.0.5:5432`",
+            ));
+        }
+        let has_port = target
+            .authority
+            .rsplit(']')
+            .next()
+            .is_some_and(|end| end.contains(':'));
+        if !has_port && !target.is_srv() {
+            return Err(fail(
+                "a tcp:// URL needs a port, as in `tcp://10.0.0.5:5432`, or an SRV name",
+            ));
+        }
+        Ok(Self {
+            scheme: Scheme::Tcp,
+            // There is no default port, so only the records of an SRV name have one.
+            port: if has_port { target.port } else { 0 },
+            ..target
+        })
+    }
+    /// Whether a URL, valid or not, has the scheme `tcp`.
+    #[doc(hidden)]
+    pub fn is_tcp_url(url: &str) -> bool {
+        strip_tcp_scheme(url).is_some()
+    }
     /// The root of a host from the parts of a parsed URL. `host` is written as in the URL; `port` is `None` for the
     /// default port. Returns `None` if the parts have to be checked by [`str::parse`].
     ///
@@ -158,8 +215,7 @@ impl Target {
                 .into(),
         };
         Some(Self {
-            https,
-            h2c: false,
+            scheme: if https { Scheme::Https } else { Scheme::Http },
             unix: false,
             host: unbracketed.into(),
             port: port.unwrap_or(if https { 443 } else { 80 }),
@@ -291,19 +347,26 @@ impl Target {
     }
     /// Whether the connection uses TLS.
     pub fn https(&self) -> bool {
-        self.https
+        self.scheme == Scheme::Https
     }
     /// Whether the URL asks for HTTP/2 without TLS.
     pub(crate) fn h2c(&self) -> bool {
-        self.h2c
+        self.scheme == Scheme::H2c
+    }
+    /// Whether it is the endpoint of a stream, which gets no HTTP.
+    pub(crate) fn is_tcp(&self) -> bool {
+        self.scheme == Scheme::Tcp
+    }
+    /// Whether the scheme is `http` or `https`.
+    pub(crate) fn has_web_scheme(&self) -> bool {
+        matches!(self.scheme, Scheme::Http | Scheme::Https)
     }
     fn scheme(&self) -> &'static str {
-        if self.https {
-            "https"
-        } else if self.h2c {
-            "h2c"
-        } else {
-            "http"
+        match self.scheme {
+            Scheme::Http => "http",
+            Scheme::Https => "https",
+            Scheme::H2c => "h2c",
+            Scheme::Tcp => "tcp",
         }
     }
     /// Whether it is a unix socket.
@@ -358,18 +421,11 @@ impl FromStr for Target {
         let uri: Uri = url
             .parse()
             .map_err(|_| fail("not a valid URL (RFC 3986)"))?;
-        let h2c = uri
-            .scheme_str()
-            .is_some_and(|s| s.eq_ignore_ascii_case("h2c"));
-        let https = match uri.scheme() {
-            _ if h2c => false,
-            Some(s) if *s == Scheme::HTTP => false,
-            Some(s) if *s == Scheme::HTTPS => true,
-            _ => {
-                return Err(fail(
-                    "the scheme must be http:// or https://, or h2c:// for HTTP/2 without TLS",
-                ));
-            }
+        let scheme = match uri.scheme() {
+            Some(s) if *s == http::uri::Scheme::HTTP => Scheme::Http,
+            Some(s) if *s == http::uri::Scheme::HTTPS => Scheme::Https,
+            Some(s) if s.as_str().eq_ignore_ascii_case("h2c") => Scheme::H2c,
+            _ => return Err(fail(HTTP_SCHEMES)),
         };
         let authority = uri.authority().ok_or_else(|| fail("it has no host"))?;
         if authority.as_str().contains('@') {
@@ -390,14 +446,13 @@ impl FromStr for Target {
         let port = match rest.unwrap_or_default().strip_prefix(':') {
             Some(digits) if digits.bytes().all(|b| b.is_ascii_digit()) => digits.parse().ok(),
             Some(_) => None,
-            None => Some(if https { 443 } else { 80 }),
+            None => Some(if scheme == Scheme::Https { 443 } else { 80 }),
         };
         let port = port
             .filter(|port| *port != 0)
             .ok_or_else(|| fail("the port is not between 1 and 65535"))?;
         Ok(Self {
-            https,
-            h2c,
+            scheme,
             unix: false,
             host: host.into(),
             port,
@@ -409,6 +464,11 @@ impl FromStr for Target {
             alternative: Alternative::default(),
         })
     }
+}
+
+fn strip_tcp_scheme(url: &str) -> Option<&str> {
+    let (scheme, rest) = url.split_once("://")?;
+    scheme.eq_ignore_ascii_case("tcp").then_some(rest)
 }
 
 /// A URL for error messages, without anything that may be a password, even if that wrongly contains `/` or `?`.

@@ -56,6 +56,7 @@ pub struct UpstreamBuilder {
     name: Option<(String, String)>,
     resolver: Option<Arc<dyn Resolve>>,
     follows_https_proxy: bool,
+    allows_tcp: bool,
     layers: Vec<PipelineLayer>,
 }
 
@@ -306,6 +307,29 @@ impl UpstreamBuilder {
         self
     }
 
+    /// Accepts `tcp://` URLs too. An upstream with them serves [`Upstream::connect`], and no requests.
+    #[doc(hidden)]
+    pub fn allow_tcp(mut self) -> Self {
+        self.allows_tcp = true;
+        self
+    }
+
+    /// Checks that either all URLs or none have the scheme `tcp`.
+    ///
+    /// # Errors
+    /// The message for the field.
+    #[doc(hidden)]
+    pub fn check_one_kind<'a>(urls: impl Iterator<Item = &'a str>) -> Result<(), &'static str> {
+        let mut kinds = urls.map(Target::is_tcp_url);
+        let first = kinds.next();
+        if kinds.all(|is_tcp| Some(is_tcp) == first) {
+            return Ok(());
+        }
+        Err(
+            "tcp:// URLs are for streams and the others for routes, so a service cannot have both: use two services",
+        )
+    }
+
     /// Builds the upstream. It does not connect yet.
     ///
     /// # Errors
@@ -326,8 +350,14 @@ impl UpstreamBuilder {
         Self::check_grpc_health(self.health.as_ref(), self.protocol, texts)?;
         let mut urls = Vec::with_capacity(self.urls.len());
         for (url, weight) in &self.urls {
-            urls.push((Target::endpoint(url)?, *weight));
+            let target = if self.allows_tcp {
+                Target::service_endpoint(url)?
+            } else {
+                Target::endpoint(url)?
+            };
+            urls.push((target, *weight));
         }
+        Self::check_one_kind(self.urls.iter().map(|(url, _)| url.as_str()))?;
         let cookies = self.cookie_rules()?;
         let older = self.older.as_ref().map(Upstream::parts);
         let host_advice = match older {

@@ -12,6 +12,7 @@ use crate::pipeline::step::{Call, Step};
 use http::Method;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 use tokio::time::Instant;
 
 #[derive(Clone)]
@@ -53,13 +54,7 @@ impl Dispatch {
                 idle_timeout: self.timeouts.idle,
                 upload: Some(upload),
             },
-            connect_timeout: match (self.timeouts.connect, self.timeouts.request) {
-                // There must be time left for another endpoint.
-                (Some(connect), Some(request)) if has_alternatives => {
-                    Some(connect.min(request / 2))
-                }
-                (connect, _) => connect,
-            },
+            connect_timeout: connect_timeout(&self.timeouts, has_alternatives),
             is_repeatable: self
                 .retry
                 .as_ref()
@@ -67,6 +62,16 @@ impl Dispatch {
             begun,
             connecting,
         }
+    }
+}
+
+/// The timeout for a new connection.
+#[inline]
+pub(super) fn connect_timeout(timeouts: &Timeouts, has_alternatives: bool) -> Option<Duration> {
+    match (timeouts.connect, timeouts.request) {
+        // There must be time left for another endpoint.
+        (Some(connect), Some(request)) if has_alternatives => Some(connect.min(request / 2)),
+        (connect, _) => connect,
     }
 }
 

@@ -24,10 +24,11 @@ mod protection;
 mod referenced;
 mod srv;
 mod stack;
+mod tcp;
 
 pub use builder::UpstreamBuilder;
 #[doc(hidden)]
-pub use client::SwitchedConnection;
+pub use client::{RelayEnd, Relayed, SwitchedConnection};
 pub use client::{
     Resolve, Resolved, SIDE_THREADS, TunnelGuard, enter_worker, set_workers, worker, workers,
 };
@@ -50,6 +51,8 @@ pub use hop::drop_alt_svc;
 pub use hop::{Via, join_cookies};
 #[doc(hidden)]
 pub use srv::SrvRecord;
+#[doc(hidden)]
+pub use tcp::TcpUpstream;
 
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::exchange::{Client, Exchange};

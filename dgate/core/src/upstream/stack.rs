@@ -9,7 +9,7 @@ use super::forward::ForwardLayer;
 use super::grpc::Calls;
 use super::protection::Protection;
 use crate::body::{BoxError, BoxFuture, Request, Response, pin_in_place};
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
 use crate::hook::FetchUpstreamLayer;
 use crate::layer::breaker::FallbackLayer;
@@ -84,6 +84,9 @@ impl Upstream {
 
 /// Assembles the stack. The innermost layer comes first, because each line wraps those above it.
 pub(super) fn assemble(parts: &UpstreamParts) -> Pipeline {
+    if parts.endpoints.is_tcp() {
+        return Pipeline::of(RefuseRequests);
+    }
     let timeouts = parts.timeouts;
     let retry = parts.retry.clone();
     let attempt_timeout = parts.attempt_timeout();
@@ -146,6 +149,17 @@ pub(super) fn assemble(parts: &UpstreamParts) -> Pipeline {
     }
 }
 
+/// The stack of an upstream with `tcp://` URLs.
+struct RefuseRequests;
+
+impl Answer for RefuseRequests {
+    fn answer(&self, _: Request) -> BoxFuture<Result<Response, BoxError>> {
+        let cause = "the service has tcp:// URLs, which only a stream can use";
+        let error = Error::new(ErrorKind::NoEndpoint).with_cause(cause);
+        Box::pin(std::future::ready(Err(error.into())))
+    }
+}
+
 struct Stack<S> {
     steps: S,
     parts: UpstreamParts,
@@ -174,15 +188,15 @@ impl<S: Step<Progress> + 'static> Answer for Arc<Stack<S>> {
 }
 
 /// Gives the last attempt of a request its outcome, also if the request fails further out or is dropped.
-struct RunningRequest<'a> {
-    call: &'a mut Call,
-    progress: &'a mut Progress,
-    endpoints: &'a Endpoints,
+pub(super) struct RunningRequest<'a> {
+    pub(super) call: &'a mut Call,
+    pub(super) progress: &'a mut Progress,
+    pub(super) endpoints: &'a Endpoints,
 }
 
 impl RunningRequest<'_> {
     #[cold]
-    fn fail(self, error: BoxError) -> BoxError {
+    pub(super) fn fail(self, error: BoxError) -> BoxError {
         let mut error = Error::classify(error);
         self.progress.fail(self.call, &mut error, self.endpoints);
         match error.attempts() {

@@ -30,6 +30,10 @@ use tokio::time::Sleep;
 
 /// How often [`Watch::poll_gone`] looks within its limit.
 const CHECKS_PER_LIMIT: u32 = 4;
+/// How long the bytes before a reset wait for a receiver that takes none of them.
+pub(crate) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The longest time between two looks of [`delivered`].
+const MAX_DELIVERY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Measures for how long the other side of one connection has acknowledged nothing.
 #[derive(Debug)]
@@ -124,9 +128,39 @@ impl Watch {
     }
 }
 
+/// Waits until the other side has received all that was written, because a reset discards the rest. It gives up if the
+/// other side takes nothing for ten seconds. Systems other than Linux do not wait.
+#[doc(hidden)]
+pub async fn delivered(socket: &TcpStream) {
+    // The kernel has no event for it.
+    let mut pause = Duration::from_millis(1);
+    let mut last_progress = Instant::now();
+    let mut watch = Watch::new(DELIVERY_TIMEOUT);
+    while has_undelivered_bytes(socket) && last_progress.elapsed() < DELIVERY_TIMEOUT {
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(MAX_DELIVERY_PAUSE);
+        if watch.look(socket).unwrap_or(false) {
+            last_progress = Instant::now();
+        }
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn has_undelivered_bytes(socket: &TcpStream) -> bool {
+    const TCP_CLOSE: u8 = 7;
+    ask_kernel(socket).is_some_and(|info| {
+        info.tcpi_state != TCP_CLOSE && (info.tcpi_unacked > 0 || info.tcpi_notsent_bytes > 0)
+    })
+}
+
+#[cfg(not(target_os = "linux"))]
+fn has_undelivered_bytes(_: &TcpStream) -> bool {
+    false
+}
+
 #[cfg(target_os = "linux")]
 #[allow(unsafe_code)]
-fn read_tcp_info(socket: &TcpStream) -> Option<TcpInfo> {
+fn ask_kernel(socket: &TcpStream) -> Option<libc::tcp_info> {
     use std::mem::{MaybeUninit, size_of};
     use std::os::fd::AsRawFd;
 
@@ -146,7 +180,12 @@ fn read_tcp_info(socket: &TcpStream) -> Option<TcpInfo> {
         return None;
     }
     // SAFETY: it consists of whole numbers, for which zeros are valid too.
-    let info = unsafe { info.assume_init() };
+    Some(unsafe { info.assume_init() })
+}
+
+#[cfg(target_os = "linux")]
+fn read_tcp_info(socket: &TcpStream) -> Option<TcpInfo> {
+    let info = ask_kernel(socket)?;
     let without_data = info.tcpi_segs_in.wrapping_sub(info.tcpi_data_segs_in);
     Some(TcpInfo {
         awaits_ack: info.tcpi_unacked > 0 || info.tcpi_probes > 0,

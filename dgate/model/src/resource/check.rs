@@ -129,7 +129,7 @@ impl<'a> TextCheck<'a> {
         let declared = declared.and_then(|json| serde_json::from_value(json).ok());
         let mismatch = declared.and_then(|declared| protocol(declared, urls().flatten()));
         for (at, text) in urls().enumerate() {
-            if let Some(Err(error)) = text.map(Target::endpoint) {
+            if let Some(Err(error)) = text.map(Target::service_endpoint) {
                 self.report(&format!("/urls/{at}"), error);
             }
         }

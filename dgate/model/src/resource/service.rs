@@ -26,7 +26,7 @@ pub struct Service {
     pub name: String,
     /// Endpoints: `http://`, `https://` or `h2c://` URLs, `unix:/run/app.sock`, or `{url, weight}`. A path in a URL is put
     /// before each request path. Without endpoints, requests get 503 `no_endpoint`, unless a module selects the upstream
-    /// with `fetchUpstream`.
+    /// with `fetchUpstream`. A service for streams has only `tcp://host:port`.
     pub urls: Vec<Endpoint>,
     /// Load balancing over the endpoints.
     #[serde(default, skip_serializing_if = "is_default")]

@@ -2,7 +2,7 @@
 
 use super::super::upstream::client_builder;
 use super::lineage::Lineage;
-use super::{Compilation, Warning, loopback, secrets};
+use super::{Compilation, Warning, loopback, secrets, tcp_services};
 use dgate_core::Upstream;
 use dgate_core::upstream::{Balancing, CookieRules, TlsConfig, UpstreamBuilder};
 use dgate_model::config::join;
@@ -81,12 +81,12 @@ impl super::Artifacts {
     }
 }
 
-/// Warnings about SRV names and slow starts that other settings turn off.
+/// Warnings about settings that others turn off.
 fn no_effect_warnings(key: &Key, spec: &resource::Service) -> Vec<Warning> {
     let urls = spec
         .urls
         .iter()
-        .filter_map(|url| url.url().parse::<dgate_core::Target>().ok());
+        .filter_map(|url| dgate_core::Target::service_endpoint(url.url()).ok());
     let mut details: Vec<_> = urls
         .filter(|url| url.has_srv_name() && !url.is_srv())
         .map(|url| {
@@ -101,6 +101,7 @@ fn no_effect_warnings(key: &Key, spec: &resource::Service) -> Vec<Warning> {
         let detail = "`slow_start` has no effect with `policy: hash`: remove it, or use `sticky` with another policy";
         details.push(detail.to_owned());
     }
+    details.extend(tcp_services::idle_settings(spec));
     let warning = |detail| Warning {
         key: key.clone(),
         detail,
@@ -205,14 +206,22 @@ impl Compilation<'_> {
         let at = format!("{at}/service");
         if *name == spec.name {
             self.invalid(key, at, "a service cannot be its own fallback");
-        } else if self
+            return;
+        }
+        let Some(other) = self
             .state
             .get(&Key::new(Kind::Service, &*key.namespace, &**name))
-            .is_none()
-        {
+        else {
             let detail = format!(
                 "service `{name}` does not exist in namespace `{}`",
                 key.namespace
+            );
+            self.invalid(key, at, detail);
+            return;
+        };
+        if other.spec.is_tcp_service() && !tcp_services::is_tcp(spec) {
+            let detail = format!(
+                "service `{name}` has tcp:// URLs, so it cannot answer requests: name a service of HTTP"
             );
             self.invalid(key, at, detail);
         }
@@ -260,10 +269,22 @@ impl Compilation<'_> {
     fn validate_service(&mut self, key: &Key, spec: &resource::Service) -> bool {
         let mut is_valid = true;
         for (at, endpoint) in spec.urls.iter().enumerate() {
-            if let Err(error) = dgate_core::Target::endpoint(endpoint.url()) {
+            if let Err(error) = dgate_core::Target::service_endpoint(endpoint.url()) {
                 self.invalid(key, format!("/urls/{at}"), error.to_string());
                 is_valid = false;
             }
+        }
+        let urls = spec.urls.iter().map(|endpoint| endpoint.url());
+        if let Err(detail) = UpstreamBuilder::check_one_kind(urls) {
+            self.invalid(key, "/urls", detail);
+            return false;
+        }
+        let impossible = tcp_services::impossible_settings(spec);
+        if !impossible.is_empty() {
+            for (pointer, detail) in impossible {
+                self.invalid(key, pointer, detail);
+            }
+            return false;
         }
         let urls = spec.urls.iter().map(|endpoint| endpoint.url());
         if let Some(detail) = resource::protocol(spec.protocol, urls) {
@@ -336,6 +357,7 @@ impl Compilation<'_> {
         }
         let tls = self.tls(key, spec)?;
         let mut builder = client_builder(spec)
+            .allow_tcp()
             .named(&*key.namespace, &*key.name)
             .load_balancer(spec.load_balancer.clone())
             .resolver(self.compiler.resolvers.clone())

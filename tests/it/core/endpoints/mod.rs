@@ -5,6 +5,7 @@ mod grpc_checks;
 mod slow_start;
 mod srv;
 mod sticky;
+mod tcp;
 
 use dgate_tests::client::{Conn, Reply, ask, get, poll_until};
 use dgate_tests::gateway::TestGateway;

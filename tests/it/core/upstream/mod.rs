@@ -17,6 +17,7 @@ mod long;
 mod names;
 mod reach;
 mod retries;
+mod tcp;
 pub(crate) mod tls;
 mod tls_failures;
 mod unusual;

@@ -3,6 +3,7 @@
 
 mod announce;
 mod connect;
+mod direction;
 mod early;
 mod http1;
 mod http2;
@@ -13,6 +14,7 @@ mod owned;
 mod pool;
 mod public;
 mod race;
+mod relay;
 mod resolve;
 mod send;
 mod switched;
@@ -21,6 +23,7 @@ mod transfer;
 mod tunnel;
 
 pub use pool::{SIDE_THREADS, enter_worker, set_workers, worker, workers};
+pub use relay::{RelayEnd, Relayed};
 pub use resolve::{Resolve, Resolved};
 pub use switched::SwitchedConnection;
 pub use tunnel::TunnelGuard;
@@ -31,6 +34,7 @@ pub(super) use http1::fuzz;
 pub(super) use https_proxy::HttpsProxy;
 pub(super) use outgoing::Outgoing;
 pub(super) use owned::is_login;
+pub(super) use relay::relay;
 pub(super) use resolve::LOOKUP_TIMEOUT;
 pub(super) use send::Sender;
 pub(super) use tls::Tls;

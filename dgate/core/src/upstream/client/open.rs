@@ -5,12 +5,19 @@ use super::http1::H1;
 use super::http2::{self, Reuse};
 use super::https_proxy::ProxyRoute;
 use super::pool::Reusable;
+use super::race::race;
+use super::tunnel::KEEP_ALIVE;
 use super::{Client, Peer, announce};
 use crate::body::BoxError;
 use crate::error::{Error, ErrorKind};
+use crate::exchange;
+use crate::target::Target;
 use crate::upstream::config::Protocol;
+use socket2::SockRef;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
 /// How long a request waits for a connection that is already being opened, before it opens its own.
@@ -117,6 +124,26 @@ impl Client {
         let opened = with_connect_timeout(limit, opening).await?;
         (peer.on_connect)();
         Ok((opened, true))
+    }
+
+    /// Opens a connection to a `tcp://` endpoint. Without a client, its PROXY header has no addresses.
+    pub(crate) async fn open_tcp(
+        &self,
+        target: &Target,
+        client: Option<&exchange::Client>,
+        limit: Option<Duration>,
+    ) -> Result<TcpStream, Error> {
+        let addresses = connect::addresses(target, &*self.resolver).await?;
+        let header = announce::header(self.proxy_protocol, client.and_then(announce::addresses_of));
+        let opening = async {
+            let mut tcp = race(addresses, target.port()).await?;
+            tcp.set_nodelay(true)?;
+            SockRef::from(&tcp).set_tcp_keepalive(&KEEP_ALIVE)?;
+            tcp.write_all(&header).await?;
+            Ok(tcp)
+        };
+        let failed = |e: std::io::Error| Error::new(ErrorKind::UpstreamConnect).with_cause(e);
+        with_connect_timeout(limit, async { opening.await.map_err(failed) }).await
     }
 
     /// Opens an HTTP/1.1 connection through the proxy of `HTTPS_PROXY`.

@@ -4,21 +4,21 @@
 //! know where a frame ends. When the gateway shuts down, it inserts its close frame, 1001 "going away", there.
 
 use super::connect::Stream;
+use super::direction::{Direction, Passed, Stage};
 use crate::batch;
 use crate::rate::LogRateLimit;
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use socket2::{SockRef, TcpKeepalive};
 use std::any::Any;
 use std::future::{Future, pending, poll_fn};
-use std::io;
 use std::mem::{MaybeUninit, take};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::Poll;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 
 /// A close frame with status 1001, unmasked as a server sends it.
@@ -32,7 +32,7 @@ const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(60);
 const BUFFER_SIZE: usize = 16 * 1024;
 /// An upstream that does not respond for a minute and a half has gone. The listener sets the same options for the
 /// client's side.
-const KEEP_ALIVE: TcpKeepalive = TcpKeepalive::new()
+pub(super) const KEEP_ALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(60))
     .with_interval(Duration::from_secs(10))
     .with_retries(3);
@@ -146,10 +146,12 @@ where
         {
             shutdown = None;
         }
+        let room = &mut [const { MaybeUninit::<u8>::uninit() }; BUFFER_SIZE];
         // The directions take turns, so that a busy one does not hold up the other.
         let mut moved = true;
         while moved {
-            moved = up.send(&mut upstream, cx) && up.pass(&mut client, &mut upstream, cx, |_| ());
+            moved = up.send(&mut upstream, cx)
+                && up.pass(&mut client, &mut upstream, room, cx, |_| ()) != Passed::Nothing;
             if !down.send(&mut client, cx) {
                 continue;
             }
@@ -161,7 +163,8 @@ where
                 client_close_timeout = CLOSE_TIMEOUT;
                 moved = true;
             } else {
-                moved |= down.pass(&mut upstream, &mut client, cx, |read| frames.follow(read));
+                let follow = |read: &[u8]| frames.follow(read);
+                moved |= down.pass(&mut upstream, &mut client, room, cx, follow) != Passed::Nothing;
             }
         }
         let limit = match (up.stage, down.stage) {
@@ -195,99 +198,6 @@ fn report_half_closed() {
             suppressed,
             "closed a half-closed tunnel that was silent"
         );
-    }
-}
-
-/// One direction of a tunnel. Bytes pass through the stack of the thread, so a silent tunnel has no buffer.
-#[derive(Default)]
-struct Direction {
-    /// What the receiver had no room for. Nothing is read until it is sent.
-    unsent: Bytes,
-    unflushed: bool,
-    /// Set when bytes are read or written.
-    moved: bool,
-    stage: Stage,
-}
-
-#[derive(Clone, Copy, Default, PartialEq)]
-enum Stage {
-    #[default]
-    Open,
-    Closing,
-    Closed,
-}
-
-impl Direction {
-    /// Sends what waits, and then the end if it is due. Returns whether the next bytes can be read.
-    fn send(&mut self, to: &mut (impl AsyncWrite + Unpin), cx: &mut Context<'_>) -> bool {
-        if self.stage == Stage::Closed {
-            return false;
-        }
-        match self.poll_flush(to, cx) {
-            Poll::Pending => return false,
-            Poll::Ready(Ok(())) => {}
-            Poll::Ready(Err(_)) => {
-                *self = Self {
-                    stage: Stage::Closing,
-                    ..Self::default()
-                }
-            }
-        }
-        if self.stage == Stage::Closing && Pin::new(to).poll_shutdown(cx).is_ready() {
-            self.stage = Stage::Closed;
-        }
-        self.stage == Stage::Open
-    }
-
-    fn poll_flush(
-        &mut self,
-        to: &mut (impl AsyncWrite + Unpin),
-        cx: &mut Context<'_>,
-    ) -> Poll<io::Result<()>> {
-        while !self.unsent.is_empty() {
-            self.unflushed = true;
-            match ready!(Pin::new(&mut *to).poll_write(cx, &self.unsent))? {
-                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                written => self.unsent.advance(written),
-            }
-            self.moved = true;
-        }
-        // An empty slice would keep its buffer.
-        self.unsent = Bytes::new();
-        if self.unflushed {
-            ready!(Pin::new(to).poll_flush(cx))?;
-            self.unflushed = false;
-        }
-        Poll::Ready(Ok(()))
-    }
-
-    /// Reads once, shows the bytes to `inspect`, and writes them. Returns `false` if the sender is silent.
-    fn pass(
-        &mut self,
-        from: &mut (impl AsyncRead + Unpin),
-        to: &mut (impl AsyncWrite + Unpin),
-        cx: &mut Context<'_>,
-        inspect: impl FnOnce(&[u8]),
-    ) -> bool {
-        let mut room = [const { MaybeUninit::<u8>::uninit() }; BUFFER_SIZE];
-        let mut buffer = ReadBuf::uninit(&mut room);
-        let Poll::Ready(result) = Pin::new(from).poll_read(cx, &mut buffer) else {
-            return false;
-        };
-        let read = buffer.filled();
-        if result.is_err() || read.is_empty() {
-            self.stage = Stage::Closing;
-            return true;
-        }
-        inspect(read);
-        self.unflushed = true;
-        self.moved = true;
-        match Pin::new(to).poll_write(cx, read) {
-            Poll::Ready(Ok(written)) => self.unsent = Bytes::copy_from_slice(&read[written..]),
-            Poll::Pending => self.unsent = Bytes::copy_from_slice(read),
-            Poll::Ready(Err(_)) => self.stage = Stage::Closing,
-        }
-        true
     }
 }
 

@@ -52,6 +52,11 @@ impl Attempt {
         }
     }
 
+    /// Takes the guard that counts the attempt as load, for a connection that outlives it.
+    pub(crate) fn take_load(&mut self) -> Option<impl Send + Sync + use<>> {
+        self.admission.as_mut()?.take_load()
+    }
+
     pub(super) fn has_waited_long(&self, outcome: &Outcome) -> bool {
         outcome.waited >= Duration::from_micros(self.long_wait.into())
     }

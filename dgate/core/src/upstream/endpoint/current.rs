@@ -161,6 +161,14 @@ impl Endpoints {
         &self.config.client
     }
 
+    /// Whether the URLs have the scheme `tcp`.
+    pub(crate) fn is_tcp(&self) -> bool {
+        self.config
+            .urls
+            .first()
+            .is_some_and(|(url, _)| url.is_tcp())
+    }
+
     pub(crate) fn targets(&self) -> Vec<Target> {
         self.current()
             .list

@@ -86,7 +86,8 @@ impl LookupResults {
         }
     }
 
-    /// Looks up the name of a URL. An SRV name that has never had records is an ordinary one.
+    /// Looks up the name of a URL. An SRV name that has never had records is an ordinary one, if its scheme has a
+    /// default port.
     pub(super) async fn look_up(&self, url: &Target, resolver: &dyn Resolve) -> Outcome {
         if !url.is_srv() {
             return addresses(url.host(), resolver).await;
@@ -100,7 +101,7 @@ impl LookupResults {
             Ok(Err(error)) => format!("SRV: {error}"),
             Err(_) => format!("SRV: {}", timeout_message()),
         };
-        if last.is_some() {
+        if last.is_some() || url.is_tcp() {
             return Outcome::failed(reason);
         }
         let mut outcome = addresses(url.host(), resolver).await;

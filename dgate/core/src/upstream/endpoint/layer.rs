@@ -401,7 +401,7 @@ impl Destination for Endpoint {
         if !configured {
             return out.extend_from_slice(target.origin().as_bytes());
         }
-        if target.is_unix() || target.h2c() || target.addresses().is_some() {
+        if target.is_unix() || !target.has_web_scheme() || target.addresses().is_some() {
             return out.extend_from_slice(target.label().as_bytes());
         }
         // The label of a usual endpoint, without the cost of formatting it.

@@ -90,10 +90,14 @@ impl Endpoint {
 
     /// This endpoint with only the connections of one client, for the PROXY protocol.
     #[cold]
-    fn for_client(&self, client: &crate::exchange::Client) -> Arc<Self> {
+    fn for_client(self: Arc<Self>, client: &crate::exchange::Client) -> Arc<Self> {
+        // Streams share no connections.
+        if self.peer.target.is_tcp() {
+            return self;
+        }
         Arc::new(Self {
             peer: self.peer.for_client(client),
-            ..self.clone()
+            ..Self::clone(&self)
         })
     }
 

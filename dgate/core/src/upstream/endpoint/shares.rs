@@ -44,6 +44,8 @@ pub(super) fn distribute<'a>(urls: &'a [(Target, u32)], found: &LookupResults) -
         };
         match (found.instances(url), found.addresses(url)) {
             (Some(instances), _) => shares.extend(distribute_among_records(url, weight, instances)),
+            // Without records, its port is unknown.
+            (None, _) if url.is_tcp() && url.is_srv() => {}
             (None, Some(ips)) => {
                 let each = fraction(weight, 1, ips.len() as u64);
                 shares.extend(pinned(url, ips).into_iter().map(|t| share(t, each)));

@@ -163,6 +163,11 @@ impl Admission {
         {
             load.record_latency(outcome.waited, false);
         }
+        self.take_load()
+    }
+
+    /// Returns the guard that counts the attempt as load, the first time.
+    pub(super) fn take_load(&mut self) -> Option<LoadGuard> {
         self.loaded.take()
     }
 

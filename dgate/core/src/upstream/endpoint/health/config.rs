@@ -17,7 +17,8 @@ pub struct HealthConfig {
     pub passive: Option<PassiveConfig>,
 }
 
-/// Active health checks: `GET` requests or gRPC calls on separate connections.
+/// Active health checks: `GET` requests or gRPC calls on separate connections. A `tcp://` endpoint only has to accept the
+/// connection.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]

@@ -1,5 +1,5 @@
 //! The active checks of an endpoint. A task sends each of them on a new connection, so that it also checks whether the
-//! endpoint accepts connections.
+//! endpoint accepts connections. For a `tcp://` endpoint, that is the whole check.
 //!
 //! A server that speaks only gRPC refuses every `GET`. If a check without `grpc` is refused in that way, the health service
 //! of gRPC decides.
@@ -85,6 +85,10 @@ enum CheckFailure {
 }
 
 async fn check(probe: &Probe, active: &ActiveConfig) -> Result<(), CheckFailure> {
+    if probe.target.is_tcp() {
+        probe.client.open_tcp(&probe.target, None, None).await?;
+        return Ok(());
+    }
     if let Some(grpc) = &active.grpc {
         return check_grpc(probe, active, &grpc.service).await;
     }

@@ -1,0 +1,164 @@
+//! The settings of HTTP on a service with `tcp://` URLs. One that promises protection, or decides where connections go, is
+//! an error. The others get a warning.
+
+use dgate_core::Target;
+use dgate_core::layer::breaker::BreakerConfig;
+use dgate_core::layer::retry::RetryConfig;
+use dgate_core::upstream::{ActiveConfig, HashKey};
+use dgate_model::resource::{Service, is_default};
+
+/// Whether the service is one for streams.
+pub(super) fn is_tcp(service: &Service) -> bool {
+    service
+        .urls
+        .iter()
+        .any(|endpoint| Target::is_tcp_url(endpoint.url()))
+}
+
+/// The settings that are errors, each as its pointer and its message.
+pub(super) fn impossible_settings(service: &Service) -> Vec<(&'static str, String)> {
+    const NO_HTTP: &str = "a stream passes bytes on unchanged, so remove it";
+    const ONLY_CONNECTS: &str = "a check only connects, so remove it";
+    if !is_tcp(service) {
+        return Vec::new();
+    }
+    let mut found = Vec::new();
+    let mut refuse = |is_set: bool, pointer: &'static str, reason: &str| {
+        if is_set {
+            let field = pointer[1..].replace('/', ".");
+            found.push((
+                pointer,
+                format!("`{field}` cannot work with tcp:// URLs: {reason}"),
+            ));
+        }
+    };
+    refuse(
+        service.tls.is_some(),
+        "/tls",
+        "the gateway begins no TLS with such an endpoint, so remove it, and let the stream pass on the TLS of its clients",
+    );
+    refuse(!is_default(&service.protocol), "/protocol", NO_HTTP);
+    refuse(service.grpc_web, "/grpc_web", NO_HTTP);
+    refuse(
+        !service.plugins.is_empty(),
+        "/plugins",
+        "plugins run only for requests, so remove them, and limit access with `clients` of the stream",
+    );
+    let balancing = &service.load_balancer;
+    refuse(
+        balancing
+            .on
+            .as_ref()
+            .is_some_and(|key| *key != HashKey::ClientIp),
+        "/load_balancer/on",
+        "a connection has no other key than its address, so write `client_ip`",
+    );
+    refuse(
+        balancing.sticky.is_some(),
+        "/load_balancer/sticky",
+        "a connection has no cookies, so use `policy: hash`",
+    );
+    refuse(
+        service
+            .circuit_breaker
+            .as_ref()
+            .is_some_and(|breaker| breaker.fallback.is_some()),
+        "/circuit_breaker/fallback",
+        "an open circuit closes new connections, so remove it",
+    );
+    if let Some(health) = &service.health_check
+        && let Some(active) = &health.active
+    {
+        let default = ActiveConfig::default();
+        refuse(
+            active.path != default.path,
+            "/health_check/active/path",
+            ONLY_CONNECTS,
+        );
+        refuse(
+            active.statuses != default.statuses,
+            "/health_check/active/statuses",
+            ONLY_CONNECTS,
+        );
+        refuse(
+            active.host.is_some(),
+            "/health_check/active/host",
+            ONLY_CONNECTS,
+        );
+        refuse(
+            active.grpc.is_some(),
+            "/health_check/active/grpc",
+            ONLY_CONNECTS,
+        );
+    }
+    found
+}
+
+/// The warnings about settings without an effect.
+pub(super) fn idle_settings(service: &Service) -> Vec<String> {
+    const ONLY_HTTP: &str = "it concerns only HTTP, so remove it";
+    const USE_CONNECT: &str = "an attempt only connects, so use `timeouts.connect`";
+    const USE_IDLE: &str = "use `idle_timeout` of the stream";
+    if !is_tcp(service) {
+        return Vec::new();
+    }
+    let mut found = Vec::new();
+    let mut warn = |is_set: bool, field: &str, reason: &str| {
+        if is_set {
+            found.push(format!(
+                "`{field}` has no effect with tcp:// URLs: {reason}"
+            ));
+        }
+    };
+    warn(
+        service.timeouts.attempt.is_some(),
+        "timeouts.attempt",
+        USE_CONNECT,
+    );
+    warn(service.timeouts.idle.is_some(), "timeouts.idle", USE_IDLE);
+    warn(service.timeouts.ping.is_some(), "timeouts.ping", ONLY_HTTP);
+    warn(
+        service.connections.is_some(),
+        "connections",
+        "each client has its own connection, so use `idle_timeout` and `max_connections` of the stream",
+    );
+    if let Some(retry) = &service.retry {
+        let default = RetryConfig::default();
+        warn(
+            retry.per_try_timeout.is_some(),
+            "retry.per_try_timeout",
+            USE_CONNECT,
+        );
+        warn(retry.methods != default.methods, "retry.methods", ONLY_HTTP);
+        warn(
+            retry.max_body != default.max_body,
+            "retry.max_body",
+            ONLY_HTTP,
+        );
+    }
+    if let Some(breaker) = &service.circuit_breaker {
+        let has_statuses = breaker.failure_statuses != BreakerConfig::default().failure_statuses;
+        warn(has_statuses, "circuit_breaker.failure_statuses", ONLY_HTTP);
+    }
+    warn(service.preserve_host, "preserve_host", ONLY_HTTP);
+    warn(
+        service.rewrite_location.is_some(),
+        "rewrite_location",
+        ONLY_HTTP,
+    );
+    warn(!service.cookie_path.is_empty(), "cookie_path", ONLY_HTTP);
+    warn(
+        !service.cookie_domain.is_empty(),
+        "cookie_domain",
+        ONLY_HTTP,
+    );
+    warn(!is_default(&service.header_case), "header_case", ONLY_HTTP);
+    warn(service.hide_dgate_headers, "hide_dgate_headers", ONLY_HTTP);
+    warn(service.hide_client, "hide_client", ONLY_HTTP);
+    warn(
+        service.disable_query_params,
+        "disable_query_params",
+        ONLY_HTTP,
+    );
+    found
+}

@@ -1,0 +1,138 @@
+//! Services with `tcp://` URLs in a gateway: their settings, and their SRV names.
+
+use super::dns::{Dns, Zone};
+use super::*;
+use dgate_tests::process::Reserved;
+use tokio::io::AsyncReadExt;
+use tokio::net::{TcpListener, TcpStream};
+
+const URL: &str = "tcp://127.0.0.1:9";
+
+fn start() -> TestGateway {
+    TestGateway::start(
+        json!({"namespaces": [{"name": "default"}], "services": [{"name": "db", "urls": [URL]}]}),
+    )
+}
+
+async fn put(gateway: &TestGateway, mut service: Value) -> Reply {
+    if service["urls"].is_null() {
+        service["urls"] = json!([URL]);
+    }
+    gateway
+        .admin("PUT", "/api/v1/service/default/svc", Some(service))
+        .await
+}
+
+#[tokio::test]
+async fn settings_that_cannot_work_are_refused_with_the_reason() {
+    let gateway = start();
+    let web = ["http://127.0.0.1:9"];
+    for (service, says) in [
+        (json!({"urls": ["tcp://127.0.0.1"]}), "needs a port"),
+        (json!({"urls": ["tcp://[::1]"]}), "needs a port"),
+        (
+            json!({"urls": ["tcp://127.0.0.1:0"]}),
+            "between 1 and 65535",
+        ),
+        (json!({"urls": ["tcp://127.0.0.1:9/shop"]}), "has no path"),
+        (
+            json!({"urls": ["tcp://me:secret@127.0.0.1:9"]}),
+            "credentials",
+        ),
+        (
+            json!({"urls": ["postgres://127.0.0.1:9"]}),
+            "tcp:// for a stream",
+        ),
+        (json!({"urls": [URL, web[0]]}), "cannot have both"),
+        (json!({"tls": {}}), "`tls` cannot work"),
+        (json!({"protocol": "h2c"}), "`protocol` cannot work"),
+        (
+            json!({"plugins": [{"name": "basic-auth"}]}),
+            "`clients` of the stream",
+        ),
+        (
+            json!({"load_balancer": {"policy": "hash", "on": "header:x-user"}}),
+            "write `client_ip`",
+        ),
+        (
+            json!({"load_balancer": {"sticky": "endpoint"}}),
+            "no cookies",
+        ),
+        (
+            json!({"health_check": {"active": {"path": "/health"}}}),
+            "only connects",
+        ),
+        (
+            json!({"health_check": {"active": {"statuses": [200]}}}),
+            "only connects",
+        ),
+        (
+            json!({"circuit_breaker": {"fallback": {"status": 503}}}),
+            "closes new connections",
+        ),
+        (
+            json!({"urls": web, "circuit_breaker": {"fallback": {"service": "db"}}}),
+            "cannot answer requests",
+        ),
+    ] {
+        let reply = put(&gateway, service.clone()).await;
+        assert_eq!(reply.status, 422, "{service}: {}", reply.text());
+        assert!(reply.text().contains(says), "{service}: {}", reply.text());
+    }
+}
+
+#[tokio::test]
+async fn only_settings_without_an_effect_get_a_warning() {
+    let gateway = start();
+    let working = json!({
+        "urls": ["TCP://[::1]:9/"],
+        "timeouts": {"connect": "1s"},
+        "retry": {"attempts": 1},
+        "load_balancer": {"policy": "hash", "on": "client_ip"},
+        "circuit_breaker": {},
+        "proxy_protocol": "v2",
+    });
+    for (service, says) in [
+        (working, None),
+        (
+            json!({"timeouts": {"idle": "1h"}}),
+            Some("`idle_timeout` of the stream"),
+        ),
+        (
+            json!({"preserve_host": true}),
+            Some("`preserve_host` has no effect"),
+        ),
+    ] {
+        let reply = put(&gateway, service).await;
+        let text = reply.text();
+        assert!(reply.status < 300, "{text}");
+        assert_eq!(text.contains("no effect"), says.is_some(), "{text}");
+        assert!(text.contains(says.unwrap_or_default()), "{text}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_srv_name_gives_a_stream_its_port() {
+    let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let record = (1, 1, server.local_addr().unwrap().port(), "node.test");
+    for records in [vec![record], vec![]] {
+        let has_records = !records.is_empty();
+        let dns = Dns::start(Zone::with_records(records)).await;
+        let reserved = Reserved::any();
+        let front = reserved.addr();
+        let mut config = dns.config();
+        config["proxy"]["streams"] = json!({"listen": [front.to_string()]});
+        config["resources"] = json!({
+            "namespaces": [{"name": "default"}],
+            "services": [{"name": "db", "urls": ["tcp://_db._tcp.shop.test"]}],
+            "streams": [{"name": "db", "ports": [front.port()], "service": "db"}],
+        });
+        let _gateway = Process::start(config);
+        let mut client = TcpStream::connect(front).await.unwrap();
+        let is_forwarded = tokio::select! {
+            _ = server.accept() => true,
+            _ = client.read_u8() => false,
+        };
+        assert_eq!(is_forwarded, has_records);
+    }
+}

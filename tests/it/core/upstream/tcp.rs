@@ -1,0 +1,415 @@
+//! Connections to `tcp://` endpoints, and the relay between them and a client.
+
+use super::*;
+use dgate_core::batch::{self, BatchedStream};
+use dgate_core::exchange::Client;
+use dgate_core::layer::retry::RetryConfig;
+use dgate_core::upstream::{ProxyProtocol, RelayEnd, Relayed, TcpUpstream, UpstreamBuilder};
+use dgate_core::{Exchange, Target};
+use dgate_tests::upstream::ClosedPort;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::io::ErrorKind::ConnectionReset;
+use std::net::SocketAddr;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+
+async fn listen() -> (TcpListener, SocketAddr) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    (listener, address)
+}
+
+async fn accept(listener: &TcpListener) -> TcpStream {
+    within("a connection", listener.accept()).await.unwrap().0
+}
+
+fn url(address: SocketAddr) -> String {
+    format!("tcp://{address}")
+}
+
+/// A builder with retries, as a service has them.
+fn service(addresses: &[SocketAddr]) -> UpstreamBuilder {
+    let builder = Upstream::builder()
+        .allow_tcp()
+        .retry(RetryConfig::default());
+    addresses
+        .iter()
+        .fold(builder, |builder, address| builder.endpoint(url(*address)))
+}
+
+fn config<T: DeserializeOwned>(json: Value) -> T {
+    serde_json::from_value(json).unwrap()
+}
+
+async fn connect_from(upstream: &Upstream, peer: &str) -> Result<TcpUpstream, Error> {
+    let mut client = Client::default();
+    client.peer = peer.parse().ok();
+    client.ip = client.peer.map(|peer| peer.ip());
+    within("a connect", upstream.connect(&Exchange::new(client))).await
+}
+
+async fn connect(upstream: &Upstream) -> Result<TcpUpstream, Error> {
+    connect_from(upstream, "192.0.2.7:40000").await
+}
+
+fn pattern(length: usize) -> Vec<u8> {
+    (0..=250).cycle().take(length).collect()
+}
+
+/// All bytes until the end, and the error if that was not in order.
+async fn rest(from: &mut (impl AsyncRead + Unpin)) -> (Vec<u8>, Option<std::io::ErrorKind>) {
+    let mut bytes = Vec::new();
+    let result = within("the end", from.read_to_end(&mut bytes)).await;
+    (bytes, result.err().map(|error| error.kind()))
+}
+
+fn reset(socket: TcpStream) {
+    socket.set_zero_linger().unwrap();
+}
+
+/// The outer ends of a relay.
+struct Joined {
+    client: TcpStream,
+    server: TcpStream,
+    cut: oneshot::Sender<()>,
+    relayed: JoinHandle<Relayed>,
+}
+
+/// Starts a relay, and treats its client as the gateway does.
+async fn join(early: &'static str, idle_timeout: Option<Duration>) -> Joined {
+    let (front, front_address) = listen().await;
+    let (back, back_address) = listen().await;
+    let client = TcpStream::connect(front_address).await.unwrap();
+    let mut accepted = BatchedStream::new(accept(&front).await);
+    let upstream = connect(&service(&[back_address]).build().unwrap())
+        .await
+        .unwrap();
+    let server = accept(&back).await;
+    let (cut, is_cut) = oneshot::channel();
+    let relayed = tokio::spawn(async move {
+        let is_cut = async {
+            if is_cut.await.is_err() {
+                std::future::pending().await
+            }
+        };
+        let relayed = upstream
+            .relay(&mut accepted, early.into(), idle_timeout, is_cut)
+            .await;
+        if relayed.end == RelayEnd::UpstreamReset {
+            dgate_core::alive::delivered(accepted.as_ref()).await;
+        }
+        if matches!(relayed.end, RelayEnd::UpstreamReset | RelayEnd::Cut) {
+            accepted.as_ref().set_zero_linger().unwrap();
+        }
+        relayed
+    });
+    Joined {
+        client,
+        server,
+        cut,
+        relayed,
+    }
+}
+
+/// A relay with the side that acts first, and then the other one.
+async fn join_sides(
+    is_client_first: bool,
+    idle_timeout: Option<Duration>,
+) -> (TcpStream, TcpStream, JoinHandle<Relayed>) {
+    let Joined {
+        client,
+        server,
+        relayed,
+        ..
+    } = join("", idle_timeout).await;
+    if is_client_first {
+        (client, server, relayed)
+    } else {
+        (server, client, relayed)
+    }
+}
+
+async fn end_of(relayed: JoinHandle<Relayed>) -> RelayEnd {
+    within("the relay", relayed).await.unwrap().end
+}
+
+#[tokio::test]
+async fn early_bytes_come_first_and_all_bytes_are_counted() {
+    batch::start();
+    let mut joined = join("early ", None).await;
+    joined.client.write_all(b"late").await.unwrap();
+    joined.client.shutdown().await.unwrap();
+    assert_eq!(
+        rest(&mut joined.server).await,
+        (b"early late".to_vec(), None)
+    );
+    joined.server.write_all(b"bye").await.unwrap();
+    drop(joined.server);
+    assert_eq!(rest(&mut joined.client).await, (b"bye".to_vec(), None));
+    let relayed = joined.relayed.await.unwrap();
+    assert_eq!((relayed.received, relayed.sent), (10, 3));
+}
+
+#[tokio::test]
+async fn a_large_answer_follows_a_half_close_of_either_side() {
+    batch::start();
+    for (is_client_first, end) in [
+        (true, RelayEnd::ClientClosed),
+        (false, RelayEnd::UpstreamClosed),
+    ] {
+        let (mut first, mut second, relayed) = join_sides(is_client_first, None).await;
+        first.shutdown().await.unwrap();
+        assert_eq!(rest(&mut second).await, (vec![], None));
+        // No timeout is hidden behind the half-close.
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(3600)).await;
+        tokio::time::resume();
+        tokio::spawn(async move { second.write_all(&pattern(5 << 20)).await });
+        assert!(rest(&mut first).await == (pattern(5 << 20), None));
+        assert_eq!(end_of(relayed).await, end);
+    }
+}
+
+/// Writes small pieces until all buffers on the way are full. Returns what it has written.
+async fn fill(socket: &mut TcpStream) -> Vec<u8> {
+    let piece = pattern(251 * 16);
+    let mut written = Vec::new();
+    while let Ok(length) = tokio::time::timeout(SHORT, socket.write(&piece)).await {
+        written.extend_from_slice(&piece[..length.unwrap()]);
+        tokio::task::yield_now().await;
+    }
+    written
+}
+
+#[tokio::test]
+async fn a_late_reader_that_has_finished_sending_gets_every_byte() {
+    batch::start();
+    for is_client_first in [true, false] {
+        let (mut reader, mut writer, _relayed) = join_sides(is_client_first, None).await;
+        reader.shutdown().await.unwrap();
+        let written = fill(&mut writer).await;
+        // The writer stays open, so no end pushes the last bytes out.
+        let mut read = vec![0; written.len()];
+        within("all bytes", reader.read_exact(&mut read))
+            .await
+            .unwrap();
+        assert!(read == written);
+        drop(writer);
+        assert_eq!(rest(&mut reader).await, (vec![], None));
+    }
+}
+
+#[tokio::test]
+async fn a_reset_of_either_side_follows_the_bytes_before_it() {
+    batch::start();
+    for (is_client_first, end) in [
+        (true, RelayEnd::ClientReset),
+        (false, RelayEnd::UpstreamReset),
+    ] {
+        // The largest is more than a receiver takes without reading.
+        for length in [0, 10, 300_000] {
+            let (mut first, mut second, relayed) = join_sides(is_client_first, None).await;
+            first.write_all(&pattern(length)).await.unwrap();
+            dgate_core::alive::delivered(&first).await;
+            reset(first);
+            let (bytes, error) = rest(&mut second).await;
+            assert_eq!((bytes.len(), error), (length, Some(ConnectionReset)));
+            assert_eq!(end_of(relayed).await, end);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_reset_that_a_write_meets_first_is_still_a_reset() {
+    batch::start();
+    for (is_client_first, end) in [
+        (true, RelayEnd::ClientReset),
+        (false, RelayEnd::UpstreamReset),
+    ] {
+        let (first, mut second, relayed) = join_sides(is_client_first, None).await;
+        fill(&mut second).await;
+        first.try_write(b"last words").unwrap();
+        reset(first);
+        assert_eq!(
+            rest(&mut second).await,
+            (b"last words".to_vec(), Some(ConnectionReset))
+        );
+        assert_eq!(end_of(relayed).await, end);
+    }
+}
+
+#[tokio::test]
+async fn a_cut_resets_the_upstream() {
+    let mut joined = join("", None).await;
+    joined.cut.send(()).unwrap();
+    assert_eq!(
+        rest(&mut joined.server).await,
+        (vec![], Some(ConnectionReset))
+    );
+    assert_eq!(end_of(joined.relayed).await, RelayEnd::Cut);
+}
+
+#[tokio::test]
+async fn only_silence_in_both_directions_is_idle() {
+    const LIMIT: Duration = Duration::from_secs(800);
+    async fn let_pass(time: Duration) {
+        tokio::time::pause();
+        for _ in 0..time.as_secs() / 10 {
+            tokio::time::advance(Duration::from_secs(10)).await;
+        }
+        tokio::time::resume();
+    }
+    for (is_client_first, is_half_closed) in
+        [(true, false), (true, true), (false, false), (false, true)]
+    {
+        let (mut speaker, mut listener, relayed) = join_sides(is_client_first, Some(LIMIT)).await;
+        if is_half_closed {
+            listener.shutdown().await.unwrap();
+        }
+        for _ in 0..5 {
+            speaker.write_u8(7).await.unwrap();
+            assert_eq!(listener.read_u8().await.unwrap(), 7);
+            let_pass(LIMIT * 9 / 10).await;
+        }
+        let_pass(LIMIT / 2).await;
+        assert_eq!(end_of(relayed).await, RelayEnd::Idle);
+        assert_eq!(rest(&mut listener).await, (vec![], None));
+        assert_eq!(rest(&mut speaker).await, (vec![], None));
+    }
+}
+
+#[tokio::test]
+async fn an_open_connection_has_a_small_future() {
+    let (_listener, address) = listen().await;
+    let upstream = connect(&service(&[address]).build().unwrap())
+        .await
+        .unwrap();
+    let (mut client, _) = tokio::io::duplex(1);
+    let relay = upstream.relay(&mut client, Bytes::new(), None, std::future::pending());
+    assert!(size_of_val(&relay) <= 1024, "{}", size_of_val(&relay));
+}
+
+#[tokio::test]
+async fn the_endpoint_after_a_refusal_gets_one_header_before_the_client_speaks() {
+    let closed = ClosedPort::new();
+    let (listener, address) = listen().await;
+    let builder = service(&[closed.addr(), address]).proxy_protocol(ProxyProtocol::V1);
+    let upstream = builder.build().unwrap();
+    for (peer, header) in [
+        (
+            "192.0.2.7:40000",
+            "PROXY TCP4 192.0.2.7 0.0.0.0 40000 0\r\n",
+        ),
+        (
+            "[2001:db8::7]:40000",
+            "PROXY TCP6 2001:db8::7 ::ffff:0.0.0.0 40000 0\r\n",
+        ),
+    ] {
+        let connection = connect_from(&upstream, peer).await.unwrap();
+        assert_eq!(connection.endpoint(), url(address));
+        drop(connection);
+        let (bytes, _) = rest(&mut accept(&listener).await).await;
+        assert_eq!(String::from_utf8_lossy(&bytes), header);
+    }
+}
+
+#[tokio::test]
+async fn an_active_check_connects_and_sends_a_header_without_addresses() {
+    for (version, header) in [
+        (ProxyProtocol::None, &b""[..]),
+        (ProxyProtocol::V1, b"PROXY UNKNOWN\r\n"),
+        (ProxyProtocol::V2, b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0"),
+    ] {
+        let (listener, address) = listen().await;
+        let health = config(json!({"active": {"interval": "10ms"}}));
+        let builder = service(&[address])
+            .health_check(health)
+            .proxy_protocol(version);
+        let _upstream = builder.build().unwrap();
+        assert_eq!(
+            rest(&mut accept(&listener).await).await,
+            (header.to_vec(), None)
+        );
+    }
+}
+
+#[tokio::test]
+async fn failed_connects_name_their_endpoint_and_open_the_circuit() {
+    for scope in ["endpoint", "service"] {
+        let closed = ClosedPort::new();
+        let breaker = config(json!({"consecutive_failures": 1, "scope": scope, "open_for": "1m"}));
+        let builder = service(&[closed.addr()]).retry(RetryConfig::default().attempts(0));
+        let upstream = builder.breaker(breaker).build().unwrap();
+        let error = connect(&upstream).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::UpstreamConnect);
+        assert_eq!(error.upstream(), Some(&*url(closed.addr())));
+        assert_eq!(
+            connect(&upstream).await.unwrap_err().kind(),
+            ErrorKind::CircuitOpen
+        );
+    }
+}
+
+#[tokio::test]
+async fn an_open_connection_counts_as_load_and_against_the_limit() {
+    let (_a, a) = listen().await;
+    let (_b, b) = listen().await;
+    let builder = service(&[a, b]).load_balancer(config(json!({"policy": "least_request"})));
+    let upstream = builder
+        .max_inflight(config(json!({"limit": 2, "queue": 0})))
+        .build()
+        .unwrap();
+    let open = connect(&upstream).await.unwrap();
+    for _ in 0..20 {
+        let other = connect(&upstream).await.unwrap();
+        assert_ne!(other.endpoint(), open.endpoint());
+        assert_eq!(
+            connect(&upstream).await.unwrap_err().kind(),
+            ErrorKind::Overloaded
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_hash_keeps_each_client_on_one_endpoint() {
+    let (_a, a) = listen().await;
+    let (_b, b) = listen().await;
+    let builder = service(&[a, b]).load_balancer(config(json!({"policy": "hash"})));
+    let upstream = builder.build().unwrap();
+    let mut used = BTreeSet::new();
+    for host in 1..=40 {
+        let first = connect_from(&upstream, &format!("192.0.2.{host}:1"))
+            .await
+            .unwrap();
+        let second = connect_from(&upstream, &format!("192.0.2.{host}:2"))
+            .await
+            .unwrap();
+        assert_eq!(first.endpoint(), second.endpoint());
+        used.insert(first.endpoint());
+    }
+    assert_eq!(used.len(), 2);
+}
+
+#[tokio::test]
+async fn nothing_that_sends_http_takes_a_tcp_url() {
+    let (_listener, address) = listen().await;
+    assert!(url(address).parse::<Target>().is_err());
+    assert!(Target::endpoint(&url(address)).is_err());
+    assert!(Upstream::builder().endpoint(url(address)).build().is_err());
+    let error = send(&service(&[address]).build().unwrap(), get("/"))
+        .await
+        .unwrap_err();
+    assert!(
+        error.cause_text().unwrap().contains("only a stream"),
+        "{error:?}"
+    );
+    let web = plain(format!("http://{address}"));
+    assert_eq!(
+        connect(&web).await.unwrap_err().kind(),
+        ErrorKind::NoEndpoint
+    );
+}
