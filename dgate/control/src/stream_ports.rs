@@ -17,6 +17,15 @@ pub struct StreamPorts {
 impl StreamPorts {
     /// Why some connections cannot reach a stream.
     fn missing_for(&self, stream: &Stream) -> Option<String> {
+        let is_https = |port: &&u16| self.tls.contains(port);
+        if stream.hosts.is_empty()
+            && let Some(port) = stream.ports.iter().find(is_https)
+        {
+            return Some(format!(
+                "port {port} has HTTPS, where only server names lead to a stream: add `hosts`, or use a port of \
+                 `proxy.streams.listen`"
+            ));
+        }
         let (open, settings) = if stream.hosts.is_empty() {
             (self.plain.clone(), "`proxy.streams.listen`")
         } else {

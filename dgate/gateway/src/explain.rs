@@ -113,6 +113,9 @@ impl Gateway {
     ) {
         let RequestToExplain { ctx, host, .. } = *inquiry;
         snapshot.explain_host(host, report);
+        if let Err(error) = crate::streams::check_host(snapshot, ctx, host) {
+            return report.reject(&error);
+        }
         let access = match snapshot.site(host) {
             Some(site) => self.0.edge.check_access(site, ctx, &req, host),
             None => Ok(None),

@@ -46,6 +46,7 @@ pub(super) async fn accept(
             // The header is optional, and the client of a stream may wait for the server.
             if is_for_streams && is_silent(&accepted.stream).await {
                 let mut accepted = accepted;
+                accepted.may_hide_client = true;
                 if accepted.permit.count(accepted.peer.socket_addr(), &listen) {
                     serve(accepted);
                 }

@@ -53,6 +53,8 @@ pub mod streams;
 mod table;
 pub mod upstream;
 
+#[cfg(feature = "tls")]
+pub use certificates::Session;
 #[cfg(feature = "js")]
 pub use compile::module_hooks;
 pub use compile::{AdminRoute, CandidateError, Matching};

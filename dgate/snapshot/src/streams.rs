@@ -27,9 +27,9 @@ pub struct Stream {
 }
 
 impl Stream {
-    /// Whether a client may have connections.
-    pub fn allows(&self, client: IpAddr) -> bool {
-        self.clients.is_empty() || self.clients.contains(client)
+    /// Whether a client may have connections. An unknown address matches no `clients`.
+    pub fn allows(&self, client: Option<IpAddr>) -> bool {
+        self.clients.is_empty() || client.is_some_and(|client| self.clients.contains(client))
     }
 
     /// Counts a connection until the result is dropped. `None` if the stream has its maximum.
@@ -200,7 +200,8 @@ impl Snapshot {
                 .tables(port, has_https)
                 .filter_map(|table| table.find(name));
             let best = found.min_by_key(|found| found.pattern.rank())?;
-            let is_taken = has_https && self.has_closer_domain(name, best);
+            let is_taken =
+                (has_https || best.stream.ends_tls) && self.has_closer_domain(name, best);
             (!is_taken).then_some(&best.stream)
         });
         if has_https {
@@ -209,15 +210,17 @@ impl Snapshot {
         named.or_else(|| self.streams.unnamed.get(&port))
     }
 
-    /// Whether a domain matches a name more exactly than a stream does. A stream that ends TLS needs the domains of its own
-    /// namespace for their certificates, so those take nothing from it.
+    /// Whether a domain takes a name from a stream. The domain of a name decides on its certificate and its `mtls`, so a
+    /// stream ends TLS only for those of its own namespace.
     fn has_closer_domain(&self, name: &str, found: &NamedStream) -> bool {
         let Some(domain) = self.domains.matches.find(name) else {
-            return false;
+            return found.stream.ends_tls;
         };
-        let is_for_certificate =
-            found.stream.ends_tls && domain.namespace == found.stream.namespace;
-        domain.rank < found.pattern.rank() && !is_for_certificate
+        let is_foreign = domain.namespace != found.stream.namespace;
+        if is_foreign && (found.stream.ends_tls || domain.priority > 0) {
+            return true;
+        }
+        domain.rank < found.pattern.rank()
     }
 
     /// A stream by namespace and name.

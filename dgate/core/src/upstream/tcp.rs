@@ -12,7 +12,6 @@ use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
 use crate::layer::{CircuitBreakerLayer, RetryLayer, TimeoutLayer};
 use crate::pipeline::step::{Around, Call, Step};
-use bytes::Bytes;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
@@ -130,18 +129,17 @@ impl TcpUpstream {
     }
 
     /// Copies bytes in both directions until both have ended, one side resets, both are silent for `idle_timeout`, or
-    /// `cut` completes. `early` are bytes of the client that were read already.
+    /// `cut` completes.
     ///
-    /// After `UpstreamReset` and `Cut`, the caller resets the client's socket. After `UpstreamReset`, it first waits for
+    /// The caller resets the client's socket if the result says so. After `UpstreamReset`, it first waits for
     /// [`delivered`](crate::alive::delivered).
     pub async fn relay<C: AsyncRead + AsyncWrite + Unpin>(
         mut self,
         client: &mut C,
-        early: Bytes,
         idle_timeout: Option<Duration>,
         cut: impl Future<Output = ()>,
     ) -> Relayed {
-        client::relay(client, &mut self.stream, early, idle_timeout, cut).await
+        client::relay(client, &mut self.stream, idle_timeout, cut).await
     }
 }
 

@@ -532,6 +532,7 @@ impl Builder {
         compiler.lacks_tls = self.has_listeners()
             && config.proxy.tls.is_none()
             && self.listeners.iter().all(is_plain);
+        compiler.has_stream_listeners = !config.proxy.streams.listen.is_empty();
         compiler.http_ports = self.http_ports(config);
         compiler.has_program_layers = !self.layers.is_empty();
         compiler.has_proxy_in_front =

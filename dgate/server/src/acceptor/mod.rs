@@ -50,6 +50,8 @@ pub struct Accepted {
     pub(crate) listener_port: u16,
     /// The peer may name its client with the PROXY protocol, so the permit does not count for an address yet.
     pub(super) is_load_balancer: bool,
+    /// Set if a load balancer is served without a byte from it. Its header may still come.
+    pub(super) may_hide_client: bool,
     /// Set if the PROXY header says that the load balancer has ended the client's TLS.
     pub(crate) balancer_tls: Option<TlsVersion>,
     /// Counts the connection in its [`ConnectionLimiter`]. Keep it while the socket is open.
@@ -115,6 +117,7 @@ impl Listener {
                 local,
                 listener_port: listen.socket_addr().port(),
                 is_load_balancer,
+                may_hide_client: false,
                 balancer_tls: None,
                 permit,
                 guard: drain.guard(),

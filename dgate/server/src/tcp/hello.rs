@@ -20,10 +20,10 @@ pub(super) struct Hello {
     pub(super) protocol: Option<Vec<u8>>,
 }
 
-/// `None` if the client does not begin with TLS.
+/// `None` if the client does not begin with a valid hello of TLS 1.2 or later.
 ///
 /// # Errors
-/// The hello is malformed, too large, or ends early.
+/// The hello is too large, or ends early.
 pub(super) async fn peek(stream: &TcpStream) -> Result<Option<Hello>, BoxError> {
     let mut acceptor = Acceptor::default();
     let mut bytes = vec![0; FIRST_BYTES];
@@ -33,11 +33,14 @@ pub(super) async fn peek(stream: &TcpStream) -> Result<Option<Hello>, BoxError> 
         if !START.starts_with(&bytes[..seen.min(START.len())]) {
             return Ok(None);
         }
-        let mut unread = &bytes[known..seen];
+        let mut unread = bytes.get(known..seen).unwrap_or_default();
         while !unread.is_empty() {
             acceptor.read_tls(&mut unread)?;
-            let Some(accepted) = acceptor.accept().map_err(|(error, _)| error)? else {
-                continue;
+            let accepted = match acceptor.accept() {
+                Ok(Some(accepted)) => accepted,
+                Ok(None) => continue,
+                // HTTPS answers it with an alert, and the upstream of a port may understand it.
+                Err(_) => return Ok(None),
             };
             let hello = accepted.client_hello();
             let protocol = hello.alpn().and_then(|mut all| all.next());

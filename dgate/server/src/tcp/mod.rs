@@ -9,6 +9,7 @@ use super::Host;
 use super::acceptor::Accepted;
 use super::drain::Guard;
 use super::info::ConnInfo;
+use super::report::{Details, Reason};
 use std::sync::Arc;
 use tokio::net::TcpStream;
 
@@ -29,6 +30,8 @@ pub struct Incoming {
     /// Counts the connection in the limits of the server. Keep it while the socket is open.
     pub info: Arc<ConnInfo>,
     pub guard: Guard,
+    /// Whether the peer is a load balancer that has not said yet whether it has a client.
+    pub may_hide_client: bool,
     pub server_name: Option<Box<str>>,
     /// The certificates, on a TLS listener.
     #[cfg(feature = "tls")]
@@ -43,6 +46,7 @@ impl From<Accepted> for Incoming {
             socket: accepted.stream,
             info: Arc::new(ConnInfo::new(peer, local, None, Some(accepted.permit))),
             guard: accepted.guard,
+            may_hide_client: accepted.may_hide_client,
             server_name: None,
             #[cfg(feature = "tls")]
             tls: None,
@@ -61,7 +65,29 @@ pub(super) fn accept(accepted: Accepted, host: &impl Host) {
         tokio::spawn(named::serve(accepted, port, host.clone()));
         return;
     }
-    if let Some(handler) = host.find_stream(port, None) {
-        handler(accepted.into());
-    }
+    hand_over(accepted, port, None, host);
+}
+
+fn hand_over(
+    accepted: Accepted,
+    port: StreamPort,
+    server_name: Option<Box<str>>,
+    host: &impl Host,
+) {
+    let Some(handler) = host.find_stream(port, server_name.as_deref()) else {
+        return report_unmatched(&accepted, server_name.as_deref());
+    };
+    handler(Incoming {
+        server_name,
+        ..accepted.into()
+    });
+}
+
+fn report_unmatched(accepted: &Accepted, server_name: Option<&str>) {
+    Reason::NoStream.report(Details {
+        client: Some(accepted.peer.socket_addr()),
+        listen: Some(&accepted.local),
+        server_name,
+        ..Details::default()
+    });
 }

@@ -1,7 +1,7 @@
 //! Chooses a stream by the server name, on ports that have such streams.
 
 use super::hello::{self, Hello};
-use super::{Incoming, StreamPort};
+use super::{Incoming, StreamPort, hand_over, report_unmatched};
 use crate::Host;
 use crate::acceptor::{Accepted, handshake_until};
 use crate::conn::first_byte;
@@ -15,6 +15,8 @@ use tokio::time::{Instant, timeout_at};
 enum Start {
     Tls(Hello),
     Other,
+    /// The client has sent nothing within the time for a handshake.
+    Silent,
     /// It is to be closed.
     Failed,
 }
@@ -37,7 +39,7 @@ pub(crate) fn accept_tls<H: Host>(
     let tls = tls.clone();
     tokio::spawn(async move {
         match read_start(&accepted).await {
-            Start::Failed => return,
+            Start::Silent | Start::Failed => return,
             Start::Tls(hello) if !is_own_challenge(&host, &hello) => {
                 let name = hello.server_name.as_deref();
                 if let Some(stream) = name.and_then(|name| host.find_stream(port, Some(name))) {
@@ -67,24 +69,21 @@ pub(super) async fn serve(accepted: Accepted, port: StreamPort, host: impl Host)
     let server_name = match start {
         Start::Tls(hello) => hello.server_name,
         Start::Other => None,
+        Start::Silent => return report_unmatched(&accepted, None),
         Start::Failed => return,
     };
-    if let Some(stream) = host.find_stream(port, server_name.as_deref()) {
-        stream(Incoming {
-            server_name,
-            ..accepted.into()
-        });
-    }
+    hand_over(accepted, port, server_name, &host);
 }
 
 async fn read_start(accepted: &Accepted) -> Start {
     let peer = accepted.peer.socket_addr();
     let deadline = Instant::now() + HANDSHAKE_TIMEOUT;
     let first = first_byte(&accepted.stream, &accepted.guard, &accepted.permit, peer);
-    let Ok(Some(_)) = timeout_at(deadline, first).await else {
-        return Start::Failed;
-    };
-    read_hello(accepted, deadline).await
+    match timeout_at(deadline, first).await {
+        Ok(Some(_)) => read_hello(accepted, deadline).await,
+        Ok(None) => Start::Failed,
+        Err(_) => Start::Silent,
+    }
 }
 
 async fn read_hello(accepted: &Accepted, deadline: Instant) -> Start {

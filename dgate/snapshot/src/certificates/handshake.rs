@@ -24,6 +24,7 @@ pub(crate) struct MutualTls {
     pub(crate) auth: Arc<ClientAuth>,
     /// Uses the domain's own certificate, if it has one.
     config: Arc<ServerConfig>,
+    pub(super) verifier: Arc<RootsVerifier>,
 }
 
 impl MutualTls {
@@ -49,8 +50,12 @@ impl MutualTls {
         let chains = verifier.build().map_err(|e| e.to_string())?;
         let verifier = Arc::new(RootsVerifier { roots, chains });
         let cert = served.map(|s| s.cert.clone());
-        let config = server_config(Some(verifier), cert).map_err(|e| e.to_string())?;
-        Ok(Self { auth, config })
+        let config = server_config(Some(verifier.clone()), cert).map_err(|e| e.to_string())?;
+        Ok(Self {
+            auth,
+            config,
+            verifier,
+        })
     }
 }
 

@@ -7,6 +7,8 @@
 mod clients;
 #[cfg(feature = "tls")]
 mod handshake;
+#[cfg(feature = "tls")]
+mod session;
 
 use dgate_model::tls::ClientAuth;
 use std::sync::Arc;
@@ -15,6 +17,8 @@ use std::sync::Arc;
 pub use handshake::DomainTls;
 #[cfg(feature = "tls")]
 pub(crate) use handshake::MutualTls;
+#[cfg(feature = "tls")]
+pub use session::Session;
 
 /// The access rules of a domain. Most domains have none.
 #[derive(Debug)]

@@ -1,22 +1,20 @@
-//! Finds the routes that let everybody use an Admin API without authentication. Its address is no input of the compiler:
+//! Finds the routes and streams that let everybody use an Admin API without authentication. Its address is no input of the compiler:
 //! it differs between nodes, and may be known only after the start.
 
 use super::routes::RouteArtifact;
 use super::{Artifacts, Snapshot, Warning};
 use dgate_core::Target;
 use dgate_core::hook::HookSet;
-use dgate_model::resource::{Key, Route, Spec, Stored};
+use dgate_model::resource::{Key, Kind, Route, Spec, Stored};
 use std::net::SocketAddr;
-use std::sync::Arc;
 
 /// What `admin.status_listen` serves to everybody too.
 const STATUS_PATHS: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
 
-/// A route to the Admin API on which no plugin stops clients without a credential.
+/// A route to the Admin API on which no plugin stops clients without a credential, or a stream to it.
 pub struct AdminRoute {
-    pub route: Arc<Stored>,
     pub service: Key,
-    /// Whether one of its modules could be a login.
+    /// Whether one of its modules could be a login, or the stream has `clients`.
     pub may_have_login: bool,
     pub warning: Warning,
 }
@@ -74,7 +72,29 @@ impl Artifacts {
                 );
             }
         }
+        found.extend(self.admin_streams(admin));
         found
+    }
+
+    fn admin_streams(&self, admin: SocketAddr) -> impl Iterator<Item = AdminRoute> {
+        let streams = self.streams.iter().flat_map(|streams| streams.all.values());
+        streams.filter_map(move |stream| {
+            let service = self.services.get(&*stream.namespace)?.get(&*stream.service)?;
+            if !service.loopback_addresses.contains(&admin) {
+                return None;
+            }
+            let detail = format!(
+                "service `{}` has the address of the Admin API, so stream `{}` opens it to its clients unless `admin.auth` is set: \
+                 set that",
+                stream.service, stream.name
+            );
+            let key = Key::new(Kind::Stream, &*stream.namespace, &*stream.name);
+            Some(AdminRoute {
+                service: service.stored.spec.key(),
+                may_have_login: !stream.clients.is_empty(),
+                warning: Warning { key, detail },
+            })
+        })
     }
 
     fn admin_route(
@@ -109,7 +129,6 @@ impl Artifacts {
         );
         let key = artifact.stored.spec.key();
         Some(AdminRoute {
-            route: artifact.stored.clone(),
             service,
             may_have_login,
             warning: Warning { key, detail },

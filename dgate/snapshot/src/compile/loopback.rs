@@ -12,7 +12,7 @@ const V6: IpAddr = IpAddr::V6(Ipv6Addr::LOCALHOST);
 pub(super) fn addresses(service: &Service) -> Vec<SocketAddr> {
     let mut addresses = Vec::new();
     for endpoint in &service.urls {
-        let Ok(target) = endpoint.url().parse::<Target>() else {
+        let Ok(target) = Target::service_endpoint(endpoint.url()) else {
             continue;
         };
         for ip in addresses_of_host(target.host()) {

@@ -28,7 +28,9 @@ mod route_info;
 mod routes;
 mod secrets;
 mod services;
+mod streams;
 mod tables;
+mod tcp_services;
 mod unlikely;
 mod versions;
 
@@ -101,6 +103,9 @@ pub struct Compiler {
     /// Whether the process is known to have no HTTPS listener. Only warnings depend on this and on the next fields.
     #[doc(hidden)]
     pub lacks_tls: bool,
+    /// Whether streams can end TLS without an HTTPS listener.
+    #[doc(hidden)]
+    pub has_stream_listeners: bool,
     /// The ports of the listeners for HTTP and HTTPS. `None` if they are not known before they open.
     #[doc(hidden)]
     pub http_ports: Option<Vec<u16>>,
@@ -130,6 +135,8 @@ pub(super) struct Artifacts {
     consumers: SharedMap<String, Arc<ConsumerVersion>>,
     /// `None` if they have to be compiled.
     domains: Option<Arc<Domains>>,
+    /// `None` if they have to be compiled.
+    streams: Option<Arc<super::streams::Streams>>,
     routes: SharedMap<String, Routes>,
     /// The routes of that candidate, if it is mixed. Only their stored responses are taken over.
     candidate_routes: SharedMap<String, Routes>,
@@ -168,6 +175,7 @@ impl Compiler {
             has_lent_routes: Arc::default(),
             generation: 0,
             lacks_tls: false,
+            has_stream_listeners: false,
             http_ports: None,
             has_proxy_in_front: false,
             has_acme: false,
@@ -388,6 +396,7 @@ impl<'a> Compilation<'a> {
                 .iter()
                 .map(|_| OnceLock::new())
                 .collect(),
+            streams: self.streams(&domains),
             domains,
             ..Snapshot::default()
         })

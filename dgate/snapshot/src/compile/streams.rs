@@ -2,6 +2,7 @@
 
 use super::super::domain::{DomainPattern, DomainTable};
 use super::super::streams::{Counts, NamedStream, Stream, Streams};
+use super::domains::MatchedDomain;
 use super::{Compilation, Domains, Problem};
 use dgate_core::Upstream;
 use dgate_core::networks::Networks;
@@ -43,6 +44,9 @@ impl Compilation<'_> {
                 continue;
             };
             let patterns = self.stream_patterns(key, spec, &claimed);
+            if spec.tls == StreamTls::Terminate {
+                self.check_own_domains(key, &patterns, domains);
+            }
             let Some(stream) = self.stream(key, spec) else {
                 continue;
             };
@@ -172,6 +176,24 @@ impl Compilation<'_> {
             patterns.push(pattern);
         }
         patterns
+    }
+
+    /// A stream that ends TLS must not lose the domain that has its `mtls`.
+    fn check_own_domains(&mut self, key: &Key, patterns: &[DomainPattern], domains: &Domains) {
+        let is_own = |domain: &Arc<MatchedDomain>| *domain.namespace == *key.namespace;
+        for DomainPattern { text, .. } in patterns {
+            let mut own = domains.matches.values().iter().filter(|one| is_own(one));
+            if domains.matches.find_if(text, is_own).is_some()
+                || own.any(|domain| domain.pattern.eq_ignore_ascii_case(text))
+            {
+                continue;
+            }
+            let detail = format!(
+                "`terminate` needs a domain for `{text}` in namespace `{}`: add one, or remove the host from the stream",
+                key.namespace
+            );
+            self.invalid(key, "/hosts", detail);
+        }
     }
 
     fn add_unnamed(

@@ -93,9 +93,10 @@ fn check_domain(compiler: &Compiler, domain: &Domain, warnings: &mut Vec<String>
     if !compiler.lacks_tls {
         return;
     }
+    let has_no_handshakes = !compiler.has_stream_listeners;
     let needs_tls = [
-        ("`cert`", domain.cert.is_some()),
-        ("`mtls`", domain.mtls.is_some()),
+        ("`cert`", domain.cert.is_some() && has_no_handshakes),
+        ("`mtls`", domain.mtls.is_some() && has_no_handshakes),
         (
             "`redirect_https`",
             domain.redirect_https && lacks_https(compiler),

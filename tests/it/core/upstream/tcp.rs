@@ -80,7 +80,7 @@ struct Joined {
 }
 
 /// Starts a relay, and treats its client as the gateway does.
-async fn join(early: &'static str, idle_timeout: Option<Duration>) -> Joined {
+async fn join(idle_timeout: Option<Duration>) -> Joined {
     let (front, front_address) = listen().await;
     let (back, back_address) = listen().await;
     let client = TcpStream::connect(front_address).await.unwrap();
@@ -96,13 +96,11 @@ async fn join(early: &'static str, idle_timeout: Option<Duration>) -> Joined {
                 std::future::pending().await
             }
         };
-        let relayed = upstream
-            .relay(&mut accepted, early.into(), idle_timeout, is_cut)
-            .await;
+        let relayed = upstream.relay(&mut accepted, idle_timeout, is_cut).await;
         if relayed.end == RelayEnd::UpstreamReset {
             dgate_core::alive::delivered(accepted.as_ref()).await;
         }
-        if matches!(relayed.end, RelayEnd::UpstreamReset | RelayEnd::Cut) {
+        if relayed.needs_reset {
             accepted.as_ref().set_zero_linger().unwrap();
         }
         relayed
@@ -125,7 +123,7 @@ async fn join_sides(
         server,
         relayed,
         ..
-    } = join("", idle_timeout).await;
+    } = join(idle_timeout).await;
     if is_client_first {
         (client, server, relayed)
     } else {
@@ -138,14 +136,14 @@ async fn end_of(relayed: JoinHandle<Relayed>) -> RelayEnd {
 }
 
 #[tokio::test]
-async fn early_bytes_come_first_and_all_bytes_are_counted() {
+async fn all_bytes_are_counted() {
     batch::start();
-    let mut joined = join("early ", None).await;
-    joined.client.write_all(b"late").await.unwrap();
+    let mut joined = join(None).await;
+    joined.client.write_all(b"some bytes").await.unwrap();
     joined.client.shutdown().await.unwrap();
     assert_eq!(
         rest(&mut joined.server).await,
-        (b"early late".to_vec(), None)
+        (b"some bytes".to_vec(), None)
     );
     joined.server.write_all(b"bye").await.unwrap();
     drop(joined.server);
@@ -244,7 +242,7 @@ async fn a_reset_that_a_write_meets_first_is_still_a_reset() {
 
 #[tokio::test]
 async fn a_cut_resets_the_upstream() {
-    let mut joined = join("", None).await;
+    let mut joined = join(None).await;
     joined.cut.send(()).unwrap();
     assert_eq!(
         rest(&mut joined.server).await,
@@ -289,7 +287,7 @@ async fn an_open_connection_has_a_small_future() {
         .await
         .unwrap();
     let (mut client, _) = tokio::io::duplex(1);
-    let relay = upstream.relay(&mut client, Bytes::new(), None, std::future::pending());
+    let relay = upstream.relay(&mut client, None, std::future::pending());
     assert!(size_of_val(&relay) <= 1024, "{}", size_of_val(&relay));
 }
 

@@ -1,6 +1,7 @@
 //! TCP streams through the binary: which one gets a connection, and how connections end.
 
 mod ends;
+mod guards;
 mod names;
 mod ports;
 

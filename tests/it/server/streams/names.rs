@@ -10,6 +10,9 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::{ClientConfig, ClientConnection};
 
+/// A hello without content.
+const MALFORMED: [u8; 9] = [22, 3, 1, 0, 4, 1, 0, 0, 0];
+
 fn offering(authority: &Authority, protocols: Vec<Vec<u8>>) -> Arc<ClientConfig> {
     let mut config = Arc::unwrap_or_clone(authority.config(None));
     config.alpn_protocols = protocols;
@@ -37,7 +40,7 @@ fn hello(name: &str, protocols: Vec<Vec<u8>>, record_bytes: usize) -> Vec<u8> {
     message.chunks(record_bytes).flat_map(record).collect()
 }
 
-fn plain_hello(name: &str) -> Vec<u8> {
+pub(super) fn plain_hello(name: &str) -> Vec<u8> {
     hello(name, Vec::new(), 16_384)
 }
 
@@ -60,11 +63,12 @@ async fn a_hello_arrives_unchanged_however_it_is_split_and_up_to_a_limit() {
         }
         let too_large = hello("vault.test", padding(40_000), 16_384);
         let cut_off = &plain_hello("vault.test")[..60];
-        let malformed = [22, 3, 1, 0, 4, 1, 0, 0, 0];
-        for wrong in [&too_large[..], cut_off, &malformed] {
+        for wrong in [&too_large[..], cut_off] {
             assert_eq!(send_all(address, &[wrong]).await, b"");
         }
     }
+    let alert = 21;
+    assert_eq!(send_all(gateway.https, &[&MALFORMED]).await[0], alert);
     assert_eq!(vault.connections(), 6);
 }
 
@@ -149,10 +153,11 @@ async fn the_stream_without_hosts_gets_what_no_name_takes() {
     // PostgreSQL asks with these bytes whether the server has TLS.
     let prelude = [0, 0, 0, 8, 4, 210, 22, 47];
     assert_eq!(send_all(gateway.plain, &[&prelude]).await, b"");
+    gateway.process.wait_for_line(r#""reason":"no_stream""#);
 
     gateway.by_port(&db, json!({})).await;
     let other_name = plain_hello("other.test");
-    for sent in [&prelude[..], &other_name, &[22], b"abc", b""] {
+    for sent in [&prelude[..], &other_name, &MALFORMED, &[22], b"abc", b""] {
         let answer = send_all(gateway.plain, &[sent]).await;
         assert_eq!(answer, [b"d", sent].concat());
     }

@@ -34,6 +34,10 @@ async fn the_proxy_header_of_a_listed_peer_is_optional_and_names_the_client() {
     }
     assert_eq!(gateway.record("denied")["client"], "198.51.100.7");
 
+    // Some load balancers send their header only with the first bytes of the client.
+    assert_eq!(Conn::open(gateway.plain).await.read_to_close().await, b"");
+    gateway.process.wait_for_line("needs the PROXY header");
+
     let mail = greeter("m");
     gateway.by_port(&mail, json!({})).await;
     assert_eq!(Conn::open(gateway.plain).await.read_exact(1).await, b"m");

@@ -4,7 +4,6 @@
 use super::direction::{Direction, Passed, Stage};
 use crate::alive::{DELIVERY_TIMEOUT, delivered};
 use crate::batch::{self, BatchedStream};
-use bytes::Bytes;
 use socket2::SockRef;
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -34,6 +33,8 @@ pub struct Relayed {
     pub received: u64,
     /// The cause of the end.
     pub end: RelayEnd,
+    /// Whether the client must get a reset, because it would take a part of the bytes for all of them.
+    pub needs_reset: bool,
 }
 
 /// Why a connection has ended.
@@ -57,13 +58,12 @@ pub enum RelayEnd {
 pub(crate) async fn relay<C: AsyncRead + AsyncWrite + Unpin>(
     client: &mut C,
     upstream: &mut BatchedStream,
-    early: Bytes,
     idle_timeout: Option<Duration>,
     cut: impl Future<Output = ()>,
 ) -> Relayed {
     let mut relay = Relay {
-        client: Side::new(client, early),
-        upstream: Side::new(upstream, Bytes::new()),
+        client: Side::new(client),
+        upstream: Side::new(upstream),
         first_to_close: None,
     };
     let end = tokio::select! {
@@ -81,6 +81,8 @@ pub(crate) async fn relay<C: AsyncRead + AsyncWrite + Unpin>(
         sent: relay.upstream.read - relay.upstream.unsent(),
         received: relay.client.read,
         end,
+        needs_reset: matches!(end, RelayEnd::UpstreamReset | RelayEnd::Cut)
+            || relay.upstream.unsent() > 0,
     }
 }
 
@@ -181,14 +183,11 @@ struct Side<'a, T> {
 }
 
 impl<'a, T: AsyncRead + Unpin> Side<'a, T> {
-    fn new(io: &'a mut T, early: Bytes) -> Self {
+    fn new(io: &'a mut T) -> Self {
         Self {
             io,
-            read: early.len() as u64,
-            output: Direction {
-                unsent: early,
-                ..Direction::default()
-            },
+            read: 0,
+            output: Direction::default(),
             is_broken: false,
         }
     }

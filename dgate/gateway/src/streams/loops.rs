@@ -1,0 +1,56 @@
+//! Stops a stream that leads back to this process, where one client would use up all connections. TCP has no header for
+//! counting hops, so the gateway recognizes its own sockets.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use tokio::net::TcpStream;
+
+/// One stream may lead to another, such as a port to a name.
+const MAX_HOPS: u8 = 2;
+
+/// The source and the destination of a connection.
+type Ends = [SocketAddr; 2];
+
+/// How many streams the open connections to this machine have passed. Only their start and end take the lock.
+static HOPS: Mutex<BTreeMap<Ends, u8>> = Mutex::new(BTreeMap::new());
+
+fn hops() -> MutexGuard<'static, BTreeMap<Ends, u8>> {
+    HOPS.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The local and the remote address of a connection within this machine.
+fn ends_on_this_machine(socket: &TcpStream) -> Option<Ends> {
+    let ends = [socket.local_addr().ok()?, socket.peer_addr().ok()?];
+    let [local, remote] = ends.map(|end| SocketAddr::new(end.ip().to_canonical(), end.port()));
+    (local.ip() == remote.ip() || remote.ip().is_loopback()).then_some([local, remote])
+}
+
+/// How many streams a client has passed, with this one. `None` if they are too many.
+pub(super) async fn count(client: &TcpStream) -> Option<u8> {
+    let Some([local, remote]) = ends_on_this_machine(client) else {
+        return Some(1);
+    };
+    // The task that has opened this connection wakes at the same time, and has yet to enter it.
+    tokio::task::yield_now().await;
+    let before = hops().get(&[remote, local]).copied().unwrap_or(0);
+    (before < MAX_HOPS).then_some(before + 1)
+}
+
+/// Keeps the count of a connection to an upstream until it is dropped.
+pub(super) struct Hop(Ends);
+
+impl Hop {
+    /// `None` if the upstream is on another machine.
+    pub(super) fn enter(upstream: &TcpStream, count: u8) -> Option<Self> {
+        let ends = ends_on_this_machine(upstream)?;
+        hops().insert(ends, count);
+        Some(Self(ends))
+    }
+}
+
+impl Drop for Hop {
+    fn drop(&mut self) {
+        hops().remove(&self.0);
+    }
+}

@@ -1,0 +1,190 @@
+//! Serves the TCP connections of streams: admits a client, connects it with an endpoint, and records how that has ended.
+
+mod loops;
+mod record;
+mod watch;
+
+use crate::Gateway;
+use dgate_core::batch::BatchedStream;
+use dgate_core::exchange::{Client, Connection};
+use dgate_core::upstream::RelayEnd;
+use dgate_core::{Error, ErrorKind, Exchange};
+use dgate_server::{ConnInfo, Guard, Incoming};
+use dgate_snapshot::Snapshot;
+use dgate_snapshot::streams::{End, OpenConnection, Stream};
+use http::Version;
+use loops::Hop;
+use record::Record;
+use std::sync::Arc;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use watch::Watch;
+
+impl Gateway {
+    /// Spawns the task for a connection, unless the stream refuses it.
+    pub(super) fn serve_stream(self, stream: Arc<Stream>, mut incoming: Incoming) {
+        let mut record = Record::new(&self, &stream, &mut incoming);
+        let client = (!incoming.may_hide_client).then(|| incoming.info.peer.ip());
+        if !stream.allows(client) {
+            record.end = End::Denied;
+            if client.is_none() {
+                let detail = "`clients` needs the PROXY header within a second: let the load balancer send it at once";
+                record.detail = Some(detail.to_owned());
+            }
+            return;
+        }
+        let watch = Watch {
+            gateway: self,
+            names: [stream.namespace.clone(), stream.name.clone()],
+            client,
+            #[cfg(feature = "tls")]
+            session: None,
+        };
+        let connection = StreamConnection {
+            place: None,
+            record,
+            info: incoming.info,
+            guard: Arc::new(incoming.guard),
+        };
+        let socket = BatchedStream::new(incoming.socket);
+        #[cfg(feature = "tls")]
+        if stream.ends_tls {
+            tokio::spawn(connection.terminate(stream, watch, socket, incoming.tls));
+            return;
+        }
+        tokio::spawn(connection.forward(stream, watch, socket, AsRef::as_ref));
+    }
+}
+
+/// Refuses a request for the name of a stream. Browsers reuse a connection for all names of its certificate, and open another one
+/// after this status.
+pub(super) fn check_host(snapshot: &Snapshot, ctx: &Exchange, host: &str) -> Result<(), Error> {
+    let client = ctx.client();
+    if client.tls.is_none()
+        || snapshot
+            .find_stream(client.listener_port, true, Some(host))
+            .is_none()
+    {
+        return Ok(());
+    }
+    let detail = "this host belongs to a stream: use a TCP connection that names it in its TLS handshake (SNI)";
+    Err(Error::new(ErrorKind::Misdirected).with_detail(detail))
+}
+
+/// The connection of an allowed client. The fields are dropped in this order: the record says that the place is free, and is
+/// written while the shutdown still waits.
+struct StreamConnection {
+    /// Taken after the handshake, so that strangers cannot fill a stream with `mtls`.
+    place: Option<OpenConnection>,
+    record: Record,
+    info: Arc<ConnInfo>,
+    guard: Arc<Guard>,
+}
+
+impl StreamConnection {
+    #[cfg(feature = "tls")]
+    async fn terminate(
+        mut self,
+        stream: Arc<Stream>,
+        mut watch: Watch,
+        client: BatchedStream,
+        tls: Option<dgate_server::Tls>,
+    ) {
+        let gateway = &watch.gateway;
+        let tls = tls.unwrap_or_else(|| dgate_server::Tls::Domains {
+            default: gateway
+                .0
+                .edge
+                .default_certificate
+                .get()
+                .cloned()
+                .unwrap_or_default(),
+            http3: false,
+            reset_secret: None,
+        });
+        // Boxed, because the task keeps its size for the whole connection.
+        let client = match Box::pin(dgate_server::terminate(client, &tls, gateway)).await {
+            Ok(Some(client)) => client,
+            Ok(None) => {
+                self.record.end = End::ClientClosed;
+                return;
+            }
+            Err(error) => {
+                self.record.end = End::HandshakeFailed;
+                self.record.detail = Some(error.to_string());
+                return;
+            }
+        };
+        let session = dgate_snapshot::Session::of(client.get_ref().1);
+        watch.session = Some(Box::new(session));
+        self.forward(stream, watch, client, |client| client.get_ref().0.as_ref())
+            .await
+    }
+
+    async fn forward<C>(
+        mut self,
+        stream: Arc<Stream>,
+        watch: Watch,
+        mut client: C,
+        socket: fn(&C) -> &TcpStream,
+    ) where
+        C: AsyncRead + AsyncWrite + Unpin,
+    {
+        self.place = stream.admit();
+        if self.place.is_none() {
+            self.record.end = End::Full;
+            return;
+        }
+        let Some(hops) = loops::count(socket(&client)).await else {
+            let detail = "the stream leads back to this gateway: correct the URLs of its service";
+            self.record.end = End::ConnectFailed;
+            self.record.detail = Some(detail.to_owned());
+            return;
+        };
+        let mut cut = watch.start(self.guard.clone());
+        let ctx = exchange_of(&self.info);
+        let upstream = match stream.upstream.connect(&ctx).await {
+            Ok(upstream) => upstream,
+            Err(error) => return self.record.fail(&error),
+        };
+        let _hop = Hop::enter(upstream.socket(), hops);
+        let idle_timeout = stream.idle_timeout;
+        // A long connection must not keep the lookups and checks of a replaced service running.
+        drop(stream);
+        drop(ctx);
+        self.record.endpoint = Some(upstream.endpoint());
+        let mut cause_of_cut = End::Shutdown;
+        let until_cut = async {
+            cause_of_cut = (&mut cut).await.unwrap_or(End::Shutdown);
+        };
+        let relayed = upstream.relay(&mut client, idle_timeout, until_cut).await;
+        self.record.sent = relayed.sent;
+        self.record.received = relayed.received;
+        self.record.end = match relayed.end {
+            RelayEnd::ClientClosed => End::ClientClosed,
+            RelayEnd::UpstreamClosed => End::UpstreamClosed,
+            RelayEnd::ClientReset => End::ClientReset,
+            RelayEnd::UpstreamReset => End::UpstreamReset,
+            RelayEnd::Idle => End::Idle,
+            RelayEnd::Cut => cause_of_cut,
+        };
+        if relayed.end == RelayEnd::UpstreamReset {
+            tokio::select! {
+                () = dgate_core::alive::delivered(socket(&client)) => {}
+                _ = &mut cut => {}
+            }
+        }
+        if relayed.needs_reset {
+            let _ = socket(&client).set_zero_linger();
+        }
+    }
+}
+
+/// What the balancer and the PROXY protocol know about a client.
+fn exchange_of(info: &Arc<ConnInfo>) -> Exchange {
+    let mut client = Client::default();
+    client.connection = Some(Connection::new(info, Version::HTTP_11));
+    client.peer = Some(info.peer);
+    client.ip = Some(info.peer.ip());
+    Exchange::new(client)
+}

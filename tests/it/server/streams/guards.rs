@@ -1,0 +1,107 @@
+//! What a stream must not open: a way past `mtls`, to the Admin API, or back to itself.
+
+use super::names::plain_hello;
+use super::{Gateway, greeter, send_all};
+use crate::server::tls::client::{Authority, Issued};
+use dgate_tests::client::Conn;
+use serde_json::{Value, json};
+use std::io;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+fn domain(authority: &Authority, pattern: &str) -> Value {
+    let issued = authority.issue(&[pattern]);
+    json!({ "patterns": [pattern], "cert": issued.cert, "key": issued.key })
+}
+
+/// Sets a domain for `*.db.test` with a new certificate, which accepts the clients of these authorities.
+async fn set_mtls(gateway: &Gateway, authority: &Authority, ca_cert: String) {
+    let mut domain = domain(authority, "*.db.test");
+    domain["mtls"] = json!({ "ca_cert": ca_cert });
+    gateway.put("domain/default/db", domain).await;
+}
+
+async fn greeted(
+    gateway: &Gateway,
+    authority: &Authority,
+    name: &'static str,
+    shows: Option<&Issued>,
+) -> io::Result<TlsStream<TcpStream>> {
+    let socket = TcpStream::connect(gateway.plain).await?;
+    let connector = TlsConnector::from(authority.config(shows));
+    let mut client = connector.connect(name.try_into().unwrap(), socket).await?;
+    client.read_u8().await?;
+    Ok(client)
+}
+
+#[tokio::test]
+async fn no_other_domain_and_no_deletion_leads_past_the_mtls_of_a_stream() {
+    let (gateway, authority, db) = (Gateway::start(), Authority::new("ca"), greeter("d"));
+    set_mtls(&gateway, &authority, authority.pem()).await;
+    let fields = json!({ "hosts": ["*.db.test"], "tls": "terminate" });
+    gateway.stream("db", &db, fields).await;
+    gateway.put("namespace/other", json!({})).await;
+    let foreign = domain(&authority, "www.db.test");
+    gateway.put("domain/other/www", foreign).await;
+    let own = domain(&authority, "docs.db.test");
+    gateway.put("domain/default/docs", own).await;
+    for name in ["a.db.test", "www.db.test", "docs.db.test"] {
+        let stranger = greeted(&gateway, &authority, name, None).await;
+        assert!(stranger.is_err(), "{name}");
+    }
+    assert_eq!(db.connections(), 0);
+    let (status, text) = gateway.admin("DELETE", "domain/default/db", "").await;
+    assert!(status >= 400 && text.contains("needs a domain"), "{text}");
+}
+
+#[tokio::test]
+async fn a_connection_lasts_as_long_as_its_authority_and_a_stranger_takes_no_place() {
+    let (gateway, authority, db) = (Gateway::start(), Authority::new("ca"), greeter("d"));
+    set_mtls(&gateway, &authority, authority.pem()).await;
+    let fields = json!({ "hosts": ["*.db.test"], "tls": "terminate", "max_connections": 1 });
+    gateway.stream("db", &db, fields).await;
+    let mut stranger = Conn::open(gateway.plain).await;
+    stranger.send(plain_hello("a.db.test")).await;
+    stranger.read_exact(1).await;
+    let certificate = authority.client("app");
+    let client = greeted(&gateway, &authority, "a.db.test", Some(&certificate)).await;
+    let mut client = client.unwrap();
+
+    let next = Authority::new("next");
+    set_mtls(&gateway, &authority, authority.pem() + &next.pem()).await;
+    client.write_all(b"?").await.unwrap();
+    assert_eq!(client.read_u8().await.unwrap(), b'?');
+    set_mtls(&gateway, &authority, next.pem()).await;
+    assert!(client.read_u8().await.is_err());
+    assert_eq!(gateway.record("revoked")["host"], "a.db.test");
+}
+
+#[tokio::test]
+async fn a_stream_to_an_admin_api_without_authentication_is_refused() {
+    let gateway = Gateway::start();
+    let url = format!("tcp://{}", gateway.process.admin_addr());
+    let service = json!({ "urls": [url] });
+    gateway.put("service/default/admin", service).await;
+    let stream = json!({ "ports": [gateway.plain.port()], "service": "admin" }).to_string();
+    let (status, text) = gateway.admin("PUT", "stream/default/admin", &stream).await;
+    assert!(status == 422 && text.contains("admin.auth"), "{text}");
+}
+
+#[tokio::test]
+async fn a_stream_that_leads_to_itself_ends_after_a_few_turns() {
+    for is_by_name in [true, false] {
+        let gateway = Gateway::start();
+        let service = json!({ "urls": [format!("tcp://{}", gateway.plain)] });
+        gateway.put("service/default/self", service).await;
+        let mut stream = json!({ "ports": [gateway.plain.port()], "service": "self" });
+        if is_by_name {
+            stream["hosts"] = json!(["self.test"]);
+        }
+        gateway.put("stream/default/self", stream).await;
+        let answer = send_all(gateway.plain, &[&plain_hello("self.test")]).await;
+        assert_eq!(answer, b"");
+        gateway.process.wait_for_line("leads back to this gateway");
+    }
+}
