@@ -21,7 +21,7 @@ async function through(body: string, init?: RequestInit, before?: string) {
 
 describe("ctx.next with a service", () => {
   test("reaches the services of a test through their plugins", async () => {
-    const key = { name: "request-transform", config: { add: { headers: { "x-key": "${secret:key}" } } } };
+    const key = { name: "request-transform", config: { add: { headers: { "x-key": `\${secret:key}` } } } };
     const provider = upstream((request) => new Response(request.headers.get("x-key")));
     const gw = gateway({
       modules: [worker("return ctx.next(request, { service: new URL(request.url).pathname.slice(1) });")],
@@ -33,7 +33,8 @@ describe("ctx.next with a service", () => {
   });
 
   test("rejects unknown options, and keeps those of a request", async () => {
-    const tried = (options: string) => through(`return ctx.next(request, ${options}).catch((e) => new Response(e.message));`);
+    const tried = (options: string) =>
+      through(`return ctx.next(request, ${options}).catch((e) => new Response(e.message));`);
     expect(await tried("{ servise: 'a' }")).toContain("unknown option `servise`");
     expect(await tried("{ service: 1 }")).toContain("must be the name");
     expect(await tried("{ method: 'PUT', cf: {}, cache: 'no-store', service: undefined }")).toBe("PUT /a?b=1");

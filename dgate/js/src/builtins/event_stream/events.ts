@@ -1,7 +1,7 @@
 // `dgate/events`: reads the events of a response, and makes a response of events.
 
-import type { ServerEvent } from "dgate/events";
 import { EventParser, formatEvent } from "dgate:event_stream/format";
+import type { ServerEvent } from "dgate/events";
 
 const DONE = Object.freeze({ done: true, value: undefined } as const);
 const encoder = new TextEncoder();
@@ -37,7 +37,7 @@ class EventReader implements AsyncIterableIterator<ServerEvent> {
       this.#reading ??= this.#read(this.#body);
       await this.#reading;
     }
-    return { done: false, value: this.#ready.pop()! };
+    return { done: false, value: this.#ready.pop() as ServerEvent };
   }
 
   async return(): Promise<IteratorResult<ServerEvent>> {
@@ -61,7 +61,8 @@ class EventReader implements AsyncIterableIterator<ServerEvent> {
     try {
       const chunk = await body.read();
       if (chunk.done) this.#body = undefined;
-      else if (this.#body) this.#ready = this.#parser.parse(this.#decoder.decode(chunk.value, { stream: true })).reverse();
+      else if (this.#body)
+        this.#ready = this.#parser.parse(this.#decoder.decode(chunk.value, { stream: true })).reverse();
     } catch (error) {
       this.abort(error);
     }

@@ -26,7 +26,7 @@ export class EventParser {
     this.#endedWithCarriageReturn = piece.endsWith("\r");
     const lines = text.includes("\r") ? text.split(LINE_END) : text.split("\n");
     lines[0] = this.#partialLine + lines[0];
-    this.#partialLine = lines.pop()!;
+    this.#partialLine = lines.pop() ?? "";
 
     const events: ServerEvent[] = [];
     for (const line of lines) {
