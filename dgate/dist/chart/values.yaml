@@ -36,11 +36,37 @@ envFrom: []
 service:
   type: ClusterIP
   port: 80
-  # Used if `config.proxy.tls` is set.
+  # Used if `config.proxy.tls` is set, or with the controller.
   tlsPort: 443
   # `Local` keeps the addresses of clients, for the types LoadBalancer and NodePort.
   externalTrafficPolicy: ""
   annotations: {}
+
+# Adds dgate-controller to each pod, which turns Ingresses and the objects of Gateway API into routes.
+# It needs Kubernetes 1.29 or later.
+controller:
+  enabled: false
+  # The namespaces that it serves, and whose Secrets it may read. They must exist. Default: all.
+  namespaces: []
+  # The namespaces that may use Filters, and so run their plugins and modules in the gateway.
+  extensions: []
+  # The name of the IngressClass and of the GatewayClass.
+  className: dgate
+  # Also serves Ingresses that name no class.
+  defaultClass: false
+  # Creates the GatewayClass: true, false, or auto, which does so if Gateway API is installed.
+  gatewayClass: auto
+  # Also serves the IngressClasses of ingress-nginx.
+  ingressNginx: false
+  # The IP address or host name in the status of Ingresses and Gateways. Default: that of the Service.
+  publishAddress: ""
+  # Serves HTTPS. Hosts without a certificate get a self-signed one, unless `config.proxy.tls.cert_file` is set.
+  https: true
+  # Further ports for the listeners of Gateways, such as `{port: 5432, protocol: TCP}`, with HTTP, HTTPS, TCP or TLS.
+  # `containerPort` is the port in the pod. Default: the same, or 10000 more if that is below 1024.
+  ports: []
+  resources:
+    requests: { cpu: 50m, memory: 64Mi }
 
 # Listens on IPv6 too, which a Kubernetes cluster without IPv4 needs.
 ipv6: false
@@ -48,7 +74,7 @@ ipv6: false
 admin:
   # Opens the Admin API to other pods, as the Service NAME-admin. It needs a key then, unless `config.admin.auth` is set.
   expose: false
-  # A Secret with the entry `key`. Default: the chart generates one.
+  # A Secret with the entry `key`, for `expose` and for the controller. Default: the chart generates one.
   existingSecret: ""
 
 storage:
@@ -109,6 +135,7 @@ podAnnotations: {}
 podLabels: {}
 volumes: []
 volumeMounts: []
+# With the controller, this account gets its rights. Default: the chart creates one.
 serviceAccountName: ""
 priorityClassName: ""
 nodeSelector: {}

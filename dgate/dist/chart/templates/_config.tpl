@@ -2,6 +2,28 @@
 {{ .Values.ipv6 | ternary "[::]" "0.0.0.0" }}
 {{- end -}}
 
+{{/* Not empty if the gateway serves HTTPS. */}}
+{{- define "dgate.https" -}}
+{{- $forController := and (include "dgate.controller" .) .Values.controller.https -}}
+{{- if or $forController (hasKey (.Values.config.proxy | default dict) "tls") }}true{{ end -}}
+{{- end -}}
+
+{{/* The addresses of the listeners by their section, as JSON. */}}
+{{- define "dgate.listeners" -}}
+{{- $host := include "dgate.host" . -}}
+{{- $listeners := dict "http" (list (print $host ":8080")) "tls" (list (print $host ":8443")) "streams" list -}}
+{{- range include "dgate.extraPorts" . | fromJsonArray -}}
+  {{- $section := get (dict "HTTP" "http" "HTTPS" "tls" "TCP" "streams" "TLS" "streams") .protocol -}}
+  {{- $_ := set $listeners $section (append (get $listeners $section) (print $host ":" .containerPort)) -}}
+{{- end -}}
+{{- toJson $listeners -}}
+{{- end -}}
+
+{{/* A list of addresses as a setting. A single one needs no list. */}}
+{{- define "dgate.addresses" -}}
+{{- eq (len .) 1 | ternary (first .) . | toJson -}}
+{{- end -}}
+
 {{/* Not empty if the gateway serves HTTP/3. */}}
 {{- define "dgate.http3" -}}
 {{- if (((.Values.config.proxy).tls).http3) }}true{{ end -}}
@@ -10,28 +32,40 @@
 {{/* The settings that belong to the chart. */}}
 {{- define "dgate.settings" -}}
 {{- $host := include "dgate.host" . -}}
+{{- $listeners := include "dgate.listeners" . | fromJson -}}
+{{- $admin := .Values.config.admin | default dict -}}
+{{- $controller := include "dgate.controller" . -}}
 version: 1
 reload: watch
 proxy:
-  listen: "{{ $host }}:8080"
+  listen: {{ include "dgate.addresses" $listeners.http }}
   drain_delay: {{ .Values.shutdown.drainSeconds }}s
   shutdown_timeout: {{ .Values.shutdown.timeoutSeconds }}s
-  {{- if hasKey (.Values.config.proxy | default dict) "tls" }}
-  tls: { listen: "{{ $host }}:8443" }
+  {{- if include "dgate.https" . }}
+  tls: { listen: {{ include "dgate.addresses" $listeners.tls }} }
+  {{- end }}
+  {{- with $listeners.streams }}
+  streams: { listen: {{ toJson . }} }
   {{- end }}
 admin:
   listen: "{{ .Values.admin.expose | ternary $host "127.0.0.1" }}:9080"
   status_listen: "{{ $host }}:9081"
-  {{- if include "dgate.adminSecret" . }}
+  {{- if and $controller $admin.auth }}
+  auth: { keys: {{ append ($admin.auth.keys | default list) (dict "name" "controller" "key" "${DGATE_ADMIN_KEY}") | toJson }} }
+  {{- else if include "dgate.adminSecret" . }}
   auth: { type: key, keys: [{ name: admin, key: "${DGATE_ADMIN_KEY}" }] }
   {{- end }}
-  {{- if eq .Values.mode "stateless" }}
+  {{- if and $controller $admin.allow }}
+  allow: {{ append $admin.allow "127.0.0.1" | toJson }}
+  {{- end }}
+  {{- if and (eq .Values.mode "stateless") (not $controller) }}
   # A change would reach one pod only, and end with it.
   watch_only: true
-  {{- else }}
+  {{- end }}
+{{- if ne .Values.mode "stateless" }}
 # The top folder of a volume belongs to root, so the gateway could not close it to other users.
 storage: { path: /var/lib/dgate/data }
-  {{- end }}
+{{- end }}
 {{- if eq .Values.mode "cluster" }}
 cluster:
   listen: "{{ $host }}:9090"
@@ -41,9 +75,22 @@ cluster:
 {{- end }}
 {{- end -}}
 
+{{/* The settings for the controller that `config` may change. */}}
+{{- define "dgate.controllerDefaults" -}}
+# Enough for 10,000 resources, even if each is a certificate with its chain.
+admin: { max_body: 256MiB }
+{{- if include "dgate.https" . }}
+proxy:
+  tls: { self_signed: true, public_port: {{ .Values.service.tlsPort }} }
+{{- end }}
+{{- end -}}
+
 {{/* The configuration file. */}}
 {{- define "dgate.config" -}}
 {{- $config := deepCopy .Values.config -}}
+{{- if include "dgate.controller" . -}}
+  {{- $config = mergeOverwrite (include "dgate.controllerDefaults" . | fromYaml) $config -}}
+{{- end -}}
 {{- /* Helm reads YAML 1.1, in which the key `on` means `true`. */ -}}
 {{- range $service := dig "resources" "services" list $config -}}
   {{- range $section := list $service.retry $service.load_balancer -}}

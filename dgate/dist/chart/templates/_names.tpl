@@ -18,6 +18,10 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{/* The namespace and the labels of each object. */}}
 {{- define "dgate.metadata" -}}
 namespace: {{ .Release.Namespace | quote }}
+{{ include "dgate.labels" . }}
+{{- end -}}
+
+{{- define "dgate.labels" -}}
 labels:
   {{- include "dgate.selector" . | nindent 2 }}
   app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
@@ -30,9 +34,10 @@ labels:
 {{- kindIs "invalid" .Values.replicas | ternary $default .Values.replicas -}}
 {{- end -}}
 
-{{/* The Secret with the key of the Admin API, if it needs one. */}}
+{{/* The Secret with the key of the Admin API, if it needs one. With the controller, an Ingress could lead to loopback. */}}
 {{- define "dgate.adminSecret" -}}
-{{- if and .Values.admin.expose (not (dig "admin" "auth" "" .Values.config)) -}}
+{{- $isOpen := and .Values.admin.expose (not (dig "admin" "auth" "" .Values.config)) -}}
+{{- if or $isOpen (include "dgate.controller" .) -}}
 {{- .Values.admin.existingSecret | default (print (include "dgate.name" .) "-admin") -}}
 {{- end -}}
 {{- end -}}

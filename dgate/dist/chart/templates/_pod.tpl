@@ -3,6 +3,11 @@
 {{- $cluster := eq .Values.mode "cluster" -}}
 {{- $stateless := eq .Values.mode "stateless" -}}
 {{- $selector := include "dgate.selector" . | fromYaml -}}
+{{- $controller := include "dgate.controller" . -}}
+{{- $podValues := pick .Values "imagePullSecrets" "serviceAccountName" "priorityClassName" "nodeSelector" "tolerations" "affinity" -}}
+{{- if $controller -}}
+  {{- $_ := set $podValues "serviceAccountName" (include "dgate.controllerAccount" .) -}}
+{{- end -}}
 metadata:
   labels: {{- merge (dict) $selector (.Values.podLabels | default dict) | toYaml | nindent 4 }}
   annotations:
@@ -16,7 +21,7 @@ spec:
   terminationGracePeriodSeconds: {{ add .Values.shutdown.drainSeconds .Values.shutdown.timeoutSeconds 10 }}
   securityContext: {{- toYaml .Values.podSecurityContext | nindent 4 }}
   {{- range $key := list "imagePullSecrets" "serviceAccountName" "priorityClassName" "nodeSelector" "tolerations" "affinity" }}
-  {{- with get $.Values $key }}{{ dict $key . | toYaml | nindent 2 }}{{ end }}
+  {{- with get $podValues $key }}{{ dict $key . | toYaml | nindent 2 }}{{ end }}
   {{- end }}
   topologySpreadConstraints:
     {{- with .Values.topologySpreadConstraints }}{{ toYaml . | nindent 4 }}{{ else }}
@@ -25,6 +30,10 @@ spec:
       whenUnsatisfiable: ScheduleAnyway
       labelSelector: { matchLabels: {{ toJson $selector }} }
     {{- end }}
+  {{- if $controller }}
+  initContainers:
+    - {{ include "dgate.controllerContainer" . | indent 6 | trim }}
+  {{- end }}
   containers:
     - name: dgate
       image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
@@ -33,7 +42,7 @@ spec:
       workingDir: /tmp
       env:
         # The variables of the image would override the file.
-        - { name: DGATE_PROXY__LISTEN, value: "{{ include "dgate.host" . }}:8080" }
+        - { name: DGATE_PROXY__LISTEN, value: {{ (include "dgate.listeners" . | fromJson).http | join "," | quote }} }
         {{- if $stateless }}
         - { name: DGATE_STORAGE, value: none }
         {{- else }}
@@ -53,11 +62,14 @@ spec:
       {{- end }}
       ports:
         - { name: http, containerPort: 8080 }
-        {{- if hasKey (.Values.config.proxy | default dict) "tls" }}
+        {{- if include "dgate.https" . }}
         - { name: https, containerPort: 8443 }
         {{- end }}
         {{- if include "dgate.http3" . }}
         - { name: http3, containerPort: 8443, protocol: UDP }
+        {{- end }}
+        {{- range include "dgate.extraPorts" . | fromJsonArray }}
+        - { name: {{ .name }}, containerPort: {{ .containerPort }} }
         {{- end }}
         {{- if .Values.admin.expose }}
         - { name: admin, containerPort: 9080 }
@@ -105,5 +117,8 @@ spec:
           {{- end }}
     # For backups that commands in the pod write or read.
     - { name: tmp, emptyDir: {} }
+    {{- if $controller }}
+    - {{ include "dgate.controllerToken" . | indent 6 | trim }}
+    {{- end }}
     {{- with .Values.volumes }}{{ toYaml . | nindent 4 }}{{ end }}
 {{- end -}}

@@ -19,7 +19,7 @@
   {{- fail "cluster.existingSecret and cluster.issuerRef exclude each other: remove one" -}}
 {{- end -}}
 {{- if and .Values.admin.existingSecret (not (include "dgate.adminSecret" .)) -}}
-  {{- fail "admin.existingSecret needs admin.expose=true, and excludes config.admin.auth" -}}
+  {{- fail "admin.existingSecret needs controller.enabled=true, or admin.expose=true without config.admin.auth" -}}
 {{- end -}}
 {{- if hasKey (.Values.files | default dict) "dgate.yaml" -}}
   {{- fail "files cannot have dgate.yaml: put its content under config" -}}

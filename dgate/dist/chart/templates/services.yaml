@@ -15,11 +15,14 @@ spec:
   selector: {{- include "dgate.selector" . | nindent 4 }}
   ports:
     - { name: http, port: {{ .Values.service.port }}, targetPort: http }
-    {{- if hasKey (.Values.config.proxy | default dict) "tls" }}
+    {{- if include "dgate.https" . }}
     - { name: https, port: {{ .Values.service.tlsPort }}, targetPort: https }
     {{- end }}
     {{- if include "dgate.http3" . }}
     - { name: http3, port: {{ .Values.service.tlsPort }}, targetPort: http3, protocol: UDP }
+    {{- end }}
+    {{- range include "dgate.extraPorts" . | fromJsonArray }}
+    - { name: {{ .name }}, port: {{ .port }}, targetPort: {{ .name }} }
     {{- end }}
 ---
 # All pods, also those that are not ready: the nodes find each other here, and Prometheus finds the metrics.

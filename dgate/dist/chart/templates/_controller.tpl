@@ -1,0 +1,101 @@
+{{/* Not empty if the pods have the controller. `helm upgrade --reuse-values` may leave out the whole section. */}}
+{{- define "dgate.controller" -}}
+{{- if (.Values.controller).enabled }}true{{ end -}}
+{{- end -}}
+
+{{- define "dgate.controllerAccount" -}}
+{{- .Values.serviceAccountName | default (print (include "dgate.name" .) "-controller") -}}
+{{- end -}}
+
+{{/* `controller.ports` as a JSON list. Each entry also has its `name` and its `containerPort`. */}}
+{{- define "dgate.extraPorts" -}}
+{{- $ports := list -}}
+{{- if include "dgate.controller" . -}}
+  {{- range .Values.controller.ports -}}
+    {{- $port := int .port -}}
+    {{- /* Only root may listen below 1024. */ -}}
+    {{- $default := lt $port 1024 | ternary (add $port 10000) $port -}}
+    {{- $name := printf "%s-%d" (lower .protocol) $port -}}
+    {{- $entry := dict "name" $name "protocol" .protocol "port" $port "containerPort" (.containerPort | default $default) -}}
+    {{- $ports = append $ports $entry -}}
+  {{- end -}}
+{{- end -}}
+{{- toJson $ports -}}
+{{- end -}}
+
+{{/*
+A sidecar: Kubernetes stops it only after the gateway has ended, so a draining gateway still learns of new endpoints.
+It has no startup probe, because the gateway would not start before that passes.
+*/}}
+{{- define "dgate.controllerContainer" -}}
+{{- $name := include "dgate.name" . -}}
+{{- $controller := .Values.controller -}}
+{{- /* An Ingress always means 80 and 443. A Gateway names the ports of the Service. */ -}}
+{{- $listeners := dict "80" 8080 -}}
+{{- if include "dgate.https" . -}}
+  {{- $_ := set $listeners "443" 8443 -}}
+  {{- $_ := set $listeners (toString .Values.service.tlsPort) 8443 -}}
+{{- end -}}
+{{- $_ := set $listeners (toString .Values.service.port) 8080 -}}
+{{- range include "dgate.extraPorts" . | fromJsonArray -}}
+  {{- $_ := set $listeners (toString .port) .containerPort -}}
+{{- end -}}
+name: controller
+restartPolicy: Always
+image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+command: [dgate-controller]
+args:
+  - kubernetes
+  - --admin=http://127.0.0.1:9080
+  - --health={{ include "dgate.host" . }}:9082
+  - --lease={{ $name }}-controller
+  {{- range $port, $listener := $listeners }}
+  - --port={{ $port }}={{ $listener }}
+  {{- end }}
+  {{- with $controller.publishAddress }}
+  - {{ print "--publish-address=" . | quote }}
+  {{- else }}
+  - --publish-service={{ .Release.Namespace }}/{{ $name }}
+  {{- end }}
+  {{- with $controller.namespaces }}
+  - --namespaces={{ join "," . }}
+  {{- end }}
+  {{- with $controller.extensions }}
+  - --extensions={{ join "," . }}
+  {{- end }}
+  {{- if $controller.ingressNginx }}
+  - --ingress-nginx
+  {{- end }}
+workingDir: /
+env:
+  - name: POD_NAME
+    valueFrom: { fieldRef: { fieldPath: metadata.name } }
+  - name: DGATE_ADMIN_KEY
+    valueFrom: { secretKeyRef: { name: {{ include "dgate.adminSecret" . | quote }}, key: key } }
+ports:
+  - { name: controller, containerPort: 9082 }
+livenessProbe:
+  httpGet: { path: /healthz, port: controller }
+  periodSeconds: 10
+  timeoutSeconds: 5
+readinessProbe:
+  httpGet: { path: /readyz, port: controller }
+  periodSeconds: 3
+  timeoutSeconds: 3
+terminationMessagePolicy: FallbackToLogsOnError
+resources: {{- toYaml $controller.resources | nindent 2 }}
+securityContext: {{- toYaml .Values.securityContext | nindent 2 }}
+volumeMounts:
+  - { name: controller-token, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true }
+{{- end -}}
+
+{{/* What `automountServiceAccountToken` would give to all containers, and so to the gateway too. */}}
+{{- define "dgate.controllerToken" -}}
+name: controller-token
+projected:
+  sources:
+    - serviceAccountToken: { path: token, expirationSeconds: 3600 }
+    - configMap: { name: kube-root-ca.crt, items: [{ key: ca.crt, path: ca.crt }] }
+    - downwardAPI: { items: [{ path: namespace, fieldRef: { fieldPath: metadata.namespace } }] }
+{{- end -}}

@@ -1,0 +1,53 @@
+{{- /* Refuses values with which the controller cannot work. It creates no object. */ -}}
+{{- if include "dgate.controller" . -}}
+{{- $controller := .Values.controller -}}
+{{- $admin := .Values.config.admin | default dict -}}
+
+{{- if not $controller.className -}}
+  {{- fail "controller.className is missing: upgrade with --reset-then-reuse-values instead of --reuse-values" -}}
+{{- end -}}
+{{- if semverCompare "<1.29.0-0" .Capabilities.KubeVersion.Version -}}
+  {{- fail "controller.enabled needs the sidecar containers of Kubernetes 1.29 or later" -}}
+{{- end -}}
+{{- if and $admin.auth (ne (dig "auth" "type" "" $admin) "key") -}}
+  {{- fail "the controller needs a key for the Admin API: remove config.admin.auth, or give it the type key" -}}
+{{- end -}}
+{{- if $admin.tls -}}
+  {{- fail "the controller reaches the Admin API over HTTP on loopback: remove config.admin.tls" -}}
+{{- end -}}
+{{- if $admin.watch_only -}}
+  {{- fail "the controller writes to the Admin API: remove config.admin.watch_only" -}}
+{{- end -}}
+{{- range .Values.env -}}
+  {{- if eq .name "DGATE_ADMIN_KEY" -}}
+    {{- fail "the chart sets DGATE_ADMIN_KEY for the controller: remove it from env, and use admin.existingSecret" -}}
+  {{- end -}}
+{{- end -}}
+{{- range $controller.extensions -}}
+  {{- if and $controller.namespaces (not (has . $controller.namespaces)) -}}
+    {{- fail (printf "controller.extensions has %s, which is not served: add it to controller.namespaces" .) -}}
+  {{- end -}}
+{{- end -}}
+
+{{- $servicePorts := list (int .Values.service.port) -}}
+{{- if include "dgate.https" . -}}
+  {{- $servicePorts = append $servicePorts (int .Values.service.tlsPort) -}}
+{{- end -}}
+{{- $podPorts := list 8080 8443 9080 9081 9082 9090 -}}
+{{- range include "dgate.extraPorts" . | fromJsonArray -}}
+  {{- if has (int .port) $servicePorts -}}
+    {{- fail (printf "controller.ports has %v, which the Service has already: remove it" .port) -}}
+  {{- end -}}
+  {{- if has (int .containerPort) $podPorts -}}
+    {{- fail (printf "the pod uses port %v already: give %v in controller.ports another containerPort" .containerPort .port) -}}
+  {{- end -}}
+  {{- if and (eq .protocol "HTTPS") (not (include "dgate.https" $)) -}}
+    {{- fail (printf "controller.ports has %v for HTTPS, which is off: set controller.https=true" .port) -}}
+  {{- end -}}
+  {{- if and (has .protocol (list "TCP" "TLS")) ((($.Values.config.proxy).streams).listen) -}}
+    {{- fail "the chart sets config.proxy.streams.listen: move its ports to controller.ports" -}}
+  {{- end -}}
+  {{- $servicePorts = append $servicePorts (int .port) -}}
+  {{- $podPorts = append $podPorts (int .containerPort) -}}
+{{- end -}}
+{{- end -}}
