@@ -71,6 +71,7 @@ pub use compile::files::{
     ModuleFile, file_name_problem, module_with_imports, read_module, sibling_file,
 };
 pub use compile::limits::size_problem;
+pub use compile::private::{PrivateBinding, private_bindings};
 pub use compile::siblings;
 pub use compile::{Engine, Fault, Modules, Source};
 pub use engine::counters::CounterSeries;

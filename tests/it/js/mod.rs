@@ -20,6 +20,7 @@ mod messages;
 mod node_context;
 mod parity;
 mod pauses;
+mod private;
 mod ranges;
 mod recording;
 mod sockets;

@@ -94,6 +94,10 @@ pub(super) fn chosen_service<'js>(
     if name.is_undefined() {
         return Ok(None);
     }
+    if !call.module.permissions.may_choose_service {
+        let message = "ctx.next: a private module cannot choose a service: remove the option `service`, and set the service on the route";
+        return Err(Exception::throw_type(ctx, message));
+    }
     if !name.is_string() {
         let message = "ctx.next: `service` must be the name of a service";
         return Err(Exception::throw_type(ctx, message));

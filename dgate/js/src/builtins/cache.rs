@@ -1,4 +1,4 @@
-//! `dgate/cache`: a size-limited cache per namespace in the memory of this node.
+//! `dgate/cache`: a size-limited cache per namespace or private module in the memory of this node.
 
 use crate::engine::cache::{Cache, Key};
 use crate::engine::text::{Text, coerced};
@@ -19,7 +19,7 @@ pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("cacheDelete", Func::from(delete))
 }
 
-/// The store of the current namespace. `api` is the name of the caller in errors.
+/// The store of the current module. `api` is the name of the caller in errors.
 pub(super) fn readable(ctx: &Ctx<'_>, api: &str) -> Result<Cache> {
     Ok(vm(ctx)?.call(ctx, api)?.module.cache.clone())
 }

@@ -37,7 +37,7 @@ pub(super) fn find_module<'a>(
     all.get(key.strip_prefix("./")?)
 }
 
-/// Reports imports that do not exist. `test` allows `dgate/test`.
+/// Reports imports that do not exist, or that a private module forbids. `test` allows `dgate/test`.
 pub(super) fn check_imports(
     prepared: &Prepared,
     all: &PreparedModules,
@@ -46,6 +46,10 @@ pub(super) fn check_imports(
 ) {
     for import in &prepared.transpiled.imports {
         let specifier = import.specifier.as_str();
+        if let Some(detail) = private_import_message(prepared, specifier, all) {
+            faults.push(prepared.fault(import.position, detail));
+            continue;
+        }
         let old = if prepared.is_v1() {
             builtins::v1_exports(specifier)
         } else {
@@ -63,6 +67,36 @@ pub(super) fn check_imports(
         };
         report_missing_names(prepared, import, &exported, faults);
     }
+    // These join a group too. A computed specifier only finds modules that are in the group already.
+    for import in &prepared.transpiled.dynamic_imports {
+        if let Some(specifier) = &import.specifier
+            && let Some(detail) = private_import_message(prepared, specifier, all)
+        {
+            faults.push(prepared.fault(import.position, detail));
+        }
+    }
+}
+
+/// The error for an import from or of a private module. Without such imports, it is alone in its group and its engines.
+fn private_import_message(
+    importer: &Prepared,
+    specifier: &str,
+    all: &PreparedModules,
+) -> Option<String> {
+    // The message is the same for a missing module, so that it does not reveal which ones exist.
+    if importer.module.private && specifier.starts_with("./") {
+        return Some(format!(
+            "a private module cannot import `{specifier}`: bundle that code into this module, or remove `private`"
+        ));
+    }
+    let imported = &find_module(specifier, all)?.module;
+    if !imported.private {
+        return None;
+    }
+    let name = &imported.name;
+    Some(format!(
+        "module `{name}` is private and cannot be imported: remove this import, or remove `private` from `{name}`"
+    ))
 }
 
 fn report_missing_names(
@@ -97,8 +131,9 @@ fn not_found_message(specifier: &str, all: &PreparedModules) -> String {
     match specifier.strip_prefix("./") {
         Some(name) => {
             let closest = all
-                .keys()
-                .map(|known| (strsim::jaro_winkler(known, name), known))
+                .iter()
+                .filter(|(_, known)| !known.module.private)
+                .map(|(known, _)| (strsim::jaro_winkler(known, name), known))
                 .filter(|(score, _)| *score > 0.85)
                 .max_by(|(a, _), (b, _)| a.total_cmp(b));
             let closest = closest.map_or(String::new(), |(_, known)| {

@@ -12,8 +12,10 @@ mod imports;
 pub(crate) mod limits;
 mod links;
 mod old;
+pub(crate) mod private;
 mod top_level;
 
+use crate::engine::cache::CacheOwner;
 use crate::engine::code::{Code, HOOKS, Hook, sibling};
 use crate::engine::env::{Env, Secrets};
 use crate::engine::links::Links;
@@ -48,6 +50,9 @@ pub struct Source<'a> {
     /// The revision that last changed it.
     pub revision: u64,
 }
+
+/// Finds the creation time of the owner of a module's cache: of a private module itself, or else of its namespace.
+type CacheSince<'a> = &'a dyn Fn(&Module) -> OffsetDateTime;
 
 /// The compiled modules of a namespace. Cloning it costs one reference count.
 #[derive(Clone, Default)]
@@ -151,22 +156,27 @@ impl Engine {
         sources: &[Source<'_>],
         previous: Option<&Modules>,
     ) -> Result<Modules, Vec<Fault>> {
+        let bindings = private::private_bindings(sources);
+        if !bindings.is_empty() {
+            return Err(bindings.into_iter().map(Fault::from).collect());
+        }
         let secrets = |name: &str| self.0.secrets.get(namespace, name).now_or_never()?.ok()?;
         self.compile_since(
             namespace,
-            OffsetDateTime::UNIX_EPOCH,
+            &|_| OffsetDateTime::UNIX_EPOCH,
             sources,
             previous,
             &secrets,
         )
     }
 
-    /// Like [`Self::compile`], for a namespace that was created at `since` and has these secrets.
+    /// Like [`Self::compile`], with these creation times and secrets. The caller reports
+    /// [`private_bindings`](crate::private_bindings), because a fault cannot point into `env`.
     #[doc(hidden)]
     pub fn compile_since(
         &self,
         namespace: &str,
-        since: OffsetDateTime,
+        since: CacheSince<'_>,
         sources: &[Source<'_>],
         previous: Option<&Modules>,
         secrets: Secrets<'_>,
@@ -217,7 +227,7 @@ impl Engine {
     fn compile_group(
         &self,
         namespace: &str,
-        since: OffsetDateTime,
+        since: CacheSince<'_>,
         members: &[Arc<Prepared>],
         previous: Option<&Modules>,
     ) -> Result<Vec<(String, Arc<JsModule>)>, Vec<Fault>> {
@@ -268,6 +278,11 @@ impl Engine {
                 ModuleMetrics::for_module(namespace, &module.name)
             };
             metrics.init_counters(hooks, handler, !module.schedule.is_empty());
+            let cache_owner = CacheOwner {
+                namespace: namespace.to_owned(),
+                private_module: module.private.then(|| module.name.clone()),
+                created_at: since(module),
+            };
             let meta = ModuleInfo {
                 namespace: namespace.into(),
                 name: module.name.as_str().into(),
@@ -280,7 +295,7 @@ impl Engine {
                 mentions_cf,
                 sockets: Sockets::new(mentions_socket),
                 services: self.0.clone(),
-                cache: self.0.cache(namespace, since),
+                cache: self.0.cache(cache_owner),
                 maps: maps.clone(),
                 metrics,
                 failures: ModuleInfo::rate_of_failures(),
@@ -363,6 +378,7 @@ fn permissions(module: &Module) -> Permissions {
         }),
         state: module.permissions.state.clone(),
         secrets: module.permissions.secrets.clone(),
+        may_choose_service: !module.private,
     }
 }
 

@@ -1,17 +1,27 @@
-//! The values behind `dgate/cache` and `caches`. All modules of a namespace share them.
+//! The values behind `dgate/cache` and `caches`. The modules of a namespace share them, and a private module has its own.
 
 use dgate_core::expiring::{Entry, ExpiringCache};
 use std::sync::Arc;
 use std::time::Duration;
+use time::OffsetDateTime;
 
-/// Maximum size of the keys and values of a namespace.
+/// Maximum size of the keys and values of an owner.
 const CAPACITY: u64 = 32 * 1024 * 1024;
 /// No entry is larger, with its key and the head of a response.
 const MAX_ENTRY_BYTES: u64 = 2 * 1024 * 1024;
 /// The memory of an entry besides its key and its value.
 const ENTRY_OVERHEAD_BYTES: usize = 128;
 
-/// The values of a namespace. The newest and the most used ones stay.
+/// The namespace or the private module to which a cache belongs.
+#[derive(PartialEq, Eq, Hash)]
+pub(crate) struct CacheOwner {
+    pub(crate) namespace: String,
+    pub(crate) private_module: Option<String>,
+    /// An owner that is deleted and created again gets an empty cache.
+    pub(crate) created_at: OffsetDateTime,
+}
+
+/// The values of an owner. The newest and the most used ones stay.
 #[derive(Clone)]
 pub(crate) struct Cache(pub(crate) Arc<Values>);
 

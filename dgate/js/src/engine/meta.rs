@@ -37,6 +37,8 @@ pub(crate) struct Permissions {
     pub(crate) state: Option<Vec<String>>,
     /// `None`: no secrets.
     pub(crate) secrets: Option<Vec<String>>,
+    /// Whether `ctx.next` accepts `service`. A private module reaches only the service of its route.
+    pub(crate) may_choose_service: bool,
 }
 
 impl Permissions {

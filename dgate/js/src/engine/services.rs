@@ -1,7 +1,7 @@
 //! The parts that the modules of a gateway share outside their engines: the client for `fetch`, the caches, and the
 //! stores for `dgate/state` and `dgate/secrets`.
 
-use super::cache::{Cache, Values};
+use super::cache::{Cache, CacheOwner, Values};
 use super::host_environment::HostEnvironment;
 use super::store::{MemorySecrets, MemoryState, SecretStore, StateStore};
 use super::threads::Threads;
@@ -11,13 +11,12 @@ use dgate_core::upstream::TimeoutsConfig;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
-use time::OffsetDateTime;
 
 /// The services described at the top of this file.
 pub(crate) struct Services {
     pub(crate) client: Upstream,
-    /// By namespace and the time at which it was created. A cache is dropped with the last module that uses it.
-    caches: Mutex<HashMap<(String, OffsetDateTime), Weak<Values>>>,
+    /// A cache is dropped with the last module that uses it.
+    caches: Mutex<HashMap<CacheOwner, Weak<Values>>>,
     pub(crate) state: Arc<dyn StateStore>,
     pub(crate) secrets: Arc<dyn SecretStore>,
     pub(crate) threads: Threads,
@@ -57,17 +56,15 @@ impl Services {
             .is_some_and(|o| o.is_isolated())
     }
 
-    /// The cache of a namespace with this creation time. If a namespace is deleted and created again, it gets an
-    /// empty cache.
-    pub(crate) fn cache(&self, namespace: &str, created_at: OffsetDateTime) -> Cache {
+    /// The cache of this owner, which is created on its first use.
+    pub(crate) fn cache(&self, owner: CacheOwner) -> Cache {
         let mut caches = self.caches.lock();
         caches.retain(|_, cache| cache.strong_count() > 0);
-        let key = (namespace.to_owned(), created_at);
-        if let Some(values) = caches.get(&key).and_then(Weak::upgrade) {
+        if let Some(values) = caches.get(&owner).and_then(Weak::upgrade) {
             return Cache(values);
         }
         let cache = Cache::new();
-        caches.insert(key, Arc::downgrade(&cache.0));
+        caches.insert(owner, Arc::downgrade(&cache.0));
         cache
     }
 }

@@ -54,6 +54,10 @@ pub struct Module {
     /// What it shares with other requests. Default `shared`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub isolation: Isolation,
+    /// Separates it from the other modules of its namespace: it cannot import them or choose a service, they cannot
+    /// import or bind it, and it has its own cache. Default `false`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub private: bool,
     /// Effect of an error in a hook: `fail` ends the request, `continue` ignores the hook. Default `fail`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub on_error: OnError,
@@ -202,6 +206,7 @@ impl Module {
             limits: ModuleLimits::default(),
             permissions: Permissions::default(),
             isolation: Isolation::default(),
+            private: false,
             on_error: OnError::default(),
             tags: Vec::new(),
             declared: Declared::default(),

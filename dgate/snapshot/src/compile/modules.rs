@@ -170,7 +170,7 @@ impl Compilation<'_> {
         previous: Option<&ModuleArtifacts>,
     ) -> Option<ModuleArtifacts> {
         use dgate_js::{Fault, Source};
-        use dgate_model::config::{Span, Within};
+        use dgate_model::config::{Span, Within, join};
 
         let sources: Vec<_> = stored
             .iter()
@@ -182,12 +182,23 @@ impl Compilation<'_> {
                 _ => None,
             })
             .collect();
-        let made = self.state.get(&Key::namespace(namespace));
-        let since = made.map_or(time::OffsetDateTime::UNIX_EPOCH, |ns| ns.created_at);
+        for binding in dgate_js::private_bindings(&sources) {
+            let key = Key::new(Kind::Module, namespace, binding.module);
+            self.invalid(&key, join("/env", binding.name), binding.detail);
+        }
+        let since = |module: &resource::Module| {
+            let cache_owner = if module.private {
+                Key::new(Kind::Module, namespace, &*module.name)
+            } else {
+                Key::namespace(namespace)
+            };
+            let owner = self.state.get(&cache_owner);
+            owner.map_or(time::OffsetDateTime::UNIX_EPOCH, |owner| owner.created_at)
+        };
         let previous = previous.map(|p| &p.compiled);
         let engine = &self.compiler.engine;
         let secret = |name: &str| self.secret(namespace, name);
-        let compiled = engine.compile_since(namespace, since, &sources, previous, &secret);
+        let compiled = engine.compile_since(namespace, &since, &sources, previous, &secret);
         let place = |fault: &Fault| match fault.position {
             Some((line, column)) => format!("{line}:{column}: {}", fault.detail),
             None => fault.detail.clone(),
@@ -240,6 +251,7 @@ impl Compilation<'_> {
         let mentions = |word| {
             sources
                 .iter()
+                .filter(|source| !source.module.private)
                 .any(|source| source.module.source.contains(word))
         };
         Some(ModuleArtifacts {

@@ -1,0 +1,44 @@
+//! Finds the service bindings that name a private module. `imports.rs` rejects the imports of such modules.
+
+use super::{Fault, Source};
+use dgate_model::resource::EnvValue;
+use std::collections::BTreeSet;
+
+/// A value of `env` that is invalid, because it binds a private module.
+pub struct PrivateBinding<'a> {
+    /// The module that has the value.
+    pub module: &'a str,
+    /// The name of the value.
+    pub name: &'a str,
+    pub detail: String,
+}
+
+/// The bindings of private modules among the modules of a namespace.
+pub fn private_bindings<'a>(sources: &[Source<'a>]) -> Vec<PrivateBinding<'a>> {
+    let modules = || sources.iter().map(|source| source.module);
+    let private = modules().filter(|module| module.private);
+    let private: BTreeSet<_> = private.map(|module| &module.name).collect();
+    let mut found = Vec::new();
+    for module in modules() {
+        for (name, value) in &module.env {
+            if let EnvValue::Module(bound) = value
+                && private.contains(bound)
+            {
+                found.push(PrivateBinding {
+                    module: &module.name,
+                    name,
+                    detail: format!(
+                        "module `{bound}` is private and cannot be bound: remove `{name}` from `env`, or remove `private` from `{bound}`"
+                    ),
+                });
+            }
+        }
+    }
+    found
+}
+
+impl From<PrivateBinding<'_>> for Fault {
+    fn from(binding: PrivateBinding<'_>) -> Self {
+        Self::new(binding.module, None, binding.detail)
+    }
+}

@@ -1,0 +1,225 @@
+//! Modules with `private: true`.
+
+use super::{bundle, gateway};
+use dgate::config::Node;
+use dgate::resource::{Kind, Spec};
+use dgate_tests::client::{Reply, get};
+use dgate_tests::gateway::TestGateway;
+use dgate_tests::upstream::TestUpstream;
+use serde_json::{Value, json};
+
+const LIBRARY: &str = "export const price = 1; export const requestHandler = () => 'library';";
+
+const IMPORTS: [&str; 5] = [
+    "import { price } from './lib'; console.log(price);",
+    "import './lib.ts';",
+    "export * from './lib';",
+    "export const load = () => import('./lib');",
+    "export const load = () => import(`./lib.js`);",
+];
+
+/// Responds with its entries in both caches, and then stores the query parameter `set` in them.
+const CACHES: &str = "import * as cache from 'dgate/cache';
+export async function requestHandler(ctx: Context) {
+  const url = 'https://shop.example/price';
+  const response = await caches.default.match(url);
+  const entries = [await cache.get('price'), await response?.text()];
+  const value = ctx.query.get('set');
+  if (value) {
+    await cache.set('price', value);
+    await caches.default.put(url, new Response(value, { headers: { 'cache-control': 'max-age=600' } }));
+  }
+  return entries;
+}";
+
+fn private() -> Value {
+    json!({"private": true})
+}
+
+async fn put(gateway: &TestGateway, name: &str, fields: Value) -> Reply {
+    let path = format!("/api/v1/module/default/{name}");
+    gateway.admin("PUT", &path, Some(fields)).await
+}
+
+async fn entries(gateway: &TestGateway, path: &str) -> Value {
+    get(gateway.addr(), path).await.json()
+}
+
+#[track_caller]
+fn assert_rejected(reply: &Reply, words: &[&str]) {
+    let text = reply.text();
+    assert_eq!(reply.status, 422, "{text}");
+    for word in words {
+        assert!(text.contains(word), "no {word} in {text}");
+    }
+}
+
+#[tokio::test]
+async fn the_field_is_stored_only_if_it_is_declared() {
+    let gateway = gateway(
+        &[("a", LIBRARY, private()), ("b", LIBRARY, json!({}))],
+        None,
+    );
+    for (name, expected) in [("a", Some(&json!(true))), ("b", None)] {
+        let path = format!("/api/v1/module/default/{name}");
+        let stored = gateway.admin("GET", &path, None).await.json();
+        assert_eq!(stored.get("private"), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_private_module_cannot_import_modules_whether_they_exist_or_not() {
+    for name in ["lib", "other"] {
+        let gateway = gateway(&[(name, LIBRARY, json!({}))], None);
+        for source in IMPORTS {
+            let reply = put(&gateway, "a", json!({"source": source, "private": true})).await;
+            assert_rejected(
+                &reply,
+                &["/source", "a private module cannot import `./lib"],
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_private_module_cannot_be_imported_or_bound() {
+    let gateway = gateway(&[("lib", LIBRARY, private())], None);
+    for source in IMPORTS {
+        let reply = put(&gateway, "a", json!({"source": source})).await;
+        assert_rejected(
+            &reply,
+            &["/source", "`lib` is private and cannot be imported"],
+        );
+    }
+    let binds = json!({"source": "", "env": {"LIB": {"module": "lib"}}});
+    let reply = put(&gateway, "a", binds).await;
+    assert_rejected(
+        &reply,
+        &["/env/LIB", "`lib` is private and cannot be bound"],
+    );
+    let misspelt = put(&gateway, "a", json!({"source": "import './libs';"})).await;
+    assert_rejected(&misspelt, &["not found"]);
+    assert!(!misspelt.text().contains("did you mean"));
+}
+
+#[test]
+fn a_program_cannot_bind_a_private_module() {
+    let module = |fields| serde_json::from_value::<dgate::resource::Module>(fields).unwrap();
+    let modules = [
+        module(json!({"name": "lib", "source": LIBRARY, "private": true})),
+        module(json!({"name": "a", "source": "", "env": {"LIB": {"module": "lib"}}})),
+    ];
+    let revision = 1;
+    let sources = modules
+        .each_ref()
+        .map(|module| dgate::js::Source { module, revision });
+    let compiled = dgate::js::Engine::new().compile("default", &sources, None);
+    let faults = compiled.err().unwrap();
+    assert_eq!(faults[0].module, "a");
+    assert!(faults[0].detail.contains("cannot be bound"));
+}
+
+#[tokio::test]
+async fn a_module_in_use_cannot_become_private_and_the_error_names_its_user() {
+    for user in [
+        json!({"source": IMPORTS[0]}),
+        json!({"source": "", "env": {"LIB": {"module": "lib"}}}),
+    ] {
+        let gateway = gateway(&[("lib", LIBRARY, json!({}))], None);
+        assert_eq!(put(&gateway, "checkout", user).await.status, 201);
+        let reply = put(&gateway, "lib", json!({"source": LIBRARY, "private": true})).await;
+        assert_rejected(&reply, &["checkout", "remove `private` from `lib`"]);
+    }
+}
+
+#[tokio::test]
+async fn modules_of_one_route_share_no_engine() {
+    let first = "export function requestModifier() { globalThis.mark = 'first'; }";
+    let second = "export async function requestHandler() {
+      const name = ['.', 'first'].join('/');
+      return [typeof globalThis.mark, await import(name).then(() => 'imported', () => 'refused')];
+    }";
+    for isolation in ["shared", "request", "thread"] {
+        let fields = json!({"private": true, "isolation": isolation});
+        let modules = [("first", first, fields.clone()), ("second", second, fields)];
+        let mut bundle = bundle(&modules, None);
+        bundle["routes"] =
+            json!([{"name": "both", "paths": ["/"], "modules": ["first", "second"]}]);
+        let gateway = TestGateway::start(bundle);
+        let seen = get(gateway.addr(), "/").await.json();
+        assert_eq!(seen, json!(["undefined", "refused"]), "{isolation}");
+    }
+}
+
+#[tokio::test]
+async fn each_private_module_has_its_own_cache_entries() {
+    let modules = [
+        ("shared", CACHES, json!({})),
+        ("a", CACHES, private()),
+        ("b", CACHES, private()),
+        ("neighbour", CACHES, json!({})),
+    ];
+    let gateway = gateway(&modules, None);
+    for name in ["shared", "a", "b"] {
+        let before = entries(&gateway, &format!("/{name}/?set={name}")).await;
+        assert_eq!(before, json!([null, null]), "{name}");
+    }
+    for (name, value) in [("a", "a"), ("b", "b"), ("neighbour", "shared")] {
+        let found = entries(&gateway, &format!("/{name}/")).await;
+        assert_eq!(found, json!([value, value]), "{name}");
+    }
+}
+
+#[tokio::test]
+async fn the_cache_survives_a_change_of_its_module_but_not_its_deletion() {
+    let modules = [("a", CACHES, private())];
+    let gateway = gateway(&modules, None);
+    entries(&gateway, "/a/?set=old").await;
+    let changed = json!({"source": format!("{CACHES}\n// changed"), "private": true});
+    assert_eq!(put(&gateway, "a", changed).await.status, 200);
+    assert_eq!(entries(&gateway, "/a/").await, json!(["old", "old"]));
+    for kind in ["route", "module"] {
+        let path = format!("/api/v1/{kind}/default/a");
+        assert!(gateway.admin("DELETE", &path, None).await.status < 300);
+    }
+    gateway.apply(bundle(&modules, None)).await;
+    assert_eq!(entries(&gateway, "/a/").await, json!([null, null]));
+}
+
+#[tokio::test]
+async fn a_private_module_reaches_only_the_service_of_its_route() {
+    let upstream = TestUpstream::with(async |_| http::Response::new("from the service"));
+    let source = "export async function requestHandler(ctx: Context) {
+      try {
+        return await ctx.next(ctx.request, { service: ctx.query.get('to') ?? undefined });
+      } catch (error) {
+        return error.message;
+      }
+    }";
+    let modules = [("a", source, private()), ("open", source, json!({}))];
+    let gateway = gateway(&modules, Some(&upstream.url()));
+    for (path, expected) in [
+        ("/a/", "from the service"),
+        ("/open/?to=svc", "from the service"),
+        ("/a/?to=svc", "a private module cannot choose a service"),
+    ] {
+        let text = get(gateway.addr(), path).await.text();
+        assert!(text.contains(expected), "{path}: {text}");
+    }
+}
+
+#[test]
+fn a_cluster_needs_the_new_release_on_all_nodes_for_the_field() {
+    for (mut fields, expected) in [
+        (json!({}), None),
+        (json!({"private": true}), Some('f')),
+        // An earlier release rejects the field with any value.
+        (json!({"private": false}), Some('f')),
+    ] {
+        fields["name"] = "a".into();
+        fields["source"] = "".into();
+        let spec = Spec::stored(Kind::Module, &Node::from_json(&fields)).unwrap();
+        let letter = dgate_ledger::newest_field(&spec).map(|field| field.kind);
+        assert_eq!(letter, expected, "{fields}");
+    }
+}
