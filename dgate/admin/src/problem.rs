@@ -99,6 +99,14 @@ impl ApiError {
         self
     }
 
+    /// Removes the errors of `owned`. With errors, the command line has the exit code for invalid files.
+    pub(super) fn without_errors_of_owners(mut self) -> Self {
+        if self.code == "owned" {
+            self.errors.clear();
+        }
+        self
+    }
+
     /// Adds a field to the document.
     pub(super) fn with_field(mut self, name: &'static str, value: Json) -> Self {
         self.extension = Some((name, value));
@@ -122,6 +130,10 @@ impl From<Rejection> for ApiError {
                 Self::conflict("revision_mismatch", detail)
             }
             Rejection::Owned(_) => Self::conflict("owned", detail),
+            Rejection::OwnedByOthers(_, errors) => Self {
+                errors,
+                ..Self::conflict("owned", detail)
+            },
             Rejection::Forbidden(_) => Self::forbidden(detail),
             Rejection::Precondition(_) => Self::precondition(detail),
             Rejection::NotFound(_) | Rejection::NoRevision(_) | Rejection::NoRollout(_) => {

@@ -3,7 +3,7 @@
 
 use super::{Control, Op, Options, Rejection};
 use dgate_core::Registry;
-use dgate_ledger::{BackupError, Entry, HeldDocument, Ownership};
+use dgate_ledger::{BackupError, Entry, HeldDocument, Ownership, Part};
 use dgate_model::config::{Node, PluginUse};
 use dgate_model::resource::{Key, Kind, Spec, State, is_plugin_record};
 
@@ -16,8 +16,13 @@ impl Control {
         }
         let state = self.committed();
         let specs = entry.change.ops.iter().filter_map(super::item::put_spec);
+        let has_only_changes = entry.options.part == Some(Part::Changes);
         let digests = specs.filter_map(|spec| {
-            let digest = state.declared_credentials(spec)?;
+            let mut digest = state.declared_credentials(spec)?;
+            if has_only_changes && undoes_rotation(&state, spec, &digest) {
+                // No value has this digest, so the plan takes the data as new.
+                digest = Box::default();
+            }
             Some((spec.key().to_string(), digest))
         });
         entry.options.findings.declared = digests.collect();
@@ -152,6 +157,18 @@ impl Control {
         }
         owner_changes
     }
+}
+
+/// Whether a secret has the data that its owner has declared last, and somebody has replaced that since.
+fn undoes_rotation(state: &State, spec: &Spec, digest: &str) -> bool {
+    let Spec::Secret(_) = spec else {
+        return false;
+    };
+    let Some(stored) = state.get(&spec.key()) else {
+        return false;
+    };
+    stored.holder().declared(Kind::Secret) == Some(digest)
+        && stored.spec.sensitive() != spec.sensitive()
 }
 
 /// The plugins of the resource that an operation writes.

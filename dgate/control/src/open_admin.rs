@@ -84,9 +84,10 @@ impl Control {
         if opened.is_empty() || !planned.is_new_write() {
             return Ok(());
         }
-        let problems = opened
-            .iter()
-            .map(|route| Problem::invalid(&route.warning.key, "", &route.warning.detail));
+        let problems = opened.into_iter().map(|route| Problem {
+            other: Some(route.service),
+            ..Problem::invalid(&route.warning.key, "", &route.warning.detail)
+        });
         Err(located_rejection(planned, problems.collect()))
     }
 

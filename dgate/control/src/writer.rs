@@ -2,12 +2,12 @@
 
 use super::rollout;
 use super::stale::Stale;
-use dgate_ledger::{Planned, Rejection};
+use dgate_ledger::{Planned, Rejection, references};
 use dgate_model::problem::Problem;
 use dgate_model::resource::PLUGIN_RECORDS;
-use dgate_model::resource::{Key, State};
+use dgate_model::resource::{Key, Kind, State};
 use dgate_snapshot::{Compiler, Globals, Snapshot};
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 const LOG_TARGET: &str = "dgate::control::writer";
@@ -183,13 +183,45 @@ impl Writer {
 }
 
 /// The rejection for problems, each with its position in the input.
-pub(super) fn located_rejection(planned: &Planned, problems: Vec<Problem>) -> Rejection {
+pub(super) fn located_rejection(planned: &Planned, mut problems: Vec<Problem>) -> Rejection {
+    // An owner may be a program, which has to know what to leave out.
+    if planned.has_owner() {
+        for problem in &mut problems {
+            if let Some(cause) = indirect_cause(planned, problem) {
+                problem.other = Some(cause);
+            }
+        }
+    }
     Rejection::from_problems(problems, &|key| planned.input_pointers.get(key).cloned())
+}
+
+/// For a problem of a stored resource: the nearest one in the input that it needs.
+fn indirect_cause(planned: &Planned, problem: &Problem) -> Option<Key> {
+    let is_in_input = |key: &Key| planned.input_pointers.contains_key(key);
+    if is_in_input(&problem.key) || problem.other.as_ref().is_some_and(is_in_input) {
+        return None;
+    }
+    let next = planned.configuration()?;
+    let mut seen = BTreeSet::new();
+    let mut waiting = VecDeque::from([problem.key.clone()]);
+    while let Some(key) = waiting.pop_front() {
+        if is_in_input(&key) {
+            return Some(key);
+        }
+        if let Some(stored) = next.get(&key)
+            && seen.insert(key)
+        {
+            // Every resource needs its namespace.
+            let needed = references(&stored.spec).into_iter();
+            waiting.extend(needed.filter(|key| key.kind != Kind::Namespace));
+        }
+    }
+    None
 }
 
 /// The rejection for a state that does not compile. If only a deletion is the cause, it names the referrers.
 fn compile_rejection(planned: &Planned, deleted: Option<Key>, problems: Vec<Problem>) -> Rejection {
-    let Some(key) = deleted else {
+    let Some(key) = deleted.filter(|_| !planned.has_owner()) else {
         return located_rejection(planned, problems);
     };
     // The configuration file may refer to the resource, which then cannot be deleted either.
@@ -231,9 +263,10 @@ fn check_sizes_of_modules(
     current: &State,
     next: &State,
 ) -> Result<(), Rejection> {
-    let written_keys = planned.input_pointers.keys().filter(|key| {
-        key.kind == dgate_model::resource::Kind::Module && planned.is_strict_about(key)
-    });
+    let written_keys = planned
+        .input_pointers
+        .keys()
+        .filter(|key| key.kind == Kind::Module && planned.is_strict_about(key));
     let written = written_keys.filter_map(|key| Some(&next.get(key)?.spec));
     let new_rollout = planned
         .rollout

@@ -167,7 +167,7 @@ pub struct Options {
     pub findings: Findings,
 }
 
-/// A part of files that are too large for one change.
+/// A part of what an owner declares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Part {
@@ -175,6 +175,8 @@ pub enum Part {
     Resources,
     /// Some of the documents.
     Documents,
+    /// New and changed resources. Each [`Op::Delete`] names one that the owner no longer declares.
+    Changes,
 }
 
 /// Facts that only the proposing node has: passwords before they are hashed, and a history of its own length. The keys
@@ -208,7 +210,7 @@ impl Findings {
 impl Options {
     /// The owner whose resources are deleted if the changeset lacks them.
     pub(crate) fn pruning_owner(&self) -> Option<&str> {
-        if self.part == Some(Part::Documents) {
+        if matches!(self.part, Some(Part::Documents | Part::Changes)) {
             return None;
         }
         self.owner.as_deref()

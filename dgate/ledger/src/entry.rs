@@ -3,7 +3,7 @@
 //! Entries have a written form, so that a cluster can keep them in its log and send them to other nodes. It starts with
 //! a version, because nodes of neighbouring releases work together during an upgrade.
 
-use super::change::{ChangeSet, Op, Options};
+use super::change::{ChangeSet, Op, Options, Part};
 use super::clock::now;
 use super::command::{Command, RolloutCommand};
 use super::file::FileDeclarations;
@@ -112,7 +112,7 @@ impl Entry {
     /// | `h` | routing fields (`needs_routing`) |
     /// | `w` | options for teams (`needs_teams`), or a message for an action on a rollout |
     /// | `g` | protocol fields (`needs_protocols`) |
-    /// | `f` | streams, and later fields, plugins and built-in modules (`newest_field`) |
+    /// | `f` | streams, `x-delete`, and later fields, plugins and built-in modules (`newest_field`) |
     /// | `k` | a gRPC health check (`newest_field`) |
     /// | `b` | the identity of a backup |
     pub fn kind(&self) -> char {
@@ -173,10 +173,21 @@ impl Entry {
             .into_iter()
             .flat_map(|file| file.declares.keys().chain(&file.dropped));
         let fields = fields.chain(keys_of_file.filter_map(new_kind));
+        let deletions = self.deletes_for_owner().then(|| NewField {
+            kind: 'f',
+            description: "`x-delete`".to_owned(),
+        });
         // Of equal ones, the last counts, and the message should name the first.
         fields
+            .chain(deletions)
             .rev()
             .max_by_key(|field| Self::KINDS.find(field.kind))
+    }
+
+    /// Whether it names resources that its owner no longer declares.
+    fn deletes_for_owner(&self) -> bool {
+        let is_deletion = |op: &Op| matches!(op, Op::Delete(_));
+        self.options.part == Some(Part::Changes) && self.change.ops.iter().any(is_deletion)
     }
 
     /// An entry that applies a changeset at the current time.
@@ -248,7 +259,11 @@ impl Entry {
             Command::Increment(increment) => Some(&**increment),
             Command::Change { .. } | Command::Rollout(_) => None,
         };
-        let options = self.options.clone();
+        let mut options = self.options.clone();
+        if options.part == Some(Part::Changes) && !self.deletes_for_owner() {
+            // This has the same effect, and earlier releases know it.
+            options.part = Some(Part::Documents);
+        }
         super::to_bytes(&Written {
             version: VERSION,
             at: self.at,

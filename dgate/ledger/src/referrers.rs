@@ -1,19 +1,51 @@
 //! Finds references between resources. A resource that others refer to cannot be deleted.
 
 use dgate_model::resource::{Key, Kind, Service, Spec, State};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// The resources that prevent the deletion of another one. Documents are not included.
-pub(super) fn referrers(state: &State, key: &Key) -> Vec<Key> {
-    let kinds: &[Kind] = match key.kind {
+/// For more resources than this, it is faster to collect the references of all than to search for each.
+const MAX_SINGLE_SEARCHES: usize = 4;
+
+/// The kinds that can refer to a resource of this kind.
+fn referring_kinds(kind: Kind) -> &'static [Kind] {
+    match kind {
         Kind::Namespace => &Kind::EVERY,
         Kind::Secret => &[Kind::Namespace, Kind::Service, Kind::Module, Kind::Route],
         Kind::Collection => &[Kind::Module, Kind::Route],
         Kind::Service => &[Kind::Service, Kind::Route, Kind::Stream],
         Kind::Module => &[Kind::Route],
         _ => &[],
-    };
-    let all = kinds
+    }
+}
+
+/// The resources whose [`references`] have each of `keys`, in key order.
+pub(super) fn users_by_key(state: &State, keys: &BTreeSet<Key>) -> BTreeMap<Key, Vec<Key>> {
+    let mut users = BTreeMap::<Key, Vec<Key>>::new();
+    let mut usable = Vec::from_iter(keys);
+    usable.retain(|key| !referring_kinds(key.kind).is_empty());
+    // Imports of modules are only among the references.
+    let has_modules = usable.iter().any(|key| key.kind == Kind::Module);
+    if usable.len() <= MAX_SINGLE_SEARCHES && !has_modules {
+        users.extend(
+            usable
+                .into_iter()
+                .map(|key| (key.clone(), referrers(state, key))),
+        );
+        return users;
+    }
+    for (user, stored) in state.all() {
+        let mut needed = references(&stored.spec);
+        needed.retain(|key| keys.contains(key));
+        for key in needed {
+            users.entry(key).or_default().push(user.clone());
+        }
+    }
+    users
+}
+
+/// The resources that prevent the deletion of another one. Documents are not included.
+pub(super) fn referrers(state: &State, key: &Key) -> Vec<Key> {
+    let all = referring_kinds(key.kind)
         .iter()
         .flat_map(|kind| state.of_kind_in(*kind, &key.namespace));
     all.filter(|(_, stored)| refers(&stored.spec, key))

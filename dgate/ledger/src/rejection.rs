@@ -79,9 +79,13 @@ pub enum Rejection {
     /// This node does not follow its cluster, for the given reason.
     #[error("{0}; nothing was changed: send the change to another node")]
     Detached(String),
-    /// The change names resources of another owner, or none of its own.
+    /// The change names none of the resources of its owner.
     #[error("{0}")]
     Owned(String),
+    /// The change names resources of other owners. Each of them has an error with its place in the input.
+    #[error("{0}")]
+    #[doc(hidden)]
+    OwnedByOthers(String, Vec<Diagnostic>),
     /// The role of the author does not allow the change.
     #[error("{0}")]
     Forbidden(String),
@@ -109,6 +113,28 @@ pub enum Rejection {
         /// The given revision.
         since: u64,
     },
+}
+
+/// A resource or document in the input that belongs to another owner.
+pub(super) struct Foreign {
+    key: Key,
+    owner: String,
+    pointer: String,
+}
+
+impl Foreign {
+    pub(super) fn new(key: &Key, owner: &str, pointer: &str) -> Self {
+        Self {
+            key: key.clone(),
+            owner: owner.to_owned(),
+            pointer: pointer.to_owned(),
+        }
+    }
+
+    fn to_diagnostic(&self) -> Diagnostic {
+        let detail = format!("{} belongs to `{}`", self.key, self.owner);
+        Diagnostic::new(&self.pointer, Span::NONE, detail)
+    }
 }
 
 impl From<StoreError> for Rejection {
@@ -159,22 +185,22 @@ impl Rejection {
         Self::Invalid(vec![Diagnostic::new(pointer, Span::NONE, detail)])
     }
 
-    /// The error for resources or documents of other owners, each with the name of its owner.
-    pub(super) fn owned(all: &[(Key, String)]) -> Self {
-        let named = all.iter().take(MAX_NAMED);
-        let mut named: Vec<_> = named
-            .map(|(key, owner)| format!("{key} belongs to `{owner}`"))
-            .collect();
+    /// The error for resources or documents of other owners.
+    pub(super) fn owned(all: &[Foreign]) -> Self {
+        let errors: Vec<_> = all.iter().map(Foreign::to_diagnostic).collect();
+        let named = errors.iter().take(MAX_NAMED);
+        let mut named: Vec<_> = named.map(|error| error.detail.clone()).collect();
         if all.len() > MAX_NAMED {
             named.push(format!(
                 "and {} more have other owners",
                 all.len() - MAX_NAMED
             ));
         }
-        Self::Owned(format!(
+        let detail = format!(
             "{}: correct the files, or take over with `--take` (`take=true`)",
             named.join(", ")
-        ))
+        );
+        Self::OwnedByOthers(detail, errors)
     }
 
     /// All errors, one by one.
@@ -193,15 +219,21 @@ impl Rejection {
             .into_iter()
             .map(|p| {
                 // Resources that are not in the input have no pointer.
-                let pointer = locate(&p.key)
-                    .or_else(|| locate(p.other.as_ref()?))
-                    .map(|prefix| prefix + &p.pointer)
-                    .unwrap_or_default();
+                let other = p.other.as_ref().and_then(locate);
+                let (pointer, within) = match (locate(&p.key), other) {
+                    (Some(prefix), _) => (prefix + &p.pointer, p.within),
+                    (None, Some(prefix)) if p.kind == ProblemKind::Conflict => {
+                        (prefix + &p.pointer, p.within)
+                    }
+                    // The field and the position are those of the resource that needs the other one.
+                    (None, Some(prefix)) => (prefix, None),
+                    (None, None) => (String::new(), p.within),
+                };
                 Diagnostic {
                     pointer,
                     span: None,
                     detail: format!("{}: {}", p.key, p.detail),
-                    within: p.within,
+                    within,
                 }
             })
             .collect();

@@ -39,6 +39,30 @@ async fn served(process: &Process) -> String {
     get(process.addr(), "/").await.text()
 }
 
+#[tokio::test]
+async fn an_owner_takes_a_route_from_the_file_and_deletes_it_by_changes() {
+    let (first, second) = pair(routes("file")).await;
+    let path = "apply?owner=k8s&part=changes";
+    let refused = ask(&second, "POST", path, Some(routes("owner"))).await;
+    assert_eq!(refused.json()["errors"][0]["pointer"], "/routes/0");
+    insist(
+        &second,
+        "POST",
+        &format!("{path}&take=true"),
+        Some(routes("owner")),
+    )
+    .await;
+    let secret = json!({"secrets": [{"name": "s", "data": "a"}]});
+    insist(&second, "POST", path, Some(secret)).await;
+    assert_eq!(served(&first).await, "owner");
+    let deletion = json!({"x-delete": [{"kind": "route", "key": "default/r"}]});
+    insist(&second, "POST", path, Some(deletion)).await;
+    for node in [&first, &second] {
+        assert!(served(node).await.contains("no_route"));
+        assert_eq!(ask(node, "GET", "secret/default/s", None).await.status, 200);
+    }
+}
+
 /// Two nodes that have applied the same file.
 async fn pair(resources: Value) -> (Process, Process) {
     let first = node(1, &free_address(), json!({"bootstrap": true}));

@@ -1,15 +1,15 @@
 //! Applies a bundle as one change, or shows what it or a reload would change.
 
-use super::restore;
+use super::{deletions, restore};
 use crate::auth::caller;
 use crate::blocking::{commit, run_blocking, run_change};
 use crate::call::{ApiResult, Call, raw_json};
 use crate::problem::ApiError;
-use dgate_api::messages::{ApplyQuery, ChangeWarning, Part};
+use dgate_api::messages::{ApplyQuery, ChangeWarning, Deletion, Part};
 use dgate_control::{Applied, ChangeSet, Options};
 use dgate_ledger::{self as ledger};
 use dgate_model::config::Format;
-use dgate_model::resource::{Bundle, Identity, read_bundle, read_json_bundle};
+use dgate_model::resource::{Bundle, Identity, Key, read_bundle, read_json_bundle};
 
 /// Maximum length of the name of an owner.
 const MAX_OWNER: usize = 128;
@@ -19,7 +19,7 @@ pub(super) async fn apply(call: Call<ApplyQuery>) -> ApiResult {
     if call.query.reload {
         return respond(try_reload(call).await?, None).await;
     }
-    let mut bundle = read(&call)?;
+    let (mut bundle, mut deleted) = read(&call)?;
     let mut identity = read_identity(&call)?;
     let ledger = call.control().ledger().clone();
     let shared = call.shared.clone();
@@ -27,7 +27,6 @@ pub(super) async fn apply(call: Call<ApplyQuery>) -> ApiResult {
     drop(call);
     let mut backed_up_keys = identity.as_ref().map(|identity| identity.keys.clone());
     let mut warning = None;
-    let mut replaced = Vec::new();
     // Commands of earlier releases mark a backup only with the second parameter.
     if query.restore || query.bypass_document_validation {
         if query.restore {
@@ -35,7 +34,7 @@ pub(super) async fn apply(call: Call<ApplyQuery>) -> ApiResult {
         }
         // `prune` deletes them already.
         if !query.prune {
-            replaced = restore::replaced_site(&ledger.committed(), &bundle);
+            deleted = restore::replaced_site(&ledger.committed(), &bundle);
         }
         let keys = backed_up_keys.clone();
         let filter = move || restore::without_outdated_records(&ledger, bundle, keys.as_ref());
@@ -59,6 +58,7 @@ pub(super) async fn apply(call: Call<ApplyQuery>) -> ApiResult {
         part: query.part.map(|part| match part {
             Part::Resources => ledger::Part::Resources,
             Part::Documents => ledger::Part::Documents,
+            Part::Changes => ledger::Part::Changes,
         }),
         ..Options::default()
     };
@@ -68,8 +68,12 @@ pub(super) async fn apply(call: Call<ApplyQuery>) -> ApiResult {
     };
     change
         .ops
-        .extend(replaced.into_iter().map(ledger::Op::Delete));
-    let applied = commit(&shared, change, options).await?;
+        .extend(deleted.into_iter().map(ledger::Op::Delete));
+    let mut applied = commit(&shared, change, options).await;
+    if query.part != Some(Part::Changes) {
+        applied = applied.map_err(ApiError::without_errors_of_owners);
+    }
+    let applied = applied?;
     let warning = warning.or_else(|| restore::why_without_key(&applied, &backed_up_keys?));
     respond(applied, warning).await
 }
@@ -89,17 +93,21 @@ fn read_identity(call: &Call<ApplyQuery>) -> ApiResult<Option<Identity>> {
     Ok(Some(identity))
 }
 
-/// Reads JSON without a tree of all documents, which would be as large as the bundle. Other formats and invalid syntax
-/// take the usual way.
-fn read(call: &Call<ApplyQuery>) -> ApiResult<Bundle> {
+/// Reads the bundle and the keys that it deletes.
+fn read(call: &Call<ApplyQuery>) -> ApiResult<(Bundle, Vec<Key>)> {
+    // A tree of all documents would be as large as the bundle. Other formats and invalid syntax take the usual way.
     if call.format() == Format::Json
+        && call.query.part != Some(Part::Changes)
         && let Ok(text) = std::str::from_utf8(&call.bytes)
+        && !text.contains(Deletion::FIELD)
         && let Some(bundle) = read_json_bundle(text)
     {
-        return bundle.map_err(ApiError::invalid);
+        return Ok((bundle.map_err(ApiError::invalid)?, Vec::new()));
     }
-    let bundle = read_bundle(&call.body_tree()?);
-    bundle.map_err(ApiError::invalid)
+    let tree = call.body_tree()?;
+    let bundle = read_bundle(&tree).map_err(ApiError::invalid)?;
+    let deleted = deletions::read(&tree, call.query.part, &bundle)?;
+    Ok((bundle, deleted))
 }
 
 async fn try_reload(call: Call<ApplyQuery>) -> ApiResult<Applied> {
@@ -108,6 +116,7 @@ async fn try_reload(call: Call<ApplyQuery>) -> ApiResult<Applied> {
     let node = call.body_tree()?;
     let control = call.control();
     let read = read_bundle(&node).unwrap_or_default();
+    deletions::read(&node, None, &read)?;
     run_blocking(move || {
         caller.refuse_secret_access(read.iter().map(|(spec, _)| spec), &control.state())
     })
@@ -142,6 +151,8 @@ fn check(query: &ApplyQuery) -> Result<(), String> {
         "restore cannot be combined with owner or reload: remove them"
     } else if has_owner && query.prune {
         "owner cannot be combined with prune: remove prune, because owner deletes what has left its files"
+    } else if query.bypass_document_validation && query.part == Some(Part::Changes) {
+        "part=changes cannot be combined with bypass_document_validation, which is for backups: remove that"
     } else if !has_owner && (query.take || query.part.is_some()) {
         "take and part need an owner: add owner=NAME"
     } else {

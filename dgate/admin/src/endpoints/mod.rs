@@ -19,6 +19,7 @@ mod check;
 mod cluster;
 mod credentials;
 mod debug_token;
+mod deletions;
 mod diff;
 mod explain;
 mod export;

@@ -5,6 +5,21 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+/// A resource that a bundle with `part=changes` deletes.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Deletion {
+    /// The kind, such as `route`.
+    pub kind: String,
+    /// `NAMESPACE/NAME`, or the name of a namespace.
+    pub key: String,
+}
+
+impl Deletion {
+    /// The field of the bundle that lists them.
+    pub const FIELD: &str = "x-delete";
+}
+
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(!default)]

@@ -116,7 +116,7 @@ pub struct ApplyQuery {
     /// With `owner`: take over resources of other owners, and accept a bundle without any resource of this owner.
     #[serde(default, deserialize_with = "flag")]
     pub take: bool,
-    /// With `owner`, for files that are too large for one change: which part of them this is.
+    /// With `owner`: the bundle has only this part of what the owner declares.
     pub part: Option<Part>,
     /// The bundle is from a backup, and has its key and its owners in `x-identity`. `dgate apply` sets this.
     #[serde(default, deserialize_with = "flag")]
@@ -131,6 +131,8 @@ pub enum Part {
     Resources,
     /// More documents. Nothing is deleted.
     Documents,
+    /// New and changed resources. Only those in the field `x-delete` of the bundle are deleted.
+    Changes,
 }
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]

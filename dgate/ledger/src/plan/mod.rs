@@ -7,8 +7,9 @@ mod undeclared;
 
 pub use owners::is_reference;
 
-use super::change::{Change, Op, Options};
+use super::change::{Change, Op, Options, Part};
 use super::referrers::referrers;
+use super::rejection::Foreign;
 use super::{Entry, LedgerError, Rejection};
 use dgate_model::config::{Diagnostic, Span};
 use dgate_model::problem::Warning;
@@ -47,6 +48,11 @@ impl Planned {
     /// See [`Entry::is_new_write`].
     pub fn is_new_write(&self) -> bool {
         self.entry.is_new_write()
+    }
+
+    /// Whether the change was applied with `--owner`.
+    pub fn has_owner(&self) -> bool {
+        self.entry.options.owner.is_some()
     }
 
     /// Whether a new write of the Admin API changes this resource.
@@ -129,6 +135,7 @@ pub(super) fn plan(
         owned: Vec::new(),
     };
     let mut touched_namespaces = BTreeSet::new();
+    let mut withdrawn = Vec::new();
     for op in ops {
         match op {
             Op::Put(spec, pointer) => match *spec {
@@ -150,6 +157,7 @@ pub(super) fn plan(
                 plan.put_resource(*spec, String::new(), holder.cloned())?;
             }
             Op::Write(document) => plan.put_document(document, String::new(), WriteMode::Always),
+            Op::Delete(key) if options.part == Some(Part::Changes) => withdrawn.push(key),
             Op::Delete(key) => plan.delete_requested(key, deletions)?,
         }
     }
@@ -159,7 +167,7 @@ pub(super) fn plan(
     if let Some(declaration) = entry.command.file() {
         plan.reconcile_file(declaration)?;
     }
-    plan.reconcile_owner()?;
+    plan.reconcile_owner(withdrawn)?;
     if may_change_keys && let Some(identity) = &options.identity {
         plan.restore_identity(identity)?;
     }
@@ -204,8 +212,8 @@ struct Plan<'a> {
     kept: Vec<Warning>,
     /// Sensitive fields that are neither given nor stored, and data with too many levels.
     errors: Vec<Diagnostic>,
-    /// The resources of other owners, each with the name of its owner.
-    owned: Vec<(Key, String)>,
+    /// The resources of other owners.
+    owned: Vec<Foreign>,
 }
 
 /// When a document is written.
@@ -232,7 +240,7 @@ impl Plan<'_> {
             self.located.insert(key, pointer);
             return Ok(());
         }
-        let holder = self.claim(&key, &mut spec);
+        let holder = self.claim(&key, &mut spec, &pointer);
         let holder = holder.or_else(|| self.restored_holder(&key));
         if let Some(identity) = &self.options.identity {
             identity.restore_creation_times(&mut spec);

@@ -1,9 +1,10 @@
 //! The rules for owners: a pipeline gets what its files declare, and loses what they no longer do.
 
 use super::Plan;
+use super::undeclared::Secrets;
 use crate::Rejection;
 use crate::change::Change;
-use crate::rejection::names;
+use crate::rejection::{Foreign, names};
 use dgate_model::problem::Warning;
 use dgate_model::resource::{Key, Kind, Owner, Ownership, Spec};
 use std::collections::BTreeSet;
@@ -44,7 +45,7 @@ impl Plan<'_> {
 
     /// The new holder of a declared resource, if the changeset has an owner. Removes the `credentials` or `data` that
     /// files had before, so that a rotated value stays.
-    pub(super) fn claim(&mut self, key: &Key, spec: &mut Spec) -> Option<Ownership> {
+    pub(super) fn claim(&mut self, key: &Key, spec: &mut Spec, pointer: &str) -> Option<Ownership> {
         let options = self.options;
         let name = options.owner.as_deref()?;
         let holder = self.current.get(key).map(|stored| stored.holder());
@@ -53,7 +54,7 @@ impl Plan<'_> {
             && other != name
             && !options.take
         {
-            self.owned.push((key.clone(), other.to_owned()));
+            self.owned.push(Foreign::new(key, other, pointer));
         }
         let last = holder.declared(key.kind);
         let declared = options
@@ -99,41 +100,78 @@ impl Plan<'_> {
         own.try_for_each(|(key, _)| scope.may_run(name, key).map_err(Rejection::Forbidden))
     }
 
-    /// Deletes the resources of the changeset's owner that its files no longer declare. Those that stay belong to nobody.
-    pub(super) fn reconcile_owner(&mut self) -> Result<(), Rejection> {
+    /// Deletes the resources that the changeset's owner no longer declares: those that its files lack, or for a part of
+    /// its files those that are `withdrawn`.
+    pub(super) fn reconcile_owner(&mut self, withdrawn: Vec<Key>) -> Result<(), Rejection> {
         if !self.owned.is_empty() {
             return Err(Rejection::owned(&self.owned));
         }
         self.check_owner_scope()?;
-        let Some(name) = self.options.pruning_owner() else {
+        let options = self.options;
+        let Some(name) = options.owner.as_deref() else {
             return Ok(());
         };
+        if options.pruning_owner().is_some() {
+            let dropped = self.missing_in_files(name)?;
+            return self.drop_owned(name, dropped, Secrets::Keep);
+        }
+        let mut dropped = Vec::new();
+        for (index, key) in withdrawn.into_iter().enumerate() {
+            let is_own = self.current.get(&key).and_then(|stored| stored.owner()) == Some(name);
+            if is_own && !self.located.contains_key(&key) {
+                self.located
+                    .insert(key.clone(), format!("/x-delete/{index}"));
+                dropped.push(key);
+            }
+        }
+        self.drop_owned(name, dropped, Secrets::Delete)
+    }
+
+    /// The resources of an owner that its files lack. That they lack all of them is probably a mistake.
+    fn missing_in_files(&self, name: &str) -> Result<Vec<Key>, Rejection> {
         let own = self
             .current
             .all()
             .filter(|(_, stored)| stored.owner() == Some(name));
-        let (declared, mut dropped): (Vec<_>, Vec<_>) = own
+        let (declared, missing): (Vec<_>, Vec<_>) = own
             .map(|(key, _)| key.clone())
             .partition(|key| self.located.contains_key(key));
-        let protected_namespaces: Vec<_> = dropped
-            .extract_if(.., |key| {
-                key.kind == Kind::Namespace && !self.writes_namespace(&key.name)
-            })
-            .collect();
-        if declared.is_empty() && !dropped.is_empty() && !self.options.take {
-            return Err(Rejection::Owned(format!(
-                "the files have none of the resources that `{name}` owns ({}): check the folder and the name of the \
-                 owner, or replace these resources with `--take` (`take=true`)",
-                names(&dropped)
-            )));
+        if !declared.is_empty() || self.options.take {
+            return Ok(missing);
         }
+        let mut deletable = missing.clone();
+        deletable.retain(|key| !self.is_protected_namespace(key));
+        if deletable.is_empty() {
+            return Ok(missing);
+        }
+        Err(Rejection::Owned(format!(
+            "the files have none of the resources that `{name}` owns ({}): check the folder and the name of the \
+             owner, or replace these resources with `--take` (`take=true`)",
+            names(&deletable)
+        )))
+    }
+
+    fn is_protected_namespace(&self, key: &Key) -> bool {
+        key.kind == Kind::Namespace && !self.writes_namespace(&key.name)
+    }
+
+    /// Deletes resources of an owner. Those that others need stay, and belong to nobody.
+    fn drop_owned(
+        &mut self,
+        name: &str,
+        dropped: Vec<Key>,
+        secrets: Secrets,
+    ) -> Result<(), Rejection> {
+        let (protected_namespaces, dropped): (BTreeSet<_>, BTreeSet<_>) = dropped
+            .into_iter()
+            .partition(|key| self.is_protected_namespace(key));
         for key in protected_namespaces {
             let detail = format!(
                 "no longer declared by `{name}`, but kept because only an admin deletes namespaces"
             );
             self.kept.push(Warning { key, detail });
         }
-        for (key, reason) in self.drop_undeclared(&BTreeSet::from_iter(dropped))? {
+        for (key, reason) in self.drop_undeclared(&dropped, secrets)? {
             // The namespace `default` may have been reset.
             let is_listed = reason.is_none() && self.changes.iter().any(|c| c.key == key);
             if self.hand_over(&key, Ownership::Nobody) && !is_listed {

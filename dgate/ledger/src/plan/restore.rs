@@ -1,6 +1,7 @@
 //! What the identity in a backup does to a plan. A new gateway becomes the one that was backed up. A gateway in use keeps
 //! its key, and needs those of the backup only to recognize the restored declarations.
 
+use super::undeclared::Secrets;
 use super::{DocumentOp, Plan};
 use crate::change::Change;
 use crate::entry::decode_key;
@@ -76,7 +77,7 @@ impl Plan<'_> {
                 resources.insert(key);
             }
         }
-        for (key, reason) in self.drop_undeclared(&resources)? {
+        for (key, reason) in self.drop_undeclared(&resources, Secrets::Keep)? {
             if let Some(reason) = reason {
                 let detail = format!(
                     "deleted before the backup, but kept because {reason}: delete it through the Admin API"

@@ -2,12 +2,19 @@
 
 use super::{DocumentOp, Plan};
 use crate::change::{Change, MAX_NAMED};
-use crate::referrers::{references, referrers};
+use crate::referrers::{references, referrers, users_by_key};
 use crate::rejection::names;
 use crate::{FileDeclarations, Rejection};
 use dgate_model::problem::Warning;
 use dgate_model::resource::{FileDigest, Key, Kind, Stored};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+
+/// What becomes of a secret that is no longer declared, and that no resource names. A module may still read it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Secrets {
+    Keep,
+    Delete,
+}
 
 impl Plan<'_> {
     /// Deletes the resources that the changeset does not name, in the namespaces that it touches and in
@@ -62,7 +69,7 @@ impl Plan<'_> {
         let current = self.current;
         let is_own = |key: &&Key| self.next.get(key).is_some() && !current.has_named_owner(key);
         let dropped = file.dropped.iter().filter(is_own).cloned().collect();
-        for (key, reason) in self.drop_undeclared(&dropped)? {
+        for (key, reason) in self.drop_undeclared(&dropped, Secrets::Keep)? {
             self.declare(&key, None);
             if let Some(reason) = reason {
                 let detail = format!(
@@ -80,32 +87,26 @@ impl Plan<'_> {
         Ok(())
     }
 
-    /// Deletes resources that have left their files, except secrets and what others need. Returns those that stay, with
+    /// Deletes resources that have left their files, except what others need. Returns those that stay, with
     /// the reason. The namespace `default` needs none.
     pub(super) fn drop_undeclared(
         &mut self,
         dropped: &BTreeSet<Key>,
+        secrets: Secrets,
     ) -> Result<Vec<(Key, Option<String>)>, Rejection> {
         if dropped.is_empty() {
             return Ok(Vec::new());
         }
         // The referrers of each resource. A resource is kept only if a remaining one needs it, directly or indirectly.
-        let mut users_by_key: BTreeMap<Key, Vec<Key>> = BTreeMap::new();
-        for (key, stored) in self.next.all() {
-            for needed in references(&stored.spec)
-                .into_iter()
-                .filter(|key| dropped.contains(key))
-            {
-                users_by_key.entry(needed).or_default().push(key.clone());
-            }
-        }
+        let mut users_by_key = users_by_key(&self.next, dropped);
         let mut kept = BTreeSet::new();
         let mut to_keep = Vec::new();
         for key in dropped {
             let needed = users_by_key
                 .get(key)
                 .is_some_and(|users| users.iter().any(|user| !dropped.contains(user)));
-            if needed || key.kind == Kind::Secret || self.holds_documents(key)? {
+            let is_kept_secret = key.kind == Kind::Secret && secrets == Secrets::Keep;
+            if needed || is_kept_secret || self.holds_documents(key)? {
                 to_keep.push(key.clone());
             }
         }

@@ -6,6 +6,7 @@ use super::change::MAX_NAMED;
 use super::documents::{MAX_DATA, StoredDocument};
 use super::plan::{DeletedContainer, DocumentOp, WriteMode, check_preconditions};
 use super::record::{DocumentHead, DocumentRecord, Versions};
+use super::rejection::Foreign;
 use super::removal::RemovalBatch;
 use super::{Change, Command, Entry, Ledger, Rejection, layout};
 use dgate_core::json_schema::can_explain;
@@ -45,8 +46,8 @@ pub(super) struct Writes<'a> {
     written: DocumentChanges,
     errors: Vec<Diagnostic>,
     author: Option<Arc<str>>,
-    /// The documents of other owners, each with the name of its owner.
-    owned: Vec<(Key, String)>,
+    /// The documents of other owners.
+    owned: Vec<Foreign>,
 }
 
 impl<'a> Writes<'a> {
@@ -153,7 +154,7 @@ impl<'a> Writes<'a> {
         if self.entry.command.file().is_some() && head.is_some_and(|head| head.owner.is_some()) {
             return Ok(());
         }
-        let claim = self.claim(&key, &document, head);
+        let claim = self.claim(&key, &document, head, pointer);
         let data = document.data.to_string();
         #[cfg(feature = "seal")]
         let data = super::sealed_records::seal(self.state, &key, data);

@@ -5,6 +5,7 @@ use super::{Versions, Writes};
 use crate::change::MAX_NAMED;
 use crate::plan::DocumentOp;
 use crate::record::DocumentHead;
+use crate::rejection::Foreign;
 use crate::{PAGE_BYTES, Rejection, layout};
 use dgate_model::problem::Warning;
 use dgate_model::resource::{Document, Key, Kind, Owner, Ownership};
@@ -28,6 +29,7 @@ impl Writes<'_> {
         key: &Key,
         document: &Document,
         existing: Option<&DocumentHead>,
+        pointer: &str,
     ) -> Option<Claim> {
         let options = &self.entry.options;
         let name = options.owner.as_deref()?;
@@ -36,7 +38,7 @@ impl Writes<'_> {
             && other != name
             && !options.take
         {
-            self.owned.push((key.clone(), other.to_owned()));
+            self.owned.push(Foreign::new(key, other, pointer));
         }
         let mut json = json!(document);
         let last = holder.declared(Kind::Document);

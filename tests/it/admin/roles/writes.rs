@@ -260,7 +260,13 @@ async fn a_team_cannot_block_the_owner_of_another() {
     let document = json!({"namespace": "blog", "collection": "app", "id": "new", "data": 1});
     let run = "POST apply?owner=web";
     teams.allowed("shop", run, service("shop")).await;
-    for part in ["", "&take=true", "&part=resources", "&part=documents"] {
+    for part in [
+        "",
+        "&take=true",
+        "&part=resources",
+        "&part=documents",
+        "&part=changes",
+    ] {
         for files in [service("blog"), json!({"documents": [document]})] {
             let detail = teams.refused("blog", &format!("{run}{part}"), files).await;
             assert!(detail.contains("owner `web`"), "{detail}");
@@ -268,4 +274,8 @@ async fn a_team_cannot_block_the_owner_of_another() {
         }
     }
     teams.allowed("shop", run, service("shop")).await;
+    let changes = format!("{run}&part=changes");
+    let deletion = json!({"x-delete": [{"kind": "service", "key": "shop/new"}]});
+    teams.refused("blog", &changes, deletion.clone()).await;
+    teams.allowed("shop", &changes, deletion).await;
 }

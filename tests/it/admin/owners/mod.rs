@@ -1,5 +1,7 @@
 //! Owners, `updated_by`, `unchanged_since` and the details of dry runs, over the Admin API of the real binary.
 
+mod changes;
+
 use dgate_tests::client::{DEADLINE, poll_until};
 use dgate_tests::gateway::call;
 use dgate_tests::process::Process;

@@ -1,0 +1,66 @@
+//! Reads the field `x-delete` of a bundle, which lists the resources that an owner no longer declares:
+//! `[{"kind": "route", "key": "default/old"}]`.
+
+use crate::call::ApiResult;
+use crate::problem::ApiError;
+use dgate_api::messages::{Deletion, Part};
+use dgate_model::config::{Diagnostic, Node, Span, typed_at};
+use dgate_model::resource::{Bundle, Key, Kind};
+use std::collections::BTreeSet;
+
+/// The keys in the order of the list. `tree` is the body from which `bundle` was read.
+pub(super) fn read(tree: &Node, part: Option<Part>, bundle: &Bundle) -> ApiResult<Vec<Key>> {
+    let Some(list) = tree.get(Deletion::FIELD) else {
+        return Ok(Vec::new());
+    };
+    let pointer = format!("/{}", Deletion::FIELD);
+    if part != Some(Part::Changes) {
+        let detail =
+            "this field needs `owner=NAME&part=changes`: add these parameters, or remove it";
+        return Err(ApiError::invalid_at(pointer, detail));
+    }
+    let deletions: Vec<Deletion> = typed_at(list, &pointer).map_err(ApiError::invalid)?;
+    let written: BTreeSet<Key> = bundle.iter().map(|(spec, _)| spec.key()).collect();
+    let mut keys = Vec::new();
+    let mut errors = Vec::new();
+    for (index, deletion) in deletions.iter().enumerate() {
+        let detail = match parse_key(deletion) {
+            Ok(key) if written.contains(&key) => {
+                format!("{key} is also in the bundle: write it, or delete it")
+            }
+            Ok(key) => {
+                keys.push(key);
+                continue;
+            }
+            Err(detail) => detail,
+        };
+        errors.push(Diagnostic::new(
+            format!("{pointer}/{index}"),
+            Span::NONE,
+            detail,
+        ));
+    }
+    if !errors.is_empty() {
+        return Err(ApiError::invalid(errors));
+    }
+    Ok(keys)
+}
+
+fn parse_key(Deletion { kind, key }: &Deletion) -> Result<Key, String> {
+    let Some(kind) = Kind::parse(kind) else {
+        return Err(format!(
+            "unknown kind `{kind}`: use a kind of resource, such as `route`"
+        ));
+    };
+    let names: Vec<_> = key.split('/').collect();
+    let is_complete = !names.contains(&"") && !key.contains(char::is_control);
+    match (kind, names.as_slice()) {
+        (Kind::Document, _) => {
+            Err("an owner deletes no documents: use `DELETE /api/v1/document/…`".to_owned())
+        }
+        (Kind::Namespace, [name]) if is_complete => Ok(Key::namespace(name)),
+        (Kind::Namespace, _) => Err("the key of a namespace is its name".to_owned()),
+        (_, [namespace, name]) if is_complete => Ok(Key::new(kind, *namespace, *name)),
+        _ => Err(format!("the key of a {kind} is NAMESPACE/NAME")),
+    }
+}

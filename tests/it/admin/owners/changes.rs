@@ -1,0 +1,249 @@
+//! An owner that sends only what has changed: `part=changes` and `x-delete`.
+
+use super::{Gateway, URL, changes, listed};
+use dgate_tests::client::get;
+use dgate_tests::gateway::call;
+use serde_json::{Value, json};
+
+const CHANGES: &str = "owner=k8s&part=changes";
+
+fn service(name: &str) -> Value {
+    json!({"name": name, "urls": [URL]})
+}
+
+fn route(name: &str, service: &str) -> Value {
+    json!({"name": name, "paths": [format!("/{name}")], "service": service})
+}
+
+/// A bundle that deletes resources such as `route old`.
+fn deleting(resources: &[&str]) -> Value {
+    let item = |text: &&str| {
+        let (kind, name) = text.split_once(' ').unwrap();
+        json!({"kind": kind, "key": format!("default/{name}")})
+    };
+    json!({"x-delete": Vec::from_iter(resources.iter().map(item))})
+}
+
+impl Gateway {
+    /// The code and the pointers of a refusal.
+    async fn refusal(&self, query: &str, bundle: &Value) -> String {
+        let url = format!("/api/v1/apply?{query}");
+        let answer = call(self.0.admin_addr(), "POST", &url, &[], Some(bundle.clone())).await;
+        let problem = answer.json();
+        let errors = problem["errors"].as_array().into_iter().flatten();
+        let pointers = errors.map(|error| error["pointer"].as_str());
+        let words = [problem["code"].as_str()].into_iter().chain(pointers);
+        Vec::from_iter(words.flatten()).join(" ")
+    }
+}
+
+#[tokio::test]
+async fn only_listed_resources_of_the_owner_are_deleted() {
+    let gateway = Gateway::new();
+    let all = json!({
+        "secrets": [{"name": "token", "data": "a"}],
+        "services": [service("a"), service("b"), service("shared")],
+        "routes": [route("a", "a"), route("b", "b")],
+    });
+    gateway.apply(CHANGES, &all).await;
+    gateway
+        .put("route/default/manual", route("manual", "shared"))
+        .await;
+    let foreign = json!({"services": [service("foreign")]});
+    let revision = gateway.apply("owner=other", &foreign).await["revision"].take();
+    for unchanged in [json!({}), deleting(&[]), deleting(&["route missing"]), all] {
+        let answer = gateway.apply(CHANGES, &unchanged).await;
+        assert_eq!(answer, json!({"revision": revision, "changes": []}));
+    }
+
+    let mut bundle = deleting(&[
+        "service a",
+        "route a",
+        "route a",
+        "secret token",
+        "service shared",
+        "service foreign",
+        "route manual",
+    ]);
+    bundle["routes"] = json!([route("c", "b")]);
+    for bundle in [&bundle, &json!({})] {
+        let outdated = format!("{CHANGES}&expected_revision=1");
+        gateway.refuse(&outdated, bundle, "revision_mismatch").await;
+    }
+    for mode in [
+        "dry_run=true".to_owned(),
+        format!("expected_revision={revision}"),
+    ] {
+        let answer = gateway.apply(&format!("{CHANGES}&{mode}"), &bundle).await;
+        let expected = [
+            "create route default/c",
+            "delete route default/a",
+            "delete service default/a",
+            "delete secret default/token",
+            "update service default/shared",
+        ];
+        assert_eq!(changes(&answer), expected);
+        assert_eq!(listed(&answer, "warnings"), ["service default/shared"]);
+    }
+    assert_eq!(gateway.owner("service/default/shared").await, Value::Null);
+    assert_eq!(gateway.owner("route/default/b").await, "k8s");
+
+    let last = deleting(&["route b", "route c", "service b"]);
+    assert_eq!(changes(&gateway.apply(CHANGES, &last).await).len(), 3);
+}
+
+#[tokio::test]
+async fn the_newest_revision_is_the_same_with_and_without_a_filter() {
+    let gateway = Gateway::new();
+    for name in ["a", "b"] {
+        let bundle = json!({"services": [service(name)], "routes": [route(name, name)]});
+        gateway
+            .apply(&format!("{CHANGES}&message=%22{name}"), &bundle)
+            .await;
+    }
+    for query in ["limit=1", "limit=1&cursor=2", "cursor=1"] {
+        let filtered = gateway
+            .get(&format!("revision?{query}&namespace=default"))
+            .await;
+        assert_eq!(gateway.get(&format!("revision?{query}")).await, filtered);
+    }
+}
+
+#[tokio::test]
+async fn invalid_deletions_are_refused() {
+    let gateway = Gateway::new();
+    for query in [
+        "",
+        "owner=k8s",
+        "owner=k8s&part=documents",
+        "reload=true&dry_run=true",
+    ] {
+        let refusal = gateway.refusal(query, &deleting(&["route a"])).await;
+        assert_eq!(refusal, "invalid /x-delete", "{query}");
+    }
+    let mut bundle = deleting(&[
+        "rout a",
+        "route a/b",
+        "document a/b",
+        "service a",
+        "route a",
+    ]);
+    bundle["services"] = json!([service("a")]);
+    let expected = "invalid /x-delete/0 /x-delete/1 /x-delete/2 /x-delete/3";
+    assert_eq!(gateway.refusal(CHANGES, &bundle).await, expected);
+    assert_eq!(
+        gateway.refusal("part=changes", &json!({})).await,
+        "malformed"
+    );
+}
+
+#[tokio::test]
+async fn the_data_of_a_secret_replaces_a_value_set_by_hand() {
+    let gateway = Gateway::new();
+    let secret = |data: &str| json!({"secrets": [{"name": "s", "data": data}]});
+    let mock = json!({"name": "mock", "config": {"body": "${secret:s}"}});
+    gateway.apply(CHANGES, &secret("a")).await;
+    gateway
+        .put(
+            "route/default/r",
+            json!({"paths": ["/"], "plugins": [mock]}),
+        )
+        .await;
+    gateway
+        .put("secret/default/s", json!({"data": "by hand"}))
+        .await;
+    for (data, count) in [("a", 1), ("a", 0), ("b", 1), ("b", 0)] {
+        let answer = gateway.apply(CHANGES, &secret(data)).await;
+        assert_eq!(changes(&answer).len(), count, "{data}");
+        assert_eq!(get(gateway.0.addr(), "/").await.text(), data);
+    }
+}
+
+#[tokio::test]
+async fn a_refusal_points_to_the_item_that_causes_it() {
+    let gateway = Gateway::new();
+    let module = |name: &str, source: &str| json!({"name": name, "source": source});
+    let hook = "export function requestModifier() {}";
+    let library = format!("export const a = 1; {hook}");
+    let own = json!({"services": [service("own"), service("copy")], "modules": [module("lib", &library)]});
+    gateway.apply(CHANGES, &own).await;
+    let mirror = json!({"name": "mirror", "config": {"service": "copy"}});
+    // Their names come between those below, because a conflict is reported at the later name.
+    let foreign = json!({
+        "services": [{"name": "tcp", "urls": ["tcp://127.0.0.1:9"]}],
+        "modules": [module("m", "import { a } from './lib'; console.assert(a);")],
+        "routes": [{"name": "m", "paths": ["/m"], "service": "own", "plugins": [mirror]}],
+        "domains": [{"name": "m", "patterns": ["m.test"]}],
+        "streams": [{"name": "m", "ports": [5432], "service": "tcp"}],
+    });
+    gateway.apply("owner=other", &foreign).await;
+
+    let admin = format!("http://{}", gateway.0.admin_addr());
+    let secret = json!({"name": "mock", "config": {"body": "${secret:missing}"}});
+    let mut cases = vec![
+        ("invalid", "routes", json!({"name": "x", "paths": 1})),
+        ("invalid", "routes", route("x", "missing")),
+        (
+            "invalid",
+            "routes",
+            json!({"name": "x", "paths": ["/"], "plugins": [secret]}),
+        ),
+        ("owned", "routes", route("m", "own")),
+        ("invalid", "modules", module("x", "export {")),
+        ("invalid", "modules", module("x", "throw new Error('no');")),
+        ("invalid", "modules", module("x", "for (;;) {}")),
+        // These break a stored resource.
+        ("invalid", "modules", module("lib", hook)),
+        (
+            "invalid",
+            "services",
+            json!({"name": "own", "urls": ["tcp://127.0.0.1:9"]}),
+        ),
+        (
+            "invalid",
+            "services",
+            json!({"name": "own", "urls": [admin]}),
+        ),
+    ];
+    for name in ["a", "z"] {
+        cases.extend([
+            (
+                "conflict",
+                "routes",
+                json!({"name": name, "paths": ["/m"], "service": "own"}),
+            ),
+            (
+                "conflict",
+                "domains",
+                json!({"name": name, "patterns": ["m.test"]}),
+            ),
+            (
+                "conflict",
+                "streams",
+                json!({"name": name, "ports": [5432], "service": "tcp"}),
+            ),
+        ]);
+    }
+    for (code, kind, item) in cases {
+        let mut bundle = json!({
+            "routes": [route("good", "good")],
+            "services": [service("good")],
+            "modules": [module("good", hook)],
+            "domains": [{"name": "good", "patterns": ["good.test"]}],
+            "streams": [{"name": "good", "ports": [5433], "service": "tcp"}],
+        });
+        bundle[kind].as_array_mut().unwrap().push(item.clone());
+        let refusal = gateway.refusal(CHANGES, &bundle).await;
+        let (found, pointers) = refusal.split_once(' ').unwrap_or_default();
+        let prefix = format!("/{kind}/1");
+        let is_located = pointers.split(' ').all(|at| at.starts_with(&prefix));
+        assert!(found == code && is_located, "{item}: {refusal}");
+    }
+    let needed = deleting(&["service copy"]);
+    assert_eq!(
+        gateway.refusal(CHANGES, &needed).await,
+        "invalid /x-delete/0"
+    );
+    let taken = json!({"routes": [route("m", "own")]});
+    assert_eq!(gateway.refusal("owner=new", &taken).await, "owned");
+}
