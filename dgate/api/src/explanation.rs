@@ -103,6 +103,9 @@ pub struct ExplainedResponse {
 #[schemars(inline)]
 pub struct ExplainedDomain {
     pub name: String,
+    /// The object that it comes from according to its tag `source:`, such as `HTTPRoute shop/orders`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
     /// The pattern that matches.
     pub pattern: String,
     pub priority: i32,
@@ -126,6 +129,9 @@ pub struct ExplainedRollout {
 #[schemars(inline)]
 pub struct ExplainedRoute {
     pub name: String,
+    /// The object that it comes from according to its tag `source:`, such as `HTTPRoute shop/orders`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
     /// The path pattern that matches.
     pub path: String,
     /// The host pattern that matches, if the route has hosts.
@@ -149,6 +155,9 @@ pub struct ExplainedRoute {
 pub struct OtherRoute {
     pub namespace: String,
     pub name: String,
+    /// The object that it comes from according to its tag `source:`, such as `HTTPRoute shop/orders`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
     /// Its path pattern that is nearest to the request.
     pub path: String,
     pub reason: Reason,
@@ -195,6 +204,9 @@ pub struct ExplainedHooks {
 #[schemars(inline)]
 pub struct ExplainedService {
     pub name: String,
+    /// The object that it comes from according to its tag `source:`, such as `HTTPRoute shop/orders`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
     /// The policy of its load balancer.
     pub load_balancer: String,
     /// The name of its sticky cookie.

@@ -296,6 +296,11 @@ impl Compiler {
 }
 
 impl Artifacts {
+    /// The tags of a compiled resource.
+    pub(super) fn tags_of(&self, key: &Key) -> &[String] {
+        self.state.get(key).map_or(&[], |stored| stored.spec.tags())
+    }
+
     /// Warnings about the compiled resources.
     pub(super) fn warnings(&self) -> impl Iterator<Item = &Warning> {
         let modules = self.modules.values().flat_map(|m| &m.warnings);

@@ -11,12 +11,14 @@ mod similar;
 
 pub(super) use rollout::Uncounted;
 
+use super::compile::MatchedDomain;
 use super::{CompiledRoute, Resolved, Site, Snapshot, no_route, replace_path, wrong_method};
 use dgate_api::explanation::{ExplainedDomain, Explanation, Outcome};
 use dgate_core::layer::rewrite::to_other_slash;
 use dgate_core::plugin::Plugged;
 use dgate_core::units::Size;
 use dgate_core::{Body, Error, ErrorKind, Exchange, Registry, Request};
+use dgate_model::resource::{Key, Kind};
 use dgate_pattern::path;
 use hooks::Stack;
 use http::{Method, header};
@@ -39,8 +41,11 @@ impl Snapshot {
         let site = self.site(host);
         report.namespace = site.map(|site| site.namespace().to_string());
         let domain = site.and_then(|site| site.domain.as_deref());
+        let key_of =
+            |domain: &MatchedDomain| Key::new(Kind::Domain, &*domain.namespace, &*domain.name);
         report.domain = domain.map(|domain| ExplainedDomain {
             name: domain.name.clone(),
+            source: source_in(self.artifacts.tags_of(&key_of(domain))),
             pattern: domain.pattern.clone(),
             priority: domain.priority,
         });
@@ -162,6 +167,12 @@ impl Snapshot {
         report.conclude(outcome, summary);
         service::explain(route, stack.artifacts, self.via.as_ref(), ctx, req, report);
     }
+}
+
+/// The object that a resource comes from: `HTTPRoute shop/orders` for the tag `source:HTTPRoute/shop/orders`.
+fn source_in(tags: &[String]) -> Option<String> {
+    let source = tags.iter().find_map(|tag| tag.strip_prefix("source:"))?;
+    Some(source.replacen('/', " ", 1))
 }
 
 /// Concludes that a plugin responds, if the request is a CORS preflight and there is an `exclusive` plugin.

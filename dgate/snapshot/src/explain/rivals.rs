@@ -3,7 +3,7 @@
 use super::super::router::{Audience, Candidate, Methods, Pattern, port_list};
 use super::super::table::Table;
 use super::super::{CompiledRoute, Snapshot};
-use super::similar;
+use super::{similar, source_in};
 use dgate_api::explanation::{ExplainedRoute, Explanation, OtherRoute, Reason};
 use dgate_core::Request;
 use dgate_core::exchange::Client;
@@ -174,6 +174,7 @@ impl<'a> CompetingRoutes<'a> {
         } = *self.client;
         report.route = self.winner.as_ref().map(|winner| ExplainedRoute {
             name: winner.value.info.name.to_string(),
+            source: source_in(&winner.value.info.tags),
             path: winner.path.to_owned(),
             host: winner.host.map(|(pattern, _)| pattern.to_owned()),
             port: winner
@@ -242,6 +243,7 @@ impl<'a> CompetingRoutes<'a> {
         let route = OtherRoute {
             namespace: info.namespace.to_string(),
             name: info.name.to_string(),
+            source: source_in(&info.tags),
             path: entry.path.to_owned(),
             reason: *reason,
             detail: details.join("; "),

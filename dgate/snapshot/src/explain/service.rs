@@ -2,7 +2,7 @@
 
 use super::super::compile::Artifacts;
 use super::super::{CompiledRoute, stack, upstream};
-use super::copy_of;
+use super::{copy_of, source_in};
 use dgate_api::explanation::{
     ExplainedEndpoint, ExplainedRetries, ExplainedService, ExplainedTimeouts, Explanation, Outcome,
 };
@@ -58,6 +58,7 @@ pub(super) fn explain(
     let breaker = service.circuit_breaker.as_ref();
     let described = ExplainedService {
         name: service.name.clone(),
+        source: source_in(&service.tags),
         load_balancer: config_text(&service.load_balancer.policy),
         sticky: service.load_balancer.sticky.clone(),
         slow_start: slow_start.map(|time| units::Duration::from(time).to_string()),

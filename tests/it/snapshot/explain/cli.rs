@@ -18,6 +18,33 @@ fn output(gateway: &TestGateway, args: &[&str]) -> String {
 }
 
 #[tokio::test]
+async fn it_names_the_objects_that_resources_come_from() {
+    let long = format!("{}/{}", "n".repeat(63), "o".repeat(253));
+    let tags = |object: &str| json!(["other", format!("source:{object}")]);
+    let gateway = TestGateway::start(json!({
+        "domains": [{"name": "d", "patterns": ["a.test"], "tags": tags("Gateway/shop/edge")}],
+        "services": [{"name": "s", "urls": ["http://127.0.0.1:9"], "tags": tags("Service/shop/app")}],
+        "routes": [
+            {"name": "new", "paths": ["/a"], "service": "s", "tags": tags("HTTPRoute/shop/orders")},
+            {"name": "old", "paths": ["/**"], "service": "s", "tags": tags(&format!("Ingress/{long}"))},
+        ],
+    }));
+    let text = output(&gateway, &["a.test/a"]);
+    let json: Value = output(&gateway, &["a.test/a", "-o", "json"])
+        .parse()
+        .unwrap();
+    for (pointer, source) in [
+        ("/domain/source", "Gateway shop/edge"),
+        ("/route/source", "HTTPRoute shop/orders"),
+        ("/other_routes/0/source", &format!("Ingress {long}")),
+        ("/service/source", "Service shop/app"),
+    ] {
+        assert_eq!(json.pointer(pointer), Some(&json!(source)));
+        assert!(text.contains(&format!("─ from {source}\n")), "{text}");
+    }
+}
+
+#[tokio::test]
 async fn it_prints_a_tree_or_the_response_of_the_api() {
     let gateway = TestGateway::start(super::with_routes(json!([
         {"name": "user", "paths": ["/users/{id}"], "methods": ["PUT"], "headers": {"x-v": "2"}, "plugins": [{"name": "key-auth"}]},

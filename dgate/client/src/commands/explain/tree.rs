@@ -87,10 +87,8 @@ fn branches(report: &Explanation) -> Vec<Node> {
     all.extend(report.domain.iter().map(|domain| {
         let name = &domain.name;
         let pattern = &domain.pattern;
-        node(
-            "domain",
-            format!("{name}: {pattern}{}", priority(domain.priority)),
-        )
+        let text = format!("{name}: {pattern}{}", priority(domain.priority));
+        node("domain", text).with(source(&domain.source))
     }));
     all.extend(report.namespace.iter().map(|name| {
         let why = if report.domain.is_none() {
@@ -121,6 +119,7 @@ fn branches(report: &Explanation) -> Vec<Node> {
                 other.name, other.path, other.detail
             ),
         )
+        .with(source(&other.source))
     });
     let lists = [
         node("other routes", "")
@@ -154,6 +153,10 @@ fn priority(priority: i32) -> String {
     }
 }
 
+fn source(source: &Option<String>) -> Option<Node> {
+    source.as_ref().map(|object| node("from", object))
+}
+
 fn more(omitted: usize) -> Option<Node> {
     (omitted > 0).then(|| node("", format!("and {omitted} more")))
 }
@@ -183,6 +186,7 @@ fn route(route: &ExplainedRoute) -> Node {
             priority(route.priority)
         ),
     )
+    .with(source(&route.source))
     .with(params.map(|(name, value)| node("", format!("{name} = {value}"))))
 }
 
@@ -231,6 +235,7 @@ fn service(service: &ExplainedService) -> Node {
     );
     let retries = format!("{}: {}", retries.attempts, retries.detail);
     node("service", format!("{}: {}", service.name, facts.join(", ")))
+        .with(source(&service.source))
         .with(service.endpoints.iter().map(endpoint))
         .with(more(service.endpoints_omitted))
         .with(

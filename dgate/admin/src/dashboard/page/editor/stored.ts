@@ -97,6 +97,13 @@ export function tagLinks(tags: string[]): Child {
   return tags.map((tag) => h("a", { class: "badge", href: href(["resources"], { q: `tag:${tag}` }) }, tag));
 }
 
+/** Where a resource was written. The tag `source:HTTPRoute/shop/orders` names an object of a controller. */
+function source({ tags }: Resource, references: References): Child {
+  const tag = (tags as string[] | undefined)?.find((one) => one.startsWith("source:"));
+  if (references.from_file) return badge("Configuration file", "info");
+  return tag ? `from ${tag.slice("source:".length).replace("/", " ")}` : "Admin API";
+}
+
 /** The history of a resource and its references in both directions. */
 export function about(resource: Resource, references?: References): HTMLElement {
   const { revision, version, updated_at, updated_by, owner, tags } = resource;
@@ -129,7 +136,7 @@ export function about(resource: Resource, references?: References): HTMLElement 
         ["Changed", typeof updated_at === "string" && time(updated_at)],
         ["Changed by", updated_by as string | undefined],
         ["Owner", owner !== "config file" && (owner as string | undefined)],
-        ["Source", references && (references.from_file ? badge("Configuration file", "info") : "Admin API")],
+        ["Source", references && source(resource, references)],
         ["Tags", Array.isArray(tags) && h("span", { class: "row" }, tagLinks(tags))],
       ]),
       references && [list("Uses", references.uses), list("Used by", references.used_by, references.used_by_count)],

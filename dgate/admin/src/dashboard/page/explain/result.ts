@@ -14,6 +14,7 @@ interface Layer {
 
 interface Service {
   name: string;
+  source?: string;
   load_balancer: string;
   breaker?: string;
   fallback?: string;
@@ -37,10 +38,11 @@ export interface Explanation {
   summary: string;
   response?: { status: number; code?: string; detail?: string; reason?: string; headers?: Record<string, string> };
   request: { method: string; scheme: string; host: string; path: string; normalized_path?: string; client_ip: string };
-  domain?: { name: string; pattern: string };
+  domain?: { name: string; source?: string; pattern: string };
   namespace?: string;
   route?: {
     name: string;
+    source?: string;
     path: string;
     host?: string;
     port?: number;
@@ -48,7 +50,7 @@ export interface Explanation {
     methods: string[];
     params: Record<string, string>;
   };
-  other_routes: { namespace: string; name: string; path: string; reason: string; detail: string }[];
+  other_routes: { namespace: string; name: string; source?: string; path: string; reason: string; detail: string }[];
   other_routes_omitted: number;
   plugins: Layer[];
   modules: Layer[];
@@ -60,6 +62,7 @@ export interface Explanation {
 
 const code = (text: string) => h("code", {}, text);
 const muted = (...text: Child[]) => h("span", { class: "muted" }, text);
+const from = (source?: string) => source && muted(` from ${source}`);
 const more = (omitted: number) => omitted > 0 && h("p", { class: "muted" }, `and ${count(omitted)} more`);
 const link = (kind: string, namespace: string | undefined, name: string) =>
   h("a", { href: resourceHref(kind, `${namespace}/${name}`) }, name);
@@ -88,7 +91,12 @@ function service(namespace: string | undefined, one: Service): Child {
     ["Active check", one.active_check],
     ["Fallback", one.fallback && link("service", namespace, one.fallback)],
   ]);
-  const name = [link("service", namespace, one.name), muted(one.load_balancer), state(one.breaker, "circuit ")];
+  const name = [
+    link("service", namespace, one.name),
+    from(one.source),
+    muted(one.load_balancer),
+    state(one.breaker, "circuit "),
+  ];
   return [h("div", { class: "row" }, name), endpoints, more(one.endpoints_omitted), limits];
 }
 
@@ -110,7 +118,12 @@ export function result(found: Explanation): Child {
       ),
       normalized && row(muted("matched as"), code(normalized)),
     ]),
-    stage("Domain", domain ? row(link("domain", namespace, domain.name), code(domain.pattern)) : muted("none matches")),
+    stage(
+      "Domain",
+      domain
+        ? row(link("domain", namespace, domain.name), from(domain.source), code(domain.pattern))
+        : muted("none matches"),
+    ),
     stage("Namespace", namespace && h("a", { href: resourceHref("namespace", namespace) }, namespace)),
     stage(
       "Rollout",
@@ -126,6 +139,7 @@ export function result(found: Explanation): Child {
       route && [
         row(
           link("route", namespace, route.name),
+          from(route.source),
           code(`${route.methods.join(", ")} ${route.host ?? ""}${route.path}`),
           route.port !== undefined && muted(`port ${route.port}`),
           route.client && muted(`for ${route.client}`),
@@ -151,7 +165,7 @@ export function result(found: Explanation): Child {
     ),
   ];
   const others = found.other_routes.map((one) => [
-    [one.namespace !== namespace && muted(`${one.namespace}/`), link("route", one.namespace, one.name)],
+    [one.namespace !== namespace && muted(`${one.namespace}/`), link("route", one.namespace, one.name), from(one.source)],
     code(one.path),
     prose(one.detail),
   ]);
