@@ -78,7 +78,7 @@ pub use plan::{Planned, is_reference};
 pub use record::Codec;
 pub use referrers::{references, secrets};
 pub use rejection::Rejection;
-pub use revisions::{Changed, Revision};
+pub use revisions::{Changed, Revision, RevisionPage};
 
 pub use dgate_model::resource::Ownership;
 pub use scope::Grant;

@@ -2,6 +2,8 @@
 
 mod read;
 
+pub use read::RevisionPage;
+
 use super::dry_run::show_owners;
 use super::record::Record;
 use super::sources::Sources;

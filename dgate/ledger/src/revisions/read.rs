@@ -4,8 +4,11 @@
 use super::{ChangeRecord, Changed, Revision};
 use crate::record::Record;
 use crate::{Ledger, LedgerError, Ownership, PAGE_BYTES, Unreadable, layout};
-use dgate_model::resource::{Key, Spec};
+use dgate_model::resource::{Key, Spec, rfc3339};
+use serde::{Deserialize, Serialize, Serializer};
+use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet};
+use time::OffsetDateTime;
 
 /// The differences between the current state and an earlier one.
 pub struct EarlierResources {
@@ -24,7 +27,65 @@ pub struct UndoHistory {
     pub revoked: BTreeSet<String>,
 }
 
+/// Some revisions as in lists, newest first.
+#[derive(Default)]
+pub struct RevisionPage {
+    /// The JSON of each.
+    pub items: Vec<String>,
+    /// The id of the last item, if there are older ones.
+    pub next: Option<u64>,
+}
+
+/// A stored [`Revision`] whose changes stay text. It is written like [`Revision::to_json`], in alphabetical order.
+#[derive(Serialize, Deserialize)]
+struct Listed<'a> {
+    author: String,
+    change_count: usize,
+    #[serde(borrow)]
+    changes: &'a RawValue,
+    #[serde(deserialize_with = "time::serde::rfc3339::deserialize")]
+    #[serde(serialize_with = "with_milliseconds")]
+    created_at: OffsetDateTime,
+    id: u64,
+    message: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rollout: Option<u64>,
+    state_hash: String,
+}
+
+fn with_milliseconds<S: Serializer>(at: &OffsetDateTime, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&rfc3339(*at))
+}
+
 impl Ledger {
+    /// Like [`Self::revisions`], as JSON. It does not parse the changes, of which one revision can have thousands.
+    #[doc(hidden)]
+    pub fn revision_page(&self, before: u64, limit: usize) -> Result<RevisionPage, LedgerError> {
+        let end = layout::revision(before.min(self.published().revision() + 1));
+        let mut page = RevisionPage::default();
+        let mut page_bytes = 0;
+        let mut last = None;
+        let mut add = |bytes: &[u8]| -> serde_json::Result<bool> {
+            if page.items.len() == limit || page_bytes > PAGE_BYTES {
+                page.next = last;
+                return Ok(false);
+            }
+            let revision: Listed<'_> = serde_json::from_slice(bytes)?;
+            page.items.push(serde_json::to_string(&revision)?);
+            page_bytes += bytes.len();
+            last = Some(revision.id);
+            Ok(true)
+        };
+        let mut proceed = Ok(true);
+        self.store
+            .scan_back(&layout::revision(0), Some(&end), &mut |_, bytes| {
+                proceed = add(bytes);
+                matches!(proceed, Ok(true))
+            })?;
+        proceed.map_err(|error| Unreadable::new("revision", error))?;
+        Ok(page)
+    }
+
     /// Lists up to `limit` revisions before `before`, newest first. The flag tells whether there are more.
     ///
     /// # Errors

@@ -14,7 +14,7 @@ use crate::stream;
 use axum::Json;
 use axum::response::IntoResponse;
 use dgate_api::messages::{RevisionsQuery, page_size};
-use dgate_control::{LedgerError, PAGE_BYTES};
+use dgate_control::LedgerError;
 use http::StatusCode;
 use view::RevisionView;
 
@@ -30,28 +30,10 @@ pub(super) async fn list(call: Call<RevisionsQuery>) -> ApiResult {
         let ledger = control.ledger();
         let revision = control.state().revision();
         let before = query.cursor.unwrap_or(u64::MAX).min(revision + 1);
-        let (found, mut more) =
-            ledger.revisions_where(Some(before), page_size(query.limit), &|r| view.has(r))?;
-        let mut items = Vec::new();
-        let mut bytes = 0;
-        let mut last = None;
-        for revision in found {
-            if bytes > PAGE_BYTES {
-                more = true;
-                break;
-            }
-            last = Some(revision.id);
-            let item = view.listed(ledger, revision)?.to_string();
-            bytes += item.len();
-            items.push(item);
-        }
+        let page = view.page(ledger, before, page_size(query.limit))?;
         // A string, like the cursors of other lists.
-        let next = if more {
-            last.map(|id| id.to_string())
-        } else {
-            None
-        };
-        Ok::<_, LedgerError>(raw_page(&items, next, revision))
+        let next = page.next.map(|id| id.to_string());
+        Ok::<_, LedgerError>(raw_page(&page.items, next, revision))
     })
     .await
 }

@@ -5,7 +5,8 @@ use crate::auth::Caller;
 use crate::call::ApiResult;
 use crate::problem::ApiError;
 use dgate_api::messages::RevisionsQuery;
-use dgate_control::{Ledger, LedgerError, Revision};
+use dgate_control::{Ledger, LedgerError, PAGE_BYTES, Revision};
+use dgate_ledger::RevisionPage;
 use dgate_model::resource::{Key, Kind};
 use serde_json::Value as Json;
 
@@ -57,6 +58,36 @@ impl RevisionView {
                 .is_none_or(|wanted| *wanted == key.namespace)
             && self.kind.is_none_or(|wanted| wanted == key.kind)
             && self.key.as_ref().is_none_or(|wanted| wanted == key)
+    }
+
+    /// Up to `limit` revisions before `before`.
+    pub(super) fn page(
+        &self,
+        ledger: &Ledger,
+        before: u64,
+        limit: usize,
+    ) -> Result<RevisionPage, LedgerError> {
+        let has_filter = self.namespace.is_some() || self.kind.is_some();
+        if !has_filter && self.caller.sees_all_namespaces() {
+            return ledger.revision_page(before, limit);
+        }
+        let (found, mut has_more) =
+            ledger.revisions_where(Some(before), limit, &|r| self.has(r))?;
+        let mut items = Vec::new();
+        let mut bytes = 0;
+        let mut last = None;
+        for revision in found {
+            if bytes > PAGE_BYTES {
+                has_more = true;
+                break;
+            }
+            last = Some(revision.id);
+            let item = self.listed(ledger, revision)?.to_string();
+            bytes += item.len();
+            items.push(item);
+        }
+        let next = last.filter(|_| has_more);
+        Ok(RevisionPage { items, next })
     }
 
     /// A revision as in lists and streams. The history of one resource also has its fields.

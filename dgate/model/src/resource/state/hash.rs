@@ -1,14 +1,18 @@
 //! The hash of a state. Revisions store it and nodes of different releases compare it, so its definition is fixed: one
-//! SHA-256 over all resources. A state remembers how far that hash was at some keys, and after a change continues from
-//! the last of them before the changed key.
+//! SHA-256 over all resources. A state remembers how far that hash was after each block of resources, and after a change
+//! continues from the last block before the changed key. Blocks also keep their text, because collecting it from
+//! thousands of places in memory takes as long as hashing it.
 
 use super::{Key, State};
 use data_encoding::HEXLOWER;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// A checkpoint follows after this number of bytes.
-const CHECKPOINT_INTERVAL: usize = 16 << 10;
+/// The usual size of a block in bytes.
+const BLOCK_BYTES: usize = 16 << 10;
+
+/// A larger block, as with the source of a module, does not keep a second copy of its text.
+const MAX_KEPT_BYTES: usize = 4 * BLOCK_BYTES;
 
 /// On processors without SHA instructions, aws-lc is twice as fast as sha2. Builds without it use sha2.
 #[derive(Clone)]
@@ -47,26 +51,69 @@ impl Sha256 {
     }
 }
 
-/// The hash after the resource with this key.
-struct Checkpoint {
-    key: Key,
-    hash: Sha256,
+/// The resources from a key up to that of the next block. The first block also has all lower keys.
+#[derive(Clone)]
+struct Block {
+    first: Arc<Key>,
+    /// Their canonical JSON, each after a comma.
+    text: Option<Arc<[u8]>>,
+    /// The hash of all resources up to its end. `None` after a change here or in an earlier block.
+    hash: Option<Arc<Sha256>>,
 }
 
-/// The valid checkpoints of a state, in key order.
+impl Block {
+    /// Adds a block with this text after those that are hashed already.
+    fn append(hashed: &mut Vec<Self>, first: Arc<Key>, text: Arc<[u8]>) {
+        let previous = hashed.last().and_then(|block| block.hash.as_deref());
+        let mut hash = previous.map_or_else(Sha256::new, Sha256::clone);
+        hash.update(if previous.is_some() { b"," } else { b"[" });
+        hash.update(&text[1..]);
+        hashed.push(Self {
+            first,
+            text: (text.len() <= MAX_KEPT_BYTES).then_some(text),
+            hash: Some(Arc::new(hash)),
+        });
+    }
+
+    /// Appends the blocks for some resources. Only the last one can be small, if they are few.
+    fn append_resources(hashed: &mut Vec<Self>, resources: &[(&Key, &str)]) {
+        let mut remaining: usize = resources.iter().map(|(_, json)| json.len()).sum();
+        let mut text = Vec::new();
+        let mut first = None;
+        for &(key, json) in resources {
+            let block_key = *first.get_or_insert(key);
+            text.push(b',');
+            text.extend_from_slice(json.as_bytes());
+            remaining -= json.len();
+            if remaining == 0 || (text.len() >= BLOCK_BYTES && remaining >= BLOCK_BYTES) {
+                Self::append(hashed, Arc::new(block_key.clone()), text.as_slice().into());
+                text.clear();
+                first = None;
+            }
+        }
+    }
+}
+
+/// The blocks of a state, in key order. There are none before its first hash.
 #[derive(Default)]
-pub(super) struct Checkpoints(Mutex<Vec<Arc<Checkpoint>>>);
+pub(super) struct Checkpoints(Mutex<Vec<Block>>);
 
 impl Checkpoints {
-    fn lock(&self) -> MutexGuard<'_, Vec<Arc<Checkpoint>>> {
+    fn lock(&self) -> MutexGuard<'_, Vec<Block>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Drops the checkpoints that a change of this resource outdates.
+    /// Drops the text and the hashes that a change of this resource outdates.
     pub(super) fn forget_from(&mut self, changed: &Key) {
-        let mut all = self.lock();
-        let valid = all.partition_point(|checkpoint| checkpoint.key < *changed);
-        all.truncate(valid);
+        let mut blocks = self.lock();
+        let after = blocks.partition_point(|block| *block.first <= *changed);
+        let outdated = &mut blocks[after.saturating_sub(1)..];
+        if let Some(block) = outdated.first_mut() {
+            block.text = None;
+        }
+        for block in outdated {
+            block.hash = None;
+        }
     }
 }
 
@@ -87,40 +134,40 @@ impl State {
     /// declared fields. Sensitive fields are replaced by an HMAC-SHA-256 under the digest key. Equal hashes mean equal
     /// configurations on gateways with the same digest key, or without sensitive fields.
     pub fn hash(&self) -> String {
-        let mut checkpoints = self.checkpoints.lock().clone();
-        let mut hash = Sha256::new();
-        let mut block = Vec::new();
-        let rest: Vec<_> = match checkpoints.last() {
-            Some(checkpoint) => {
-                hash = checkpoint.hash.clone();
-                self.resources.iter_from(&checkpoint.key).skip(1).collect()
-            }
-            None => {
-                block.push(b'[');
-                self.resources.iter().collect()
-            }
-        };
-        // The texts are scattered in memory. Short loops let the processor load several of them at once.
-        let texts: Vec<&str> = rest.iter().map(|(_, stored)| &*stored.canonical).collect();
-        for (at, text) in texts.iter().enumerate() {
-            if at > 0 || !checkpoints.is_empty() {
-                block.push(b',');
-            }
-            block.extend_from_slice(text.as_bytes());
-            if block.len() >= CHECKPOINT_INTERVAL {
-                hash.update(&block);
-                block.clear();
-                let (key, _) = rest[at];
-                checkpoints.push(Arc::new(Checkpoint {
-                    key: key.clone(),
-                    hash: hash.clone(),
-                }));
+        let known = self.checkpoints.lock().clone();
+        let mut hashed = Vec::with_capacity(known.len());
+        if known.is_empty() {
+            Block::append_resources(&mut hashed, &self.canonical_between(None, None));
+        }
+        for (at, block) in known.iter().enumerate() {
+            if block.hash.is_some() {
+                hashed.push(block.clone());
+            } else if let Some(text) = &block.text {
+                Block::append(&mut hashed, block.first.clone(), text.clone());
+            } else {
+                let from = (at > 0).then_some(&*block.first);
+                let until = known.get(at + 1).map(|next| &*next.first);
+                Block::append_resources(&mut hashed, &self.canonical_between(from, until));
             }
         }
-        *self.checkpoints.lock() = checkpoints;
-        block.push(b']');
-        hash.update(&block);
+        let last = hashed.last().and_then(|block| block.hash.as_deref());
+        let mut hash = last.map_or_else(Sha256::new, Sha256::clone);
+        hash.update(if last.is_some() { b"]" } else { b"[]" });
+        *self.checkpoints.lock() = hashed;
         HEXLOWER.encode(hash.finish().as_ref())
+    }
+
+    /// The canonical JSON of the resources from one key to just before another. `None` is no limit.
+    fn canonical_between(&self, from: Option<&Key>, until: Option<&Key>) -> Vec<(&Key, &str)> {
+        let lowest = self.resources.iter().next().map(|(key, _)| key);
+        let Some(from) = from.or(lowest) else {
+            return Vec::new();
+        };
+        self.resources
+            .iter_from(from)
+            .take_while(|(key, _)| until.is_none_or(|until| *key < until))
+            .map(|(key, stored)| (key, &*stored.canonical))
+            .collect()
     }
 }
 
@@ -147,7 +194,7 @@ mod tests {
     fn the_hash_after_random_changes_follows_its_definition() {
         let mut random = fastrand::Rng::with_seed(1);
         let mut state = State::default();
-        for _ in 0..60 {
+        for _ in 0..200 {
             let older = state.clone();
             let expected = by_definition(&state);
             for _ in 0..random.usize(1..3) {
@@ -157,7 +204,7 @@ mod tests {
                     _ => put(
                         &mut state,
                         &name,
-                        random.usize(..CHECKPOINT_INTERVAL * 3 / 2),
+                        random.usize(..BLOCK_BYTES * 5) >> random.u8(..4),
                     ),
                 }
             }
@@ -170,11 +217,17 @@ mod tests {
     fn a_change_keeps_the_checkpoints_before_its_key() {
         let mut state = State::default();
         for name in ["a", "b", "c", "d"] {
-            put(&mut state, name, CHECKPOINT_INTERVAL);
+            put(&mut state, name, BLOCK_BYTES);
         }
         state.hash();
         let mut next = state.clone();
         put(&mut next, "c", 1);
-        assert_eq!([&state, &next].map(|s| s.checkpoints.lock().len()), [4, 2]);
+        let kept = |block: &Block| (block.hash.is_some(), block.text.is_some());
+        let kept = |state: &State| Vec::from_iter(state.checkpoints.lock().iter().map(kept));
+        assert_eq!(kept(&state), [(true, true); 4]);
+        assert_eq!(
+            kept(&next),
+            [(true, true), (true, true), (false, false), (false, true)]
+        );
     }
 }
