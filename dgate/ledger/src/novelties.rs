@@ -6,11 +6,15 @@ use dgate_model::resource::{EnvValue, Key, Kind, ModuleApi, Spec};
 use dgate_pattern::path_regex::has_regex;
 
 /// The plugins and their fields that need a release that knows the letter `f`.
-const NEW_PLUGIN_FIELDS: [(&str, &str); 11] = [
+const NEW_PLUGIN_FIELDS: [(&str, &str); 16] = [
+    ("basic-auth", "users"),
     ("cache", "force_ttl"),
     ("cache", "ignore_headers"),
     ("cache", "per_consumer"),
+    ("cors", "allow_any_header"),
     ("files", "try_files"),
+    ("forward-auth", "sign_in"),
+    ("forward-auth", "style"),
     ("jwt", "resource_metadata"),
     ("oidc", "bearer_audiences"),
     ("oidc", "callback_host"),
@@ -18,6 +22,7 @@ const NEW_PLUGIN_FIELDS: [(&str, &str); 11] = [
     ("oidc", "internal_url"),
     ("rate-limit", "count"),
     ("rate-limit", "limit_from"),
+    ("rate-limit", "zone"),
 ];
 
 /// The plugins that need a release that knows the letter `f`.
@@ -60,6 +65,14 @@ pub fn newest_field(spec: &Spec) -> Option<NewField> {
             description,
         });
     }
+    // A declared default is written too.
+    if matches!(spec, Spec::Module(_)) && spec.to_json().get("private").is_some() {
+        let description = format!("`private` in {}", spec.key());
+        return Some(NewField {
+            kind: 'f',
+            description,
+        });
+    }
     if has_grpc_check(spec) {
         let description = format!("`health_check.active.grpc` in {}", spec.key());
         return Some(NewField {
@@ -90,6 +103,7 @@ fn new_upstream_field(spec: &Spec) -> Option<String> {
     let written = spec.to_json();
     let fields = [
         ("/hide_client", "hide_client"),
+        ("/load_balancer/sticky_key", "load_balancer.sticky_key"),
         ("/ports", "ports"),
         ("/clients", "clients"),
         ("/timeouts/ping", "timeouts.ping"),
@@ -202,6 +216,12 @@ fn new_plugin_field(spec: &Spec) -> Option<String> {
         if NEW_PLUGINS.contains(&plugin.name.as_str()) {
             return Some(format!("plugin `{}` in {}", plugin.name, spec.key()));
         }
+        if plugin.name == "traffic-split" && has_status_backend(plugin) {
+            return Some(format!(
+                "`status` of plugin `traffic-split` in {}",
+                spec.key()
+            ));
+        }
         for (name, field) in NEW_PLUGIN_FIELDS {
             if plugin.name == name && plugin.config.get(field).is_some() {
                 return Some(format!("`{field}` of plugin `{name}` in {}", spec.key()));
@@ -209,6 +229,14 @@ fn new_plugin_field(spec: &Spec) -> Option<String> {
         }
     }
     None
+}
+
+fn has_status_backend(split: &PluginUse) -> bool {
+    let rules = split.config["rules"].as_array().into_iter().flatten();
+    let mut backends = rules
+        .filter_map(|rule| rule["backends"].as_array())
+        .flatten();
+    backends.any(|backend| backend.get("status").is_some())
 }
 
 /// Whether a resource needs a release that knows the letter `h`.
@@ -382,6 +410,39 @@ mod tests {
         ] {
             fields["name"] = "a".into();
             let spec = Spec::stored(kind, &Node::from_json(&fields)).unwrap();
+            let found = newest_field(&spec).map(|field| field.description);
+            let first_name = found.as_deref().and_then(|text| text.split('`').nth(1));
+            assert_eq!(first_name, named, "{fields}");
+        }
+    }
+
+    #[test]
+    fn what_controllers_need_is_named_for_the_operator() {
+        let plugin = |name: &str, config| json!({"plugins": [{"name": name, "config": config}]});
+        let split = |backend| plugin("traffic-split", json!({"rules": [{"backends": [backend]}]}));
+        let balancing = json!({"load_balancer": {"sticky": "a", "sticky_key": "b"}});
+        for (mut fields, named) in [
+            (plugin("basic-auth", json!({"users": ""})), Some("users")),
+            (
+                plugin("cors", json!({"allow_any_header": false})),
+                Some("allow_any_header"),
+            ),
+            (
+                plugin("forward-auth", json!({"style": "forward"})),
+                Some("style"),
+            ),
+            (
+                plugin("forward-auth", json!({"sign_in": "/"})),
+                Some("sign_in"),
+            ),
+            (plugin("rate-limit", json!({"zone": "a"})), Some("zone")),
+            (split(json!({"status": 500})), Some("status")),
+            (split(json!({"service": "a"})), None),
+            (balancing, Some("load_balancer.sticky_key")),
+        ] {
+            fields["name"] = "a".into();
+            fields["urls"] = json!([]);
+            let spec = Spec::stored(Kind::Service, &Node::from_json(&fields)).unwrap();
             let found = newest_field(&spec).map(|field| field.description);
             let first_name = found.as_deref().and_then(|text| text.split('`').nth(1));
             assert_eq!(first_name, named, "{fields}");
