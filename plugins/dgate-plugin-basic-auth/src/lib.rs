@@ -23,8 +23,7 @@ use dgate_core::authenticate::{self, Access, Proof};
 use dgate_core::consumer::{BasicCredential, Consumers, Credential, Found};
 use dgate_core::key::{Key, Keys};
 use dgate_core::password::{self, Limits, Verdict, Verifier};
-use dgate_core::plugin::{CacheRole, WatchedFile};
-use dgate_core::plugin::{Fact, Login, Recognition};
+use dgate_core::plugin::{CacheRole, Fact, Login, Recognition};
 use dgate_core::{
     BoxError, Error, ErrorKind, Exchange, FieldError, Flow, Guard, Plugin, Request, Setup, plugin,
 };
@@ -34,6 +33,7 @@ use serde::Deserialize;
 use sha2::{Digest, Sha256};
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
+use users::OwnUsers;
 
 /// Longer passwords are rejected without hashing them.
 const MAX_PASSWORD: usize = 4096;
@@ -44,6 +44,11 @@ const MALFORMED: Proof = Proof::Wrong("the credentials are malformed");
 #[non_exhaustive]
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
+// The gateway hides the errors of `new` if a field has a secret, but not those of the schema.
+#[schemars(extend("allOf" = [{
+    "not": {"type": "object", "required": ["users", "users_file"]},
+    "x-expect": "either `users` or `users_file`",
+}]))]
 pub struct BasicAuthConfig {
     /// Name that browsers show when they ask for a password. Default `dgate`.
     pub realm: String,
@@ -54,6 +59,8 @@ pub struct BasicAuthConfig {
     pub anonymous: Option<String>,
     /// File of `htpasswd`, relative to the configuration file. Only its users can log in then, as consumers of that name.
     pub users_file: Option<PathBuf>,
+    /// The text of such a file, usually `${secret:NAME}`, in place of `users_file`.
+    pub users: Option<String>,
 }
 
 impl Default for BasicAuthConfig {
@@ -63,6 +70,7 @@ impl Default for BasicAuthConfig {
             hide_credentials: true,
             anonymous: None,
             users_file: None,
+            users: None,
         }
     }
 }
@@ -91,14 +99,14 @@ pub struct BasicAuth {
     access: Access,
     anonymous: Option<String>,
     hide: bool,
-    file: Option<WatchedFile<Consumers>>,
+    own_users: Option<OwnUsers>,
 }
 
 impl BasicAuth {
     /// Creates the plugin.
     ///
     /// # Errors
-    /// The realm is not valid in a header.
+    /// The realm is not valid in a header, or both `users` and `users_file` are set.
     pub fn new(config: BasicAuthConfig) -> Result<Self, FieldError> {
         Self::create(config, &Setup::default())
     }
@@ -117,11 +125,9 @@ impl BasicAuth {
         };
         Ok(Self {
             access: Access::new(challenge).anonymous(config.anonymous.clone()),
+            own_users: OwnUsers::from_config(&config, setup)?,
             anonymous: config.anonymous,
             hide: config.hide_credentials,
-            file: config
-                .users_file
-                .map(|path| setup.file("/users_file", path, users::parse)),
         })
     }
 
@@ -136,10 +142,10 @@ impl BasicAuth {
     fn user<'a>(
         &'a self,
         ctx: &'a Exchange,
-        file_users: &'a Option<Arc<Consumers>>,
+        own_users: &'a Option<Arc<Consumers>>,
         name: &str,
     ) -> Option<(Option<Found<'a>>, &'a BasicCredential)> {
-        let consumers = file_users
+        let consumers = own_users
             .as_deref()
             .or_else(|| self.access.consumers(ctx))?;
         let found = consumers.by_username(name);
@@ -149,22 +155,22 @@ impl BasicAuth {
         }
     }
 
-    /// The users of `users_file`, if the plugin has one.
-    fn users_of_file(&self) -> Result<Option<Arc<Consumers>>, Error> {
+    /// The users of `users` or `users_file`, if the plugin has one of them.
+    fn current_users(&self) -> Result<Option<Arc<Consumers>>, Error> {
         let unreadable = || {
             Error::new(ErrorKind::AuthUnavailable)
                 .with_cause("`users_file` of `basic-auth` cannot be read")
         };
-        let Some(file) = &self.file else {
+        let Some(own_users) = &self.own_users else {
             return Ok(None);
         };
-        let users = file.get().ok_or_else(unreadable)?;
+        let users = own_users.get().ok_or_else(unreadable)?;
         Ok(Some(users))
     }
 
-    /// A user of the file has the groups and the metadata of the consumer with the same name, if there is one.
+    /// One of the plugin's own users has the groups and the metadata of the consumer with the same name, if there is one.
     fn proof(&self, ctx: &Exchange, found: Found<'_>) -> Proof {
-        if self.file.is_some()
+        if self.own_users.is_some()
             && let Some(consumers) = self.access.consumers(ctx)
             && let Some(identity) = consumers.by_name(&found.consumer.name)
         {
@@ -266,20 +272,16 @@ async fn verify(
 }
 
 /// Judges a constant that another plugin sets, by its user name.
-fn recognize(
-    value: &str,
-    consumers: &Consumers,
-    file: Option<&WatchedFile<Consumers>>,
-) -> Recognition {
+fn recognize(value: &str, consumers: &Consumers, own_users: Option<&OwnUsers>) -> Recognition {
     let Some(text) = after_scheme(value.as_bytes()) else {
         return Recognition::Ignored;
     };
     let Some((name, _)) = password::of_header(text) else {
         return Recognition::Refused;
     };
-    if let Some(file) = file {
+    if let Some(own_users) = own_users {
         // A file that cannot be read now may have the user.
-        let lacks_user = file
+        let lacks_user = own_users
             .get()
             .is_some_and(|users| users.owner_of_username(&name).is_none());
         if lacks_user {
@@ -306,9 +308,9 @@ impl Plugin for BasicAuth {
         login.hides_credentials = config.hide_credentials;
         setup.authenticates(login);
         let plugin = Self::create(config, setup)?;
-        let file = plugin.file.clone();
+        let own_users = plugin.own_users.clone();
         setup.recognizes(Arc::new(move |_, value, consumers| {
-            recognize(value, consumers, file.as_ref())
+            recognize(value, consumers, own_users.as_ref())
         }));
         setup.provides(Fact::Consumer);
         Ok(plugin)
@@ -323,11 +325,11 @@ impl Plugin for BasicAuth {
         let proof = match read_credentials(ctx, req.headers()) {
             Presented::Nothing => Proof::Missing,
             Presented::Malformed => MALFORMED,
-            Presented::User { .. } if self.file.as_ref().is_some_and(WatchedFile::is_due) => {
+            Presented::User { .. } if self.own_users.as_ref().is_some_and(OwnUsers::is_due) => {
                 return Ok(Guard::Undecided);
             }
             Presented::User { name, password } => {
-                match self.user(ctx, &self.users_of_file()?, &name) {
+                match self.user(ctx, &self.current_users()?, &name) {
                     None => WRONG_CREDENTIALS,
                     Some((Some(found), basic)) if is_known(basic, &password) => {
                         self.proof(ctx, found)
@@ -344,11 +346,11 @@ impl Plugin for BasicAuth {
         let Presented::User { name, password } = read_credentials(ctx, req.headers()) else {
             return Err(Error::new(ErrorKind::Internal).into()); // the guard decides all others
         };
-        if let Some(file) = &self.file {
+        if let Some(OwnUsers::File(file)) = &self.own_users {
             file.refresh().await;
         }
-        let file_users = self.users_of_file()?;
-        let proof = match self.user(ctx, &file_users, &name) {
+        let own_users = self.current_users()?;
+        let proof = match self.user(ctx, &own_users, &name) {
             None => WRONG_CREDENTIALS,
             Some((Some(found), basic)) if is_known(basic, &password) => self.proof(ctx, found),
             Some((found, basic)) => match verify(basic, password, found.is_some(), ctx).await {

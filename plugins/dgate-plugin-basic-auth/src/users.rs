@@ -1,14 +1,62 @@
-//! Reads a file of `htpasswd`: one line `name:hash` for each user.
+//! Reads `users` and `users_file`, which have the format of `htpasswd`: one line `name:hash` for each user.
 
+use crate::BasicAuthConfig;
 use dgate_core::consumer::{BasicCredential, Consumer, Consumers, Credential};
-use dgate_core::password;
+use dgate_core::plugin::WatchedFile;
+use dgate_core::{FieldError, Setup, password};
 use std::collections::HashSet;
+use std::sync::Arc;
 
 /// Maximum number of warnings for one file.
 const MAX_WARNINGS: usize = 10;
 
+/// The users that log in instead of the consumers of the namespace.
+#[derive(Clone, Debug)]
+pub(crate) enum OwnUsers {
+    Text(Arc<Consumers>),
+    File(WatchedFile<Consumers>),
+}
+
+impl OwnUsers {
+    pub(crate) fn from_config(
+        config: &BasicAuthConfig,
+        setup: &Setup,
+    ) -> Result<Option<Self>, FieldError> {
+        match (&config.users, &config.users_file) {
+            (None, None) => Ok(None),
+            (Some(_), Some(_)) => Err(FieldError::new(
+                "/users_file",
+                "expected either `users` or `users_file`",
+            )),
+            (None, Some(path)) => Ok(Some(Self::File(setup.file("/users_file", path, parse)))),
+            (Some(text), None) => {
+                let mut warnings = Vec::new();
+                let users = parse(text.clone().into_bytes(), &mut warnings);
+                for detail in warnings {
+                    // The gateway would hide a warning at the field of a secret. This one quotes nothing.
+                    setup.warn("", format!("`users`: {detail}"));
+                }
+                Ok(Some(Self::Text(Arc::new(users))))
+            }
+        }
+    }
+
+    /// `None` while the file cannot be read.
+    pub(crate) fn get(&self) -> Option<Arc<Consumers>> {
+        match self {
+            Self::Text(users) => Some(users.clone()),
+            Self::File(file) => file.get(),
+        }
+    }
+
+    /// Whether it is time to look for a change of the file.
+    pub(crate) fn is_due(&self) -> bool {
+        matches!(self, Self::File(file) if file.is_due())
+    }
+}
+
 /// The users of a file. Invalid lines get a warning that does not repeat them, because they may contain a password.
-pub(crate) fn parse(bytes: Vec<u8>, warnings: &mut Vec<String>) -> Consumers {
+fn parse(bytes: Vec<u8>, warnings: &mut Vec<String>) -> Consumers {
     let text = decode(&bytes);
     let mut names = HashSet::new();
     let mut users = Vec::new();

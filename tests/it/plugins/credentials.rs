@@ -141,6 +141,92 @@ async fn changes_of_the_file_take_effect_without_a_reload() {
 }
 
 #[tokio::test]
+async fn routes_with_the_same_user_keep_their_passwords_and_responses_apart() {
+    const OTHER: &str = "{SHA}0JQeaNqPOBUf+Gph/Fn3xc+fyqI=";
+    for per_consumer in [false, true] {
+        let upstream = super::obedient();
+        let route = |name: &str| {
+            let login =
+                json!({"name": "basic-auth", "config": {"users": format!("${{secret:{name}}}")}});
+            json!({"name": name, "paths": ["/**"], "headers": {"x-site": name}, "service": "svc", "plugins": [login]})
+        };
+        let secret =
+            |name: &str, hash: &str| json!({"name": name, "data": format!("ann:{hash}\n")});
+        let mut bundle = proxy_to(upstream.url());
+        bundle["services"][0]["plugins"] =
+            json!([{"name": "cache", "config": {"per_consumer": per_consumer}}]);
+        bundle["routes"] = json!([route("a"), route("b")]);
+        bundle["secrets"] = json!([secret("a", SHA), secret("b", OTHER)]);
+        let gateway = TestGateway::start(json!({}));
+        gateway.apply(bundle).await;
+        let at = |site: &str, password: &str| {
+            let login = login("ann", password);
+            format!("{login}\nX-Site: {site}\nSay-Cache-Control: public, max-age=600")
+        };
+        let rows = json!([
+            [at("a", PASSWORD), 200, {"body": "1"}],
+            [at("a", PASSWORD), 200, {"body": "1"}],
+            [at("b", PASSWORD), 401],
+            [at("b", "other"), 200, {"body": "2"}],
+            [at("a", "other"), 401],
+        ]);
+        responds(&gateway, rows).await;
+        // The name may belong to another person now.
+        gateway
+            .apply(json!({"secrets": [secret("a", OTHER)]}))
+            .await;
+        let rows = json!([[at("a", PASSWORD), 401], [at("a", "other"), 200, {"body": "3"}]]);
+        responds(&gateway, rows).await;
+    }
+}
+
+#[tokio::test]
+async fn a_text_without_users_lets_not_even_consumers_in() {
+    let consumers = json!([{"name": "ann", "credentials": [{"basic": {"username": "ann", "password_hash": SHA}}]}]);
+    let (gateway, _upstream) = start(
+        json!([{"name": "basic-auth", "config": {"users": ""}}]),
+        consumers,
+    );
+    responds(
+        &gateway,
+        json!([[login("ann", PASSWORD), 401], ["GET /", 401]]),
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn messages_about_users_in_a_secret_are_clear_and_quote_nothing() {
+    let upstream = TestUpstream::echo();
+    let gateway = TestGateway::start(json!({}));
+    for (config, status, expected) in [
+        (
+            json!({"users": "${secret:users}"}),
+            200,
+            "line 2 is ignored",
+        ),
+        (
+            json!({"users": "${secret:users}", "users_file": "a"}),
+            422,
+            "either `users` or `users_file`",
+        ),
+    ] {
+        let mut bundle = super::bundle(
+            upstream.url(),
+            json!([{"name": "basic-auth", "config": config}]),
+        );
+        bundle["secrets"] =
+            json!([{"name": "users", "data": format!("ann:{SHA}\nbob:{PASSWORD}\n")}]);
+        let reply = gateway.admin("POST", "/api/v1/apply", Some(bundle)).await;
+        let text = reply.text();
+        assert_eq!(reply.status, status, "{text}");
+        assert!(
+            text.contains(expected) && !text.contains(PASSWORD),
+            "{text}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn users_of_a_file_are_the_consumers_of_their_name() {
     let place = Place::new().file("users", &format!("ann:{SHA}\nbob:{SHA}\n"));
     let add = json!({"headers": {"X-User": "{consumer.name}/{consumer.metadata.plan}"}});
