@@ -1,7 +1,8 @@
 //! The plugin `forward-auth` asks an authentication service, such as Authelia, authentik or oauth2-proxy, about each
-//! request. A 2xx response lets the request pass. The client gets any other response.
+//! request. A 2xx response lets the request pass. `refusal.rs` says what the client gets otherwise.
 
 mod names;
+mod refusal;
 mod subrequest;
 
 use dgate_core::exchange::random_id;
@@ -12,17 +13,18 @@ use dgate_core::{
     Body, BoxError, Error, ErrorKind, Exchange, FieldError, Flow, Interrupt, Plugin, Request,
     Response, Setup, Upstream, plugin,
 };
-use http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Limited};
 use names::Names;
+use refusal::SignIn;
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tokio::time::{Instant, timeout_at};
 use tower::ServiceExt;
 
-/// The largest body of a 2xx response that is read, so that its connection can be used again.
+/// The largest body that is read and dropped, so that its connection can be used again.
 const MAX_DISCARDED: usize = 64 * 1024;
 const MAX_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -49,6 +51,25 @@ pub struct ForwardAuthConfig {
     /// Lets requests pass while the service does not respond.
     #[serde(default)]
     pub fail_open: bool,
+    /// `auth_request` is for services that expect ingress-nginx.
+    #[serde(default)]
+    pub style: Style,
+    /// URL with placeholders. A 401 of the service becomes a redirect to it.
+    #[serde(default)]
+    pub sign_in: Option<String>,
+}
+
+/// The conventions that the service follows.
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(inline)]
+pub enum Style {
+    /// The client gets each refusal of the service unchanged.
+    #[default]
+    Forward,
+    /// The service also gets `X-Original-URL` and related headers, and refuses with 401 or 403.
+    AuthRequest,
 }
 
 fn upstream_headers() -> Vec<String> {
@@ -92,6 +113,8 @@ impl ForwardAuthConfig {
             client_headers: client_headers(),
             timeout: timeout(),
             fail_open: false,
+            style: Style::default(),
+            sign_in: None,
         }
     }
 }
@@ -107,6 +130,8 @@ pub struct ForwardAuth {
     client_headers: Names,
     timeout: Duration,
     fail_open: bool,
+    style: Style,
+    sign_in: Option<SignIn>,
     /// Whether the last request passed without a check. The log gets one line for each outage.
     is_failing_open: AtomicBool,
 }
@@ -139,6 +164,7 @@ impl Plugin for ForwardAuth {
         let request_headers = config
             .request_headers
             .map(|list| Names::parse("request_headers", &list));
+        let sign_in = config.sign_in.map(|url| SignIn::parse(&url, setup));
         Ok(Self {
             service: service
                 .build()
@@ -150,6 +176,8 @@ impl Plugin for ForwardAuth {
             client_headers: Names::parse("client_headers", &config.client_headers)?,
             timeout: config.timeout,
             fail_open: config.fail_open,
+            style: config.style,
+            sign_in: sign_in.transpose()?,
             is_failing_open: AtomicBool::new(false),
         })
     }
@@ -165,6 +193,7 @@ impl Plugin for ForwardAuth {
             &req,
             self.request_headers.as_ref(),
             &self.upstream_headers,
+            self.style,
         )?;
         ctx.set_personal();
         let deadline = Instant::now() + self.timeout.get();
@@ -180,10 +209,24 @@ impl Plugin for ForwardAuth {
                 "the authentication service responds again"
             );
         }
-        if !response.status().is_success() {
-            return Err(Interrupt::reply(response));
-        }
         let (head, body) = response.into_parts();
+        if let Some(sign_in) = &self.sign_in
+            && head.status == StatusCode::UNAUTHORIZED
+        {
+            discard(body, deadline).await;
+            return Err(Interrupt::reply(sign_in.redirect(
+                ctx,
+                &req,
+                &head.headers,
+            )?));
+        }
+        if !head.status.is_success() {
+            if self.style == Style::Forward {
+                return Err(Interrupt::reply(Response::from_parts(head, body)));
+            }
+            discard(body, deadline).await;
+            return Err(refusal::of_auth_request(&head, &self.origin).into());
+        }
         for (name, value) in self.upstream_headers.select(&head.headers) {
             req.headers_mut().append(name, value);
         }
@@ -195,8 +238,7 @@ impl Plugin for ForwardAuth {
                 .extend(for_client);
             dgate_core::reply::complete_handled(ctx, add_for_client);
         }
-        // The status has decided, so a broken body only costs the connection.
-        let _ = timeout_at(deadline, Limited::new(body, MAX_DISCARDED).collect()).await;
+        discard(body, deadline).await;
         Ok(req)
     }
 
@@ -242,9 +284,7 @@ impl ForwardAuth {
         let address = &self.origin;
         if !self.fail_open {
             let cause = format!("the authentication service `{address}` failed: {cause}");
-            return Err(Error::new(ErrorKind::AuthUnavailable)
-                .with_cause(cause)
-                .into());
+            return Err(refusal::unavailable(self.style, cause).into());
         }
         if !self.is_failing_open.swap(true, Relaxed) {
             tracing::warn!(
@@ -255,6 +295,11 @@ impl ForwardAuth {
         }
         Ok(req)
     }
+}
+
+/// The status has decided, so a broken body only costs the connection.
+async fn discard(body: Body, deadline: Instant) {
+    let _ = timeout_at(deadline, Limited::new(body, MAX_DISCARDED).collect()).await;
 }
 
 fn add_for_client(ctx: &Exchange, res: &mut Response) {

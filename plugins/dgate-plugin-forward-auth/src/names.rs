@@ -23,6 +23,14 @@ fn is_message_specific(name: &HeaderName) -> bool {
     is_framing(name) || matches!(*name, header::HOST | header::CONTENT_ENCODING)
 }
 
+/// Compares two names in lower case. `remote_user` counts as `remote-user`, because CGI and similar interfaces replace
+/// every character other than letters and digits with `_`.
+pub(crate) fn is_same_name(one: &str, other: &str) -> bool {
+    let same =
+        |(a, b): (u8, u8)| a == b || !(a.is_ascii_alphanumeric() || b.is_ascii_alphanumeric());
+    one.len() == other.len() && one.bytes().zip(other.bytes()).all(same)
+}
+
 impl Names {
     pub(crate) fn parse(field: &str, list: &[String]) -> Result<Self, FieldError> {
         let entries = list.iter().enumerate().map(|(index, text)| {
@@ -45,16 +53,13 @@ impl Names {
         entries.collect::<Result<_, _>>().map(Self)
     }
 
-    /// Whether the list has a name. `Remote_User` counts as `Remote-User`, because CGI and similar interfaces replace
-    /// every character other than letters and digits with `_`.
+    /// Whether the list has a name, in any spelling.
     pub(crate) fn contains(&self, name: &HeaderName) -> bool {
-        let same =
-            |(a, b): (u8, u8)| a == b || !(a.is_ascii_alphanumeric() || b.is_ascii_alphanumeric());
         let is_listed = self.0.iter().any(|entry| {
             let name = name.as_str();
             let listed = entry.name.as_str();
-            let fits = name.len() == listed.len() || (entry.is_prefix && name.len() > listed.len());
-            fits && name.bytes().zip(listed.bytes()).all(same)
+            let start = name.get(..listed.len()).filter(|_| entry.is_prefix);
+            is_same_name(start.unwrap_or(name), listed)
         });
         is_listed && !is_message_specific(name)
     }

@@ -1,6 +1,7 @@
 //! The request to the authentication service.
 
-use crate::names::Names;
+use crate::Style;
+use crate::names::{Names, is_same_name};
 use dgate_core::authenticate::{drop_all, is_of_family, shown, shown_path};
 use dgate_core::transform::is_framing;
 use dgate_core::{BoxError, Error, ErrorKind, Exchange, Request};
@@ -13,6 +14,10 @@ const HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const METHOD: HeaderName = HeaderName::from_static("x-forwarded-method");
 const PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const URI: HeaderName = HeaderName::from_static("x-forwarded-uri");
+const ORIGINAL_METHOD: HeaderName = HeaderName::from_static("x-original-method");
+const ORIGINAL_URI: HeaderName = HeaderName::from_static("x-original-uri");
+const ORIGINAL_URL: HeaderName = HeaderName::from_static("x-original-url");
+const REDIRECT: HeaderName = HeaderName::from_static("x-auth-request-redirect");
 
 /// The headers that describe a request. `allowed` limits those of the client, and `reserved` are those that the service sets.
 pub(crate) fn headers(
@@ -20,6 +25,7 @@ pub(crate) fn headers(
     req: &Request,
     allowed: Option<&Names>,
     reserved: &Names,
+    style: Style,
 ) -> Result<HeaderMap, BoxError> {
     // The service and the upstream might disagree about where the path leads.
     if has_parent_segment(shown_path(ctx, req.uri().path())) {
@@ -45,20 +51,18 @@ pub(crate) fn headers(
         !is_wanted || is_misleading(name)
     });
     let client = ctx.client();
-    let https = client.is_https();
+    let scheme = if client.is_https() { "https" } else { "http" };
     let target = req
         .uri()
         .path_and_query()
         .map_or("/", |target| target.as_str());
     headers.insert(METHOD, req.method().as_str().parse()?);
-    headers.insert(
-        PROTO,
-        HeaderValue::from_static(if https { "https" } else { "http" }),
-    );
+    headers.insert(PROTO, HeaderValue::from_static(scheme));
     headers.insert(URI, target.parse()?);
     // The host that chose the route. Many load balancers pass on a client's `X-Forwarded-Host`, and the service would
     // then apply the rules of another site.
-    match host(req) {
+    let host = host(req);
+    match &host {
         Some(host) => headers.insert(HOST, host.parse()?),
         None => headers.remove(HOST),
     };
@@ -67,6 +71,17 @@ pub(crate) fn headers(
         Some(ip) => headers.insert(FOR, ip.to_string().parse()?),
         None => headers.remove(FOR),
     };
+    if style == Style::AuthRequest {
+        drop_all(&mut headers, |name| {
+            is_same_name(name.as_str(), REDIRECT.as_str())
+        });
+        headers.insert(REDIRECT, target.parse()?);
+        headers.insert(ORIGINAL_METHOD, req.method().as_str().parse()?);
+        headers.insert(ORIGINAL_URI, target.parse()?);
+        if let Some(host) = host {
+            headers.insert(ORIGINAL_URL, format!("{scheme}://{host}{target}").parse()?);
+        }
+    }
     Ok(headers)
 }
 

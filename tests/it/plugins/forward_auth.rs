@@ -272,3 +272,98 @@ async fn invalid_settings_are_errors() {
     ]);
     diagnoses("forward-auth", rows).await;
 }
+
+#[tokio::test]
+async fn auth_request_describes_the_request_as_ingress_nginx_does() {
+    let (gateway, _upstream, service) =
+        start(json!({"style": "auth_request", "upstream_headers": []}));
+    let own = "X-Original-URL: http://b.test/\nX_Original_Method: GET\nX-Auth-Request-Redirect: /b\nX_Auth_Request_Redirect: /b";
+    let request = format!("PUT /a%20b?c=d\nCookie: session=ann\n{own}");
+    responds(&gateway, json!([[request, 200]])).await;
+    let expected = json!({
+        "x-original-url": "http://a.test/a%20b?c=d", "x-original-uri": "/a%20b?c=d", "x-original-method": "PUT",
+        "x-auth-request-redirect": "/a%20b?c=d", "x_original_method": null, "x_auth_request_redirect": null,
+    });
+    received(&service, expected);
+}
+
+#[tokio::test]
+async fn auth_request_knows_only_two_refusals() {
+    let upstream = TestUpstream::echo();
+    let service = super::obedient();
+    let config = json!({"address": service.url(), "style": "auth_request", "fail_open": true});
+    let gateway = TestGateway::start(bundle(upstream.url(), config));
+    let rows = json!([
+        ["GET /\nStatus: 204", 200],
+        ["GET /\nStatus: 401\nSay-WWW-Authenticate: Basic\nSay-WWW-Authenticate: Bearer", 401, {"code": "unauthorized", "www-authenticate": "Basic, Bearer"}],
+        ["GET /\nStatus: 403", 403, {"code": "forbidden"}],
+        ["GET /\nStatus: 302\nSay-Location: /login", 500, {"code": "auth_unavailable", "location": null}],
+        ["GET /\nStatus: 404", 500],
+    ]);
+    responds(&gateway, rows).await;
+    let closed = ClosedPort::new();
+    let config = json!({"address": format!("http://{}", closed.addr()), "style": "auth_request"});
+    gateway.apply(bundle(upstream.url(), config)).await;
+    responds(
+        &gateway,
+        json!([["GET /", 500, {"code": "auth_unavailable"}]]),
+    )
+    .await;
+    assert_eq!(upstream.requests().len(), 1);
+}
+
+#[tokio::test]
+async fn sign_in_gets_the_original_url_and_a_page_can_read_the_redirect() {
+    let upstream = TestUpstream::echo();
+    let service = super::obedient();
+    for (style, host, expected_host) in [
+        ("forward", "{request.host}", "a.test"),
+        ("auth_request", "{request.header.host}", "a.test%3A8080"),
+    ] {
+        let sign_in =
+            format!("https://login.test/start?rd={{request.scheme}}://{host}{{request.uri}}");
+        let plugins = json!([
+            {"name": "forward-auth", "config": {"address": service.url(), "style": style, "sign_in": sign_in}},
+            {"name": "cors", "config": {"allow_origins": ["https://app.test"]}},
+        ]);
+        let gateway = TestGateway::start(super::bundle(upstream.url(), plugins));
+        let request = "GET /a%2Fb%20c?d=1+2&e=%26 HTTP/1.1\r\nHost: a.test:8080\r\nOrigin: https://app.test\r\nStatus: 401\r\nSay-Set-Cookie: state=1\r\n\r\n";
+        let reply = ask(gateway.addr(), request).await;
+        let location = format!(
+            "https://login.test/start?rd=http://{expected_host}%2Fa%252Fb%2520c%3Fd%3D1%2B2%26e%3D%2526"
+        );
+        assert_eq!(reply.status, 302);
+        assert_eq!(reply.header("location"), Some(&*location));
+        assert_eq!(reply.header("set-cookie"), Some("state=1"));
+        assert_eq!(
+            reply.header("access-control-allow-origin"),
+            Some("https://app.test")
+        );
+        responds(
+            &gateway,
+            json!([["GET /\nStatus: 403", 403], ["GET /", 200]]),
+        )
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn sign_in_is_a_url_with_or_without_placeholders() {
+    let (gateway, _upstream, service) = start(json!({"sign_in": "/login"}));
+    responds(
+        &gateway,
+        json!([["GET /\nCookie: session=old", 302, {"location": "/login"}]]),
+    )
+    .await;
+    let config = |url: &str| json!({"address": service.url(), "sign_in": url});
+    let rows = json!([
+        [config("login.test"), "/sign_in", "expected a path or a URL"],
+        [config("/a b"), "/sign_in", "expected a path or a URL"],
+        [
+            config("/?rd={request.url}"),
+            "/sign_in",
+            "unknown placeholder"
+        ],
+    ]);
+    diagnoses("forward-auth", rows).await;
+}
