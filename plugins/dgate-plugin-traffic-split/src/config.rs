@@ -42,13 +42,18 @@ pub struct Conditions {
     pub query: BTreeMap<String, String>,
 }
 
-/// A service with its share.
+/// A service or a status, with its share.
 #[non_exhaustive]
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Backend {
-    /// The name of the service.
+    /// The name of the service. Required without `status`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub service: String,
+    /// In place of `service`: the status of the error that this share gets.
+    #[serde(default)]
+    #[schemars(range(min = 400, max = 599))]
+    pub status: Option<u16>,
     /// Its share, relative to the others. With 0, it gets no requests.
     #[serde(default = "default_weight")]
     pub weight: u32,

@@ -23,6 +23,7 @@ use dgate_core::{
     BoxError, Error, ErrorKind, Exchange, FieldError, Flow, Guard, Next, Plugin, Request, Response,
     Setup, plugin,
 };
+use http::StatusCode;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use sticky::ClientPoints;
@@ -37,18 +38,48 @@ pub struct TrafficSplit {
 struct ParsedRule {
     conditions: Matchers,
     /// Each with the sum of the weights up to it.
-    services: Vec<(u64, Arc<CountedService>)>,
+    backends: Vec<(u64, Arc<CountedBackend>)>,
     total: u64,
 }
 
-struct CountedService {
-    service: ServiceRef,
+struct CountedBackend {
+    destination: Destination,
     requests: Counter,
+}
+
+enum Destination {
+    Service(ServiceRef),
+    /// An error with this status.
+    Status(StatusCode),
+}
+
+impl Destination {
+    fn parse(backend: &Backend, pointer: &str, setup: &Setup) -> Result<Self, FieldError> {
+        if backend.service.is_empty() == backend.status.is_none() {
+            return Err(FieldError::new(
+                pointer,
+                "expected either `service` or `status`",
+            ));
+        }
+        let Some(status) = backend.status else {
+            let service = setup.service(format!("{pointer}/service"), &backend.service);
+            return Ok(Self::Service(service));
+        };
+        match StatusCode::from_u16(status) {
+            Ok(status) if status.is_client_error() || status.is_server_error() => {
+                Ok(Self::Status(status))
+            }
+            _ => Err(FieldError::new(
+                format!("{pointer}/status"),
+                "expected a status from 400 to 599",
+            )),
+        }
+    }
 }
 
 /// The choice for a request. That of a more specific instance replaces it.
 #[derive(Clone)]
-struct Choice(Arc<CountedService>);
+struct Choice(Arc<CountedBackend>);
 
 impl ParsedRule {
     fn parse(rule: &Rule, pointer: &str, setup: &Setup) -> Result<Self, FieldError> {
@@ -65,7 +96,7 @@ impl ParsedRule {
         for detail in unlikely_conditions(&rule.conditions.headers, &rule.conditions.query) {
             setup.warn(format!("{pointer}/match"), detail);
         }
-        let mut services = Vec::new();
+        let mut backends = Vec::new();
         let mut total = 0;
         for (index, backend) in rule.backends.iter().enumerate() {
             let labels = [
@@ -73,25 +104,26 @@ impl ParsedRule {
                 ("place", &setup.place),
                 ("service", &backend.service),
             ];
-            let counted = CountedService {
-                service: setup.service(
-                    format!("{pointer}/backends/{index}/service"),
-                    &backend.service,
-                ),
+            let counted = CountedBackend {
+                destination: Destination::parse(
+                    backend,
+                    &format!("{pointer}/backends/{index}"),
+                    setup,
+                )?,
                 requests: setup.counter("dgate_split_requests_total", &labels),
             };
             total += u64::from(backend.weight);
-            services.push((total, Arc::new(counted)));
+            backends.push((total, Arc::new(counted)));
         }
         if total == 0 {
             return Err(FieldError::new(
                 format!("{pointer}/backends"),
-                "expected a service with a weight above 0",
+                "expected a backend with a weight above 0",
             ));
         }
         Ok(Self {
             conditions,
-            services,
+            backends,
             total,
         })
     }
@@ -110,17 +142,17 @@ impl ParsedRule {
                 .all(|condition| query.contains(condition))
     }
 
-    /// The service at a point between 0 and `u64::MAX`. If weights change, only the points near the borders move.
-    fn service_at(&self, point: u64) -> Option<&Arc<CountedService>> {
+    /// The backend at a point between 0 and `u64::MAX`. If weights change, only the points near the borders move.
+    fn backend_at(&self, point: u64) -> Option<&Arc<CountedBackend>> {
         let weight = ((u128::from(point) * u128::from(self.total)) >> 64) as u64;
-        let (_, service) = self.services.iter().find(|(end, _)| weight < *end)?;
-        Some(service)
+        let (_, backend) = self.backends.iter().find(|(end, _)| weight < *end)?;
+        Some(backend)
     }
 }
 
 impl TrafficSplit {
-    fn owns(&self, counted: &Arc<CountedService>) -> bool {
-        let mut all = self.rules.iter().flat_map(|rule| &rule.services);
+    fn owns(&self, counted: &Arc<CountedBackend>) -> bool {
+        let mut all = self.rules.iter().flat_map(|rule| &rule.backends);
         all.any(|(_, known)| Arc::ptr_eq(known, counted))
     }
 }
@@ -168,8 +200,11 @@ impl Plugin for TrafficSplit {
             // The copy of a request in a rollout has its id, and must meet the same service.
             None => BuildHasherDefault::<DefaultHasher>::default().hash_one(ctx.id()),
         };
-        if let Some(counted) = rule.and_then(|rule| rule.service_at(point())) {
-            counted.service.choose(ctx);
+        if let Some(counted) = rule.and_then(|rule| rule.backend_at(point())) {
+            match &counted.destination {
+                Destination::Service(service) => service.choose(ctx),
+                Destination::Status(_) => ctx.choose_no_service(),
+            }
             ctx.vars().insert(Choice(counted.clone()));
         }
         Ok(Guard::Passed)
@@ -186,14 +221,23 @@ impl Plugin for TrafficSplit {
             if !ctx.is_shadow() {
                 counted.requests.add(1);
             }
-            let name = counted.service.name();
+            let service = match &counted.destination {
+                Destination::Service(service) => service,
+                Destination::Status(status) => {
+                    let error = Error::new(ErrorKind::NoEndpoint)
+                        .with_status(*status)
+                        .with_cause("`traffic-split` has chosen a backend with `status`");
+                    return Err(error.into());
+                }
+            };
+            let name = service.name();
             // The route's own service keeps its fallback.
             if ctx.route().and_then(|route| route.service.as_deref()) != Some(name) {
                 let missing = || {
                     Error::new(ErrorKind::NoEndpoint)
                         .with_cause(format!("service `{name}` is unknown"))
                 };
-                next = next.with_service(counted.service.for_route(ctx).ok_or_else(missing)?);
+                next = next.with_service(service.for_route(ctx).ok_or_else(missing)?);
             }
         }
         Ok(next.run(req).await?)

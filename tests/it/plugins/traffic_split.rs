@@ -1,7 +1,7 @@
 //! Tests of `traffic-split`.
 
 use super::{bundle, obedient};
-use crate::tables::{diagnoses, send};
+use crate::tables::{diagnoses, responds, send};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::{ClosedPort, TestUpstream};
 use serde_json::{Value, json};
@@ -148,12 +148,37 @@ async fn a_cache_in_front_keeps_the_services_apart() {
 }
 
 #[tokio::test]
+async fn the_share_of_a_status_gets_it_after_the_login_and_despite_a_cache() {
+    let upstream = obedient();
+    let backends = json!([{"service": "svc", "weight": 0}, {"status": 500, "weight": 1}]);
+    let plugins = json!([
+        {"name": "cache"},
+        {"name": "traffic-split", "config": {"rules": [{"match": {"headers": {"x-beta": "1"}}, "backends": backends}]}},
+        {"name": "key-auth"},
+    ]);
+    let mut bundle = bundle(upstream.url(), plugins);
+    bundle["consumers"] = json!([{"name": "ann", "credentials": [{"key": "k1"}]}]);
+    let gateway = TestGateway::start(bundle);
+    let usual = "GET /\nApikey: k1\nSay-Cache-Control: public, max-age=600";
+    let rows = json!([
+        [usual, 200, {"body": "1"}],
+        [format!("{usual}\nX-Beta: 1"), 500, {"code": "no_endpoint"}],
+        ["GET /\nX-Beta: 1", 401],
+        [usual, 200, {"body": "1"}],
+    ]);
+    responds(&gateway, rows).await;
+}
+
+#[tokio::test]
 async fn wrong_settings_name_their_field() {
     let own = json!([{"service": "svc"}]);
     diagnoses("traffic-split", json!([
         [{"rules": [{"backends": [{"service": "none"}]}]}, "/rules/0/backends/0/service", "does not exist"],
         [{"rules": [{"backends": [{"service": "svc", "weight": 0}]}]}, "/rules/0/backends", "above 0"],
         [{"rules": [{"backends": own, "match": {"headers": {"a": "/(/"}}}]}, "/rules/0/match", "headers.a: column 2"],
+        [{"rules": [{"backends": [{"weight": 1}]}]}, "/rules/0/backends/0", "either `service` or `status`"],
+        [{"rules": [{"backends": [{"service": "svc", "status": 500}]}]}, "/rules/0/backends/0", "either `service` or `status`"],
+        [{"rules": [{"backends": [{"status": 302}]}]}, "/rules/0/backends/0/status", "400"],
         [{"rules": [{"backends": own}], "sticky": {"by": "route"}}, "/sticky/by", "client_ip"],
         [{"rules": [{"backends": own}, {"backends": own}]}, null, "never applies"],
     ])).await;

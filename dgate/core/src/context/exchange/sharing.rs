@@ -131,6 +131,12 @@ impl Exchange {
         Some(self.vars().get::<ChosenService>()?.0.clone())
     }
 
+    /// Records that no service will get the request, so that a cache has no response for it. The chosen name is empty then.
+    #[doc(hidden)]
+    pub fn choose_no_service(&self) {
+        self.vars().insert(ChosenService("".into()));
+    }
+
     /// Records that further requests to the upstream run in the background. The client gets no interim responses of theirs.
     pub fn detach_client(&self) {
         self.0.detached.store(true, Relaxed);
