@@ -36,6 +36,8 @@ pub struct RateLimitConfig {
     pub count: Count,
     /// Name of a number in the consumer's metadata that replaces `limit`.
     pub limit_from: Option<String>,
+    /// Name of a count that several entries of a namespace share.
+    pub zone: Option<String>,
     /// A parsed number that `limit` cannot hold.
     wide_limit: Option<f64>,
     /// The same for `burst`.
@@ -77,6 +79,10 @@ struct Fields {
     #[serde(default)]
     #[schemars(length(min = 1))]
     limit_from: Option<String>,
+    /// Name of a count. All entries of a namespace with this name and the same other settings share it.
+    #[serde(default)]
+    #[schemars(length(min = 1, max = 512))]
+    zone: Option<String>,
 }
 
 /// A number of requests or tokens, or a cost.
@@ -120,6 +126,7 @@ impl From<Fields> for RateLimitConfig {
             legacy_headers: fields.legacy_headers,
             count: fields.count,
             limit_from: fields.limit_from,
+            zone: fields.zone,
             wide_limit: fields.limit.wide(),
             wide_burst: fields.burst.and_then(Amount::wide),
         }
@@ -202,6 +209,7 @@ impl RateLimitConfig {
             legacy_headers: false,
             count: Count::default(),
             limit_from: None,
+            zone: None,
             wide_limit: None,
             wide_burst: None,
         }

@@ -25,6 +25,7 @@ pub mod gcra;
 mod headers;
 mod lease;
 mod versions;
+mod zones;
 
 pub use config::{Count, RateLimitConfig, Scope};
 
@@ -44,6 +45,7 @@ use lease::Decision;
 use std::sync::Arc;
 use tower_layer::Layer;
 use versions::OtherVersions;
+use zones::Zones;
 
 /// The limit as a layer and as the plugin `rate-limit`. Clones share one limit.
 #[derive(Clone, Debug)]
@@ -67,6 +69,8 @@ struct Limiter {
     headers: RateLimitHeaders,
     limit: u32,
     window: Duration,
+    /// Keeps the list alive in which later entries of its zone find it.
+    _zones: Option<Arc<Zones>>,
 }
 
 impl RateLimitLayer {
@@ -82,7 +86,10 @@ impl RateLimitLayer {
         let status = config.validate()?;
         if config.count == Count::Requests {
             // With `limit_from`, it counts only the failed logins.
-            let limiter = Limiter::new(&config, status, setup)?;
+            let limiter = match &config.zone {
+                Some(zone) => zones::limiter(zone, &config, status, setup)?,
+                None => Limiter::new(&config, status, setup, None)?,
+            };
             if let Some(watch) = failed_logins::watch(&limiter) {
                 setup.watch_logins(watch);
             }
@@ -101,6 +108,7 @@ impl Limiter {
         config: &RateLimitConfig,
         status: StatusCode,
         setup: &Setup,
+        zones: Option<Arc<Zones>>,
     ) -> Result<Arc<Self>, FieldError> {
         let limit = config.limit.get();
         let burst = config.burst.unwrap_or(config.limit).get();
@@ -131,6 +139,7 @@ impl Limiter {
             status,
             limit,
             window: config.window,
+            _zones: zones,
         });
         if let Some(live) = &live {
             let joint = live_counter.map(|live| Arc::new(limiter.counter.joint(live)));

@@ -29,6 +29,7 @@ mod oidc;
 mod token_usage;
 mod traffic_split;
 mod warnings;
+mod zones;
 
 use crate::tables::responds;
 use dgate_tests::gateway::{TestGateway, proxy_to};

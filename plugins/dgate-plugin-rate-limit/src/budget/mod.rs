@@ -1,6 +1,6 @@
 //! Budgets: limits with `count: tokens`, `count: cost` or `limit_from`.
 //!
-//! A budget has no state of its own. Its accounts are found by its place, `count`, `by` and `window`, so they outlast
+//! A budget has no state of its own. Its accounts are found by its place or zone, `count`, `by` and `window`, so they outlast
 //! every other change, and both versions of a rollout charge the same ones.
 
 mod accounts;
@@ -58,18 +58,23 @@ impl Budget {
         status: StatusCode,
         setup: &Setup,
     ) -> Result<Self, BoxError> {
+        let service = setup.place.strip_prefix("service/").map(str::to_owned);
+        let mut setup = setup.clone();
+        if let Some(zone) = &config.zone {
+            setup.place = format!("zone/{zone}");
+        }
         let Setup {
             namespace, place, ..
-        } = setup;
+        } = &setup;
         let count = config.count.word();
         let window = config.window.as_nanos();
         let has_plans = config.count == Count::Requests && config.scope == Scope::Cluster;
         Ok(Self {
             name: format!("{namespace} {place} {count} {} {window}", config.by),
-            service: place.strip_prefix("service/").map(str::to_owned),
+            service,
             keys: Keys::new(config.by.clone()),
-            journal: Journal::from_setup(setup)?,
-            plans: has_plans.then(|| Plans::new(setup)),
+            journal: Journal::from_setup(&setup)?,
+            plans: has_plans.then(|| Plans::new(&setup)),
             status,
             config,
         })

@@ -1,0 +1,59 @@
+//! `zone`: the entries of a namespace with the same settings have one [`Limiter`]. The old configuration lives while the new
+//! one is compiled, so the counts outlast each change that leaves an entry in the zone.
+
+use crate::{Limiter, RateLimitConfig, Scope};
+use dgate_core::handover::Handover;
+use dgate_core::{FieldError, Setup};
+use http::StatusCode;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+
+/// The limiters of all zones on this node, by namespace and place. Only changes of the configuration take the lock.
+#[derive(Debug, Default)]
+pub(crate) struct Zones(Mutex<HashMap<(String, String), Weak<Limiter>>>);
+
+/// The limiter of a zone. It is new if no entry has it yet.
+pub(crate) fn limiter(
+    zone: &str,
+    config: &RateLimitConfig,
+    status: StatusCode,
+    setup: &Setup,
+) -> Result<Arc<Limiter>, FieldError> {
+    let zones = setup
+        .shared(|| Ok(Zones::default()))
+        .map_err(|error| FieldError::new("/zone", error.to_string()))?;
+    let mut setup = setup.clone();
+    setup.place = place(zone, config);
+    // Other routes may keep the live limiter after a rollout, so the two versions would stay connected.
+    setup.handover = Handover::default();
+    let key = (setup.namespace.clone(), setup.place.clone());
+    let mut limiters = zones.0.lock();
+    if let Some(known) = limiters.get(&key).and_then(Weak::upgrade) {
+        return Ok(known);
+    }
+    if limiters.len() == limiters.capacity() {
+        limiters.retain(|_, limiter| limiter.strong_count() > 0);
+    }
+    let limiter = Limiter::new(config, status, &setup, Some(zones.clone()))?;
+    limiters.insert(key, Arc::downgrade(&limiter));
+    Ok(limiter)
+}
+
+/// A zone with its settings. It is part of the names of the buckets in a cluster, so it must not change between releases.
+fn place(zone: &str, config: &RateLimitConfig) -> String {
+    let RateLimitConfig {
+        by,
+        limit,
+        status,
+        legacy_headers,
+        ..
+    } = config;
+    let burst = config.burst.unwrap_or(*limit);
+    let window = config.window.as_nanos();
+    let in_cluster = config.scope == Scope::Cluster;
+    let limit_from = config.limit_from.as_deref().unwrap_or_default();
+    format!(
+        "zone/{zone} {by} {limit} {burst} {window} {in_cluster} {status} {legacy_headers} {limit_from}"
+    )
+}

@@ -1,0 +1,83 @@
+//! Tests of `zone` in `rate-limit`.
+
+use crate::tables::responds;
+use dgate_tests::gateway::TestGateway;
+use serde_json::{Value, json};
+
+fn limit(zone: &str, limit: u32) -> Value {
+    json!({"zone": zone, "limit": limit, "window": "10h"})
+}
+
+/// A route for the path `/NAME`.
+fn route(name: &str, limit: &Value) -> Value {
+    let plugins = json!([{"name": "rate-limit", "config": limit}, {"name": "mock"}]);
+    json!({"name": name, "paths": [format!("/{name}")], "plugins": plugins})
+}
+
+#[tokio::test]
+async fn routes_share_a_zone_also_after_they_are_replaced() {
+    let fixed = limit("shop", 3);
+    let mut budget = fixed.clone();
+    budget["limit_from"] = "plan".into();
+    let mut in_cluster = fixed.clone();
+    in_cluster["scope"] = "cluster".into();
+    for config in [fixed, budget, in_cluster] {
+        let gateway = TestGateway::start(json!({}));
+        gateway
+            .apply(json!({"routes": [route("a", &config), route("b", &config)]}))
+            .await;
+        responds(&gateway, json!([["GET /a", 200], ["GET /b", 200]])).await;
+        let replacement = json!({"routes": [route("c", &config)]});
+        gateway
+            .admin("POST", "/api/v1/apply?prune=true", Some(replacement))
+            .await;
+        responds(
+            &gateway,
+            json!([["GET /a", 404], ["GET /c", 200], ["GET /c", 429]]),
+        )
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn another_zone_limit_or_namespace_has_its_own_count() {
+    let mut foreign = route("d", &limit("shop", 1));
+    foreign["namespace"] = "other".into();
+    let gateway = TestGateway::start(json!({
+        "namespaces": [{"name": "default"}, {"name": "other"}],
+        "domains": [
+            {"name": "a", "patterns": ["a.test"]},
+            {"name": "b", "namespace": "other", "patterns": ["b.test"]},
+        ],
+        "routes": [route("a", &limit("shop", 1)), route("b", &limit("blog", 1)), route("c", &limit("shop", 2)), foreign],
+    }));
+    let rows = json!([
+        ["GET /a", 200],
+        ["GET /a", 429],
+        ["GET /b", 200],
+        ["GET /c", 200],
+        ["GET /c", 200]
+    ]);
+    responds(&gateway, rows).await;
+    let reply =
+        dgate_tests::client::ask(gateway.addr(), "GET /d HTTP/1.1\r\nHost: b.test\r\n\r\n").await;
+    assert_eq!(reply.status, 200);
+}
+
+#[tokio::test]
+async fn the_candidate_of_a_rollout_counts_in_the_same_zone() {
+    let config = limit("shop", 2);
+    let gateway = TestGateway::start(json!({"routes": [route("a", &config)]}));
+    responds(&gateway, json!([["GET /a", 200]])).await;
+    let rollout =
+        json!({"changes": {"routes": [route("b", &config)]}, "steps": ["100%"], "interval": "1h"});
+    let started = gateway
+        .admin("POST", "/api/v1/rollout", Some(rollout))
+        .await;
+    assert!(started.status < 300, "{}", started.text());
+    responds(
+        &gateway,
+        json!([["GET /b", 200], ["GET /b", 429], ["GET /a", 429]]),
+    )
+    .await;
+}
