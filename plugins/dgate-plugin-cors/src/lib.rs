@@ -56,6 +56,9 @@ pub struct CorsConfig {
     /// must be listed by name.
     #[serde(default)]
     pub allow_headers: Vec<String>,
+    /// Allows all request headers that a preflight asks for, also with `allow_credentials`. Default false.
+    #[serde(default)]
+    pub allow_any_header: bool,
     /// Response headers that pages can read in addition to the CORS-safelisted ones, or `*`.
     #[serde(default)]
     pub expose_headers: Vec<String>,
@@ -79,6 +82,7 @@ impl CorsConfig {
             allow_origins: origins.into_iter().map(Into::into).collect(),
             allow_methods: safelisted(),
             allow_headers: Vec::new(),
+            allow_any_header: false,
             expose_headers: Vec::new(),
             allow_credentials: false,
             max_age: None,
@@ -151,6 +155,9 @@ impl CorsLayer {
             }
         };
         layer = match listed::<HeaderName>("allow_headers", &config.allow_headers)? {
+            _ if config.allow_any_header => {
+                layer.allow_headers(cors::AllowHeaders::mirror_request())
+            }
             None => layer.allow_headers(cors::Any),
             Some(names) => layer.allow_headers(names),
         };
@@ -386,6 +393,10 @@ fn warn_of_no_effect(config: &CorsConfig, setup: &Setup) {
             };
             setup.warn(format!("/{field}/{index}"), detail);
         }
+    }
+    if config.allow_any_header && !config.allow_headers.is_empty() {
+        let detail = "`allow_headers` has no effect with `allow_any_header`: remove one of them";
+        setup.warn("/allow_headers", detail);
     }
     if let Some(age) = config.max_age
         && !age.is_zero()

@@ -135,3 +135,25 @@ async fn errors_without_a_route_have_cors_headers() {
         );
     }
 }
+
+#[tokio::test]
+async fn any_header_can_be_allowed_together_with_credentials() {
+    let mut config =
+        json!({"allow_origins": [APP], "allow_any_header": true, "allow_credentials": true});
+    let site = super::Site::with(json!([{"name": "cors", "config": config}]));
+    let reply = preflight(&site.gateway, "/", "GET", "authorization,x-own").await;
+    assert_eq!(allowed(&reply), Some(APP));
+    assert_eq!(
+        reply.header("access-control-allow-headers"),
+        Some("authorization,x-own")
+    );
+    assert_eq!(
+        reply.header("access-control-allow-credentials"),
+        Some("true")
+    );
+    let other = "OPTIONS /\nOrigin: https://b.test\nAccess-Control-Request-Method: GET\nAccess-Control-Request-Headers: x-own";
+    let reply = crate::tables::send(&site.gateway, other).await;
+    assert_eq!(reply.header("access-control-allow-headers"), None);
+    config["allow_headers"] = json!(["x-own"]);
+    crate::tables::diagnoses("cors", json!([[config, null, "has no effect"]])).await;
+}
