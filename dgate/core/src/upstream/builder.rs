@@ -82,7 +82,7 @@ impl UpstreamBuilder {
         self
     }
     /// Sets the secret for the cookie of [`LoadBalancerConfig::sticky`]. Processes with the same secret understand each
-    /// other's cookies. By default, each process has a random one.
+    /// other's cookies. By default, each process has a random one. [`LoadBalancerConfig::sticky_key`] takes precedence.
     pub fn sticky_key(mut self, key: impl Into<Vec<u8>>) -> Self {
         self.sticky_key = Some(key.into());
         self
@@ -337,6 +337,7 @@ impl UpstreamBuilder {
     pub fn build(self) -> Result<Upstream, BoxError> {
         self.connections.check()?;
         self.balancing.check_sticky()?;
+        self.balancing.check_sticky_key()?;
         let mut hide_client_from = None;
         if self.hide_client {
             Self::check_hide_client(self.proxy_protocol)?;
@@ -389,10 +390,15 @@ impl UpstreamBuilder {
                 ..config
             })
         };
+        // Services with the same text, cookie and endpoints must not move each other's clients.
+        let configured_key = self.balancing.sticky_key.as_ref().map(|text| {
+            let (namespace, name) = self.name.clone().unwrap_or_default();
+            format!("{namespace}/{name}/{text}").into_bytes()
+        });
         let config = EndpointsConfig {
             urls,
             balancing: self.balancing,
-            sticky_key: self.sticky_key,
+            sticky_key: configured_key.or(self.sticky_key),
             breaker: breaker(Scope::Endpoint),
             health: self.health,
             name: self.name,

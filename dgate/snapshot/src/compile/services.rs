@@ -300,6 +300,10 @@ impl Compilation<'_> {
             self.invalid(key, "/load_balancer/sticky", detail);
             is_valid = false;
         }
+        if let Err(detail) = spec.load_balancer.check_sticky_key() {
+            self.invalid(key, "/load_balancer/sticky_key", detail);
+            is_valid = false;
+        }
         let urls = spec.urls.iter().map(|endpoint| endpoint.url());
         if spec.grpc_web
             && let Err(detail) = UpstreamBuilder::check_grpc_web(spec.protocol, urls)

@@ -296,11 +296,33 @@ async fn only_the_response_with_the_cookie_is_private() {
 }
 
 #[tokio::test]
+async fn separate_gateways_with_the_same_key_understand_one_cookie() {
+    let all = servers();
+    let with_key = |key: &str| {
+        let mut service = sticky(urls(&all));
+        service["load_balancer"]["sticky_key"] = key.into();
+        service
+    };
+    let first = TestGateway::start(bundle(with_key("one")));
+    let second = TestGateway::start(bundle(with_key("one")));
+    let mut browser = Browser::at(first.addr(), "b").await;
+    browser.assert_stays(second.addr(), "b").await;
+    change(&second, with_key("two")).await;
+    assert!(browser.get(second.addr(), "/").await.ends_with('+'));
+}
+
+#[tokio::test]
 async fn invalid_settings_are_rejected() {
     let a = Server::new("a");
     let gateway = TestGateway::start(bundle(sticky([a.url()])));
     for (balancing, expected) in [
         (json!({"sticky": "at", "policy": "hash"}), "`policy: hash`"),
+        (json!({"sticky_key": "a"}), "needs `sticky`"),
+        (json!({"sticky": "at", "sticky_key": ""}), "is empty"),
+        (
+            json!({"sticky": "at", "sticky_key": "${secret:a}"}),
+            "secret",
+        ),
         (json!({"sticky": ""}), "name of a cookie"),
         (json!({"sticky": "a b"}), "name of a cookie"),
         (json!({"sticky": "a=b"}), "name of a cookie"),

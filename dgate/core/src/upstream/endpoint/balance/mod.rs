@@ -38,6 +38,9 @@ pub struct LoadBalancerConfig {
     /// Name of a cookie that leads a client back to the same endpoint while that is healthy. Not with the policy `hash`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sticky: Option<String>,
+    /// Text from which the key of that cookie is made, so that separate gateways understand each other's cookies.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sticky_key: Option<String>,
     /// Time in which the share of a new or recovered endpoint grows from a tenth to its full weight. It has no effect
     /// with the policy `hash`. Default none.
     #[serde(skip_serializing_if = "is_off")]
@@ -61,9 +64,29 @@ impl LoadBalancerConfig {
             policy,
             on: None,
             sticky: None,
+            sticky_key: None,
             slow_start: Limit::None,
         }
     }
+
+    /// Checks the field `sticky_key`.
+    ///
+    /// # Errors
+    /// The message for the field.
+    #[doc(hidden)]
+    pub fn check_sticky_key(&self) -> Result<(), &'static str> {
+        match self.sticky_key.as_deref() {
+            Some(_) if self.sticky.is_none() => {
+                Err("`sticky_key` needs `sticky`: set the name of a cookie there")
+            }
+            Some("") => Err("`sticky_key` is empty: write a random text, or remove it"),
+            Some(text) if text.contains("${secret:") => {
+                Err("`sticky_key` cannot refer to a secret: write the text itself")
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Checks the field `sticky`.
     ///
     /// # Errors
