@@ -165,7 +165,11 @@ export function result(found: Explanation): Child {
     ),
   ];
   const others = found.other_routes.map((one) => [
-    [one.namespace !== namespace && muted(`${one.namespace}/`), link("route", one.namespace, one.name), from(one.source)],
+    [
+      one.namespace !== namespace && muted(`${one.namespace}/`),
+      link("route", one.namespace, one.name),
+      from(one.source),
+    ],
     code(one.path),
     prose(one.detail),
   ]);
