@@ -2,10 +2,9 @@
 //! really meets, and also to the deletions that it implies.
 
 use dgate_model::config::AdminRole;
-use dgate_model::resource::{Key, Kind, Spec};
+use dgate_model::resource::{Key, Kind, Spec, plugin_files};
 use dgate_pattern::host::DomainPattern;
 use serde::{Deserialize, Serialize};
-use serde_json::Value as Json;
 use std::collections::BTreeSet;
 
 /// A role in some or all namespaces.
@@ -169,22 +168,8 @@ fn local_paths(spec: &Spec) -> BTreeSet<(&'static str, String)> {
     };
     let mut paths = BTreeSet::new();
     for usage in plugins {
-        let config = &usage.config;
-        let (field, values): (_, Vec<&Json>) = match usage.name.as_str() {
-            "files" => ("`root` of plugin `files`", vec![&config["root"]]),
-            "basic-auth" => (
-                "`users_file` of plugin `basic-auth`",
-                vec![&config["users_file"]],
-            ),
-            "error-pages" => {
-                let pages = config["pages"].as_object().into_iter().flatten();
-                let files = pages.map(|(_, page)| &page["file"]);
-                ("`file` of plugin `error-pages`", files.collect())
-            }
-            _ => continue,
-        };
-        let texts = values.into_iter().filter_map(Json::as_str);
-        paths.extend(texts.map(|path| (field, path.to_owned())));
+        let files = plugin_files::named_by(&usage.name, &usage.config);
+        paths.extend(files.iter().map(|file| (file.field, file.path.to_owned())));
     }
     let sockets = urls.iter().map(|endpoint| endpoint.url());
     let sockets = sockets.filter(|url| url.trim_start().starts_with("unix:"));

@@ -29,7 +29,8 @@ impl Package {
 
     fn is_inner(&self) -> bool {
         let is_public = ["dgate/core", "dgate/typescript"].contains(&self.folder.as_str());
-        self.folder.starts_with("dgate/") && !is_public
+        let is_program = self.folder == "dgate/controller";
+        self.folder.starts_with("dgate/") && !is_public && !is_program
     }
 }
 

@@ -106,6 +106,8 @@ impl Tree {
             let last = path.pop().expect("split gives at least one part");
             match last.trim_end_matches(".rs") {
                 "mod" | "lib" => {}
+                // This program has no library.
+                "main" if folder == "dgate/controller/src" => {}
                 stem => path.push(stem.to_owned()),
             }
             (path, Module::new(file, without_tests(blanked(&text))))

@@ -169,6 +169,18 @@ impl Failure {
     }
 }
 
+/// One line, for a log.
+impl std::fmt::Display for Failure {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.text)?;
+        let hint = self.hint.lines().next();
+        for detail in self.lines.iter().map(|line| line.trim()).chain(hint) {
+            write!(f, "; {detail}")?;
+        }
+        Ok(())
+    }
+}
+
 impl From<io::Error> for Failure {
     /// An error while writing to stdout. If the reader has closed it (`| head`), that is not a failure.
     fn from(error: io::Error) -> Self {

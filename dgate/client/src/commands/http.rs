@@ -42,7 +42,7 @@ const EVENTS: &str = "text/event-stream";
 /// Where the Admin API is, and who asks.
 #[derive(clap::Args)]
 #[command(next_help_heading = "Connection")]
-pub(crate) struct Connection {
+pub struct Connection {
     /// URL of the Admin API
     #[arg(
         long,
@@ -78,7 +78,7 @@ pub(crate) struct Connection {
 }
 
 /// The Admin API of one gateway.
-pub(crate) struct Api {
+pub struct Api {
     agent: ureq::Agent,
     /// Time limit until any response starts.
     limit: Duration,
@@ -88,8 +88,8 @@ pub(crate) struct Api {
 }
 
 /// A response with any status.
-pub(crate) struct ApiResponse {
-    pub(crate) status: StatusCode,
+pub struct ApiResponse {
+    pub status: StatusCode,
     /// Whether the response came from a gateway. Each response of its Admin API has a revision.
     from_gateway: bool,
     /// Whether the request could change something.
@@ -100,7 +100,7 @@ pub(crate) struct ApiResponse {
 
 impl Connection {
     /// Prepares the client. Sends nothing yet.
-    pub(crate) fn open(&self) -> Result<Api, Failure> {
+    pub fn open(&self) -> Result<Api, Failure> {
         self.open_within(RESPONSE_TIMEOUT)
     }
 
@@ -272,8 +272,8 @@ impl Api {
         self.call_text(line, body.map(Value::to_string), None)
     }
 
-    /// Like [`Self::call`], for a body that is JSON already. With a revision, it fails unless the resource has that one.
-    pub(super) fn call_text(
+    /// Sends a request whose body is JSON already. With a revision, it fails unless the resource has that one.
+    pub fn call_text(
         &self,
         line: &RequestLine,
         body: Option<String>,
@@ -445,12 +445,12 @@ impl ApiResponse {
     }
 
     /// Whether a gateway responded with success. Other servers may respond with 200 to everything, such as a login page.
-    pub(super) fn is_success(&self) -> bool {
+    pub fn is_success(&self) -> bool {
         self.status.is_success() && self.from_gateway
     }
 
     /// The body as JSON. An error response is a failure of `what`.
-    pub(crate) fn or_fail(self, what: &str, hint: &str) -> Result<Value, Failure> {
+    pub fn or_fail(self, what: &str, hint: &str) -> Result<Value, Failure> {
         self.json()
             .map_err(|problem| problem.into_failure(what, hint, Diagnostic::to_string))
     }
@@ -465,7 +465,7 @@ impl ApiResponse {
     }
 
     /// The body as text.
-    pub(crate) fn text(&self) -> String {
+    pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 

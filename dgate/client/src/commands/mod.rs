@@ -52,8 +52,8 @@ use crate::Program;
 #[cfg(feature = "cluster")]
 pub use cluster::Recover;
 pub use failure::Failure;
-pub(crate) use http::Connection;
 pub(crate) use http::tls;
+pub use http::{Api, ApiResponse, Connection};
 pub(crate) use output::Form;
 pub(crate) use output::sanitize;
 pub use verdict::Verdict;

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 /// The fields of a module that an operator may have changed.
-const KEPT_FIELDS: [&str; 4] = ["permissions", "isolation", "on_error", "tags"];
+const KEPT_FIELDS: [&str; 5] = ["permissions", "private", "isolation", "on_error", "tags"];
 
 /// Where a Worker goes.
 pub(crate) struct Target<'a, E> {

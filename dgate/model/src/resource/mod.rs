@@ -22,6 +22,7 @@ mod module_use;
 mod namespace;
 mod net;
 mod old_fields;
+pub mod plugin_files;
 mod plugin_record;
 pub mod rollout;
 mod route;

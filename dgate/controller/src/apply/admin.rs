@@ -1,0 +1,141 @@
+//! The requests to the Admin API.
+
+use crate::resource::{KINDS, NAMESPACE, ResourceKey};
+use dgate_api::endpoints::{APPLY, LIST_RESOURCES, LIST_REVISIONS, STATUS};
+use dgate_api::line::RequestLine;
+use dgate_api::messages::{
+    Applied, ApplyQuery, InputError, ListQuery, OpenListener, Page, Part, Problem, RevisionsQuery,
+};
+use dgate_client::commands::{Api, ApiResponse, Connection};
+use http::StatusCode;
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use std::sync::Arc;
+
+const PAGE_SIZE: usize = 500;
+
+/// What a controller needs from the status of its gateway.
+#[derive(Deserialize)]
+pub(crate) struct GatewayFacts {
+    pub(crate) listeners: Vec<OpenListener>,
+    cluster: Option<IgnoredAny>,
+}
+
+impl GatewayFacts {
+    pub(crate) fn is_cluster(&self) -> bool {
+        self.cluster.is_some()
+    }
+}
+
+pub(super) enum Answer {
+    Applied(Applied),
+    /// Nothing has changed, because of these fields of the bundle.
+    Refused(Vec<InputError>),
+}
+
+#[derive(Deserialize)]
+struct Listed {
+    name: String,
+}
+
+/// The Admin API, for one owner.
+pub(crate) struct Admin {
+    api: Arc<Api>,
+    owner: &'static str,
+}
+
+impl Admin {
+    pub(crate) fn new(connection: &Connection, owner: &'static str) -> Result<Self, String> {
+        let api = connection.open().map_err(|failure| failure.to_string())?;
+        let api = Arc::new(api);
+        Ok(Self { api, owner })
+    }
+
+    pub(crate) async fn facts(&self) -> Result<GatewayFacts, String> {
+        let response = self.call(STATUS.line_with_path(&[]), None).await?;
+        read(response, "read the status of the gateway")
+    }
+
+    pub(super) async fn revision(&self) -> Result<u64, String> {
+        // The page before the first revision is empty. The newest one can have thousands of changes.
+        let query = RevisionsQuery {
+            cursor: Some(1),
+            ..RevisionsQuery::default()
+        };
+        let response = self
+            .call(LIST_REVISIONS.line_with_query(&query), None)
+            .await?;
+        let page: Page<IgnoredAny> = read(response, "read the revision of the gateway")?;
+        Ok(page.revision)
+    }
+
+    /// The resources that the gateway has of this owner.
+    pub(super) async fn own_keys(&self) -> Result<Vec<ResourceKey>, String> {
+        let mut keys = Vec::new();
+        for kind in KINDS {
+            let mut query = ListQuery {
+                namespace: Some(NAMESPACE.to_owned()),
+                owner: Some(self.owner.to_owned()),
+                limit: Some(PAGE_SIZE),
+                ..ListQuery::default()
+            };
+            loop {
+                let line = LIST_RESOURCES.line(&[kind.singular()], &query);
+                let page: Page<Listed> = read(
+                    self.call(line, None).await?,
+                    "list the resources of the gateway",
+                )?;
+                let names = page.items.into_iter().map(|item| item.name.into());
+                keys.extend(names.map(|name| ResourceKey { kind, name }));
+                query.cursor = page.next;
+                if query.cursor.is_none() {
+                    break;
+                }
+            }
+        }
+        Ok(keys)
+    }
+
+    pub(super) async fn apply(&self, bundle: String) -> Result<Answer, String> {
+        let query = ApplyQuery {
+            owner: Some(self.owner.to_owned()),
+            part: Some(Part::Changes),
+            ..ApplyQuery::default()
+        };
+        let response = self
+            .call(APPLY.line_with_query(&query), Some(bundle))
+            .await?;
+        if matches!(
+            response.status,
+            StatusCode::CONFLICT | StatusCode::UNPROCESSABLE_ENTITY
+        ) {
+            let problem: Problem = serde_json::from_str(&response.text()).unwrap_or_default();
+            if !problem.errors.is_empty() {
+                return Ok(Answer::Refused(problem.errors));
+            }
+        }
+        read(response, "apply").map(Answer::Applied)
+    }
+
+    async fn call(&self, line: RequestLine, body: Option<String>) -> Result<ApiResponse, String> {
+        let api = self.api.clone();
+        let call = move || {
+            api.call_text(&line, body, None)
+                .map_err(|failure| failure.to_string())
+        };
+        let result = tokio::task::spawn_blocking(call).await;
+        result.map_err(|error| error.to_string())?
+    }
+}
+
+fn read<T: DeserializeOwned>(response: ApiResponse, what: &str) -> Result<T, String> {
+    let hint = "the gateway needs the release of this controller";
+    if !response.is_success() {
+        let failure = response.or_fail(what, hint).err();
+        return Err(failure
+            .map(|failure| failure.to_string())
+            .unwrap_or_default());
+    }
+    let message = serde_json::from_str(&response.text());
+    message.map_err(|error| format!("{what}: unexpected response: {error}; {hint}"))
+}

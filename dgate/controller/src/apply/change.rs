@@ -1,0 +1,102 @@
+//! One change for the gateway, and its bundle.
+
+use crate::resource::{NAMESPACE, ResourceKey, Wanted};
+use dgate_api::messages::Deletion;
+use dgate_model::config::{export_mark, to_yaml};
+use dgate_model::resource::Kind;
+use serde_json::{Value, json};
+
+pub(super) struct Put {
+    pub(super) wanted: Wanted,
+    /// Whether it is a route that has to answer 500.
+    pub(super) is_closed: bool,
+}
+
+impl Put {
+    pub(super) fn key(&self) -> &ResourceKey {
+        &self.wanted.resource.key
+    }
+
+    pub(super) fn fingerprint(&self) -> u64 {
+        let content = self.wanted.resource.fingerprint;
+        crate::resource::fingerprint((content, self.wanted.priority, self.is_closed))
+    }
+
+    fn to_json(&self) -> Value {
+        let resource = &self.wanted.resource;
+        let mut fields = if self.is_closed {
+            resource.closed_fields()
+        } else {
+            resource.fields()
+        };
+        if self.wanted.priority != 0 {
+            fields.insert("priority".to_owned(), self.wanted.priority.into());
+        }
+        fields.into()
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Change {
+    /// In the order of their keys.
+    pub(super) puts: Vec<Put>,
+    pub(super) deletions: Vec<ResourceKey>,
+}
+
+impl Change {
+    pub(super) fn is_empty(&self) -> bool {
+        self.puts.is_empty() && self.deletions.is_empty()
+    }
+
+    fn lists(&self) -> impl Iterator<Item = (Kind, &[Put])> {
+        let lists = self.puts.chunk_by(|a, b| a.key().kind == b.key().kind);
+        lists.map(|puts| (puts[0].key().kind, puts))
+    }
+
+    /// The bundle in JSON. Only one resource at a time is a tree, so a large bundle needs little memory.
+    pub(super) fn to_json_text(&self) -> String {
+        let deletions = self.deletions.iter().map(|key| Deletion {
+            kind: key.kind.singular().to_owned(),
+            key: format!("{NAMESPACE}/{}", key.name),
+        });
+        let deletions = json!(deletions.collect::<Vec<_>>());
+        let mut fields = vec![format!("\"{}\":{deletions}", Deletion::FIELD)];
+        for (kind, puts) in self.lists() {
+            let items: Vec<_> = puts.iter().map(|put| put.to_json().to_string()).collect();
+            fields.push(format!("\"{}\":[{}]", kind.plural(), items.join(",")));
+        }
+        format!("{{{}}}", fields.join(","))
+    }
+
+    /// The bundle for people: YAML without secret values, like an export.
+    pub(super) fn to_yaml(&self) -> String {
+        let mut bundle = json!({});
+        for (kind, puts) in self.lists() {
+            let items = puts.iter().map(|put| without_secret(kind, put.to_json()));
+            bundle[kind.plural()] = items.collect();
+        }
+        export_mark::add_if_needed(&mut bundle);
+        to_yaml(&bundle)
+    }
+
+    /// The resource at a pointer into the bundle, such as `/routes/3/paths/0`.
+    pub(super) fn put_at(&self, pointer: &str) -> Option<&Put> {
+        let mut segments = pointer.split('/').skip(1);
+        let plural = segments.next()?;
+        let index: usize = segments.next()?.parse().ok()?;
+        let (_, puts) = self.lists().find(|(kind, _)| kind.plural() == plural)?;
+        puts.get(index)
+    }
+}
+
+fn without_secret(kind: Kind, mut resource: Value) -> Value {
+    let field = match kind {
+        Kind::Secret => "data",
+        Kind::Domain => "key",
+        _ => return resource,
+    };
+    if let Some(fields) = resource.as_object_mut() {
+        fields.remove(field);
+    }
+    resource
+}

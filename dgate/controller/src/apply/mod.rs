@@ -1,0 +1,169 @@
+//! Brings a gateway to the wanted resources.
+//!
+//! The applier remembers what it has sent, and sends only differences. The gateway's revision tells it whether that
+//! memory still holds. If not, it lists its resources there and sends all of them, which makes no revision if they are equal.
+
+mod admin;
+mod change;
+mod plan;
+
+pub(crate) use admin::Admin;
+
+use crate::resource::{ResourceKey, Wanted};
+use admin::Answer;
+use plan::Plan;
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
+
+/// Changes of others may have touched our resources, but seldom do. So they cause a complete apply at most this often.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The state of the gateway after our last request.
+#[derive(Clone, Copy)]
+struct Known {
+    revision: u64,
+    has_foreign_changes: bool,
+    listed_at: Instant,
+}
+
+pub(crate) struct Applier {
+    pub(crate) admin: Admin,
+    plan: Plan,
+    /// `None` if the gateway may have anything.
+    known: Option<Known>,
+}
+
+/// The gateway has not been brought up to date.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ApplyError {
+    #[error("the gateway has restarted without its resources")]
+    Restarted,
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl From<String> for ApplyError {
+    fn from(cause: String) -> Self {
+        Self::Failed(cause)
+    }
+}
+
+impl Applier {
+    pub(crate) fn new(admin: Admin) -> Self {
+        Self {
+            admin,
+            plan: Plan::default(),
+            known: None,
+        }
+    }
+
+    pub(crate) fn want_all(&mut self, all: Vec<Wanted>) {
+        self.plan.want_all(all);
+    }
+
+    pub(crate) fn want(&mut self, wanted: Wanted) {
+        self.plan.want(wanted);
+    }
+
+    /// Makes the next apply a complete one.
+    pub(crate) fn forget_gateway(&mut self) {
+        self.known = None;
+    }
+
+    /// Looks whether the gateway has changed without us.
+    pub(crate) async fn check(&mut self) -> Result<(), ApplyError> {
+        let Some(mut known) = self.known.take() else {
+            return Ok(());
+        };
+        known.observe(self.admin.revision().await?, known.revision)?;
+        let needs_repair =
+            known.has_foreign_changes && known.listed_at.elapsed() >= REPAIR_INTERVAL;
+        if !needs_repair {
+            self.known = Some(known);
+        }
+        Ok(())
+    }
+
+    /// Sends the differences. Resources that the gateway refuses are no error: see [`Self::problem`].
+    pub(crate) async fn apply(&mut self) -> Result<(), ApplyError> {
+        // After an error, nothing is known.
+        let mut known = match self.known.take() {
+            Some(known) => known,
+            None => self.list().await?,
+        };
+        while !self.try_change(&mut known).await? {}
+        self.known = Some(known);
+        Ok(())
+    }
+
+    async fn list(&mut self) -> Result<Known, String> {
+        let revision = self.admin.revision().await?;
+        self.plan.start_from(self.admin.own_keys().await?);
+        Ok(Known {
+            revision,
+            has_foreign_changes: false,
+            listed_at: Instant::now(),
+        })
+    }
+
+    /// Returns whether the gateway is up to date.
+    async fn try_change(&mut self, known: &mut Known) -> Result<bool, ApplyError> {
+        let change = self.plan.next_change();
+        if change.is_empty() {
+            self.plan.accept(change, Vec::new());
+            return Ok(true);
+        }
+        let errors = match self.admin.apply(change.to_json_text()).await? {
+            Answer::Refused(errors) => errors,
+            Answer::Applied(applied) => {
+                tracing::debug!(
+                    revision = applied.revision,
+                    changes = applied.changes.len(),
+                    "applied"
+                );
+                let expected = known.revision + u64::from(!applied.changes.is_empty());
+                known.observe(applied.revision, expected)?;
+                self.plan.accept(change, applied.warnings);
+                return Ok(true);
+            }
+        };
+        // An empty gateway refuses a route because it lacks the service.
+        known.observe(self.admin.revision().await?, known.revision)?;
+        if self.plan.refuse(&change, &errors) {
+            return Ok(false);
+        }
+        let details: Vec<_> = errors.iter().map(|error| error.detail.as_str()).collect();
+        Err(format!("the gateway refuses the change: {}", details.join("; ")).into())
+    }
+
+    /// Why the gateway has refused a resource, or one that it needs. Such a route answers 500.
+    pub(crate) fn problem(&self, key: &ResourceKey) -> Option<&str> {
+        self.plan.problem(key)
+    }
+
+    /// The warnings of the gateway about a resource.
+    pub(crate) fn warnings(&self, key: &ResourceKey) -> &[String] {
+        self.plan.warnings(key)
+    }
+
+    /// The resources whose problem or warnings have changed since the last call.
+    pub(crate) fn take_news(&mut self) -> HashSet<ResourceKey> {
+        self.plan.take_news()
+    }
+
+    /// The wanted resources as a bundle in YAML.
+    pub(crate) fn to_yaml(&self) -> String {
+        self.plan.everything().to_yaml()
+    }
+}
+
+impl Known {
+    fn observe(&mut self, revision: u64, expected: u64) -> Result<(), ApplyError> {
+        if revision < expected {
+            return Err(ApplyError::Restarted);
+        }
+        self.has_foreign_changes |= revision > expected;
+        self.revision = revision;
+        Ok(())
+    }
+}

@@ -1,0 +1,144 @@
+//! The flags of `dgate-controller kubernetes`.
+
+use super::objects::{ObjectKey, ObjectKind, is_name};
+use super::settings::Settings;
+use super::watch::Scope;
+use crate::options::Options;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::num::NonZeroU16;
+use std::path::PathBuf;
+
+#[derive(clap::Args)]
+pub(crate) struct Arguments {
+    /// Access to Kubernetes. By default KUBECONFIG, ~/.kube/config, or the service account of the pod
+    #[arg(long, value_name = "FILE")]
+    pub(super) kubeconfig: Option<PathBuf>,
+    /// The gateway's listener for a port of a Gateway, such as 80=8080; an Ingress uses 80 and 443. It can be repeated. By
+    /// default, the listener has the same number
+    #[arg(long = "port", value_name = "PORT=LISTENER", value_parser = parse_port)]
+    ports: Vec<PortMapping>,
+    /// The Service whose address goes into the statuses
+    #[arg(long, value_name = "NAMESPACE/NAME", value_parser = parse_service)]
+    publish_service: Option<ObjectKey>,
+    /// Addresses or host names for the statuses
+    #[arg(long, value_name = "ADDRESS,…", value_delimiter = ',', value_parser = parse_address, conflicts_with = "publish_service")]
+    publish_address: Vec<String>,
+    /// Watch only these namespaces
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = parse_name)]
+    namespaces: Vec<String>,
+    /// Serve only these IngressClasses and GatewayClasses. By default, all that name this controller
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = parse_name)]
+    classes: Vec<String>,
+    /// The namespaces that may use a Filter. By default, none
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = parse_name)]
+    extensions: Vec<String>,
+    /// Also serve the IngressClasses of ingress-nginx
+    #[arg(long)]
+    ingress_nginx: bool,
+    /// The Lease whose holder writes the statuses. It is in the namespace of the pod
+    #[arg(long, value_name = "NAME", default_value = "dgate-controller", value_parser = parse_name)]
+    pub(super) lease: String,
+    #[command(flatten)]
+    pub(super) options: Options,
+}
+
+#[derive(Clone)]
+struct PortMapping {
+    public: u16,
+    listener: u16,
+}
+
+/// Where the address for the statuses comes from.
+pub(super) enum Publication {
+    Addresses(Vec<String>),
+    Service(ObjectKey),
+}
+
+impl Arguments {
+    pub(super) fn settings(&self) -> Result<Settings, String> {
+        let mut ports = BTreeMap::new();
+        for &PortMapping { public, listener } in &self.ports {
+            let is_taken = ports.values().any(|taken| *taken == listener);
+            if ports.insert(public, listener).is_some() || is_taken {
+                return Err(format!(
+                    "--port {public}={listener}: each port and each listener can be named only once"
+                ));
+            }
+        }
+        Ok(Settings {
+            ports,
+            listeners: None,
+            namespaces: self.namespaces.clone(),
+            classes: self.classes.clone(),
+            extensions: self.extensions.clone(),
+            serves_nginx_classes: self.ingress_nginx,
+        })
+    }
+
+    pub(super) fn publication(&self) -> Publication {
+        match &self.publish_service {
+            Some(key) => Publication::Service(key.clone()),
+            None => Publication::Addresses(self.publish_address.clone()),
+        }
+    }
+
+    /// The watches that the controller needs.
+    pub(super) fn scopes(&self) -> Vec<Scope> {
+        let mut scopes = Vec::new();
+        for kind in ObjectKind::ALL {
+            if !kind.is_namespaced() || self.namespaces.is_empty() {
+                scopes.push(Scope {
+                    kind,
+                    namespace: None,
+                });
+                continue;
+            }
+            let published = self.publish_service.iter().filter(|key| key.kind == kind);
+            let namespaces: BTreeSet<_> = self
+                .namespaces
+                .iter()
+                .chain(published.map(|key| &key.namespace))
+                .collect();
+            let namespaces = namespaces.into_iter().cloned().map(Some);
+            scopes.extend(namespaces.map(|namespace| Scope { kind, namespace }));
+        }
+        scopes
+    }
+}
+
+fn parse_port(text: &str) -> Result<PortMapping, &'static str> {
+    let advice = "write the port of Kubernetes and that of the gateway, such as 80=8080";
+    let (public, listener) = text.split_once('=').ok_or(advice)?;
+    let parse = |port: &str| port.parse().map(NonZeroU16::get).map_err(|_| advice);
+    Ok(PortMapping {
+        public: parse(public)?,
+        listener: parse(listener)?,
+    })
+}
+
+fn parse_service(text: &str) -> Result<ObjectKey, &'static str> {
+    let (namespace, name) = text
+        .split_once('/')
+        .ok_or("write the namespace and the name, such as dgate/dgate")?;
+    Ok(ObjectKey::new(
+        ObjectKind::Service,
+        &parse_name(namespace)?,
+        &parse_name(name)?,
+    ))
+}
+
+fn parse_name(text: &str) -> Result<String, &'static str> {
+    let name = text.trim();
+    if !is_name(name) {
+        return Err("a name of Kubernetes has lower-case letters, digits, `-` and `.`");
+    }
+    Ok(name.to_owned())
+}
+
+fn parse_address(text: &str) -> Result<String, &'static str> {
+    if let Ok(ip) = text.trim().parse::<IpAddr>() {
+        return Ok(ip.to_string());
+    }
+    parse_name(text).map_err(|_| "write an IP address or a host name, without a port")
+}

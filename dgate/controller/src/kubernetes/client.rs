@@ -1,0 +1,105 @@
+//! The connection to the API server.
+
+use super::objects::ObjectKind;
+use kube::api::ApiResource;
+use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::{Client, Config};
+use std::path::Path;
+use std::time::Duration;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The server ends a watch after 290 s, and may be silent until then.
+const READ_TIMEOUT: Duration = Duration::from_secs(310);
+
+/// The time limit of requests other than lists and watches.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The name under which the controller writes.
+pub(super) const FIELD_MANAGER: &str = "dgate-controller";
+
+pub(super) async fn connect(kubeconfig: Option<&Path>) -> Result<Client, String> {
+    // An error means that there is a provider already.
+    let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+    let mut config = match kubeconfig {
+        Some(path) => read_config(path).await.map_err(|error| format!("--kubeconfig {}: {error}", path.display()))?,
+        None => Config::infer().await.map_err(|_| {
+            "no access to Kubernetes: run in a pod with the token of a service account, or set --kubeconfig or KUBECONFIG"
+        })?,
+    };
+    config.connect_timeout = Some(CONNECT_TIMEOUT);
+    config.read_timeout = Some(READ_TIMEOUT);
+    // The library would wait for minutes. Each caller repeats its request itself, with newer data.
+    config.default_retry = false;
+    Client::try_from(config)
+        .map_err(|error| format!("cannot connect to Kubernetes: {}", describe(&error)))
+}
+
+async fn read_config(path: &Path) -> Result<Config, kube::config::KubeconfigError> {
+    let file = Kubeconfig::read_from(path)?;
+    Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await
+}
+
+pub(super) fn api_resource(kind: ObjectKind, version: &str) -> ApiResource {
+    let names = kind.names();
+    named_resource(names.group, version, names.kind, names.plural)
+}
+
+pub(super) fn named_resource(group: &str, version: &str, kind: &str, plural: &str) -> ApiResource {
+    ApiResource::from_gvk_with_plural(
+        &kube::api::GroupVersionKind::gvk(group, version, kind),
+        plural,
+    )
+}
+
+/// A request that has failed.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub(super) struct RequestError {
+    /// The status of the response, if there is one.
+    pub(super) status: Option<u16>,
+    message: String,
+}
+
+impl From<kube::Error> for RequestError {
+    fn from(error: kube::Error) -> Self {
+        let status = match &error {
+            kube::Error::Api(status) => Some(status.code),
+            _ => None,
+        };
+        let message = describe(&error);
+        Self { status, message }
+    }
+}
+
+/// Waits for a request, within its time limit.
+pub(super) async fn request<T>(
+    call: impl Future<Output = kube::Result<T>>,
+) -> Result<T, RequestError> {
+    let result = tokio::time::timeout(REQUEST_TIMEOUT, call)
+        .await
+        .map_err(|_| RequestError {
+            status: None,
+            message: "the API server does not respond".to_owned(),
+        })?;
+    Ok(result?)
+}
+
+/// The message of the server, or else the deepest cause.
+fn describe(error: &kube::Error) -> String {
+    if let kube::Error::Api(status) = error {
+        return status.message.clone();
+    }
+    let mut cause: &dyn std::error::Error = error;
+    while let Some(deeper) = cause.source() {
+        cause = deeper;
+    }
+    cause.to_string()
+}
+
+/// The present time, as Kubernetes writes it in conditions and events.
+pub(super) fn now() -> String {
+    k8s_openapi::jiff::Timestamp::now()
+        .strftime("%Y-%m-%dT%H:%M:%SZ")
+        .to_string()
+}

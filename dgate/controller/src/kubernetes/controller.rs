@@ -1,0 +1,234 @@
+//! The loop: receive changes, translate them, apply the result, and report on it.
+
+use super::arguments::Publication;
+use super::lease::Role;
+use super::objects::Spec;
+use super::report::Reporter;
+use super::settings::{Settings, listeners_by_port};
+use super::state::State;
+use super::watch::Update;
+use crate::apply::ApplyError;
+use crate::health::Readiness;
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep_until};
+
+/// How often the controller looks whether the gateway has restarted, and repeats what has failed.
+const TICK: Duration = Duration::from_secs(1);
+
+/// The tick while the gateway is unreachable. It may come back empty, and answers 404 until it is filled.
+const QUICK_TICK: Duration = Duration::from_millis(200);
+
+/// A change after a quiet time is applied at once. The pause after it grows while more keep coming, so a burst becomes
+/// few revisions.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(20);
+const LONGEST_PAUSE: Duration = Duration::from_millis(250);
+
+/// What the controller has learned since it last lost contact with the gateway.
+#[derive(Clone, Copy, PartialEq)]
+enum Gateway {
+    Unknown,
+    Single,
+    /// Its nodes share their resources, so only the holder of the Lease applies. Several would undo each other's changes.
+    Cluster,
+}
+
+pub(super) struct Controller {
+    state: State,
+    reporter: Reporter,
+    settings: Settings,
+    publication: Publication,
+    readiness: Readiness,
+    role: watch::Receiver<Role>,
+    gateway: Gateway,
+    /// Whether the gateway has the current translation, so that statuses can say so.
+    is_applied: bool,
+    /// The error of the last step. Until the next tick, there is no further one.
+    failure: Option<String>,
+    next_tick: Instant,
+    pause: Duration,
+    paused_until: Instant,
+}
+
+impl Controller {
+    pub(super) fn new(
+        state: State,
+        reporter: Reporter,
+        settings: Settings,
+        publication: Publication,
+        readiness: Readiness,
+        role: watch::Receiver<Role>,
+    ) -> Self {
+        Self {
+            state,
+            reporter,
+            settings,
+            publication,
+            readiness,
+            role,
+            gateway: Gateway::Unknown,
+            is_applied: false,
+            failure: None,
+            next_tick: Instant::now(),
+            pause: SHORTEST_PAUSE,
+            paused_until: Instant::now(),
+        }
+    }
+
+    /// It never returns.
+    pub(super) async fn run(&mut self, mut updates: mpsc::Receiver<Update>) {
+        loop {
+            tokio::select! {
+                Some(update) = updates.recv() => self.receive(update),
+                Ok(()) = self.role.changed() => {}
+                () = self.reporter.finish_write() => {}
+                () = sleep_until(self.next_tick) => {}
+            }
+            self.receive_during_pause(&mut updates).await;
+            let is_tick = Instant::now() >= self.next_tick;
+            if is_tick {
+                self.next_tick = Instant::now() + TICK;
+                self.reporter.tick();
+                self.state.demand.retry_failed();
+            }
+            if self.state.is_listed() && (is_tick || self.failure.is_none()) {
+                let result = self.step(is_tick).await;
+                self.note(result);
+            }
+            if self.is_applied {
+                self.report();
+            }
+        }
+    }
+
+    fn receive(&mut self, update: Update) {
+        if let Err(cause) = self.state.receive(update) {
+            tracing::warn!("{cause}");
+        }
+    }
+
+    async fn receive_during_pause(&mut self, updates: &mut mpsc::Receiver<Update>) {
+        while Instant::now() < self.paused_until {
+            if let Ok(Some(update)) =
+                tokio::time::timeout_at(self.paused_until, updates.recv()).await
+            {
+                self.receive(update);
+            }
+        }
+        for _ in 0..updates.len() {
+            if let Ok(update) = updates.try_recv() {
+                self.receive(update);
+            }
+        }
+    }
+
+    async fn step(&mut self, is_tick: bool) -> Result<(), String> {
+        self.is_applied = false;
+        if self.gateway == Gateway::Unknown {
+            self.meet_gateway().await?;
+        }
+        // Without the API server, an empty gateway still gets the last translation.
+        let translated = self.state.translate().await;
+        if !self.state.is_translated {
+            return translated.map(drop);
+        }
+        let role = *self.role.borrow();
+        if self.gateway == Gateway::Cluster && role != Role::Holder {
+            self.state.applier.forget_gateway();
+            if role == Role::Follower {
+                self.readiness.set(true);
+            }
+            // This keeps the news of a follower small.
+            self.note_news();
+            return translated.map(drop);
+        }
+        self.apply(is_tick).await?;
+        self.readiness.set(true);
+        self.start_pause(translated?);
+        self.is_applied = true;
+        Ok(())
+    }
+
+    async fn meet_gateway(&mut self) -> Result<(), String> {
+        let facts = self.state.applier.admin.facts().await.inspect_err(|_| {
+            self.readiness.set(false);
+            self.next_tick = Instant::now() + QUICK_TICK;
+        })?;
+        self.gateway = if facts.is_cluster() {
+            Gateway::Cluster
+        } else {
+            Gateway::Single
+        };
+        self.state.use_settings(Settings {
+            listeners: Some(listeners_by_port(&facts.listeners)),
+            ..self.settings.clone()
+        });
+        Ok(())
+    }
+
+    async fn apply(&mut self, is_tick: bool) -> Result<(), String> {
+        let applier = &mut self.state.applier;
+        let mut result = if is_tick {
+            applier.check().await
+        } else {
+            Ok(())
+        };
+        if result.is_ok() {
+            result = applier.apply().await;
+        }
+        let Err(error) = result else {
+            return Ok(());
+        };
+        // It may have restarted with other listeners.
+        self.gateway = Gateway::Unknown;
+        if matches!(error, ApplyError::Restarted) {
+            self.readiness.set(false);
+        }
+        if self.failure.is_none() {
+            self.next_tick = Instant::now();
+        }
+        Err(error.to_string())
+    }
+
+    /// `count` is the number of objects in the last change.
+    fn start_pause(&mut self, count: usize) {
+        if count == 0 {
+            return;
+        }
+        let is_burst = count > 1 && self.paused_until.elapsed() < LONGEST_PAUSE;
+        self.pause = if is_burst {
+            LONGEST_PAUSE.min(self.pause * 2)
+        } else {
+            SHORTEST_PAUSE
+        };
+        self.paused_until = Instant::now() + self.pause;
+    }
+
+    /// Logs an error once, however often it repeats.
+    fn note(&mut self, result: Result<(), String>) {
+        let failure = result.err();
+        if let Some(cause) = failure.as_ref().filter(|_| failure != self.failure) {
+            tracing::warn!("{cause}");
+        }
+        self.failure = failure;
+    }
+
+    fn note_news(&mut self) {
+        let addresses = match &self.publication {
+            Publication::Addresses(addresses) => addresses.clone(),
+            Publication::Service(key) => match self.state.store.get(key).map(|object| &object.spec)
+            {
+                Some(Spec::Service(service)) => service.addresses.clone(),
+                _ => Vec::new(),
+            },
+        };
+        self.reporter.note_news(&mut self.state, &addresses);
+    }
+
+    fn report(&mut self) {
+        self.note_news();
+        if *self.role.borrow() == Role::Holder {
+            self.reporter.start_writes(&self.state);
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! `dgate-controller kubernetes`: serves Ingresses and the objects of Gateway API.
+//!
+//! ```text
+//! watch ─▶ store ─▶ translate ─▶ apply ─▶ status ─▶ report
+//! ```
+//!
+//! `translate` and `status` are pure functions. `controller` has the loop around them.
+
+mod arguments;
+mod client;
+mod controller;
+mod demand;
+mod lease;
+mod objects;
+mod report;
+mod settings;
+mod state;
+mod status;
+mod store;
+#[cfg(test)]
+mod tests;
+mod translate;
+mod warnings;
+mod watch;
+
+pub(crate) use arguments::Arguments;
+
+use crate::apply::{Admin, Applier};
+use crate::health::{self, Readiness};
+use controller::Controller;
+use demand::Demand;
+use kube::Client;
+use lease::{Lease, Role};
+use report::Reporter;
+use settings::{Settings, listeners_by_port};
+use state::State;
+use std::io::{ErrorKind, Write};
+use std::time::Duration;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::mpsc::{self, Receiver};
+use tokio::task::JoinSet;
+use watch::{Update, Watch};
+
+/// The owner of its resources in the gateway.
+const OWNER: &str = "kubernetes";
+
+const QUEUED_UPDATES: usize = 1024;
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(crate) async fn run(arguments: Arguments) -> Result<(), String> {
+    let settings = arguments.settings()?;
+    let applier = Applier::new(Admin::new(&arguments.options.connection, OWNER)?);
+    let client = client::connect(arguments.kubeconfig.as_deref()).await?;
+    let scopes = arguments.scopes();
+    let state = State::new(&scopes, applier, Demand::new(client.clone()));
+    let (sender, updates) = mpsc::channel(QUEUED_UPDATES);
+    let mut watches = JoinSet::new();
+    for scope in scopes {
+        watches.spawn(Watch::new(client.clone(), scope, sender.clone()).run());
+    }
+    if arguments.options.print || arguments.options.once {
+        return run_once(state, updates, settings, arguments.options.print).await;
+    }
+    tokio::select! {
+        result = run_until_stopped(&arguments, client, state, updates, settings) => result,
+        // Going on without a watch would serve outdated routes for ever.
+        _ = watches.join_next() => Err("a watch has ended unexpectedly".to_owned()),
+    }
+}
+
+async fn run_once(
+    mut state: State,
+    mut updates: Receiver<Update>,
+    mut settings: Settings,
+    prints: bool,
+) -> Result<(), String> {
+    if !prints {
+        let facts = state.applier.admin.facts().await?;
+        settings.listeners = Some(listeners_by_port(&facts.listeners));
+    }
+    while !state.is_listed() {
+        state.receive(updates.recv().await.ok_or("the watches have ended")?)?;
+    }
+    state.use_settings(settings);
+    state.translate().await?;
+    if prints {
+        print(&state.applier.to_yaml())?;
+    } else {
+        state
+            .applier
+            .apply()
+            .await
+            .map_err(|error| error.to_string())?;
+    }
+    for key in state.store.translated_keys() {
+        for message in warnings::of_object(&state.translator, &state.applier, key) {
+            warnings::log(key, &message);
+        }
+    }
+    if !state
+        .translator
+        .parts()
+        .any(|(_, part)| part.keys().next().is_some())
+    {
+        tracing::warn!(
+            "no object is served: check the classes, and add --ingress-nginx for those of ingress-nginx"
+        );
+    }
+    Ok(())
+}
+
+fn print(text: &str) -> Result<(), String> {
+    match std::io::stdout().write_all(text.as_bytes()) {
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => {
+            Err(format!("cannot write the output: {error}"))
+        }
+        _ => Ok(()),
+    }
+}
+
+async fn run_until_stopped(
+    arguments: &Arguments,
+    client: Client,
+    state: State,
+    updates: Receiver<Update>,
+    settings: Settings,
+) -> Result<(), String> {
+    let readiness = Readiness::default();
+    let mut probes = JoinSet::new();
+    if let Some(address) = arguments.options.health {
+        probes.spawn(health::serve(
+            health::listen(address).await?,
+            readiness.clone(),
+        ));
+    }
+    let (role_sender, role) = tokio::sync::watch::channel(Role::Unknown);
+    let mut lease = Lease::new(client.clone(), arguments.lease.clone(), identity());
+    let reporter = Reporter::new(client);
+    let mut controller = Controller::new(
+        state,
+        reporter,
+        settings,
+        arguments.publication(),
+        readiness,
+        role,
+    );
+    let mut terminate = signal(SignalKind::terminate())
+        .map_err(|error| format!("cannot handle signals: {error}"))?;
+    tokio::select! {
+        () = controller.run(updates) => {}
+        () = lease.run(&role_sender) => {}
+        _ = terminate.recv() => {}
+        _ = tokio::signal::ctrl_c() => {}
+    }
+    drop(controller);
+    if *role_sender.borrow() == Role::Holder {
+        // If this fails, the Lease expires by itself.
+        let _ = tokio::time::timeout(RELEASE_TIMEOUT, lease.release()).await;
+    }
+    Ok(())
+}
+
+/// The name of this controller in the Lease.
+fn identity() -> String {
+    let host = || {
+        rustix::system::uname()
+            .nodename()
+            .to_string_lossy()
+            .into_owned()
+    };
+    std::env::var("POD_NAME").unwrap_or_else(|_| host())
+}

@@ -1,0 +1,46 @@
+//! DGate's own kind, `Filter`. An unknown field is an error, because a misspelt `plugins` would leave a route open.
+
+use serde::Deserialize;
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+#[derive(Debug, Default, PartialEq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Filter {
+    pub(crate) plugins: Vec<Value>,
+    pub(crate) modules: Vec<FilterModule>,
+}
+
+#[derive(Debug, Default, PartialEq, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub(crate) struct FilterModule {
+    pub(crate) source: Option<String>,
+    pub(crate) config_map: Option<EntryReference>,
+    pub(crate) env: BTreeMap<String, EnvValue>,
+    pub(crate) permissions: Permissions,
+}
+
+#[derive(Debug, Default, PartialEq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Permissions {
+    pub(crate) net: Option<Vec<String>>,
+}
+
+#[derive(Debug, PartialEq, Deserialize)]
+#[serde(
+    untagged,
+    deny_unknown_fields,
+    expecting = "a value of `env` must be a text in quotes, or `{secret: {name: NAME, key: KEY}}`"
+)]
+pub(crate) enum EnvValue {
+    Text(String),
+    Secret { secret: EntryReference },
+}
+
+/// An entry of a ConfigMap or a Secret in the same namespace.
+#[derive(Debug, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct EntryReference {
+    pub(crate) name: String,
+    pub(crate) key: String,
+}

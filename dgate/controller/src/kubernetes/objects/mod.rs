@@ -1,0 +1,186 @@
+//! The objects of Kubernetes, with only the fields that the controller reads. The complete types would need several
+//! times the memory, and those of Gateway API would fit only one of its releases.
+
+pub(crate) mod filter;
+pub(crate) mod gateway;
+pub(crate) mod ingress;
+mod kind;
+pub(crate) mod route;
+pub(crate) mod services;
+
+pub(crate) use kind::{DGATE_GROUP, GATEWAY_GROUP, ObjectKey, ObjectKind, is_name};
+
+use kube::api::{DynamicObject, ObjectMeta};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// The annotations that can matter. The others include a copy of the whole object.
+const READ_ANNOTATIONS: [&str; 7] = [
+    "ingress",
+    "dgate.io/",
+    "nginx",
+    "haproxy",
+    "konghq.com/",
+    "contour",
+    "apisix",
+];
+
+/// All that the translation may know about an object.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Object {
+    pub(crate) uid: String,
+    /// In seconds since 1970.
+    pub(crate) created: i64,
+    pub(crate) generation: i64,
+    pub(crate) spec: Spec,
+}
+
+#[derive(Debug, PartialEq)]
+pub(crate) enum Spec {
+    /// The labels of a Namespace.
+    Labels(BTreeMap<String, String>),
+    /// The entries of a Secret or a ConfigMap.
+    Entries(BTreeMap<String, Vec<u8>>),
+    Service(services::Service),
+    EndpointSlice(services::EndpointSlice),
+    IngressClass(ingress::IngressClass),
+    Ingress(Box<ingress::Ingress>),
+    GatewayClass(gateway::GatewayClass),
+    Gateway(Box<gateway::Gateway>),
+    Route(route::Route),
+    ReferenceGrant(gateway::ReferenceGrant),
+    BackendTlsPolicy(Box<gateway::BackendTlsPolicy>),
+    Filter(filter::Filter),
+    /// Why it cannot be read.
+    Unreadable(String),
+}
+
+/// An object as the API server has sent it.
+#[derive(Debug)]
+pub(crate) struct Received {
+    pub(crate) object: Object,
+    pub(crate) resource_version: String,
+    /// JSON text, for the kinds whose status the controller writes.
+    pub(crate) status: Box<str>,
+}
+
+impl Received {
+    pub(crate) fn new(kind: ObjectKind, received: DynamicObject) -> Self {
+        let DynamicObject {
+            mut metadata, data, ..
+        } = received;
+        let status = if kind.is_translated() {
+            data["status"].to_string()
+        } else {
+            String::new()
+        };
+        let spec = read_spec(kind, &mut metadata, data);
+        let object = Object {
+            uid: metadata.uid.unwrap_or_default(),
+            created: metadata
+                .creation_timestamp
+                .map_or(0, |time| time.0.as_second()),
+            generation: metadata.generation.unwrap_or_default(),
+            spec: spec.unwrap_or_else(|error| Spec::Unreadable(error.to_string())),
+        };
+        Self {
+            object,
+            resource_version: metadata.resource_version.unwrap_or_default(),
+            status: status.into(),
+        }
+    }
+}
+
+pub(crate) fn key_from_metadata(kind: ObjectKind, metadata: &ObjectMeta) -> ObjectKey {
+    let namespace = metadata.namespace.as_deref().unwrap_or_default();
+    ObjectKey::new(
+        kind,
+        namespace,
+        metadata.name.as_deref().unwrap_or_default(),
+    )
+}
+
+fn read_spec(
+    kind: ObjectKind,
+    metadata: &mut ObjectMeta,
+    mut data: Value,
+) -> serde_json::Result<Spec> {
+    let mut labels = metadata.labels.take().unwrap_or_default();
+    let mut annotations = metadata.annotations.take().unwrap_or_default();
+    Ok(match kind {
+        ObjectKind::Namespace => Spec::Labels(labels),
+        ObjectKind::Secret => Spec::Entries(entries(&data["data"], decode_base64)),
+        ObjectKind::ConfigMap => Spec::Entries(entries(&data["data"], |text| text.into())),
+        ObjectKind::Service => Spec::Service(services::Service {
+            addresses: services::addresses(&data),
+            ..read(data["spec"].take())?
+        }),
+        ObjectKind::EndpointSlice => Spec::EndpointSlice(services::EndpointSlice {
+            service: labels
+                .remove("kubernetes.io/service-name")
+                .unwrap_or_default(),
+            ..read(data)?
+        }),
+        ObjectKind::IngressClass => {
+            let default = annotations.get("ingressclass.kubernetes.io/is-default-class");
+            Spec::IngressClass(ingress::IngressClass {
+                is_default: default.is_some_and(|value| value == "true"),
+                ..read(data["spec"].take())?
+            })
+        }
+        ObjectKind::Ingress => {
+            let is_read = |name: &str| READ_ANNOTATIONS.iter().any(|part| name.contains(part));
+            let annotations = annotations
+                .extract_if(.., |name, _| is_read(name))
+                .collect();
+            Spec::Ingress(Box::new(ingress::Ingress {
+                annotations,
+                ..read(data["spec"].take())?
+            }))
+        }
+        ObjectKind::GatewayClass => Spec::GatewayClass(read(data["spec"].take())?),
+        ObjectKind::Gateway => Spec::Gateway(read(data["spec"].take())?),
+        ObjectKind::HttpRoute
+        | ObjectKind::GrpcRoute
+        | ObjectKind::TlsRoute
+        | ObjectKind::TcpRoute => Spec::Route(read(data["spec"].take())?),
+        ObjectKind::ReferenceGrant => Spec::ReferenceGrant(read(data["spec"].take())?),
+        ObjectKind::BackendTlsPolicy => Spec::BackendTlsPolicy(read(data["spec"].take())?),
+        // A null in the settings of a plugin has a meaning.
+        ObjectKind::Filter => Spec::Filter(serde_json::from_value(data["spec"].take())?),
+    })
+}
+
+/// Reads fields of Kubernetes, where null stands for a missing one: an empty EndpointSlice has `ports: null`.
+fn read<T: DeserializeOwned>(mut fields: Value) -> serde_json::Result<T> {
+    if fields.is_null() {
+        fields = json!({});
+    }
+    remove_nulls(&mut fields);
+    serde_json::from_value(fields)
+}
+
+fn remove_nulls(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(remove_nulls),
+        Value::Object(fields) => {
+            fields.retain(|_, field| !field.is_null());
+            fields.values_mut().for_each(remove_nulls);
+        }
+        _ => {}
+    }
+}
+
+fn entries(data: &Value, decode: fn(&str) -> Vec<u8>) -> BTreeMap<String, Vec<u8>> {
+    let entries = data.as_object().into_iter().flatten();
+    entries
+        .map(|(name, value)| (name.clone(), decode(value.as_str().unwrap_or_default())))
+        .collect()
+}
+
+fn decode_base64(text: &str) -> Vec<u8> {
+    data_encoding::BASE64
+        .decode(text.as_bytes())
+        .unwrap_or_default()
+}

@@ -1,0 +1,75 @@
+//! What the flags and the gateway say about the translation.
+
+use dgate_api::messages::OpenListener;
+use std::collections::BTreeMap;
+
+/// The name of this controller in a GatewayClass and an IngressClass.
+pub(super) const CONTROLLER_NAME: &str = "dgate.io/controller";
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum ListenerKind {
+    Http,
+    Https,
+    Stream,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Settings {
+    /// The port of the gateway's listener for a port of Kubernetes, if they differ.
+    pub(super) ports: BTreeMap<u16, u16>,
+    /// The listeners of the gateway by their port. `None` if there is no gateway, so any port may have one.
+    pub(super) listeners: Option<BTreeMap<u16, ListenerKind>>,
+    /// Empty for all.
+    pub(super) namespaces: Vec<String>,
+    /// Empty for all that name this controller.
+    pub(super) classes: Vec<String>,
+    /// The namespaces that may use `Filter`.
+    pub(super) extensions: Vec<String>,
+    pub(super) serves_nginx_classes: bool,
+}
+
+impl Settings {
+    /// The port of the gateway's listener that serves a port of Kubernetes, if it has one of these kinds.
+    pub(super) fn listener_for(&self, port: u16, kinds: &[ListenerKind]) -> Option<u16> {
+        let listener = match self.ports.get(&port) {
+            Some(listener) => *listener,
+            // With `--port 80=8080`, the routes of a Gateway's port 8080 must not appear on port 80.
+            None if self.ports.values().any(|listener| *listener == port) => return None,
+            None => port,
+        };
+        let Some(listeners) = &self.listeners else {
+            return Some(listener);
+        };
+        kinds
+            .contains(listeners.get(&listener)?)
+            .then_some(listener)
+    }
+
+    pub(super) fn watches(&self, namespace: &str) -> bool {
+        is_listed_or_all(&self.namespaces, namespace)
+    }
+
+    pub(super) fn serves_class(&self, name: &str) -> bool {
+        is_listed_or_all(&self.classes, name)
+    }
+}
+
+fn is_listed_or_all(list: &[String], name: &str) -> bool {
+    list.is_empty() || list.iter().any(|listed| listed == name)
+}
+
+/// The listeners for clients, by their port.
+pub(super) fn listeners_by_port(open: &[OpenListener]) -> BTreeMap<u16, ListenerKind> {
+    open.iter().filter_map(port_and_kind).collect()
+}
+
+fn port_and_kind(listener: &OpenListener) -> Option<(u16, ListenerKind)> {
+    let kind = match listener.role.as_str() {
+        "proxy" if listener.tls => ListenerKind::Https,
+        "proxy" => ListenerKind::Http,
+        "stream" => ListenerKind::Stream,
+        _ => return None,
+    };
+    let (_, port) = listener.address.rsplit_once(':')?;
+    Some((port.parse().ok()?, kind))
+}

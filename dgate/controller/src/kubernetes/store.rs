@@ -1,0 +1,194 @@
+//! The objects in memory, and what has changed among them.
+
+use super::objects::ingress::Ingress;
+use super::objects::services::EndpointSlice;
+use super::objects::{Object, ObjectKey, ObjectKind, Received, Spec};
+use crate::resource::fingerprint;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+/// Something that a translation can read. When it changes, the objects that have read it are translated again.
+#[derive(Hash)]
+pub(super) enum Topic<'t> {
+    Object(&'t ObjectKey),
+    /// All objects of a kind in a namespace.
+    Namespace(ObjectKind, &'t str),
+    /// The endpoints of a Service.
+    Endpoints(&'t ObjectKey),
+    /// The Ingresses with a role for a host.
+    Host(HostRole, &'t str),
+}
+
+impl Topic<'_> {
+    /// Its short form. A collision would only cause a needless translation.
+    pub(super) fn id(&self) -> u64 {
+        fingerprint(self)
+    }
+}
+
+/// In ingress-nginx, an Ingress with one of these roles affects the others of its host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(super) enum HostRole {
+    /// It is no canary.
+    Main,
+    Canary,
+    Regex,
+    Tls,
+}
+
+/// What has happened since the last translation.
+#[derive(Default)]
+pub(super) struct Changes {
+    pub(super) topics: HashSet<u64>,
+    /// The objects of translated kinds.
+    pub(super) objects: BTreeSet<ObjectKey>,
+    /// The Services whose endpoints have changed.
+    pub(super) endpoints: HashSet<ObjectKey>,
+    /// The objects with a new version. That may be only a new status.
+    pub(super) versions: BTreeSet<ObjectKey>,
+}
+
+#[derive(Default)]
+pub(super) struct Store {
+    objects: BTreeMap<ObjectKey, Box<Received>>,
+    /// Each Service with the name of one of its EndpointSlices.
+    slices: BTreeSet<(ObjectKey, String)>,
+    hosts: BTreeMap<(HostRole, String), BTreeSet<ObjectKey>>,
+    changes: Changes,
+}
+
+impl Store {
+    pub(super) fn put(&mut self, key: ObjectKey, received: Box<Received>) {
+        if key.kind.is_translated() {
+            self.changes.versions.insert(key.clone());
+        }
+        if self.get(&key) != Some(&received.object) {
+            self.remove(&key);
+            self.note(&key, &received.object, true);
+        }
+        self.objects.insert(key, received);
+    }
+
+    pub(super) fn remove(&mut self, key: &ObjectKey) {
+        if let Some(old) = self.objects.remove(key) {
+            self.note(key, &old.object, false);
+        }
+    }
+
+    /// Updates the changes and the indexes for an object that comes or goes.
+    fn note(&mut self, key: &ObjectKey, object: &Object, is_present: bool) {
+        match &object.spec {
+            Spec::EndpointSlice(slice) => return self.note_slice(key, slice, is_present),
+            Spec::Ingress(ingress) => self.note_hosts(key, ingress, is_present),
+            Spec::Service(_) => drop(self.changes.endpoints.insert(key.clone())),
+            _ => {}
+        }
+        if key.kind.is_translated() {
+            self.changes.objects.insert(key.clone());
+        }
+        self.changes.topics.insert(Topic::Object(key).id());
+        self.changes
+            .topics
+            .insert(Topic::Namespace(key.kind, &key.namespace).id());
+    }
+
+    fn note_slice(&mut self, key: &ObjectKey, slice: &EndpointSlice, is_present: bool) {
+        let service = ObjectKey::new(ObjectKind::Service, &key.namespace, &slice.service);
+        self.changes.topics.insert(Topic::Endpoints(&service).id());
+        self.changes.endpoints.insert(service.clone());
+        let entry = (service, key.name.clone());
+        if is_present {
+            self.slices.insert(entry);
+        } else {
+            self.slices.remove(&entry);
+        }
+    }
+
+    fn note_hosts(&mut self, key: &ObjectKey, ingress: &Ingress, is_present: bool) {
+        for role in roles(ingress) {
+            for rule in &ingress.rules {
+                self.changes
+                    .topics
+                    .insert(Topic::Host(role, &rule.host).id());
+                let place = (role, rule.host.clone());
+                let keys = self.hosts.entry(place.clone()).or_default();
+                if is_present {
+                    keys.insert(key.clone());
+                } else {
+                    keys.remove(key);
+                }
+                if keys.is_empty() {
+                    self.hosts.remove(&place);
+                }
+            }
+        }
+    }
+
+    pub(super) fn take_changes(&mut self) -> Changes {
+        std::mem::take(&mut self.changes)
+    }
+
+    pub(super) fn received(&self, key: &ObjectKey) -> Option<&Received> {
+        self.objects.get(key).map(Box::as_ref)
+    }
+
+    pub(super) fn get(&self, key: &ObjectKey) -> Option<&Object> {
+        Some(&self.received(key)?.object)
+    }
+
+    /// The objects of a kind, in one namespace or in all.
+    pub(super) fn all(
+        &self,
+        kind: ObjectKind,
+        namespace: Option<&str>,
+    ) -> Vec<(&ObjectKey, &Object)> {
+        let start = ObjectKey::new(kind, namespace.unwrap_or_default(), "");
+        let is_inside = |key: &ObjectKey| {
+            key.kind == kind && namespace.is_none_or(|name| key.namespace == name)
+        };
+        let inside = self
+            .objects
+            .range(start..)
+            .take_while(|(key, _)| is_inside(key));
+        inside
+            .map(|(key, received)| (key, &received.object))
+            .collect()
+    }
+
+    pub(super) fn translated_keys(&self) -> impl Iterator<Item = &ObjectKey> {
+        self.objects.keys().filter(|key| key.kind.is_translated())
+    }
+
+    pub(super) fn slices_of(&self, service: &ObjectKey) -> Vec<&EndpointSlice> {
+        let mut found = Vec::new();
+        let entries = self.slices.range((service.clone(), String::new())..);
+        for (_, name) in entries.take_while(|(owner, _)| owner == service) {
+            let key = ObjectKey::new(ObjectKind::EndpointSlice, &service.namespace, name);
+            if let Some(Spec::EndpointSlice(slice)) = self.get(&key).map(|object| &object.spec) {
+                found.push(slice);
+            }
+        }
+        found
+    }
+
+    pub(super) fn ingresses_with(
+        &self,
+        role: HostRole,
+        host: &str,
+    ) -> Option<&BTreeSet<ObjectKey>> {
+        self.hosts.get(&(role, host.to_owned()))
+    }
+}
+
+fn roles(ingress: &Ingress) -> Vec<HostRole> {
+    if ingress.is_canary() {
+        return vec![HostRole::Canary];
+    }
+    let mut roles = vec![HostRole::Main];
+    if ingress.uses_regex() {
+        roles.push(HostRole::Regex);
+    }
+    if !ingress.tls.is_empty() {
+        roles.push(HostRole::Tls);
+    }
+    roles
+}

@@ -1,0 +1,200 @@
+use super::world::World;
+use dgate_model::resource::Kind;
+use serde_json::json;
+
+const OWN: &str = "{ingressClassName: dgate, host: app.test}";
+const BACKEND_C: &str = "defaultBackend: {service: {name: c, port: {name: web}}}";
+
+#[tokio::test]
+async fn a_prefix_matches_whole_segments_and_the_longest_wins() {
+    let mut world = World::new().await;
+    world.ingress(
+        "web",
+        "{}",
+        &[
+            "Prefix / a",
+            "Prefix /v1/ b",
+            "Exact /v1/me c",
+            "Other /static/* c",
+        ],
+        OWN,
+    );
+    let table = [
+        ("/v11", "a"),
+        ("/v1", "b"),
+        ("/v1/x", "b"),
+        ("/v1/me", "c"),
+        ("/v1/me/", "b"),
+        ("/static/x.css", "c"),
+        ("other.test/", "404"),
+    ];
+    world.expect(&table).await;
+    assert_eq!(world.warnings("Ingress web"), "");
+}
+
+#[tokio::test]
+async fn paths_that_look_like_patterns_match_as_text() {
+    let mut world = World::new().await;
+    world.ingress(
+        "web",
+        "{}",
+        &["Prefix /{id} a", "Exact /x/* b", "Prefix /y/** c"],
+        OWN,
+    );
+    let table = [
+        ("/7", "404"),
+        ("/%7Bid%7D/z", "a"),
+        ("/x/z", "404"),
+        ("/x/*", "b"),
+        ("/y/z", "404"),
+        ("/y/**/z", "c"),
+    ];
+    world.expect(&table).await;
+}
+
+#[tokio::test]
+async fn a_wildcard_covers_one_label_and_comes_after_an_exact_host() {
+    let mut world = World::new().await;
+    world.ingress(
+        "wild",
+        "{}",
+        &["Prefix /long/path a"],
+        "{ingressClassName: dgate, host: '*.app.test'}",
+    );
+    world.ingress(
+        "exact",
+        "{}",
+        &["Prefix / b"],
+        "{ingressClassName: dgate, host: www.app.test}",
+    );
+    let table = [
+        ("x.app.test/long/path", "a"),
+        ("y.x.app.test/long/path", "404"),
+        ("/long/path", "404"),
+        ("www.app.test/long/path", "b"),
+    ];
+    world.expect(&table).await;
+}
+
+#[tokio::test]
+async fn a_default_backend_beside_rules_serves_only_their_hosts() {
+    let mut world = World::new().await;
+    world.ingress(
+        "web",
+        "{}",
+        &["Prefix /api a"],
+        &format!("{{ingressClassName: dgate, host: app.test, {BACKEND_C}}}"),
+    );
+    world
+        .expect(&[("/api", "a"), ("/else", "c"), ("other.test/", "404")])
+        .await;
+    world.ingress(
+        "rest",
+        "{}",
+        &[],
+        &format!("{{ingressClassName: dgate, {BACKEND_C}}}"),
+    );
+    world.expect(&[("/api", "a"), ("other.test/", "c")]).await;
+}
+
+#[tokio::test]
+async fn the_class_decides_whether_an_ingress_is_served() {
+    let mut world = World::new().await;
+    world.ingress(
+        "old",
+        "{kubernetes.io/ingress.class: nginx}",
+        &["Prefix /old a"],
+        "{host: app.test}",
+    );
+    world.ingress("none", "{}", &["Prefix /none a"], "{host: app.test}");
+    world.ingress(
+        "foreign",
+        "{}",
+        &["Prefix /foreign a"],
+        "{ingressClassName: other, host: app.test}",
+    );
+    world.delete("IngressClass nginx");
+    world
+        .expect(&[("/old", "a"), ("/none", "404"), ("/foreign", "404")])
+        .await;
+
+    let default = json!({"annotations": {"ingressclass.kubernetes.io/is-default-class": "true"}});
+    world.put_object(
+        "IngressClass dgate",
+        json!({"metadata": default, "spec": {"controller": "dgate.io/controller"}}),
+    );
+    world.expect(&[("/none", "a"), ("/foreign", "404")]).await;
+
+    world.settings.classes = vec!["nginx".to_owned()];
+    world.expect(&[("/old", "a"), ("/none", "404")]).await;
+}
+
+#[tokio::test]
+async fn the_older_of_two_equal_rules_wins_and_the_younger_is_told() {
+    let mut world = World::new().await;
+    world.ingress("z", "{}", &["Prefix /api a"], OWN);
+    world.ingress("young", "{}", &["Prefix /api/ b", "Prefix /own b"], OWN);
+    world.expect(&[("/api", "a"), ("/own", "b")]).await;
+    world.assert_warning("Ingress young", "the older Ingress shop/z");
+    world.delete("Ingress z");
+    world.expect(&[("/api", "b")]).await;
+    assert_eq!(world.warnings("Ingress young"), "");
+}
+
+#[tokio::test]
+async fn a_certificate_with_another_key_affects_only_its_host() {
+    let mut world = World::new().await;
+    let [cert, _] = super::world::certificate("bad.test");
+    let [_, key] = super::world::certificate("bad.test");
+    world.secret("bad", &[("tls.crt", &cert), ("tls.key", &key)]);
+    world.tls_secret("good", "app.test");
+    let with_tls = |host, secret| {
+        format!("{{ingressClassName: dgate, host: {host}, tls: [{{secretName: {secret}}}]}}")
+    };
+    world.ingress("bad", "{}", &["Prefix / a"], &with_tls("bad.test", "bad"));
+    world.ingress("good", "{}", &["Prefix / b"], &with_tls("app.test", "good"));
+    world.expect(&[("bad.test/", "a"), ("/", "b")]).await;
+    world.assert_warning("Ingress bad", "is not the key of the first certificate");
+    let domains = world.wanted().keys().filter(|key| key.kind == Kind::Domain);
+    assert_eq!(
+        domains.map(|key| &key.name[..9]).collect::<Vec<_>>(),
+        ["shop.good"]
+    );
+
+    world.tls_secret("late", "app.test");
+    world.ingress(
+        "late",
+        "{}",
+        &["Prefix /late c"],
+        &with_tls("app.test", "late"),
+    );
+    world.expect(&[("/late", "c")]).await;
+    world.assert_warning(
+        "Ingress late",
+        "the certificate of the older Ingress shop/good",
+    );
+}
+
+#[tokio::test]
+async fn printing_leaves_out_secret_values() {
+    let mut world = World::new().await;
+    world.tls_secret("site", "app.test");
+    world.secret("users", &[("auth", "ann:{SHA}hidden")]);
+    let spec = "{ingressClassName: dgate, host: app.test, tls: [{secretName: site}]}";
+    world.ingress(
+        "web",
+        "{auth-type: basic, auth-secret: users}",
+        &["Prefix / a"],
+        spec,
+    );
+    world.settle().await;
+    let printed = world.applier.to_yaml();
+    assert!(
+        printed.contains("source:Ingress/shop/web") && printed.contains("BEGIN CERTIFICATE"),
+        "{printed}"
+    );
+    assert!(
+        !printed.contains("PRIVATE KEY") && !printed.contains("hidden"),
+        "{printed}"
+    );
+}

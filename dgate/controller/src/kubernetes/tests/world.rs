@@ -1,0 +1,400 @@
+//! A store, its translation and a gateway. Objects are in the namespace `shop` unless they name another.
+
+use crate::apply::{Admin, Applier};
+use crate::kubernetes::objects::{ObjectKey, ObjectKind, Received};
+use crate::kubernetes::settings::{ListenerKind, Settings, listeners_by_port};
+use crate::kubernetes::status::StatusWriter;
+use crate::kubernetes::store::Store;
+use crate::kubernetes::translate::{Output, Translator};
+use crate::kubernetes::warnings;
+use crate::resource::{ResourceKey, Wanted};
+use clap::Parser;
+use dgate_client::commands::Connection;
+use dgate_model::config::{Format, parse};
+use dgate_tests::client::{Reply, ask};
+use dgate_tests::process::Process;
+use dgate_tests::upstream::TestUpstream;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, HashMap};
+use std::net::SocketAddr;
+
+pub(super) const ADDRESS: &str = "192.0.2.1";
+
+#[derive(Parser)]
+struct Flags {
+    #[command(flatten)]
+    connection: Connection,
+}
+
+pub(super) struct World {
+    pub(super) gateway: Process,
+    pub(super) settings: Settings,
+    pub(super) applier: Applier,
+    store: Store,
+    translator: Translator,
+    upstreams: Vec<TestUpstream>,
+    wanted: BTreeMap<ResourceKey, (u64, i32)>,
+    /// The creation time of each object. Those that are put later are younger.
+    created: HashMap<ObjectKey, usize>,
+}
+
+pub(super) fn yaml(text: &str) -> Value {
+    parse(text, Format::Yaml).expect("valid YAML").to_json()
+}
+
+/// `KIND NAME` or `KIND NAMESPACE/NAME`.
+pub(super) fn key(text: &str) -> ObjectKey {
+    let (kind, name) = text.split_once(' ').unwrap();
+    let kind = ObjectKind::ALL
+        .into_iter()
+        .find(|one| one.name() == kind)
+        .unwrap();
+    let own = if kind.is_namespaced() { "shop" } else { "" };
+    let (namespace, name) = name.split_once('/').unwrap_or((own, name));
+    ObjectKey::new(kind, namespace, name)
+}
+
+/// A self-signed certificate and its key.
+pub(super) fn certificate(host: &str) -> [String; 2] {
+    let pair = rcgen::generate_simple_self_signed([host.to_owned()]).unwrap();
+    [pair.cert.pem(), pair.signing_key.serialize_pem()]
+}
+
+impl World {
+    /// It has the classes `dgate` and `nginx`, the Gateway `edge` on port 80, and the Services `a`, `b` and `c`.
+    pub(super) async fn new() -> Self {
+        let any = "127.0.0.1:0";
+        let proxy = json!({"workers": 1, "tls": {"listen": any, "self_signed": true}, "streams": {"listen": any}});
+        let gateway = Process::start(json!({"proxy": proxy}));
+        let flags = Flags::parse_from(["test", "--admin", &gateway.admin_addr().to_string()]);
+        let admin = Admin::new(&flags.connection, "kubernetes").unwrap();
+        let listeners = listeners_by_port(&admin.facts().await.unwrap().listeners);
+        let public = |kind| match kind {
+            ListenerKind::Http => 80,
+            ListenerKind::Https => 443,
+            ListenerKind::Stream => 5432,
+        };
+        let settings = Settings {
+            ports: listeners
+                .iter()
+                .map(|(port, kind)| (public(*kind), *port))
+                .collect(),
+            listeners: Some(listeners),
+            extensions: vec!["shop".to_owned(), "blog".to_owned()],
+            serves_nginx_classes: true,
+            ..Settings::default()
+        };
+        let mut world = Self {
+            gateway,
+            settings,
+            applier: Applier::new(admin),
+            store: Store::default(),
+            translator: Translator::default(),
+            upstreams: Vec::new(),
+            wanted: BTreeMap::new(),
+            created: HashMap::new(),
+        };
+        world.put("IngressClass dgate", "{controller: dgate.io/controller}");
+        world.put("IngressClass nginx", "{controller: k8s.io/ingress-nginx}");
+        world.put(
+            "GatewayClass dgate",
+            "{controllerName: dgate.io/controller}",
+        );
+        world.listeners(
+            "[{name: http, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}}]",
+        );
+        for name in ["a", "b", "c"] {
+            world.service(name);
+        }
+        world
+    }
+
+    pub(super) fn put(&mut self, name: &str, spec: &str) {
+        self.put_object(name, json!({"spec": yaml(spec)}));
+    }
+
+    pub(super) fn put_object(&mut self, name: &str, mut object: Value) {
+        let key = key(name);
+        let count = self.created.len();
+        let created = *self.created.entry(key.clone()).or_insert(count);
+        object["metadata"]["uid"] = json!(format!("uid-{created}"));
+        object["metadata"]["generation"] = json!(1);
+        object["metadata"]["creationTimestamp"] =
+            json!(format!("{}-01-01T00:00:00Z", 2000 + created));
+        let received = Received::new(key.kind, serde_json::from_value(object).unwrap());
+        self.store.put(key, Box::new(received));
+    }
+
+    pub(super) fn delete(&mut self, name: &str) {
+        self.store.remove(&key(name));
+    }
+
+    /// A Service whose port 80 leads to an echo with its name.
+    pub(super) fn service(&mut self, name: &str) {
+        self.put(
+            &format!("Service {name}"),
+            "{ports: [{name: web, port: 80}]}",
+        );
+        self.endpoint(name, name, TestUpstream::named(name), "{}");
+    }
+
+    /// Puts an EndpointSlice with one endpoint.
+    pub(super) fn endpoint(
+        &mut self,
+        service: &str,
+        slice: &str,
+        upstream: TestUpstream,
+        conditions: &str,
+    ) {
+        let object = json!({
+            "metadata": {"labels": {"kubernetes.io/service-name": service.rsplit('/').next()}},
+            "addressType": "IPv4",
+            "endpoints": [{"addresses": ["127.0.0.1"], "conditions": yaml(conditions)}],
+            "ports": [{"name": "web", "port": upstream.addr().port()}],
+        });
+        self.put_object(&format!("EndpointSlice {slice}"), object);
+        self.upstreams.push(upstream);
+    }
+
+    pub(super) fn secret(&mut self, name: &str, entries: &[(&str, &str)]) {
+        let encode = |(name, text): &(&str, &str)| {
+            (
+                name.to_string(),
+                data_encoding::BASE64.encode(text.as_bytes()),
+            )
+        };
+        let data: BTreeMap<_, _> = entries.iter().map(encode).collect();
+        self.put_object(&format!("Secret {name}"), json!({"data": data}));
+    }
+
+    pub(super) fn tls_secret(&mut self, name: &str, host: &str) {
+        let [cert, key] = certificate(host);
+        self.secret(name, &[("tls.crt", &cert), ("tls.key", &key)]);
+    }
+
+    pub(super) fn listeners(&mut self, listeners: &str) {
+        self.put(
+            "Gateway edge",
+            &format!("{{gatewayClassName: dgate, listeners: {listeners}}}"),
+        );
+    }
+
+    /// An HTTPRoute of `edge` for `app.test`.
+    pub(super) fn route(&mut self, name: &str, rules: &str) {
+        self.route_for(name, "[app.test]", rules);
+    }
+
+    pub(super) fn route_for(&mut self, name: &str, hosts: &str, rules: &str) {
+        let spec = format!(
+            "{{parentRefs: [{{name: edge, namespace: shop}}], hostnames: {hosts}, rules: {rules}}}"
+        );
+        self.put(&format!("HTTPRoute {name}"), &spec);
+    }
+
+    /// An Ingress of the class `nginx` for `app.test`. Annotations without a slash get the prefix of ingress-nginx. Each
+    /// path is `TYPE PATH SERVICE`.
+    pub(super) fn nginx(&mut self, name: &str, annotations: &str, paths: &[&str]) {
+        self.ingress(
+            name,
+            annotations,
+            paths,
+            "{ingressClassName: nginx, host: app.test}",
+        );
+    }
+
+    /// `more` has the `host`, and further fields of the `spec`.
+    pub(super) fn ingress(&mut self, name: &str, annotations: &str, paths: &[&str], more: &str) {
+        let mut full = json!({});
+        for (name, value) in yaml(annotations).as_object().unwrap() {
+            let prefix = if name.contains('/') {
+                ""
+            } else {
+                "nginx.ingress.kubernetes.io/"
+            };
+            full[format!("{prefix}{name}")] = value.clone();
+        }
+        let path = |text: &&str| {
+            let words: Vec<_> = text.split(' ').collect();
+            let kind = if words[0] == "Other" {
+                "ImplementationSpecific"
+            } else {
+                words[0]
+            };
+            json!({"pathType": kind, "path": words[1], "backend": {"service": {"name": words[2], "port": {"number": 80}}}})
+        };
+        let mut spec = yaml(more);
+        if !paths.is_empty() {
+            spec["rules"] = json!([{"host": spec["host"], "http": {"paths": paths.iter().map(path).collect::<Value>()}}]);
+        }
+        self.put_object(
+            &format!("Ingress {name}"),
+            json!({"metadata": {"annotations": full}, "spec": spec}),
+        );
+    }
+
+    /// Applies the changes. It also checks that translating only these gives the same as translating everything.
+    pub(super) async fn settle(&mut self) {
+        if *self.translator.settings() != self.settings {
+            self.translator = Translator::new(&self.store, self.settings.clone());
+        }
+        let changes = self.store.take_changes();
+        self.translator.update(&self.store, changes);
+        match self.translator.take_output(&self.store) {
+            Output::All(all) => {
+                self.wanted = fingerprints(&all);
+                self.applier.want_all(all);
+            }
+            Output::Services(services) => {
+                self.wanted.extend(fingerprints(&services));
+                services
+                    .into_iter()
+                    .for_each(|service| self.applier.want(service));
+            }
+        }
+        let Output::All(fresh) =
+            Translator::new(&self.store, self.settings.clone()).take_output(&self.store)
+        else {
+            panic!("the first output is complete");
+        };
+        assert_eq!(self.wanted, fingerprints(&fresh));
+        self.applier.apply().await.unwrap();
+    }
+
+    /// The fingerprint and the priority of each resource.
+    pub(super) fn wanted(&self) -> &BTreeMap<ResourceKey, (u64, i32)> {
+        &self.wanted
+    }
+
+    pub(super) fn listener(&self, port: u16) -> SocketAddr {
+        SocketAddr::from(([127, 0, 0, 1], self.settings.ports[&port]))
+    }
+
+    /// Sends `[METHOD ][HOST]/PATH[ | HEADER: VALUE]…`. The default host is `app.test`.
+    pub(super) async fn ask(&self, request: &str) -> Reply {
+        let mut pieces = request.split(" | ");
+        let line = pieces.next().unwrap();
+        let (method, target) = line.split_once(' ').unwrap_or(("GET", line));
+        let (host, path) = target.split_once('/').unwrap();
+        let host = if host.is_empty() { "app.test" } else { host };
+        let headers: String = pieces.map(|header| format!("{header}\r\n")).collect();
+        let head = format!("{method} /{path} HTTP/1.1\r\nHost: {host}\r\n{headers}\r\n");
+        ask(self.gateway.addr(), head).await
+    }
+
+    /// The answer as `SERVICE PATH`, `STATUS LOCATION` or `STATUS`.
+    pub(super) async fn answer(&self, request: &str) -> String {
+        let reply = self.ask(request).await;
+        if let Some(location) = reply.header("location") {
+            return format!("{} {location}", reply.status);
+        }
+        match serde_json::from_str::<Value>(&reply.text()) {
+            Ok(echo) if reply.status == 200 => format!(
+                "{} {}",
+                echo["server"].as_str().unwrap(),
+                echo["path"].as_str().unwrap()
+            ),
+            _ => reply.status.to_string(),
+        }
+    }
+
+    /// Applies the changes, and compares the answers. An expected one can leave out its second word.
+    pub(super) async fn expect(&mut self, table: &[(&str, &str)]) {
+        self.settle().await;
+        let mut wrong = Vec::new();
+        for (request, expected) in table {
+            let answer = self.answer(request).await;
+            if answer != *expected && answer.split(' ').next() != Some(expected) {
+                wrong.push(format!("{request} gets `{answer}`, not `{expected}`"));
+            }
+        }
+        let warnings: Vec<_> = self
+            .store
+            .translated_keys()
+            .map(|key| self.warnings_of(key))
+            .collect();
+        assert!(wrong.is_empty(), "{wrong:#?}\n{}", warnings.concat());
+    }
+
+    /// The values of a header, as the upstream gets them.
+    pub(super) async fn forwarded(&self, request: &str, header: &str) -> Vec<String> {
+        let echo = self.ask(request).await.json();
+        let headers = echo["headers"].as_array().expect("an echo").iter();
+        let values = headers.filter(|pair| pair[0] == header);
+        values
+            .map(|pair| pair[1].as_str().unwrap().to_owned())
+            .collect()
+    }
+
+    pub(super) fn warnings(&self, name: &str) -> String {
+        self.warnings_of(&key(name))
+    }
+
+    fn warnings_of(&self, key: &ObjectKey) -> String {
+        let warnings = warnings::of_object(&self.translator, &self.applier, key);
+        warnings
+            .iter()
+            .map(|warning| format!("{warning}\n"))
+            .collect()
+    }
+
+    #[track_caller]
+    pub(super) fn assert_warning(&self, name: &str, part: &str) {
+        let warnings = self.warnings(name);
+        assert!(
+            warnings.contains(part),
+            "{name} has no warning with `{part}`: {warnings}"
+        );
+    }
+
+    /// The status after a write. It also checks that no second write would follow.
+    pub(super) fn status(&self, name: &str, mut status: Value) -> Value {
+        let key = key(name);
+        let mut writer = StatusWriter {
+            translator: &self.translator,
+            key: &key,
+            generation: 1,
+            addresses: &[ADDRESS.to_owned()],
+            refusal: warnings::refusal(&self.translator, &self.applier, &key),
+            was_served: false,
+            now: "2030-01-01T00:00:00Z",
+        };
+        for (field, value) in writer.changes(&status) {
+            status[field] = value;
+        }
+        writer.now = "2031-01-01T00:00:00Z";
+        assert_eq!(Value::from(writer.changes(&status)), json!({}));
+        status
+    }
+
+    /// The conditions at a pointer into the status, as `TYPE` if they are true, and `TYPE:REASON` otherwise.
+    pub(super) fn conditions(&self, name: &str, pointer: &str) -> String {
+        let status = self.status(name, Value::Null);
+        let conditions = status
+            .pointer(&format!("{pointer}/conditions"))
+            .and_then(Value::as_array);
+        let describe = |condition: &Value| {
+            let [kind, reason] = ["type", "reason"].map(|field| condition[field].as_str().unwrap());
+            if condition["status"] == "True" {
+                kind.to_owned()
+            } else {
+                format!("{kind}:{reason}")
+            }
+        };
+        conditions
+            .into_iter()
+            .flatten()
+            .map(describe)
+            .collect::<Vec<_>>()
+            .join(" ")
+    }
+}
+
+fn fingerprints(all: &[Wanted]) -> BTreeMap<ResourceKey, (u64, i32)> {
+    let entry = |wanted: &Wanted| {
+        (
+            wanted.resource.key.clone(),
+            (wanted.resource.fingerprint, wanted.priority),
+        )
+    };
+    all.iter().map(entry).collect()
+}

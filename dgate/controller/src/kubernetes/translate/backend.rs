@@ -1,0 +1,254 @@
+//! The services of the gateway. Endpoints change far more often than all else, so a translation only describes a
+//! [`Backend`], and its endpoints are filled in afterwards.
+
+use super::view::View;
+use crate::kubernetes::objects::ingress::PortReference;
+use crate::kubernetes::objects::services::{EndpointConditions, EndpointSlice, ServicePort};
+use crate::kubernetes::objects::{ObjectKey, Spec};
+use crate::kubernetes::store::Store;
+use crate::resource::{Resource, ResourceKey};
+use dgate_model::resource::Kind;
+use serde_json::{Map, Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+/// The sum of the weights of the endpoints, if a backend has several Services.
+const TOTAL_WEIGHT: u64 = 1000;
+
+/// One port of a Service.
+#[derive(Clone, Debug)]
+pub(super) struct Target {
+    pub(super) service: ObjectKey,
+    pub(super) port_name: String,
+    /// The host and port of a Service of the type `ExternalName`.
+    pub(super) external: Option<String>,
+    pub(super) app_protocol: Option<String>,
+    /// Its share among the targets of one backend.
+    pub(super) weight: u32,
+}
+
+impl Target {
+    pub(super) fn find(
+        view: &View<'_>,
+        key: ObjectKey,
+        port: &PortReference,
+    ) -> Result<Self, String> {
+        let Some(Spec::Service(service)) = view.spec(&key) else {
+            return Err(format!("{key} does not exist"));
+        };
+        let is_wanted = |one: &&ServicePort| {
+            port.number == Some(one.port) || port.name.as_ref() == Some(&one.name)
+        };
+        let found = service
+            .ports
+            .iter()
+            .filter(|one| one.is_tcp())
+            .find(is_wanted);
+        let number = found.map(|found| found.port).or(port.number);
+        // Such a Service need not list its ports.
+        let external = service.external_name.as_deref().zip(number);
+        if found.is_none() && external.is_none() {
+            let name = port
+                .name
+                .clone()
+                .or(port.number.map(|number| number.to_string()));
+            return Err(format!(
+                "{key} has no TCP port `{}`",
+                name.unwrap_or_default()
+            ));
+        }
+        Ok(Self {
+            service: key,
+            port_name: found.map(|found| found.name.clone()).unwrap_or_default(),
+            external: external.map(|(host, port)| format!("{}:{port}", host.trim_end_matches('.'))),
+            app_protocol: found.and_then(|found| found.app_protocol.clone()),
+            weight: 1,
+        })
+    }
+
+    /// The protocol that `appProtocol` of the port asks for.
+    pub(super) fn protocol(&self) -> Option<Protocol> {
+        match self.app_protocol.as_deref()? {
+            "kubernetes.io/h2c" | "h2c" | "grpc" => Some(Protocol::H2c),
+            "kubernetes.io/wss" | "https" | "HTTPS" => Some(Protocol::Https),
+            _ => None,
+        }
+    }
+
+    /// Those of the ready endpoints. Terminating ones serve only if no other does.
+    pub(super) fn addresses(&self, store: &Store) -> BTreeSet<String> {
+        if let Some(external) = &self.external {
+            return BTreeSet::from([external.clone()]);
+        }
+        let slices = self.slices(store);
+        let ready = self.addresses_in(&slices, EndpointConditions::is_ready);
+        if !ready.is_empty() {
+            return ready;
+        }
+        self.addresses_in(&slices, EndpointConditions::is_draining)
+    }
+
+    /// With two IP families, each pod is in a slice of both. The first family of the Service counts.
+    fn slices<'s>(&self, store: &'s Store) -> Vec<&'s EndpointSlice> {
+        let mut slices = store.slices_of(&self.service);
+        if let Some(Spec::Service(service)) = store.get(&self.service).map(|object| &object.spec)
+            && let Some(family) = service.ip_families.first()
+            && slices
+                .iter()
+                .any(|slice| slice.address_type == *family && !slice.endpoints.is_empty())
+        {
+            slices.retain(|slice| slice.address_type == *family);
+        }
+        slices
+    }
+
+    fn addresses_in(
+        &self,
+        slices: &[&EndpointSlice],
+        counts: fn(&EndpointConditions) -> bool,
+    ) -> BTreeSet<String> {
+        let mut addresses = BTreeSet::new();
+        for slice in slices {
+            let port = slice.ports.iter().find(|port| port.name == self.port_name);
+            let Some(port) = port.and_then(|port| port.port) else {
+                continue;
+            };
+            let endpoints = slice
+                .endpoints
+                .iter()
+                .filter(|endpoint| counts(&endpoint.conditions));
+            let ips =
+                endpoints.filter_map(|endpoint| endpoint.addresses.first()?.parse::<IpAddr>().ok());
+            addresses.extend(ips.map(|ip| SocketAddr::new(ip, port).to_string()));
+        }
+        addresses
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Protocol {
+    Http,
+    H2c,
+    /// The certificate is not verified unless the settings have `tls`: pods have none for their address.
+    Https,
+    /// HTTP/2 with TLS.
+    H2,
+    Tcp,
+}
+
+impl Protocol {
+    fn scheme(self) -> &'static str {
+        match self {
+            Self::Http => "http",
+            Self::H2c => "h2c",
+            Self::Https | Self::H2 => "https",
+            Self::Tcp => "tcp",
+        }
+    }
+
+    fn default_fields(self) -> Value {
+        if self == Self::Tcp {
+            return json!({});
+        }
+        // A status of the application is passed on. Only a pod that is going away causes a retry.
+        let mut fields =
+            json!({"preserve_host": true, "retry": {"on": ["connect_failure", "reset"]}});
+        if matches!(self, Self::Https | Self::H2) {
+            fields["tls"] = json!({"skip_verify": true});
+        }
+        if self == Self::H2 {
+            fields["protocol"] = json!("http2");
+        }
+        fields
+    }
+}
+
+/// A service without its endpoints. Equal ones have the same key, so routes share their connections.
+#[derive(Debug)]
+pub(super) struct Backend {
+    pub(super) key: ResourceKey,
+    protocol: Protocol,
+    targets: Box<[Target]>,
+    /// Further fields of the service.
+    settings: Map<String, Value>,
+}
+
+impl Backend {
+    pub(super) fn new(target: Target, protocol: Protocol, settings: Map<String, Value>) -> Self {
+        Self::with_targets(target, Vec::new(), protocol, settings)
+    }
+
+    pub(super) fn with_targets(
+        first: Target,
+        more: Vec<Target>,
+        protocol: Protocol,
+        settings: Map<String, Value>,
+    ) -> Self {
+        let targets: Box<[_]> = std::iter::once(first).chain(more).collect();
+        let describe = |target: &Target| {
+            json!([
+                target.service.to_source(),
+                target.port_name,
+                target.external,
+                target.weight
+            ])
+        };
+        let described: Vec<_> = targets.iter().map(describe).collect();
+        let identity = json!([
+            described,
+            protocol.scheme(),
+            protocol == Protocol::H2,
+            settings
+        ]);
+        Self {
+            key: ResourceKey::new(Kind::Service, targets[0].service.readable(), &identity),
+            protocol,
+            targets,
+            settings,
+        }
+    }
+
+    pub(super) fn services(&self) -> impl Iterator<Item = &ObjectKey> {
+        self.targets.iter().map(|target| &target.service)
+    }
+
+    pub(super) fn to_resource(&self, store: &Store) -> Arc<Resource> {
+        let mut fields = self.protocol.default_fields();
+        for (name, value) in &self.settings {
+            fields[name] = value.clone();
+        }
+        fields["urls"] = self.urls(store);
+        Resource::new(
+            self.key.clone(),
+            &self.targets[0].service.to_source(),
+            fields,
+            Vec::new(),
+        )
+    }
+
+    fn urls(&self, store: &Store) -> Value {
+        let url = |address: String| format!("{}://{address}", self.protocol.scheme());
+        if let [target] = &*self.targets {
+            return target.addresses(store).into_iter().map(url).collect();
+        }
+        let total: u64 = self
+            .targets
+            .iter()
+            .map(|target| u64::from(target.weight))
+            .sum();
+        let mut weights = BTreeMap::<_, u64>::new();
+        for target in &self.targets {
+            let addresses = target.addresses(store);
+            let shares = total * addresses.len() as u64;
+            for address in addresses {
+                let weight = u64::from(target.weight) * TOTAL_WEIGHT / shares.max(1);
+                *weights.entry(url(address)).or_default() += weight.max(1);
+            }
+        }
+        weights
+            .into_iter()
+            .map(|(url, weight)| json!({"url": url, "weight": weight}))
+            .collect()
+    }
+}

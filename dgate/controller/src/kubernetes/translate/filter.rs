@@ -1,0 +1,144 @@
+//! A `Filter`: plugins and modules of DGate for a route. It has the rights of a team, and its namespace of Kubernetes is
+//! the limit: no files, and no services, secrets, modules or counts of others.
+
+use super::handling::{Handling, SECRET_START, secret_reference, texts_in};
+use super::view::View;
+use crate::kubernetes::objects::filter::{EnvValue, Filter, FilterModule};
+use crate::kubernetes::objects::{ObjectKey, ObjectKind, Spec};
+use crate::resource::{Resource, ResourceKey, unique_name};
+use dgate_model::resource::{Kind, plugin_files};
+use serde_json::{Map, Value, json};
+
+/// The plugins that name services of the gateway, which belong to all namespaces.
+const PLUGINS_WITH_SERVICES: [&str; 2] = ["mirror", "traffic-split"];
+
+/// Adds the Filter with this name. The error completes "requests get 500, because".
+pub(super) fn add(
+    view: &View<'_>,
+    namespace: &str,
+    name: &str,
+    handling: &mut Handling,
+) -> Result<(), String> {
+    let key = ObjectKey::new(ObjectKind::Filter, namespace, name);
+    if !view
+        .settings
+        .extensions
+        .iter()
+        .any(|allowed| allowed == namespace)
+    {
+        return Err(format!(
+            "{key} is not allowed: add its namespace to `--extensions` of the controller"
+        ));
+    }
+    let result = match view.spec(&key) {
+        Some(Spec::Filter(filter)) => Reader {
+            view,
+            key: &key,
+            handling,
+        }
+        .add_filter(filter),
+        Some(Spec::Unreadable(cause)) => Err(cause.clone()),
+        _ => return Err(format!("{key} does not exist")),
+    };
+    result.map_err(|cause| format!("{key} is invalid: {cause}"))
+}
+
+struct Reader<'r> {
+    view: &'r View<'r>,
+    key: &'r ObjectKey,
+    handling: &'r mut Handling,
+}
+
+impl Reader<'_> {
+    fn add_filter(&mut self, filter: &Filter) -> Result<(), String> {
+        for (index, entry) in filter.plugins.iter().enumerate() {
+            let result = self.add_plugin(entry.clone());
+            result.map_err(|cause| format!("spec.plugins[{index}]: {cause}"))?;
+        }
+        for (index, module) in filter.modules.iter().enumerate() {
+            let result = self.add_module(index, module);
+            result.map_err(|cause| format!("spec.modules[{index}]: {cause}"))?;
+        }
+        Ok(())
+    }
+
+    fn add_plugin(&mut self, mut entry: Value) -> Result<(), String> {
+        let name = entry.as_str().or(entry["name"].as_str());
+        let name = name.ok_or("write the name of a plugin, or `{name: NAME, config: {…}}`")?;
+        if PLUGINS_WITH_SERVICES.contains(&name) {
+            return Err(format!(
+                "a Filter cannot have the plugin `{name}`: use `backendRefs` or `RequestMirror` of an HTTPRoute"
+            ));
+        }
+        if let Some(file) = plugin_files::named_by(name, &entry["config"]).first() {
+            return Err(format!(
+                "a Filter cannot name a file of the gateway: remove {}",
+                file.field
+            ));
+        }
+        if name == "rate-limit"
+            && let Some(Value::String(zone)) = entry.pointer_mut("/config/zone")
+        {
+            *zone = unique_name([&self.key.namespace, "filter"], &json!({"zone": zone}));
+        }
+        for text in texts_in(&mut entry) {
+            *text = self.replace_references(text)?;
+        }
+        self.handling.add_plugin_with_secrets(entry);
+        Ok(())
+    }
+
+    /// Makes each `${secret:NAME/KEY}` refer to a copy of that entry in the gateway.
+    fn replace_references(&mut self, text: &str) -> Result<String, String> {
+        let mut pieces = text.split(SECRET_START);
+        let mut replaced = pieces.next().unwrap_or_default().to_owned();
+        for piece in pieces {
+            let wrong = "write `${secret:NAME/KEY}` for an entry of a Secret in this namespace";
+            let (reference, rest) = piece.split_once('}').ok_or(wrong)?;
+            let (name, entry) = reference.split_once('/').ok_or(wrong)?;
+            replaced += &secret_reference(&self.add_secret(name, entry)?);
+            replaced += rest;
+        }
+        Ok(replaced)
+    }
+
+    fn add_secret(&mut self, name: &str, entry: &str) -> Result<ResourceKey, String> {
+        let secret = ObjectKey::new(ObjectKind::Secret, &self.key.namespace, name);
+        let text = self.view.text(&secret, entry)?;
+        Ok(self.handling.add_secret(&secret, entry, text))
+    }
+
+    fn add_module(&mut self, index: usize, module: &FilterModule) -> Result<(), String> {
+        let source = match (&module.source, &module.config_map) {
+            (Some(source), None) => source.as_str(),
+            (None, Some(entry)) => {
+                let config_map =
+                    ObjectKey::new(ObjectKind::ConfigMap, &self.key.namespace, &entry.name);
+                self.view.text(&config_map, &entry.key)?
+            }
+            _ => return Err("set either `source` or `configMap`".to_owned()),
+        };
+        let mut env = Map::new();
+        let mut needs = Vec::new();
+        for (name, value) in &module.env {
+            let value = match value {
+                EnvValue::Text(text) => json!(text),
+                EnvValue::Secret { secret } => {
+                    let secret = self.add_secret(&secret.name, &secret.key)?;
+                    needs.push(secret.clone());
+                    json!({"secret": secret.name})
+                }
+            };
+            env.insert(name.clone(), value);
+        }
+        let mut fields =
+            json!({"source": source, "env": env, "private": true, "permissions": {"state": []}});
+        if let Some(hosts) = &module.permissions.net {
+            fields["permissions"]["net"] = json!(hosts);
+        }
+        let key = ResourceKey::new(Kind::Module, self.key.readable(), &json!(index));
+        self.handling
+            .add_module(Resource::new(key, &self.key.to_source(), fields, needs));
+        Ok(())
+    }
+}

@@ -1,0 +1,45 @@
+//! The objects of Gateway API.
+
+mod attachment;
+mod backend_tls;
+mod backends;
+mod http;
+mod listeners;
+mod matches;
+mod rule;
+mod streams;
+mod urls;
+
+pub(super) use backend_tls::translate_policy;
+pub(super) use listeners::{translate_class, translate_gateway};
+
+use super::part::Draft;
+use super::verdict::{RouteVerdict, Verdict};
+use crate::kubernetes::objects::ObjectKind;
+use crate::kubernetes::objects::route::Route;
+
+/// A route without a parent of this controller gets a verdict too, because its status may have an outdated entry.
+pub(super) fn translate_route(draft: &mut Draft<'_>, route: &Route) -> Verdict {
+    let mut verdict = Box::<RouteVerdict>::default();
+    let attachments = attachment::attach(draft, route, &mut verdict);
+    if verdict.parents.is_empty() {
+        return Verdict::Route(verdict);
+    }
+    for fault in verdict
+        .parents
+        .iter()
+        .filter_map(|parent| parent.accepted.as_ref())
+    {
+        draft.warn(format!(
+            "the route is not accepted, because {}",
+            fault.message
+        ));
+    }
+    match draft.key.kind {
+        ObjectKind::TlsRoute | ObjectKind::TcpRoute => {
+            streams::add_streams(draft, route, &attachments, &mut verdict)
+        }
+        _ => http::add_routes(draft, route, &attachments, &mut verdict),
+    }
+    Verdict::Route(verdict)
+}

@@ -1,0 +1,139 @@
+//! What a route does with its requests.
+
+use super::backend::Backend;
+use crate::kubernetes::objects::ObjectKey;
+use crate::resource::{Resource, ResourceKey, fixed_status, plugin};
+use dgate_model::resource::Kind;
+use serde_json::{Map, Value, json};
+use std::sync::Arc;
+
+/// The gateway replaces a reference that starts like this in the settings of each plugin.
+pub(super) const SECRET_START: &str = "${secret:";
+
+#[derive(Clone, Default)]
+pub(super) struct Handling {
+    pub(super) fields: Map<String, Value>,
+    plugins: Vec<Value>,
+    modules: Vec<Arc<str>>,
+    /// The secrets and modules that it refers to.
+    pub(super) resources: Vec<Arc<Resource>>,
+    pub(super) backends: Vec<Arc<Backend>>,
+}
+
+impl Handling {
+    pub(super) fn with_status(status: u16) -> Self {
+        Self {
+            plugins: vec![fixed_status(status)],
+            ..Self::default()
+        }
+    }
+
+    /// `location` can have placeholders.
+    pub(super) fn with_redirect(mut self, status: u16, location: &str) -> Self {
+        let config = json!({"status": status, "location": location, "placeholders": true});
+        self.add_plugin("redirect", config);
+        self
+    }
+
+    pub(super) fn has_plugins_or_modules(&self) -> bool {
+        !self.plugins.is_empty() || !self.modules.is_empty()
+    }
+
+    pub(super) fn set(&mut self, field: &str, value: impl Into<Value>) {
+        self.fields.insert(field.to_owned(), value.into());
+    }
+
+    pub(super) fn set_timeout(&mut self, name: &str, duration: &str) {
+        self.fields.entry("timeouts").or_insert(Value::Null)[name] = duration.into();
+    }
+
+    /// Adds a plugin whose texts are literal, also if one looks like a reference to a secret.
+    pub(super) fn add_plugin(&mut self, name: &str, mut config: Value) {
+        for text in texts_in(&mut config) {
+            *text = self.literal(text);
+        }
+        self.add_plugin_with_secrets(plugin(name, config));
+    }
+
+    /// Adds an entry of `plugins`. All its references must come from [`Self::add_secret`].
+    pub(super) fn add_plugin_with_secrets(&mut self, entry: Value) {
+        self.plugins.push(entry);
+    }
+
+    /// Escapes a text for the settings of a plugin. The gateway has no escape for a reference, but does not look for any
+    /// in the value of a secret.
+    pub(super) fn literal(&mut self, text: &str) -> String {
+        if !text.contains(SECRET_START) {
+            return text.to_owned();
+        }
+        let key = ResourceKey::new(Kind::Secret, ["dgate", "literal"], &Value::Null);
+        let escaped = text.replace(SECRET_START, &secret_reference(&key));
+        let fields = json!({"data": SECRET_START});
+        self.resources
+            .push(Resource::new(key, "dgate-controller", fields, Vec::new()));
+        escaped
+    }
+
+    /// Adds a secret with text from a Secret of Kubernetes. `entry` tells its texts apart.
+    pub(super) fn add_secret(
+        &mut self,
+        source: &ObjectKey,
+        entry: &str,
+        text: &str,
+    ) -> ResourceKey {
+        let key = ResourceKey::new(Kind::Secret, source.readable(), &json!(entry));
+        let secret = Resource::new(
+            key.clone(),
+            &source.to_source(),
+            json!({"data": text}),
+            Vec::new(),
+        );
+        self.resources.push(secret);
+        key
+    }
+
+    pub(super) fn add_module(&mut self, module: Arc<Resource>) {
+        self.modules.push(module.key.name.clone());
+        self.resources.push(module);
+    }
+
+    /// Returns the name of its service.
+    pub(super) fn add_backend(&mut self, backend: Backend) -> String {
+        let name = backend.key.name.to_string();
+        self.backends.push(Arc::new(backend));
+        name
+    }
+
+    pub(super) fn needs(&self) -> Vec<ResourceKey> {
+        let resources = self.resources.iter().map(|resource| &resource.key);
+        let backends = self.backends.iter().map(|backend| &backend.key);
+        resources.chain(backends).cloned().collect()
+    }
+
+    /// Adds its fields to those of a route.
+    pub(super) fn write_to(&self, route: &mut Value) {
+        for (name, value) in &self.fields {
+            route[name] = value.clone();
+        }
+        if !self.plugins.is_empty() {
+            route["plugins"] = json!(self.plugins);
+        }
+        if !self.modules.is_empty() {
+            route["modules"] = json!(self.modules);
+        }
+    }
+}
+
+pub(super) fn secret_reference(secret: &ResourceKey) -> String {
+    format!("{SECRET_START}{}}}", secret.name)
+}
+
+/// All strings in a value, except for the names of fields.
+pub(super) fn texts_in(value: &mut Value) -> Vec<&mut String> {
+    match value {
+        Value::String(text) => vec![text],
+        Value::Array(items) => items.iter_mut().flat_map(texts_in).collect(),
+        Value::Object(fields) => fields.values_mut().flat_map(texts_in).collect(),
+        _ => Vec::new(),
+    }
+}

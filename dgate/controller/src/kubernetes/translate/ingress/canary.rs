@@ -1,0 +1,124 @@
+//! A canary Ingress has no routes. It adds its backend to the path of the main Ingress, whose other annotations apply.
+
+use super::annotations::{self, invalid, number};
+use super::class::served_class;
+use super::forwarding;
+use crate::kubernetes::objects::ingress::{Ingress, IngressPath};
+use crate::kubernetes::store::HostRole;
+use crate::kubernetes::translate::backend::Protocol;
+use crate::kubernetes::translate::handling::Handling;
+use crate::kubernetes::translate::matcher::{exact_value, regex_value};
+use crate::kubernetes::translate::part::Draft;
+use crate::kubernetes::translate::view::{Neighbour, View};
+use serde_json::{Value, json};
+
+const MIN_TOTAL_WEIGHT: u32 = 100;
+
+/// Warns about all that keeps a canary from getting requests.
+pub(super) fn check(draft: &mut Draft<'_>, canary: &Ingress) {
+    let mut causes = Vec::from_iter(rules(canary, "", "").err());
+    for (host, path) in canary.paths() {
+        causes.extend(forwarding::target(&draft.view, &draft.key.namespace, &path.backend).err());
+        if oldest_with_path(&draft.view, HostRole::Main, host, path).is_none() {
+            causes.push(format!(
+                "no other Ingress has `{host}{}` with the same pathType",
+                path.text()
+            ));
+        }
+    }
+    for cause in causes {
+        draft.warn(format!("the canary gets no requests, because {cause}"));
+    }
+}
+
+/// Adds the canary of a path, if it has a usable one. `main` is the name of the route's service.
+pub(super) fn add(
+    view: &View<'_>,
+    ingress: &Ingress,
+    (host, path): (&str, &IngressPath),
+    protocol: Option<Protocol>,
+    main: &str,
+    handling: &mut Handling,
+) {
+    let Some((canary, canary_path)) = oldest_with_path(view, HostRole::Canary, host, path) else {
+        return;
+    };
+    let Ok(target) = forwarding::target(view, &canary.key.namespace, &canary_path.backend) else {
+        return;
+    };
+    // As in ingress-nginx, a canary without endpoints leaves all requests to the main backend.
+    if target
+        .addresses(view.store_for_endpoints(&target.service))
+        .is_empty()
+    {
+        return;
+    }
+    let backend = forwarding::backend(view, ingress, target, protocol);
+    let rules = rules(canary.ingress, main, &backend.key.name).unwrap_or_default();
+    if rules.is_empty() || *backend.key.name == *main {
+        return;
+    }
+    handling.add_backend(backend);
+    let mut config = json!({"rules": rules});
+    if forwarding::has_affinity(ingress) {
+        config["sticky"] = json!({"by": "client_ip"});
+    }
+    handling.add_plugin("traffic-split", config);
+}
+
+fn oldest_with_path<'s>(
+    view: &View<'s>,
+    role: HostRole,
+    host: &str,
+    path: &IngressPath,
+) -> Option<(Neighbour<'s>, &'s IngressPath)> {
+    let is_same = |(other_host, other): &(&str, &IngressPath)| {
+        *other_host == host && other.text() == path.text() && other.path_type == path.path_type
+    };
+    let found = view.neighbours(role, host).filter_map(|neighbour| {
+        let (_, same) = neighbour.ingress.paths().find(is_same)?;
+        served_class(view, neighbour.ingress)?;
+        Some((neighbour, same))
+    });
+    found.min_by_key(|(neighbour, _)| neighbour.created)
+}
+
+/// The rules of `traffic-split`: the header, then the cookie, then the weight.
+fn rules(ingress: &Ingress, main: &str, canary: &str) -> Result<Vec<Value>, String> {
+    if ingress.annotations.contains_key(annotations::FILTERS) {
+        return Err(format!(
+            "it has `{}`: move that to the main Ingress",
+            annotations::FILTERS
+        ));
+    }
+    let by_header = |header: &str, value: &str, service: &str| json!({"match": {"headers": {header: value}}, "backends": [{"service": service}]});
+    let mut rules = Vec::new();
+    if let Some(header) = ingress.nginx("canary-by-header") {
+        http::HeaderName::try_from(header)
+            .map_err(|_| invalid("canary-by-header", "write the name of a header"))?;
+        if let Some(value) = ingress.nginx("canary-by-header-value") {
+            rules.push(by_header(header, &exact_value(value), canary));
+        } else if let Some(regex) = ingress.nginx("canary-by-header-pattern") {
+            let condition =
+                regex_value(regex).map_err(|cause| invalid("canary-by-header-pattern", &cause))?;
+            rules.push(by_header(header, &condition, canary));
+        } else {
+            rules.push(by_header(header, "always", canary));
+            rules.push(by_header(header, "never", main));
+        }
+    }
+    if let Some(cookie) = ingress.nginx("canary-by-cookie") {
+        let with_value = |value| format!("/(^|[;,] *){}={value}([;,]|$)/", regex::escape(cookie));
+        rules.push(by_header("cookie", &with_value("always"), canary));
+        rules.push(by_header("cookie", &with_value("never"), main));
+    }
+    if let Some(weight @ 1..) = number(ingress, "canary-weight")? {
+        let total = number(ingress, "canary-weight-total")?
+            .unwrap_or_default()
+            .max(MIN_TOTAL_WEIGHT);
+        let weight = weight.min(total);
+        let backends = json!([{"service": main, "weight": total - weight}, {"service": canary, "weight": weight}]);
+        rules.push(json!({"backends": backends}));
+    }
+    Ok(rules)
+}

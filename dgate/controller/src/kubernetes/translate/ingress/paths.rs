@@ -1,0 +1,135 @@
+//! The paths of an Ingress, with `use-regex` and `rewrite-target`.
+
+use super::annotations::invalid;
+use super::class::Class;
+use super::variables;
+use crate::kubernetes::objects::ingress::{Ingress, IngressPath, PathType};
+use crate::kubernetes::translate::handling::Handling;
+use crate::kubernetes::translate::matcher::PathMatch;
+use serde_json::{Map, json};
+
+/// A path with the number of its groups, which are the parameters `g1`, `g2` and so on.
+pub(super) struct Location {
+    pub(super) path: PathMatch,
+    groups: usize,
+}
+
+impl Location {
+    /// If one Ingress of a host has regular expressions, ingress-nginx ignores case in all paths of that host. This must
+    /// be the same here, or `/ADMIN` would get past a login for `/admin`.
+    pub(super) fn new(
+        ingress: &Ingress,
+        class: Class,
+        path: &IngressPath,
+        host_has_regex: bool,
+    ) -> Self {
+        let text = path.text();
+        let literal = regex::escape(text);
+        let path = match path.path_type {
+            PathType::Exact if host_has_regex => {
+                PathMatch::exact(text).with_regex(&format!("(?i)^{literal}$"))
+            }
+            PathType::Exact => PathMatch::exact(text),
+            _ if text == "/" => PathMatch::prefix(text),
+            PathType::Prefix if host_has_regex && !ingress.uses_regex() => {
+                let prefix = regex::escape(text.trim_end_matches('/'));
+                PathMatch::prefix(text).with_regex(&format!("(?i)^{prefix}(?:/|$)"))
+            }
+            _ if host_has_regex => return Self::from_regex(text),
+            PathType::Prefix => PathMatch::prefix(text),
+            PathType::ImplementationSpecific if class == Class::Nginx => {
+                PathMatch::text_prefix(text)
+            }
+            // Charts write `/*` for the load balancers of clouds.
+            PathType::ImplementationSpecific => {
+                PathMatch::prefix(text.strip_suffix("/*").unwrap_or(text))
+            }
+        };
+        Self { path, groups: 0 }
+    }
+
+    /// ingress-nginx tries the longer expression first.
+    fn from_regex(text: &str) -> Self {
+        let (regex, groups) = name_groups(text);
+        let path = PathMatch::text_prefix(text).with_regex(&format!("(?i)^{regex}"));
+        Self { path, groups }
+    }
+
+    /// Adds a `rewrite-target`. It replaces the whole path, or redirects if it is a URL.
+    pub(super) fn rewrite(&self, target: &str, mut handling: Handling) -> Result<Handling, String> {
+        let lookup = |name: &str| match name.parse::<usize>() {
+            Ok(group) if (1..=self.groups).contains(&group) => Some(format!("{{g{group}}}")),
+            Ok(_) => Some(String::new()),
+            Err(_) => variables::of_request(name),
+        };
+        let target = variables::replace(target, lookup)
+            .map_err(|cause| invalid("rewrite-target", &cause))?;
+        if target.starts_with("http://") || target.starts_with("https://") {
+            let has_query = target.contains('?') || target.contains("{request.uri}");
+            let query = if has_query { "" } else { "?{request.query}" };
+            return Ok(Handling::default().with_redirect(302, &format!("{target}{query}")));
+        }
+        let (path, query) = target.split_once('?').unwrap_or((&target, ""));
+        handling.set("upstream_path", if path.is_empty() { "/" } else { path });
+        let mut config = json!({});
+        // A final `?` drops the query of the request.
+        if target.ends_with('?') {
+            config["keep"] = json!({"query": []});
+        }
+        let pairs = query
+            .trim_end_matches('?')
+            .split('&')
+            .filter(|pair| !pair.is_empty());
+        let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+        let added: Map<_, _> = pairs
+            .map(|(name, value)| (name.to_owned(), json!(value)))
+            .collect();
+        if !added.is_empty() {
+            config["append"] = json!({"query": added});
+            config["placeholders"] = json!(true);
+        }
+        if config != json!({}) {
+            handling.add_plugin("request-transform", config);
+        }
+        Ok(handling)
+    }
+}
+
+/// Names each capturing group after its number, and returns their count. Only named groups are parameters.
+fn name_groups(regex: &str) -> (String, usize) {
+    let mut named = String::new();
+    let mut count = 0;
+    let mut is_in_class = false;
+    let mut rest = regex;
+    while let Some(first) = rest.chars().next() {
+        let mut length = first.len_utf8();
+        match first {
+            '\\' => length += rest[1..].chars().next().map_or(0, char::len_utf8),
+            '[' => is_in_class = true,
+            ']' => is_in_class = false,
+            _ => {}
+        }
+        match group_start(rest).filter(|_| !is_in_class) {
+            Some(start) => {
+                count += 1;
+                length = start;
+                named += &format!("(?<g{count}>");
+            }
+            None => named += &rest[..length],
+        }
+        rest = &rest[length..];
+    }
+    (named, count)
+}
+
+/// The length of `(` or `(?<name>`, if the text starts with a capturing group.
+fn group_start(text: &str) -> Option<usize> {
+    let Some(special) = text.strip_prefix('(')?.strip_prefix('?') else {
+        return Some(1);
+    };
+    let name = special.trim_start_matches('P').strip_prefix('<')?;
+    if name.starts_with(['=', '!']) {
+        return None;
+    }
+    Some(text.find('>')? + 1)
+}

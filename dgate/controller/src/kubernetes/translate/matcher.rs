@@ -1,0 +1,256 @@
+//! Which requests a route gets, and its rank among the others. Values of Kubernetes become patterns that match them as text.
+
+use dgate_pattern::route::Pattern;
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// The ranks of hosts. A wildcard has the number of its labels. Routes that people write have the rank 0.
+pub(super) const LAST_RESORT: i32 = -2;
+const ANY_HOST: i32 = -1;
+const EXACT_HOST: i32 = 15;
+
+/// The ranks of paths. A prefix and a regular expression add their length.
+const UNMATCHED: u16 = 0;
+const DEFAULT_BACKEND: u16 = 1;
+const PREFIX: u16 = 2;
+const REGEX: u16 = 2048;
+const EXACT_PATH: u16 = 4095;
+const MAX_LENGTH: usize = 2040;
+
+/// The characters that would end a path, or begin a placeholder.
+const NOT_IN_PATH: &AsciiSet = &CONTROLS
+    .add(b' ')
+    .add(b'"')
+    .add(b'#')
+    .add(b'<')
+    .add(b'>')
+    .add(b'?')
+    .add(b'`')
+    .add(b'{')
+    .add(b'}');
+
+#[derive(Clone, Debug)]
+pub(super) struct HostMatch {
+    /// As in Kubernetes. Empty for all hosts.
+    pub(super) text: String,
+    pub(super) rank: i32,
+    pattern: String,
+}
+
+impl HostMatch {
+    /// A wildcard of Gateway API covers several labels, like that of DGate.
+    pub(super) fn from_hostname(text: &str) -> Self {
+        let labels = i32::try_from(text.matches('.').count()).unwrap_or(EXACT_HOST);
+        let rank = match text {
+            "" => ANY_HOST,
+            _ if text.starts_with('*') => labels.min(EXACT_HOST - 1),
+            _ => EXACT_HOST,
+        };
+        Self {
+            text: text.to_owned(),
+            rank,
+            pattern: text.to_owned(),
+        }
+    }
+
+    /// A wildcard of an Ingress covers one label.
+    pub(super) fn from_ingress(text: &str) -> Self {
+        let mut host = Self::from_hostname(text);
+        if let Some(suffix) = text.strip_prefix('*') {
+            host.pattern = format!("/^[^.]+{}$/", regex::escape(suffix));
+        }
+        host
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct PathMatch {
+    /// As in Kubernetes, without the final slash of a prefix.
+    pub(super) text: String,
+    pub(super) rank: u16,
+    pattern: String,
+}
+
+impl PathMatch {
+    fn new(text: &str, rank: u16, pattern: String) -> Self {
+        let text = text.to_owned();
+        Self {
+            text,
+            rank,
+            pattern,
+        }
+    }
+
+    pub(super) fn exact(path: &str) -> Self {
+        if has_pattern_syntax(path) {
+            return Self::new(path, EXACT_PATH, format!("~^{}$", regex::escape(path)));
+        }
+        Self::new(path, EXACT_PATH, path.to_owned())
+    }
+
+    /// Matches whole segments.
+    pub(super) fn prefix(path: &str) -> Self {
+        let prefix = path.trim_end_matches('/');
+        let rank = with_length(PREFIX, prefix);
+        if has_pattern_syntax(prefix) {
+            return Self::new(prefix, rank, format!("~^{}(?:/|$)", regex::escape(prefix)));
+        }
+        Self::new(prefix, rank, format!("{prefix}/**"))
+    }
+
+    /// Matches text, so `/app` also matches `/apple`.
+    pub(super) fn text_prefix(path: &str) -> Self {
+        if path == "/" {
+            return Self::prefix(path);
+        }
+        Self::new(
+            path,
+            with_length(PREFIX, path),
+            format!("~^{}", regex::escape(path)),
+        )
+    }
+
+    /// A regular expression of Gateway API. It matches the whole path, and comes before all prefixes.
+    pub(super) fn whole_regex(regex: &str) -> Self {
+        Self::new(regex, with_length(REGEX, regex), format!("~^(?:{regex})$"))
+    }
+
+    /// All paths that no rule of the host matches.
+    pub(super) fn default_backend() -> Self {
+        Self::new("", DEFAULT_BACKEND, "/**".to_owned())
+    }
+
+    /// All paths that nothing else of the host matches.
+    pub(super) fn unmatched() -> Self {
+        Self::new("", UNMATCHED, "/**".to_owned())
+    }
+
+    /// Keeps the rank, and matches with a regular expression instead.
+    pub(super) fn with_regex(self, regex: &str) -> Self {
+        let pattern = format!("~{regex}");
+        Self { pattern, ..self }
+    }
+
+    /// For a regular expression that cannot be used: all paths that it might have matched.
+    pub(super) fn widened(self) -> Self {
+        let text = self.text.trim_start_matches('^');
+        let end = text
+            .find(|c| "\\.+*?()|[]{}^$".contains(c))
+            .unwrap_or(text.len());
+        let mut start = text[..end].to_owned();
+        if text[end..].starts_with(['*', '?', '{']) {
+            start.pop();
+        }
+        self.with_regex(&format!("(?i)^{}", regex::escape(&start)))
+    }
+
+    pub(super) fn is_regex(&self) -> bool {
+        self.pattern.starts_with('~')
+    }
+
+    pub(super) fn check(&self) -> Result<(), String> {
+        let result = Pattern::parse(&self.pattern).map(drop);
+        result.map_err(|error| format!("the path `{}` is invalid: {}", self.text, error.problem()))
+    }
+}
+
+fn has_pattern_syntax(path: &str) -> bool {
+    path.contains(['*', '{', '}'])
+}
+
+fn with_length(rank: u16, text: &str) -> u16 {
+    rank + u16::try_from(text.len().min(MAX_LENGTH)).unwrap_or_default()
+}
+
+/// A path for a field that has placeholders.
+pub(super) fn literal_path(path: &str) -> String {
+    utf8_percent_encode(path, NOT_IN_PATH).to_string()
+}
+
+/// The condition that a header or a query parameter has exactly this value.
+pub(super) fn exact_value(value: &str) -> String {
+    if value.starts_with('/') {
+        return format!("/^{}$/", regex::escape(value));
+    }
+    value.to_owned()
+}
+
+/// The condition that a regular expression is found in a header or a query parameter.
+pub(super) fn regex_value(regex: &str) -> Result<String, String> {
+    let condition = format!("/{regex}/");
+    match dgate_pattern::matcher::Matcher::parse(&condition) {
+        Ok(_) => Ok(condition),
+        Err(error) => Err(format!(
+            "the regular expression `{regex}` is invalid: {}",
+            error.problem()
+        )),
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Conditions {
+    pub(super) method: Option<String>,
+    pub(super) headers: BTreeMap<String, String>,
+    pub(super) query: BTreeMap<String, String>,
+}
+
+/// The order of Gateway API between routes of one host and path. The greater one wins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Specificity {
+    has_method: bool,
+    headers: usize,
+    query: usize,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Matcher {
+    pub(super) host: HostMatch,
+    pub(super) path: PathMatch,
+    /// Those of the gateway's listeners.
+    pub(super) ports: Vec<u16>,
+    pub(super) conditions: Conditions,
+    /// Limits it to clients of plain HTTP. A trusted proxy can have ended TLS, so the port does not tell.
+    pub(super) is_plain_http: bool,
+}
+
+impl Matcher {
+    pub(super) fn new(host: HostMatch, path: PathMatch, ports: Vec<u16>) -> Self {
+        Self {
+            host,
+            path,
+            ports,
+            conditions: Conditions::default(),
+            is_plain_http: false,
+        }
+    }
+
+    pub(super) fn specificity(&self) -> Specificity {
+        Specificity {
+            has_method: self.conditions.method.is_some(),
+            headers: self.conditions.headers.len(),
+            query: self.conditions.query.len(),
+        }
+    }
+
+    /// The fields of a route.
+    pub(super) fn to_json(&self) -> Value {
+        let mut fields = json!({"paths": [self.path.pattern], "ports": self.ports});
+        if !self.host.text.is_empty() {
+            fields["hosts"] = json!([self.host.pattern]);
+        }
+        if let Some(method) = &self.conditions.method {
+            fields["methods"] = json!([method]);
+        }
+        if !self.conditions.headers.is_empty() {
+            fields["headers"] = json!(self.conditions.headers);
+        }
+        if !self.conditions.query.is_empty() {
+            fields["query"] = json!(self.conditions.query);
+        }
+        if self.is_plain_http {
+            fields["headers"]["x-forwarded-proto"] = json!("http");
+        }
+        fields
+    }
+}

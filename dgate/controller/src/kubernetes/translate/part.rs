@@ -1,0 +1,256 @@
+//! The translation of one object, and the draft in which it is made.
+
+use super::backend::Backend;
+use super::handling::Handling;
+use super::matcher::{Matcher, Specificity};
+use super::verdict::Verdict;
+use super::view::View;
+use crate::kubernetes::objects::{Object, ObjectKey};
+use crate::resource::{Resource, ResourceKey, fingerprint};
+use dgate_model::resource::Kind;
+use dgate_model::tls::Served;
+use serde_json::{Value, json};
+use std::collections::HashSet;
+use std::sync::Arc;
+
+/// A route without its priority, which depends on the routes of other objects.
+pub(super) struct UnrankedRoute {
+    pub(super) resource: Arc<Resource>,
+    pub(super) host_rank: i32,
+    pub(super) path_rank: u16,
+    pub(super) specificity: Specificity,
+    /// Equal for routes with the same host, path and ranks.
+    pub(super) place: u64,
+    /// For a regular expression. Equal for those with the same host and ranks, which may overlap whatever their text is.
+    pub(super) regex_place: Option<u64>,
+    /// Equal for routes that get the same requests.
+    pub(super) claim: u64,
+    /// Whether its object has asked for it, and so has to learn if an older route gets its requests.
+    pub(super) is_declared: bool,
+}
+
+pub(super) struct Stream {
+    pub(super) resource: Arc<Resource>,
+    pub(super) port: u16,
+    pub(super) host: String,
+}
+
+pub(super) struct Certificate {
+    pub(super) resource: Arc<Resource>,
+    pub(super) secret: ObjectKey,
+    pub(super) hosts: Vec<String>,
+}
+
+/// Something for the status of another object: a route is attached to a listener of a Gateway, or a Gateway uses a policy.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Relation {
+    Attached {
+        gateway: ObjectKey,
+        listener: String,
+    },
+    Uses {
+        policy: ObjectKey,
+        gateway: ObjectKey,
+    },
+}
+
+#[derive(Default)]
+pub(crate) struct Part {
+    pub(crate) verdict: Verdict,
+    pub(crate) warnings: Vec<String>,
+    pub(super) created: i64,
+    pub(super) routes: Vec<UnrankedRoute>,
+    pub(super) streams: Vec<Stream>,
+    pub(super) certificates: Vec<Certificate>,
+    /// Secrets and modules.
+    pub(super) resources: Vec<Arc<Resource>>,
+    pub(super) backends: Vec<Arc<Backend>>,
+    pub(super) relations: Vec<Relation>,
+    /// The ids of the topics that the translation has read.
+    pub(super) topics: Box<[u64]>,
+    /// The Secrets and ConfigMaps that it has asked for.
+    pub(super) demands: Box<[ObjectKey]>,
+}
+
+impl Part {
+    /// The keys of all its resources.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &ResourceKey> {
+        let routes = self.routes.iter().map(|route| &route.resource);
+        let streams = self.streams.iter().map(|stream| &stream.resource);
+        let domains = self
+            .certificates
+            .iter()
+            .map(|certificate| &certificate.resource);
+        let resources = routes.chain(streams).chain(domains).chain(&self.resources);
+        let backends = self.backends.iter().map(|backend| &backend.key);
+        resources.map(|resource| &resource.key).chain(backends)
+    }
+}
+
+pub(super) struct Draft<'s> {
+    pub(super) view: View<'s>,
+    pub(super) key: &'s ObjectKey,
+    pub(super) object: &'s Object,
+    part: Part,
+    /// The routes, services, secrets and modules that the part has.
+    added: HashSet<ResourceKey>,
+}
+
+impl<'s> Draft<'s> {
+    pub(super) fn new(view: View<'s>, key: &'s ObjectKey, object: &'s Object) -> Self {
+        Self {
+            view,
+            key,
+            object,
+            part: Part::default(),
+            added: HashSet::new(),
+        }
+    }
+
+    pub(super) fn finish(mut self, verdict: Verdict) -> Part {
+        let reads = self.view.into_reads();
+        self.part.routes.shrink_to_fit();
+        self.part.relations.shrink_to_fit();
+        Part {
+            verdict,
+            created: self.object.created,
+            topics: reads.topics.into_iter().collect(),
+            demands: reads.demands.into_iter().collect(),
+            ..self.part
+        }
+    }
+
+    pub(super) fn warn(&mut self, message: impl Into<String>) {
+        let message = message.into();
+        if !self.part.warnings.contains(&message) {
+            self.part.warnings.push(message);
+        }
+    }
+
+    /// Returns what a route does whose access rules cannot be translated.
+    pub(super) fn close(&mut self, cause: &str) -> Handling {
+        self.warn(format!("requests get 500, because {cause}"));
+        Handling::with_status(500)
+    }
+
+    pub(super) fn relate(&mut self, relation: Relation) {
+        if !self.part.relations.contains(&relation) {
+            self.part.relations.push(relation);
+        }
+    }
+
+    /// Adds a route that the object declares. Of two with the same matcher, the first one counts.
+    pub(super) fn add_route(&mut self, matcher: &Matcher, handling: &Handling) {
+        self.push_route(matcher, handling, true);
+    }
+
+    /// Adds a route that only follows from others, such as a redirect to HTTPS.
+    pub(super) fn add_implied_route(&mut self, matcher: &Matcher, handling: &Handling) {
+        self.push_route(matcher, handling, false);
+    }
+
+    fn push_route(&mut self, matcher: &Matcher, handling: &Handling, is_declared: bool) {
+        let mut fields = matcher.to_json();
+        let identity = json!([
+            self.key.kind.name(),
+            fields,
+            matcher.host.rank,
+            matcher.path.rank
+        ]);
+        let key = ResourceKey::new(Kind::Route, self.key.readable(), &identity);
+        if !self.added.insert(key.clone()) {
+            return;
+        }
+        let ranks = (&matcher.host.text, matcher.host.rank, matcher.path.rank);
+        let claim = fingerprint((ranks, fields.to_string()));
+        handling.write_to(&mut fields);
+        self.add_needs(handling);
+        self.part.routes.push(UnrankedRoute {
+            resource: Resource::new(key, &self.key.to_source(), fields, handling.needs()),
+            host_rank: matcher.host.rank,
+            path_rank: matcher.path.rank,
+            specificity: matcher.specificity(),
+            place: fingerprint((ranks, &matcher.path.text)),
+            regex_place: matcher.path.is_regex().then(|| fingerprint(ranks)),
+            claim,
+            is_declared,
+        });
+    }
+
+    fn add_needs(&mut self, handling: &Handling) {
+        for resource in &handling.resources {
+            if self.added.insert(resource.key.clone()) {
+                self.part.resources.push(resource.clone());
+            }
+        }
+        for backend in &handling.backends {
+            if self.added.insert(backend.key.clone()) {
+                self.part.backends.push(backend.clone());
+            }
+        }
+    }
+
+    /// Adds a stream on a listener of the gateway. Without a host, it gets all connections of that listener.
+    pub(super) fn add_stream(&mut self, port: u16, host: &str, handling: &Handling) {
+        let identity = json!([self.key.kind.name(), port, host]);
+        let key = ResourceKey::new(Kind::Stream, self.key.readable(), &identity);
+        if !self.added.insert(key.clone()) {
+            return;
+        }
+        let mut fields = json!({"ports": [port]});
+        if !host.is_empty() {
+            fields["hosts"] = json!([host]);
+        }
+        handling.write_to(&mut fields);
+        self.add_needs(handling);
+        self.part.streams.push(Stream {
+            resource: Resource::new(key, &self.key.to_source(), fields, handling.needs()),
+            port,
+            host: host.to_owned(),
+        });
+    }
+
+    /// Reads the certificate in a Secret.
+    pub(super) fn read_certificate(&self, secret: &ObjectKey) -> Result<KeyPair<'s>, String> {
+        let cert = self.view.text(secret, "tls.crt")?;
+        let key = self.view.text(secret, "tls.key")?;
+        let served = Served::from_pem(cert.as_bytes(), key.as_bytes());
+        let served = served
+            .map_err(|error| format!("{secret} has no valid certificate with its key: {error}"))?;
+        let secret = secret.clone();
+        Ok(KeyPair {
+            secret,
+            cert,
+            key,
+            served,
+        })
+    }
+
+    pub(super) fn add_certificate(&mut self, pair: &KeyPair<'_>, hosts: Vec<String>) {
+        let key = ResourceKey::new(
+            Kind::Domain,
+            pair.secret.readable(),
+            &Value::from(hosts.clone()),
+        );
+        let fields = json!({"patterns": hosts, "cert": pair.cert, "key": pair.key});
+        self.part.certificates.push(Certificate {
+            resource: Resource::new(key, &pair.secret.to_source(), fields, Vec::new()),
+            secret: pair.secret.clone(),
+            hosts,
+        });
+    }
+}
+
+/// A valid certificate with its key, in PEM.
+pub(super) struct KeyPair<'s> {
+    secret: ObjectKey,
+    cert: &'s str,
+    key: &'s str,
+    served: Served,
+}
+
+impl KeyPair<'_> {
+    pub(super) fn is_for(&self, host: &str) -> bool {
+        self.served.is_for(host)
+    }
+}

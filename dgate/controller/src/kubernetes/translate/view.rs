@@ -1,0 +1,144 @@
+//! The objects, as the translation of one of them sees them. The view notes what is read.
+
+use crate::kubernetes::objects::gateway::{GrantEntry, ReferenceGrant};
+use crate::kubernetes::objects::ingress::Ingress;
+use crate::kubernetes::objects::{Object, ObjectKey, ObjectKind, Spec};
+use crate::kubernetes::settings::Settings;
+use crate::kubernetes::store::{HostRole, Store, Topic};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Another Ingress of the same host.
+pub(super) struct Neighbour<'s> {
+    pub(super) key: &'s ObjectKey,
+    pub(super) created: i64,
+    pub(super) ingress: &'s Ingress,
+}
+
+#[derive(Default)]
+pub(super) struct Reads {
+    /// The ids of the topics.
+    pub(super) topics: BTreeSet<u64>,
+    /// The Secrets and ConfigMaps, whether or not they are in the store.
+    pub(super) demands: BTreeSet<ObjectKey>,
+}
+
+pub(super) struct View<'s> {
+    pub(super) settings: &'s Settings,
+    store: &'s Store,
+    reads: RefCell<Reads>,
+}
+
+impl<'s> View<'s> {
+    pub(super) fn new(store: &'s Store, settings: &'s Settings) -> Self {
+        Self {
+            settings,
+            store,
+            reads: RefCell::default(),
+        }
+    }
+
+    pub(super) fn into_reads(self) -> Reads {
+        self.reads.into_inner()
+    }
+
+    fn note(&self, topic: &Topic<'_>) {
+        self.reads.borrow_mut().topics.insert(topic.id());
+    }
+
+    pub(super) fn get(&self, key: &ObjectKey) -> Option<&'s Object> {
+        self.note(&Topic::Object(key));
+        if key.kind.is_read_on_demand() {
+            self.reads.borrow_mut().demands.insert(key.clone());
+        }
+        self.store.get(key)
+    }
+
+    pub(super) fn spec(&self, key: &ObjectKey) -> Option<&'s Spec> {
+        Some(&self.get(key)?.spec)
+    }
+
+    /// The objects of a kind in a namespace, which is empty for a kind without any.
+    pub(super) fn all(
+        &self,
+        kind: ObjectKind,
+        namespace: &str,
+    ) -> Vec<(&'s ObjectKey, &'s Object)> {
+        self.note(&Topic::Namespace(kind, namespace));
+        self.store.all(kind, Some(namespace))
+    }
+
+    /// The store, for reading the endpoints of this Service.
+    pub(super) fn store_for_endpoints(&self, service: &ObjectKey) -> &'s Store {
+        self.note(&Topic::Endpoints(service));
+        self.store
+    }
+
+    pub(super) fn neighbours(
+        &self,
+        role: HostRole,
+        host: &str,
+    ) -> impl Iterator<Item = Neighbour<'s>> + use<'s> {
+        self.note(&Topic::Host(role, host));
+        let store = self.store;
+        let keys = store.ingresses_with(role, host).into_iter().flatten();
+        keys.filter_map(move |key| {
+            let object = store.get(key)?;
+            let Spec::Ingress(ingress) = &object.spec else {
+                return None;
+            };
+            let created = object.created;
+            Some(Neighbour {
+                key,
+                created,
+                ingress,
+            })
+        })
+    }
+
+    /// The entries of a Secret or a ConfigMap.
+    pub(super) fn entries(&self, key: &ObjectKey) -> Result<&'s BTreeMap<String, Vec<u8>>, String> {
+        match self.spec(key) {
+            Some(Spec::Entries(entries)) => Ok(entries),
+            _ => Err(format!("{key} does not exist")),
+        }
+    }
+
+    /// One entry of a Secret or a ConfigMap.
+    pub(super) fn text(&self, key: &ObjectKey, entry: &str) -> Result<&'s str, String> {
+        let Some(bytes) = self.entries(key)?.get(entry) else {
+            return Err(format!("{key} has no entry `{entry}`"));
+        };
+        str::from_utf8(bytes)
+            .map_err(|_| format!("the entry `{entry}` of {key} is not text in UTF-8"))
+    }
+
+    /// Checks that one object may refer to another, which needs a ReferenceGrant across namespaces.
+    pub(super) fn check_grant(&self, from: &ObjectKey, to: &ObjectKey) -> Result<(), String> {
+        if from.namespace == to.namespace {
+            return Ok(());
+        }
+        for (_, object) in self.all(ObjectKind::ReferenceGrant, &to.namespace) {
+            if matches!(&object.spec, Spec::ReferenceGrant(grant) if permits(grant, from, to)) {
+                return Ok(());
+            }
+        }
+        Err(format!(
+            "{to} is in another namespace: add a ReferenceGrant there for the kind {} of the namespace {}",
+            from.kind.name(),
+            from.namespace
+        ))
+    }
+}
+
+fn permits(grant: &ReferenceGrant, from: &ObjectKey, to: &ObjectKey) -> bool {
+    let has_kind = |entry: &GrantEntry, kind: ObjectKind| {
+        entry.group == kind.names().group && entry.kind == kind.name()
+    };
+    let is_source =
+        |entry: &GrantEntry| has_kind(entry, from.kind) && entry.namespace == from.namespace;
+    let is_target = |entry: &GrantEntry| {
+        has_kind(entry, to.kind) && entry.name.iter().all(|name| *name == to.name)
+    };
+    grant.from.iter().any(is_source) && grant.to.iter().any(is_target)
+}

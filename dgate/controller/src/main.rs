@@ -1,0 +1,64 @@
+//! `dgate-controller` watches a source, translates it to resources, and applies them to a gateway as an owner.
+//!
+//! It is a program of its own, so the gateway, which faces the internet, holds no token of Kubernetes. It uses only the
+//! public Admin API.
+//!
+//! - `resource` has what a translation produces.
+//! - `apply` brings a gateway to these resources with small changes. It knows nothing about the source.
+//! - `kubernetes` is the source: its watches, the translation, and the statuses.
+
+mod apply;
+mod health;
+mod kubernetes;
+mod options;
+mod resource;
+
+use clap::{Parser, Subcommand};
+use std::io::IsTerminal;
+use std::process::ExitCode;
+use tracing_subscriber::EnvFilter;
+
+/// The library logs each failed request. The controller logs a failure once.
+const DEFAULT_LOG_FILTER: &str = "info,kube_client=off,kube_runtime=off";
+
+/// Keeps the routes of a DGate gateway equal to what a source declares
+#[derive(Parser)]
+#[command(name = "dgate-controller", version)]
+struct CommandLine {
+    #[command(subcommand)]
+    source: Source,
+}
+
+#[derive(Subcommand)]
+enum Source {
+    /// Serve the Ingresses and the Gateway API objects of a Kubernetes cluster
+    ///
+    /// For example: dgate-controller kubernetes --port 80=8080 --port 443=8443 --publish-service dgate/dgate
+    ///
+    /// To see what would be served instead of ingress-nginx: dgate-controller kubernetes --ingress-nginx --print
+    Kubernetes(kubernetes::Arguments),
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> ExitCode {
+    let command_line = CommandLine::parse();
+    start_log();
+    let result = match command_line.source {
+        Source::Kubernetes(arguments) => kubernetes::run(arguments).await,
+    };
+    let Err(error) = result else {
+        return ExitCode::SUCCESS;
+    };
+    eprintln!("dgate-controller: {error}");
+    ExitCode::FAILURE
+}
+
+fn start_log() {
+    let filter = EnvFilter::try_from_default_env();
+    tracing_subscriber::fmt()
+        .with_env_filter(filter.unwrap_or_else(|_| EnvFilter::new(DEFAULT_LOG_FILTER)))
+        .with_writer(std::io::stderr)
+        .with_ansi(std::io::stderr().is_terminal())
+        .with_target(false)
+        .init();
+}

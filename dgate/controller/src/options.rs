@@ -1,0 +1,19 @@
+//! The options that do not depend on the source.
+
+use dgate_client::commands::Connection;
+use std::net::SocketAddr;
+
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// Serve /healthz, and /readyz, which is 200 after the first complete apply
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) health: Option<SocketAddr>,
+    /// Apply once, and exit
+    #[arg(long)]
+    pub(crate) once: bool,
+    /// Print the resources without their secret values, and exit. This changes nothing, and needs no gateway
+    #[arg(long)]
+    pub(crate) print: bool,
+    #[command(flatten)]
+    pub(crate) connection: Connection,
+}

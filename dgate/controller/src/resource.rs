@@ -1,0 +1,136 @@
+//! The resources of a gateway, as a translation produces them. All are in the namespace `default`, because the objects
+//! of several tenants can share a host.
+
+use dgate_model::resource::Kind;
+use serde_json::{Map, Value, json};
+use sha2::{Digest, Sha256};
+use std::hash::{BuildHasher, Hash, RandomState};
+use std::sync::{Arc, LazyLock};
+
+pub(crate) const NAMESPACE: &str = "default";
+
+/// The kinds that a controller writes.
+pub(crate) const KINDS: [Kind; 6] = [
+    Kind::Secret,
+    Kind::Domain,
+    Kind::Service,
+    Kind::Module,
+    Kind::Route,
+    Kind::Stream,
+];
+
+/// A name has at most 64 characters: these, a dot, and the digest.
+const READABLE_LENGTH: usize = 51;
+const DIGEST_BYTES: usize = 6;
+
+/// The fields of a route that say which requests it gets, and where it comes from.
+const MATCH_FIELDS: [&str; 8] = [
+    "name", "hosts", "paths", "ports", "methods", "headers", "query", "tags",
+];
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(crate) struct ResourceKey {
+    pub(crate) kind: Kind,
+    pub(crate) name: Arc<str>,
+}
+
+impl ResourceKey {
+    /// A key with a [`unique_name`].
+    pub(crate) fn new(kind: Kind, readable: [&str; 2], identity: &Value) -> Self {
+        let name = unique_name(readable, identity).into();
+        Self { kind, name }
+    }
+
+    /// Reads a kind and a key as the Admin API writes them. `None` in other namespaces.
+    pub(crate) fn parse(kind: &str, key: &str) -> Option<Self> {
+        let kind = Kind::parse(kind)?;
+        let name = key.strip_prefix(NAMESPACE)?.strip_prefix('/')?.into();
+        Some(Self { kind, name })
+    }
+}
+
+/// A name that starts with `readable`, and ends with a digest of that and of `identity`. It is the same in each process
+/// and release, so a restart changes nothing.
+pub(crate) fn unique_name(readable: [&str; 2], identity: &Value) -> String {
+    let digest = Sha256::digest(json!([readable, identity]).to_string());
+    let digest = data_encoding::HEXLOWER.encode(&digest[..DIGEST_BYTES]);
+    let start: String = readable.join(".").chars().take(READABLE_LENGTH).collect();
+    format!("{}.{digest}", start.trim_end_matches(['.', '-']))
+}
+
+/// A resource as JSON text, which needs a tenth of the memory of a tree.
+#[derive(Debug)]
+pub(crate) struct Resource {
+    pub(crate) key: ResourceKey,
+    /// The resources that it refers to.
+    pub(crate) needs: Vec<ResourceKey>,
+    pub(crate) fingerprint: u64,
+    json: Box<str>,
+}
+
+impl Resource {
+    /// `source` is the object that it comes from, such as `Ingress/shop/web`. `dgate explain` shows it.
+    pub(crate) fn new(
+        key: ResourceKey,
+        source: &str,
+        mut fields: Value,
+        needs: Vec<ResourceKey>,
+    ) -> Arc<Self> {
+        fields["name"] = json!(*key.name);
+        fields["tags"] = json!([format!("source:{source}")]);
+        let json = fields.to_string();
+        Arc::new(Self {
+            key,
+            needs,
+            fingerprint: fingerprint(&json),
+            json: json.into(),
+        })
+    }
+
+    pub(crate) fn fields(&self) -> Map<String, Value> {
+        serde_json::from_str(&self.json).expect("`new` has written an object")
+    }
+
+    /// The fields of a route that answers the same requests with 500.
+    pub(crate) fn closed_fields(&self) -> Map<String, Value> {
+        let mut fields = self.fields();
+        fields.retain(|name, _| MATCH_FIELDS.contains(&name.as_str()));
+        fields.insert("plugins".to_owned(), json!([fixed_status(500)]));
+        fields
+    }
+}
+
+/// A resource with its place among the others.
+#[derive(Clone, Debug)]
+pub(crate) struct Wanted {
+    pub(crate) resource: Arc<Resource>,
+    /// For routes and domains.
+    pub(crate) priority: i32,
+}
+
+impl From<Arc<Resource>> for Wanted {
+    fn from(resource: Arc<Resource>) -> Self {
+        Self {
+            resource,
+            priority: 0,
+        }
+    }
+}
+
+/// A plugin that answers with a status. The cause is not for clients.
+pub(crate) fn fixed_status(status: u16) -> Value {
+    let code = http::StatusCode::from_u16(status).ok();
+    let reason = code.and_then(|code| code.canonical_reason());
+    let body = format!("{}\n", reason.unwrap_or_default());
+    plugin("mock", json!({"status": status, "body": body}))
+}
+
+pub(crate) fn plugin(name: &str, config: Value) -> Value {
+    json!({"name": name, "config": config})
+}
+
+/// Stands for a value in comparisons within this process. Its key is random, so nobody can prepare a collision.
+pub(crate) fn fingerprint(value: impl Hash) -> u64 {
+    static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+    KEY.hash_one(value)
+}

@@ -1,0 +1,30 @@
+//! The files of the gateway's machine that built-in plugins open. Teams cannot name them, because one could be the
+//! configuration file with the keys of admins.
+
+use serde_json::Value as Json;
+
+/// A file or folder in the configuration of a plugin.
+pub struct PluginFile<'c> {
+    /// The field and its plugin, for messages.
+    pub field: &'static str,
+    pub path: &'c str,
+}
+
+/// The files in the configuration of the plugin with this name.
+pub fn named_by<'c>(plugin: &str, config: &'c Json) -> Vec<PluginFile<'c>> {
+    let (field, values): (_, Vec<&Json>) = match plugin {
+        "files" => ("`root` of plugin `files`", vec![&config["root"]]),
+        "basic-auth" => (
+            "`users_file` of plugin `basic-auth`",
+            vec![&config["users_file"]],
+        ),
+        "error-pages" => {
+            let pages = config["pages"].as_object().into_iter().flatten();
+            let files = pages.map(|(_, page)| &page["file"]);
+            ("`file` of plugin `error-pages`", files.collect())
+        }
+        _ => return Vec::new(),
+    };
+    let paths = values.into_iter().filter_map(Json::as_str);
+    paths.map(|path| PluginFile { field, path }).collect()
+}
