@@ -35,6 +35,7 @@ envFrom: []
 
 service:
   type: ClusterIP
+  # The controller needs the defaults of these two ports.
   port: 80
   # Used if `config.proxy.tls` is set, or with the controller.
   tlsPort: 443
@@ -50,13 +51,15 @@ controller:
   namespaces: []
   # The namespaces that may use Filters, and so run their plugins and modules in the gateway.
   extensions: []
-  # The name of the IngressClass and of the GatewayClass.
+  # The name of the IngressClass and of the GatewayClass. Each release needs its own.
   className: dgate
+  # Further classes to serve, which exist already: your own for `dgate.io/controller`, or those of ingress-nginx.
+  extraClasses: []
   # Also serves Ingresses that name no class.
   defaultClass: false
   # Creates the GatewayClass: true, false, or auto, which does so if Gateway API is installed.
   gatewayClass: auto
-  # Also serves the IngressClasses of ingress-nginx.
+  # Also serves the class `nginx` of ingress-nginx. If yours has another name, add it to `extraClasses`.
   ingressNginx: false
   # The IP address or host name in the status of Ingresses and Gateways. Default: that of the Service.
   publishAddress: ""

@@ -30,15 +30,10 @@ It has no startup probe, because the gateway would not start before that passes.
 {{- define "dgate.controllerContainer" -}}
 {{- $name := include "dgate.name" . -}}
 {{- $controller := .Values.controller -}}
-{{- /* An Ingress always means 80 and 443. A Gateway names the ports of the Service. */ -}}
-{{- $listeners := dict "80" 8080 -}}
-{{- if include "dgate.https" . -}}
-  {{- $_ := set $listeners "443" 8443 -}}
-  {{- $_ := set $listeners (toString .Values.service.tlsPort) 8443 -}}
-{{- end -}}
-{{- $_ := set $listeners (toString .Values.service.port) 8080 -}}
-{{- range include "dgate.extraPorts" . | fromJsonArray -}}
-  {{- $_ := set $listeners (toString .port) .containerPort -}}
+{{- /* Without this list, a public release would also serve the routes of an internal one. */ -}}
+{{- $classes := prepend ($controller.extraClasses | default list) $controller.className -}}
+{{- if $controller.ingressNginx -}}
+  {{- $classes = append $classes "nginx" -}}
 {{- end -}}
 name: controller
 restartPolicy: Always
@@ -50,8 +45,13 @@ args:
   - --admin=http://127.0.0.1:9080
   - --health={{ include "dgate.host" . }}:9082
   - --lease={{ $name }}-controller
-  {{- range $port, $listener := $listeners }}
-  - --port={{ $port }}={{ $listener }}
+  - --classes={{ uniq $classes | join "," }}
+  - --port=80=8080
+  {{- if include "dgate.https" . }}
+  - --port=443=8443
+  {{- end }}
+  {{- range include "dgate.extraPorts" . | fromJsonArray }}
+  - --port={{ .port }}={{ .containerPort }}
   {{- end }}
   {{- with $controller.publishAddress }}
   - {{ print "--publish-address=" . | quote }}

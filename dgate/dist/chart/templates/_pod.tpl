@@ -31,6 +31,8 @@ spec:
       labelSelector: { matchLabels: {{ toJson $selector }} }
     {{- end }}
   {{- if $controller }}
+  # Kubernetes would fill this alias itself. It would then outlast the account if the controller is turned off.
+  serviceAccount: {{ $podValues.serviceAccountName | quote }}
   initContainers:
     - {{ include "dgate.controllerContainer" . | indent 6 | trim }}
   {{- end }}

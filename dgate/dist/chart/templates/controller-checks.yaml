@@ -29,14 +29,17 @@
   {{- end -}}
 {{- end -}}
 
-{{- $servicePorts := list (int .Values.service.port) -}}
+{{- if or (ne (int .Values.service.port) 80) (ne (int .Values.service.tlsPort) 443) -}}
+  {{- fail "Ingresses and their redirects use 80 and 443: remove service.port and service.tlsPort, and add other ports to controller.ports" -}}
+{{- end -}}
+{{- $servicePorts := list 80 -}}
 {{- if include "dgate.https" . -}}
-  {{- $servicePorts = append $servicePorts (int .Values.service.tlsPort) -}}
+  {{- $servicePorts = append $servicePorts 443 -}}
 {{- end -}}
 {{- $podPorts := list 8080 8443 9080 9081 9082 9090 -}}
 {{- range include "dgate.extraPorts" . | fromJsonArray -}}
   {{- if has (int .port) $servicePorts -}}
-    {{- fail (printf "controller.ports has %v, which the Service has already: remove it" .port) -}}
+    {{- fail (printf "controller.ports has %v, which is served already: remove it" .port) -}}
   {{- end -}}
   {{- if has (int .containerPort) $podPorts -}}
     {{- fail (printf "the pod uses port %v already: give %v in controller.ports another containerPort" .containerPort .port) -}}

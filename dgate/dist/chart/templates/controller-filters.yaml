@@ -65,5 +65,13 @@ spec:
                         description: "Variables. Each is a text, or `{secret: {name, key}}` for a Secret in this namespace."
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
+                      permissions:
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                        properties:
+                          net:
+                            description: The hosts that the module may reach.
+                            type: array
+                            items: { type: string }
 {{- end }}
 {{- end }}
