@@ -69,9 +69,10 @@ fuzz TARGET SECONDS="600" *ARGS:
     "$target/$host/debug/dgate-fuzz" -max_total_time={{ quote(SECONDS) }} -max_len=4096 -len_control=20 -timeout=30 \
         -print_final_stats=1 -dict="$DGATE_FUZZ_DIR/words" -artifact_prefix="$DGATE_FUZZ_DIR/" {{ ARGS }} "$DGATE_FUZZ_DIR/corpus"
 
-# Build the optimized binary, target/release/dgate
+# Build the optimized binaries, target/release/dgate and target/release/dgate-controller
 build:
     cargo build --release --locked -p dgate
+    cargo build --release --locked -p dgate-controller
 
 # Run three local nodes until Ctrl-C, with their files in DIR: proxies on 8081 to 8083, Admin APIs on 9081 to 9083
 cluster DIR="target/cluster":
@@ -150,10 +151,10 @@ docs: rustdoc
     @if command -v mdbook >/dev/null; then mdbook build docs; \
     else echo "the book is not built: mdbook is not installed (cargo install mdbook --locked)"; fi
 
-# Builds target/debug/dgate. A small example gives it the features of the tests, so that both share their libraries.
+# Builds dgate and dgate-controller in target/debug. A small example gives them the features of the tests, so that all share their libraries.
 [private]
 binary:
-    cargo build --locked --workspace --bin dgate --example request_id
+    cargo build --locked --workspace --bin dgate --bin dgate-controller --example request_id
 
 # Check the formatting
 [group('verify')]
@@ -282,9 +283,11 @@ python: binary
     python3 -m ruff format --check --no-cache --line-length=120 tests/python
     DGATE_BIN=$(realpath "${CARGO_TARGET_DIR:-target}/debug/dgate") python3 -m pytest -q -p no:cacheprovider tests/python
 
-# Test the Helm chart and the compose file. It needs root, and Helm, kube-apiserver and etcd (see .ci/run)
+# Test the Helm chart, its controller and the compose file. It needs root, and Helm, kube-apiserver and etcd (see .ci/run)
 [group('verify')]
 kubernetes: binary
+    [ -d tests/node/node_modules ] || npm --prefix tests/node ci --no-audit --no-fund --ignore-scripts
+    tests/node/node_modules/.bin/tsc -p tests/kubernetes
     DGATE_BIN=$(realpath "${CARGO_TARGET_DIR:-target}/debug/dgate") node --test --test-reporter=spec tests/kubernetes
 
 # Run the Rust tests that need further programs, such as Pebble
