@@ -4,7 +4,7 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { createInterface } from "node:readline";
 import { ask, binary, bridge, run, shell, top, work } from "./world.js";
 
@@ -13,6 +13,7 @@ const instruction = (name) => containerfile.match(new RegExp(`^${name} (.*)`, "m
 export const image = {
   user: instruction("USER"),
   cwd: instruction("WORKDIR"),
+  programs: instruction("COPY").split(" ").slice(1, -1),
   entrypoint: JSON.parse(instruction("ENTRYPOINT")),
   command: JSON.parse(instruction("CMD")),
   healthcheck: JSON.parse(instruction("HEALTHCHECK").split(" CMD ")[1]),
@@ -36,11 +37,24 @@ function childOf(parent) {
   }
 }
 
-/** Starts a container. Each mount has `source`, `target` and perhaps `readOnly`; `search` is that of resolv.conf. */
-export async function start({ hostname, command, env, mounts, search = [], user = image.user, cwd = image.cwd }) {
+/**
+ * Starts a container. Each mount has `source`, `target` and perhaps `readOnly`; `search` is that of resolv.conf.
+ * It shares the network of the container `beside`, if there is one.
+ */
+export async function start({
+  hostname,
+  command,
+  env,
+  mounts,
+  beside,
+  search = [],
+  user = image.user,
+  cwd = image.cwd,
+}) {
   const container = { hostname, log: [] };
   const number = containers.push(container) + 1;
-  const [address, root] = [`10.88.0.${number}`, join(work, `root-${number}`)];
+  const address = beside?.address ?? `10.88.0.${number}`;
+  const root = join(work, `root-${number}`);
   const [uid, gid] = user.split(":");
   const variables = Object.entries({ PATH: "/image:/usr/bin:/bin", ...image.env, ...env });
   const inside = [
@@ -48,50 +62,74 @@ export async function start({ hostname, command, env, mounts, search = [], user 
     ...["env", "-i", `--chdir=${cwd}`, ...variables.map((pair) => pair.join("="))],
   ];
   for (const folder of ["etc", "image", "proc", image.cwd]) mkdirSync(join(root, folder), { recursive: true });
-  writeFileSync(join(root, "image/dgate"), "");
+  for (const name of image.programs) writeFileSync(join(root, "image", name), "");
   writeFileSync(join(root, "etc/hosts"), `127.0.0.1 localhost\n${address} ${hostname}\n`);
   writeFileSync(join(root, "etc/resolv.conf"), `nameserver ${bridge}\nsearch ${search.join(" ")}\noptions ndots:5\n`);
   const system = ["/bin", "/dev", "/etc/ssl", "/lib", "/lib64", "/sbin", "/usr"];
-  const all = [...system.map((path) => ({ source: path, target: path, readOnly: true })), ...mounts];
+  const programs = image.programs.map((name) => ({
+    source: name === "dgate" ? binary : join(dirname(binary), name),
+    target: `/image/${name}`,
+    readOnly: true,
+  }));
+  const all = [...system.map((path) => ({ source: path, target: path, readOnly: true })), ...programs, ...mounts];
   const bind = ({ source, target, readOnly }) =>
     `[ ! -e ${source} ] || mount --bind -o X-mount.mkdir,${readOnly ? "ro" : "rw"} ${source} ${root}${target}`;
-  const script = `
-    echo; read -r connected
+  const network = `
     ip link set lo up
     ip address add ${address}/16 dev eth0
-    ip link set eth0 up
+    ip link set eth0 up`;
+  const script = `
+    echo; read -r connected
+    ${beside ? "" : network}
     echo ${hostname} >/proc/sys/kernel/hostname
     mount --bind ${root} ${root}
     ${all.map(bind).join("\n")}
-    mount --bind -o ro "$0" ${root}/image/dgate
     mount -t proc proc ${root}/proc
     mount -o remount,bind,ro ${root}
     echo; exec chroot ${root} "$@"`;
-  const namespaces = ["--net", "--mount", "--uts", "--pid", "--kill-child"];
-  const child = spawn("unshare", [...namespaces, "sh", "-ec", script, binary, ...inside, ...command]);
+  const unshare = beside ? ["nsenter", "--target", beside.pid, "--net", "unshare"] : ["unshare", "--net"];
+  const namespaces = [...unshare.slice(1), "--mount", "--uts", "--pid", "--kill-child"];
+  const child = spawn(unshare[0], [...namespaces, "sh", "-ec", script, "sh", ...inside, ...command]);
   createInterface(child.stderr).on("line", (line) => container.log.push(line));
   const ended = once(child, "close").then(([code]) => (container.code = code));
   await Promise.race([once(child.stdout, "data"), ended]);
   const pid = childOf(child.pid);
-  await shell(`
-    ip link add name pod${number} type veth peer name eth0 netns ${pid}
-    ip link set pod${number} master pods up`);
+  if (!beside) {
+    await shell(`
+      ip link add name pod${number} type veth peer name eth0 netns ${pid}
+      ip link set pod${number} master pods up`);
+  }
   child.stdin.end("\n");
   await Promise.race([once(child.stdout, "data"), ended]);
   const enter = ["--target", pid, "--net", "--mount", "--uts", "--pid", "--root"];
   const exec = (...words) => run("nsenter", [...enter, ...inside, ...words]);
+  // `--kill-child` does not reach a process that has changed its user.
+  const forceEnd = () => {
+    try {
+      process.kill(pid, "SIGKILL");
+    } catch {
+      // The process has ended meanwhile.
+    }
+  };
   return Object.assign(container, {
     address,
+    pid,
     ended,
     exec,
     json: async (...words) => JSON.parse(await exec("dgate", ...words, "--output=json")),
     get: (path, port = 8080) => ask(`http://${address}:${port}${path}`),
+    /** Ends it at once. The kubelet does not count that as a failure. */
+    kill() {
+      container.killed = true;
+      forceEnd();
+      return ended;
+    },
     /** Sends SIGTERM, and SIGKILL after the grace period. Returns the exit code. */
     stop(seconds) {
       if (!container.stopped && container.code === undefined) {
         container.stopped = Date.now();
         process.kill(pid, "SIGTERM");
-        const timer = setTimeout(() => child.kill("SIGKILL"), seconds * 1000);
+        const timer = setTimeout(forceEnd, seconds * 1000);
         ended.then(() => clearTimeout(timer));
       }
       return ended;

@@ -1,14 +1,15 @@
 // Stands in for the scheduler, the kubelet and the DNS of Kubernetes: runs the pods that the controllers create, keeps
-// their files current, probes them, and reports their status. It restarts nothing, because no pod may fail.
+// their files current, probes them, and reports their status. It restarts only what a test has killed, because no
+// pod may fail.
 
 import { chmodSync, chownSync, existsSync, mkdirSync, renameSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { setTimeout } from "node:timers/promises";
 import { image, start } from "./container.js";
 import { api } from "./kubernetes.js";
-import { work, zones } from "./world.js";
+import { bridge, work, zones } from "./world.js";
 
-/** The pods by their uid, each with its latest `object` and its `container`. */
+/** The pods by their uid, each with its latest `object`, its `container`, and perhaps a `sidecar`. */
 export const pods = new Map();
 
 /** What has gone wrong with pods. */
@@ -29,17 +30,34 @@ export function endpoints(namespace, service) {
     .filter((endpoint) => endpoint.conditions.ready);
 }
 
-function files(namespace, { configMap, secret }) {
+/** The value that a `fieldRef` such as `metadata.name` refers to. */
+const field = (pod, { fieldPath }) => fieldPath.split(".").reduce((value, name) => value[name], pod.object);
+
+/** Gets a token of the pod's account, which ends with the pod. */
+async function requestToken({ metadata, spec }) {
+  const path = `/api/v1/namespaces/${metadata.namespace}/serviceaccounts/${spec.serviceAccountName}/token`;
+  const boundObjectRef = { apiVersion: "v1", kind: "Pod", name: metadata.name, uid: metadata.uid };
+  const { status } = await api(path, "POST", { spec: { boundObjectRef } });
+  return status.token;
+}
+
+function files(pod, { configMap, secret, serviceAccountToken, downwardAPI }) {
+  const { namespace } = pod.object.metadata;
+  if (serviceAccountToken) return [[serviceAccountToken.path, pod.token]];
+  if (downwardAPI) return downwardAPI.items.map(({ path, fieldRef }) => [path, field(pod, fieldRef)]);
   if (configMap) return Object.entries(find("configmaps", namespace, configMap.name).data);
   const { data } = find("secrets", namespace, secret.name);
   return secret.items.map(({ key, path }) => [path, decode(data[key])]);
 }
 
+/** The current `files` and `version` of each projected folder. */
+const projections = new Map();
+
 /** Replaces all files at once as the kubelet does: they are links through `..data`, which is a link too. */
-function project(pod, folder, entries) {
-  if (pod.files === JSON.stringify(entries)) return;
-  pod.files = JSON.stringify(entries);
-  const [old, version] = [pod.version, `..${Date.now()}`];
+function project(folder, entries) {
+  const old = projections.get(folder);
+  if (old?.files === JSON.stringify(entries)) return;
+  const version = `..${Date.now()}`;
   for (const [path, text] of entries) {
     mkdirSync(dirname(join(folder, version, path)), { recursive: true });
     writeFileSync(join(folder, version, path), text);
@@ -49,8 +67,8 @@ function project(pod, folder, entries) {
   for (const name of entries.map(([path]) => path.split("/")[0])) {
     if (!existsSync(join(folder, name))) symlinkSync(`..data/${name}`, join(folder, name));
   }
-  if (old) rmSync(join(folder, old), { recursive: true });
-  pod.version = version;
+  if (old) rmSync(join(folder, old.version), { recursive: true });
+  projections.set(folder, { files: JSON.stringify(entries), version });
 }
 
 /** Returns the folder of a volume. It belongs to root, and to the `fsGroup` of the pod. */
@@ -62,20 +80,22 @@ function prepare(pod, { name, projected, persistentVolumeClaim }) {
     chownSync(folder, 0, spec.securityContext.fsGroup);
     chmodSync(folder, 0o2775);
   }
-  const entries = projected?.sources.flatMap((source) => files(metadata.namespace, source));
-  if (entries) project(pod, folder, entries);
+  const entries = projected?.sources.flatMap((source) => files(pod, source));
+  if (entries) project(folder, entries);
   return folder;
 }
 
-function launch(pod) {
+function launch(pod, { command = image.entrypoint, args, env, volumeMounts, workingDir }) {
   const { metadata, spec } = pod.object;
-  const [{ args, env, volumeMounts, workingDir }] = spec.containers;
   const secret = ({ name, key }) => decode(find("secrets", metadata.namespace, name).data[key]);
+  const resolve = ({ secretKeyRef, fieldRef }) => (secretKeyRef ? secret(secretKeyRef) : field(pod, fieldRef));
+  const variables = Object.fromEntries(env.map(({ name, value, valueFrom }) => [name, value ?? resolve(valueFrom)]));
   const volume = (name) => spec.volumes.find((volume) => volume.name === name);
   return start({
     hostname: spec.hostname ?? metadata.name,
-    command: [...image.entrypoint, ...args],
-    env: Object.fromEntries(env.map(({ name, value, valueFrom }) => [name, value ?? secret(valueFrom.secretKeyRef)])),
+    command: [...command, ...args],
+    env: { KUBERNETES_SERVICE_HOST: bridge, KUBERNETES_SERVICE_PORT: 6443, ...variables },
+    beside: pod.sidecar,
     mounts: volumeMounts.map((at) => ({ ...at, source: prepare(pod, volume(at.name)), target: at.mountPath })),
     search: [`${metadata.namespace}.svc.cluster.local`, "svc.cluster.local", "cluster.local"],
     user: `${spec.securityContext.runAsUser}:${spec.securityContext.runAsGroup}`,
@@ -83,19 +103,50 @@ function launch(pod) {
   });
 }
 
-async function probe({ object, container }, kind) {
-  const [{ ports, [kind]: probe }] = object.spec.containers;
+async function probe(container, kind, { ports, [kind]: probe }) {
   const { containerPort } = ports.find(({ name }) => name === probe.httpGet.port);
   const response = await container.get(probe.httpGet.path, containerPort).catch(() => ({}));
   return response.status === 200;
+}
+
+/** Starts the containers that do not run yet, a sidecar first. Returns whether all are ready. */
+async function runContainers(pod) {
+  const { spec } = pod.object;
+  const [main] = spec.containers;
+  const sidecar = spec.initContainers?.find(({ restartPolicy }) => restartPolicy === "Always");
+  if (sidecar) {
+    pod.token ??= await requestToken(pod.object);
+    pod.sidecar ??= await launch(pod, sidecar);
+  }
+  if (!pod.container || pod.container.killed) {
+    await pod.container?.ended;
+    pod.container = await launch(pod, main);
+  }
+  for (const container of [pod.sidecar, pod.container]) {
+    if (container?.code !== undefined && !container.killed) throw new Error(`has ended with code ${container.code}`);
+  }
+  for (const volume of spec.volumes) prepare(pod, volume);
+  const { container } = pod;
+  container.started ||= await probe(container, "startupProbe", main);
+  if (!container.started) return false;
+  const isAlive = await probe(container, "livenessProbe", main);
+  if (!isAlive && !container.killed) throw new Error("has failed its liveness probe");
+  if (!(await probe(container, "readinessProbe", main))) return false;
+  if (!sidecar) return true;
+  if (!(await probe(pod.sidecar, "readinessProbe", sidecar))) return false;
+  if (!(await probe(pod.sidecar, "livenessProbe", sidecar))) throw new Error("has a sidecar that is not alive");
+  return true;
 }
 
 async function sync(pod) {
   const { metadata, spec, status } = pod.object;
   const path = `/api/v1/namespaces/${metadata.namespace}/pods/${metadata.name}`;
   if (metadata.deletionTimestamp) {
-    const code = await pod.container?.stop(metadata.deletionGracePeriodSeconds);
-    if (code !== 0 && pod.container) failures.push(`${metadata.name} has stopped with code ${code}`);
+    // A sidecar stops last.
+    for (const container of [pod.container, pod.sidecar].filter(Boolean)) {
+      const code = await container.stop(metadata.deletionGracePeriodSeconds);
+      if (code !== 0 && !container.killed) failures.push(`${metadata.name} has stopped with code ${code}`);
+    }
     return api(path, "DELETE", { gracePeriodSeconds: 0, preconditions: { uid: metadata.uid } });
   }
   if (!spec.nodeName) {
@@ -104,12 +155,7 @@ async function sync(pod) {
     if (claims.some((claim) => !claim || claim.metadata.deletionTimestamp)) return;
     return api(`${path}/binding`, "POST", { metadata: { name: metadata.name }, target: { name: "node" } });
   }
-  pod.container ??= await launch(pod);
-  if (pod.container.code !== undefined) throw new Error(`has ended with code ${pod.container.code}`);
-  for (const volume of spec.volumes) prepare(pod, volume);
-  pod.started ||= await probe(pod, "startupProbe");
-  if (pod.started && !(await probe(pod, "livenessProbe"))) throw new Error("has failed its liveness probe");
-  const ready = pod.started && (await probe(pod, "readinessProbe")) ? "True" : "False";
+  const ready = (await runContainers(pod)) ? "True" : "False";
   if (status.conditions?.find(({ type }) => type === "Ready")?.status === ready) return;
   const conditions = [{ type: "Ready", status: ready, lastTransitionTime: new Date().toISOString() }];
   const { address } = pod.container;

@@ -16,7 +16,7 @@ const daemons = [];
 let agent;
 
 /** Calls the API server. An error has the `status` of the response. */
-export async function api(path, method = "GET", body = undefined) {
+export async function api(path, method = "GET", /** @type {unknown} */ body = undefined) {
   const type = method === "PATCH" ? "application/merge-patch+json" : "application/json";
   const json = JSON.stringify(body) ?? "";
   const headers = { authorization: `Bearer ${token}`, "content-type": type, "content-length": Buffer.byteLength(json) };
@@ -30,6 +30,8 @@ export async function api(path, method = "GET", body = undefined) {
 export function helm(args, values = {}) {
   return run("helm", [...args, "--values=-"], { env, input: values.trim ? values : JSON.stringify(values) });
 }
+
+export const uninstall = (space) => run("helm", ["uninstall", "dgate", `--namespace=${space}`], { env });
 
 /** Creates a namespace that admits only pods of the Pod Security level `restricted`. */
 export function namespace(name) {
@@ -70,6 +72,7 @@ export async function startKubernetes() {
     `--etcd-servers=${etcd}`,
     `--cert-dir=${work}`,
     `--advertise-address=${bridge}`,
+    "--authorization-mode=RBAC",
     `--token-auth-file=${work}/tokens`,
     `--service-account-key-file=${key}`,
     `--service-account-signing-key-file=${key}`,
@@ -80,11 +83,15 @@ export async function startKubernetes() {
     agent = undefined;
     await api("/api/v1/namespaces/default");
   });
+  // The API server creates its roles now. The controllers would wait only 10 s for that, and then end.
+  await eventually(async () => assert.equal((await ask(`${server}/healthz`, { agent })).status, 200));
   await api("/api/v1/nodes", "POST", { metadata: { name: "node" } });
   daemon(
     "kube-controller-manager",
     `--kubeconfig=${kubeconfig}`,
     "--controllers=deployment,replicaset,statefulset,endpointslice,disruption,serviceaccount,pvc-protection",
+    "--controllers=root-ca-certificate-publisher-controller",
+    `--root-ca-file=${certificate}`,
     "--leader-elect=false",
     "--secure-port=0",
   );

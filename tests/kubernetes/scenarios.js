@@ -8,6 +8,7 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { connect } from "node:tls";
 import { containers, image, start } from "./container.js";
+import { controller, controllerValues } from "./controller.ts";
 import { startKubelet } from "./kubelet.js";
 import { api, chart, helm, namespace, startKubernetes, stopKubernetes } from "./kubernetes.js";
 import { Release } from "./release.js";
@@ -282,7 +283,10 @@ async function values(step) {
     writeFileSync(join(work, "hello.ts"), examples.join().match(/hello\.ts: \|\n(.*)/)[1]);
     for (const [, example] of examples) {
       writeFileSync(join(work, "example.yaml"), await configuration(example));
-      await run(binary, ["check", "example.yaml"], { cwd: work, env: { ORDERS_KEY: "key" } });
+      await run(binary, ["check", "example.yaml"], {
+        cwd: work,
+        env: { ORDERS_KEY: "key" },
+      });
     }
   });
 
@@ -393,7 +397,7 @@ test("containers", { concurrency: true, timeout: 600_000 }, async (t) => {
   let stopKubelet;
   t.after(async () => {
     await stopKubelet?.().catch(() => {});
-    await Promise.all(containers.map((container) => container.stop?.(0)));
+    await Promise.all(containers.filter(({ code }) => code === undefined).map((container) => container.kill?.()));
     stopKubernetes();
   });
   await startNetwork();
@@ -405,6 +409,8 @@ test("containers", { concurrency: true, timeout: 600_000 }, async (t) => {
     t.test("mode=cluster, with an existing Secret", { concurrency: false }, scenario(ownCertificate)),
     t.test("mode=single", { concurrency: false }, scenario(single)),
     t.test("mode=stateless", { concurrency: false }, scenario(stateless)),
+    t.test("controller", { concurrency: false }, scenario(controller)),
+    t.test("values of the controller", { concurrency: false }, scenario(controllerValues)),
     t.test("values", { concurrency: false }, scenario(values)),
     t.test("compose.yaml", { concurrency: false, skip: noCompose }, scenario(compose)),
   ]);
