@@ -16,11 +16,11 @@ use indexmap::IndexMap;
 use parking_lot::Mutex;
 use std::cell::Cell;
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::sync::atomic::{
     AtomicBool, AtomicU64, AtomicUsize,
     Ordering::{Relaxed, SeqCst},
 };
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -84,7 +84,8 @@ pub(super) trait Reusable: Send + 'static {
 pub(super) struct Pools<C> {
     pub(super) id: PoolId,
     pub(super) limits: Limits,
-    workers: Box<[Pool<C>]>,
+    /// Each is created at its first use. Most of the endpoints of a large configuration get no requests on most threads.
+    workers: Box<[OnceLock<Box<Pool<C>>>]>,
     sweeping: AtomicBool,
     quirks: Arc<Quirks>,
 }
@@ -105,6 +106,20 @@ struct Pool<C> {
     http2: Arc<http2::Connections>,
     /// The pools of clients, the least recently used first.
     clients: Mutex<IndexMap<Option<Addresses>, Arc<Pools<C>>>>,
+}
+
+impl<C> Pool<C> {
+    fn new(limits: &Limits) -> Self {
+        Self {
+            h1: Mutex::new(Http1 {
+                idle: Vec::new(),
+                waiting: VecDeque::new(),
+            }),
+            spare: Arc::default(),
+            http2: Arc::new(http2::Connections::new(limits.max_head_bytes)),
+            clients: Mutex::default(),
+        }
+    }
 }
 
 struct Http1<C> {
@@ -131,19 +146,10 @@ impl<C: Reusable> Pools<C> {
     }
 
     fn with(id: PoolId, limits: Limits, workers: usize, quirks: Arc<Quirks>) -> Arc<Self> {
-        let pool = |_| Pool {
-            h1: Mutex::new(Http1 {
-                idle: Vec::new(),
-                waiting: VecDeque::new(),
-            }),
-            spare: Arc::default(),
-            http2: Arc::new(http2::Connections::new(limits.max_head_bytes)),
-            clients: Mutex::default(),
-        };
         Arc::new(Self {
             id,
             limits,
-            workers: (0..workers).map(pool).collect(),
+            workers: (0..workers).map(|_| OnceLock::new()).collect(),
             sweeping: AtomicBool::new(false),
             quirks,
         })
@@ -211,7 +217,13 @@ impl<C: Reusable> Pools<C> {
     }
 
     fn worker_pool(&self) -> &Pool<C> {
-        self.workers.get(worker()).unwrap_or(&self.workers[0])
+        let slot = self.workers.get(worker()).unwrap_or(&self.workers[0]);
+        slot.get_or_init(|| Box::new(Pool::new(&self.limits)))
+    }
+
+    /// The pools that have been used.
+    fn pools(&self) -> impl Iterator<Item = &Pool<C>> {
+        self.workers.iter().filter_map(|slot| Some(&**slot.get()?))
     }
 
     /// Takes the client's own connection, or the most recently used idle one that is still open. Pass the time as
@@ -305,7 +317,7 @@ impl<C: Reusable> Pools<C> {
                 tokio::time::sleep(interval).await;
                 let Some(pools) = pools.upgrade() else { return };
                 let mut remaining = 0;
-                for pool in &pools.workers {
+                for pool in pools.pools() {
                     let mut http1 = pool.h1.lock();
                     http1.idle.retain_mut(|h1| {
                         h1.idle_since().elapsed() < idle_timeout && h1.is_usable(false)
@@ -320,7 +332,7 @@ impl<C: Reusable> Pools<C> {
                     // one.
                     let has_connections =
                         |pool: &Pool<C>| !pool.h1.lock().idle.is_empty() || !pool.http2.is_empty();
-                    if pools.workers.iter().any(has_connections) {
+                    if pools.pools().any(has_connections) {
                         pools.ensure_sweeping();
                     }
                     return;
