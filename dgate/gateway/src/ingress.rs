@@ -82,6 +82,7 @@ pub(super) fn identify_client(
         headers,
         conn,
         is_proxied,
+        has_port_mapping: settings.has_port_mapping,
     };
     if let Some(peer_ip) = peer_ip {
         forwarded.set_client(peer_ip, client.ip, named_ip);
@@ -167,6 +168,7 @@ struct ForwardedHeaders<'a> {
     conn: Option<&'a Arc<ConnInfo>>,
     /// Whether a trusted proxy has sent any of these headers.
     is_proxied: bool,
+    has_port_mapping: bool,
 }
 
 impl ForwardedHeaders<'_> {
@@ -229,7 +231,7 @@ impl ForwardedHeaders<'_> {
         if !has_port {
             let is_unix_socket = self.conn.is_some_and(|conn| conn.local.port() == 0);
             // Behind a proxy, the port of this listener is not the client's. A unix socket has no port.
-            if has_scheme || is_unix_socket {
+            if has_scheme || is_unix_socket || self.has_port_mapping {
                 let port = port_of(self.headers, host);
                 self.headers.insert(PORT, port);
             } else if let Some(conn) = self.conn {

@@ -50,6 +50,8 @@ pub struct Settings {
     pub(super) client_ip_headers: Option<std::sync::Arc<[HeaderName]>>,
     /// The port for redirects to HTTPS, if the configuration names one.
     pub(super) public_https_port: Option<u16>,
+    /// Whether clients use other ports than the listeners.
+    pub(super) has_port_mapping: bool,
     /// Why `dgate dev` has nothing to serve yet. All requests then get 503 with this text.
     #[doc(hidden)]
     pub not_ready: Option<Arc<str>>,
@@ -118,6 +120,7 @@ impl Settings {
                 .filter(|names| *names != [FOR])
                 .map(Into::into),
             public_https_port: proxy.tls.as_ref().and_then(|tls| tls.public_port),
+            has_port_mapping: proxy.port_mapping,
             not_ready: None,
             header_templates,
             geoip: None,

@@ -207,6 +207,13 @@ async fn takes_the_port_from_the_first_forwarded_host() {
 }
 
 #[tokio::test]
+async fn takes_the_port_from_the_host_behind_a_port_mapping() {
+    let (upstream, gateway) = world(json!({"proxy": {"port_mapping": true}}));
+    let seen = seen(&gateway, &upstream, "X-Forwarded-Port: 666\r\n").await;
+    assert_eq!(all(&seen, "x-forwarded-port"), ["80"]);
+}
+
+#[tokio::test]
 async fn via_lists_this_hop_last() {
     let (upstream, gateway) = world(json!({}));
     let first = seen(&gateway, &upstream, "Via: 1.0 fred\r\n").await;

@@ -79,8 +79,9 @@ cluster:
 {{- define "dgate.controllerDefaults" -}}
 # Enough for 10,000 resources, even if each is a certificate with its chain.
 admin: { max_body: 256MiB }
-{{- if include "dgate.https" . }}
 proxy:
+  port_mapping: true
+{{- if include "dgate.https" . }}
   tls: { self_signed: true, public_port: {{ .Values.service.tlsPort }} }
 {{- end }}
 {{- end -}}

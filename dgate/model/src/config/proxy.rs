@@ -44,6 +44,9 @@ pub struct ProxyConfig {
     pub header_case: HeaderCase,
     /// Sends the errors of modules to clients. For development.
     pub expose_module_errors: bool,
+    /// Clients use other ports than the listeners, as with containers. `X-Forwarded-Port` then comes from `Host`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub port_mapping: bool,
     /// Networks or single addresses whose `X-Forwarded-*` headers are trusted, such as `10.0.0.0/8`.
     #[serde(deserialize_with = "address::networks")]
     #[schemars(schema_with = "address::networks_schema")]
@@ -136,6 +139,7 @@ impl Default for ProxyConfig {
             via: None,
             header_case: HeaderCase::default(),
             expose_module_errors: false,
+            port_mapping: false,
             trusted_proxies: Vec::new(),
             client_ip_headers: vec!["X-Forwarded-For".to_owned()],
             proxy_protocol: Vec::new(),
