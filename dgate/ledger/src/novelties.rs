@@ -66,8 +66,13 @@ pub fn newest_field(spec: &Spec) -> Option<NewField> {
         });
     }
     // A declared default is written too.
-    if matches!(spec, Spec::Module(_)) && spec.to_json().get("private").is_some() {
-        let description = format!("`private` in {}", spec.key());
+    let flag = match spec {
+        Spec::Module(_) => Some("private"),
+        Spec::Domain(_) => Some("certificate_only"),
+        _ => None,
+    };
+    if let Some(flag) = flag.filter(|flag| spec.to_json().get(flag).is_some()) {
+        let description = format!("`{flag}` in {}", spec.key());
         return Some(NewField {
             kind: 'f',
             description,

@@ -46,6 +46,9 @@ pub struct Domain {
     /// Redirects plain HTTP to the same URL under `https`, with 308.
     #[serde(default, skip_serializing_if = "is_default")]
     pub redirect_https: bool,
+    /// Only provides its `cert`. Its hosts stay with the namespace and the `mtls` that they have without it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub certificate_only: bool,
     /// Labels, for filters and modules.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tags: Vec<String>,
@@ -88,6 +91,7 @@ impl fmt::Debug for Domain {
             .field("acme", &self.acme)
             .field("mtls", &self.mtls)
             .field("redirect_https", &self.redirect_https)
+            .field("certificate_only", &self.certificate_only)
             .field("tags", &self.tags)
             .finish()
     }

@@ -7,7 +7,7 @@ use super::super::{Site, Snapshot};
 use super::certificates::{CertificateArtifact, HostSecurity};
 use super::{Compilation, Warning};
 use dgate_model::resource::{Key, Kind, Spec};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 /// The namespaces of hosts, and the certificates for names.
@@ -81,8 +81,9 @@ impl Compilation<'_> {
         for (key, _) in self.changed(Kind::Domain) {
             self.namespace_of(key);
         }
-        let mut all = Vec::new();
+        let mut all: Vec<(DomainPattern, _, _, _)> = Vec::new();
         let mut of_default = Vec::new();
+        let mut certified = BTreeMap::new();
         let mut artifacts = HashMap::new();
         let mut warnings = Vec::new();
         #[cfg(feature = "tls")]
@@ -91,6 +92,12 @@ impl Compilation<'_> {
             let Spec::Domain(spec) = &stored.spec else {
                 continue;
             };
+            let has_rules =
+                spec.mtls.is_some() || spec.redirect_https || key.namespace != "default";
+            if spec.certificate_only && (spec.cert.is_none() || has_rules) {
+                let advice = "such a domain needs `cert` and the namespace `default`, and cannot have `mtls` or `redirect_https`";
+                self.invalid(key, "/certificate_only".to_owned(), advice.to_owned());
+            }
             let mut security = HostSecurity::default();
             if let Some(certificate) = self.certificate(key, stored, spec) {
                 security = certificate.security.clone();
@@ -109,6 +116,10 @@ impl Compilation<'_> {
                 if let Some(tls) = security.tls.as_ref().filter(|tls| tls.served.is_some()) {
                     certificates.push((pattern.clone(), spec.priority, key.path(), tls.clone()));
                 }
+                if spec.certificate_only {
+                    certified.insert(pattern.as_str().to_owned(), (pattern, key));
+                    continue;
+                }
                 let matched = MatchedDomain {
                     namespace: key.namespace.as_str().into(),
                     name: spec.name.clone(),
@@ -120,16 +131,33 @@ impl Compilation<'_> {
                 };
                 all.push((pattern, spec.priority, key.path(), Arc::new(matched)));
             }
-            if key.namespace == "default" {
+            if key.namespace == "default" && !spec.certificate_only {
                 of_default.push(security);
             }
+        }
+        let fallback = fallback_security(of_default);
+        // These names are treated like hosts without a domain. They are listed so that a wider stream does not take them.
+        for (pattern, ..) in &all {
+            certified.remove(pattern.as_str());
+        }
+        for (text, (pattern, key)) in certified {
+            let matched = MatchedDomain {
+                namespace: "default".into(),
+                name: key.name.clone(),
+                pattern: text,
+                priority: i32::MIN,
+                rank: pattern.rank(),
+                index: all.len(),
+                security: fallback.clone(),
+            };
+            all.push((pattern, i32::MIN, key.path(), Arc::new(matched)));
         }
         Some(Domains {
             matches: self.domain_table(all)?,
             // These are some of the entries above, so they have no conflicts.
             #[cfg(feature = "tls")]
             certificates: self.domain_table(certificates)?,
-            fallback: fallback_security(of_default),
+            fallback,
             artifacts,
             warnings,
         })

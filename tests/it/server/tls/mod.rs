@@ -505,6 +505,22 @@ async fn another_host_does_not_bypass_client_certificates() {
         };
         assert_ne!(answer, 200);
     }
+    // A domain that only provides a certificate changes no requirement.
+    let added = authority.issue(&["added.test", "www.partners.test"]);
+    let mut only = domain("only", "added.test", &added);
+    only["patterns"] = json!(["added.test", "www.partners.test"]);
+    only["certificate_only"] = true.into();
+    let mut wide = partners(true);
+    wide["patterns"] = json!(["*.partners.test"]);
+    edge.apply(json!([wide, only])).await;
+    for name in ["added.test", "www.partners.test"] {
+        assert_eq!(plain(name).await, 421);
+        let with = authority.config(Some(&client));
+        let mut open = Client::open(edge.tls, &with, name).await.unwrap();
+        assert_eq!(open.shown, added.der);
+        assert_eq!(open.get(name).await.unwrap().0, 200);
+    }
+    assert_eq!(plain("other.test").await, 421);
     // If a domain of the namespace has no requirement, hosts without a domain have none either.
     for others in [
         json!([partners(true), {"name": "open", "patterns": ["open.test"]}]),
