@@ -59,7 +59,7 @@ pub struct BasicAuthConfig {
     pub anonymous: Option<String>,
     /// File of `htpasswd`, relative to the configuration file. Only its users can log in then, as consumers of that name.
     pub users_file: Option<PathBuf>,
-    /// The text of such a file, usually `${secret:NAME}`, in place of `users_file`.
+    /// The text of such a file, usually `${secret:NAME}`, in place of `users_file`. Its users get no groups or metadata.
     pub users: Option<String>,
 }
 
@@ -168,9 +168,10 @@ impl BasicAuth {
         Ok(Some(users))
     }
 
-    /// One of the plugin's own users has the groups and the metadata of the consumer with the same name, if there is one.
+    /// A user of the file has the groups and the metadata of the consumer with the same name, if there is one. One of
+    /// `users` has not: whoever writes that text may have no say over the consumers.
     fn proof(&self, ctx: &Exchange, found: Found<'_>) -> Proof {
-        if self.own_users.is_some()
+        if matches!(self.own_users, Some(OwnUsers::File(_)))
             && let Some(consumers) = self.access.consumers(ctx)
             && let Some(identity) = consumers.by_name(&found.consumer.name)
         {
