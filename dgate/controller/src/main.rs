@@ -42,23 +42,29 @@ enum Source {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let command_line = CommandLine::parse();
-    start_log();
-    let result = match command_line.source {
-        Source::Kubernetes(arguments) => kubernetes::run(arguments).await,
-    };
-    let Err(error) = result else {
+    let Source::Kubernetes(arguments) = command_line.source;
+    start_log(arguments.options.runs_once());
+    let Err(error) = kubernetes::run(arguments).await else {
         return ExitCode::SUCCESS;
     };
     eprintln!("dgate-controller: {error}");
     ExitCode::FAILURE
 }
 
-fn start_log() {
+/// Like the gateway, a service writes JSON unless it has a terminal.
+fn start_log(is_command: bool) {
     let filter = EnvFilter::try_from_default_env();
-    tracing_subscriber::fmt()
+    let is_terminal = std::io::stderr().is_terminal();
+    let log = tracing_subscriber::fmt()
         .with_env_filter(filter.unwrap_or_else(|_| EnvFilter::new(DEFAULT_LOG_FILTER)))
         .with_writer(std::io::stderr)
-        .with_ansi(std::io::stderr().is_terminal())
-        .with_target(false)
-        .init();
+        .with_ansi(is_terminal)
+        .with_target(false);
+    if is_command {
+        log.without_time().init();
+    } else if is_terminal {
+        log.init();
+    } else {
+        log.json().flatten_event(true).init();
+    }
 }

@@ -17,3 +17,9 @@ pub(crate) struct Options {
     #[command(flatten)]
     pub(crate) connection: Connection,
 }
+
+impl Options {
+    pub(crate) fn runs_once(&self) -> bool {
+        self.once || self.print
+    }
+}

@@ -87,6 +87,11 @@ impl Resource {
         })
     }
 
+    /// In bytes.
+    pub(crate) fn size(&self) -> usize {
+        self.json.len()
+    }
+
     pub(crate) fn fields(&self) -> Map<String, Value> {
         serde_json::from_str(&self.json).expect("`new` has written an object")
     }

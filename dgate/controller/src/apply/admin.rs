@@ -7,7 +7,8 @@ use dgate_api::messages::{
     Applied, ApplyQuery, InputError, ListQuery, OpenListener, Page, Part, Problem, RevisionsQuery,
 };
 use dgate_client::commands::{Api, ApiResponse, Connection};
-use http::StatusCode;
+use dgate_model::resource::Kind;
+
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use std::sync::Arc;
@@ -29,8 +30,15 @@ impl GatewayFacts {
 
 pub(super) enum Answer {
     Applied(Applied),
-    /// Nothing has changed, because of these fields of the bundle.
-    Refused(Vec<InputError>),
+    /// Nothing has changed, because of what the bundle has.
+    Refused(Refused),
+}
+
+pub(super) struct Refused {
+    /// The whole answer, in one line.
+    pub(super) reason: String,
+    /// The fields of the bundle that are the cause, as far as the gateway tells.
+    pub(super) errors: Vec<InputError>,
 }
 
 #[derive(Deserialize)]
@@ -73,22 +81,13 @@ impl Admin {
     pub(super) async fn own_keys(&self) -> Result<Vec<ResourceKey>, String> {
         let mut keys = Vec::new();
         for kind in KINDS {
-            let mut query = ListQuery {
-                namespace: Some(NAMESPACE.to_owned()),
-                owner: Some(self.owner.to_owned()),
-                limit: Some(PAGE_SIZE),
-                ..ListQuery::default()
-            };
+            let mut cursor = None;
             loop {
-                let line = LIST_RESOURCES.line(&[kind.singular()], &query);
-                let page: Page<Listed> = read(
-                    self.call(line, None).await?,
-                    "list the resources of the gateway",
-                )?;
+                let page = self.own_page(kind, PAGE_SIZE, cursor).await?;
                 let names = page.items.into_iter().map(|item| item.name.into());
                 keys.extend(names.map(|name| ResourceKey { kind, name }));
-                query.cursor = page.next;
-                if query.cursor.is_none() {
+                cursor = page.next;
+                if cursor.is_none() {
                     break;
                 }
             }
@@ -96,25 +95,62 @@ impl Admin {
         Ok(keys)
     }
 
+    pub(super) async fn has_own_route(&self) -> Result<bool, String> {
+        let page = self.own_page(Kind::Route, 1, None).await?;
+        Ok(!page.items.is_empty())
+    }
+
+    async fn own_page(
+        &self,
+        kind: Kind,
+        size: usize,
+        cursor: Option<String>,
+    ) -> Result<Page<Listed>, String> {
+        let query = ListQuery {
+            namespace: Some(NAMESPACE.to_owned()),
+            owner: Some(self.owner.to_owned()),
+            limit: Some(size),
+            cursor,
+            ..ListQuery::default()
+        };
+        let line = LIST_RESOURCES.line(&[kind.singular()], &query);
+        read(
+            self.call(line, None).await?,
+            "list the resources of the gateway",
+        )
+    }
+
     pub(super) async fn apply(&self, bundle: String) -> Result<Answer, String> {
+        self.send(bundle, false).await
+    }
+
+    /// Asks whether the gateway would accept a bundle.
+    pub(super) async fn try_apply(&self, bundle: String) -> Result<Answer, String> {
+        self.send(bundle, true).await
+    }
+
+    async fn send(&self, bundle: String, dry_run: bool) -> Result<Answer, String> {
         let query = ApplyQuery {
             owner: Some(self.owner.to_owned()),
             part: Some(Part::Changes),
+            dry_run,
             ..ApplyQuery::default()
         };
         let response = self
             .call(APPLY.line_with_query(&query), Some(bundle))
             .await?;
-        if matches!(
-            response.status,
-            StatusCode::CONFLICT | StatusCode::UNPROCESSABLE_ENTITY
-        ) {
-            let problem: Problem = serde_json::from_str(&response.text()).unwrap_or_default();
-            if !problem.errors.is_empty() {
-                return Ok(Answer::Refused(problem.errors));
-            }
+        if !matches!(response.status.as_u16(), 400 | 403 | 409 | 422) {
+            return read(response, "apply").map(Answer::Applied);
         }
-        read(response, "apply").map(Answer::Applied)
+        let Problem { detail, errors, .. } =
+            serde_json::from_str(&response.text()).unwrap_or_default();
+        let details: Vec<_> = errors.iter().map(|error| error.detail.as_str()).collect();
+        let reason = if details.is_empty() {
+            detail
+        } else {
+            details.join("; ")
+        };
+        Ok(Answer::Refused(Refused { reason, errors }))
     }
 
     async fn call(&self, line: RequestLine, body: Option<String>) -> Result<ApiResponse, String> {

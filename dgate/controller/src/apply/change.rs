@@ -6,6 +6,7 @@ use dgate_model::config::{export_mark, to_yaml};
 use dgate_model::resource::Kind;
 use serde_json::{Value, json};
 
+#[derive(Clone)]
 pub(super) struct Put {
     pub(super) wanted: Wanted,
     /// Whether it is a route that has to answer 500.
@@ -36,9 +37,14 @@ impl Put {
     }
 }
 
+pub(super) enum Item<'c> {
+    Put(&'c Put),
+    Deletion(&'c ResourceKey),
+}
+
 #[derive(Default)]
 pub(super) struct Change {
-    /// In the order of their keys.
+    /// In the order of their keys. A resource thereby comes after those that it needs.
     pub(super) puts: Vec<Put>,
     pub(super) deletions: Vec<ResourceKey>,
 }
@@ -46,6 +52,29 @@ pub(super) struct Change {
 impl Change {
     pub(super) fn is_empty(&self) -> bool {
         self.puts.is_empty() && self.deletions.is_empty()
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.puts.len() + self.deletions.len()
+    }
+
+    /// The change with only its first items. The deletions come last.
+    pub(super) fn start(&self, count: usize) -> Self {
+        let puts: Vec<_> = self.puts.iter().take(count).cloned().collect();
+        let deletions = self
+            .deletions
+            .iter()
+            .take(count - puts.len())
+            .cloned()
+            .collect();
+        Self { puts, deletions }
+    }
+
+    pub(super) fn item(&self, index: usize) -> Option<Item<'_>> {
+        match index.checked_sub(self.puts.len()) {
+            Some(index) => self.deletions.get(index).map(Item::Deletion),
+            None => self.puts.get(index).map(Item::Put),
+        }
     }
 
     fn lists(&self) -> impl Iterator<Item = (Kind, &[Put])> {
@@ -79,13 +108,16 @@ impl Change {
         to_yaml(&bundle)
     }
 
-    /// The resource at a pointer into the bundle, such as `/routes/3/paths/0`.
-    pub(super) fn put_at(&self, pointer: &str) -> Option<&Put> {
+    /// The item at a pointer into the bundle, such as `/routes/3/paths/0`.
+    pub(super) fn item_at(&self, pointer: &str) -> Option<Item<'_>> {
         let mut segments = pointer.split('/').skip(1);
         let plural = segments.next()?;
         let index: usize = segments.next()?.parse().ok()?;
+        if plural == Deletion::FIELD {
+            return self.deletions.get(index).map(Item::Deletion);
+        }
         let (_, puts) = self.lists().find(|(kind, _)| kind.plural() == plural)?;
-        puts.get(index)
+        puts.get(index).map(Item::Put)
     }
 }
 

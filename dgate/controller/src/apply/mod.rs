@@ -5,18 +5,23 @@
 
 mod admin;
 mod change;
+mod culprit;
 mod plan;
 
 pub(crate) use admin::Admin;
 
 use crate::resource::{ResourceKey, Wanted};
 use admin::Answer;
+use culprit::find_culprit;
 use plan::Plan;
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 /// Changes of others may have touched our resources, but seldom do. So they cause a complete apply at most this often.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How often the gateway gets the refused resources again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The state of the gateway after our last request.
 #[derive(Clone, Copy)]
@@ -31,6 +36,7 @@ pub(crate) struct Applier {
     plan: Plan,
     /// `None` if the gateway may have anything.
     known: Option<Known>,
+    retried_at: Instant,
 }
 
 /// The gateway has not been brought up to date.
@@ -54,6 +60,7 @@ impl Applier {
             admin,
             plan: Plan::default(),
             known: None,
+            retried_at: Instant::now(),
         }
     }
 
@@ -70,6 +77,12 @@ impl Applier {
         self.known = None;
     }
 
+    /// Whether another controller of a cluster has applied something, or there is nothing to apply.
+    pub(crate) async fn is_filled(&self) -> Result<bool, ApplyError> {
+        let has_route = self.admin.has_own_route().await?;
+        Ok(has_route || !self.plan.wants_route())
+    }
+
     /// Looks whether the gateway has changed without us.
     pub(crate) async fn check(&mut self) -> Result<(), ApplyError> {
         let Some(mut known) = self.known.take() else {
@@ -78,6 +91,11 @@ impl Applier {
         known.observe(self.admin.revision().await?, known.revision)?;
         let needs_repair =
             known.has_foreign_changes && known.listed_at.elapsed() >= REPAIR_INTERVAL;
+        let retries = self.plan.has_refusals() && self.retried_at.elapsed() >= RETRY_INTERVAL;
+        if retries {
+            self.plan.forget_refusals();
+            self.retried_at = Instant::now();
+        }
         if !needs_repair {
             self.known = Some(known);
         }
@@ -113,8 +131,8 @@ impl Applier {
             self.plan.accept(change, Vec::new());
             return Ok(true);
         }
-        let errors = match self.admin.apply(change.to_json_text()).await? {
-            Answer::Refused(errors) => errors,
+        let refused = match self.admin.apply(change.to_json_text()).await? {
+            Answer::Refused(refused) => refused,
             Answer::Applied(applied) => {
                 tracing::debug!(
                     revision = applied.revision,
@@ -129,11 +147,14 @@ impl Applier {
         };
         // An empty gateway refuses a route because it lacks the service.
         known.observe(self.admin.revision().await?, known.revision)?;
-        if self.plan.refuse(&change, &errors) {
+        if self.plan.refuse(&change, &refused.errors) {
             return Ok(false);
         }
-        let details: Vec<_> = errors.iter().map(|error| error.detail.as_str()).collect();
-        Err(format!("the gateway refuses the change: {}", details.join("; ")).into())
+        let Some((item, reason)) = find_culprit(&self.admin, &change).await? else {
+            return Err(format!("the gateway refuses the change: {}", refused.reason).into());
+        };
+        self.plan.refuse_item(item, &reason);
+        Ok(false)
     }
 
     /// Why the gateway has refused a resource, or one that it needs. Such a route answers 500.

@@ -4,7 +4,7 @@
 //! remembers the refused resources, and leaves them out until they change. A route is never left out, because its
 //! requests would reach a wider route that may have no login. It answers 500 instead.
 
-use super::change::{Change, Put};
+use super::change::{Change, Item, Put};
 use crate::resource::{ResourceKey, Wanted, fingerprint};
 use dgate_api::messages::{ChangeWarning, InputError};
 use dgate_model::resource::Kind;
@@ -50,10 +50,16 @@ impl Plan {
         self.forget_outdated_refusals();
     }
 
+    pub(super) fn wants_route(&self) -> bool {
+        self.wanted.keys().any(|key| key.kind == Kind::Route)
+    }
+
     /// Starts again from a gateway that has these resources, with unknown content.
     pub(super) fn start_from(&mut self, keys: Vec<ResourceKey>) {
         self.stored = keys.into_iter().map(|key| (key, None)).collect();
-        self.news.extend(self.refusals.drain().map(|(key, _)| key));
+        // A conflict may have ended. A module would only fail again, and that can take seconds.
+        let forgotten = self.refusals.extract_if(|key, _| key.kind != Kind::Module);
+        self.news.extend(forgotten.map(|(key, _)| key));
         self.compares_all = true;
     }
 
@@ -74,6 +80,7 @@ impl Plan {
             }
         }
         change.puts.sort_unstable_by(|a, b| a.key().cmp(b.key()));
+        change.deletions.sort_unstable_by(|a, b| b.cmp(a));
         change
     }
 
@@ -152,26 +159,52 @@ impl Plan {
         }
     }
 
-    /// Notes why the gateway has refused a change. Returns whether the next change will differ.
+    /// Notes the errors of a refused change. Returns whether they name any of its items.
     pub(super) fn refuse(&mut self, change: &Change, errors: &[InputError]) -> bool {
-        let mut refused = HashSet::new();
-        for error in errors {
-            let Some(put) = change.put_at(&error.pointer) else {
-                continue;
-            };
-            if !refused.insert(put.key()) {
-                continue;
+        let mut has_item = false;
+        // Of several errors for one item, the first one stays.
+        for error in errors.iter().rev() {
+            if let Some(item) = change.item_at(&error.pointer) {
+                self.refuse_item(item, &error.detail);
+                has_item = true;
             }
-            let refusal = Refusal {
-                version: self.version(&put.wanted),
-                reason: self.problem(put.key()).unwrap_or(&error.detail).to_owned(),
-                is_unusable: put.is_closed,
-            };
-            self.refusals.insert(put.key().clone(), refusal);
-            self.news.insert(put.key().clone());
-            self.compares_all = true;
         }
-        !refused.is_empty()
+        has_item
+    }
+
+    pub(super) fn refuse_item(&mut self, item: Item<'_>, reason: &str) {
+        let put = match item {
+            Item::Put(put) => put,
+            Item::Deletion(key) => {
+                tracing::warn!(
+                    "the {} `{}` stays in the gateway: {reason}",
+                    key.kind.singular(),
+                    key.name
+                );
+                // The next complete apply finds it again.
+                self.stored.remove(key);
+                return;
+            }
+        };
+        let first_reason = self.problem(put.key()).filter(|_| put.is_closed);
+        let refusal = Refusal {
+            version: self.version(&put.wanted),
+            reason: first_reason.unwrap_or(reason).to_owned(),
+            is_unusable: put.is_closed,
+        };
+        self.refusals.insert(put.key().clone(), refusal);
+        self.news.insert(put.key().clone());
+        self.compares_all = true;
+    }
+
+    pub(super) fn has_refusals(&self) -> bool {
+        !self.refusals.is_empty()
+    }
+
+    /// Lets the gateway judge the refused modules again. Their top level may have failed by chance.
+    pub(super) fn forget_refusals(&mut self) {
+        self.news.extend(self.refusals.drain().map(|(key, _)| key));
+        self.compares_all = true;
     }
 
     /// Why the gateway cannot have a resource as it is wanted. The cause may be in one that it needs.

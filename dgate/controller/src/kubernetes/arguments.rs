@@ -40,7 +40,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "NAME", default_value = "dgate-controller", value_parser = parse_name)]
     pub(super) lease: String,
     #[command(flatten)]
-    pub(super) options: Options,
+    pub(crate) options: Options,
 }
 
 #[derive(Clone)]

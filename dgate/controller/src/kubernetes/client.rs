@@ -88,7 +88,7 @@ pub(super) async fn request<T>(
 /// The message of the server, or else the deepest cause.
 fn describe(error: &kube::Error) -> String {
     if let kube::Error::Api(status) = error {
-        return status.message.clone();
+        return format!("{} (status {})", status.message, status.code);
     }
     let mut cause: &dyn std::error::Error = error;
     while let Some(deeper) = cause.source() {

@@ -1,7 +1,7 @@
 //! The loop: receive changes, translate them, apply the result, and report on it.
 
 use super::arguments::Publication;
-use super::lease::Role;
+use super::lease::{Candidate, Role};
 use super::objects::Spec;
 use super::report::Reporter;
 use super::settings::{Settings, listeners_by_port};
@@ -10,7 +10,7 @@ use super::watch::Update;
 use crate::apply::ApplyError;
 use crate::health::Readiness;
 use std::time::Duration;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
 /// How often the controller looks whether the gateway has restarted, and repeats what has failed.
@@ -39,7 +39,7 @@ pub(super) struct Controller {
     settings: Settings,
     publication: Publication,
     readiness: Readiness,
-    role: watch::Receiver<Role>,
+    candidate: Candidate,
     gateway: Gateway,
     /// Whether the gateway has the current translation, so that statuses can say so.
     is_applied: bool,
@@ -57,7 +57,7 @@ impl Controller {
         settings: Settings,
         publication: Publication,
         readiness: Readiness,
-        role: watch::Receiver<Role>,
+        candidate: Candidate,
     ) -> Self {
         Self {
             state,
@@ -65,7 +65,7 @@ impl Controller {
             settings,
             publication,
             readiness,
-            role,
+            candidate,
             gateway: Gateway::Unknown,
             is_applied: false,
             failure: None,
@@ -80,7 +80,7 @@ impl Controller {
         loop {
             tokio::select! {
                 Some(update) = updates.recv() => self.receive(update),
-                Ok(()) = self.role.changed() => {}
+                Ok(()) = self.candidate.role.changed() => {}
                 () = self.reporter.finish_write() => {}
                 () = sleep_until(self.next_tick) => {}
             }
@@ -132,20 +132,17 @@ impl Controller {
         if !self.state.is_translated {
             return translated.map(drop);
         }
-        let role = *self.role.borrow();
-        if self.gateway == Gateway::Cluster && role != Role::Holder {
-            self.state.applier.forget_gateway();
-            if role == Role::Follower {
-                self.readiness.set(true);
-            }
-            // This keeps the news of a follower small.
-            self.note_news();
-            return translated.map(drop);
-        }
-        self.apply(is_tick).await?;
-        self.readiness.set(true);
+        let applies =
+            self.gateway == Gateway::Single || *self.candidate.role.borrow() == Role::Holder;
+        let result = if applies {
+            self.apply(is_tick).await
+        } else {
+            self.stand_by(is_tick).await
+        };
+        self.candidate.is_fit.send_replace(result.is_ok());
+        result.map_err(|error| self.lose_gateway(&error))?;
         self.start_pause(translated?);
-        self.is_applied = true;
+        self.is_applied = applies;
         Ok(())
     }
 
@@ -166,20 +163,28 @@ impl Controller {
         Ok(())
     }
 
-    async fn apply(&mut self, is_tick: bool) -> Result<(), String> {
-        let applier = &mut self.state.applier;
-        let mut result = if is_tick {
-            applier.check().await
-        } else {
-            Ok(())
-        };
-        if result.is_ok() {
-            result = applier.apply().await;
+    async fn apply(&mut self, is_tick: bool) -> Result<(), ApplyError> {
+        if is_tick {
+            self.state.applier.check().await?;
         }
-        let Err(error) = result else {
-            return Ok(());
-        };
-        // It may have restarted with other listeners.
+        self.state.applier.apply().await?;
+        self.readiness.set(true);
+        Ok(())
+    }
+
+    /// Leaves the changes of a cluster to the holder of the Lease.
+    async fn stand_by(&mut self, is_tick: bool) -> Result<(), ApplyError> {
+        self.state.applier.forget_gateway();
+        // Otherwise the news would pile up.
+        self.note_news();
+        if is_tick && self.state.applier.is_filled().await? {
+            self.readiness.set(true);
+        }
+        Ok(())
+    }
+
+    /// Makes the next step begin anew, because the gateway may have restarted with other listeners.
+    fn lose_gateway(&mut self, error: &ApplyError) -> String {
         self.gateway = Gateway::Unknown;
         if matches!(error, ApplyError::Restarted) {
             self.readiness.set(false);
@@ -187,7 +192,7 @@ impl Controller {
         if self.failure.is_none() {
             self.next_tick = Instant::now();
         }
-        Err(error.to_string())
+        error.to_string()
     }
 
     /// `count` is the number of objects in the last change.
@@ -227,7 +232,7 @@ impl Controller {
 
     fn report(&mut self) {
         self.note_news();
-        if *self.role.borrow() == Role::Holder {
+        if *self.candidate.role.borrow() == Role::Holder {
             self.reporter.start_writes(&self.state);
         }
     }

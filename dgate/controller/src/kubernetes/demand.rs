@@ -1,4 +1,4 @@
-//! Reads the Secrets and ConfigMaps that other objects refer to. Their watch has only metadata, so the others never
+//! Reads the Secrets, ConfigMaps and Filters that other objects refer to. Their watch has only metadata, so the others never
 //! reach this process.
 
 use super::client::{RequestError, api_resource, request};
@@ -84,9 +84,7 @@ impl Demand {
         let mut outage = None;
         while let Some((key, result)) = reads.next().await {
             match result {
-                Ok(Some(object)) => {
-                    store.put(key.clone(), Box::new(Received::new(key.kind, object)))
-                }
+                Ok(Some(received)) => store.put(key.clone(), Box::new(received)),
                 Ok(None) => store.remove(&key),
                 Err(error) if is_outage(&error) && self.unknown.contains(&key) => {
                     outage = Some(format!("cannot read {key}: {error}"));
@@ -110,14 +108,24 @@ impl Demand {
 async fn read_one(
     client: Client,
     key: ObjectKey,
-) -> (ObjectKey, Result<Option<DynamicObject>, RequestError>) {
+) -> (ObjectKey, Result<Option<Received>, RequestError>) {
     // Such a name comes from an annotation or a Filter. It would change the URL.
     if !is_name(&key.name) {
         return (key, Ok(None));
     }
-    let api: Api<DynamicObject> =
-        Api::namespaced_with(client, &key.namespace, &api_resource(key.kind, "v1"));
-    let result = request(api.get_opt(&key.name)).await;
+    let resource = api_resource(key.kind, key.kind.names().versions[0]);
+    let api: Api<DynamicObject> = Api::namespaced_with(client, &key.namespace, &resource);
+    let read = async {
+        match api.get(&key.name).await {
+            Ok(object) => Ok(Some(Received::new(key.kind, object))),
+            Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
+            Err(kube::Error::SerdeError(error)) => {
+                Ok(Some(Received::unreadable(error.to_string())))
+            }
+            Err(error) => Err(error),
+        }
+    };
+    let result = request(read).await;
     (key, result)
 }
 

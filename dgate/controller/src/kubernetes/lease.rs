@@ -8,13 +8,16 @@ use kube::api::{ApiResource, DynamicObject, PostParams};
 use kube::{Api, Client};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
-use tokio::sync::watch::Sender;
+use tokio::sync::watch::{Receiver, Sender, channel};
 
 const DURATION: Duration = Duration::from_secs(15);
 
 /// A holder that cannot renew stops after this time, well before another one takes over.
 const RENEWAL_DEADLINE: Duration = Duration::from_secs(10);
 const INTERVAL: Duration = Duration::from_secs(2);
+
+/// After giving up the Lease, a controller leaves this time to the others.
+const ABSTENTION: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Role {
@@ -23,7 +26,16 @@ pub(super) enum Role {
     Follower,
 }
 
+/// The controller's side of the election.
+pub(super) struct Candidate {
+    pub(super) role: Receiver<Role>,
+    /// Whether its gateway works. A holder without one would keep all others from writing.
+    pub(super) is_fit: Sender<bool>,
+}
+
 pub(super) struct Lease {
+    role: Sender<Role>,
+    is_fit: Receiver<bool>,
     api: Api<DynamicObject>,
     name: String,
     identity: String,
@@ -37,26 +49,32 @@ fn resource() -> ApiResource {
 
 impl Lease {
     /// The Lease is in the namespace of the client. A container that restarts has the same identity, and holds it at once.
-    pub(super) fn new(client: Client, name: String, identity: String) -> Self {
-        Self {
+    pub(super) fn new(client: Client, name: String, identity: String) -> (Self, Candidate) {
+        let (role_sender, role) = channel(Role::Unknown);
+        let (is_fit, fitness) = channel(false);
+        let lease = Self {
+            role: role_sender,
+            is_fit: fitness,
             api: Api::default_namespaced_with(client, &resource()),
             name,
             identity,
             seen: None,
-        }
+        };
+        (lease, Candidate { role, is_fit })
     }
 
     /// Takes and renews the Lease. It never returns.
-    pub(super) async fn run(&mut self, role: &Sender<Role>) {
+    pub(super) async fn run(&mut self) {
         let mut renewed_at = Instant::now();
         let mut is_failing = false;
         loop {
+            self.wait_until_fit().await;
             let started = Instant::now();
             match tokio::time::timeout(RENEWAL_DEADLINE / 2, self.try_to_hold()).await {
                 Ok(Ok(found)) => {
                     renewed_at = started;
                     is_failing = false;
-                    self.publish(role, found);
+                    self.publish(found);
                 }
                 // Another controller was faster.
                 Ok(Err(error)) if error.status == Some(409) => {}
@@ -69,26 +87,39 @@ impl Lease {
                 }
                 _ => {}
             }
-            if *role.borrow() == Role::Holder && renewed_at.elapsed() + INTERVAL >= RENEWAL_DEADLINE
-            {
-                self.publish(role, Role::Unknown);
+            if self.is_holder() && renewed_at.elapsed() + INTERVAL >= RENEWAL_DEADLINE {
+                self.publish(Role::Unknown);
             }
             tokio::time::sleep(INTERVAL).await;
         }
     }
 
-    fn publish(&self, role: &Sender<Role>, found: Role) {
-        if *role.borrow() == found {
+    fn is_holder(&self) -> bool {
+        *self.role.borrow() == Role::Holder
+    }
+
+    async fn wait_until_fit(&mut self) {
+        if self.is_holder() && !*self.is_fit.borrow() {
+            self.release().await;
+            tokio::time::sleep(ABSTENTION).await;
+        }
+        // The sender is only gone when the controller ends.
+        let _ = self.is_fit.wait_for(|is_fit| *is_fit).await;
+    }
+
+    fn publish(&self, found: Role) {
+        if self.role.send_replace(found) == found {
             return;
         }
-        role.send_replace(found);
         match found {
             Role::Holder => tracing::info!(
                 "this controller holds the Lease `{}`, and writes the statuses",
                 self.name
             ),
             Role::Follower => tracing::info!("another controller holds the Lease `{}`", self.name),
-            Role::Unknown => tracing::warn!("this controller has lost the Lease `{}`", self.name),
+            Role::Unknown => {
+                tracing::info!("this controller no longer holds the Lease `{}`", self.name)
+            }
         }
     }
 
@@ -131,7 +162,15 @@ impl Lease {
     }
 
     /// Lets another controller take over at once.
-    pub(super) async fn release(&self) -> Result<(), RequestError> {
+    pub(super) async fn release(&self) {
+        if self.is_holder() {
+            self.publish(Role::Unknown);
+            // If this fails, the Lease expires by itself.
+            let _ = tokio::time::timeout(INTERVAL, self.clear_holder()).await;
+        }
+    }
+
+    async fn clear_holder(&self) -> Result<(), RequestError> {
         let mut lease = request(self.api.get(&self.name)).await?;
         if lease.data["spec"]["holderIdentity"] == *self.identity {
             lease.data["spec"] = json!({});

@@ -30,12 +30,11 @@ use crate::health::{self, Readiness};
 use controller::Controller;
 use demand::Demand;
 use kube::Client;
-use lease::{Lease, Role};
+use lease::Lease;
 use report::Reporter;
 use settings::{Settings, listeners_by_port};
 use state::State;
 use std::io::{ErrorKind, Write};
-use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::{self, Receiver};
 use tokio::task::JoinSet;
@@ -45,7 +44,6 @@ use watch::{Update, Watch};
 const OWNER: &str = "kubernetes";
 
 const QUEUED_UPDATES: usize = 1024;
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) async fn run(arguments: Arguments) -> Result<(), String> {
     let settings = arguments.settings()?;
@@ -58,7 +56,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), String> {
     for scope in scopes {
         watches.spawn(Watch::new(client.clone(), scope, sender.clone()).run());
     }
-    if arguments.options.print || arguments.options.once {
+    if arguments.options.runs_once() {
         return run_once(state, updates, settings, arguments.options.print).await;
     }
     tokio::select! {
@@ -92,21 +90,30 @@ async fn run_once(
             .await
             .map_err(|error| error.to_string())?;
     }
-    for key in state.store.translated_keys() {
-        for message in warnings::of_object(&state.translator, &state.applier, key) {
-            warnings::log(key, &message);
-        }
-    }
-    if !state
-        .translator
-        .parts()
-        .any(|(_, part)| part.keys().next().is_some())
-    {
-        tracing::warn!(
-            "no object is served: check the classes, and add --ingress-nginx for those of ingress-nginx"
-        );
-    }
+    summarize(&state);
     Ok(())
+}
+
+/// Logs all warnings, and how many objects have some.
+fn summarize(state: &State) {
+    let mut served = 0;
+    let mut warned = 0;
+    let mut closed = 0;
+    for (key, part) in state.translator.parts() {
+        let messages = warnings::of_object(&state.translator, &state.applier, key);
+        messages
+            .iter()
+            .for_each(|message| warnings::log(key, message));
+        served += usize::from(part.keys().next().is_some());
+        warned += usize::from(!messages.is_empty());
+        closed += usize::from(part.has_closed_route);
+    }
+    tracing::info!(
+        "objects that are served: {served}; with warnings: {warned}; with a route that answers 500: {closed}"
+    );
+    if served == 0 {
+        tracing::warn!("check the classes, and add --ingress-nginx for those of ingress-nginx");
+    }
 }
 
 fn print(text: &str) -> Result<(), String> {
@@ -133,8 +140,7 @@ async fn run_until_stopped(
             readiness.clone(),
         ));
     }
-    let (role_sender, role) = tokio::sync::watch::channel(Role::Unknown);
-    let mut lease = Lease::new(client.clone(), arguments.lease.clone(), identity());
+    let (mut lease, candidate) = Lease::new(client.clone(), arguments.lease.clone(), identity());
     let reporter = Reporter::new(client);
     let mut controller = Controller::new(
         state,
@@ -142,21 +148,18 @@ async fn run_until_stopped(
         settings,
         arguments.publication(),
         readiness,
-        role,
+        candidate,
     );
     let mut terminate = signal(SignalKind::terminate())
         .map_err(|error| format!("cannot handle signals: {error}"))?;
     tokio::select! {
         () = controller.run(updates) => {}
-        () = lease.run(&role_sender) => {}
+        () = lease.run() => {}
         _ = terminate.recv() => {}
         _ = tokio::signal::ctrl_c() => {}
     }
     drop(controller);
-    if *role_sender.borrow() == Role::Holder {
-        // If this fails, the Lease expires by itself.
-        let _ = tokio::time::timeout(RELEASE_TIMEOUT, lease.release()).await;
-    }
+    lease.release().await;
     Ok(())
 }
 

@@ -13,6 +13,7 @@ use kube::api::{ApiResource, DynamicObject, Patch, PatchParams};
 use kube::{Api, Client};
 use serde_json::{Value, json};
 use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
@@ -42,10 +43,10 @@ struct Write {
 
 pub(super) struct Reporter {
     client: Client,
-    addresses: Vec<String>,
+    addresses: Arc<[String]>,
     warnings: HashMap<ObjectKey, Warnings>,
-    /// The Ingresses that have had the address of this controller.
-    served: HashSet<ObjectKey>,
+    /// The addresses that each Ingress has got from this controller.
+    given: HashMap<ObjectKey, Arc<[String]>>,
     /// The objects that may need a write.
     pending: BTreeSet<ObjectKey>,
     /// Those that are looked at after the next tick.
@@ -60,9 +61,9 @@ impl Reporter {
     pub(super) fn new(client: Client) -> Self {
         Self {
             client,
-            addresses: Vec::new(),
+            addresses: Arc::default(),
             warnings: HashMap::new(),
-            served: HashSet::new(),
+            given: HashMap::new(),
             pending: BTreeSet::new(),
             deferred: BTreeSet::new(),
             written: HashSet::new(),
@@ -73,14 +74,14 @@ impl Reporter {
 
     /// Takes over what has changed, and logs new warnings.
     pub(super) fn note_news(&mut self, state: &mut State, addresses: &[String]) {
-        if self.addresses != addresses {
-            self.addresses = addresses.to_vec();
+        if *self.addresses != *addresses {
+            self.addresses = addresses.into();
             self.pending.extend(state.store.translated_keys().cloned());
         }
         for key in state.take_news() {
             let Some(object) = state.store.get(&key) else {
                 self.warnings.remove(&key);
-                self.served.remove(&key);
+                self.given.remove(&key);
                 self.pending.remove(&key);
                 continue;
             };
@@ -164,14 +165,16 @@ impl Reporter {
             generation: received.object.generation,
             addresses: &self.addresses,
             refusal: warnings::refusal(&state.translator, &state.applier, &key),
-            was_served: self.served.contains(&key),
+            given: self.given.get(&key).map_or(&[], Arc::as_ref),
             now: &now,
         };
         let changes = writer.changes(&serde_json::from_str(&received.status).unwrap_or_default());
-        if matches!(state.translator.part(&key)?.verdict, Verdict::Ingress) {
-            self.served.insert(key.clone());
+        if matches!(state.translator.part(&key)?.verdict, Verdict::Ingress)
+            && !self.addresses.is_empty()
+        {
+            self.given.insert(key.clone(), self.addresses.clone());
         } else if changes.is_empty() {
-            self.served.remove(&key);
+            self.given.remove(&key);
         }
         // With the version, a write fails instead of replacing what another controller has just added.
         let metadata = json!({"resourceVersion": received.resource_version});

@@ -26,8 +26,8 @@ pub(super) struct StatusWriter<'w> {
     pub(super) addresses: &'w [String],
     /// Why the gateway has refused one of the object's resources.
     pub(super) refusal: Option<&'w str>,
-    /// Whether it is an Ingress that this controller has served earlier.
-    pub(super) was_served: bool,
+    /// The addresses that this controller has last given to the Ingress. Only those are removed from it.
+    pub(super) given: &'w [String],
     pub(super) now: &'w str,
 }
 
@@ -38,13 +38,13 @@ impl StatusWriter<'_> {
             return Map::new();
         };
         let wanted = match &part.verdict {
-            Verdict::Foreign
-                if self.was_served && current["loadBalancer"] == self.load_balancer() =>
+            Verdict::Ingress if !self.addresses.is_empty() => {
+                json!({"loadBalancer": load_balancer(self.addresses)})
+            }
+            Verdict::Foreign | Verdict::Ingress
+                if current["loadBalancer"] == load_balancer(self.given) =>
             {
                 json!({"loadBalancer": {"ingress": null}})
-            }
-            Verdict::Ingress if !self.addresses.is_empty() => {
-                json!({"loadBalancer": self.load_balancer()})
             }
             Verdict::Foreign | Verdict::Ingress => Value::Null,
             Verdict::Class(accepted) => {
@@ -85,12 +85,6 @@ impl StatusWriter<'_> {
             "observedGeneration": self.generation,
             "lastTransitionTime": since.unwrap_or(self.now),
         })
-    }
-
-    fn load_balancer(&self) -> Value {
-        let entry =
-            |address: &String| json!({if is_ip(address) { "ip" } else { "hostname" }: address});
-        json!({"ingress": self.addresses.iter().map(entry).collect::<Value>()})
     }
 
     fn gateway(&self, listeners: &[ListenerVerdict], current: &Value) -> Value {
@@ -267,6 +261,14 @@ impl<'e> Entries<'e> {
         merged.extend(self.own);
         merged
     }
+}
+
+fn load_balancer(addresses: &[String]) -> Value {
+    let entry = |address: &String| {
+        let field = if is_ip(address) { "ip" } else { "hostname" };
+        json!({field: address})
+    };
+    json!({"ingress": addresses.iter().map(entry).collect::<Value>()})
 }
 
 /// A reference to a Gateway, with the defaults that the API server would add.

@@ -1,9 +1,9 @@
 //! Lists and watches one kind, for as long as the controller runs.
 
 use super::client::{RequestError, api_resource};
-use super::objects::{ObjectKey, ObjectKind, Received, key_from_metadata};
+use super::objects::{ObjectKey, ObjectKind, Received, Stub, key_from_metadata};
 use futures_util::StreamExt;
-use kube::api::{DynamicObject, PartialObjectMeta};
+use kube::api::DynamicObject;
 use kube::core::DynamicResourceScope;
 use kube::runtime::watcher::{self, Event, watcher};
 use kube::{Api, Client, Resource};
@@ -127,8 +127,8 @@ impl Watch {
 
     async fn follow_any_version(&mut self) -> End {
         let kind = self.scope.kind;
-        let touched = |key, object: PartialObjectMeta| {
-            Update::Touched(key, object.metadata.resource_version.unwrap_or_default())
+        let touched = |key, Stub(metadata)| {
+            Update::Touched(key, metadata.resource_version.unwrap_or_default())
         };
         let put =
             |key, object: DynamicObject| Update::Put(key, Box::new(Received::new(kind, object)));

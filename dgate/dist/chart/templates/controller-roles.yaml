@@ -27,7 +27,7 @@
   verbs: [patch]
 - apiGroups: [dgate.io]
   resources: [filters]
-  verbs: [list, watch]
+  verbs: [get, list, watch]
 {{- end -}}
 
 {{- if include "dgate.controller" . }}

@@ -105,9 +105,10 @@ impl ObjectKind {
         matches!(self.names().group, GATEWAY_GROUP | DGATE_GROUP)
     }
 
-    /// Whether only the objects that others refer to are read.
+    /// Whether only the objects that others refer to are read. A Filter can be nested too deeply to be read, and would then
+    /// spoil a whole list.
     pub(crate) fn is_read_on_demand(self) -> bool {
-        matches!(self, Self::Secret | Self::ConfigMap)
+        matches!(self, Self::Secret | Self::ConfigMap | Self::Filter)
     }
 
     /// Whether its objects are translated, and get a status. The others only provide facts for them.

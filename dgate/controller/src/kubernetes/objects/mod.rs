@@ -7,8 +7,11 @@ pub(crate) mod ingress;
 mod kind;
 pub(crate) mod route;
 pub(crate) mod services;
+mod stub;
 
 pub(crate) use kind::{DGATE_GROUP, GATEWAY_GROUP, ObjectKey, ObjectKind, is_name};
+
+pub(crate) use stub::Stub;
 
 use kube::api::{DynamicObject, ObjectMeta};
 use serde::de::DeserializeOwned;
@@ -66,6 +69,20 @@ pub(crate) struct Received {
 }
 
 impl Received {
+    pub(crate) fn unreadable(cause: String) -> Self {
+        let object = Object {
+            uid: String::new(),
+            created: 0,
+            generation: 0,
+            spec: Spec::Unreadable(cause),
+        };
+        Self {
+            object,
+            resource_version: String::new(),
+            status: Box::default(),
+        }
+    }
+
     pub(crate) fn new(kind: ObjectKind, received: DynamicObject) -> Self {
         let DynamicObject {
             mut metadata, data, ..

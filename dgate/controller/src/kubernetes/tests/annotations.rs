@@ -1,3 +1,5 @@
+//! The annotations of ingress-nginx.
+
 use super::world::World;
 use dgate_tests::upstream::RawUpstream;
 
@@ -85,6 +87,18 @@ async fn a_lookahead_never_opens_what_its_ingress_protects() {
         .expect(&[("/public/x", "a"), ("/private/x", "500"), ("/else", "a")])
         .await;
     world.assert_warning("Ingress open", "look-around");
+    world.nginx(
+        "shut",
+        "{use-regex: 'true', enable-cors: 'true'}",
+        &["Other /(?!api).* b"],
+    );
+    world.expect(&[("/api", "a")]).await;
+    world.nginx(
+        "shut",
+        "{use-regex: 'true', whitelist-source-range: 10.0.0.0/8}",
+        &["Other /adm(?!x)|/secret b"],
+    );
+    world.expect(&[("/secret", "500")]).await;
 }
 
 #[tokio::test]
@@ -153,6 +167,10 @@ async fn what_may_restrict_access_closes_the_route_and_names_the_annotation() {
         ("{proxy-body-size: 10MB}", "proxy-body-size"),
         ("{backend-protocol: FCGI}", "backend-protocol"),
         ("{canary: yes please}", "canary"),
+        (
+            "{alb.ingress.kubernetes.io/inbound-cidrs: 10.0.0.0/8}",
+            "inbound-cidrs",
+        ),
         ("{dgate.io/filter: login}", "dgate.io/filter"),
         (
             "{traefik.ingress.kubernetes.io/router.middlewares: login}",
@@ -338,4 +356,10 @@ async fn an_invalid_canary_does_not_affect_the_main_ingress() {
     );
     world.expect(&[("/", "a")]).await;
     world.assert_warning("Ingress next", "canary-by-header-pattern");
+    let long_cookie = format!(
+        "{{canary: 'true', canary-by-cookie: {}}}",
+        "x".repeat(50_000)
+    );
+    world.nginx("next", &long_cookie, &["Prefix / b"]);
+    world.expect(&[("/", "a")]).await;
 }

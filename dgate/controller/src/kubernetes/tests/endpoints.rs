@@ -1,3 +1,5 @@
+//! Services, their endpoints, and TLS to them.
+
 use super::routes::{list, rule};
 use super::world::{World, certificate};
 use dgate_tests::upstream::TestUpstream;

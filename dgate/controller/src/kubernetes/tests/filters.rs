@@ -1,3 +1,5 @@
+//! The kind `Filter`, and the limits of its rights.
+
 use super::routes::{list, prefix, rule};
 use super::world::World;
 use dgate_model::resource::Kind;
@@ -149,4 +151,19 @@ async fn a_zone_counts_within_its_namespace() {
     world
         .expect(&[("/mine", "b"), ("/mine", "429"), ("/blog", "blog/posts")])
         .await;
+}
+
+#[tokio::test]
+async fn a_refusal_that_names_no_resource_closes_only_its_cause() {
+    let mut world = world_with_filter().await;
+    let body = (0..70).fold(json!(1), |inner, _| json!([inner]));
+    world.put_object(
+        "Filter mine",
+        json!({"spec": {"plugins": [{"name": "mock", "config": {"body": body}}]}}),
+    );
+    world.route_for("other", "[other.test]", &list(&[rule("c", "", "")]));
+    world
+        .expect(&[("/mine", "500"), ("/", "a"), ("other.test/", "c")])
+        .await;
+    world.assert_warning("HTTPRoute web", "nested");
 }

@@ -1,3 +1,5 @@
+//! Ingresses without annotations: classes, paths, hosts and certificates.
+
 use super::world::World;
 use dgate_model::resource::Kind;
 use serde_json::json;
@@ -197,4 +199,26 @@ async fn printing_leaves_out_secret_values() {
         !printed.contains("PRIVATE KEY") && !printed.contains("hidden"),
         "{printed}"
     );
+}
+
+#[tokio::test]
+async fn several_certificates_can_have_the_same_host() {
+    let mut world = World::new().await;
+    for name in ["one", "two"] {
+        world.tls_secret(name, &format!("{name}.test"));
+    }
+    world.listeners("[{name: https, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: one}, {name: two}]}}]");
+    for (name, hosts) in [
+        ("short", "[one.test]"),
+        ("long", "[one.test, www.one.test]"),
+    ] {
+        let spec = format!(
+            "{{ingressClassName: dgate, host: one.test, tls: [{{secretName: one, hosts: {hosts}}}]}}"
+        );
+        world.ingress(name, "{}", &[&format!("Prefix /{name} a")], &spec);
+    }
+    world.settle().await;
+    let domains = world.wanted().keys().filter(|key| key.kind == Kind::Domain);
+    let problems: Vec<_> = domains.map(|key| world.applier.problem(key)).collect();
+    assert_eq!(problems, [None; 4]);
 }

@@ -5,6 +5,7 @@ mod annotations;
 mod endpoints;
 mod filters;
 mod ingress;
+mod operators;
 mod routes;
 mod statuses;
 mod streams;

@@ -1,3 +1,5 @@
+//! HTTPRoute and GRPCRoute.
+
 use super::world::World;
 use std::collections::BTreeSet;
 

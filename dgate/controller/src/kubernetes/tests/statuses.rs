@@ -1,3 +1,5 @@
+//! The statuses of all kinds.
+
 use super::routes::{list, rule};
 use super::world::{ADDRESS, World};
 use serde_json::{Value, json};

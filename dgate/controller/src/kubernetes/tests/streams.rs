@@ -1,3 +1,5 @@
+//! TCPRoute, TLSRoute and `ssl-passthrough`.
+
 use super::world::World;
 use dgate_model::resource::Kind;
 use dgate_tests::client::get;
@@ -71,5 +73,33 @@ async fn passthrough_is_off_if_it_would_skip_a_login() {
     );
     world.settle().await;
     assert_eq!(stream_count(&world), 0);
-    world.assert_warning("Ingress web", "`auth-url` cannot check encrypted requests");
+    world.assert_warning(
+        "Ingress web",
+        "`auth-url` cannot check the encrypted requests",
+    );
+}
+
+#[tokio::test]
+async fn the_gateway_ends_tls_for_a_path_that_cannot_pass_through() {
+    let mut world = World::new().await;
+    world.nginx("web", "{ssl-passthrough: 'true'}", &["Prefix /board a"]);
+    world.expect(&[("/board", "a")]).await;
+    assert_eq!(stream_count(&world), 0);
+    assert!(
+        world
+            .applier
+            .to_yaml()
+            .contains(&world.listener(443).port().to_string())
+    );
+}
+
+#[tokio::test]
+async fn passthrough_does_not_take_the_host_of_another_namespace() {
+    let mut world = World::new().await;
+    world.service("blog/posts");
+    world.nginx("web", "{}", &["Prefix /shop a"]);
+    world.nginx("blog/web", "{ssl-passthrough: 'true'}", &["Prefix / posts"]);
+    world.settle().await;
+    assert_eq!(stream_count(&world), 0);
+    world.assert_warning("Ingress blog/web", "the older Ingress shop/web");
 }

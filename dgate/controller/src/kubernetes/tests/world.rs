@@ -265,6 +265,17 @@ impl World {
         &self.wanted
     }
 
+    /// Applies a bundle as a person would.
+    pub(super) async fn apply_by_hand(&self, bundle: &str) {
+        let body = yaml(bundle).to_string();
+        let head = format!(
+            "POST /api/v1/apply HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}",
+            body.len()
+        );
+        let reply = ask(self.gateway.admin_addr(), format!("{head}\r\n\r\n{body}")).await;
+        assert_eq!(reply.status, 200, "{}", reply.text());
+    }
+
     pub(super) fn listener(&self, port: u16) -> SocketAddr {
         SocketAddr::from(([127, 0, 0, 1], self.settings.ports[&port]))
     }
@@ -355,7 +366,7 @@ impl World {
             generation: 1,
             addresses: &[ADDRESS.to_owned()],
             refusal: warnings::refusal(&self.translator, &self.applier, &key),
-            was_served: false,
+            given: &[],
             now: "2030-01-01T00:00:00Z",
         };
         for (field, value) in writer.changes(&status) {

@@ -3,16 +3,23 @@
 //! Kubernetes orders routes by other rules than the gateway, so each route gets a `priority`. It has three fields: the
 //! rank of the host, the rank of the path, and the position among the routes that have both in common. A new route
 //! therefore changes the priority of hardly any other.
+//!
+//! All priorities are negative, so no object can override a route or a certificate that an operator has made.
 
-use super::part::{Part, UnrankedRoute};
+use super::part::Part;
 use crate::kubernetes::objects::ObjectKey;
 use crate::resource::Wanted;
 use std::cmp::Reverse;
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::hash::Hash;
 
 const POSITIONS: i32 = 1 << 14;
 const PATH_RANKS: i32 = 1 << 12;
+const HOST_RANKS: i32 = 1 << 4;
+
+/// The priority of the first certificate for a host.
+const FIRST_CERTIFICATE: i32 = -1_000_000;
 
 /// The resources of all objects, except for the services.
 #[derive(Default)]
@@ -67,8 +74,9 @@ impl Assembly {
         routes.sort_by_key(|route| Reverse(route.specificity));
         let mut next_positions = HashMap::new();
         for route in routes {
-            let position = take_position(&mut next_positions, route);
-            let rank = route.host_rank * PATH_RANKS + i32::from(route.path_rank);
+            let places = std::iter::once(route.place).chain(route.regex_place);
+            let position = take_position(&mut next_positions, places);
+            let rank = (route.host_rank - HOST_RANKS) * PATH_RANKS + i32::from(route.path_rank);
             self.wanted.push(Wanted {
                 resource: route.resource.clone(),
                 priority: rank * POSITIONS + (POSITIONS - 1 - position).max(0),
@@ -97,18 +105,17 @@ impl Assembly {
         }
     }
 
-    /// A certificate that comes too late for a host stays, with a lower priority: it may be the only one for other hosts.
+    /// Domains with the same pattern need different priorities. A client gets the first certificate that is valid for its name.
     fn add_certificates(&mut self, parts: &Parts<'_>) {
         let mut winners = HashMap::new();
         let mut added = HashSet::new();
+        let mut next_positions = HashMap::new();
         for (key, part) in parts {
             for certificate in &part.certificates {
-                let mut priority = 0;
                 for host in &certificate.hosts {
                     let (winner, secret) =
                         *winners.entry(host).or_insert((*key, &certificate.secret));
                     if winner != *key && *secret != certificate.secret {
-                        priority = -1;
                         self.note_conflict(
                             key,
                             format!("the host `{host}` gets the certificate of the older {winner}"),
@@ -116,17 +123,22 @@ impl Assembly {
                     }
                 }
                 if added.insert(&certificate.resource.key) {
-                    let resource = certificate.resource.clone();
-                    self.wanted.push(Wanted { resource, priority });
+                    self.wanted.push(Wanted {
+                        resource: certificate.resource.clone(),
+                        priority: FIRST_CERTIFICATE
+                            - take_position(&mut next_positions, certificate.hosts.iter()),
+                    });
                 }
             }
         }
     }
 }
 
-/// The first position that is behind all earlier routes which can get the same requests.
-fn take_position(next_positions: &mut HashMap<u64, i32>, route: &UnrankedRoute) -> i32 {
-    let places = std::iter::once(route.place).chain(route.regex_place);
+/// The first position that is behind all that have been taken in any of these places.
+fn take_position<P: Hash + Eq>(
+    next_positions: &mut HashMap<P, i32>,
+    places: impl Iterator<Item = P> + Clone,
+) -> i32 {
     let taken = places
         .clone()
         .filter_map(|place| next_positions.get(&place));

@@ -10,6 +10,14 @@ use std::sync::Arc;
 /// The gateway replaces a reference that starts like this in the settings of each plugin.
 pub(super) const SECRET_START: &str = "${secret:";
 
+const HARMLESS_PLUGINS: [&str; 5] = [
+    "cors",
+    "mirror",
+    "request-transform",
+    "response-transform",
+    "traffic-split",
+];
+
 #[derive(Clone, Default)]
 pub(super) struct Handling {
     pub(super) fields: Map<String, Value>,
@@ -35,8 +43,11 @@ impl Handling {
         self
     }
 
-    pub(super) fn has_plugins_or_modules(&self) -> bool {
-        !self.plugins.is_empty() || !self.modules.is_empty()
+    /// Whether it may keep requests from a backend.
+    pub(super) fn may_restrict(&self) -> bool {
+        let is_harmless =
+            |entry: &Value| HARMLESS_PLUGINS.iter().any(|name| entry["name"] == *name);
+        !self.modules.is_empty() || !self.plugins.iter().all(is_harmless)
     }
 
     pub(super) fn set(&mut self, field: &str, value: impl Into<Value>) {

@@ -5,7 +5,7 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// The ranks of hosts. A wildcard has the number of its labels. Routes that people write have the rank 0.
+/// The ranks of hosts. A wildcard has the number of its labels.
 pub(super) const LAST_RESORT: i32 = -2;
 const ANY_HOST: i32 = -1;
 const EXACT_HOST: i32 = 15;
@@ -134,7 +134,11 @@ impl PathMatch {
 
     /// For a regular expression that cannot be used: all paths that it might have matched.
     pub(super) fn widened(self) -> Self {
-        let text = self.text.trim_start_matches('^');
+        let text = if has_outer_alternative(&self.text) {
+            "/"
+        } else {
+            self.text.trim_start_matches('^')
+        };
         let end = text
             .find(|c| "\\.+*?()|[]{}^$".contains(c))
             .unwrap_or(text.len());
@@ -153,6 +157,22 @@ impl PathMatch {
         let result = Pattern::parse(&self.pattern).map(drop);
         result.map_err(|error| format!("the path `{}` is invalid: {}", self.text, error.problem()))
     }
+}
+
+/// Whether a regular expression may have a `|` outside of all groups. With escapes or classes, the count proves nothing.
+fn has_outer_alternative(regex: &str) -> bool {
+    let mut depth = 0;
+    for (index, character) in regex.char_indices() {
+        match character {
+            '(' => depth += 1,
+            ')' => depth -= 1,
+            '|' if depth <= 0 || regex[..index].contains("\\(") || regex[..index].contains('[') => {
+                return true;
+            }
+            _ => {}
+        }
+    }
+    false
 }
 
 fn has_pattern_syntax(path: &str) -> bool {

@@ -104,7 +104,7 @@ impl Translator {
         self.parts.insert(key, Box::new(part));
     }
 
-    /// The Secrets and ConfigMaps that the objects refer to. `None` if they are the same as at the last output.
+    /// The objects to read on demand. `None` if they are the same as at the last output.
     pub(super) fn demands(&self) -> Option<HashSet<&ObjectKey>> {
         let demands = self.parts.values().flat_map(|part| &part.demands);
         self.needs_assembly.then(|| demands.collect())

@@ -13,6 +13,9 @@ use serde_json::{Value, json};
 use std::collections::HashSet;
 use std::sync::Arc;
 
+/// Each route repeats the settings of its object, so a small object could make a change that is too large for the gateway.
+const MAX_ROUTE_BYTES: usize = 4 << 20;
+
 /// A route without its priority, which depends on the routes of other objects.
 pub(super) struct UnrankedRoute {
     pub(super) resource: Arc<Resource>,
@@ -58,6 +61,8 @@ pub(crate) enum Relation {
 pub(crate) struct Part {
     pub(crate) verdict: Verdict,
     pub(crate) warnings: Vec<String>,
+    /// Whether a route answers 500, because its access rules cannot be translated.
+    pub(crate) has_closed_route: bool,
     pub(super) created: i64,
     pub(super) routes: Vec<UnrankedRoute>,
     pub(super) streams: Vec<Stream>,
@@ -68,7 +73,7 @@ pub(crate) struct Part {
     pub(super) relations: Vec<Relation>,
     /// The ids of the topics that the translation has read.
     pub(super) topics: Box<[u64]>,
-    /// The Secrets and ConfigMaps that it has asked for.
+    /// The objects that it has asked for, of those that are read on demand.
     pub(super) demands: Box<[ObjectKey]>,
 }
 
@@ -94,6 +99,7 @@ pub(super) struct Draft<'s> {
     part: Part,
     /// The routes, services, secrets and modules that the part has.
     added: HashSet<ResourceKey>,
+    route_bytes: usize,
 }
 
 impl<'s> Draft<'s> {
@@ -104,6 +110,7 @@ impl<'s> Draft<'s> {
             object,
             part: Part::default(),
             added: HashSet::new(),
+            route_bytes: 0,
         }
     }
 
@@ -130,6 +137,7 @@ impl<'s> Draft<'s> {
     /// Returns what a route does whose access rules cannot be translated.
     pub(super) fn close(&mut self, cause: &str) -> Handling {
         self.warn(format!("requests get 500, because {cause}"));
+        self.part.has_closed_route = true;
         Handling::with_status(500)
     }
 
@@ -150,6 +158,10 @@ impl<'s> Draft<'s> {
     }
 
     fn push_route(&mut self, matcher: &Matcher, handling: &Handling, is_declared: bool) {
+        // The gateway would take an empty list for all ports.
+        if matcher.ports.is_empty() {
+            return;
+        }
         let mut fields = matcher.to_json();
         let identity = json!([
             self.key.kind.name(),
@@ -163,10 +175,21 @@ impl<'s> Draft<'s> {
         }
         let ranks = (&matcher.host.text, matcher.host.rank, matcher.path.rank);
         let claim = fingerprint((ranks, fields.to_string()));
+        let closed;
+        let handling = if self.route_bytes > MAX_ROUTE_BYTES {
+            closed = self.close(
+                "the routes of the object have more than 4 MiB: shorten its lists, or split it",
+            );
+            &closed
+        } else {
+            handling
+        };
         handling.write_to(&mut fields);
         self.add_needs(handling);
+        let resource = Resource::new(key, &self.key.to_source(), fields, handling.needs());
+        self.route_bytes += resource.size();
         self.part.routes.push(UnrankedRoute {
-            resource: Resource::new(key, &self.key.to_source(), fields, handling.needs()),
+            resource,
             host_rank: matcher.host.rank,
             path_rank: matcher.path.rank,
             specificity: matcher.specificity(),
@@ -232,7 +255,7 @@ impl<'s> Draft<'s> {
             pair.secret.readable(),
             &Value::from(hosts.clone()),
         );
-        let fields = json!({"patterns": hosts, "cert": pair.cert, "key": pair.key});
+        let fields = json!({"patterns": hosts, "cert": pair.cert, "key": pair.key, "certificate_only": true});
         self.part.certificates.push(Certificate {
             resource: Resource::new(key, &pair.secret.to_source(), fields, Vec::new()),
             secret: pair.secret.clone(),

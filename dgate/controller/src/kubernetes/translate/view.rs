@@ -19,7 +19,7 @@ pub(super) struct Neighbour<'s> {
 pub(super) struct Reads {
     /// The ids of the topics.
     pub(super) topics: BTreeSet<u64>,
-    /// The Secrets and ConfigMaps, whether or not they are in the store.
+    /// The objects that are read on demand, whether or not they are in the store.
     pub(super) demands: BTreeSet<ObjectKey>,
 }
 

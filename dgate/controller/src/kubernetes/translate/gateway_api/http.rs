@@ -65,7 +65,7 @@ fn add_match(
         Err(invalid) => invalid,
     };
     let cause = reader.note(Fault::unsupported(cause));
-    if !action.handling.has_plugins_or_modules() {
+    if !action.handling.may_restrict() {
         return reader
             .draft
             .warn(format!("a match is ignored, because {cause}"));

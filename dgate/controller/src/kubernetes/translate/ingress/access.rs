@@ -138,18 +138,19 @@ fn add_basic_auth(
     }
     let secret = ObjectKey::new(ObjectKind::Secret, own, name);
     let unusable = |cause: String| invalid("auth-secret", &cause);
-    let users = match ingress.nginx("auth-secret-type").unwrap_or("auth-file") {
-        "auth-file" => handling.add_secret(
-            &secret,
-            "auth",
-            draft.view.text(&secret, "auth").map_err(unusable)?,
-        ),
+    let format = ingress.nginx("auth-secret-type").unwrap_or("auth-file");
+    let users = match format {
+        "auth-file" => draft
+            .view
+            .text(&secret, "auth")
+            .map_err(unusable)?
+            .to_owned(),
         "auth-map" => {
             let entries = draft.view.entries(&secret).map_err(unusable)?;
             let line = |(user, hash): (_, &Vec<u8>)| {
                 format!("{user}:{}\n", String::from_utf8_lossy(hash).trim())
             };
-            handling.add_secret(&secret, "", &entries.iter().map(line).collect::<String>())
+            entries.iter().map(line).collect()
         }
         _ => {
             return Err(invalid(
@@ -158,6 +159,8 @@ fn add_basic_auth(
             ));
         }
     };
+    // No entry has a slash in its name. The gateway would warn about a final line break.
+    let users = handling.add_secret(&secret, &format!("users/{format}"), users.trim_end());
     let mut config = json!({"users": secret_reference(&users)});
     if let Some(realm) = ingress.nginx("auth-realm") {
         config["realm"] = json!(handling.literal(realm));

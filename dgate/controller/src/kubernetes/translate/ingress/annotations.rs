@@ -74,7 +74,7 @@ const SWITCHES: [&str; 4] = [
 ];
 
 /// Parts of the names with which other controllers restrict access.
-const FOREIGN_RESTRICTIONS: [&str; 10] = [
+const FOREIGN_RESTRICTIONS: [&str; 15] = [
     "auth",
     "snippet",
     "middleware",
@@ -85,6 +85,11 @@ const FOREIGN_RESTRICTIONS: [&str; 10] = [
     "denylist",
     "deny-list",
     "blacklist",
+    "cidr",
+    "source-range",
+    "allow-http",
+    "entrypoints",
+    "tls.options",
 ];
 
 /// Warns about the annotations that have no effect. Returns an error for each that may restrict access.
@@ -108,11 +113,7 @@ pub(super) fn check(draft: &mut Draft<'_>, ingress: &Ingress, class: Class) -> V
             Some(short) => may_restrict(short),
             None if name.starts_with("dgate.io/") => true,
             // ingress-nginx ignores the annotations of other controllers too.
-            None if class == Class::DGate
-                && FOREIGN_RESTRICTIONS.iter().any(|part| name.contains(part)) =>
-            {
-                true
-            }
+            None if class == Class::DGate && may_restrict_elsewhere(name, value) => true,
             None => continue,
         };
         if restricts {
@@ -134,6 +135,11 @@ fn may_restrict(name: &str) -> bool {
         || name.starts_with("auth-")
         || name == "proxy-ssl-secret"
         || SWITCHES.contains(&name)
+}
+
+fn may_restrict_elsewhere(name: &str, value: &str) -> bool {
+    let is_default = name.ends_with("allow-http") && value == "true";
+    !is_default && FOREIGN_RESTRICTIONS.iter().any(|part| name.contains(part))
 }
 
 /// The message for a wrong value. `name` has no prefix.

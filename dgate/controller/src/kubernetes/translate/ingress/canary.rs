@@ -7,7 +7,7 @@ use crate::kubernetes::objects::ingress::{Ingress, IngressPath};
 use crate::kubernetes::store::HostRole;
 use crate::kubernetes::translate::backend::Protocol;
 use crate::kubernetes::translate::handling::Handling;
-use crate::kubernetes::translate::matcher::{exact_value, regex_value};
+use crate::kubernetes::translate::matcher::regex_value;
 use crate::kubernetes::translate::part::Draft;
 use crate::kubernetes::translate::view::{Neighbour, View};
 use serde_json::{Value, json};
@@ -97,7 +97,10 @@ fn rules(ingress: &Ingress, main: &str, canary: &str) -> Result<Vec<Value>, Stri
         http::HeaderName::try_from(header)
             .map_err(|_| invalid("canary-by-header", "write the name of a header"))?;
         if let Some(value) = ingress.nginx("canary-by-header-value") {
-            rules.push(by_header(header, &exact_value(value), canary));
+            let condition = regex_value(&format!("^{}$", regex::escape(value)));
+            let condition = condition
+                .map_err(|_| invalid("canary-by-header-value", "the value is too long"))?;
+            rules.push(by_header(header, &condition, canary));
         } else if let Some(regex) = ingress.nginx("canary-by-header-pattern") {
             let condition =
                 regex_value(regex).map_err(|cause| invalid("canary-by-header-pattern", &cause))?;
@@ -108,9 +111,13 @@ fn rules(ingress: &Ingress, main: &str, canary: &str) -> Result<Vec<Value>, Stri
         }
     }
     if let Some(cookie) = ingress.nginx("canary-by-cookie") {
-        let with_value = |value| format!("/(^|[;,] *){}={value}([;,]|$)/", regex::escape(cookie));
-        rules.push(by_header("cookie", &with_value("always"), canary));
-        rules.push(by_header("cookie", &with_value("never"), main));
+        let with_value = |value| {
+            let regex = format!("(^|[;,] *){}={value}([;,]|$)", regex::escape(cookie));
+            regex_value(&regex)
+                .map_err(|_| invalid("canary-by-cookie", "write the name of a cookie"))
+        };
+        rules.push(by_header("cookie", &with_value("always")?, canary));
+        rules.push(by_header("cookie", &with_value("never")?, main));
     }
     if let Some(weight @ 1..) = number(ingress, "canary-weight")? {
         let total = number(ingress, "canary-weight-total")?

@@ -13,6 +13,7 @@ use super::handling::Handling;
 use super::matcher::{HostMatch, Matcher, PathMatch, literal_path};
 use super::part::Draft;
 use super::verdict::Verdict;
+use super::view::Neighbour;
 use crate::kubernetes::objects::ingress::{Ingress, IngressBackend, IngressPath};
 use crate::kubernetes::objects::{ObjectKey, ObjectKind};
 use crate::kubernetes::settings::ListenerKind;
@@ -59,19 +60,17 @@ struct Translation<'d, 's> {
     https_port: Option<u16>,
 }
 
-impl Translation<'_, '_> {
+impl<'s> Translation<'_, 's> {
     fn add_all(&mut self) {
         let ingress = self.ingress;
         let needs_https =
-            !ingress.tls.is_empty() || self.is_passthrough() || self.http_port.is_none();
+            !ingress.tls.is_empty() || self.wants_passthrough() || self.http_port.is_none();
         if self.https_port.is_none() && needs_https {
             self.draft.warn("the gateway has no HTTPS listener for port 443: set `proxy.tls`, and `--port 443=PORT`");
         }
         self.add_certificates();
-        if self.is_passthrough() {
-            self.add_passthrough();
-        }
-        if self.ports().is_empty() {
+        self.add_passthrough();
+        if self.http_port.is_none() && self.https_port.is_none() {
             return self
                 .draft
                 .warn("the gateway has no listener for port 80: set `--port 80=PORT`");
@@ -85,12 +84,24 @@ impl Translation<'_, '_> {
         }
     }
 
-    fn is_passthrough(&self) -> bool {
+    fn wants_passthrough(&self) -> bool {
         self.ingress.has_nginx_flag("ssl-passthrough")
     }
 
-    fn ports(&self) -> Vec<u16> {
-        let https_port = self.https_port.filter(|_| !self.is_passthrough());
+    /// The path whose backend gets the TLS connections of a host. As in ingress-nginx, only `/` can.
+    fn passthrough_path(&self, host: &str) -> Option<&'s IngressPath> {
+        if !self.wants_passthrough() || host.is_empty() {
+            return None;
+        }
+        let mut paths = self.ingress.paths();
+        let (_, root) = paths.find(|(own, path)| *own == host && path.text() == "/")?;
+        Some(root)
+    }
+
+    fn ports(&self, host: &str) -> Vec<u16> {
+        let https_port = self
+            .https_port
+            .filter(|_| self.passthrough_path(host).is_none());
         self.http_port.into_iter().chain(https_port).collect()
     }
 
@@ -119,9 +130,8 @@ impl Translation<'_, '_> {
             let pair = match self.draft.read_certificate(&secret) {
                 Ok(pair) => pair,
                 Err(cause) => {
-                    self.draft.warn(format!(
-                        "clients get the default certificate, because {cause}"
-                    ));
+                    self.draft
+                        .warn(format!("the certificate is not used, because {cause}"));
                     continue;
                 }
             };
@@ -143,31 +153,41 @@ impl Translation<'_, '_> {
         }
     }
 
-    /// The backend of `/` gets the TLS connections of its host.
     fn add_passthrough(&mut self) {
-        let Some(port) = self.https_port else {
+        let Some(port) = self.https_port.filter(|_| self.wants_passthrough()) else {
             return;
         };
-        let ingress = self.ingress;
-        let roots: Vec<_> = ingress
-            .paths()
-            .filter(|(host, path)| !host.is_empty() && path.text() == "/")
-            .collect();
-        if roots.is_empty() {
-            self.draft
-                .warn("`ssl-passthrough` needs a rule with a host and the path `/`");
-        }
-        for (host, path) in roots {
-            match self.passthrough(path) {
-                Ok(handling) => self.draft.add_stream(port, host, &handling),
+        for host in self.hosts() {
+            let Some(path) = self.passthrough_path(&host) else {
+                self.draft.warn("the gateway ends TLS, because `ssl-passthrough` needs a rule with a host and the path `/`");
+                continue;
+            };
+            match self.passthrough(&host, path) {
+                Ok(handling) => self.draft.add_stream(port, &host, &handling),
                 Err(cause) => self
                     .draft
-                    .warn(format!("`ssl-passthrough` is off, because {cause}")),
+                    .warn(format!("HTTPS is not served, because {cause}")),
             }
         }
     }
 
-    fn passthrough(&self, path: &IngressPath) -> Result<Handling, String> {
+    fn passthrough(&self, host: &str, path: &IngressPath) -> Result<Handling, String> {
+        let view = &self.draft.view;
+        let is_older_stranger = |other: &Neighbour<'_>| {
+            let is_stranger = other.key.namespace != self.draft.key.namespace;
+            is_stranger
+                && other.created < self.draft.object.created
+                && served_class(view, other.ingress).is_some()
+        };
+        if let Some(older) = view
+            .neighbours(HostRole::Main, host)
+            .find(is_older_stranger)
+        {
+            return Err(format!(
+                "`ssl-passthrough` would take `{host}` from the older {}",
+                older.key
+            ));
+        }
         if let Some(error) = self.errors.first() {
             return Err(error.clone());
         }
@@ -180,7 +200,7 @@ impl Translation<'_, '_> {
             .map(|_| &annotations::FILTERS);
         if let Some(name) = present.next().or(filters) {
             return Err(format!(
-                "`{name}` cannot check encrypted requests: remove one of the two"
+                "`{name}` cannot check the encrypted requests of `ssl-passthrough`: remove one of the two"
             ));
         }
         let mut handling = Handling::default();
@@ -212,7 +232,7 @@ impl Translation<'_, '_> {
             let matcher = Matcher::new(
                 HostMatch::from_ingress(&host),
                 PathMatch::exact("/"),
-                self.ports(),
+                self.ports(&host),
             );
             self.draft.add_implied_route(&matcher, &handling);
         }
@@ -239,7 +259,7 @@ impl Translation<'_, '_> {
             return self.add_route(host, location.path, handling);
         };
         // Its requests would otherwise reach a wider path, and get past the checks of this one.
-        if handling.is_ok_and(|handling| !handling.has_plugins_or_modules()) {
+        if handling.is_ok_and(|handling| !handling.may_restrict()) {
             return self
                 .draft
                 .warn(format!("a rule is ignored, because {cause}"));
@@ -256,7 +276,7 @@ impl Translation<'_, '_> {
     }
 
     fn add_route(&mut self, host: &str, path: PathMatch, handling: Result<Handling, String>) {
-        let matcher = Matcher::new(HostMatch::from_ingress(host), path, self.ports());
+        let matcher = Matcher::new(HostMatch::from_ingress(host), path, self.ports(host));
         if let Some(port) = self.http_port
             && self.redirects_to_https(host)
             && !matcher.path.text.starts_with(ACME_CHALLENGE)
@@ -284,7 +304,7 @@ impl Translation<'_, '_> {
             .unwrap_or(self.class == Class::Nginx);
         is_on
             && (!self.ingress.tls.is_empty()
-                || self.is_passthrough()
+                || self.passthrough_path(host).is_some()
                 || self.host_has(HostRole::Tls, host))
     }
 

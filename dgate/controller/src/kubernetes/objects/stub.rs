@@ -1,0 +1,69 @@
+//! The name and the version of an object that is read on demand. The rest of its metadata is skipped: `kubectl apply` puts a
+//! copy of a Secret there, and `managedFields` is nested as deeply as the object.
+
+use kube::Resource;
+use kube::api::{ApiResource, DynamicObject, ObjectMeta};
+use kube::core::DynamicResourceScope;
+use serde::Deserialize;
+use std::borrow::Cow;
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(from = "Sent")]
+pub(crate) struct Stub(pub(crate) ObjectMeta);
+
+#[derive(Deserialize)]
+struct Sent {
+    metadata: SentMetadata,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct SentMetadata {
+    namespace: Option<String>,
+    name: Option<String>,
+    resource_version: Option<String>,
+}
+
+impl From<Sent> for Stub {
+    fn from(Sent { metadata }: Sent) -> Self {
+        Self(ObjectMeta {
+            namespace: metadata.namespace,
+            name: metadata.name,
+            resource_version: metadata.resource_version,
+            ..ObjectMeta::default()
+        })
+    }
+}
+
+impl Resource for Stub {
+    type DynamicType = ApiResource;
+    type Scope = DynamicResourceScope;
+
+    fn metadata_api() -> bool {
+        true
+    }
+
+    fn kind(resource: &ApiResource) -> Cow<'_, str> {
+        DynamicObject::kind(resource)
+    }
+
+    fn group(resource: &ApiResource) -> Cow<'_, str> {
+        DynamicObject::group(resource)
+    }
+
+    fn version(resource: &ApiResource) -> Cow<'_, str> {
+        DynamicObject::version(resource)
+    }
+
+    fn plural(resource: &ApiResource) -> Cow<'_, str> {
+        DynamicObject::plural(resource)
+    }
+
+    fn meta(&self) -> &ObjectMeta {
+        &self.0
+    }
+
+    fn meta_mut(&mut self) -> &mut ObjectMeta {
+        &mut self.0
+    }
+}
