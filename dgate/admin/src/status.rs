@@ -14,11 +14,12 @@ use dgate_cluster::{Cluster, Node};
 use dgate_server::Server;
 use http::StatusCode;
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use time::OffsetDateTime;
 
 #[derive(Default)]
@@ -34,6 +35,7 @@ pub struct Status {
     pub(super) certificate: Arc<Certificate>,
     /// The last result for a large configuration.
     pub(super) resource_health: Mutex<Option<Arc<ResourceHealth>>>,
+    pub(super) owner_reports: Mutex<BTreeMap<String, OwnerReport>>,
     listeners: Mutex<Vec<Listener>>,
     /// The addresses of the proxy that have HTTP/3.
     http3: Vec<String>,
@@ -42,6 +44,23 @@ pub struct Status {
     /// Set once if the process is part of a cluster.
     #[cfg(feature = "cluster")]
     node: OnceLock<Arc<Node>>,
+}
+
+/// What an owner cannot apply.
+pub(super) struct OwnerReport {
+    pub(super) at: Instant,
+    pub(super) count: usize,
+    /// The first ones.
+    pub(super) problems: Vec<String>,
+}
+
+impl OwnerReport {
+    /// A controller that is gone cannot take back its report.
+    const LIFETIME: Duration = Duration::from_secs(5 * 60);
+
+    pub(super) fn is_current(&self) -> bool {
+        self.at.elapsed() < Self::LIFETIME
+    }
 }
 
 /// The state of the scheduled backups.

@@ -136,6 +136,8 @@ endpoints! {
     PLUGIN_ENDPOINTS = GET "/api/v1/plugin/{name}/{*path}", AnyQuery;
     /// Read the state of this node, with its problems
     STATUS = GET "/api/v1/status", NoQuery;
+    /// Show the problems of an owner in the status of this node
+    REPORT_PROBLEMS = POST "/api/v1/status/problems", NoQuery;
     /// Read counters and latencies since the start
     STATS = GET "/api/v1/stats", NoQuery;
     /// Explain what the gateway would do with a request

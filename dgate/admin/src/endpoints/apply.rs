@@ -161,7 +161,7 @@ fn check(query: &ApplyQuery) -> Result<(), String> {
     Err(wrong.to_owned())
 }
 
-fn check_owner(name: &str) -> Result<(), String> {
+pub(super) fn check_owner(name: &str) -> Result<(), String> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-/:@".contains(c);
     if name.is_empty() || name.len() > MAX_OWNER || !name.chars().all(is_allowed) {
         return Err(format!(

@@ -170,6 +170,9 @@ operations! {
     LIST_PLUGINS = Read(Anyone), catalog::plugins() -> Plugins { .without_state() };
     PLUGIN_ENDPOINTS = Read(Unlimited), plugins::call() { .with_any_method().with_conditions().without_state() };
     STATUS = Read(Filtered), status::get() -> GatewayStatus { .without_state() };
+    REPORT_PROBLEMS = Write(Unlimited), status::report(OwnerProblems) {
+        .with_response(204, Empty).fails_with(&[400, 403, 409, 413, 422]).without_state()
+    };
     STATS = Read(Filtered), stats::stats() -> Stats { .without_state() };
     EXPLAIN = Read(Filtered), explain::explain(Explain) -> Explanation { .fails_with(&[400, 413, 422, 503]) };
     DEBUG_TOKEN = Read(Unlimited), debug_token::create() -> DebugToken { .fails_with(&[400, 503]) };

@@ -26,6 +26,9 @@ pub struct GatewayStatus {
     pub open_circuits: Shortened<OpenCircuit>,
     /// Those that expire within 30 days, and automatic ones that fail. The most urgent come first.
     pub certificates: Shortened<CertificateAlert>,
+    /// Whether `proxy.tls.acme` is on.
+    #[serde(default)]
+    pub automatic_certificates: bool,
     /// Null for a single gateway.
     pub cluster: Option<ClusterSummary>,
     /// Only if this node makes backups on a schedule.
@@ -49,12 +52,21 @@ pub struct StatusProblem {
     pub severity: String,
     #[schemars(extend("enum" = [
         "proxy", "configuration", "storage", "cluster", "traffic", "endpoints", "circuits", "certificates", "rollouts",
-        "backups",
+        "backups", "owners",
     ]))]
     pub subject: String,
     pub summary: String,
     /// The cause, which may have several lines.
     pub detail: Option<String>,
+}
+
+/// What an owner cannot apply. It replaces the owner's last report, and ends after five minutes.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct OwnerProblems {
+    pub owner: String,
+    /// One line for each problem.
+    pub problems: Vec<String>,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]

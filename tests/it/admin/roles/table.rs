@@ -50,6 +50,7 @@ fn case(id: &str, path: &str) -> (Expected, &'static str, Value) {
         | "get_certificate"
         | "renew_certificate"
         | "debug_token"
+        | "report_problems"
         | "metrics"
         | "plugin_endpoints" => (Refused, "", Value::Null),
         "search"

@@ -275,3 +275,25 @@ fn another_server_is_not_healthy() {
     let place = Place::new().variable("DGATE_ADMIN_API", &server.url());
     fails(&place, &["status", "--exit-code"], 1, &[]);
 }
+
+#[tokio::test]
+async fn shows_the_problems_that_an_owner_reports_until_it_takes_them_back() {
+    let process = Process::start(json!({}));
+    let report = |problems: &[&str]| Some(json!({"owner": "docker", "problems": problems}));
+    admin(
+        &process,
+        "POST",
+        "status/problems",
+        report(&["container blog: no port"]),
+    )
+    .await;
+    let status = admin(&process, "GET", "status", None).await;
+    assert_eq!(status["health"], "warning");
+    assert_eq!(
+        status["problems"][0]["detail"],
+        "docker: container blog: no port"
+    );
+    assert_eq!(status["automatic_certificates"], false);
+    admin(&process, "POST", "status/problems", report(&[])).await;
+    assert_eq!(admin(&process, "GET", "status", None).await["health"], "ok");
+}

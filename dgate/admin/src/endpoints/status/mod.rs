@@ -3,8 +3,11 @@
 
 #[cfg(feature = "tls")]
 mod certificates;
+mod owners;
 mod problems;
 mod resource_health;
+
+pub(super) use owners::report;
 
 use crate::Shared;
 use crate::auth::{Caller, caller};
@@ -78,6 +81,7 @@ fn status(shared: &Shared, caller: &Caller, shown: StatusCaller) -> ApiResult<Ga
         problems::check_storage(shared),
         problems::of_backups(shared),
         cluster_problem.flatten(),
+        problems::check_owners(shared),
     ];
     let mut problems: Vec<_> = found.into_iter().flatten().collect();
     // These causes may quote any resource, and the configuration file.
@@ -106,6 +110,10 @@ fn status(shared: &Shared, caller: &Caller, shown: StatusCaller) -> ApiResult<Ga
         endpoints_down: resource_health.endpoints_down.clone(),
         open_circuits: resource_health.open_circuits.clone(),
         certificates: resource_health.certificates.clone(),
+        #[cfg(feature = "run")]
+        automatic_certificates: shared.gateway.acme().is_some(),
+        #[cfg(not(feature = "run"))]
+        automatic_certificates: false,
         cluster,
         backups: backups(shared),
         rollouts: shortened(rollouts),

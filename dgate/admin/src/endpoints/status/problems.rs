@@ -79,6 +79,27 @@ pub(super) fn of_backups(shared: &Shared) -> Option<StatusProblem> {
     )
 }
 
+pub(super) fn check_owners(shared: &Shared) -> Option<StatusProblem> {
+    let mut reports = shared.status.owner_reports.lock();
+    reports.retain(|_, report| report.is_current());
+    let count = reports.values().map(|report| report.count).sum();
+    let summary = counted(
+        count,
+        "problem was reported by an owner",
+        "problems were reported by owners",
+    )?;
+    let mut lines = Vec::new();
+    for (owner, report) in reports.iter() {
+        lines.extend(
+            report
+                .problems
+                .iter()
+                .map(|problem| format!("{owner}: {problem}")),
+        );
+    }
+    problem(WARNING, "owners", &summary, Some(lines.join("\n")))
+}
+
 /// `missing` is the number of voters that do not take part.
 #[cfg(feature = "cluster")]
 pub(super) fn check_cluster(
