@@ -46,7 +46,7 @@ pub struct Domain {
     /// Redirects plain HTTP to the same URL under `https`, with 308.
     #[serde(default, skip_serializing_if = "is_default")]
     pub redirect_https: bool,
-    /// Only provides its `cert`. Its hosts stay with the namespace and the `mtls` that they have without it.
+    /// Only sets the certificate and `redirect_https`. Its hosts stay with the namespace and the `mtls` that they have without it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub certificate_only: bool,
     /// Labels, for filters and modules.

@@ -92,10 +92,8 @@ impl Compilation<'_> {
             let Spec::Domain(spec) = &stored.spec else {
                 continue;
             };
-            let has_rules =
-                spec.mtls.is_some() || spec.redirect_https || key.namespace != "default";
-            if spec.certificate_only && (spec.cert.is_none() || has_rules) {
-                let advice = "such a domain needs `cert` and the namespace `default`, and cannot have `mtls` or `redirect_https`";
+            if spec.certificate_only && (spec.mtls.is_some() || key.namespace != "default") {
+                let advice = "such a domain needs the namespace `default`, and cannot have `mtls`";
                 self.invalid(key, "/certificate_only".to_owned(), advice.to_owned());
             }
             let mut security = HostSecurity::default();
@@ -117,7 +115,10 @@ impl Compilation<'_> {
                     certificates.push((pattern.clone(), spec.priority, key.path(), tls.clone()));
                 }
                 if spec.certificate_only {
-                    certified.insert(pattern.as_str().to_owned(), (pattern, key));
+                    certified.insert(
+                        pattern.as_str().to_owned(),
+                        (pattern, key, spec.redirect_https),
+                    );
                     continue;
                 }
                 let matched = MatchedDomain {
@@ -140,7 +141,17 @@ impl Compilation<'_> {
         for (pattern, ..) in &all {
             certified.remove(pattern.as_str());
         }
-        for (text, (pattern, key)) in certified {
+        for (text, (pattern, key, redirect_https)) in certified {
+            let mut security = fallback.clone();
+            if redirect_https {
+                let client_auth = security
+                    .access
+                    .and_then(|access| access.client_auth.clone());
+                security.access = Some(Arc::new(Access {
+                    redirect_https,
+                    client_auth,
+                }));
+            }
             let matched = MatchedDomain {
                 namespace: "default".into(),
                 name: key.name.clone(),
@@ -148,7 +159,7 @@ impl Compilation<'_> {
                 priority: i32::MIN,
                 rank: pattern.rank(),
                 index: all.len(),
-                security: fallback.clone(),
+                security,
             };
             all.push((pattern, i32::MIN, key.path(), Arc::new(matched)));
         }
