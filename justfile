@@ -203,6 +203,7 @@ check-features:
     for feature in admin cli cluster http3 js plugins seal sled telemetry tls; do \
         cargo check -p dgate --no-default-features --features $feature --locked; \
     done
+    cargo check -p dgate-controller --locked
 
 # Check the program that runs the fuzz targets; the targets themselves are unit tests
 [group('verify')]

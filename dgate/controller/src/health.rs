@@ -40,14 +40,31 @@ impl Readiness {
     }
 }
 
-pub(crate) async fn listen(address: SocketAddr) -> Result<TcpListener, String> {
-    let listener = TcpListener::bind(address).await;
-    listener.map_err(|error| {
-        format!("--health {address}: {error}; choose a free address of this machine")
-    })
+/// The server of the probes. It ends when this is dropped.
+pub(crate) struct Probes {
+    pub(crate) readiness: Readiness,
+    _server: JoinSet<()>,
 }
 
-pub(crate) async fn serve(listener: TcpListener, readiness: Readiness) {
+impl Probes {
+    pub(crate) async fn start(address: Option<SocketAddr>) -> Result<Self, String> {
+        let readiness = Readiness::default();
+        let mut server = JoinSet::new();
+        if let Some(address) = address {
+            let listener = TcpListener::bind(address).await;
+            let listener = listener.map_err(|error| {
+                format!("--health {address}: {error}; choose a free address of this machine")
+            })?;
+            server.spawn(serve(listener, readiness.clone()));
+        }
+        Ok(Self {
+            readiness,
+            _server: server,
+        })
+    }
+}
+
+async fn serve(listener: TcpListener, readiness: Readiness) {
     let mut connections = JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}

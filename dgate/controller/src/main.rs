@@ -5,13 +5,18 @@
 //!
 //! - `resource` has what a translation produces.
 //! - `apply` brings a gateway to these resources with small changes. It knows nothing about the source.
-//! - `kubernetes` is the source: its watches, the translation, and the statuses.
+//! - `kubernetes` and `docker` are the sources, each with its translation.
 
 mod apply;
+mod cors;
+mod docker;
 mod health;
 mod kubernetes;
 mod options;
+mod process;
 mod resource;
+#[cfg(test)]
+mod testing;
 
 use clap::{Parser, Subcommand};
 use std::io::IsTerminal;
@@ -37,14 +42,26 @@ enum Source {
     ///
     /// To see what would be served instead of ingress-nginx: dgate-controller kubernetes --ingress-nginx --print
     Kubernetes(kubernetes::Arguments),
+    /// Serve the containers of Docker or Podman by their labels
+    ///
+    /// For example, a container with the label dgate.hosts=blog.example.com gets the requests for that host.
+    Docker(docker::Arguments),
 }
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let command_line = CommandLine::parse();
-    let Source::Kubernetes(arguments) = command_line.source;
-    start_log(arguments.options.runs_once());
-    let Err(error) = kubernetes::run(arguments).await else {
+    let result = match command_line.source {
+        Source::Kubernetes(arguments) => {
+            start_log(arguments.options.runs_once());
+            kubernetes::run(arguments).await
+        }
+        Source::Docker(arguments) => {
+            start_log(arguments.options.runs_once());
+            docker::run(arguments).await
+        }
+    };
+    let Err(error) = result else {
         return ExitCode::SUCCESS;
     };
     eprintln!("dgate-controller: {error}");

@@ -11,7 +11,7 @@ pub(crate) struct Options {
     /// Apply once, and exit
     #[arg(long)]
     pub(crate) once: bool,
-    /// Print the resources without their secret values, and exit. This changes nothing, and needs no gateway
+    /// Print the resources without their secret values, and exit. This changes nothing
     #[arg(long)]
     pub(crate) print: bool,
     #[command(flatten)]

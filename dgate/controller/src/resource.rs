@@ -9,6 +9,9 @@ use std::sync::{Arc, LazyLock};
 
 pub(crate) const NAMESPACE: &str = "default";
 
+/// The gateway replaces a reference that starts like this in the settings of each plugin.
+pub(crate) const SECRET_START: &str = "${secret:";
+
 /// The kinds that a controller writes.
 pub(crate) const KINDS: [Kind; 6] = [
     Kind::Secret,
@@ -23,9 +26,16 @@ pub(crate) const KINDS: [Kind; 6] = [
 const READABLE_LENGTH: usize = 51;
 const DIGEST_BYTES: usize = 6;
 
-/// The fields of a route that say which requests it gets, and where it comes from.
-const MATCH_FIELDS: [&str; 8] = [
-    "name", "hosts", "paths", "ports", "methods", "headers", "query", "tags",
+const MATCH_FIELDS: [&str; 9] = [
+    "hosts",
+    "paths",
+    "ports",
+    "methods",
+    "headers",
+    "query",
+    "clients",
+    "priority",
+    "trailing_slash",
 ];
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -54,15 +64,18 @@ impl ResourceKey {
 pub(crate) fn unique_name(readable: [&str; 2], identity: &Value) -> String {
     let digest = Sha256::digest(json!([readable, identity]).to_string());
     let digest = data_encoding::HEXLOWER.encode(&digest[..DIGEST_BYTES]);
-    let start: String = readable.join(".").chars().take(READABLE_LENGTH).collect();
-    format!("{}.{digest}", start.trim_end_matches(['.', '-']))
+    let readable = readable.join(".").to_ascii_lowercase();
+    let readable = readable.replace(|c: char| !c.is_ascii_alphanumeric() && c != '.', "-");
+    let start = &readable[..readable.len().min(READABLE_LENGTH)];
+    let name = format!("{}.{digest}", start.trim_end_matches(['.', '-']));
+    name.trim_start_matches(['.', '-']).to_owned()
 }
 
 /// A resource as JSON text, which needs a tenth of the memory of a tree.
 #[derive(Debug)]
 pub(crate) struct Resource {
     pub(crate) key: ResourceKey,
-    /// The resources that it refers to.
+    /// The resources that it refers to. A route can also name others whose requests it might get without them.
     pub(crate) needs: Vec<ResourceKey>,
     pub(crate) fingerprint: u64,
     json: Box<str>,
@@ -77,7 +90,9 @@ impl Resource {
         needs: Vec<ResourceKey>,
     ) -> Arc<Self> {
         fields["name"] = json!(*key.name);
-        fields["tags"] = json!([format!("source:{source}")]);
+        let mut tags = fields["tags"].as_array().cloned().unwrap_or_default();
+        tags.insert(0, json!(format!("source:{source}")));
+        fields["tags"] = tags.into();
         let json = fields.to_string();
         Arc::new(Self {
             key,
@@ -96,10 +111,20 @@ impl Resource {
         serde_json::from_str(&self.json).expect("`new` has written an object")
     }
 
+    /// The fields of a route that say which requests it gets.
+    pub(crate) fn match_fields(&self) -> Map<String, Value> {
+        let mut fields = self.fields();
+        fields.retain(|name, _| MATCH_FIELDS.contains(&name.as_str()));
+        fields
+    }
+
     /// The fields of a route that answers the same requests with 500.
     pub(crate) fn closed_fields(&self) -> Map<String, Value> {
         let mut fields = self.fields();
-        fields.retain(|name, _| MATCH_FIELDS.contains(&name.as_str()));
+        fields.retain(|name, _| name == "name" || name == "tags");
+        // Only the source is known to be valid.
+        fields["tags"] = json!([fields["tags"][0]]);
+        fields.extend(self.match_fields());
         fields.insert("plugins".to_owned(), json!([fixed_status(500)]));
         fields
     }
@@ -111,6 +136,15 @@ pub(crate) struct Wanted {
     pub(crate) resource: Arc<Resource>,
     /// For routes and domains.
     pub(crate) priority: i32,
+}
+
+impl Wanted {
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        let [own, theirs] = [&self.resource, &other.resource];
+        let is_equal = Arc::ptr_eq(own, theirs)
+            || (own.fingerprint == theirs.fingerprint && own.needs == theirs.needs);
+        is_equal && self.priority == other.priority
+    }
 }
 
 impl From<Arc<Resource>> for Wanted {
@@ -132,6 +166,41 @@ pub(crate) fn fixed_status(status: u16) -> Value {
 
 pub(crate) fn plugin(name: &str, config: Value) -> Value {
     json!({"name": name, "config": config})
+}
+
+/// The pattern for a host whose wildcard covers one label. That of the gateway covers several.
+pub(crate) fn single_label_pattern(host: &str) -> String {
+    match host.strip_prefix('*') {
+        Some(suffix) => format!("/^[^.]+{}$/", regex::escape(suffix)),
+        None => host.to_owned(),
+    }
+}
+
+/// Escapes a text for the settings of a plugin, and adds the resource that this needs. The gateway has no escape for a
+/// reference to a secret, but does not look for any in the value of a secret.
+pub(crate) fn literal(text: &str, needs: &mut Vec<Arc<Resource>>) -> String {
+    if !text.contains(SECRET_START) {
+        return text.to_owned();
+    }
+    let key = ResourceKey::new(Kind::Secret, ["dgate", "literal"], &Value::Null);
+    let escaped = text.replace(SECRET_START, &secret_reference(&key));
+    let fields = json!({"data": SECRET_START});
+    needs.push(Resource::new(key, "dgate-controller", fields, Vec::new()));
+    escaped
+}
+
+pub(crate) fn secret_reference(secret: &ResourceKey) -> String {
+    format!("{SECRET_START}{}}}", secret.name)
+}
+
+/// All strings in a value, except for the names of fields.
+pub(crate) fn texts_in(value: &mut Value) -> Vec<&mut String> {
+    match value {
+        Value::String(text) => vec![text],
+        Value::Array(items) => items.iter_mut().flat_map(texts_in).collect(),
+        Value::Object(fields) => fields.values_mut().flat_map(texts_in).collect(),
+        _ => Vec::new(),
+    }
 }
 
 /// Stands for a value in comparisons within this process. Its key is random, so nobody can prepare a collision.

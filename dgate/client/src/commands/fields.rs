@@ -29,6 +29,18 @@ pub(super) fn set(body: &mut Value, fields: &[String], schema: &Value) -> Result
     Ok(())
 }
 
+/// Converts the text of `name=text` to the type of that field. `@` has no meaning in it.
+pub fn typed_value(name: &str, text: &str, schema: &Value) -> Value {
+    let path = split_name(name);
+    let steps: Vec<&str> = path.iter().map(String::as_str).collect();
+    to_typed_value(text, schema_at(schema, &steps), schema)
+}
+
+/// Sets a field whose name can have dots. Returns false if another value is in the way.
+pub fn set_value(body: &mut Value, name: &str, value: Value) -> bool {
+    set_at_path(body, &split_name(name), value)
+}
+
 /// The path of a field in the body, and its value.
 fn parse_field(field: &str, schema: &Value) -> Result<(Vec<String>, Value), Failure> {
     let invalid =

@@ -18,7 +18,7 @@ mod edit_plugins;
 mod events;
 mod explain;
 mod failure;
-mod fields;
+pub mod fields;
 mod history;
 mod http;
 mod kinds;

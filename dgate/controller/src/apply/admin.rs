@@ -1,10 +1,13 @@
 //! The requests to the Admin API.
 
 use crate::resource::{KINDS, NAMESPACE, ResourceKey};
-use dgate_api::endpoints::{APPLY, LIST_RESOURCES, LIST_REVISIONS, STATUS};
+use dgate_api::endpoints::{
+    APPLY, LIST_RESOURCES, LIST_REVISIONS, PATCH_RESOURCE, REPORT_PROBLEMS, STATUS,
+};
 use dgate_api::line::RequestLine;
 use dgate_api::messages::{
-    Applied, ApplyQuery, InputError, ListQuery, OpenListener, Page, Part, Problem, RevisionsQuery,
+    Applied, ApplyQuery, InputError, ListQuery, OpenListener, OwnerProblems, Page, Part, Problem,
+    RevisionsQuery,
 };
 use dgate_client::commands::{Api, ApiResponse, Connection};
 use dgate_model::resource::Kind;
@@ -19,6 +22,8 @@ const PAGE_SIZE: usize = 500;
 #[derive(Deserialize)]
 pub(crate) struct GatewayFacts {
     pub(crate) listeners: Vec<OpenListener>,
+    #[serde(default)]
+    pub(crate) automatic_certificates: bool,
     cluster: Option<IgnoredAny>,
 }
 
@@ -62,6 +67,17 @@ impl Admin {
     pub(crate) async fn facts(&self) -> Result<GatewayFacts, String> {
         let response = self.call(STATUS.line_with_path(&[]), None).await?;
         read(response, "read the status of the gateway")
+    }
+
+    /// Shows problems in the status of the gateway, in place of the earlier ones.
+    pub(crate) async fn report(&self, problems: Vec<String>) -> Result<(), String> {
+        let owner = self.owner.to_owned();
+        let body = serde_json::json!(OwnerProblems { owner, problems }).to_string();
+        let response = self
+            .call(REPORT_PROBLEMS.line_with_path(&[]), Some(body))
+            .await?;
+        let result = response.or_fail("report the problems", "`dgate status` does not show them");
+        result.map(drop).map_err(|failure| failure.to_string())
     }
 
     pub(super) async fn revision(&self) -> Result<u64, String> {
@@ -122,6 +138,14 @@ impl Admin {
 
     pub(super) async fn apply(&self, bundle: String) -> Result<Answer, String> {
         self.send(bundle, false).await
+    }
+
+    /// Another container or pod may get the addresses of a service that is no longer kept up to date.
+    pub(super) async fn remove_endpoints(&self, service: &ResourceKey) -> Result<(), String> {
+        let line =
+            PATCH_RESOURCE.line_with_path(&[service.kind.singular(), NAMESPACE, &service.name]);
+        let response = self.call(line, Some(r#"{"urls": []}"#.to_owned())).await?;
+        read::<IgnoredAny>(response, "remove the endpoints of a service").map(drop)
     }
 
     /// Asks whether the gateway would accept a bundle.

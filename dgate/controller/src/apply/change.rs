@@ -1,16 +1,27 @@
 //! One change for the gateway, and its bundle.
 
 use crate::resource::{NAMESPACE, ResourceKey, Wanted};
-use dgate_api::messages::Deletion;
+use dgate_api::messages::{ChangeWarning, Deletion};
 use dgate_model::config::{export_mark, to_yaml};
 use dgate_model::resource::Kind;
 use serde_json::{Value, json};
 
+const BARE_FIELDS: [&str; 5] = ["name", "hosts", "paths", "tags", "plugins"];
+
+/// How a resource is sent. If the gateway refuses a route in one form, it gets the next.
+#[derive(Clone, Copy, PartialEq, Hash)]
+pub(super) enum Form {
+    Whole,
+    /// It answers 500.
+    Closed,
+    /// It answers 500 for its hosts and paths, because a further condition may be the cause.
+    Bare,
+}
+
 #[derive(Clone)]
 pub(super) struct Put {
     pub(super) wanted: Wanted,
-    /// Whether it is a route that has to answer 500.
-    pub(super) is_closed: bool,
+    pub(super) form: Form,
 }
 
 impl Put {
@@ -20,15 +31,19 @@ impl Put {
 
     pub(super) fn fingerprint(&self) -> u64 {
         let content = self.wanted.resource.fingerprint;
-        crate::resource::fingerprint((content, self.wanted.priority, self.is_closed))
+        crate::resource::fingerprint((content, self.wanted.priority, self.form))
     }
 
     fn to_json(&self) -> Value {
         let resource = &self.wanted.resource;
-        let mut fields = if self.is_closed {
-            resource.closed_fields()
-        } else {
-            resource.fields()
+        let mut fields = match self.form {
+            Form::Whole => resource.fields(),
+            Form::Closed => resource.closed_fields(),
+            Form::Bare => {
+                let mut fields = resource.closed_fields();
+                fields.retain(|name, _| BARE_FIELDS.contains(&name.as_str()));
+                fields
+            }
         };
         if self.wanted.priority != 0 {
             fields.insert("priority".to_owned(), self.wanted.priority.into());
@@ -106,6 +121,15 @@ impl Change {
         }
         export_mark::add_if_needed(&mut bundle);
         to_yaml(&bundle)
+    }
+
+    /// The services that the gateway has not deleted, because a resource of somebody else uses them.
+    pub(super) fn kept_services(&self, warnings: &[ChangeWarning]) -> Vec<ResourceKey> {
+        let keys = warnings
+            .iter()
+            .filter_map(|warning| ResourceKey::parse(&warning.kind, &warning.key));
+        keys.filter(|key| key.kind == Kind::Service && self.deletions.contains(key))
+            .collect()
     }
 
     /// The item at a pointer into the bundle, such as `/routes/3/paths/0`.

@@ -17,8 +17,10 @@ use plan::Plan;
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-/// Changes of others may have touched our resources, but seldom do. So they cause a complete apply at most this often.
-const REPAIR_INTERVAL: Duration = Duration::from_secs(10);
+/// Changes of others may have touched our resources, but seldom do. The pause between the complete applies that they
+/// cause grows with the cost of one.
+const REPAIR_PAUSE_PER_RESOURCE: Duration = Duration::from_millis(1);
+const LONGEST_REPAIR_PAUSE: Duration = Duration::from_secs(10);
 
 /// How often the gateway gets the refused resources again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(600);
@@ -75,6 +77,7 @@ impl Applier {
     /// Makes the next apply a complete one.
     pub(crate) fn forget_gateway(&mut self) {
         self.known = None;
+        self.plan.compare_all_next();
     }
 
     /// Whether another controller of a cluster has applied something, or there is nothing to apply.
@@ -89,8 +92,9 @@ impl Applier {
             return Ok(());
         };
         known.observe(self.admin.revision().await?, known.revision)?;
-        let needs_repair =
-            known.has_foreign_changes && known.listed_at.elapsed() >= REPAIR_INTERVAL;
+        let count = u32::try_from(self.plan.len()).unwrap_or(u32::MAX);
+        let pause = LONGEST_REPAIR_PAUSE.min(REPAIR_PAUSE_PER_RESOURCE * count);
+        let needs_repair = known.has_foreign_changes && known.listed_at.elapsed() >= pause;
         let retries = self.plan.has_refusals() && self.retried_at.elapsed() >= RETRY_INTERVAL;
         if retries {
             self.plan.forget_refusals();
@@ -141,7 +145,11 @@ impl Applier {
                 );
                 let expected = known.revision + u64::from(!applied.changes.is_empty());
                 known.observe(applied.revision, expected)?;
+                let kept = change.kept_services(&applied.warnings);
                 self.plan.accept(change, applied.warnings);
+                for service in kept {
+                    self.admin.remove_endpoints(&service).await?;
+                }
                 return Ok(true);
             }
         };
@@ -162,9 +170,17 @@ impl Applier {
         self.plan.problem(key)
     }
 
-    /// The warnings of the gateway about a resource.
-    pub(crate) fn warnings(&self, key: &ResourceKey) -> &[String] {
-        self.plan.warnings(key)
+    /// The problem and the warnings of a resource, for the author of its source.
+    pub(crate) fn messages(&self, key: &ResourceKey) -> impl Iterator<Item = String> {
+        let problem = self
+            .problem(key)
+            .map(|cause| format!("the gateway refuses a part of it: {cause}"));
+        let warnings = self
+            .plan
+            .warnings(key)
+            .iter()
+            .map(|text| format!("the gateway warns: {text}"));
+        problem.into_iter().chain(warnings)
     }
 
     /// The resources whose problem or warnings have changed since the last call.

@@ -4,18 +4,19 @@
 //! remembers the refused resources, and leaves them out until they change. A route is never left out, because its
 //! requests would reach a wider route that may have no login. It answers 500 instead.
 
-use super::change::{Change, Item, Put};
+use super::change::{Change, Form, Item, Put};
 use crate::resource::{ResourceKey, Wanted, fingerprint};
+use ahash::HashMap;
 use dgate_api::messages::{ChangeWarning, InputError};
 use dgate_model::resource::Kind;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 
 struct Refusal {
     /// The result of [`Plan::version`] at that time.
     version: u64,
     reason: String,
-    /// Whether the gateway has refused the closed route too.
-    is_unusable: bool,
+    /// The last form that the gateway has refused.
+    form: Form,
 }
 
 #[derive(Default)]
@@ -34,11 +35,17 @@ pub(super) struct Plan {
 
 impl Plan {
     pub(super) fn want_all(&mut self, all: Vec<Wanted>) {
-        let keyed = all
-            .into_iter()
-            .map(|wanted| (wanted.resource.key.clone(), wanted));
-        self.wanted = keyed.collect();
-        self.compares_all = true;
+        let mut earlier = std::mem::take(&mut self.wanted);
+        self.wanted.reserve(all.len());
+        for wanted in all {
+            let key = wanted.resource.key.clone();
+            let before = earlier.remove(&key);
+            if !before.is_some_and(|before| before.is_same(&wanted)) {
+                self.edited.insert(key.clone());
+            }
+            self.wanted.insert(key, wanted);
+        }
+        self.edited.extend(earlier.into_keys());
         self.forget_outdated_refusals();
     }
 
@@ -50,8 +57,18 @@ impl Plan {
         self.forget_outdated_refusals();
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.wanted.len()
+    }
+
     pub(super) fn wants_route(&self) -> bool {
         self.wanted.keys().any(|key| key.kind == Kind::Route)
+    }
+
+    /// Stops noting single changes, which would pile up while nothing is applied.
+    pub(super) fn compare_all_next(&mut self) {
+        self.edited.clear();
+        self.compares_all = true;
     }
 
     /// Starts again from a gateway that has these resources, with unknown content.
@@ -75,8 +92,13 @@ impl Plan {
                 self.add_difference(wanted, &mut change);
             }
         } else {
-            for wanted in self.edited.iter().filter_map(|key| self.wanted.get(key)) {
-                self.add_difference(wanted, &mut change);
+            for key in &self.edited {
+                match self.wanted.get(key) {
+                    Some(wanted) => self.add_difference(wanted, &mut change),
+                    None => change
+                        .deletions
+                        .extend(self.stored.get(key).map(|_| key.clone())),
+                }
             }
         }
         change.puts.sort_unstable_by(|a, b| a.key().cmp(b.key()));
@@ -112,18 +134,15 @@ impl Plan {
 
     fn put_for(&self, wanted: &Wanted) -> Option<Put> {
         let key = &wanted.resource.key;
-        let has_problem = self.problem(key).is_some();
-        let is_unusable = self
-            .refusals
-            .get(key)
-            .is_some_and(|refusal| refusal.is_unusable);
-        if is_unusable || (has_problem && key.kind != Kind::Route) {
-            return None;
-        }
-        Some(Put {
-            wanted: wanted.clone(),
-            is_closed: has_problem,
-        })
+        let form = match self.refusals.get(key).map(|refusal| refusal.form) {
+            _ if self.problem(key).is_none() => Form::Whole,
+            _ if key.kind != Kind::Route => return None,
+            None | Some(Form::Whole) => Form::Closed,
+            Some(Form::Closed) => Form::Bare,
+            Some(Form::Bare) => return None,
+        };
+        let wanted = wanted.clone();
+        Some(Put { wanted, form })
     }
 
     /// Notes that the gateway has made a change.
@@ -150,7 +169,12 @@ impl Plan {
             return;
         };
         if !self.stored.contains_key(&key) {
-            return;
+            return tracing::warn!(
+                "the gateway warns about the {} `{}`: {}",
+                warning.kind,
+                key.name,
+                warning.detail
+            );
         }
         let known = self.warnings.entry(key.clone()).or_default();
         if !known.contains(&warning.detail) {
@@ -186,11 +210,11 @@ impl Plan {
                 return;
             }
         };
-        let first_reason = self.problem(put.key()).filter(|_| put.is_closed);
+        let first_reason = self.problem(put.key()).filter(|_| put.form != Form::Whole);
         let refusal = Refusal {
             version: self.version(&put.wanted),
             reason: first_reason.unwrap_or(reason).to_owned(),
-            is_unusable: put.is_closed,
+            form: put.form,
         };
         self.refusals.insert(put.key().clone(), refusal);
         self.news.insert(put.key().clone());
@@ -213,8 +237,17 @@ impl Plan {
             return None;
         }
         let needs = &self.wanted.get(key)?.resource.needs;
-        let of_need = needs.iter().find_map(|need| self.problem(need));
+        let of_need = needs.iter().find_map(|need| self.problem_of_need(need));
         of_need.or_else(|| Some(&self.refusals.get(key)?.reason))
+    }
+
+    /// A closed route still keeps its requests from the others, so it counts only if the gateway has no form of it.
+    fn problem_of_need(&self, need: &ResourceKey) -> Option<&str> {
+        if need.kind != Kind::Route {
+            return self.problem(need);
+        }
+        let refusal = self.refusals.get(need)?;
+        (refusal.form == Form::Bare).then_some(&refusal.reason)
     }
 
     pub(super) fn warnings(&self, key: &ResourceKey) -> &[String] {
@@ -231,10 +264,18 @@ impl Plan {
             .resource
             .needs
             .iter()
-            .filter(|need| need.kind != Kind::Service);
-        let needs = needs.filter_map(|need| self.wanted.get(need));
-        let versions: Vec<_> = needs.map(|need| self.version(need)).collect();
-        fingerprint((wanted.resource.fingerprint, wanted.priority, versions))
+            .filter_map(|need| self.wanted.get(need));
+        let versions = needs.filter_map(|need| match need.resource.key.kind {
+            Kind::Service => None,
+            // Routes can need each other.
+            Kind::Route => Some(need.resource.fingerprint),
+            _ => Some(self.version(need)),
+        });
+        fingerprint((
+            wanted.resource.fingerprint,
+            wanted.priority,
+            versions.collect::<Vec<_>>(),
+        ))
     }
 
     fn forget_outdated_refusals(&mut self) {
@@ -355,8 +396,9 @@ mod tests {
     fn a_route_that_cannot_even_be_closed_is_left_out() {
         let mut plan = Plan::default();
         plan.want_all(vec![route("a", &[])]);
-        assert!(refuse(&mut plan, "/routes/0/paths/0"));
-        assert!(refuse(&mut plan, "/routes/0/paths/0"));
+        for _form in 0..3 {
+            assert!(refuse(&mut plan, "/routes/0/paths/0"));
+        }
         assert!(plan.next_change().is_empty());
     }
 

@@ -9,6 +9,7 @@ use super::state::State;
 use super::watch::Update;
 use crate::apply::ApplyError;
 use crate::health::Readiness;
+use crate::process::FailureLog;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
@@ -44,7 +45,7 @@ pub(super) struct Controller {
     /// Whether the gateway has the current translation, so that statuses can say so.
     is_applied: bool,
     /// The error of the last step. Until the next tick, there is no further one.
-    failure: Option<String>,
+    failure: FailureLog,
     next_tick: Instant,
     pause: Duration,
     paused_until: Instant,
@@ -68,7 +69,7 @@ impl Controller {
             candidate,
             gateway: Gateway::Unknown,
             is_applied: false,
-            failure: None,
+            failure: FailureLog::default(),
             next_tick: Instant::now(),
             pause: SHORTEST_PAUSE,
             paused_until: Instant::now(),
@@ -91,9 +92,9 @@ impl Controller {
                 self.reporter.tick();
                 self.state.demand.retry_failed();
             }
-            if self.state.is_listed() && (is_tick || self.failure.is_none()) {
+            if self.state.is_listed() && (is_tick || !self.failure.is_failing()) {
                 let result = self.step(is_tick).await;
-                self.note(result);
+                self.failure.note(result);
             }
             if self.is_applied {
                 self.report();
@@ -189,7 +190,7 @@ impl Controller {
         if matches!(error, ApplyError::Restarted) {
             self.readiness.set(false);
         }
-        if self.failure.is_none() {
+        if !self.failure.is_failing() {
             self.next_tick = Instant::now();
         }
         error.to_string()
@@ -207,15 +208,6 @@ impl Controller {
             SHORTEST_PAUSE
         };
         self.paused_until = Instant::now() + self.pause;
-    }
-
-    /// Logs an error once, however often it repeats.
-    fn note(&mut self, result: Result<(), String>) {
-        let failure = result.err();
-        if let Some(cause) = failure.as_ref().filter(|_| failure != self.failure) {
-            tracing::warn!("{cause}");
-        }
-        self.failure = failure;
     }
 
     fn note_news(&mut self) {

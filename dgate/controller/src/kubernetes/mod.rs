@@ -26,7 +26,8 @@ mod watch;
 pub(crate) use arguments::Arguments;
 
 use crate::apply::{Admin, Applier};
-use crate::health::{self, Readiness};
+use crate::health::Probes;
+use crate::process::{hostname, print, stop_signal};
 use controller::Controller;
 use demand::Demand;
 use kube::Client;
@@ -34,8 +35,7 @@ use lease::Lease;
 use report::Reporter;
 use settings::{Settings, listeners_by_port};
 use state::State;
-use std::io::{ErrorKind, Write};
-use tokio::signal::unix::{SignalKind, signal};
+
 use tokio::sync::mpsc::{self, Receiver};
 use tokio::task::JoinSet;
 use watch::{Update, Watch};
@@ -116,15 +116,6 @@ fn summarize(state: &State) {
     }
 }
 
-fn print(text: &str) -> Result<(), String> {
-    match std::io::stdout().write_all(text.as_bytes()) {
-        Err(error) if error.kind() != ErrorKind::BrokenPipe => {
-            Err(format!("cannot write the output: {error}"))
-        }
-        _ => Ok(()),
-    }
-}
-
 async fn run_until_stopped(
     arguments: &Arguments,
     client: Client,
@@ -132,14 +123,8 @@ async fn run_until_stopped(
     updates: Receiver<Update>,
     settings: Settings,
 ) -> Result<(), String> {
-    let readiness = Readiness::default();
-    let mut probes = JoinSet::new();
-    if let Some(address) = arguments.options.health {
-        probes.spawn(health::serve(
-            health::listen(address).await?,
-            readiness.clone(),
-        ));
-    }
+    let probes = Probes::start(arguments.options.health).await?;
+    let readiness = probes.readiness.clone();
     let (mut lease, candidate) = Lease::new(client.clone(), arguments.lease.clone(), identity());
     let reporter = Reporter::new(client);
     let mut controller = Controller::new(
@@ -150,13 +135,11 @@ async fn run_until_stopped(
         readiness,
         candidate,
     );
-    let mut terminate = signal(SignalKind::terminate())
-        .map_err(|error| format!("cannot handle signals: {error}"))?;
+
     tokio::select! {
         () = controller.run(updates) => {}
         () = lease.run() => {}
-        _ = terminate.recv() => {}
-        _ = tokio::signal::ctrl_c() => {}
+        result = stop_signal() => result?,
     }
     drop(controller);
     lease.release().await;
@@ -165,11 +148,5 @@ async fn run_until_stopped(
 
 /// The name of this controller in the Lease.
 fn identity() -> String {
-    let host = || {
-        rustix::system::uname()
-            .nodename()
-            .to_string_lossy()
-            .into_owned()
-    };
-    std::env::var("POD_NAME").unwrap_or_else(|_| host())
+    std::env::var("POD_NAME").unwrap_or_else(|_| hostname())
 }

@@ -79,7 +79,9 @@ impl Store {
         match &object.spec {
             Spec::EndpointSlice(slice) => return self.note_slice(key, slice, is_present),
             Spec::Ingress(ingress) => self.note_hosts(key, ingress, is_present),
-            Spec::Service(_) => drop(self.changes.endpoints.insert(key.clone())),
+            Spec::Service(_) => {
+                self.changes.endpoints.insert(key.clone());
+            }
             _ => {}
         }
         if key.kind.is_translated() {

@@ -27,12 +27,7 @@ pub(super) fn of_object(
     };
     let own = part.warnings.iter().chain(translator.conflicts(key));
     let mut warnings: BTreeSet<_> = own.cloned().collect();
-    for resource in part.keys() {
-        let problem = applier.problem(resource);
-        warnings.extend(problem.map(|cause| format!("the gateway refuses a part of it: {cause}")));
-        let notes = applier.warnings(resource).iter();
-        warnings.extend(notes.map(|text| format!("the gateway warns: {text}")));
-    }
+    warnings.extend(part.keys().flat_map(|resource| applier.messages(resource)));
     warnings
 }
 

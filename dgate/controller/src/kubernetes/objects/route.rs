@@ -1,6 +1,7 @@
 //! The four kinds of routes of Gateway API. They share one type, in which each uses some of the fields.
 
 use super::gateway::Reference;
+use crate::cors::Cors;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -127,15 +128,4 @@ pub(crate) struct Mirror {
 pub(crate) struct Fraction {
     pub(crate) numerator: u32,
     pub(crate) denominator: Option<u32>,
-}
-
-#[derive(Debug, Default, PartialEq, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(crate) struct Cors {
-    pub(crate) allow_origins: Vec<String>,
-    pub(crate) allow_methods: Vec<String>,
-    pub(crate) allow_headers: Vec<String>,
-    pub(crate) expose_headers: Vec<String>,
-    pub(crate) allow_credentials: bool,
-    pub(crate) max_age: Option<u32>,
 }

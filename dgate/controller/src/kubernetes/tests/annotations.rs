@@ -251,7 +251,7 @@ async fn the_redirect_to_the_login_has_the_host_of_the_client_and_cors_headers()
         ("https://a.b.page.test", false),
         ("https://a.page.test.evil", false),
     ] {
-        let reply = world.ask(&format!("/ | Origin: {origin}")).await;
+        let reply = world.gateway.ask(&format!("/ | Origin: {origin}")).await;
         assert_eq!(
             reply.header("access-control-allow-origin"),
             is_allowed.then_some(origin)
@@ -264,7 +264,7 @@ async fn cors_for_all_origins_allows_no_credentials() {
     let mut world = World::new().await;
     world.nginx("web", "{enable-cors: 'true'}", &["Prefix / a"]);
     world.expect(&[("/", "a")]).await;
-    let reply = world.ask("/ | Origin: https://any.test").await;
+    let reply = world.gateway.ask("/ | Origin: https://any.test").await;
     assert_eq!(reply.header("access-control-allow-origin"), Some("*"));
     assert_eq!(reply.header("access-control-allow-credentials"), None);
     assert_eq!(world.warnings("Ingress web"), "");
@@ -299,13 +299,14 @@ async fn affinity_sets_the_cookie_of_ingress_nginx() {
     world.expect(&[("/", "a")]).await;
     assert!(
         world
+            .gateway
             .ask("/")
             .await
             .header("set-cookie")
             .unwrap()
             .starts_with("INGRESSCOOKIE=")
     );
-    assert_eq!(world.forwarded("/", "host").await, ["inner.test"]);
+    assert_eq!(world.gateway.forwarded("/", "host").await, ["inner.test"]);
 }
 
 #[tokio::test]

@@ -108,10 +108,11 @@ async fn a_complete_apply_restores_a_route_that_was_deleted_by_hand() {
     let mut world = World::new().await;
     world.route("web", &list(&[rule("a", "", "")]));
     world.expect(&[("/", "a")]).await;
-    let admin = world.gateway.admin_addr().to_string();
+    let admin = world.gateway.process.admin_addr().to_string();
     let name = &world.wanted().keys().last().unwrap().name;
     let done = world
         .gateway
+        .process
         .place()
         .run(&["delete", "route", name, "--admin", &admin]);
     assert_eq!(done.code, Some(0), "{done:?}");

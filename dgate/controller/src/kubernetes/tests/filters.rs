@@ -30,11 +30,11 @@ async fn a_filter_reads_the_secrets_and_config_maps_of_its_namespace() {
         world.secret("keys", &[("api", key)]);
         world.expect(&[("/mine", "b")]).await;
         assert_eq!(
-            world.forwarded("/mine", "x-plugin").await,
+            world.gateway.forwarded("/mine", "x-plugin").await,
             [format!("key {key}")]
         );
         assert_eq!(
-            world.forwarded("/mine", "x-module").await,
+            world.gateway.forwarded("/mine", "x-module").await,
             [format!("{key}!")]
         );
     }

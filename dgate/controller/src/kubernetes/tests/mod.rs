@@ -1,5 +1,4 @@
-//! Tables of objects, and of the answers that clients get for them. A real gateway serves the translation, because only
-//! it can say what a pattern matches. tests/kubernetes has the tests with an API server.
+//! Tables of objects, and of the answers that clients get for them. tests/kubernetes has the tests with an API server.
 
 mod annotations;
 mod endpoints;

@@ -9,6 +9,7 @@ async fn an_ingress_overrides_neither_a_route_nor_a_domain() {
     let mut world = World::new().await;
     world.tls_secret("site", "app.test");
     world
+        .gateway
         .apply_by_hand("{routes: [{name: admin, paths: ['/admin/**'], plugins: [key-auth, mock]}]}")
         .await;
     world.ingress(
@@ -18,7 +19,7 @@ async fn an_ingress_overrides_neither_a_route_nor_a_domain() {
         WITH_TLS,
     );
     world.expect(&[("/", "a"), ("/admin/users", "401")]).await;
-    world.apply_by_hand("{namespaces: [{name: team}], domains: [{namespace: team, name: all, patterns: ['*.test']}]}").await;
+    world.gateway.apply_by_hand("{namespaces: [{name: team}], domains: [{namespace: team, name: all, patterns: ['*.test']}]}").await;
     world.expect(&[("/", "404")]).await;
 }
 
@@ -26,6 +27,7 @@ async fn an_ingress_overrides_neither_a_route_nor_a_domain() {
 async fn a_user_of_an_ingress_is_not_the_consumer_of_that_name() {
     let mut world = World::new().await;
     world
+        .gateway
         .apply_by_hand("{consumers: [{name: ann, groups: [admins]}]}")
         .await;
     world.secret(
@@ -39,7 +41,10 @@ async fn a_user_of_an_ingress_is_not_the_consumer_of_that_name() {
     );
     let request = "/ | Authorization: Basic YW5uOmZpcnN0";
     world.expect(&[(request, "a")]).await;
-    assert_eq!(world.forwarded(request, "x-consumer-groups").await, [""; 0]);
+    assert_eq!(
+        world.gateway.forwarded(request, "x-consumer-groups").await,
+        [""; 0]
+    );
     assert_eq!(world.warnings("Ingress web"), "");
 }
 
@@ -53,6 +58,7 @@ async fn a_service_that_cannot_be_deleted_stops_no_other_change() {
         "{{name: traffic-split, config: {{rules: [{{backends: [{{service: {service}}}]}}]}}}}"
     );
     world
+        .gateway
         .apply_by_hand(&format!(
             "{{routes: [{{name: own, paths: [/own], plugins: [{split}]}}]}}"
         ))

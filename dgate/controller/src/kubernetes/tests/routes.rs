@@ -153,7 +153,7 @@ async fn a_header_value_cannot_read_a_secret_of_the_gateway() {
     world.route("web", &list(&[rule("a", "", filter)]));
     world.expect(&[("/", "a")]).await;
     assert_eq!(
-        world.forwarded("/", "x-text").await,
+        world.gateway.forwarded("/", "x-text").await,
         ["a ${secret:key} {client.ip}"]
     );
 }
@@ -182,7 +182,7 @@ async fn weights_can_be_zero_repeated_or_for_a_missing_service() {
         world.settle().await;
         let mut answers = BTreeSet::new();
         for _ in 0..60 {
-            answers.insert(world.answer("/").await);
+            answers.insert(world.gateway.answer("/").await);
         }
         assert_eq!(Vec::from_iter(answers), expected, "{backends}");
     }
@@ -298,7 +298,7 @@ async fn cors_with_credentials_repeats_what_a_star_stands_for() {
     world.route("web", &list(&[rule("a", "", cors)]));
     world.expect(&[("/", "a")]).await;
     let preflight = "OPTIONS / | Origin: https://x.test | Access-Control-Request-Method: PUT | Access-Control-Request-Headers: x-key";
-    let reply = world.ask(preflight).await;
+    let reply = world.gateway.ask(preflight).await;
     assert_eq!(
         reply.header("access-control-allow-origin"),
         Some("https://x.test")
@@ -353,7 +353,7 @@ async fn a_grpc_route_prefers_the_method_then_the_service_and_speaks_http2() {
     ];
     world.expect(&table).await;
     assert_eq!(
-        world.ask("POST /shop.Users/Get").await.json()["version"],
+        world.gateway.ask("POST /shop.Users/Get").await.json()["version"],
         "HTTP/2.0"
     );
 }

@@ -1,6 +1,6 @@
 //! A store, its translation and a gateway. Objects are in the namespace `shop` unless they name another.
 
-use crate::apply::{Admin, Applier};
+use crate::apply::Applier;
 use crate::kubernetes::objects::{ObjectKey, ObjectKind, Received};
 use crate::kubernetes::settings::{ListenerKind, Settings, listeners_by_port};
 use crate::kubernetes::status::StatusWriter;
@@ -8,11 +8,7 @@ use crate::kubernetes::store::Store;
 use crate::kubernetes::translate::{Output, Translator};
 use crate::kubernetes::warnings;
 use crate::resource::{ResourceKey, Wanted};
-use clap::Parser;
-use dgate_client::commands::Connection;
-use dgate_model::config::{Format, parse};
-use dgate_tests::client::{Reply, ask};
-use dgate_tests::process::Process;
+use crate::testing::{Gateway, yaml};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, HashMap};
@@ -20,14 +16,8 @@ use std::net::SocketAddr;
 
 pub(super) const ADDRESS: &str = "192.0.2.1";
 
-#[derive(Parser)]
-struct Flags {
-    #[command(flatten)]
-    connection: Connection,
-}
-
 pub(super) struct World {
-    pub(super) gateway: Process,
+    pub(super) gateway: Gateway,
     pub(super) settings: Settings,
     pub(super) applier: Applier,
     store: Store,
@@ -36,10 +26,6 @@ pub(super) struct World {
     wanted: BTreeMap<ResourceKey, (u64, i32)>,
     /// The creation time of each object. Those that are put later are younger.
     created: HashMap<ObjectKey, usize>,
-}
-
-pub(super) fn yaml(text: &str) -> Value {
-    parse(text, Format::Yaml).expect("valid YAML").to_json()
 }
 
 /// `KIND NAME` or `KIND NAMESPACE/NAME`.
@@ -65,9 +51,8 @@ impl World {
     pub(super) async fn new() -> Self {
         let any = "127.0.0.1:0";
         let proxy = json!({"workers": 1, "tls": {"listen": any, "self_signed": true}, "streams": {"listen": any}});
-        let gateway = Process::start(json!({"proxy": proxy}));
-        let flags = Flags::parse_from(["test", "--admin", &gateway.admin_addr().to_string()]);
-        let admin = Admin::new(&flags.connection, "kubernetes").unwrap();
+        let gateway = Gateway::start(json!({"proxy": proxy}));
+        let admin = gateway.admin("kubernetes");
         let listeners = listeners_by_port(&admin.facts().await.unwrap().listeners);
         let public = |kind| match kind {
             ListenerKind::Http => 80,
@@ -265,75 +250,20 @@ impl World {
         &self.wanted
     }
 
-    /// Applies a bundle as a person would.
-    pub(super) async fn apply_by_hand(&self, bundle: &str) {
-        let body = yaml(bundle).to_string();
-        let head = format!(
-            "POST /api/v1/apply HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}",
-            body.len()
-        );
-        let reply = ask(self.gateway.admin_addr(), format!("{head}\r\n\r\n{body}")).await;
-        assert_eq!(reply.status, 200, "{}", reply.text());
-    }
-
     pub(super) fn listener(&self, port: u16) -> SocketAddr {
         SocketAddr::from(([127, 0, 0, 1], self.settings.ports[&port]))
-    }
-
-    /// Sends `[METHOD ][HOST]/PATH[ | HEADER: VALUE]…`. The default host is `app.test`.
-    pub(super) async fn ask(&self, request: &str) -> Reply {
-        let mut pieces = request.split(" | ");
-        let line = pieces.next().unwrap();
-        let (method, target) = line.split_once(' ').unwrap_or(("GET", line));
-        let (host, path) = target.split_once('/').unwrap();
-        let host = if host.is_empty() { "app.test" } else { host };
-        let headers: String = pieces.map(|header| format!("{header}\r\n")).collect();
-        let head = format!("{method} /{path} HTTP/1.1\r\nHost: {host}\r\n{headers}\r\n");
-        ask(self.gateway.addr(), head).await
-    }
-
-    /// The answer as `SERVICE PATH`, `STATUS LOCATION` or `STATUS`.
-    pub(super) async fn answer(&self, request: &str) -> String {
-        let reply = self.ask(request).await;
-        if let Some(location) = reply.header("location") {
-            return format!("{} {location}", reply.status);
-        }
-        match serde_json::from_str::<Value>(&reply.text()) {
-            Ok(echo) if reply.status == 200 => format!(
-                "{} {}",
-                echo["server"].as_str().unwrap(),
-                echo["path"].as_str().unwrap()
-            ),
-            _ => reply.status.to_string(),
-        }
     }
 
     /// Applies the changes, and compares the answers. An expected one can leave out its second word.
     pub(super) async fn expect(&mut self, table: &[(&str, &str)]) {
         self.settle().await;
-        let mut wrong = Vec::new();
-        for (request, expected) in table {
-            let answer = self.answer(request).await;
-            if answer != *expected && answer.split(' ').next() != Some(expected) {
-                wrong.push(format!("{request} gets `{answer}`, not `{expected}`"));
-            }
-        }
+        let wrong = self.gateway.wrong_answers(table).await;
         let warnings: Vec<_> = self
             .store
             .translated_keys()
             .map(|key| self.warnings_of(key))
             .collect();
         assert!(wrong.is_empty(), "{wrong:#?}\n{}", warnings.concat());
-    }
-
-    /// The values of a header, as the upstream gets them.
-    pub(super) async fn forwarded(&self, request: &str, header: &str) -> Vec<String> {
-        let echo = self.ask(request).await.json();
-        let headers = echo["headers"].as_array().expect("an echo").iter();
-        let values = headers.filter(|pair| pair[0] == header);
-        values
-            .map(|pair| pair[1].as_str().unwrap().to_owned())
-            .collect()
     }
 
     pub(super) fn warnings(&self, name: &str) -> String {

@@ -9,9 +9,10 @@
 use super::part::Part;
 use crate::kubernetes::objects::ObjectKey;
 use crate::resource::Wanted;
+use ahash::{HashMap, HashMapExt, HashSet, HashSetExt};
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::Hash;
 
 const POSITIONS: i32 = 1 << 14;
@@ -57,7 +58,7 @@ impl Assembly {
 
     fn add_routes(&mut self, parts: &Parts<'_>) {
         let mut routes = Vec::new();
-        let mut winners = HashMap::new();
+        let mut winners = HashMap::with_capacity(parts.len());
         for (key, part) in parts {
             for route in &part.routes {
                 let winner = *winners.entry(route.claim).or_insert(*key);
@@ -72,7 +73,7 @@ impl Assembly {
             }
         }
         routes.sort_by_key(|route| Reverse(route.specificity));
-        let mut next_positions = HashMap::new();
+        let mut next_positions = HashMap::with_capacity(routes.len());
         for route in routes {
             let places = std::iter::once(route.place).chain(route.regex_place);
             let position = take_position(&mut next_positions, places);

@@ -1,11 +1,13 @@
 //! A `Filter`: plugins and modules of DGate for a route. It has the rights of a team, and its namespace of Kubernetes is
 //! the limit: no files, and no services, secrets, modules or counts of others.
 
-use super::handling::{Handling, SECRET_START, secret_reference, texts_in};
+use super::handling::Handling;
 use super::view::View;
 use crate::kubernetes::objects::filter::{EnvValue, Filter, FilterModule};
 use crate::kubernetes::objects::{ObjectKey, ObjectKind, Spec};
-use crate::resource::{Resource, ResourceKey, unique_name};
+use crate::resource::{
+    Resource, ResourceKey, SECRET_START, secret_reference, texts_in, unique_name,
+};
 use dgate_model::resource::{Kind, plugin_files};
 use serde_json::{Map, Value, json};
 

@@ -2,13 +2,10 @@
 
 use super::backend::Backend;
 use crate::kubernetes::objects::ObjectKey;
-use crate::resource::{Resource, ResourceKey, fixed_status, plugin};
+use crate::resource::{Resource, ResourceKey, fixed_status, literal, plugin, texts_in};
 use dgate_model::resource::Kind;
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
-
-/// The gateway replaces a reference that starts like this in the settings of each plugin.
-pub(super) const SECRET_START: &str = "${secret:";
 
 const HARMLESS_PLUGINS: [&str; 5] = [
     "cors",
@@ -61,7 +58,7 @@ impl Handling {
     /// Adds a plugin whose texts are literal, also if one looks like a reference to a secret.
     pub(super) fn add_plugin(&mut self, name: &str, mut config: Value) {
         for text in texts_in(&mut config) {
-            *text = self.literal(text);
+            *text = literal(text, &mut self.resources);
         }
         self.add_plugin_with_secrets(plugin(name, config));
     }
@@ -69,20 +66,6 @@ impl Handling {
     /// Adds an entry of `plugins`. All its references must come from [`Self::add_secret`].
     pub(super) fn add_plugin_with_secrets(&mut self, entry: Value) {
         self.plugins.push(entry);
-    }
-
-    /// Escapes a text for the settings of a plugin. The gateway has no escape for a reference, but does not look for any
-    /// in the value of a secret.
-    pub(super) fn literal(&mut self, text: &str) -> String {
-        if !text.contains(SECRET_START) {
-            return text.to_owned();
-        }
-        let key = ResourceKey::new(Kind::Secret, ["dgate", "literal"], &Value::Null);
-        let escaped = text.replace(SECRET_START, &secret_reference(&key));
-        let fields = json!({"data": SECRET_START});
-        self.resources
-            .push(Resource::new(key, "dgate-controller", fields, Vec::new()));
-        escaped
     }
 
     /// Adds a secret with text from a Secret of Kubernetes. `entry` tells its texts apart.
@@ -132,19 +115,5 @@ impl Handling {
         if !self.modules.is_empty() {
             route["modules"] = json!(self.modules);
         }
-    }
-}
-
-pub(super) fn secret_reference(secret: &ResourceKey) -> String {
-    format!("{SECRET_START}{}}}", secret.name)
-}
-
-/// All strings in a value, except for the names of fields.
-pub(super) fn texts_in(value: &mut Value) -> Vec<&mut String> {
-    match value {
-        Value::String(text) => vec![text],
-        Value::Array(items) => items.iter_mut().flat_map(texts_in).collect(),
-        Value::Object(fields) => fields.values_mut().flat_map(texts_in).collect(),
-        _ => Vec::new(),
     }
 }

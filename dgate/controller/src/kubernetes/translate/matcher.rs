@@ -1,5 +1,6 @@
 //! Which requests a route gets, and its rank among the others. Values of Kubernetes become patterns that match them as text.
 
+use crate::resource::single_label_pattern;
 use dgate_pattern::route::Pattern;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::{Value, json};
@@ -56,11 +57,11 @@ impl HostMatch {
 
     /// A wildcard of an Ingress covers one label.
     pub(super) fn from_ingress(text: &str) -> Self {
-        let mut host = Self::from_hostname(text);
-        if let Some(suffix) = text.strip_prefix('*') {
-            host.pattern = format!("/^[^.]+{}$/", regex::escape(suffix));
+        let pattern = single_label_pattern(text);
+        Self {
+            pattern,
+            ..Self::from_hostname(text)
         }
-        host
     }
 }
 

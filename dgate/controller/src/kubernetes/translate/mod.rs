@@ -6,7 +6,7 @@
 
 mod assembly;
 mod backend;
-mod cors;
+
 mod filter;
 mod gateway_api;
 mod handling;
@@ -20,12 +20,14 @@ pub(super) use part::{Part, Relation};
 
 use super::objects::{Object, ObjectKey, Spec};
 use super::settings::Settings;
-use super::store::{Changes, Store};
+use super::store::{Changes, Store, Topic};
 use crate::resource::{Resource, ResourceKey, Wanted};
+use ahash::HashMap;
 use assembly::Assembly;
 use backend::Backend;
 use part::Draft;
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use verdict::Verdict;
 use view::View;
@@ -34,6 +36,8 @@ use view::View;
 struct Service {
     backend: Arc<Backend>,
     resource: Arc<Resource>,
+    /// During an assembly: whether a part still has it.
+    is_used: bool,
 }
 
 /// The next step towards the wanted resources.
@@ -47,7 +51,11 @@ pub(super) enum Output {
 pub(super) struct Translator {
     settings: Settings,
     parts: BTreeMap<ObjectKey, Box<Part>>,
+    /// How many parts have read each topic. Most changes concern none, and then need no look at the parts.
+    readers: HashMap<u64, u32>,
     services: HashMap<ResourceKey, Service>,
+    /// The services with endpoints of each Service, by the id of that topic.
+    users: HashMap<u64, Vec<ResourceKey>>,
     conflicts: BTreeMap<ObjectKey, Vec<String>>,
     /// How many routes have each relation.
     relations: BTreeMap<Relation, usize>,
@@ -78,8 +86,12 @@ impl Translator {
     /// Translates the objects that the changes affect, and returns their number.
     pub(super) fn update(&mut self, store: &Store, changes: Changes) -> usize {
         let mut affected = changes.objects;
-        if !changes.topics.is_empty() {
-            let topics: BTreeSet<_> = changes.topics.into_iter().collect();
+        let topics = changes
+            .topics
+            .into_iter()
+            .filter(|topic| self.readers.contains_key(topic));
+        let topics: BTreeSet<_> = topics.collect();
+        if !topics.is_empty() {
             let has_read = |part: &Part| part.topics.iter().any(|topic| topics.contains(topic));
             let readers = self.parts.iter().filter(|(_, part)| has_read(part));
             affected.extend(readers.map(|(key, _)| key.clone()));
@@ -96,11 +108,26 @@ impl Translator {
     fn translate(&mut self, store: &Store, key: ObjectKey) {
         self.needs_assembly = true;
         self.news.insert(key.clone());
+        for topic in self
+            .parts
+            .remove(&key)
+            .iter()
+            .flat_map(|earlier| &earlier.topics)
+        {
+            if let Entry::Occupied(mut count) = self.readers.entry(*topic) {
+                *count.get_mut() -= 1;
+                if *count.get() == 0 {
+                    count.remove();
+                }
+            }
+        }
         let Some(object) = store.get(&key) else {
-            self.parts.remove(&key);
             return;
         };
         let part = translate_object(View::new(store, &self.settings), &key, object);
+        for topic in &part.topics {
+            *self.readers.entry(*topic).or_default() += 1;
+        }
         self.parts.insert(key, Box::new(part));
     }
 
@@ -133,30 +160,49 @@ impl Translator {
     }
 
     fn renew_endpoints(&mut self, store: &Store) -> Vec<Wanted> {
-        let moved: BTreeSet<_> = self.moved.drain().collect();
         let mut renewed = Vec::new();
-        if moved.is_empty() {
-            return renewed;
-        }
-        for service in self.services.values_mut() {
-            if service.backend.services().any(|key| moved.contains(key)) {
-                service.resource = service.backend.to_resource(store);
-                renewed.push(service.resource.clone().into());
+        for moved in std::mem::take(&mut self.moved) {
+            for key in self
+                .users
+                .get(&Topic::Endpoints(&moved).id())
+                .into_iter()
+                .flatten()
+            {
+                if let Some(service) = self.services.get_mut(key) {
+                    service.resource = service.backend.to_resource(store);
+                    renewed.push(service.resource.clone().into());
+                }
             }
         }
         renewed
     }
 
+    /// Adds the services of new backends, and removes those that no part has.
     fn renew_services(&mut self, store: &Store) {
-        let mut earlier = std::mem::take(&mut self.services);
-        self.services.reserve(earlier.len());
         for backend in self.parts.values().flat_map(|part| &part.backends) {
-            let create = || Service {
+            if let Some(service) = self.services.get_mut(&backend.key) {
+                service.is_used = true;
+                continue;
+            }
+            for source in backend.services() {
+                let users = self.users.entry(Topic::Endpoints(source).id());
+                users.or_default().push(backend.key.clone());
+            }
+            let service = Service {
                 backend: backend.clone(),
                 resource: backend.to_resource(store),
+                is_used: true,
             };
-            let entry = self.services.entry(backend.key.clone());
-            entry.or_insert_with(|| earlier.remove(&backend.key).unwrap_or_else(create));
+            self.services.insert(backend.key.clone(), service);
+        }
+        let count = self.services.len();
+        self.services
+            .retain(|_, service| std::mem::take(&mut service.is_used));
+        if self.services.len() < count {
+            self.users.retain(|_, keys| {
+                keys.retain(|key| self.services.contains_key(key));
+                !keys.is_empty()
+            });
         }
     }
 

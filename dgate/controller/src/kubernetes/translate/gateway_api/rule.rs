@@ -5,10 +5,10 @@ use crate::kubernetes::objects::route::{
     BackendReference, HeaderModifier, Mirror, PathChange, RouteFilter, Rule, UrlChange, ValueMatch,
 };
 use crate::kubernetes::objects::{DGATE_GROUP, ObjectKey, ObjectKind};
+use crate::kubernetes::translate::filter;
 use crate::kubernetes::translate::handling::Handling;
 use crate::kubernetes::translate::part::Draft;
 use crate::kubernetes::translate::verdict::{Fault, RouteVerdict};
-use crate::kubernetes::translate::{cors, filter};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 
@@ -110,7 +110,7 @@ impl RuleReader<'_, '_> {
             ),
             "RequestMirror" => self.add_mirror(&filter.request_mirror, handling),
             "CORS" if filter.cors.allow_origins.is_empty() => {}
-            "CORS" => cors::add(&filter.cors, handling),
+            "CORS" => handling.add_plugin("cors", filter.cors.to_config()),
             "RequestRedirect" => {
                 action.redirect = Some(&filter.request_redirect);
                 action.path = filter.request_redirect.path.as_ref();

@@ -2,13 +2,13 @@
 
 use super::annotations::{self, invalid, items, number};
 use super::variables;
+use crate::cors::Cors;
 use crate::kubernetes::objects::ingress::Ingress;
-use crate::kubernetes::objects::route::Cors;
 use crate::kubernetes::objects::{ObjectKey, ObjectKind};
-use crate::kubernetes::translate::handling::{Handling, secret_reference};
+use crate::kubernetes::translate::filter;
+use crate::kubernetes::translate::handling::Handling;
 use crate::kubernetes::translate::part::Draft;
-use crate::kubernetes::translate::{cors, filter};
-use crate::resource::{plugin, unique_name};
+use crate::resource::{literal, plugin, secret_reference, unique_name};
 use serde_json::json;
 
 /// The defaults of ingress-nginx.
@@ -38,7 +38,7 @@ pub(super) fn add_cors(ingress: &Ingress, handling: &mut Handling) -> Result<(),
             && ingress.nginx_flag("cors-allow-credentials") != Some(false),
         max_age: Some(number(ingress, "cors-max-age")?.unwrap_or(CORS_MAX_AGE)),
     };
-    cors::add(&settings, handling);
+    handling.add_plugin("cors", settings.to_config());
     Ok(())
 }
 
@@ -163,7 +163,7 @@ fn add_basic_auth(
     let users = handling.add_secret(&secret, &format!("users/{format}"), users.trim_end());
     let mut config = json!({"users": secret_reference(&users)});
     if let Some(realm) = ingress.nginx("auth-realm") {
-        config["realm"] = json!(handling.literal(realm));
+        config["realm"] = json!(literal(realm, &mut handling.resources));
     }
     handling.add_plugin_with_secrets(plugin("basic-auth", config));
     Ok(())

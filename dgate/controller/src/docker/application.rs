@@ -1,0 +1,243 @@
+//! The replicas of one application, and the addresses at which the gateway reaches them.
+
+use super::container::Container;
+use crate::resource::{Resource, ResourceKey, Wanted};
+use dgate_model::resource::Kind;
+use serde_json::{Value, json};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+const PROJECT: &str = "com.docker.compose.project";
+const SERVICE: &str = "com.docker.compose.service";
+
+#[derive(Default)]
+pub(super) struct Settings {
+    pub(super) network: Option<String>,
+    pub(super) reads_traefik: bool,
+    pub(super) has_automatic_certificates: bool,
+    /// In a container, that is the start of its id, unless it was set.
+    pub(super) hostname: String,
+}
+
+/// The resources of all applications, and what is wrong with them.
+#[derive(Default)]
+pub(super) struct Translation {
+    /// Each with the name of its container.
+    pub(super) wanted: Vec<(String, Wanted)>,
+    pub(super) problems: BTreeSet<String>,
+}
+
+pub(super) struct Application<'a> {
+    /// The replica whose labels count: the newest one that runs. So a login that an update adds applies at once.
+    pub(super) main: &'a Container,
+    pub(super) settings: &'a Settings,
+    replicas: Vec<&'a Container>,
+    all: &'a [Container],
+}
+
+/// The applications of the selected containers. Those that run come first, and then the older ones.
+pub(super) fn applications<'a>(
+    all: &'a [Container],
+    settings: &'a Settings,
+    selects: impl Fn(&Container) -> bool,
+) -> Vec<Application<'a>> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    // `docker compose run` gives a job the labels of its service.
+    let is_job =
+        |container: &Container| container.label("com.docker.compose.oneoff") == Some("True");
+    for container in all
+        .iter()
+        .filter(|container| selects(container) && !is_job(container))
+    {
+        groups
+            .entry(group_of(container))
+            .or_default()
+            .push(container);
+    }
+    let mut applications = Vec::new();
+    for replicas in groups.into_values() {
+        let newest = replicas
+            .iter()
+            .max_by_key(|replica| (replica.is_running, replica.created, &replica.name));
+        applications.extend(newest.copied().map(|main| Application {
+            main,
+            settings,
+            replicas,
+            all,
+        }));
+    }
+    applications
+        .sort_by_key(|application| (Reverse(application.is_ready()), application.main.created));
+    applications
+}
+
+/// Equal for replicas: those of a compose service, or containers that declare the same routes.
+fn group_of(container: &Container) -> Vec<&str> {
+    if let (Some(project), Some(service)) = (container.label(PROJECT), container.label(SERVICE)) {
+        return vec![project, service];
+    }
+    let own = container
+        .labels
+        .iter()
+        .filter(|(name, _)| name.starts_with("dgate.") || name.starts_with("traefik."));
+    let own: Vec<_> = own
+        .flat_map(|(name, value)| [name.as_str(), value.as_str()])
+        .collect();
+    let names_routes = own.iter().any(|text| {
+        [".hosts", ".paths", ".rule"]
+            .iter()
+            .any(|end| text.ends_with(end))
+    });
+    if names_routes {
+        own
+    } else {
+        vec![&container.name]
+    }
+}
+
+impl Application<'_> {
+    pub(super) fn is_ready(&self) -> bool {
+        self.replicas
+            .iter()
+            .any(|replica| replica.is_running && replica.is_healthy)
+    }
+
+    /// The service and the project of compose, or the name of the container.
+    pub(super) fn names(&self) -> Vec<&str> {
+        match (self.main.label(SERVICE), self.main.label(PROJECT)) {
+            (Some(service), Some(project)) => vec![service, project],
+            _ => vec![&self.main.name],
+        }
+    }
+
+    /// `part` tells the resources of an application apart, and is in the name.
+    pub(super) fn key(&self, kind: Kind, part: &str, identity: &Value) -> ResourceKey {
+        let names = self.names();
+        ResourceKey::new(kind, [&names.join("-"), part], &json!([names, identity]))
+    }
+
+    pub(super) fn resource(
+        &self,
+        key: ResourceKey,
+        fields: Value,
+        needs: Vec<ResourceKey>,
+    ) -> Arc<Resource> {
+        Resource::new(
+            key,
+            &format!("container/{}", self.names().join("-")),
+            fields,
+            needs,
+        )
+    }
+
+    pub(super) fn add(&self, translation: &mut Translation, wanted: impl Into<Wanted>) {
+        translation
+            .wanted
+            .push((self.main.name.clone(), wanted.into()));
+    }
+
+    pub(super) fn warn(&self, translation: &mut Translation, message: &str) {
+        translation
+            .problems
+            .insert(format!("container {}: {message}", self.main.name));
+    }
+
+    /// The URLs of the replicas that are ready. `network` is from a label.
+    pub(super) fn urls(
+        &self,
+        translation: &mut Translation,
+        scheme: &str,
+        port: u16,
+        network: Option<&str>,
+    ) -> BTreeSet<String> {
+        let mut urls = BTreeSet::new();
+        for replica in self
+            .replicas
+            .iter()
+            .filter(|replica| replica.is_running && replica.is_healthy)
+        {
+            match self.address(replica, network) {
+                Ok(address) => {
+                    urls.insert(format!("{scheme}://{}", SocketAddr::new(address, port)));
+                }
+                Err(cause) => self.warn(
+                    translation,
+                    &format!("{} gets no requests, because {cause}", replica.name),
+                ),
+            }
+        }
+        urls
+    }
+
+    fn address(&self, replica: &Container, label: Option<&str>) -> Result<IpAddr, String> {
+        let owner = self.network_owner(replica);
+        let own_networks = self.own_container().map(|own| &own.networks);
+        if owner.network_mode == "host" {
+            let host = own_networks
+                .into_iter()
+                .flatten()
+                .find_map(|(_, network)| network.gateway);
+            return Ok(host.unwrap_or(Ipv4Addr::LOCALHOST.into()));
+        }
+        let addresses: Vec<_> = owner
+            .networks
+            .iter()
+            .filter_map(|(name, network)| Some((name.as_str(), network.address?)))
+            .collect();
+        // Compose puts the name of its project before that of a network.
+        let with_project =
+            |name: &str| format!("{}_{name}", replica.label(PROJECT).unwrap_or_default());
+        let named = |wanted: &str| {
+            addresses
+                .iter()
+                .find(|(name, _)| *name == wanted || *name == with_project(wanted))
+        };
+        let shared = || {
+            addresses
+                .iter()
+                .find(|(name, _)| own_networks.is_some_and(|own| own.contains_key(*name)))
+        };
+        let chosen = label
+            .and_then(named)
+            .or_else(|| named(self.settings.network.as_deref()?))
+            .or_else(shared);
+        match (chosen, &addresses[..]) {
+            (Some((_, address)), _) | (None, [(_, address)]) => Ok(*address),
+            (None, []) => {
+                Err("it has no address: connect it to a network of the gateway".to_owned())
+            }
+            (None, _) => {
+                let names: Vec<_> = addresses.iter().map(|(name, _)| *name).collect();
+                Err(format!(
+                    "it has the networks {}: name the gateway's in `--network`, or in the label `dgate.network`",
+                    names.join(", ")
+                ))
+            }
+        }
+    }
+
+    /// The container whose network another one uses.
+    fn network_owner<'c>(&'c self, container: &'c Container) -> &'c Container {
+        let Some(owner) = container.network_mode.strip_prefix("container:") else {
+            return container;
+        };
+        let found = self
+            .all
+            .iter()
+            .find(|other| other.id.starts_with(owner) || other.name == owner);
+        found.unwrap_or(container)
+    }
+
+    /// That of the controller, which usually shares its networks with the gateway.
+    fn own_container(&self) -> Option<&Container> {
+        const SHORT_ID: usize = 12;
+        let hostname = &self.settings.hostname;
+        let own = self
+            .all
+            .iter()
+            .find(|container| hostname.len() >= SHORT_ID && container.id.starts_with(hostname))?;
+        Some(self.network_owner(own))
+    }
+}

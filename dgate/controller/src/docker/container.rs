@@ -1,0 +1,173 @@
+//! A container, as the Engine API describes it. Docker and Podman send null for an empty map.
+
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+pub(super) type Labels = BTreeMap<String, String>;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Container {
+    pub(super) id: String,
+    pub(super) name: String,
+    /// In seconds since 1970.
+    pub(super) created: i64,
+    pub(super) labels: Labels,
+    /// Whether it runs, and is not paused.
+    pub(super) is_running: bool,
+    /// Also true without a health check.
+    pub(super) is_healthy: bool,
+    /// The exposed TCP ports.
+    pub(super) ports: BTreeSet<u16>,
+    /// Such as `host` or `container:ID`.
+    pub(super) network_mode: String,
+    pub(super) networks: BTreeMap<String, Network>,
+    /// Why its details are missing or outdated.
+    pub(super) failure: Option<String>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Network {
+    pub(super) address: Option<IpAddr>,
+    /// The address of the host in it.
+    pub(super) gateway: Option<IpAddr>,
+}
+
+impl Container {
+    pub(super) fn label(&self, name: &str) -> Option<&str> {
+        self.labels.get(name).map(|value| value.trim())
+    }
+
+    pub(super) fn has_label_below(&self, prefix: &str) -> bool {
+        self.labels.keys().any(|name| name.starts_with(prefix))
+    }
+
+    /// Adds what the list of containers lacks.
+    pub(super) fn complete(&mut self, details: Details) {
+        let health = details
+            .state
+            .health
+            .map(|health| health.status)
+            .unwrap_or_default();
+        self.is_running = details.state.status == "running";
+        self.is_healthy = matches!(health.as_str(), "" | "none" | "healthy");
+        let settings = details.network_settings.unwrap_or_default();
+        let ports = details
+            .config
+            .exposed_ports
+            .iter()
+            .chain(&settings.ports)
+            .flat_map(BTreeMap::keys);
+        self.ports = ports
+            .filter_map(|port| port.strip_suffix("/tcp")?.parse().ok())
+            .collect();
+        self.network_mode = details.host_config.unwrap_or_default().network_mode;
+        self.networks = networks(settings);
+    }
+}
+
+/// An item of the list of containers.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct Summary {
+    id: String,
+    names: Option<Vec<String>>,
+    created: i64,
+    labels: Option<Labels>,
+    host_config: Option<HostConfig>,
+    network_settings: Option<NetworkSettings>,
+}
+
+impl From<Summary> for Container {
+    fn from(summary: Summary) -> Self {
+        // The other names are those of links, such as `/web/db`.
+        let names = summary
+            .names
+            .iter()
+            .flatten()
+            .map(|name| name.trim_start_matches('/'));
+        let name = names
+            .min_by_key(|name| name.contains('/'))
+            .unwrap_or(&summary.id)
+            .to_owned();
+        Self {
+            id: summary.id,
+            name,
+            created: summary.created,
+            labels: summary.labels.unwrap_or_default(),
+            network_mode: summary.host_config.unwrap_or_default().network_mode,
+            networks: networks(summary.network_settings.unwrap_or_default()),
+            ..Self::default()
+        }
+    }
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct Details {
+    state: State,
+    config: Config,
+    host_config: Option<HostConfig>,
+    network_settings: Option<NetworkSettings>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct State {
+    status: String,
+    health: Option<Health>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Health {
+    status: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Config {
+    exposed_ports: Option<BTreeMap<String, IgnoredAny>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct HostConfig {
+    network_mode: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct NetworkSettings {
+    ports: Option<BTreeMap<String, IgnoredAny>>,
+    networks: Option<BTreeMap<String, Option<Attachment>>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Attachment {
+    #[serde(rename = "IPAddress")]
+    ipv4: String,
+    #[serde(rename = "GlobalIPv6Address")]
+    ipv6: String,
+    #[serde(rename = "Gateway")]
+    gateway: String,
+}
+
+fn networks(settings: NetworkSettings) -> BTreeMap<String, Network> {
+    let mut networks = BTreeMap::new();
+    for (name, attachment) in settings.networks.unwrap_or_default() {
+        let attachment = attachment.unwrap_or_default();
+        let network = Network {
+            address: attachment
+                .ipv4
+                .parse()
+                .or_else(|_| attachment.ipv6.parse())
+                .ok(),
+            gateway: attachment.gateway.parse().ok(),
+        };
+        networks.insert(name, network);
+    }
+    networks
+}

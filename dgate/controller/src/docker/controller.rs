@@ -1,0 +1,157 @@
+//! The loop: read all containers after each event, translate them, apply the result, and report the problems.
+//!
+//! An event only says that it is time to look. Those of Podman's health checks carry the earlier state.
+
+use super::application::{Settings, Translation};
+use super::container::Container;
+use super::engine::Engine;
+use super::translate::{needs_details, translate};
+use crate::apply::{Applier, ApplyError};
+use crate::health::Readiness;
+use crate::process::FailureLog;
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+use tokio::sync::Notify;
+
+/// How often the controller looks whether the gateway has restarted, and repeats what has failed.
+const TICK: Duration = Duration::from_secs(1);
+
+/// The least time between two looks at the containers, so a burst of events becomes few revisions.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// How often the controller reads the containers and the gateway's settings without an event, and renews its report.
+const REFRESH: Duration = Duration::from_secs(60);
+
+pub(super) struct Controller<'e> {
+    engine: &'e Engine,
+    pub(super) applier: Applier,
+    settings: Settings,
+    /// `None` before the first list. An empty translation would delete all routes.
+    containers: Option<Vec<Container>>,
+    translation: Translation,
+    /// When the gateway has last told its settings. `None` after an error, because it may have restarted.
+    met_at: Option<Instant>,
+    logged: BTreeSet<String>,
+    /// The problems that the gateway has, as far as that is known.
+    reported: Option<BTreeSet<String>>,
+}
+
+impl<'e> Controller<'e> {
+    pub(super) fn new(engine: &'e Engine, applier: Applier, settings: Settings) -> Self {
+        Self {
+            engine,
+            applier,
+            settings,
+            containers: None,
+            translation: Translation::default(),
+            met_at: None,
+            logged: BTreeSet::new(),
+            reported: None,
+        }
+    }
+
+    /// It never returns.
+    pub(super) async fn run(&mut self, changed: &Notify, readiness: &Readiness) {
+        let mut engine_log = FailureLog::default();
+        let mut gateway_log = FailureLog::default();
+        let mut needs_list = true;
+        let mut had_event = false;
+        loop {
+            let is_due = self.met_at.is_some_and(|at| at.elapsed() >= REFRESH);
+            if is_due {
+                self.met_at = None;
+            }
+            if needs_list || is_due {
+                let result = self.read_containers().await;
+                // The state can change just after its event, so a second look follows.
+                let mut containers = self.containers.iter().flatten();
+                needs_list = result.is_err()
+                    || had_event
+                    || containers.any(|container| container.failure.is_some());
+                engine_log.note(result);
+            }
+            if self.containers.is_some() {
+                let result = self.apply().await;
+                readiness.set(result.is_ok());
+                gateway_log.note(result.map_err(|error| error.to_string()));
+            }
+            tokio::time::sleep(PAUSE).await;
+            had_event = tokio::time::timeout(TICK, changed.notified()).await.is_ok();
+            needs_list |= had_event;
+        }
+    }
+
+    pub(super) async fn read_containers(&mut self) -> Result<(), String> {
+        let earlier = self.containers.as_deref().unwrap_or_default();
+        let selects = |container: &Container| needs_details(container, &self.settings);
+        let containers = self.engine.containers(earlier, selects).await?;
+        self.containers = Some(containers);
+        self.translate();
+        Ok(())
+    }
+
+    fn translate(&mut self) {
+        self.translation = translate(
+            self.containers.as_deref().unwrap_or_default(),
+            &self.settings,
+        );
+        self.applier.want_all(self.translation.resources());
+    }
+
+    /// Asks the gateway whether it has automatic certificates.
+    pub(super) async fn meet_gateway(&mut self) -> Result<(), String> {
+        self.settings.has_automatic_certificates =
+            self.applier.admin.facts().await?.automatic_certificates;
+        self.translate();
+        // A report ends after five minutes.
+        self.reported.take_if(|problems| !problems.is_empty());
+        Ok(())
+    }
+
+    pub(super) async fn apply(&mut self) -> Result<(), ApplyError> {
+        let met_at = match self.met_at.take() {
+            Some(at) => at,
+            None => self.meet_gateway().await.map(|()| Instant::now())?,
+        };
+        self.applier.check().await?;
+        self.applier.apply().await?;
+        self.met_at = Some(met_at);
+        self.applier.take_news();
+        self.log_problems();
+        self.report_problems().await;
+        Ok(())
+    }
+
+    pub(super) fn log_problems(&mut self) {
+        let problems = self.translation.all_problems(&self.applier);
+        for problem in problems.difference(&self.logged) {
+            tracing::warn!("{problem}");
+        }
+        self.logged = problems;
+    }
+
+    async fn report_problems(&mut self) {
+        if self.reported.as_ref() == Some(&self.logged) {
+            return;
+        }
+        // The key of a team may not report. That is no reason to stop, or to try each second.
+        if let Err(cause) = self
+            .applier
+            .admin
+            .report(self.logged.iter().cloned().collect())
+            .await
+        {
+            tracing::warn!("{cause}");
+        }
+        self.reported = Some(self.logged.clone());
+    }
+}
+
+/// Follows the events of the engine. It never returns.
+pub(super) async fn follow_events(engine: &Engine, changed: &Notify) {
+    let mut log = FailureLog::default();
+    loop {
+        log.note(engine.follow_events(changed).await);
+        tokio::time::sleep(TICK).await;
+    }
+}

@@ -1,0 +1,178 @@
+//! The Engine API of Docker or Podman. The controller sends only GET, so a proxy of the socket can refuse all else.
+
+use super::container::{Container, Details, Summary};
+use http::{Request, Response, StatusCode, header};
+use http_body_util::{BodyExt, Limited};
+use hyper::body::Incoming;
+use hyper_util::rt::TokioIo;
+use serde::de::DeserializeOwned;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, UnixStream};
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_RESPONSE: usize = 64 << 20;
+
+/// The events of containers and networks. Podman has other names for some actions, so these are not listed.
+const EVENTS: &str = "/events?filters=%7B%22type%22%3A%5B%22container%22%2C%22network%22%5D%7D";
+
+/// A response, with the task of its connection.
+struct Exchange {
+    response: Response<Incoming>,
+    _connection: JoinSet<()>,
+}
+
+pub(super) struct Engine {
+    /// A path, or a URL with `unix://` or `tcp://`.
+    socket: String,
+}
+
+impl Engine {
+    pub(super) fn new(socket: String) -> Result<Self, String> {
+        let scheme = socket.split_once("://").map(|(scheme, _)| scheme);
+        if !matches!(scheme, None | Some("unix" | "tcp")) {
+            return Err("--socket or DOCKER_HOST: write a path, `unix://PATH`, or `tcp://HOST:PORT` without TLS".to_owned());
+        }
+        Ok(Self { socket })
+    }
+
+    /// All containers. Only those that `needs_details` selects have their state and their ports. If the engine
+    /// fails for one of them, it stays as it is in `earlier`.
+    pub(super) async fn containers(
+        &self,
+        earlier: &[Container],
+        needs_details: impl Fn(&Container) -> bool,
+    ) -> Result<Vec<Container>, String> {
+        let prefix = self.version_prefix().await?;
+        let summaries: Option<Vec<Summary>> = self
+            .read(&format!("{prefix}/containers/json?all=1"))
+            .await?;
+        let summaries = summaries.ok_or_else(|| self.failure("it has no list of containers"))?;
+        let mut containers = Vec::new();
+        for mut container in summaries.into_iter().map(Container::from) {
+            if needs_details(&container) {
+                let path = format!("{prefix}/containers/{}/json", container.id);
+                match self.read::<Details>(&path).await {
+                    Ok(Some(details)) => container.complete(details),
+                    // It has been removed in the meantime.
+                    Ok(None) => continue,
+                    Err(cause) => {
+                        let known = earlier.iter().find(|known| known.id == container.id);
+                        container = known.cloned().unwrap_or(container);
+                        container.failure = Some(cause);
+                    }
+                }
+            }
+            containers.push(container);
+        }
+        Ok(containers)
+    }
+
+    /// Notifies at the start, and after each event that may matter, until the engine ends the stream.
+    pub(super) async fn follow_events(&self, changed: &Notify) -> Result<(), String> {
+        let path = self.version_prefix().await? + EVENTS;
+        let mut exchange = self.get(&path).await?;
+        let status = exchange.response.status();
+        if status != StatusCode::OK {
+            return Err(self.failure(format_args!("it answers {status} for its events")));
+        }
+        changed.notify_one();
+        while let Some(Ok(frame)) = exchange.response.body_mut().frame().await {
+            let mut lines = frame
+                .data_ref()
+                .into_iter()
+                .flat_map(|data| data.split(|byte| *byte == b'\n'));
+            if lines.any(may_matter) {
+                changed.notify_one();
+            }
+        }
+        Ok(())
+    }
+
+    /// Each release of Docker accepts only some versions of the API, so the controller uses the engine's own.
+    async fn version_prefix(&self) -> Result<String, String> {
+        let exchange = self.get("/_ping").await?;
+        let version = exchange
+            .response
+            .headers()
+            .get("api-version")
+            .and_then(|version| version.to_str().ok());
+        Ok(version
+            .map(|version| format!("/v{version}"))
+            .unwrap_or_default())
+    }
+
+    /// `None` for the status 404.
+    async fn read<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, String> {
+        let mut exchange = self.get(path).await?;
+        match exchange.response.status() {
+            StatusCode::OK => {}
+            StatusCode::NOT_FOUND => return Ok(None),
+            status => return Err(self.failure(format_args!("it answers {status} for {path}"))),
+        }
+        let body = Limited::new(exchange.response.body_mut(), MAX_RESPONSE).collect();
+        let body = tokio::time::timeout(TIMEOUT, body)
+            .await
+            .map_err(|_| self.failure("it does not respond"))?;
+        let bytes = body.map_err(|error| self.failure(error))?.to_bytes();
+        serde_json::from_slice(&bytes)
+            .map_err(|error| self.failure(format_args!("{path}: {error}")))
+    }
+
+    async fn get(&self, path: &str) -> Result<Exchange, String> {
+        let result = tokio::time::timeout(TIMEOUT, self.connect_and_send(path)).await;
+        let result = result.map_err(|_| self.failure("it does not respond"))?;
+        result.map_err(|error| {
+            self.failure(format_args!(
+                "{error}; check --socket, and that this user may open it"
+            ))
+        })
+    }
+
+    async fn connect_and_send(&self, path: &str) -> Result<Exchange, dgate_core::BoxError> {
+        let request = Request::get(path)
+            .header(header::HOST, "localhost")
+            .body(String::new())?;
+        match self.socket.strip_prefix("tcp://") {
+            Some(address) => send(TcpStream::connect(address).await?, request).await,
+            None => {
+                send(
+                    UnixStream::connect(self.socket.trim_start_matches("unix://")).await?,
+                    request,
+                )
+                .await
+            }
+        }
+    }
+
+    fn failure(&self, cause: impl std::fmt::Display) -> String {
+        format!("cannot read from {}: {cause}", self.socket)
+    }
+}
+
+async fn send(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    request: Request<String>,
+) -> Result<Exchange, dgate_core::BoxError> {
+    let (mut sender, connection) =
+        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    let mut task = JoinSet::new();
+    // Its error also reaches the response.
+    task.spawn(async move { drop(connection.await) });
+    let response = sender.send_request(request).await?;
+    Ok(Exchange {
+        response,
+        _connection: task,
+    })
+}
+
+/// Each health check of Docker causes three events `exec_…`. A part of a line counts as an event.
+fn may_matter(line: &[u8]) -> bool {
+    let event: serde_json::Value = serde_json::from_slice(line).unwrap_or_default();
+    !line.is_empty()
+        && !event["Action"]
+            .as_str()
+            .is_some_and(|action| action.starts_with("exec_"))
+}

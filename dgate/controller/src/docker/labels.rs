@@ -1,0 +1,263 @@
+//! Turns the labels `dgate.…` into resources. Each host and path gets a route of its own, so a conflict or a mistake
+//! concerns no other.
+
+use super::application::{Application, Translation};
+use super::container::Container;
+use super::declaration::Declaration;
+use crate::resource::{Resource, ResourceKey, Wanted, fixed_status};
+use dgate_model::resource::Kind;
+use dgate_pattern::host::normalize_host;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+/// Below that of a domain that a person has made.
+const DOMAIN_PRIORITY: i32 = -1;
+
+/// The most combinations of a host and a path for one application.
+const MAX_ROUTES: usize = 1000;
+
+pub(super) fn is_published(container: &Container) -> bool {
+    container.label("dgate.hosts").is_some() || container.label("dgate.paths").is_some()
+}
+
+/// A route with at most one host and one path.
+struct SingleRoute {
+    key: ResourceKey,
+    host: Option<String>,
+    fields: Value,
+}
+
+/// What the applications compete for.
+#[derive(Default)]
+struct Claims {
+    /// The first container with each set of conditions.
+    routes: HashMap<String, String>,
+    hosts: BTreeMap<String, HostClaim>,
+}
+
+struct HostClaim {
+    /// The position of the first application with this host.
+    application: usize,
+    wants_https: bool,
+}
+
+pub(super) fn translate(applications: &[Application<'_>], translation: &mut Translation) {
+    let mut claims = Claims::default();
+    for (position, application) in applications.iter().enumerate() {
+        let mut declaration = Declaration::new(application.main);
+        declaration.errors.extend(unread_middlewares(application));
+        let routes = single_routes(application, &mut declaration);
+        for host in routes.iter().filter_map(|route| route.host.clone()) {
+            let claim = claims.hosts.entry(host).or_insert(HostClaim {
+                application: position,
+                wants_https: declaration.wants_https,
+            });
+            claim.wants_https |= declaration.wants_https && application.is_ready();
+        }
+        let service = add_service(application, &mut declaration, translation);
+        for warning in &declaration.warnings {
+            application.warn(translation, warning);
+        }
+        for error in &declaration.errors {
+            application.warn(translation, &format!("requests get 500, because {error}"));
+        }
+        add_routes(
+            application,
+            &routes,
+            service.as_ref(),
+            &mut claims,
+            translation,
+        );
+    }
+    for (host, claim) in claims.hosts {
+        add_domain(
+            &applications[claim.application],
+            &host,
+            claim.wants_https,
+            translation,
+        );
+    }
+}
+
+/// With labels of DGate, those of Traefik are not read.
+fn unread_middlewares(application: &Application<'_>) -> Option<String> {
+    let mut labels = application
+        .main
+        .labels
+        .keys()
+        .filter(|_| application.settings.reads_traefik);
+    let label = labels.find(|label| {
+        label.starts_with("traefik.") && label.to_ascii_lowercase().ends_with(".middlewares")
+    })?;
+    Some(format!(
+        "`{label}` has no effect beside labels of DGate: replace it with `dgate.route.plugins`"
+    ))
+}
+
+fn single_routes(application: &Application<'_>, declaration: &mut Declaration) -> Vec<SingleRoute> {
+    let mut routes = BTreeMap::new();
+    for (name, declared) in &declaration.routes {
+        let hosts = items(
+            declared
+                .get("hosts")
+                .unwrap_or(&declaration.routes[""]["hosts"]),
+        );
+        if hosts == [None] && declaration.means_hosts {
+            declaration
+                .errors
+                .push("a route has no valid host: check `dgate.hosts`".to_owned());
+            continue;
+        }
+        let paths = items(&declared["paths"]);
+        if routes.len() + hosts.len() * paths.len() > MAX_ROUTES {
+            declaration.errors.push(format!(
+                "it has more than {MAX_ROUTES} combinations of hosts and paths"
+            ));
+            continue;
+        }
+        for (host, path) in hosts
+            .iter()
+            .flat_map(|host| paths.iter().map(move |path| (host, path)))
+        {
+            let host = host.as_deref().map(normal_host);
+            let mut fields = declared.clone();
+            fields["hosts"] = json!(Vec::from_iter(&host));
+            fields["paths"] = json!([path.as_deref().unwrap_or("/**")]);
+            let key = application.key(Kind::Route, name, &json!([host, path]));
+            routes.insert(key.clone(), SingleRoute { key, host, fields });
+        }
+    }
+    routes.into_values().collect()
+}
+
+/// The texts of a list, or one `None` if it has none. What is no text becomes one that the gateway refuses.
+fn items(list: &Value) -> Vec<Option<String>> {
+    let text = |item: &Value| {
+        Some(
+            item.as_str()
+                .map_or_else(|| item.to_string(), str::to_owned),
+        )
+    };
+    match list {
+        Value::Null => vec![None],
+        Value::Array(items) if items.is_empty() => vec![None],
+        Value::Array(items) => items.iter().map(text).collect(),
+        other => vec![text(other)],
+    }
+}
+
+fn normal_host(pattern: &str) -> String {
+    let is_regex = pattern.starts_with('/');
+    if is_regex {
+        pattern.to_owned()
+    } else {
+        normalize_host(pattern).into_owned()
+    }
+}
+
+/// `None` if the routes have to be closed.
+fn add_service(
+    application: &Application<'_>,
+    declaration: &mut Declaration,
+    translation: &mut Translation,
+) -> Option<ResourceKey> {
+    if !declaration.errors.is_empty() {
+        return None;
+    }
+    let port = declaration.port(application.main);
+    let port = port.map_err(|cause| declaration.errors.push(cause)).ok()?;
+    let mut fields = declaration.service.take();
+    let has_tls = fields.get("tls").is_some() || fields["protocol"] == "http2";
+    let scheme = if has_tls { "https" } else { "http" };
+    let network = application.main.label("dgate.network");
+    fields["urls"] = json!(application.urls(translation, scheme, port, network));
+    let key = application.key(Kind::Service, "", &Value::Null);
+    application.add(
+        translation,
+        application.resource(key.clone(), fields, Vec::new()),
+    );
+    Some(key)
+}
+
+fn add_routes(
+    application: &Application<'_>,
+    routes: &[SingleRoute],
+    service: Option<&ResourceKey>,
+    claims: &mut Claims,
+    translation: &mut Translation,
+) {
+    for route in routes {
+        let resource = to_resource(application, route, routes, service);
+        let conditions = Value::from(resource.match_fields()).to_string();
+        let winner = claims
+            .routes
+            .entry(conditions)
+            .or_insert(application.main.name.clone());
+        if *winner == application.main.name {
+            application.add(translation, resource);
+        } else if application.is_ready() {
+            let message =
+                format!("a route gets no requests, because {winner} has the same host and path");
+            application.warn(translation, &message);
+        }
+    }
+}
+
+fn to_resource(
+    application: &Application<'_>,
+    route: &SingleRoute,
+    all: &[SingleRoute],
+    service: Option<&ResourceKey>,
+) -> Arc<Resource> {
+    let mut fields = route.fields.clone();
+    let Some(service) = service else {
+        let mut closed = application
+            .resource(route.key.clone(), fields, Vec::new())
+            .match_fields();
+        closed.insert("plugins".to_owned(), json!([fixed_status(500)]));
+        return application.resource(route.key.clone(), closed.into(), Vec::new());
+    };
+    if fields.get("service").is_none() {
+        fields["service"] = json!(*service.name);
+    }
+    // It must not get the requests of a route that the gateway cannot use. With an invalid host, that can be any.
+    let is_plain = |host: &String| {
+        host.chars()
+            .all(|c| c.is_ascii_alphanumeric() || c == '.' || c == '-')
+    };
+    let differs = |other: &SingleRoute| {
+        other.host != route.host
+            && [&other.host, &route.host]
+                .iter()
+                .all(|host| host.as_ref().is_some_and(is_plain))
+    };
+    let others = all
+        .iter()
+        .filter(|other| other.key != route.key && !differs(other));
+    let needs = others
+        .map(|other| &other.key)
+        .chain([service])
+        .cloned()
+        .collect();
+    application.resource(route.key.clone(), fields, needs)
+}
+
+/// The gateway orders a certificate for each host of a route, unless its domain says no.
+fn add_domain(
+    application: &Application<'_>,
+    host: &str,
+    wants_https: bool,
+    translation: &mut Translation,
+) {
+    if !application.settings.has_automatic_certificates || host.starts_with('/') {
+        return;
+    }
+    let key = ResourceKey::new(Kind::Domain, [host, ""], &Value::Null);
+    let fields = json!({"patterns": [host], "redirect_https": wants_https, "acme": wants_https, "certificate_only": true});
+    let domain = Wanted {
+        resource: application.resource(key, fields, Vec::new()),
+        priority: DOMAIN_PRIORITY,
+    };
+    application.add(translation, domain);
+}

@@ -1,0 +1,98 @@
+//! Tables of containers, and of the answers that clients get for them. Each container is an echo on loopback.
+
+mod engine;
+mod labels;
+mod traefik;
+
+use super::application::Settings;
+use super::container::{Container, Network};
+use super::translate::translate;
+use crate::apply::Applier;
+use crate::testing::Gateway;
+use dgate_tests::upstream::TestUpstream;
+use serde_json::json;
+
+struct World {
+    gateway: Gateway,
+    applier: Applier,
+    settings: Settings,
+    containers: Vec<Container>,
+    upstreams: Vec<TestUpstream>,
+    problems: String,
+}
+
+fn network(address: &str) -> Network {
+    Network {
+        address: address.parse().ok(),
+        gateway: None,
+    }
+}
+
+impl World {
+    fn new() -> Self {
+        let gateway =
+            Gateway::start(json!({"proxy": {"workers": 1, "trusted_proxies": ["127.0.0.1"]}}));
+        Self {
+            applier: Applier::new(gateway.admin("docker")),
+            gateway,
+            settings: Settings {
+                reads_traefik: true,
+                ..Settings::default()
+            },
+            containers: Vec::new(),
+            upstreams: Vec::new(),
+            problems: String::new(),
+        }
+    }
+
+    /// Starts a container, in place of one with that name. Each line is `LABEL=VALUE`.
+    fn run(&mut self, name: &str, labels: &str) -> &mut Container {
+        let upstream = TestUpstream::named(name);
+        let pairs = labels
+            .lines()
+            .filter_map(|line| line.trim().split_once('='));
+        let container = Container {
+            id: format!("{name:f<64}"),
+            name: name.to_owned(),
+            created: self.upstreams.len().try_into().unwrap(),
+            labels: pairs
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .collect(),
+            is_running: true,
+            is_healthy: true,
+            ports: [upstream.addr().port()].into(),
+            network_mode: "bridge".to_owned(),
+            networks: [("front".to_owned(), network("127.0.0.1"))].into(),
+            failure: None,
+        };
+        self.upstreams.push(upstream);
+        self.containers.retain(|other| other.name != name);
+        self.containers.push(container);
+        self.container(name)
+    }
+
+    fn container(&mut self, name: &str) -> &mut Container {
+        self.containers
+            .iter_mut()
+            .find(|container| container.name == name)
+            .unwrap()
+    }
+
+    async fn expect(&mut self, table: &[(&str, &str)]) {
+        let translation = translate(&self.containers, &self.settings);
+        self.applier.want_all(translation.resources());
+        self.applier.apply().await.unwrap();
+        self.problems = Vec::from_iter(translation.all_problems(&self.applier)).join("\n");
+        let wrong = self.gateway.wrong_answers(table).await;
+        assert!(wrong.is_empty(), "{wrong:#?}\n{}", self.problems);
+    }
+
+    #[track_caller]
+    fn assert_problem(&self, part: &str) {
+        assert!(
+            self.problems.contains(part),
+            "no problem has `{part}`: {}",
+            self.problems
+        );
+    }
+}

@@ -1,0 +1,278 @@
+//! The labels of Traefik. The gateway trusts `X-Forwarded-Proto` here, which stands for HTTPS.
+
+use super::World;
+
+impl World {
+    /// Each line is a label without `traefik.http.`.
+    fn traefik(&mut self, name: &str, labels: &str) {
+        let lines: String = labels
+            .lines()
+            .map(|line| format!("traefik.http.{}\n", line.trim()))
+            .collect();
+        self.run(name, &format!("traefik.enable=true\n{lines}"));
+    }
+}
+
+#[tokio::test]
+async fn rules_have_the_syntax_of_both_releases() {
+    let mut world = World::new();
+    let cases = [
+        ("Host(`a.test`, `App.Test.`)", "/", "other.test/"),
+        (
+            "host(\"app.test\") && (Path(`/a`) || PathPrefix(`/b`))",
+            "/bb",
+            "/a/",
+        ),
+        (
+            "Host(`x.test`) || Host(`app.test`) && Path(`/a.*`)",
+            "/a.*",
+            "/ab",
+        ),
+        (
+            "PathPrefix(`/a`) && PathPrefix(`/ab`)",
+            "any.test/abc",
+            "/ac",
+        ),
+        ("Host(`*.app.test`)", "a.app.test/", "b.a.app.test/"),
+    ];
+    for (rule, matching, other) in cases {
+        world.traefik("web", &format!("routers.web.rule={rule}"));
+        world.expect(&[(matching, "web"), (other, "404")]).await;
+    }
+    world.traefik("My_Blog", "");
+    world.expect(&[("my-blog/", "My_Blog")]).await;
+}
+
+#[tokio::test]
+async fn containers_can_use_the_same_names_and_the_middlewares_of_a_stopped_one() {
+    let mut world = World::new();
+    world.traefik("edge", "middlewares.Office.ipWhiteList.sourceRange=10.0.0.0/8\nmiddlewares.all.chain.middlewares=Office@docker");
+    world.container("edge").is_running = false;
+    world.traefik(
+        "one",
+        "routers.web.rule=Host(`app.test`) && PathPrefix(`/one`)",
+    );
+    world.traefik(
+        "two",
+        "routers.web.rule=Host(`app.test`) && PathPrefix(`/two`)",
+    );
+    world.traefik(
+        "shut",
+        "routers.web.rule=Host(`shut.test`)\nrouters.web.middlewares=all",
+    );
+    world
+        .expect(&[("/one", "one"), ("/two", "two"), ("shut.test/", "403")])
+        .await;
+    assert_eq!(world.problems, "");
+}
+
+#[tokio::test]
+async fn stripprefix_removes_the_first_prefix_of_the_text() {
+    let mut world = World::new();
+    let cases = [
+        (
+            "PathPrefix(`/api`)",
+            "/api",
+            [
+                ("/api", "web /"),
+                ("/api/a?b=1", "web /a?b=1"),
+                ("/apix", "web /x"),
+            ],
+        ),
+        (
+            "PathPrefix(`/api/v1`)",
+            "/api",
+            [
+                ("/api/v1", "web /v1"),
+                ("/api/v12/a", "web /v12/a"),
+                ("/api", "404"),
+            ],
+        ),
+        (
+            "PathPrefix(`/`)",
+            "/a/, /a",
+            [("/a/b", "web /b"), ("/a", "web /"), ("/c", "web /c")],
+        ),
+        (
+            "Path(`/a/b`)",
+            "/x, /a",
+            [("/a/b", "web /b"), ("/a/b/", "404"), ("/x", "404")],
+        ),
+    ];
+    for (rule, prefixes, table) in cases {
+        let strip = format!(
+            "routers.web.middlewares=strip\nmiddlewares.strip.stripprefix.prefixes={prefixes}"
+        );
+        world.traefik("web", &format!("routers.web.rule={rule}\n{strip}"));
+        world.expect(&table).await;
+    }
+}
+
+#[tokio::test]
+async fn one_router_redirects_plain_http_and_serves_https() {
+    let mut world = World::new();
+    world.traefik(
+        "web",
+        "routers.web.rule=Host(`app.test`)
+         routers.web.middlewares=secure,extra
+         middlewares.secure.redirectscheme.scheme=https
+         middlewares.extra.headers.customrequestheaders.X-Text=${secret:key}
+         middlewares.extra.headers.customRequestHeaders.X-Gone=
+         middlewares.extra.headers.frameDeny=true",
+    );
+    let secure = "/ | X-Forwarded-Proto: https | X-Gone: 1";
+    world
+        .expect(&[("/a?b=1", "307 https://app.test/a?b=1"), (secure, "web")])
+        .await;
+    assert_eq!(
+        world.gateway.forwarded(secure, "x-text").await,
+        ["${secret:key}"]
+    );
+    assert_eq!(world.gateway.forwarded(secure, "x-gone").await, [""; 0]);
+    assert_eq!(
+        world.gateway.ask(secure).await.header("x-frame-options"),
+        Some("DENY")
+    );
+}
+
+#[tokio::test]
+async fn basicauth_passes_on_the_login_and_names_the_user() {
+    let mut world = World::new();
+    world.traefik(
+        "web",
+        "routers.web.rule=Host(`app.test`)
+         routers.web.middlewares=staff
+         middlewares.staff.basicauth.users=ann:{SHA}4JlqN8E9RMOwYHSTnUP6N1m9MsE=
+         middlewares.staff.basicauth.headerfield=X-User",
+    );
+    let login = "/ | Authorization: Basic YW5uOmZpcnN0 | X-User: forged";
+    world.expect(&[("/", "401"), (login, "web")]).await;
+    assert_eq!(world.gateway.forwarded(login, "x-user").await, ["ann"]);
+    assert_eq!(
+        world.gateway.forwarded(login, "authorization").await.len(),
+        1
+    );
+}
+
+#[tokio::test]
+async fn forwardauth_is_asked_before_the_container() {
+    let mut world = World::new();
+    let auth = dgate_tests::upstream::RawUpstream::answering(
+        "HTTP/1.1 302 Found\r\nLocation: /login\r\nContent-Length: 0\r\nConnection: close\r\n\r\n",
+    );
+    let options = format!(
+        "middlewares.sso.forwardauth.address={}\nmiddlewares.sso.forwardauth.trustForwardHeader=true",
+        auth.url()
+    );
+    world.traefik(
+        "web",
+        &format!("routers.web.rule=Host(`app.test`)\nrouters.web.middlewares=sso\n{options}"),
+    );
+    world.expect(&[("/", "302 /login")]).await;
+}
+
+#[tokio::test]
+async fn what_may_restrict_access_closes_its_router() {
+    let mut world = World::new();
+    world.traefik("other", "routers.web.rule=Host(`other.test`)");
+    let rule = "routers.admin.rule=Host(`app.test`) && PathPrefix(`/admin`)";
+    let with = |middleware: &str| {
+        format!("{rule}\nrouters.admin.middlewares=m\nmiddlewares.m.{middleware}")
+    };
+    let cases = [
+        (format!("{rule} && ClientIP(`10.0.0.0/8`)"), "ClientIP"),
+        (format!("{rule} && !Path(`/admin/x`)"), "`!`"),
+        (format!("{rule} &&"), "expected a matcher"),
+        (
+            with("ipallowlist.sourcerange=10.0.0.1\nrouters.admin.rule=PathRegexp(`^/admin`)"),
+            "PathRegexp",
+        ),
+        (
+            format!("{rule}\nrouters.admin.entrypoints=internal"),
+            "internal",
+        ),
+        (
+            format!("{rule}\nrouters.admin.middleware=m"),
+            "`middleware`",
+        ),
+        (
+            format!("{rule}\nrouter.admin.middlewares=m"),
+            "traefik.http.router.admin",
+        ),
+        (
+            format!("{rule}\nrouters.admin.tls.options=mtls@file"),
+            "tls.options",
+        ),
+        (
+            format!("{rule}\nrouters.admin.service=api@internal"),
+            "api@internal",
+        ),
+        (with("ratelimit.average=1"), "ratelimit"),
+        (with("chain.middlewares=m"), "contains itself"),
+        (with("basicauth.usersfile=/users"), "usersfile"),
+        (with("headers.allowedhosts=a.test"), "allowedhosts"),
+        (with("ipallowlist.sourcerange=office"), "office"),
+        (
+            with("ipallowlist.sourcerange=10.0.0.1\nmiddlewares.m.ipallowlist.ipstrategy.depth=2"),
+            "ipstrategy",
+        ),
+    ];
+    for (labels, cause) in cases {
+        world.traefik(
+            "web",
+            &format!("routers.open.rule=Host(`app.test`)\n{labels}"),
+        );
+        world
+            .expect(&[("/admin/y", "500"), ("other.test/", "other")])
+            .await;
+        world.assert_problem(cause);
+    }
+}
+
+#[tokio::test]
+async fn an_unsupported_rule_without_a_host_closes_no_other_container() {
+    let mut world = World::new();
+    world.traefik("web", "routers.web.rule=Host(`app.test`)");
+    world.traefik(
+        "edge",
+        "routers.all.rule=HostRegexp(`{host:.+}`) && PathPrefix(`/`)",
+    );
+    world.expect(&[("/", "web")]).await;
+    world.assert_problem("HostRegexp");
+}
+
+#[tokio::test]
+async fn labels_that_are_not_read_never_leave_a_container_open() {
+    let mut world = World::new();
+    for label in [
+        "traefik.frontend.auth.basic",
+        "traefik.frontend.whiteList.sourceRange",
+        "dgate.route.plugins",
+    ] {
+        world.traefik("web", "routers.web.rule=Host(`app.test`)");
+        world
+            .container("web")
+            .labels
+            .insert(label.to_owned(), "any".to_owned());
+        world.expect(&[("/", "500")]).await;
+        world.assert_problem(label);
+    }
+}
+
+#[tokio::test]
+async fn the_redirect_of_the_middleware_headers_works() {
+    let mut world = World::new();
+    world.traefik(
+        "web",
+        "routers.web.rule=Host(`app.test`)
+         routers.web.middlewares=secure
+         middlewares.secure.headers.SSLRedirect=true
+         middlewares.secure.headers.SSLHost=app.test",
+    );
+    world
+        .expect(&[
+            ("/", "308 https://app.test/"),
+            ("/ | X-Forwarded-Proto: https", "web"),
+        ])
+        .await;
+}

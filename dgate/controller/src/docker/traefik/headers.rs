@@ -1,0 +1,95 @@
+//! The middleware `headers`.
+
+use super::options::Options;
+use crate::cors::Cors;
+use crate::resource::plugin;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// The options that turn on a header, with its value.
+const SWITCHES: [(&str, &str, &str); 3] = [
+    ("framedeny", "x-frame-options", "DENY"),
+    ("contenttypenosniff", "x-content-type-options", "nosniff"),
+    ("browserxssfilter", "x-xss-protection", "1; mode=block"),
+];
+
+/// The options whose value is that of a header.
+const VALUES: [(&str, &str); 6] = [
+    ("customframeoptionsvalue", "x-frame-options"),
+    ("custombrowserxssvalue", "x-xss-protection"),
+    ("contentsecuritypolicy", "content-security-policy"),
+    (
+        "contentsecuritypolicyreportonly",
+        "content-security-policy-report-only",
+    ),
+    ("referrerpolicy", "referrer-policy"),
+    ("permissionspolicy", "permissions-policy"),
+];
+
+/// These change nothing here: `Vary` is always set, and browsers ignore HSTS over plain HTTP.
+const NEEDLESS: [&str; 3] = ["addvaryheader", "forcestsheader", "hostsproxyheaders"];
+
+/// The plugins for the options that it reads.
+pub(super) fn translate(options: &mut Options) -> Result<Vec<Value>, String> {
+    let mut plugins = Vec::from_iter(cors(options)?);
+    let request = options.take_below("customrequestheaders").into_map();
+    let mut response = options.take_below("customresponseheaders").into_map();
+    for (option, header, value) in SWITCHES {
+        if options.take_flag(option)? == Some(true) {
+            response.insert(header.to_owned(), value.to_owned());
+        }
+    }
+    for (option, header) in VALUES {
+        response.extend(options.take(option).map(|value| (header.to_owned(), value)));
+    }
+    response.extend(
+        strict_transport(options)?.map(|value| ("strict-transport-security".to_owned(), value)),
+    );
+    for option in NEEDLESS {
+        options.take(option);
+    }
+    options.take_below("sslproxyheaders");
+    plugins.extend(replacement(request).map(|config| plugin("request-transform", config)));
+    plugins.extend(replacement(response).map(|config| plugin("response-transform", config)));
+    Ok(plugins)
+}
+
+/// An empty value removes a header.
+fn replacement(mut headers: BTreeMap<String, String>) -> Option<Value> {
+    if headers.is_empty() {
+        return None;
+    }
+    let names: Vec<_> = headers.keys().cloned().collect();
+    headers.retain(|_, value| !value.is_empty());
+    Some(json!({"remove": {"headers": names}, "add": {"headers": headers}}))
+}
+
+fn strict_transport(options: &mut Options) -> Result<Option<String>, String> {
+    let seconds: u64 = options.take_number("stsseconds")?.unwrap_or_default();
+    let mut value = format!("max-age={seconds}");
+    for (option, directive) in [
+        ("stsincludesubdomains", "; includeSubDomains"),
+        ("stspreload", "; preload"),
+    ] {
+        if options.take_flag(option)? == Some(true) {
+            value += directive;
+        }
+    }
+    Ok((seconds > 0).then_some(value))
+}
+
+fn cors(options: &mut Options) -> Result<Option<Value>, String> {
+    let mut origins = options.take_list("accesscontrolalloworiginlist");
+    let expressions = options.take_list("accesscontrolalloworiginlistregex");
+    // Traefik searches for an expression, and the plugin compares it with the whole origin.
+    origins.extend(expressions.iter().map(|regex| format!("/.*(?:{regex}).*/")));
+    let settings = Cors {
+        allow_origins: origins,
+        allow_methods: options.take_list("accesscontrolallowmethods"),
+        allow_headers: options.take_list("accesscontrolallowheaders"),
+        expose_headers: options.take_list("accesscontrolexposeheaders"),
+        allow_credentials: options.take_flag("accesscontrolallowcredentials")? == Some(true),
+        max_age: options.take_number("accesscontrolmaxage")?,
+    };
+    Ok((!settings.allow_origins.is_empty()).then(|| plugin("cors", settings.to_config())))
+}
