@@ -158,7 +158,10 @@ impl Engine {
     ) -> Result<Modules, Vec<Fault>> {
         let bindings = private::private_bindings(sources);
         if !bindings.is_empty() {
-            return Err(bindings.into_iter().map(Fault::from).collect());
+            let faults = bindings
+                .into_iter()
+                .map(private::PrivateBinding::into_fault);
+            return Err(faults.collect());
         }
         let secrets = |name: &str| self.0.secrets.get(namespace, name).now_or_never()?.ok()?;
         self.compile_since(

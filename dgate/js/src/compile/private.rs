@@ -37,8 +37,8 @@ pub fn private_bindings<'a>(sources: &[Source<'a>]) -> Vec<PrivateBinding<'a>> {
     found
 }
 
-impl From<PrivateBinding<'_>> for Fault {
-    fn from(binding: PrivateBinding<'_>) -> Self {
-        Self::new(binding.module, None, binding.detail)
+impl PrivateBinding<'_> {
+    pub(super) fn into_fault(self) -> Fault {
+        Fault::new(self.module, None, self.detail)
     }
 }
