@@ -6,7 +6,7 @@ use dgate_tests::upstream::RawUpstream;
 use serde_json::json;
 use std::io::ErrorKind;
 use std::time::Duration;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 #[tokio::test]
@@ -27,11 +27,14 @@ async fn a_large_answer_follows_a_half_close_and_the_record_counts_it() {
 async fn the_reset_of_an_upstream_is_no_orderly_end_for_the_client() {
     let gateway = Gateway::start();
     let crashing = RawUpstream::start(|mut conn| async move {
+        // A reset before the gateway has seen the connection would count as a failed connect.
+        conn.read_exact(1).await?;
         conn.write("half").await?;
         conn.reset().await
     });
     gateway.by_port(&crashing, json!({})).await;
     let mut client = TcpStream::connect(gateway.plain).await.unwrap();
+    client.write_all(b"?").await.unwrap();
     let end = client.read_to_end(&mut Vec::new()).await;
     assert_eq!(end.unwrap_err().kind(), ErrorKind::ConnectionReset);
 }
