@@ -140,7 +140,7 @@ impl Admin {
         self.send(bundle, false).await
     }
 
-    /// Another container or pod may get the addresses of a service that is no longer kept up to date.
+    /// Empties a service that the controller stops updating, because another container or pod may reuse its addresses.
     pub(super) async fn remove_endpoints(&self, service: &ResourceKey) -> Result<(), String> {
         let line =
             PATCH_RESOURCE.line_with_path(&[service.kind.singular(), NAMESPACE, &service.name]);

@@ -106,7 +106,7 @@ impl Applier {
         Ok(())
     }
 
-    /// Sends the differences. Resources that the gateway refuses are no error: see [`Self::problem`].
+    /// Sends the differences. A refused resource does not fail the call; [`Self::problem`] has the reason.
     pub(crate) async fn apply(&mut self) -> Result<(), ApplyError> {
         // After an error, nothing is known.
         let mut known = match self.known.take() {

@@ -258,7 +258,7 @@ impl Plan {
         std::mem::take(&mut self.news)
     }
 
-    /// Changes with all that can be the cause of a refusal. The endpoints of a route's service are no such cause.
+    /// A fingerprint of everything that can cause a refusal. It leaves out the service of a route.
     fn version(&self, wanted: &Wanted) -> u64 {
         let needs = wanted
             .resource

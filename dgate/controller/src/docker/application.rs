@@ -186,7 +186,7 @@ impl Application<'_> {
             .iter()
             .filter_map(|(name, network)| Some((name.as_str(), network.address?)))
             .collect();
-        // Compose puts the name of its project before that of a network.
+        // Compose names a network `PROJECT_NETWORK`.
         let with_project =
             |name: &str| format!("{}_{name}", replica.label(PROJECT).unwrap_or_default());
         let named = |wanted: &str| {

@@ -134,7 +134,7 @@ impl<'e> Controller<'e> {
         if self.reported.as_ref() == Some(&self.logged) {
             return;
         }
-        // The key of a team may not report. That is no reason to stop, or to try each second.
+        // A team's key cannot report problems, so a failure is only logged.
         if let Err(cause) = self
             .applier
             .admin

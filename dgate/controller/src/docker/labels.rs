@@ -131,7 +131,7 @@ fn single_routes(application: &Application<'_>, declaration: &mut Declaration) -
     routes.into_values().collect()
 }
 
-/// The texts of a list, or one `None` if it has none. What is no text becomes one that the gateway refuses.
+/// The items of a list as strings, or one `None` for an empty list. Other values are written as JSON.
 fn items(list: &Value) -> Vec<Option<String>> {
     let text = |item: &Value| {
         Some(

@@ -44,7 +44,7 @@ pub(super) struct Controller {
     gateway: Gateway,
     /// Whether the gateway has the current translation, so that statuses can say so.
     is_applied: bool,
-    /// The error of the last step. Until the next tick, there is no further one.
+    /// The error of the last step. After an error, the next step waits for a tick.
     failure: FailureLog,
     next_tick: Instant,
     pause: Duration,

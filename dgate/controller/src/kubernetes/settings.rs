@@ -17,7 +17,7 @@ pub(super) enum ListenerKind {
 pub(super) struct Settings {
     /// The port of the gateway's listener for a port of Kubernetes, if they differ.
     pub(super) ports: BTreeMap<u16, u16>,
-    /// The listeners of the gateway by their port. `None` if there is no gateway, so any port may have one.
+    /// The listeners of the gateway by their port. With `--print` it is `None`, and all ports count as available.
     pub(super) listeners: Option<BTreeMap<u16, ListenerKind>>,
     /// Empty for all.
     pub(super) namespaces: Vec<String>,

@@ -45,8 +45,10 @@ impl RoutePath {
 
     /// Adds what removes the prefix to a route with `plugins`.
     pub(super) fn add_rewrite(&self, route: &mut Value) {
-        let (Some(prefix), Some(plugins)) = (&self.stripped, route["plugins"].as_array_mut())
-        else {
+        let Some(prefix) = &self.stripped else {
+            return;
+        };
+        let Some(plugins) = route["plugins"].as_array_mut() else {
             return;
         };
         // Without its brace, a reference to a secret is text.
