@@ -109,7 +109,7 @@ soak MINUTES="60":
         --outfile="${CARGO_TARGET_DIR:-target}/soak.mjs"
     DGATE_BIN=${DGATE_BIN:-${CARGO_TARGET_DIR:-target}/release/dgate} node "${CARGO_TARGET_DIR:-target}/soak.mjs" {{ quote(MINUTES) }}
 
-# Compare CPU time and memory with nginx, HAProxy, njs and Lua; `just compare --help` lists the scenarios
+# Compare CPU time and memory with nginx, HAProxy, Caddy, Traefik, njs, Lua and workerd; `just compare --help` lists the scenarios
 [positional-arguments]
 compare *ARGS:
     @[ -d tests/node/node_modules ] || npm --prefix tests/node ci --no-audit --no-fund --ignore-scripts >&2
@@ -119,7 +119,7 @@ compare *ARGS:
 
 # Renew dgate/dist/order.ld, the functions that a release build links next to each other. Run it before a release
 order:
-    VALGRIND_OPTS=--demangle=no just compare --instructions --requests 64
+    DGATE_BLESS= VALGRIND_OPTS=--demangle=no just compare --instructions --requests 64
     tests/node/node_modules/.bin/esbuild tests/compare/order.ts --bundle --platform=node --format=esm --log-level=warning \
         | node --input-type=module
 

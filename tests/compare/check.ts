@@ -13,6 +13,7 @@ import type { Scenario } from "./scenarios.ts";
 import type { Site } from "./site.ts";
 
 const START_TIMEOUT = 60_000;
+const ROUTES_TIMEOUT = 10_000;
 
 interface Response {
   status: number;
@@ -20,11 +21,18 @@ interface Response {
   body: string;
 }
 
-async function send(origin: string, site: Site, { paths: [path], body, h2, tls }: Scenario): Promise<Response> {
+async function send(origin: string, site: Site, scenario: Scenario): Promise<Response> {
+  const {
+    paths: [path],
+    body,
+    headers: sent,
+    h2,
+    tls,
+  } = scenario;
   const method = body ? "POST" : "GET";
   const [ca, signal] = [readFileSync(site.cert), AbortSignal.timeout(START_TIMEOUT)];
   if (!h2) {
-    const request = (tls ? https : http).request(origin + path, { method, ca, signal, agent: false });
+    const request = (tls ? https : http).request(origin + path, { method, headers: sent, ca, signal, agent: false });
     const [response] = await once(request.end(body), "response");
     return { status: response.statusCode, headers: response.headers, body: await text(response) };
   }
@@ -32,7 +40,7 @@ async function send(origin: string, site: Site, { paths: [path], body, h2, tls }
   try {
     await once(session, "connect", { signal });
     // The stream reports the errors of the session too.
-    const stream = session.on("error", () => {}).request({ ":method": method, ":path": path }, { signal });
+    const stream = session.on("error", () => {}).request({ ":method": method, ":path": path, ...sent }, { signal });
     const [headers] = await once(stream.end(body), "response", { signal });
     return { status: headers[":status"], headers, body: await text(stream) };
   } finally {
@@ -59,4 +67,17 @@ export async function check(server: Program, origin: string, site: Site, scenari
   for (const [name, value] of Object.entries(scenario.responseHeaders ?? {})) {
     assert.equal(headers[name], value, `the header ${name} is not ${value}`);
   }
+}
+
+/** Repeats the check, for a server that accepts connections before it has its routes and its certificate. */
+export async function checkPatiently(server: Program, origin: string, site: Site, scenario: Scenario): Promise<void> {
+  const end = Date.now() + ROUTES_TIMEOUT;
+  while (Date.now() < end && isRunning(server)) {
+    try {
+      return await check(server, origin, site, scenario);
+    } catch {
+      await setTimeout(100);
+    }
+  }
+  await check(server, origin, site, scenario);
 }

@@ -2,8 +2,10 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { type Counts, judge, renew, rustcVersion } from "./baseline.ts";
 import { parseH2load, parseWrk } from "./load.ts";
 import { isNoisy, median, type Result, type Row, ratio, tables } from "./report.ts";
+import { parsePeers } from "./scenarios.ts";
 
 const WRK = `Running 1s test @ http://127.0.0.1:40123/hello
   1 threads and 64 connections
@@ -53,7 +55,7 @@ test("other processes and stolen time make a run noisy, but idle time does not",
   assert.equal(isNoisy(1000, 500, 500, 40), true);
 });
 
-test("the tables compare with the best peer, and count noisy runs", () => {
+test("the tables compare with each peer and with the best one, and count noisy runs", () => {
   const runs = (...times: number[]): Result[] => times.map((cpu) => ({ figures: { cpu }, noisy: cpu > 40 }));
   const row = (about: string, results: object) => ({ about, results: new Map(Object.entries(results)) }) as Row;
   const rows = [
@@ -61,12 +63,12 @@ test("the tables compare with the best peer, and count noisy runs", () => {
     row("function", { DGate: runs(12), Lua: runs(10) }),
     row("start", { DGate: [{ figures: { memory: 1234.56 } }] }),
   ];
-  const expected = `CPU per request, in µs:
+  const expected = `CPU per request, in µs, with DGate's ratio to each peer in parentheses:
 
 | Scenario | DGate | nginx | HAProxy | Lua | Best peer | Ratio | Noisy runs |
 | --- | --- | --- | --- | --- | --- | --- | --- |
-| GET | 19.0 | 30.0 | 22.5 |  | HAProxy | 0.85 | 1 |
-| function | 12.0 |  |  | 10.0 | Lua | 1.20 | 0 |
+| GET | 19.0 | 30.0 (1.10) | 22.5 (0.85) |  | HAProxy | 0.85 | 1 |
+| function | 12.0 |  |  | 10.0 (1.20) | Lua | 1.20 | 0 |
 
 Memory (PSS), in MiB:
 
@@ -75,4 +77,60 @@ Memory (PSS), in MiB:
 | start | 1,234.6 |
 `;
   assert.equal(tables(rows), expected);
+});
+
+test("--peers takes known names in any case, or none", () => {
+  assert.deepEqual(parsePeers("haproxy, Caddy"), ["HAProxy", "Caddy"]);
+  assert.deepEqual(parsePeers("none"), []);
+  for (const list of ["nginx,envoy", "nginx,", ""]) assert.throws(() => parsePeers(list), /unknown peer/);
+});
+
+const CONDITIONS = { architecture: "x86_64", rustc: "1.95.0", requests: 5000 };
+const OTHER_CONDITIONS = [{ architecture: "aarch64" }, { rustc: "1.96.0" }, { requests: 64 }];
+const counts = (scenarios: Counts["scenarios"], other = {}): Counts => ({ ...CONDITIONS, ...other, scenarios });
+
+test("only more than 3 % more instructions are a regression", () => {
+  const baseline = counts({ a: 1000, b: 1000, c: 1000, d: 1000, skipped: 1000 });
+  const { table, notes, regressions } = judge(baseline, counts({ a: 1030, b: 1031, c: 970, d: 969, e: 5 }));
+  const expected = `| Scenario | Table | Now | Change |
+| --- | --- | --- | --- |
+| a | 1,000 | 1,030 | +3.0 % |
+| b | 1,000 | 1,031 | +3.1 % |
+| c | 1,000 | 970 | -3.0 % |
+| d | 1,000 | 969 | -3.1 % |
+| e |  | 5 | new |
+`;
+  assert.equal(table.split("\n\n")[1], expected);
+  assert.deepEqual(regressions, ["b"]);
+  assert.deepEqual(notes, [
+    "more than 3 % fewer instructions: d. Renew the table with DGATE_BLESS=1",
+    "not in the table: e. Renew the table with DGATE_BLESS=1",
+  ]);
+});
+
+test("counts under other conditions are shown, but not checked", () => {
+  for (const other of OTHER_CONDITIONS) {
+    const { table, notes, regressions } = judge(counts({ a: 1000 }), counts({ a: 2000 }, other));
+    assert.match(table, /\+100\.0 %/);
+    assert.match(
+      notes.join(),
+      new RegExp(`not checked.* ${Object.keys(other)} .* instead of ${Object.values(other)}$`),
+    );
+    assert.deepEqual(regressions, []);
+  }
+});
+
+test("a renewed table keeps the other scenarios, unless they are gone or the conditions differ", () => {
+  const baseline = counts({ gone: 1, b: 2, c: 3 });
+  const names = ["a", "b", "c"];
+  const { scenarios } = renew(baseline, counts({ c: 30.4, a: 10 }), names);
+  assert.equal(JSON.stringify(scenarios), '{"a":10,"b":2,"c":30}');
+  for (const other of OTHER_CONDITIONS) {
+    assert.deepEqual(renew(baseline, counts({ c: 30 }, other), names), counts({ c: 30 }, other));
+  }
+});
+
+test("the version of rustc comes from the binary", () => {
+  assert.equal(rustcVersion(Buffer.from("GCC: 12.2.0\0rustc version 1.95.0 (59807616e 2026-04-14)\0")), "1.95.0");
+  assert.equal(rustcVersion(Buffer.from("#!/bin/sh")), "unknown");
 });

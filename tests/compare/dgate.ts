@@ -1,5 +1,6 @@
 // The configuration and the command of DGate.
 
+import { bundle } from "./bundle.ts";
 import { type Fn, range, routePrefix, type Setup } from "./scenarios.ts";
 import type { Site } from "./site.ts";
 
@@ -27,7 +28,15 @@ export const NUMBERED = {
   consumer: (n: number) => ({ name: `c${n}`, credentials: [{ key: `the-key-of-the-consumer-${n}` }] }),
 };
 
-function routes({ fn, routes, cache }: Setup): object[] {
+function modules(site: Site, { fn, worker }: Setup, limits?: object): object[] {
+  if (worker) return [{ name: "fn", source_file: site.write("worker.js", bundle(worker)), limits }];
+  if (!fn) return [];
+  const permissions = fn === "fetch" ? { net: ["127.0.0.1"] } : undefined;
+  return [{ name: "fn", source: functions(site.upstream)[fn], permissions, limits }];
+}
+
+function routes({ fn, worker, routes, cache }: Setup): object[] {
+  if (worker) return [{ name: "fn", paths: ["/**"], modules: ["fn"] }];
   if (routes) return range(routes).map(NUMBERED.route);
   if (fn && fn !== "modify") return [{ name: "fn", paths: ["/fn"], modules: ["fn"] }];
   const plugins = cache ? [{ name: "cache", config: { ttl: "1h" } }] : [];
@@ -36,8 +45,6 @@ function routes({ fn, routes, cache }: Setup): object[] {
 
 /** `limits` are those of the module. */
 export function dgate(binary: string, site: Site, setup: Setup, limits?: object): string[] {
-  const { fn } = setup;
-  const permissions = fn === "fetch" ? { net: ["127.0.0.1"] } : undefined;
   const configuration = {
     version: 1,
     log: setup.log ? undefined : { level: "warn", access: false },
@@ -49,7 +56,7 @@ export function dgate(binary: string, site: Site, setup: Setup, limits?: object)
     admin: { listen: site.admin },
     resources: {
       services: [{ name: "up", urls: [`http://${site.upstream}`] }],
-      modules: fn ? [{ name: "fn", source: functions(site.upstream)[fn], permissions, limits }] : [],
+      modules: modules(site, setup, limits),
       routes: routes(setup),
       consumers: range(setup.consumers ?? 0).map(NUMBERED.consumer),
     },

@@ -33,7 +33,7 @@ export function parseH2load(output: string, protocol: string): number {
 
 /** A script with `request` slows wrk down, so only several paths get one. */
 function wrkScript({ body, paths }: Scenario): string | undefined {
-  if (body) return `wrk.method = "POST"\nwrk.headers["Content-Type"] = "application/json"\nwrk.body = [==[${body}]==]`;
+  if (body) return `wrk.method = "POST"\nwrk.body = [==[${body}]==]`;
   if (paths.length === 1) return undefined;
   return `
     local requests, n = { "${paths.join('", "')}" }, 0
@@ -41,20 +41,26 @@ function wrkScript({ body, paths }: Scenario): string | undefined {
     function request() n = n % #requests + 1; return requests[n] end`;
 }
 
+function headerOptions({ headers = {} }: Scenario): string[] {
+  return Object.entries(headers).flatMap(([name, value]) => ["-H", `${name}: ${value}`]);
+}
+
 function h2load(site: Site, scenario: Scenario, length: string): Load {
-  const { h2, tls, body, paths } = scenario;
-  const clients = h2 ? ["-c8", "-m16"] : ["--h1", `-c${CONNECTIONS}`];
-  const post = body ? ["-d", site.write("body", body), "-H", "Content-Type: application/json"] : [];
+  const { h2, tls, body, paths, connections = CONNECTIONS } = scenario;
+  const clients = h2 ? ["-c8", "-m16"] : ["--h1", `-c${connections}`];
+  const post = body ? ["-d", site.write("body", body)] : [];
+  const urls = paths.map((path) => origin(site, scenario) + path);
   return {
-    command: ["h2load", "-t1", ...clients, length, ...post, ...paths.map((path) => origin(site, scenario) + path)],
+    command: ["h2load", "-t1", ...clients, length, ...post, ...headerOptions(scenario), ...urls],
     parse: (output) => parseH2load(output, h2 ? (tls ? "h2" : "h2c") : "http/1.1"),
   };
 }
 
 export function forSeconds(site: Site, scenario: Scenario, seconds: number): Load {
   if (scenario.h2) return h2load(site, scenario, `-D${seconds}`);
+  const { connections = CONNECTIONS } = scenario;
   const script = wrkScript(scenario);
-  const options = ["-t1", `-c${CONNECTIONS}`, `-d${seconds}s`, "--timeout", "5s"];
+  const options = ["-t1", `-c${connections}`, `-d${seconds}s`, "--timeout", "5s", ...headerOptions(scenario)];
   if (script) options.push("-s", site.write("load.lua", script));
   return { command: ["wrk", ...options, origin(site, scenario) + scenario.paths[0]], parse: parseWrk };
 }

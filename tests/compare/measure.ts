@@ -3,13 +3,13 @@
 import { copyFileSync, mkdirSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout } from "node:timers/promises";
-import { check } from "./check.ts";
+import { check, checkPatiently } from "./check.ts";
 import { dgate, NUMBERED } from "./dgate.ts";
 import { CONNECTIONS, forRequests, forSeconds, type Load } from "./load.ts";
 import { PEERS, upstream } from "./peers.ts";
 import { type Program, run, start, stopAll } from "./processes.ts";
 import { isNoisy, type Result } from "./report.ts";
-import { type Gateway, GET, range, type Scenario } from "./scenarios.ts";
+import { type Gateway, GET, hasModule, range, type Scenario } from "./scenarios.ts";
 import { createSite, origin, type Site } from "./site.ts";
 import { coreTime, cpuTime, pssMiB, waitForQuiet } from "./usage.ts";
 
@@ -26,7 +26,7 @@ export interface Options {
 /** So many resources are created at a time, and then deleted, so that their number stays about the same. */
 const BATCH = 20;
 /** Callgrind is about 50 times slower, also for the limits of a module. */
-const CALLGRIND = { limits: { cpu: "20s" }, timeout: 3600 };
+const CALLGRIND = { limits: { cpu: "20s", wall: "10m" }, timeout: 3600 };
 
 interface Run extends Options {
   site: Site;
@@ -51,7 +51,8 @@ async function timed({ server, gatewayCore }: Run, work: () => Promise<number>) 
 
 async function requests(it: Run): Promise<Result> {
   const load = (seconds: number) => send(it, forSeconds(it.site, it.scenario, seconds), seconds + 30);
-  await load(1);
+  // V8 needs some seconds to optimize a large program.
+  await load(it.scenario.worker ? 5 : 1);
   const { count, total, user, noisy } = await timed(it, () => load(it.seconds));
   return { figures: { cpu: total / count, user: user / count }, noisy };
 }
@@ -86,11 +87,13 @@ async function changes(it: Run, kind: keyof typeof NUMBERED): Promise<Result> {
 }
 
 /** Subtracts a short load from a long one, so that the new connections and their handshakes do not count. */
-async function instructions(it: Run, requests: number, profiles: string): Promise<Result> {
+async function instructions(it: Run, usualRequests: number, profiles: string): Promise<Result> {
   const { site, scenario, server, loadCore } = it;
   const vgdb = ["vgdb", `--vgdb-prefix=${site.folder}/vgdb`, `--pid=${server.pid}`];
-  if (scenario.fn) await run([...vgdb, "instrumentation", "on"], loadCore, site.folder, 60);
-  const short = 8 * CONNECTIONS;
+  if (hasModule(scenario)) await run([...vgdb, "instrumentation", "on"], loadCore, site.folder, 60);
+  const { connections = CONNECTIONS } = scenario;
+  const requests = Math.ceil((usualRequests * connections) / CONNECTIONS);
+  const short = 8 * connections;
   // Each dump writes the next file, and sets the counters to zero. The first load is the warm-up.
   for (const count of [short, short, short + requests]) {
     await send(it, forRequests(site, scenario, count), CALLGRIND.timeout);
@@ -109,7 +112,7 @@ function command(gateway: Gateway, site: Site, scenario: Scenario, { binary, cal
   if (!callgrind) return dgate(binary, site, scenario);
   const options = ["-q", "--tool=callgrind", "--callgrind-out-file=callgrind.out", `--vgdb-prefix=${site.folder}/vgdb`];
   // On a slow machine, counting would exceed the fixed time limit for loading a module.
-  if (scenario.fn) options.push("--instr-atstart=no");
+  if (hasModule(scenario)) options.push("--instr-atstart=no");
   return ["valgrind", ...options, ...dgate(binary, site, scenario, CALLGRIND.limits)];
 }
 
@@ -121,7 +124,8 @@ export async function measure(gateway: Gateway, scenario: Scenario, options: Opt
   try {
     await check(start(upstream(site), loadCore, site.folder), `http://${site.upstream}`, site, GET);
     const server = start(command(gateway, site, scenario, options), gatewayCore, site.folder);
-    await check(server, origin(site, scenario), site, scenario);
+    const checkGateway = gateway === "Traefik" ? checkPatiently : check;
+    await checkGateway(server, origin(site, scenario), site, scenario);
     const it = { ...options, site, scenario, server };
     if (callgrind) return await instructions(it, callgrind.requests, callgrind.profiles);
     return await (measures === "request" ? requests(it) : measures === "memory" ? memory(it) : changes(it, measures));

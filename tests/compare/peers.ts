@@ -1,12 +1,14 @@
-// The configurations and the commands of the peers and of the upstream.
+// The configurations and the commands of the peers and of the upstream. go-peers.ts has Caddy and Traefik.
 //
 // Each has one worker, keeps its connections on both sides, and writes no body to disk.
 
 import { readFileSync } from "node:fs";
 import { resolve } from "node:path";
+import { bundle } from "./bundle.ts";
+import { caddy, traefik } from "./go-peers.ts";
 import { type Fn, HELLO, LARGE, type Peer, range, routePrefix, type Setup } from "./scenarios.ts";
 import type { Site } from "./site.ts";
-import { LUA_MODULES, NJS_MODULES, nginxModule } from "./tools.ts";
+import { LUA_MODULES, NJS_MODULES, nginxModule, program } from "./tools.ts";
 
 /** `just` runs in the root of the repository. */
 const FUNCTIONS = resolve("tests/compare/functions");
@@ -110,9 +112,27 @@ function haproxy(site: Site, { routes = 0 }: Setup): string[] {
   return ["haproxy", "-db", "-f", site.write("haproxy.cfg", configuration)];
 }
 
+function workerd(site: Site, { worker }: Setup): string[] {
+  if (!worker) throw new Error("workerd only runs the functions in tests/compare/workers");
+  site.write("worker.js", bundle(worker));
+  const configuration = `
+    using Workerd = import "/workerd/workerd.capnp";
+    const config :Workerd.Config = (
+      sockets = [(name = "http", address = "${site.http}", http = (), service = "fn")],
+      services = [(
+        name = "fn",
+        worker = (compatibilityDate = "2025-01-01", modules = [(name = "worker.js", esModule = embed "worker.js")]),
+      )],
+    );`;
+  return [program("workerd"), "serve", site.write("workerd.capnp", configuration)];
+}
+
 export const PEERS: Record<Peer, (site: Site, setup: Setup) => string[]> = {
   nginx: plain,
   HAProxy: haproxy,
+  Caddy: caddy,
+  Traefik: traefik,
   njs,
   Lua: lua,
+  workerd,
 };

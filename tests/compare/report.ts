@@ -1,6 +1,6 @@
 // The arithmetic of the comparison, and its Markdown tables.
 
-import type { Gateway } from "./scenarios.ts";
+import { type Gateway, PEER_NAMES } from "./scenarios.ts";
 
 const FIGURES = {
   cpu: { title: "CPU per request, in µs", digits: 1 },
@@ -19,6 +19,7 @@ export interface Result {
 
 /** The results of one scenario: each gateway has one for each round. */
 export interface Row {
+  name: string;
   about: string;
   results: Map<Gateway, Result[]>;
 }
@@ -39,34 +40,48 @@ export function ratio(own: number[], peer: number[]): number {
   return median(own.map((value, round) => value / (peer[round] ?? Number.NaN)));
 }
 
-function format(value: number, digits: number): string {
+export function format(value: number, digits: number): string {
   return value.toLocaleString("en", { minimumFractionDigits: digits, maximumFractionDigits: digits });
 }
 
+export function markdownTable(head: string[], body: string[][]): string {
+  const lines = [head, head.map(() => "---"), ...body];
+  return lines.map((line) => `| ${line.join(" | ")} |\n`).join("");
+}
+
+/** The gateway's figure in each round. */
+export function series({ results }: Row, gateway: Gateway, figure: Figure): number[] {
+  return results.get(gateway)?.map(({ figures }) => figures[figure] ?? Number.NaN) ?? [];
+}
+
 /** The best peer is the one with the lowest median. */
-function cells({ about, results }: Row, figure: Figure): Record<string, string> {
-  const values = (gateway: Gateway) => results.get(gateway)?.map(({ figures }) => figures[figure] ?? Number.NaN) ?? [];
-  const gateways = [...results.keys()];
-  const [best] = gateways.filter((name) => name !== "DGate").sort((a, b) => median(values(a)) - median(values(b)));
+function cells(row: Row, figure: Figure): Record<string, string> {
+  const { about, results } = row;
+  const values = (gateway: Gateway) => series(row, gateway, figure);
+  const figureOf = (gateway: Gateway) => format(median(values(gateway)), FIGURES[figure].digits);
+  const ratioTo = (peer: Gateway) => format(ratio(values("DGate"), values(peer)), 2);
+  const peers = PEER_NAMES.filter((peer) => results.has(peer));
+  const [best] = peers.toSorted((a, b) => median(values(a)) - median(values(b)));
   const judged = [...results.values()].flat().filter(({ noisy }) => noisy !== undefined);
   return {
     Scenario: about,
-    ...Object.fromEntries(gateways.map((name) => [name, format(median(values(name)), FIGURES[figure].digits)])),
-    ...(best && { "Best peer": best, Ratio: format(ratio(values("DGate"), values(best)), 2) }),
+    DGate: figureOf("DGate"),
+    ...Object.fromEntries(peers.map((peer) => [peer, `${figureOf(peer)} (${ratioTo(peer)})`])),
+    ...(best && { "Best peer": best, Ratio: ratioTo(best) }),
     ...(judged.length > 0 && { "Noisy runs": String(judged.filter(({ noisy }) => noisy).length) }),
   };
 }
 
 /** One table for each figure that was measured, without the empty columns. */
 export function tables(rows: Row[]): string {
-  const columns = ["Scenario", "DGate", "nginx", "HAProxy", "njs", "Lua", "Best peer", "Ratio", "Noisy runs"];
+  const columns = ["Scenario", "DGate", ...PEER_NAMES, "Best peer", "Ratio", "Noisy runs"];
   const texts = (Object.keys(FIGURES) as Figure[]).flatMap((figure) => {
     const measured = rows.filter(({ results }) => results.get("DGate")?.[0]?.figures[figure] !== undefined);
     const body = measured.map((row) => cells(row, figure));
     const head = columns.filter((column) => body.some((row) => column in row));
-    const lines = [head, head.map(() => "---"), ...body.map((row) => head.map((column) => row[column] ?? ""))];
-    const table = lines.map((line) => `| ${line.join(" | ")} |\n`).join("");
-    return body.length > 0 ? [`${FIGURES[figure].title}:\n\n${table}`] : [];
+    const lines = body.map((row) => head.map((column) => row[column] ?? ""));
+    const legend = head.includes("Ratio") ? ", with DGate's ratio to each peer in parentheses" : "";
+    return body.length > 0 ? [`${FIGURES[figure].title}${legend}:\n\n${markdownTable(head, lines)}`] : [];
   });
   return texts.join("\n");
 }

@@ -1,8 +1,13 @@
 // What is measured: the requests, the responses that they must get, and the peers that take part.
 
-export type Peer = "nginx" | "HAProxy" | "njs" | "Lua";
+import { ARTICLE, ORDER, TOKEN } from "./samples.ts";
+
+export const PEER_NAMES = ["nginx", "HAProxy", "Caddy", "Traefik", "njs", "Lua", "workerd"] as const;
+export type Peer = (typeof PEER_NAMES)[number];
 export type Gateway = "DGate" | Peer;
 export type Fn = "hello" | "modify" | "compute" | "fetch";
+/** A function with npm packages, in the folder `workers`. */
+export type Worker = "hono" | "jose" | "markdown";
 
 /** What a gateway is configured to do. Without fields, it sends every path to the upstream. */
 export interface Setup {
@@ -11,6 +16,7 @@ export interface Setup {
   h2?: boolean;
   cache?: boolean;
   fn?: Fn;
+  worker?: Worker;
   routes?: number;
   consumers?: number;
 }
@@ -25,6 +31,12 @@ export interface Scenario extends Setup {
   paths: string[];
   /** The body of a POST. */
   body?: string;
+  headers?: Record<string, string>;
+  /**
+   * The connections of the load over HTTP/1.1. Slow requests get few, because those in flight at the end of a run take
+   * time, but do not count. `--instructions` reduces its requests in proportion.
+   */
+  connections?: number;
   /** The body of the response: a text, or an object for JSON. */
   response: string | object;
   responseHeaders?: Record<string, string>;
@@ -34,6 +46,9 @@ export const HELLO =
   '{"message":"hello from upstream","service":"hello","version":1,"tags":["a","b","c"],"padding":"xxxx"}';
 export const LARGE = "0123456789abcdef".repeat(6400);
 
+const JSON_TYPE = { "Content-Type": "application/json" };
+
+export const hasModule = ({ fn, worker }: Setup) => fn !== undefined || worker !== undefined;
 export const range = (length: number) => Array.from({ length }, (_, n) => n);
 export const routePrefix = (n: number) => `/route/${String(n).padStart(4, "0")}/items/`;
 
@@ -42,11 +57,16 @@ const ITEMS = range(100).map((id) => ({ id, v: (id * 7919) % 1000 }));
 const SORTED = ITEMS.map(({ id, v }) => ({ id, w: v * 2 })).sort((a, b) => a.w - b.w);
 
 function proxy(name: string, about: string, more: Partial<Scenario> = {}): Scenario {
-  return { name, about, measures: "request", peers: ["nginx", "HAProxy"], paths: ["/hello"], response: HELLO, ...more };
+  const peers: Peer[] = ["nginx", "HAProxy", "Caddy", "Traefik"];
+  return { name, about, measures: "request", peers, paths: ["/hello"], response: HELLO, ...more };
 }
 
 function fn(fn: Fn, about: string, more: Partial<Scenario>): Scenario {
   return proxy(`fn-${fn}`, about, { fn, peers: ["njs", "Lua"], paths: ["/fn"], ...more });
+}
+
+function worker(worker: Worker, about: string, more: Partial<Scenario>): Scenario {
+  return proxy(`fn-${worker}`, about, { worker, peers: ["workerd"], paths: ["/fn"], ...more });
 }
 
 function change(measures: "route" | "consumer", among: number): Scenario {
@@ -59,13 +79,18 @@ export const GET = proxy("get", "GET of 101 bytes");
 
 export const SCENARIOS: Scenario[] = [
   GET,
-  proxy("get-logged", "GET with an access log", { log: true, peers: ["nginx"] }),
+  proxy("get-logged", "GET with an access log", { log: true, peers: ["nginx", "Caddy", "Traefik"] }),
   proxy("routes", "GET with 1,000 routes", {
     routes: 1000,
     // These are spread over the table, and include the last route.
     paths: range(100).map((n) => `${routePrefix(999 - ((n * 617) % 1000))}42`),
   }),
-  proxy("post-10k", "POST of 10 KiB", { paths: ["/consume"], body: "x".repeat(10240), response: "ok" }),
+  proxy("post-10k", "POST of 10 KiB", {
+    paths: ["/consume"],
+    body: "x".repeat(10240),
+    headers: JSON_TYPE,
+    response: "ok",
+  }),
   proxy("get-100k", "GET of 100 KiB", { paths: ["/100k.bin"], response: LARGE }),
   proxy("tls", "GET over TLS 1.3", { tls: true }),
   proxy("h2", "GET over HTTP/2 with TLS", { tls: true, h2: true }),
@@ -78,9 +103,26 @@ export const SCENARIOS: Scenario[] = [
   }),
   fn("compute", "a function parses, maps and sorts 100 items", {
     body: JSON.stringify({ items: ITEMS }),
+    headers: JSON_TYPE,
     response: { count: 100, items: SORTED },
   }),
   fn("fetch", "a function fetches JSON and responds", { response: { ...JSON.parse(HELLO), merged: true } }),
+  worker("hono", "a Hono application validates JSON with zod", {
+    paths: ["/shops/north/orders"],
+    body: ORDER,
+    headers: JSON_TYPE,
+    response: { shop: "north", currency: "EUR", total: 6600 },
+  }),
+  worker("jose", "a function checks a JWT (HS256) with jose", {
+    headers: { Authorization: `Bearer ${TOKEN}` },
+    response: { user: "ann", scope: "orders" },
+  }),
+  worker("markdown", "a function converts 2 KiB of Markdown with marked", {
+    body: ARTICLE.markdown,
+    headers: { "Content-Type": "text/markdown" },
+    response: ARTICLE.html,
+    connections: 2,
+  }),
   proxy("memory", "memory after the start", { measures: "memory" }),
   proxy("memory-routes", "memory with 5,000 routes", {
     measures: "memory",
@@ -93,3 +135,13 @@ export const SCENARIOS: Scenario[] = [
   change("consumer", 100),
   change("consumer", 10_000),
 ];
+
+/** Reads the value of `--peers`, such as `nginx,caddy` or `none`. Throws if a name is unknown. */
+export function parsePeers(list: string): Peer[] {
+  if (list === "none") return [];
+  return list.split(",").map((name) => {
+    const peer = PEER_NAMES.find((known) => known.toLowerCase() === name.trim().toLowerCase());
+    if (!peer) throw new Error(`unknown peer "${name}" in --peers`);
+    return peer;
+  });
+}

@@ -44,6 +44,11 @@ export async function createSite(parent: string): Promise<Site> {
 }
 
 /** Where the requests of a scenario go. */
-export function origin(site: Site, { tls, h2 }: Setup): string {
-  return tls ? `https://${site.tls}` : `http://${h2 ? site.h2c : site.http}`;
+export function address(site: Site, { tls, h2 }: Setup): string {
+  if (tls) return site.tls;
+  return h2 ? site.h2c : site.http;
+}
+
+export function origin(site: Site, setup: Setup): string {
+  return `${setup.tls ? "https" : "http"}://${address(site, setup)}`;
 }

@@ -1,14 +1,36 @@
-// Finds the programs that the comparison needs, and names the Debian packages of the missing ones.
+// Finds the programs that the comparison needs, and says how to install the missing ones.
 
 import { spawnSync } from "node:child_process";
 import { existsSync, readdirSync } from "node:fs";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import type { Peer } from "./scenarios.ts";
 
 /** Only root has /usr/sbin in its PATH. */
 export const PATH = `${process.env.PATH}:/usr/local/sbin:/usr/sbin`;
 export const LUA_MODULES = ["ndk_http_module", "ngx_http_lua_module"];
 export const NJS_MODULES = ["ngx_http_js_module"];
+
+/** The peers whose program a variable can name. */
+const PROGRAMS = {
+  Caddy: { name: "caddy", variable: "CADDY_BIN", install: "on Debian, run `apt install caddy`" },
+  Traefik: {
+    name: "traefik",
+    variable: "TRAEFIK_BIN",
+    install: "run `micromamba create -p DIR -c conda-forge traefik`, and set TRAEFIK_BIN=DIR/bin/traefik",
+  },
+  workerd: {
+    name: "workerd",
+    variable: "WORKERD_BIN",
+    install: "run `npm install --prefix DIR workerd`, and set WORKERD_BIN=DIR/node_modules/.bin/workerd",
+  },
+};
+
+/** The path in the peer's variable, or else the name to find in PATH. */
+export function program(peer: keyof typeof PROGRAMS): string {
+  const { name, variable } = PROGRAMS[peer];
+  const path = process.env[variable];
+  return path ? resolve(path) : name;
+}
 
 export function nginxModule(name: string): string {
   const { stderr } = spawnSync("nginx", ["-V"], { env: { PATH }, encoding: "utf8" });
@@ -23,7 +45,7 @@ function hasCjson(): boolean {
   return folders.some((folder) => existsSync(`${folder}/lua/5.1/cjson.so`));
 }
 
-export function missingPackages(peers: Peer[], callgrind: boolean): string[] {
+function missingPackages(peers: Peer[], callgrind: boolean): string[] {
   const satisfied = {
     "util-linux": hasProgram("taskset"),
     openssl: hasProgram("openssl"),
@@ -37,4 +59,18 @@ export function missingPackages(peers: Peer[], callgrind: boolean): string[] {
     valgrind: !callgrind || hasProgram("vgdb"),
   };
   return Object.entries(satisfied).flatMap(([name, found]) => (found ? [] : [name]));
+}
+
+/** One line for each thing that is missing, with the way to get it. */
+export function missingPrograms(peers: Peer[], callgrind: boolean): string[] {
+  const lines: string[] = [];
+  const packages = missingPackages(peers, callgrind);
+  if (packages.length > 0) lines.push(`on Debian, run \`apt install ${packages.join(" ")}\``);
+  for (const [peer, { name, variable, install }] of Object.entries(PROGRAMS)) {
+    if (!peers.includes(peer as Peer)) continue;
+    const path = process.env[variable];
+    if (path && !existsSync(path)) lines.push(`${variable}: ${path} does not exist`);
+    if (!path && !hasProgram(name)) lines.push(`${name} is not in PATH: ${install}`);
+  }
+  return lines;
 }

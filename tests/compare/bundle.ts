@@ -1,0 +1,32 @@
+// Bundles a function of the folder `workers` with its packages. DGate and workerd run the same bundle.
+
+import { spawnSync } from "node:child_process";
+import { resolve } from "node:path";
+import type { Worker } from "./scenarios.ts";
+
+/** `just` runs in the root of the repository. */
+const PACKAGES = resolve("tests/node/node_modules");
+
+const OPTIONS = [
+  "--bundle",
+  "--format=esm",
+  "--target=es2022",
+  "--conditions=workerd,worker",
+  "--keep-names",
+  "--log-level=error",
+  // The paths in tsconfig.json lead to the types of the packages, and not to their code.
+  "--tsconfig-raw={}",
+];
+
+export function bundle(worker: Worker): string {
+  const source = `tests/compare/workers/${worker}.ts`;
+  const env = { ...process.env, NODE_PATH: PACKAGES };
+  const esbuild = spawnSync(`${PACKAGES}/.bin/esbuild`, [source, ...OPTIONS], {
+    env,
+    encoding: "utf8",
+    maxBuffer: 1 << 24,
+  });
+  if (esbuild.status === 0) return esbuild.stdout;
+  const cause = esbuild.error?.message ?? esbuild.stderr;
+  throw new Error(`cannot bundle ${source}: ${cause}\nhint: run \`npm --prefix tests/node ci --ignore-scripts\``);
+}
