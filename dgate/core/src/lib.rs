@@ -119,6 +119,8 @@ pub use wire::batch;
 pub use wire::buffer;
 #[doc(hidden)]
 pub use wire::frames;
+#[doc(hidden)]
+pub use wire::headers;
 #[cfg(feature = "tls")]
 pub use wire::pem;
 #[doc(hidden)]

@@ -24,6 +24,9 @@ use std::sync::{Arc, Once};
 
 const LOG_TARGET: &str = "dgate::gateway::ingress";
 
+const HTTP: HeaderValue = HeaderValue::from_static("http");
+const HTTPS: HeaderValue = HeaderValue::from_static("https");
+
 /// Determines the client and sets `X-Forwarded-*` accordingly. Also returns whether the request has a debug token.
 pub(super) fn identify_client(
     req: &mut Request,
@@ -219,8 +222,8 @@ impl ForwardedHeaders<'_> {
     ) -> Option<PublicAddress> {
         let has_scheme = self.is_proxied && normalize_scheme(self.headers);
         if !has_scheme && !self.is_set_by_proxy(PROTO) {
-            let scheme = if is_tls { "https" } else { "http" };
-            self.headers.insert(PROTO, HeaderValue::from_static(scheme));
+            let scheme = if is_tls { HTTPS } else { HTTP };
+            self.headers.insert(PROTO, scheme);
         }
         let has_host = self.is_set_by_proxy(HOST);
         if !has_host && let Some(host) = host {

@@ -476,6 +476,7 @@ impl<H: Host> Worker<H> {
         let _watched = self.watched.watch(self.index, runtime.metrics());
         runtime.block_on(async {
             batch::start();
+            dgate_core::pipeline::reuse_timers();
             #[cfg(feature = "http3")]
             if let Some(share) = self.http3 {
                 share.start(&self.host, &self.drain, &self.limiter);

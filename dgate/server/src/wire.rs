@@ -17,7 +17,7 @@ use super::target::{LinePart, TargetEncoder};
 use bytes::{Buf, Bytes};
 use dgate_core::alive::Watch;
 use dgate_core::batch::{self, BatchedStream};
-use dgate_core::buffer;
+use dgate_core::buffer::{self, ReadSize};
 use http::StatusCode;
 use socket2::SockRef;
 use std::io::{self, IoSlice};
@@ -171,7 +171,7 @@ impl<S: Transport> Wire<S> {
                     return Poll::Ready(Ok(begin));
                 }
             }
-            let new = ready!(buffer::poll_read(&mut self.stream, cx))?;
+            let new = ready!(buffer::poll_read(&mut self.stream, ReadSize::Small, cx))?;
             if new.is_empty() {
                 self.eof = true;
                 return Poll::Ready(Ok(Detected::Nothing));
@@ -194,7 +194,7 @@ impl<S: Transport> Wire<S> {
         max_bytes: u64,
     ) -> Poll<io::Result<Bytes>> {
         if self.unread.is_empty() {
-            self.unread = ready!(buffer::poll_read(&mut self.stream, cx))?;
+            self.unread = ready!(buffer::poll_read(&mut self.stream, ReadSize::Large, cx))?;
         }
         if self.unread.is_empty() {
             self.eof = true;

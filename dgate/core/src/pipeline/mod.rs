@@ -16,6 +16,7 @@
 //! # }
 //! ```
 
+mod alarm;
 mod choice;
 mod course;
 pub(crate) mod foreign;
@@ -24,6 +25,8 @@ pub(crate) mod outcome;
 pub(crate) mod step;
 pub(crate) mod timer;
 
+#[doc(hidden)]
+pub use alarm::reuse_timers;
 #[doc(hidden)]
 pub use choice::{ChoiceError, FoundService, ServiceFinder};
 #[doc(hidden)]

@@ -1,20 +1,24 @@
 //! The time limit for a response head, which the layers for timeouts and retries share.
 
+use super::alarm::Alarm;
 use super::step::{Call, Step};
 use crate::body::{BoxError, Response, Upload};
 use crate::error::{Error, ErrorKind};
 use std::future::poll_fn;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use tokio::time::{Sleep, sleep};
+use tokio::time::Instant;
+
+/// Replaces a limit that is too large for the clock.
+const NEVER: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
 
 /// A limit that starts again with each part of an upload.
 pub(crate) struct Timer {
     limit: Duration,
     upload: Upload,
-    /// Created by the first wait. It is boxed to keep the future of each request small.
-    sleep: Option<Pin<Box<Sleep>>>,
+    /// Created by the first wait.
+    alarm: Option<Alarm>,
 }
 
 impl Timer {
@@ -23,25 +27,25 @@ impl Timer {
         Self {
             limit,
             upload,
-            sleep: None,
+            alarm: None,
         }
     }
 
     /// This timer, started now.
     pub(crate) fn started(mut self) -> Self {
-        self.sleep = Some(Box::pin(sleep(self.limit)));
+        self.alarm = Some(alarm_after(self.limit));
         self
     }
 
     /// Ready when the time is over.
     pub(crate) fn poll_expired(&mut self, cx: &mut Context<'_>) -> Poll<Error> {
         let limit = self.limit;
-        let sleep = self.sleep.get_or_insert_with(|| Box::pin(sleep(limit)));
+        let alarm = self.alarm.get_or_insert_with(|| alarm_after(limit));
         loop {
-            ready!(sleep.as_mut().poll(cx));
+            ready!(alarm.poll(cx));
             let last_progress = self.upload.last_progress();
             match last_progress.and_then(|time| time.checked_add(limit)) {
-                Some(later) if later > sleep.deadline() => sleep.as_mut().reset(later),
+                Some(later) if alarm.postpone(later) => {}
                 _ => break,
             }
         }
@@ -53,6 +57,11 @@ impl Timer {
                 .with_cause(format!("no response head within {limit:?}"))
         })
     }
+}
+
+fn alarm_after(limit: Duration) -> Alarm {
+    let now = Instant::now();
+    Alarm::new(now.checked_add(limit).unwrap_or_else(|| now + NEVER))
 }
 
 /// Runs a step until its timer is over.

@@ -6,6 +6,8 @@ pub mod batch;
 pub mod buffer;
 #[doc(hidden)]
 pub mod frames;
+#[doc(hidden)]
+pub mod headers;
 #[cfg(feature = "tls")]
 pub mod pem;
 #[doc(hidden)]

@@ -4,8 +4,9 @@
 //! lengths, upgrades, trailers, HTTP/1.0, and all invalid requests.
 
 use bytes::{Buf, Bytes};
-use dgate_core::buffer::parse_length;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri, header};
+use dgate_core::buffer::{ReadSize, parse_length};
+use dgate_core::headers::{self, HeadText};
+use http::{HeaderMap, Method, Request, Uri, header};
 use httparse::{ParserConfig, Status};
 use std::mem::MaybeUninit;
 
@@ -41,22 +42,18 @@ pub(super) fn parse(input: &mut Bytes, limit: usize) -> Option<RequestHead> {
     {
         return None;
     }
-    // The request keeps its head for a long time, which must not keep the bytes behind it.
-    let copy = (size < input.len()).then(|| Bytes::copy_from_slice(&input[..size]));
-    let head = copy.as_ref().unwrap_or(input);
-    let slice_of_head = |part: &[u8]| match part.len() {
-        0 => Bytes::new(),
-        length => {
-            let start = part.as_ptr().addr() - input.as_ptr().addr();
-            head.slice(start..start + length)
-        }
+    // The request keeps its head for a long time, which must not keep the bytes behind it or a read buffer.
+    let head = if size == input.len() && size < ReadSize::Small.copy_threshold() {
+        HeadText::shared(input, size)
+    } else {
+        HeadText::copied(input, size)
     };
     let mut headers = HeaderMap::try_with_capacity(parsed.headers.len() + EXTRA_HEADERS).ok()?;
     let mut length = None;
     let mut expects_continue = false;
     let mut closes_connection = false;
     for line in &*parsed.headers {
-        let name = HeaderName::from_bytes(line.name.as_bytes()).ok()?;
+        let name = headers::name(line.name).ok()?;
         let has_value = |text: &str| line.value.eq_ignore_ascii_case(text.as_bytes());
         match name {
             header::CONTENT_LENGTH if length.is_none() => length = Some(parse_length(line.value)?),
@@ -71,12 +68,14 @@ pub(super) fn parse(input: &mut Bytes, limit: usize) -> Option<RequestHead> {
             | header::UPGRADE => return None,
             _ => {}
         }
-        let value = HeaderValue::from_maybe_shared(slice_of_head(line.value)).ok()?;
+        let value = head.value(line).ok()?;
         headers.try_append(name, value).ok()?;
     }
+    let method = Method::from_bytes(method.as_bytes()).ok()?;
+    let uri = Uri::from_maybe_shared(head.slice(target.as_bytes())).ok()?;
     let mut request = Request::new(());
-    *request.method_mut() = Method::from_bytes(method.as_bytes()).ok()?;
-    *request.uri_mut() = Uri::from_maybe_shared(slice_of_head(target.as_bytes())).ok()?;
+    *request.method_mut() = method;
+    *request.uri_mut() = uri;
     *request.headers_mut() = headers;
     input.advance(size);
     Some(RequestHead {

@@ -148,6 +148,7 @@ impl HeadWriter {
         self.text.extend_from_slice(b"\r\n");
     }
 
+    #[inline]
     fn line(&mut self, name: &str, value: &[u8]) {
         put_header(&mut self.text, name, value, self.title_case);
     }

@@ -14,6 +14,7 @@ mod rejected;
 #[doc(hidden)]
 pub mod shutdown;
 mod span;
+mod traceparent;
 
 #[doc(hidden)]
 pub use span::sample_by_route;
@@ -21,7 +22,7 @@ pub use span::sample_by_route;
 use crate::authenticate::drop_all;
 use crate::body::{Body, BoxError, Request, Response};
 use crate::error::{Error, ErrorKind, catch_panic};
-use crate::exchange::{Client, Exchange, carries_trace, random_u128, write_hex};
+use crate::exchange::{Client, Exchange, carries_trace, random_u128};
 use crate::grpc::Code;
 use crate::metrics::{Head, RequestAttributes, RouteMetrics, exports_durations};
 use crate::pipeline::Inner;
@@ -30,7 +31,6 @@ use crate::reply::{problem, problem_exposed};
 use crate::timeline::{self, Arrival, Link, Tracer};
 use access::{AccessRecord, Outcome, Text};
 use axum_core::response::IntoResponse;
-use bytes::Bytes;
 use failure::RequestFailure;
 use http::header::Entry;
 use http::{HeaderName, HeaderValue, Method, StatusCode};
@@ -43,6 +43,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tower_layer::Layer;
 use tower_service::Service;
+use traceparent::{Traceparent, is_nonzero_hex, valid_traceparent};
 
 /// `x-request-id`.
 pub const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
@@ -217,13 +218,12 @@ fn identify(
     let (id, trace) = match headers.entry(X_REQUEST_ID) {
         // A copy, because a clone would keep the read buffer of the connection until the exchange ends.
         Entry::Occupied(known) if valid_id(known.get().as_bytes()) => {
-            let id = Bytes::copy_from_slice(known.get().as_bytes());
-            (header_value(id), None)
+            let id = HeaderValue::from_bytes(known.get().as_bytes());
+            (id.expect("it is a copy of a header value"), None)
         }
         entry => {
-            let trace = traceparent(random_u128());
-            // The trace id is a part of the trace header, so it shares its memory.
-            let id = header_value(trace.slice(3..35));
+            let trace = Traceparent::new(random_u128());
+            let id = trace.trace_id();
             match entry {
                 Entry::Occupied(mut invalid) => drop(invalid.insert(id.clone())),
                 Entry::Vacant(absent) => _ = absent.insert(id.clone()),
@@ -231,7 +231,10 @@ fn identify(
             (id, Some(trace))
         }
     };
-    let trace = || header_value(trace.unwrap_or_else(|| traceparent(new_trace_id(&id))));
+    let trace = || {
+        let trace = trace.unwrap_or_else(|| Traceparent::new(new_trace_id(&id)));
+        trace.into_value()
+    };
     let (parent, is_inherited) = match headers.entry(TRACEPARENT) {
         Entry::Occupied(mut known) => {
             let is_valid = valid_traceparent(known.get().as_bytes());
@@ -260,47 +263,8 @@ fn trace_id_for(request_id: &HeaderValue) -> u128 {
     random_u128()
 }
 
-/// A new trace that is not sampled.
-fn traceparent(id: u128) -> Bytes {
-    let mut text = *b"00-................................-................-00";
-    write_hex(&mut text[3..19], (id >> 64) as u64);
-    write_hex(&mut text[19..35], id as u64);
-    write_hex(&mut text[36..52], fastrand::u64(1..));
-    // One allocation for the two values that share it. A copied slice would need another one when it is cloned.
-    Bytes::from_owner(text)
-}
-
-fn header_value(text: Bytes) -> HeaderValue {
-    HeaderValue::from_maybe_shared(text).expect("visible ASCII characters are a valid header value")
-}
-
 fn valid_id(id: &[u8]) -> bool {
     !id.is_empty() && id.len() <= 128 && id.iter().all(u8::is_ascii_graphic)
-}
-
-fn is_nonzero_hex(text: &str) -> bool {
-    text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f')) && text.bytes().any(|b| b != b'0')
-}
-
-/// Checks the version, trace id, parent id and flags. Later versions may be longer.
-fn valid_traceparent(value: &[u8]) -> bool {
-    let Ok(text) = std::str::from_utf8(value) else {
-        return false;
-    };
-    let hex = |from: usize, to: usize| {
-        text.get(from..to)
-            .is_some_and(|t| t.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f')))
-    };
-    text.len() >= 55
-        && hex(0, 2)
-        && !text.starts_with("ff")
-        && text.as_bytes()[2] == b'-'
-        && text.get(3..35).is_some_and(is_nonzero_hex)
-        && text.as_bytes()[35] == b'-'
-        && text.get(36..52).is_some_and(is_nonzero_hex)
-        && text.as_bytes()[52] == b'-'
-        && hex(53, 55)
-        && (text.len() == 55 || (!text.starts_with("00") && text.as_bytes()[55] == b'-'))
 }
 
 /// The data for the access record of a request.

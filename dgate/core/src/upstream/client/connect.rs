@@ -10,15 +10,17 @@ use crate::body::BoxError;
 use crate::error::{Error, ErrorKind};
 use crate::target::Target;
 use crate::upstream::config::Protocol;
+use futures_util::FutureExt;
 use smallvec::SmallVec;
 use socket2::{SockRef, TcpKeepalive};
+use std::future::poll_fn;
 use std::io;
 use std::mem::MaybeUninit;
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
 /// A connected stream, plain or TLS.
@@ -121,6 +123,18 @@ impl Stream {
         let gone = watch.poll_gone(self.tcp(), cx);
         self.watch = Some(watch);
         gone
+    }
+
+    /// Whether nothing can be read, not even the end of the stream, as far as the runtime knows.
+    pub(super) fn is_silent(&mut self) -> bool {
+        // TLS may have bytes in its own buffer.
+        let is_plain = matches!(self.io, Io::Plain(_));
+        if is_plain && self.tcp().try_io(Interest::READABLE, || Ok(())).is_err() {
+            return true;
+        }
+        let read = poll_fn(|cx| Pin::new(&mut *self).poll_read(cx, &mut ReadBuf::new(&mut [0])));
+        // A task that has used up its budget would take every connection for silent.
+        tokio::task::unconstrained(read).now_or_never().is_none()
     }
 
     /// Whether the kernel has received a FIN or a reset. Costs one system call.

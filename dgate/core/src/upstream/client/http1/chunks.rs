@@ -123,7 +123,10 @@ impl Chunks {
         let count = text.split(|b| *b == b'\n').count();
         let mut lines = vec![httparse::EMPTY_HEADER; count.min(head::MAX_HEADERS)];
         match httparse::parse_headers(&text, &mut lines)? {
-            Status::Complete((_, lines)) => head::headers(&text, lines).map(Some),
+            Status::Complete((length, lines)) => {
+                let text = head::head_text(&text, length);
+                head::header_map(&text, lines, http::Version::HTTP_11).map(Some)
+            }
             Status::Partial => Err("invalid trailers".into()),
         }
     }

@@ -1,11 +1,12 @@
 //! Parses the head of a response, and finds out how its body ends (RFC 9112 §6.3).
 
 use crate::body::BoxError;
-use crate::buffer::{COPY_THRESHOLD, parse_length};
+use crate::buffer::{ReadSize, parse_length};
+use crate::headers::{self, HeadText};
 use crate::upstream::config::MAX_HEAD;
 use crate::upstream::hop::options;
 use bytes::{Buf, Bytes};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version, header};
+use http::{HeaderMap, HeaderValue, Method, StatusCode, Version, header};
 use httparse::{Header, ParserConfig, Status};
 use hyper::ext::ReasonPhrase;
 use std::mem::MaybeUninit;
@@ -60,7 +61,8 @@ impl HeadReader {
             }
             *input = std::mem::take(&mut self.partial).into();
         }
-        let parsed = parse(input, &mut [const { MaybeUninit::uninit() }; USUAL_HEADERS])?;
+        let mut lines = [const { MaybeUninit::uninit() }; USUAL_HEADERS];
+        let parsed = parse(input, &mut lines, false)?;
         match parsed {
             Some((head, length)) if length <= self.max_size => {
                 input.advance(length);
@@ -75,22 +77,25 @@ impl HeadReader {
     }
 }
 
-/// The head with its length in bytes, if it is complete.
+/// The head with its length in bytes, if it is complete. Folded lines are rare, so only a second attempt accepts them.
 fn parse<'a>(
     input: &'a Bytes,
     lines: &mut [MaybeUninit<Header<'a>>],
+    allows_folding: bool,
 ) -> Result<Option<(http::Response<()>, usize)>, BoxError> {
     let capacity = lines.len();
     let mut parsed = httparse::Response::new(&mut []);
     let status = ParserConfig::default()
         .allow_spaces_after_header_name_in_responses(true)
-        .allow_obsolete_multiline_headers_in_responses(true)
+        .allow_obsolete_multiline_headers_in_responses(allows_folding)
         .parse_response_with_uninit_headers(&mut parsed, input, lines);
     let length = match status {
         Ok(Status::Complete(length)) => length,
         Ok(Status::Partial) => return Ok(None),
+        Err(httparse::Error::HeaderName) if !allows_folding => return parse(input, lines, true),
         Err(httparse::Error::TooManyHeaders) if capacity < MAX_HEADERS => {
-            return parse(input, &mut vec![MaybeUninit::uninit(); MAX_HEADERS]);
+            let mut more_lines = vec![MaybeUninit::uninit(); MAX_HEADERS];
+            return parse(input, &mut more_lines, allows_folding);
         }
         Err(error) => return Err(error.into()),
     };
@@ -106,22 +111,43 @@ fn parse<'a>(
     {
         head.extensions_mut().insert(reason);
     }
-    *head.headers_mut() = headers(input, parsed.headers)?;
+    let mut text = head_text(input, length);
+    if allows_folding {
+        text.allow_folded_lines();
+    }
+    *head.headers_mut() = header_map(&text, parsed.headers, head.version())?;
     Ok(Some((head, length)))
 }
 
-/// Converts header lines that were parsed from `input`.
-pub(super) fn headers(input: &Bytes, lines: &[Header<'_>]) -> Result<HeaderMap, BoxError> {
+/// The first `length` bytes of `input`. A value that somebody stores must not keep a large buffer.
+pub(super) fn head_text(input: &Bytes, length: usize) -> HeadText<'_> {
+    if input.len() < ReadSize::Large.copy_threshold() {
+        HeadText::shared(input, length)
+    } else {
+        HeadText::copied(input, length)
+    }
+}
+
+/// Converts the header lines of `text`. It leaves out `Connection: keep-alive` where that is the default, because it
+/// would only be removed again.
+pub(super) fn header_map(
+    text: &HeadText<'_>,
+    lines: &[Header<'_>],
+    version: Version,
+) -> Result<HeaderMap, BoxError> {
+    // With room for `Via`.
     let mut map = HeaderMap::try_with_capacity(lines.len() + 1)?;
     for line in lines {
-        // A value that somebody stores must not keep a large buffer.
-        let value = if input.len() < COPY_THRESHOLD {
-            HeaderValue::from_maybe_shared(input.slice_ref(line.value))
-        } else {
-            HeaderValue::from_bytes(line.value)
+        let name = headers::name(line.name)?;
+        if name == header::CONNECTION && line.value == b"keep-alive" && version == Version::HTTP_11
+        {
+            continue;
+        }
+        let value = match text.value(line) {
+            Ok(value) => value,
+            Err(_) => HeaderValue::from_bytes(&unfolded(line.value))?,
         };
-        let value = value.or_else(|_| HeaderValue::from_bytes(&unfolded(line.value)))?;
-        map.try_append(HeaderName::from_bytes(line.name.as_bytes())?, value)?;
+        map.try_append(name, value)?;
     }
     Ok(map)
 }

@@ -18,11 +18,10 @@ use super::pool::{self, Reusable};
 use super::transfer::{Failure, HeadReceived, Transfer, UpstreamReply};
 use crate::alive::Watch;
 use crate::body::{Body, BoxError};
-use crate::buffer;
+use crate::buffer::{self, ReadSize};
 use crate::error::{Error, ErrorKind};
 use crate::upstream::config::HeaderCase;
 use bytes::Bytes;
-use futures_util::FutureExt;
 use head::HeadReader;
 use http::StatusCode;
 use http_body::Frame;
@@ -33,7 +32,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::AsyncWrite;
 use tokio::time::Instant;
 
 type Pools = pool::Pools<H1>;
@@ -90,7 +89,7 @@ impl H1 {
         if self.unread.is_empty() {
             // An empty slice still holds its buffer.
             self.unread = Bytes::new();
-            match ready!(buffer::poll_read(&mut self.stream, cx)) {
+            match ready!(buffer::poll_read(&mut self.stream, ReadSize::Large, cx)) {
                 Ok(bytes) if !bytes.is_empty() => self.unread = bytes,
                 end => {
                     let error = self.write_error.take().or(end.err());
@@ -147,11 +146,7 @@ impl H1 {
 
 impl Reusable for H1 {
     fn is_usable(&mut self, checks_socket: bool) -> bool {
-        let read =
-            poll_fn(|cx| Pin::new(&mut self.stream).poll_read(cx, &mut ReadBuf::new(&mut [0])));
-        // A task that has used up its budget would take every connection for silent.
-        let silent = tokio::task::unconstrained(read).now_or_never().is_none();
-        silent && !(checks_socket && self.stream.is_closed())
+        self.stream.is_silent() && !(checks_socket && self.stream.is_closed())
     }
 
     fn owner(&self) -> &Owner {

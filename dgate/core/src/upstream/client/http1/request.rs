@@ -142,9 +142,13 @@ impl Sending {
                     Poll::Pending => is_body_pending = true,
                 }
             }
-            let parts = [&self.prefix[..], &self.data[..], self.suffix].map(IoSlice::new);
-            if parts.iter().any(|part| !part.is_empty()) {
-                match ready!(Pin::new(&mut *stream).poll_write_vectored(cx, &parts)) {
+            if self.is_blocked() {
+                let stream = Pin::new(&mut *stream);
+                let written = match [&self.prefix[..], &self.data[..], self.suffix] {
+                    [only, [], []] => stream.poll_write(cx, only),
+                    parts => stream.poll_write_vectored(cx, &parts.map(IoSlice::new)),
+                };
+                match ready!(written) {
                     Ok(0) => {
                         return Poll::Ready(Err(SendError::Connection(
                             io::ErrorKind::WriteZero.into(),

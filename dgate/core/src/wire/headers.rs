@@ -1,0 +1,168 @@
+//! Turns the header lines that `httparse` has found into names and values, on both sides of the gateway.
+//!
+//! The values share the bytes of their head, and are not validated a second time.
+
+use bytes::Bytes;
+use http::header::{self, InvalidHeaderName, InvalidHeaderValue};
+use http::{HeaderName, HeaderValue};
+use std::borrow::Cow;
+
+/// The text of a head that `httparse` has accepted.
+pub struct HeadText<'a> {
+    /// What `httparse` has read. Its results point into this.
+    parsed: &'a [u8],
+    /// Begins with the same bytes.
+    shared: Cow<'a, Bytes>,
+    /// Whether the values are known to be valid ASCII.
+    has_plain_values: bool,
+}
+
+impl<'a> HeadText<'a> {
+    /// The first `length` bytes of `input`. Its parts keep all of `input` in memory.
+    #[inline]
+    pub fn shared(input: &'a Bytes, length: usize) -> Self {
+        Self::new(&input[..length], Cow::Borrowed(input))
+    }
+
+    /// Like [`Self::shared`], but its parts keep only a copy of the head.
+    #[inline]
+    pub fn copied(input: &'a Bytes, length: usize) -> Self {
+        let head = &input[..length];
+        Self::new(head, Cow::Owned(Bytes::copy_from_slice(head)))
+    }
+
+    #[inline]
+    fn new(parsed: &'a [u8], shared: Cow<'a, Bytes>) -> Self {
+        Self {
+            parsed,
+            shared,
+            has_plain_values: is_ascii(parsed),
+        }
+    }
+
+    /// Call this if `httparse` was told to accept folded lines, because their values contain line breaks.
+    pub fn allow_folded_lines(&mut self) {
+        self.has_plain_values = false;
+    }
+
+    /// Shares a part that `httparse` has returned.
+    #[inline]
+    pub fn slice(&self, part: &[u8]) -> Bytes {
+        // An empty part may point anywhere.
+        if part.is_empty() {
+            return Bytes::new();
+        }
+        let start = part.as_ptr().addr() - self.parsed.as_ptr().addr();
+        self.shared.slice(start..start + part.len())
+    }
+
+    /// The value of one of its lines.
+    ///
+    /// # Errors
+    /// The line is folded.
+    #[inline]
+    #[allow(unsafe_code)]
+    pub fn value(&self, line: &httparse::Header<'_>) -> Result<HeaderValue, InvalidHeaderValue> {
+        let value = self.slice(line.value);
+        if !self.has_plain_values {
+            return HeaderValue::from_maybe_shared(value);
+        }
+        // SAFETY: the function requires UTF-8, and the head is ASCII. `httparse` rejects the same bytes as `http`.
+        Ok(unsafe { HeaderValue::from_maybe_shared_unchecked(value) })
+    }
+}
+
+/// Like `<[u8]>::is_ascii`, which checks the last bytes one by one, and so takes five times as long for a usual head.
+#[inline]
+fn is_ascii(text: &[u8]) -> bool {
+    let Some(last) = text.last_chunk::<16>() else {
+        return text.is_ascii();
+    };
+    let mut seen = u128::from_ne_bytes(*last);
+    for chunk in text.as_chunks::<16>().0 {
+        seen |= u128::from_ne_bytes(*chunk);
+    }
+    seen & u128::from_ne_bytes([0x80; 16]) == 0
+}
+
+/// The name of a line. `http` would convert it to lower case and look it up byte by byte, so the usual spellings of
+/// frequent names are compared first.
+///
+/// # Errors
+/// It is no token, or too long.
+pub fn name(text: &str) -> Result<HeaderName, InvalidHeaderName> {
+    Ok(match text {
+        "Accept" | "accept" => header::ACCEPT,
+        "Accept-Encoding" | "accept-encoding" => header::ACCEPT_ENCODING,
+        "Accept-Language" | "accept-language" => header::ACCEPT_LANGUAGE,
+        "Authorization" | "authorization" => header::AUTHORIZATION,
+        "Cache-Control" | "cache-control" => header::CACHE_CONTROL,
+        "Connection" | "connection" => header::CONNECTION,
+        "Content-Length" | "content-length" => header::CONTENT_LENGTH,
+        "Content-Type" | "content-type" => header::CONTENT_TYPE,
+        "Cookie" | "cookie" => header::COOKIE,
+        "Date" | "date" => header::DATE,
+        "ETag" | "etag" => header::ETAG,
+        "Host" | "host" => header::HOST,
+        "Last-Modified" | "last-modified" => header::LAST_MODIFIED,
+        "Referer" | "referer" => header::REFERER,
+        "Server" | "server" => header::SERVER,
+        "User-Agent" | "user-agent" => header::USER_AGENT,
+        "Vary" | "vary" => header::VARY,
+        _ => return HeaderName::from_bytes(text.as_bytes()),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_valid_whatever_byte_a_line_has() {
+        // `httparse` checks short and long values in different ways.
+        for before in [0, 1, 7, 15, 31, 40] {
+            for byte in 0..=u8::MAX {
+                let padding = vec![b'a'; before];
+                let input = [&b"A: "[..], &padding, &[byte], &padding, b"\r\n\r\n"].concat();
+                let input = Bytes::from(input);
+                let mut lines = [httparse::EMPTY_HEADER; 2];
+                let Ok(httparse::Status::Complete((length, lines))) =
+                    httparse::parse_headers(&input, &mut lines)
+                else {
+                    continue;
+                };
+                let expected = HeaderValue::from_bytes(lines[0].value).unwrap();
+                let shared = HeadText::shared(&input, length);
+                assert_eq!(shared.value(&lines[0]).unwrap(), expected);
+                let copied = HeadText::copied(&input, length);
+                assert_eq!(copied.value(&lines[0]).unwrap(), expected);
+            }
+        }
+    }
+
+    #[test]
+    fn a_byte_outside_ascii_is_found_at_any_place() {
+        for length in 0..70 {
+            let plain = vec![0x7f; length];
+            assert!(is_ascii(&plain));
+            for place in 0..length {
+                let mut text = plain.clone();
+                text[place] = 0x80;
+                assert!(!is_ascii(&text), "{place} of {length}");
+            }
+        }
+    }
+
+    #[test]
+    fn frequent_names_are_what_http_parses() {
+        let names = "Accept Accept-Encoding Accept-Language Authorization Cache-Control Connection Content-Length \
+                     Content-Type Cookie Date ETag Host Last-Modified Referer Server User-Agent Vary X-Other";
+        for usual in names.split(' ') {
+            let lower = usual.to_lowercase();
+            for spelling in [usual, &lower, &usual.to_uppercase()] {
+                assert_eq!(name(spelling).unwrap().as_str(), lower);
+            }
+        }
+        assert!(name("a b").is_err());
+    }
+}
