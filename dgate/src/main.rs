@@ -2,6 +2,7 @@
 
 use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout};
+use std::ffi::{c_int, c_long};
 
 /// Links mimalloc, whose `malloc` and `free` replace those of the process, also for C libraries. As Rust's
 /// `#[global_allocator]`, it would be called through `mi_malloc_aligned`, which is slow for most sizes. The standard
@@ -11,10 +12,26 @@ static LINKED: unsafe fn(&MiMalloc, Layout) -> *mut u8 = <MiMalloc as GlobalAllo
 
 #[allow(
     unsafe_code,
-    reason = "any thread may call this function of mimalloc at any time"
+    reason = "any thread may call these functions of mimalloc at any time"
 )]
 unsafe extern "C" {
     safe fn mi_collect(force: bool);
+    safe fn mi_option_get(option: c_int) -> c_long;
+    safe fn mi_option_set_default(option: c_int, value: c_long);
+}
+
+/// `mi_option_page_full_retain` of `mimalloc.h`, which the crate does not export, and its default.
+const RETAINED_FULL_PAGES: c_int = 36;
+const DEFAULT_RETAINED_FULL_PAGES: c_long = 2;
+
+/// Makes new threads take full pages out of their queues. mimalloc keeps an empty page only if it is alone in its queue.
+/// Beside a page that lasting objects have filled, each request would free a page and fetch it again, which takes 2,500
+/// instructions.
+fn keep_empty_pages() {
+    // In another version of mimalloc, the number may name another option.
+    if mi_option_get(RETAINED_FULL_PAGES) == DEFAULT_RETAINED_FULL_PAGES {
+        mi_option_set_default(RETAINED_FULL_PAGES, 0);
+    }
 }
 
 /// Returns freed memory to the system. mimalloc does that only while it allocates, so an idle gateway would keep the
@@ -30,6 +47,7 @@ fn return_memory() {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> std::process::ExitCode {
+    keep_empty_pages();
     // Without the thread, memory is returned later.
     let _ = std::thread::Builder::new()
         .name("dgate-memory".to_owned())
