@@ -29,6 +29,14 @@ const ALLOWED_UNENCODED: [bool; 256] = {
     table
 };
 
+/// The bytes that are [plain](is_plain) at any position.
+const ALWAYS_PLAIN: [bool; 256] = {
+    let mut table = ALLOWED_UNENCODED;
+    table[b';' as usize] = false;
+    table[b'.' as usize] = false;
+    table
+};
+
 /// Normalizes a path for matching (RFC 3986 §6.2.2).
 ///
 /// Unreserved characters are decoded, hex digits of other escapes become upper case, dot segments are removed, and
@@ -53,15 +61,11 @@ pub fn normalize(path: &str) -> Cow<'_, str> {
 }
 
 /// Whether all servers interpret a path in the same way: it is normalized, and contains neither escapes nor `;`.
+#[inline]
 pub fn is_plain(path: &str) -> bool {
-    let mut previous = b'/';
-    for &byte in path.as_bytes() {
-        if !ALLOWED_UNENCODED[byte as usize] || byte == b';' || (byte == b'.' && previous == b'/') {
-            return false;
-        }
-        previous = byte;
-    }
-    path.starts_with('/')
+    let ends_plain =
+        |pair: &[u8]| ALWAYS_PLAIN[pair[1] as usize] || (pair[1] == b'.' && pair[0] != b'/');
+    path.starts_with('/') && path.as_bytes().windows(2).all(ends_plain)
 }
 
 /// Whether the original path contains `.` or `..` segments, which may be encoded.
@@ -70,8 +74,9 @@ pub fn has_dot_segments(path: &str) -> bool {
 }
 
 /// Decodes the value of a parameter. Invalid UTF-8 becomes U+FFFD.
+#[inline]
 pub fn decode(segment: &str) -> Cow<'_, str> {
-    if segment.contains('%') {
+    if segment.bytes().any(|byte| byte == b'%') {
         percent_encoding::percent_decode_str(segment).decode_utf8_lossy()
     } else {
         Cow::Borrowed(segment)
@@ -269,6 +274,16 @@ mod tests {
             "*",
         ] {
             assert!(matches!(normalize(path), Cow::Borrowed(_)), "{path}");
+        }
+    }
+
+    #[test]
+    fn finds_plain_paths() {
+        for path in ["/", "//", "/a.b/c.", "/a..b/@:"] {
+            assert!(is_plain(path), "{path}");
+        }
+        for path in ["", "*", "a/b", "/.", "/a/.b", "/a;b", "/%41", "/a b", "/ü"] {
+            assert!(!is_plain(path), "{path}");
         }
     }
 

@@ -104,17 +104,17 @@ pub(super) fn check(
     lookup: &Lookup<'_>,
     found: &Match<'_, '_, Arc<CompiledRoute>>,
 ) -> Result<Option<DotSegments>, Error> {
-    let is_found = |other: &Arc<CompiledRoute>| Arc::ptr_eq(other, found.value);
+    let is_found = |other: &Arc<CompiledRoute>| Arc::ptr_eq(other, found.value());
     // A wider route that also matches the original path does not protect more, because the found route was intended to
     // be more specific. This does not apply to dot segments and `;`, which can remove the specific part.
     let is_wider = |other: &Arc<CompiledRoute>| table.matches(other, lookup);
-    let route_for = |path: &str| table.find(lookup, path).ok().map(|found| found.value);
+    let route_for = |path: &str| table.find(lookup, path).ok().map(|found| found.value());
     let mut dots = None;
     if path::has_dot_segments(sent) {
         let literal = interpretation::normalize_keeping_dots(sent);
         dots = Some(match route_for(&literal) {
             None => DotSegments::Resolved,
-            Some(other) if is_found(other) || other.protects_no_more_than(found.value) => {
+            Some(other) if is_found(other) || other.protects_no_more_than(found.value()) => {
                 DotSegments::Named
             }
             Some(other) => {
@@ -149,7 +149,7 @@ pub(super) fn check(
                 continue;
             }
             Some(route) if other == SLASH && found.rest.is_some() => leads_to(route, &read.path),
-            Some(route) if route.protects_no_more_than(found.value) => continue,
+            Some(route) if route.protects_no_more_than(found.value()) => continue,
             Some(route) => leads_to(route, &read.path),
         };
         let detail = match other {

@@ -444,6 +444,7 @@ impl Site {
         self.resolve_at(None, ctx, req)
     }
 
+    #[inline]
     fn resolve_at(
         &self,
         host: Option<&str>,
@@ -508,7 +509,8 @@ impl Site {
         } else {
             ambiguity::check(&self.table, sent, &lookup, &found)?
         };
-        let normalizes = found.value.info.normalizes_path;
+        let route = found.value();
+        let normalizes = route.info.normalizes_path;
         if normalizes && (!is_plain || sent.contains("//")) {
             let normalized = interpretation::normalize_fully(sent);
             if normalized != sent {
@@ -519,7 +521,7 @@ impl Site {
             }
         }
         if !is_plain {
-            for (name, text) in &found.params {
+            for (name, text) in found.params() {
                 let written = match dots {
                     None => path::as_sent(sent, &normal, text),
                     Some(_) => None,
@@ -527,18 +529,15 @@ impl Site {
                 spell_parameter(ctx, name, written.unwrap_or(text));
             }
         }
-        ctx.note_pattern(&found.value.info, found.pattern);
-        let mut hook_path = found.value.path_for_hooks(ctx, sent, &normal, dots);
+        ctx.note_pattern(&route.info, found.pattern());
+        let mut hook_path = route.path_for_hooks(ctx, sent, &normal, dots);
         if normalizes && req.uri().query() == Some("") {
             // `replace_path` drops the `?`.
             hook_path.get_or_insert_with(|| sent.to_owned());
         }
-        let params = found.params.iter();
-        let mut params = params
-            .map(|(name, text)| ((*name).to_owned(), path::decode(text).into_owned()))
-            .collect();
-        found.value.host_groups.add_values(lookup.host, &mut params);
-        Ok((Resolved::Route(found.value.clone(), params), hook_path))
+        let mut params = found.decoded_params();
+        route.host_groups.add_values(lookup.host, &mut params);
+        Ok((Resolved::Route(route.clone(), params), hook_path))
     }
 }
 

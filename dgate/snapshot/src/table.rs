@@ -65,7 +65,11 @@ impl Lookup<'_> {
     }
 
     /// Whether an upstream may take the host for another one, such as `a.test..` or `a.test;x` for `a.test`.
+    #[inline]
     pub(super) fn has_ambiguous_host(&self) -> bool {
+        if self.host.is_empty() {
+            return false;
+        }
         let is_usual = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte);
         let bytes = self.host.as_bytes();
         !bytes.iter().copied().all(is_usual) || bytes.windows(2).any(|two| two == b"..")
@@ -135,7 +139,7 @@ impl Table {
         let found = self
             .preflight(&lookup)
             .or_else(|| self.find(&lookup, &normal).ok());
-        found.map(|found| found.value)
+        found.map(|found| found.value())
     }
 
     /// The route whose error pages and headers an invalid request gets. The widest one of the host comes first, because
@@ -154,10 +158,11 @@ impl Table {
         let paths = [UNNAMED_PATH, &*normal, "/"];
         paths
             .into_iter()
-            .find_map(|path| self.find(&lookup, path).ok().map(|found| found.value))
+            .find_map(|path| self.find(&lookup, path).ok().map(|found| found.value()))
     }
 
     /// The route for this request with another path, or the methods that are supported there.
+    #[inline]
     pub(super) fn find<'t, 'p>(
         &'t self,
         request: &Lookup<'_>,
@@ -178,10 +183,16 @@ impl Table {
 
     /// The route for a CORS preflight, if a plugin of that route responds. It is the route of the later request, of
     /// which only the method and the names of headers are known.
+    #[inline]
     pub(super) fn preflight<'t, 'p>(&'t self, lookup: &Lookup<'p>) -> Option<RouteMatch<'t, 'p>> {
         if lookup.method != Method::OPTIONS || !lookup.headers.contains_key(header::ORIGIN) {
             return None;
         }
+        self.search_for_preflight(lookup)
+    }
+
+    #[cold]
+    fn search_for_preflight<'t, 'p>(&'t self, lookup: &Lookup<'p>) -> Option<RouteMatch<'t, 'p>> {
         let method = lookup.headers.get(header::ACCESS_CONTROL_REQUEST_METHOD)?;
         let method = Method::from_bytes(method.as_bytes()).ok()?;
         let search = |certain: bool| {
@@ -194,7 +205,7 @@ impl Table {
                 .ok()
         };
         let found = search(true).or_else(|| search(false))?;
-        if !found.value.answers_preflights() {
+        if !found.value().answers_preflights() {
             return None;
         }
         Some(found)
@@ -209,14 +220,12 @@ impl Table {
         path: &'p str,
         admitted: &impl Fn(Option<&Conditions>, &Arc<CompiledRoute>) -> bool,
     ) -> Result<RouteMatch<'t, 'p>, Methods> {
-        self.router
-            .search(host, method, path, admitted)
-            .or_else(|allow| {
-                if method == Method::HEAD && allow.contains(&Method::GET) {
-                    self.router.search(host, &Method::GET, path, admitted)
-                } else {
-                    Err(allow)
-                }
-            })
+        let found = self.router.search(host, method, path, admitted);
+        match &found {
+            Err(allow) if method == Method::HEAD && allow.contains(&Method::GET) => {
+                self.router.search(host, &Method::GET, path, admitted)
+            }
+            _ => found,
+        }
     }
 }

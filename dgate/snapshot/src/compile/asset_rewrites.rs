@@ -155,6 +155,6 @@ fn route_at<'t>(table: &'t Table, host: &str, port: u16, path: &str) -> Option<&
                     && conditions.accepts_query_string(None)
             })
         });
-    let route: &CompiledRoute = found.ok()?.value;
+    let route: &CompiledRoute = found.ok()?.value();
     route.resources.as_ref()?.route_spec()
 }

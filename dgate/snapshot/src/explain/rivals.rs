@@ -390,7 +390,7 @@ fn winner<'t>(
     let is_preflight = preflight.is_some();
     let found = preflight.or_else(|| table.find(&lookup, path).ok())?;
     let mut entries = table.router.candidates(host, path, false).into_iter();
-    let entry = entries.find(|entry| std::ptr::eq(entry.value, found.value))?;
+    let entry = entries.find(|entry| std::ptr::eq(entry.value, found.value()))?;
     Some((entry, is_preflight))
 }
 

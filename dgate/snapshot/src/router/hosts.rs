@@ -197,6 +197,18 @@ impl<T> HostRouter<T> {
         if !self.reads_host() {
             return self.any_host.search(method, path, admitted);
         }
+        self.search_hosts(host, method, path, admitted)
+    }
+
+    /// Searches the tries of all patterns that match the host.
+    #[inline(never)]
+    fn search_hosts<'r, 'p>(
+        &'r self,
+        host: &str,
+        method: &Method,
+        path: &'p str,
+        admitted: &impl Fn(&Route<T>) -> bool,
+    ) -> Result<Match<'r, 'p, T>, Methods> {
         let mut best = None::<Match<'r, 'p, T>>;
         let mut allow = Methods::default();
         let tries = self
@@ -204,12 +216,12 @@ impl<T> HostRouter<T> {
             .into_iter()
             .map(|host| &host.trie);
         for trie in tries.chain([&self.any_host]) {
-            let best_priority = best.as_ref().map(|best| best.priority);
+            let best_priority = best.as_ref().map(|best| best.route.priority);
             if trie.priority() <= best_priority {
                 continue;
             }
             match trie.search(method, path, admitted) {
-                Ok(found) if Some(found.priority) > best_priority => best = Some(found),
+                Ok(found) if Some(found.route.priority) > best_priority => best = Some(found),
                 Ok(_) => {}
                 Err(methods) => allow.extend_from(&methods),
             }

@@ -48,6 +48,7 @@ impl Methods {
     }
 
     /// Whether the set contains a method.
+    #[inline]
     pub fn contains(&self, method: &Method) -> bool {
         self.all
             || match bit(method) {
@@ -116,6 +117,7 @@ impl FromIterator<Method> for Methods {
 }
 
 /// The bit of a standard method. 0 for other methods.
+#[inline]
 fn bit(method: &Method) -> u16 {
     match *method {
         Method::GET => 1,

@@ -38,6 +38,7 @@ pub(super) use self::hosts::{HostRouter, ScopedEntry};
 pub use self::methods::Methods;
 use self::trie::{Edit, Trie};
 use dgate_pattern::matcher::Matchers;
+use dgate_pattern::path::decode;
 pub use dgate_pattern::route::Pattern;
 
 /// Maximum number of conflicts that [`Router::build`] reports. A thousand equal routes have half a million.
@@ -101,16 +102,48 @@ pub enum Found<'r, 'p, T> {
 /// [`decode`](super::path::decode).
 pub type Params<'r, 'p> = SmallVec<[(&'r str, &'p str); 4]>;
 
-/// A matching route.
+/// The values of path parameters, in the order of the path.
+type Values<'p> = SmallVec<[&'p str; 4]>;
+
+/// A matching route. It is returned through several functions, so it has only what the route does not know.
 #[derive(Debug)]
 pub(super) struct Match<'r, 'p, T> {
-    pub(super) value: &'r T,
-    pub(super) params: Params<'r, 'p>,
+    route: &'r trie::Route<T>,
+    /// One for each name of the route. A group of a `~regex` path that has matched nothing has an empty one.
+    values: Values<'p>,
     /// The rest of the path, if the route ends in `**` or a rest parameter.
     pub(super) rest: Option<&'p str>,
+}
+
+impl<'r, 'p, T> Match<'r, 'p, T> {
+    pub(super) fn value(&self) -> &'r T {
+        &self.route.value
+    }
+
     /// The pattern as written.
-    pub(super) pattern: &'r str,
-    priority: i32,
+    pub(super) fn pattern(&self) -> &'r str {
+        &self.route.path
+    }
+
+    /// The names and the encoded values of the parameters.
+    pub(super) fn params(&self) -> impl Iterator<Item = (&'r str, &'p str)> {
+        let names = self.route.names.iter().map(String::as_str);
+        let all = names.zip(self.values.iter().copied());
+        all.filter(|(_, value)| !value.is_empty())
+    }
+
+    /// The parameters as an exchange has them.
+    #[inline]
+    pub(super) fn decoded_params(&self) -> Vec<(String, String)> {
+        if self.values.is_empty() {
+            return Vec::new();
+        }
+        let mut decoded = Vec::with_capacity(self.values.len());
+        for (name, value) in self.params() {
+            decoded.push((name.to_owned(), decode(value).into_owned()));
+        }
+        decoded
+    }
 }
 
 /// Two routes that match the same requests with the same precedence.
@@ -168,9 +201,9 @@ impl<T> Router<T> {
             })
         };
         match self.trie.search(request.method, request.path, admitted) {
-            Ok(Match { value, params, .. }) => Found::Route {
-                value: &self.values[*value],
-                params,
+            Ok(found) => Found::Route {
+                value: &self.values[*found.value()],
+                params: found.params().collect(),
             },
             Err(allow) if allow.is_empty() => Found::NotFound,
             Err(allow) => Found::MethodNotAllowed(allow),

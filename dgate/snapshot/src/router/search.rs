@@ -6,7 +6,7 @@ use http::Method;
 use smallvec::SmallVec;
 
 use super::trie::{Node, Route, Trie};
-use super::{Match, Methods, Params};
+use super::{Match, Methods, Values};
 use dgate_pattern::path_regex::{PathRegex, RegexInput};
 use dgate_pattern::route::Rest;
 
@@ -15,6 +15,7 @@ impl<T> Trie<T> {
     ///
     /// # Errors
     /// The methods of admitted routes that match only the path.
+    #[inline]
     pub(super) fn search<'r, 'p>(
         &'r self,
         method: &Method,
@@ -37,27 +38,8 @@ impl<T> Trie<T> {
         if !self.regex_routes.is_empty() {
             search.try_regex_routes(path);
         }
-        let Found {
-            route,
-            params,
-            rest,
-        } = search.found.ok_or(search.allow)?;
-        Ok(Match {
-            value: &route.value,
-            params,
-            rest,
-            pattern: &route.path,
-            priority: route.priority,
-        })
+        search.found.ok_or(search.allow)
     }
-}
-
-/// The best route so far.
-struct Found<'r, 'p, T> {
-    route: &'r Route<T>,
-    params: Params<'r, 'p>,
-    /// The part of the path that a final wildcard matches.
-    rest: Option<&'p str>,
 }
 
 /// A running lookup.
@@ -66,49 +48,64 @@ struct Search<'r, 'p, 's, T, A> {
     method: &'s Method,
     admitted: A,
     /// The values of the parameters above the current node.
-    values: SmallVec<[&'p str; 4]>,
-    found: Option<Found<'r, 'p, T>>,
+    values: Values<'p>,
+    /// The best route so far.
+    found: Option<Match<'r, 'p, T>>,
     allow: Methods,
 }
 
 impl<'r, 'p, T, A: Fn(&'r Route<T>) -> bool> Search<'r, 'p, '_, T, A> {
     /// Checks a node and its descendants. `remaining` is the path after the slash that follows the node, or `None` if the
     /// path ends here.
-    fn walk(&mut self, node: &'r Node<T>, remaining: Option<&'p str>) {
+    fn walk(&mut self, mut node: &'r Node<T>, mut remaining: Option<&'p str>) {
         if !self.can_win(node.priority) {
             return;
         }
-        if let Some(remaining) = remaining {
-            let remaining = trim_leading_slashes(remaining);
-            let (segment, remaining) = match remaining.find('/') {
-                Some(at) => (&remaining[..at], Some(&remaining[at + 1..])),
-                None => (remaining, None),
+        // Most nodes leave no choice, so there is nothing to return to.
+        while let Some(path) = remaining.filter(|_| node.is_static()) {
+            let (segment, after) = split_segment(path);
+            let Some(child) = node.child(segment) else {
+                return;
             };
-            if let Some(child) = node.child(segment) {
-                self.walk(child, remaining);
-            }
-            // Only an empty segment in the route matches an empty segment.
-            if !segment.is_empty() {
-                let values_before = self.values.len();
-                for (mixed, child) in &node.mixed {
-                    if mixed.capture(segment, &mut self.values) {
-                        self.walk(child, remaining);
-                        self.values.truncate(values_before);
-                    }
-                }
-                if let Some(child) = &node.parameter {
-                    self.values.push(segment);
-                    self.walk(child, remaining);
-                    self.values.truncate(values_before);
-                }
-                if let Some(child) = &node.star {
-                    self.walk(child, remaining);
-                }
-            }
-        } else {
-            self.try_routes(&node.ends, None);
+            node = child;
+            remaining = after;
         }
-        self.try_routes(&node.rests, remaining);
+        match remaining {
+            Some(path) if node.has_children() => self.walk_children(node, path),
+            Some(_) => {}
+            None => self.try_routes(&node.ends, None),
+        }
+        if !node.rests.is_empty() {
+            self.try_routes(&node.rests, remaining);
+        }
+    }
+
+    /// Checks the children of a node that match the first segment of `path`.
+    #[inline(never)]
+    fn walk_children(&mut self, node: &'r Node<T>, path: &'p str) {
+        let (segment, remaining) = split_segment(path);
+        if let Some(child) = node.child(segment) {
+            self.walk(child, remaining);
+        }
+        // Only an empty segment in the route matches an empty segment.
+        if segment.is_empty() {
+            return;
+        }
+        for (mixed, child) in &node.mixed {
+            let values_before = self.values.len();
+            if mixed.capture(segment, &mut self.values) {
+                self.walk(child, remaining);
+                self.values.truncate(values_before);
+            }
+        }
+        if let Some(child) = &node.parameter {
+            self.values.push(segment);
+            self.walk(child, remaining);
+            self.values.pop();
+        }
+        if let Some(child) = &node.star {
+            self.walk(child, remaining);
+        }
     }
 
     /// Takes the first route that takes precedence and whose conditions match. `tail` is the value for a rest
@@ -134,16 +131,17 @@ impl<'r, 'p, T, A: Fn(&'r Route<T>) -> bool> Search<'r, 'p, '_, T, A> {
             if route.regex.as_deref().is_some_and(rejects_tail) || !self.accepts(route) {
                 continue;
             }
-            let names = route.names.iter().map(String::as_str);
-            let params = names
-                .zip(self.values.iter().copied().chain(rest_value))
-                .collect();
-            let rest = route.rest.map(|_| tail.unwrap_or_default());
-            self.found = Some(Found {
+            let found = self.found.insert(Match {
                 route,
-                params,
-                rest,
+                values: Values::new(),
+                rest: route.rest.map(|_| tail.unwrap_or_default()),
             });
+            for value in &self.values {
+                found.values.push(value);
+            }
+            if let Some(value) = rest_value {
+                found.values.push(value);
+            }
             return;
         }
     }
@@ -191,10 +189,9 @@ impl<'r, 'p, T, A: Fn(&'r Route<T>) -> bool> Search<'r, 'p, '_, T, A> {
                 .and_then(|regex| regex.capture(&subject))
                 .into_iter()
                 .flatten();
-            let params = route.names.iter().map(String::as_str).zip(values);
-            self.found = Some(Found {
+            self.found = Some(Match {
                 route,
-                params: params.filter(|(_, value)| !value.is_empty()).collect(),
+                values: values.collect(),
                 rest: None,
             });
         }
@@ -222,7 +219,19 @@ impl<'r, 'p, T, A: Fn(&'r Route<T>) -> bool> Search<'r, 'p, '_, T, A> {
     }
 }
 
+/// The next segment, and the path after the slash that follows it.
+#[inline]
+fn split_segment(path: &str) -> (&str, Option<&str>) {
+    let path = trim_leading_slashes(path);
+    // Segments are too short for the search of `str::find`.
+    match path.bytes().position(|byte| byte == b'/') {
+        Some(at) => (&path[..at], Some(&path[at + 1..])),
+        None => (path, None),
+    }
+}
+
 /// The path from its next segment on.
+#[inline]
 fn trim_leading_slashes(mut path: &str) -> &str {
     while let Some(remaining) = path.strip_prefix('/') {
         path = remaining;

@@ -206,6 +206,22 @@ impl<T> Node<T> {
             .find(hash(segment), |child| *child.literal == *segment)
     }
 
+    /// Whether a path can continue only with a static segment.
+    #[inline]
+    pub(super) fn is_static(&self) -> bool {
+        self.rests.is_empty() && !self.has_dynamic_children()
+    }
+
+    #[inline]
+    pub(super) fn has_children(&self) -> bool {
+        !self.statics.is_empty() || self.has_dynamic_children()
+    }
+
+    #[inline]
+    fn has_dynamic_children(&self) -> bool {
+        self.parameter.is_some() || self.star.is_some() || !self.mixed.is_empty()
+    }
+
     pub(super) fn children(&self) -> impl Iterator<Item = &Arc<Self>> {
         let mixed = self.mixed.iter().map(|(_, child)| child);
         let others = mixed.chain(&self.parameter).chain(&self.star);
