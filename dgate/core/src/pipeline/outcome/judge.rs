@@ -215,7 +215,7 @@ impl Judge {
 
     #[inline]
     fn waited_until(&self, time: Instant) -> Duration {
-        let elapsed = time - self.begun;
+        let elapsed = time.saturating_duration_since(self.begun);
         match self.client_wait_micros() {
             0 => elapsed,
             micros => elapsed.saturating_sub(Duration::from_micros(micros)),

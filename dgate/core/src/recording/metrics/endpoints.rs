@@ -55,13 +55,15 @@ impl EndpointMetrics {
     }
 
     /// Records a response, with the time until its head.
+    #[inline]
     pub(crate) fn answered(&self, status: StatusCode, latency: Duration) {
-        self.count(class_of(status), latency);
-        if class_of(status) == 5 {
+        let class = class_of(status);
+        self.count(class, latency);
+        if class == 5 {
             recent::upstream_error();
         }
         if let Some(tally) = &self.tally {
-            tally.answered(status, latency);
+            tally.record(class, latency);
         }
     }
 

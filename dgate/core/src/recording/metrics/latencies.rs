@@ -18,8 +18,13 @@ pub struct Latencies(Vec<(usize, u64)>);
 /// The bucket of a latency. It is below `BUCKETS_PER_DOUBLING * DOUBLINGS`.
 #[inline]
 pub(super) fn bucket(latency: Duration) -> usize {
-    let micros = u32::try_from(latency.as_micros()).unwrap_or(u32::MAX);
-    let shift = micros.max(1).ilog2().saturating_sub(PRECISION);
+    /// This number of seconds is in the last bucket. Below it, the microseconds fit into 32 bits.
+    const MAX_SECONDS: u64 = u32::MAX as u64 / 1_000_000;
+    if latency.as_secs() >= MAX_SECONDS {
+        return BUCKETS_PER_DOUBLING * DOUBLINGS - 1;
+    }
+    let micros = latency.as_secs() as u32 * 1_000_000 + latency.subsec_micros();
+    let shift = (micros | 1 << PRECISION).ilog2() - PRECISION;
     ((shift << PRECISION) + (micros >> shift)) as usize
 }
 
@@ -102,6 +107,27 @@ impl Latencies {
     }
 }
 
+/// Collects latencies without the search of [`Latencies::record`]. It has only the doublings that were used.
+#[derive(Default)]
+pub(super) struct LatencyCounts([Option<Box<[u64; BUCKETS_PER_DOUBLING]>>; DOUBLINGS]);
+
+impl LatencyCounts {
+    #[inline]
+    pub(super) fn record(&mut self, latency: Duration) {
+        let bucket = bucket(latency);
+        let doubling = self.0[bucket / BUCKETS_PER_DOUBLING].get_or_insert_default();
+        doubling[bucket % BUCKETS_PER_DOUBLING] += 1;
+    }
+}
+
+impl From<LatencyCounts> for Latencies {
+    fn from(counts: LatencyCounts) -> Self {
+        let all = counts.0.into_iter().enumerate();
+        let used = all.filter_map(|(at, doubling)| Some((at * BUCKETS_PER_DOUBLING, doubling?)));
+        Self::from_counts(used.flat_map(|(first, buckets)| (first..).zip(*buckets)))
+    }
+}
+
 impl From<Vec<u64>> for Latencies {
     fn from(all: Vec<u64>) -> Self {
         Self::from_counts(all.into_iter().enumerate())
@@ -132,5 +158,17 @@ mod tests {
             assert!((0.968..=1.0).contains(&ratio), "{micros}: {ratio}");
         }
         assert_eq!(bucket(Duration::MAX), BUCKETS_PER_DOUBLING * DOUBLINGS - 1);
+    }
+
+    #[test]
+    fn collected_latencies_equal_recorded_ones() {
+        let mut recorded = Latencies::default();
+        let mut collected = LatencyCounts::default();
+        for micros in [0, 7, 7, 64, 31_415, 4_293_999_999, 4_294_000_000, u64::MAX] {
+            recorded.record(Duration::from_micros(micros));
+            collected.record(Duration::from_micros(micros));
+        }
+        assert_eq!(recorded.0.last(), Some(&(bucket(Duration::MAX), 3)));
+        assert_eq!(Latencies::from(collected).0, recorded.0);
     }
 }

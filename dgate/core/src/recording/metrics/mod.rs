@@ -67,6 +67,7 @@ pub const GONE: &str = "dgate::gone";
 const CLASSES: [&str; 6] = ["other", "1xx", "2xx", "3xx", "4xx", "5xx"];
 
 /// The index in [`CLASSES`].
+#[inline]
 fn class_of(status: http::StatusCode) -> usize {
     usize::from(status.as_u16() / 100).min(5)
 }
@@ -74,12 +75,22 @@ fn class_of(status: http::StatusCode) -> usize {
 /// The number of this thread among those that count. It chooses memory that other threads rarely write.
 #[inline]
 fn thread() -> usize {
+    use std::cell::Cell;
     use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-    static NEXT: AtomicUsize = AtomicUsize::new(0);
+    static NEXT: AtomicUsize = AtomicUsize::new(1);
     thread_local! {
-        static MINE: usize = NEXT.fetch_add(1, Relaxed);
+        /// 0 until the thread counts for the first time.
+        static MINE: Cell<usize> = const { Cell::new(0) };
     }
-    MINE.with(|mine| *mine)
+    #[cold]
+    fn assign() -> usize {
+        MINE.set(NEXT.fetch_add(1, Relaxed));
+        MINE.get()
+    }
+    match MINE.get() {
+        0 => assign(),
+        number => number,
+    }
 }
 
 /// The reason for an upload that was cut off after its response.

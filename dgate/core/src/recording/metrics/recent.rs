@@ -3,6 +3,7 @@
 //! A [`Tally`](super::Tally) cannot serve here: it knows neither [faults](Fault) nor the time of the response head, and
 //! a reader would have to visit the idle routes too. Each thread has its own shard, so its lock is almost always free.
 
+use super::latencies::LatencyCounts;
 use super::{CLASSES, Fault, Latencies, Names, class_of};
 use crate::error::ErrorKind;
 use http::StatusCode;
@@ -18,7 +19,33 @@ static SHARDS: [Shard; 128] = [const { Shard(Mutex::new(BTreeMap::new())) }; 128
 
 /// By the id of the route.
 #[repr(align(128))]
-struct Shard(Mutex<BTreeMap<u64, (Names, Traffic)>>);
+struct Shard(Mutex<BTreeMap<u64, Box<RouteTraffic>>>);
+
+/// The requests of a route in one shard.
+#[derive(Default)]
+struct RouteTraffic {
+    names: Names,
+    /// Its latencies are empty until a reader takes it.
+    traffic: Traffic,
+    latencies: LatencyCounts,
+}
+
+impl RouteTraffic {
+    #[inline]
+    fn count(&mut self, status: StatusCode, fault: Option<Fault>, latency: Duration) {
+        self.traffic.classes[class_of(status)] += 1;
+        match fault {
+            None => self.latencies.record(latency),
+            Some(Fault::ClientError) => self.traffic.client_errors += 1,
+            Some(Fault::Error | Fault::ModuleLimit) => self.traffic.errors += 1,
+        }
+    }
+
+    fn finish(mut self) -> (Names, Traffic) {
+        self.traffic.latency = self.latencies.into();
+        (self.names, self.traffic)
+    }
+}
 
 /// Some requests.
 #[derive(Debug, Default)]
@@ -64,7 +91,8 @@ impl TrafficReader {
     /// The requests since the last call. A route can appear several times. Requests without one have empty names.
     pub fn requests(&self) -> impl Iterator<Item = (Names, Traffic)> {
         let taken = |shard: &Shard| std::mem::take(&mut *shard.0.lock());
-        SHARDS.iter().map(taken).flat_map(BTreeMap::into_values)
+        let routes = SHARDS.iter().map(taken).flat_map(BTreeMap::into_values);
+        routes.map(|route| route.finish())
     }
 
     /// The number of attempts that have failed since the last call.
@@ -140,18 +168,24 @@ pub(super) fn request(
     let closed = ErrorKind::ClientClosed;
     let error = error.filter(|kind| *kind != closed || status == closed.status());
     let fault = Fault::from_outcome(status, error, false);
+    let latency = timing.head.latency.unwrap_or(timing.total);
     let mut shard = SHARDS[super::thread() % SHARDS.len()].0.lock();
-    let (_, traffic) = shard
-        .entry(id)
-        .or_insert_with(|| (names.clone(), Traffic::default()));
-    traffic.classes[class_of(status)] += 1;
-    match fault {
-        None => traffic
-            .latency
-            .record(timing.head.latency.unwrap_or(timing.total)),
-        Some(Fault::ClientError) => traffic.client_errors += 1,
-        Some(Fault::Error | Fault::ModuleLimit) => traffic.errors += 1,
-    }
+    let route = match shard.get_mut(&id) {
+        Some(route) => route,
+        None => add_route(&mut shard, id, names),
+    };
+    route.count(status, fault, latency);
+}
+
+#[cold]
+fn add_route<'s>(
+    shard: &'s mut BTreeMap<u64, Box<RouteTraffic>>,
+    id: u64,
+    names: &Names,
+) -> &'s mut RouteTraffic {
+    let route = shard.entry(id).or_default();
+    route.names = names.clone();
+    route
 }
 
 #[cold]

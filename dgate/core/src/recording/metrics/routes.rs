@@ -282,8 +282,9 @@ impl RouteWithService {
     ) {
         let route = &*self.route;
         let seconds = latency.as_secs_f64();
-        route.requests(class_of(status)).increment(1);
+        let class = class_of(status);
         let handles = route.handles();
+        route.requests(class).increment(1);
         handles
             .duration
             .get_or_init(|| histogram!("dgate_request_duration_seconds", route.labels([])))
@@ -299,7 +300,7 @@ impl RouteWithService {
             let [namespace, name, part] = route.names_with(&self.service);
             tally(subject, &namespace, &name, &part)
         });
-        tally.answered(status, latency);
+        tally.record(class, latency);
         if bytes > 0 {
             handles
                 .bytes

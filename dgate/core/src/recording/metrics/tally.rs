@@ -18,7 +18,7 @@
 
 use super::family::Pruning;
 use super::latencies::{BUCKETS_PER_DOUBLING, DOUBLINGS, Latencies, bucket};
-use super::{Names, thread};
+use super::{Names, class_of, thread};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -101,7 +101,7 @@ struct Shard {
 impl Tally {
     /// Records a response.
     pub fn answered(&self, status: http::StatusCode, latency: Duration) {
-        self.record(usize::from(status.as_u16() / 100).min(5), latency);
+        self.record(class_of(status), latency);
     }
 
     /// Records the result of something that has no status.
@@ -109,7 +109,9 @@ impl Tally {
         self.record(if done { SUCCESS_CLASS } else { 0 }, latency);
     }
 
-    fn record(&self, class: usize, latency: Duration) {
+    /// Inlined, so that it shares the class and the number of the thread with the other metrics of a request.
+    #[inline(always)]
+    pub(super) fn record(&self, class: usize, latency: Duration) {
         let shard = self.shards[thread() % SHARDS].get_or_init(Box::default);
         shard.classes[class].fetch_add(1, Relaxed);
         let bucket = bucket(latency);

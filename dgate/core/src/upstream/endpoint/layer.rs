@@ -168,7 +168,6 @@ impl BalanceLayer {
             _ => endpoint.for_client(ctx.client()),
         };
         let has_alternatives = set.list.len() > 1;
-        let request = last.as_mut().and_then(|last| last.request.take());
         if last.is_some() {
             call.upload.end_wait();
         }
@@ -184,11 +183,12 @@ impl BalanceLayer {
                 ended: None,
             });
         }
-        Ok(last.insert(Attempt {
+        // An attempt is large, so the first one is created in its place.
+        let create = || Attempt {
             endpoint,
             has_alternatives,
             judge,
-            request,
+            request: None,
             connecting: AtomicBool::new(false),
             head: None,
             switched: None,
@@ -197,7 +197,14 @@ impl BalanceLayer {
             is_pending: !ctx.is_shadow(),
             long_wait: self.long_wait,
             timing,
-        }))
+        };
+        match last {
+            None => Ok(last.get_or_insert_with(create)),
+            Some(attempt) => {
+                attempt.request = std::mem::replace(attempt, create()).request;
+                Ok(attempt)
+            }
+        }
     }
 
     /// Whether a status says that the endpoint cannot serve the request now. A 429 concerns the client, not the endpoint,
