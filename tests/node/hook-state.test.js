@@ -66,3 +66,56 @@ test("a module can reuse its buffer after a write to an identity stream", async 
   const expected = Buffer.concat(range(20).map((n) => Buffer.alloc(5000, n)));
   for (const client of [h1, h2]) assert.ok((await finish(client("GET", "/"))).body.equals(expected), client.name);
 });
+
+test("a hook gets no object that an earlier hook has kept or changed", async (t) => {
+  const source = `const kept = new Set(), weak = new WeakSet(), refs = [];
+  const changes = {
+    nothing() {},
+    keep: (o) => kept.add(o),
+    weakSet: (o) => weak.add(o),
+    weakRef: (o) => refs.push(new WeakRef(o)),
+    property: (o) => (o.user = "alice"),
+    freeze: Object.freeze,
+    prototype: (o) => Object.setPrototypeOf(o, Object.create(Object.getPrototypeOf(o), { user: { value: "alice" } })),
+  };
+  const isUsed = (o) => kept.has(o) || weak.has(o) || refs.some((ref) => ref.deref() === o) || "user" in o || !Object.isExtensible(o);
+  function visit(ctx, message) {
+    const objects = [ctx, message, message.headers];
+    message.headers.set("x-used", objects.some(isUsed));
+    changes[ctx.query.get("change")](objects[ctx.query.get("index")]);
+  }
+  export const requestModifier = (ctx) => visit(ctx, ctx.request);
+  export const responseModifier = (ctx) => visit(ctx, ctx.response);`;
+  const { h1 } = await proxyTo(t, await upstream(t, "http", echoHeaders), { source });
+  for (const change of ["keep", "weakSet", "weakRef", "property", "freeze", "prototype"]) {
+    for (const index of range(3)) {
+      for (const query of [`change=${change}&index=${index}`, "change=nothing&index=0"]) {
+        const { headers, body } = await finish(h1("GET", `/?${query}`));
+        assert.deepEqual([JSON.parse(body)["x-used"], headers["x-used"]], ["false", "false"], `${change} ${index}`);
+      }
+    }
+  }
+});
+
+test("header strings that are built for each request keep their own text", async (t) => {
+  const source = `let count = 0;
+  export function requestModifier({ request: { headers } }) {
+    let text = "x-" + count++;
+    for (let n = 0; n < 40; n++) headers.set((text += "a"), text);
+  }`;
+  const { h1 } = await proxyTo(t, await upstream(t, "http", echoHeaders), { source });
+  for (const _ of range(30)) {
+    const seen = Object.entries(JSON.parse((await finish(h1("GET", "/"))).body));
+    assert.equal(seen.filter(([name, value]) => name === value).length, 40);
+  }
+});
+
+test("a response modifier sees the changes of a module that does not use the sent request", async (t) => {
+  const { h1 } = await proxyTo(t, await upstream(t, "http", echoHeaders), {
+    outer: `export const responseModifier = (ctx) => ctx.response.headers.set("x-seen", ctx.request.headers.get("x-tag"));`,
+    inner: `export const requestModifier = (ctx) => ctx.request.headers.set("x-tag", "inner");
+      export const responseModifier = (ctx) => ctx.response.headers.set("x-inner", "1");`,
+  });
+  const { headers } = await finish(h1("GET", "/", { "x-tag": "client" }));
+  assert.deepEqual([headers["x-seen"], headers["x-inner"]], ["inner", "1"]);
+});

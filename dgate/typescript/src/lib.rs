@@ -20,10 +20,11 @@
 //!
 //! The files, in the order of their use: `nesting` (required stack size), `literals` (long strings), `parse`,
 //! `legality` (unsupported syntax that swc accepts), `scope` (redeclarations), `accessor` (compiles `accessor` fields), `namespaces` (connects merged
-//! namespaces), `collect` (imports and exports), `outline` (top-level functions), `names` (shortens bundles), `emit`
+//! namespaces), `collect` (imports and exports), `outline` with `argument` (top-level functions), `names` (shortens bundles), `emit`
 //! (code and source map), and `extents` (where functions begin and end).
 
 mod accessor;
+mod argument;
 mod collect;
 mod diagnostic;
 mod emit;

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use swc_core::ecma::ast::*;
 use swc_core::ecma::visit::{Visit, VisitWith};
 
+use crate::argument::used_properties;
 use crate::namespaces::declaration;
 use crate::parse::range;
 use crate::position::{Lines, Position};
@@ -19,6 +20,9 @@ pub struct Outline {
     pub is_used: bool,
     /// The methods of its first argument that it calls.
     pub calls: Vec<(String, Position)>,
+    /// The properties of its first argument that it uses. `None` if it may use any, and unless it is certain that the
+    /// export of its name is this function.
+    pub first: Option<Vec<String>>,
     /// The properties of its second argument that it uses. `None` if it may use any.
     pub second: Option<Vec<String>>,
 }
@@ -27,7 +31,13 @@ pub(crate) fn outline(module: &Module, lines: &Lines<'_>) -> Vec<Outline> {
     let mut uses = UsageCollector::default();
     module.visit_with(&mut uses);
     let mut outlines = Vec::new();
-    let mut add = |name: &Ident, is_exported: bool, parameters: Vec<&Pat>| {
+    let has_eval = uses.0.keys().any(|(name, _)| &**name == "eval");
+    let mut add = |name: &Ident, is_exported: bool, parameters: Vec<&Pat>, first: Option<_>| {
+        let is_named_again = uses
+            .0
+            .get(&name.to_id())
+            .is_some_and(|usage| usage.count > 1);
+        let may_be_replaced = is_named_again || has_eval;
         let find_uses = |pattern: &Pat| uses.0.get(&pattern.as_ident()?.to_id());
         let members = parameters.first().and_then(|first| find_uses(first));
         let members = members.iter().flat_map(|first| &first.members);
@@ -41,14 +51,11 @@ pub(crate) fn outline(module: &Module, lines: &Lines<'_>) -> Vec<Outline> {
         outlines.push(Outline {
             name: name.sym.to_string(),
             position: lines.position(range(name).0),
-            is_used: is_exported
-                || uses
-                    .0
-                    .get(&name.to_id())
-                    .is_some_and(|usage| usage.count > 1),
+            is_used: is_exported || is_named_again,
             calls: calls
                 .map(|member| (member.name.clone(), lines.position(member.offset)))
                 .collect(),
+            first: first.filter(|_| is_exported && !may_be_replaced),
             second,
         });
     };
@@ -57,15 +64,21 @@ pub(crate) fn outline(module: &Module, lines: &Lines<'_>) -> Vec<Outline> {
     }
     for (declared, is_exported) in module.body.iter().filter_map(declaration) {
         if let Decl::Fn(item) = declared {
-            add(&item.ident, is_exported, patterns(&item.function));
+            let parameters = patterns(&item.function);
+            let first = used_properties(&parameters, &item.function.body);
+            add(&item.ident, is_exported, parameters, first);
         }
         for item in declared.as_var().iter().flat_map(|var| &var.decls) {
             match (&item.name, item.init.as_deref().map(Expr::unwrap_parens)) {
                 (Pat::Ident(name), Some(Expr::Arrow(arrow))) => {
-                    add(&name.id, is_exported, arrow.params.iter().collect());
+                    let parameters: Vec<_> = arrow.params.iter().collect();
+                    let first = used_properties(&parameters, &*arrow.body);
+                    add(&name.id, is_exported, parameters, first);
                 }
                 (Pat::Ident(name), Some(Expr::Fn(value))) => {
-                    add(&name.id, is_exported, patterns(&value.function));
+                    let parameters = patterns(&value.function);
+                    let first = used_properties(&parameters, &value.function.body);
+                    add(&name.id, is_exported, parameters, first);
                 }
                 _ => {}
             }

@@ -11,6 +11,7 @@
 mod error_handler;
 mod fetch_upstream;
 mod from_fn;
+mod in_place;
 mod module_layer;
 mod partial;
 mod request_handler;
@@ -22,6 +23,8 @@ mod whole_response;
 
 pub use error_handler::{ErrorHandler, ErrorHandlerLayer};
 pub use fetch_upstream::{FetchUpstream, FetchUpstreamLayer};
+#[doc(hidden)]
+pub use in_place::{InPlaceModifiers, Modification};
 pub use module_layer::ModuleLayer;
 #[doc(hidden)]
 pub use module_layer::with_late_hooks;
@@ -174,6 +177,12 @@ pub trait Hooks: Send + Sync + 'static {
     #[doc(hidden)]
     fn admits_everybody(&self) -> bool {
         false
+    }
+
+    /// A cheaper form of `request_modifier` and `response_modifier`, if they have one.
+    #[doc(hidden)]
+    fn in_place(&self) -> Option<&dyn InPlaceModifiers> {
+        None
     }
 
     /// Runs before each attempt and chooses its target. `None` leaves the choice to the next module, or to the load

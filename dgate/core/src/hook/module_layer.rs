@@ -13,9 +13,7 @@ use crate::exchange::Exchange;
 use crate::pipeline::next::{self, Handler};
 use crate::pipeline::{Answer, Inner, Pipeline};
 use crate::reply::{is_early, is_for_error, mark_handled, take_error};
-use futures_util::FutureExt;
-use std::future::{Future, ready};
-use std::ops::ControlFlow;
+use std::future::ready;
 use std::sync::{Arc, OnceLock};
 use tower_layer::Layer;
 
@@ -209,16 +207,25 @@ impl Answer for Module {
             handler: self.handler.clone(),
         };
         Box::pin(async move {
-            let answer = match modify_request(&*this.hooks, &ctx, req).await {
-                Ok(ControlFlow::Continue(req)) => {
+            let hooks = &*this.hooks;
+            let flow = match hooks.in_place() {
+                Some(modifiers) => modifiers.modify_request(&ctx, &mut req).await.map(|()| req),
+                None => hooks.request_modifier(&ctx, req).await,
+            };
+            let answer = match flow {
+                Ok(mut req) => {
+                    // A replaced request keeps the exchange.
+                    prepare(hooks, &ctx, &mut req);
                     this.register_late_hooks(&ctx);
                     this.inner.answer_in(ctx.clone(), req)
                 }
-                // The response passes the response modifiers further out, but not this module's own.
-                Ok(ControlFlow::Break(response)) => return Ok(response),
-                Err(error) => Box::pin(ready(Err(error))),
+                Err(interrupt) => match interrupt.into_result(hooks, "request_modifier") {
+                    // The response passes the response modifiers further out, but not this module's own.
+                    Ok(response) => return Ok(response),
+                    Err(error) => Box::pin(ready(Err(error))),
+                },
             };
-            run_response_hooks(&*this.hooks, points, &ctx, answer).await
+            run_response_hooks(hooks, points, &ctx, answer).await
         })
     }
 }
@@ -231,8 +238,17 @@ pub(super) async fn run_response_hooks(
     answer: BoxFuture<Result<Response, BoxError>>,
 ) -> Result<Response, BoxError> {
     let result = match answer.await {
-        Ok(response) if points.contains(HookSet::RESPONSE_MODIFIER) => {
-            modify_response(hooks, ctx, response).await
+        Ok(mut res) if points.contains(HookSet::RESPONSE_MODIFIER) && !is_for_error(&res) => {
+            let is_part = partial::is_intact_part(&res);
+            let flow = match hooks.in_place() {
+                Some(modifiers) => modifiers.modify_response(ctx, &mut res).await.map(|()| res),
+                None => hooks.response_modifier(ctx, res).await,
+            };
+            match flow {
+                Ok(part) if is_part => partial::check(ctx, part, hooks.name(), "response_modifier"),
+                Ok(response) => Ok(response),
+                Err(interrupt) => interrupt.into_result(hooks, "response_modifier"),
+            }
         }
         result => result,
     };
@@ -295,41 +311,6 @@ impl Module {
         if self.points.contains(HookSet::FETCH_UPSTREAM) {
             fetch_upstream::record(ctx, &self.hooks);
         }
-    }
-}
-
-/// Calls the request modifier. Returns the request to continue with, or a response. A replaced request keeps the exchange.
-fn modify_request<'a>(
-    hooks: &'a dyn Hooks,
-    ctx: &'a Exchange,
-    req: Request,
-) -> impl Future<Output = Result<ControlFlow<Response, Request>, BoxError>> + 'a {
-    // An `async fn` would store the request beside the future of the hook.
-    hooks.request_modifier(ctx, req).map(|flow| match flow {
-        Ok(mut req) => {
-            prepare(hooks, ctx, &mut req);
-            Ok(ControlFlow::Continue(req))
-        }
-        Err(interrupt) => interrupt
-            .into_result(hooks, "request_modifier")
-            .map(ControlFlow::Break),
-    })
-}
-
-/// Calls the response modifier, except for the response to an error.
-async fn modify_response(
-    hooks: &dyn Hooks,
-    ctx: &Exchange,
-    res: Response,
-) -> Result<Response, BoxError> {
-    if is_for_error(&res) {
-        return Ok(res);
-    }
-    let is_part = partial::is_intact_part(&res);
-    match hooks.response_modifier(ctx, res).await {
-        Ok(part) if is_part => partial::check(ctx, part, hooks.name(), "response_modifier"),
-        Ok(response) => Ok(response),
-        Err(interrupt) => interrupt.into_result(hooks, "response_modifier"),
     }
 }
 

@@ -1,33 +1,41 @@
 //! `ctx`, the context of a hook. Its parts are created on first access.
 
-use super::class::{FastThis, instance};
+use super::class::{Reusable, instance, release};
 use super::incoming::Incoming;
 use super::json::{from_json, to_json};
 use super::message::Negotiation;
+use super::prototype::Prototype;
 use super::request::Request;
 use super::response::Response;
 use super::{cf, env, log_fields, next};
 use crate::engine::call::Call;
+use crate::engine::glue::Glue;
 use crate::engine::operation::{rejected, throw_dom};
+use crate::engine::raw::cell::DirectCell;
+use crate::engine::raw::native::{NativeCall, Returned};
 use crate::engine::text::replace_lone_escapes;
 use crate::engine::vm::{Vm, vm};
 use rquickjs::class::Trace;
 use rquickjs::function::{Opt, This};
 use rquickjs::object::{Accessor, Property};
-use rquickjs::{Array, Class, Ctx, Exception, IntoJs, JsLifetime, Object, Promise, Result, Value};
+use rquickjs::{
+    Array, Class, Ctx, Exception, Function, IntoJs, JsLifetime, Object, Promise, Result, Value,
+};
 use std::sync::Arc;
 
 /// The argument of each hook.
-#[derive(Trace, JsLifetime)]
+#[derive(Default, Trace, JsLifetime)]
 #[rquickjs::class]
 pub struct Context<'js> {
+    /// `None` while the instance is a spare one.
     #[qjs(skip_trace)]
-    call: Arc<Call>,
+    call: Option<Arc<Call>>,
     /// The request of the hook, until JavaScript accesses it.
     #[qjs(skip_trace)]
     incoming: Option<Incoming>,
-    /// The same request after the first access. The hook may have replaced `request` since then.
+    /// The same request after the first access.
     given: Option<Class<'js, Request<'js>>>,
+    /// The request that the hook has assigned.
     request: Option<Class<'js, Request<'js>>>,
     response: Option<Class<'js, Response<'js>>>,
     /// The response of the hook, if it has assigned another one.
@@ -57,7 +65,7 @@ impl<'js> Context<'js> {
         response: Option<Class<'js, Response<'js>>>,
     ) -> Self {
         Self {
-            call,
+            call: Some(call),
             incoming,
             given: None,
             request: None,
@@ -74,34 +82,47 @@ impl<'js> Context<'js> {
 
     /// The invocation.
     pub(crate) fn call(&self) -> &Arc<Call> {
-        &self.call
+        self.call
+            .as_ref()
+            .expect("nothing can access a spare context")
+    }
+
+    /// Creates the object for the request that was passed to the hook, unless it exists.
+    #[inline]
+    pub(crate) fn create_request(&mut self, vm: &Vm<'js>) -> Result<()> {
+        if let Some(incoming) = self.incoming.take() {
+            let request = Request::from_incoming(incoming, self.call().exchange().downgrade());
+            self.given = Some(instance(vm, |known| &known.request, request)?);
+        }
+        Ok(())
+    }
+
+    /// The request that was passed to the hook, after [`Self::create_request`].
+    pub(crate) fn given_object(&self) -> Option<&Class<'js, Request<'js>>> {
+        self.given.as_ref()
+    }
+
+    /// The same request, or its replacement.
+    pub(crate) fn request_object(&self) -> Option<&Class<'js, Request<'js>>> {
+        self.request.as_ref().or(self.given.as_ref())
     }
 
     /// The request that was passed to the hook.
     pub(crate) fn given(&mut self, vm: &Vm<'js>) -> Result<Option<Class<'js, Request<'js>>>> {
-        if let Some(incoming) = self.incoming.take() {
-            let request = Request::from_incoming(incoming, self.call.exchange().downgrade());
-            let made = instance(vm, |known| &known.request, request)?;
-            self.given = Some(made);
-        }
+        self.create_request(vm)?;
         Ok(self.given.clone())
     }
 
     /// The request that was passed to the hook, or its replacement.
-    pub(crate) fn request_in_place(
-        &mut self,
-        vm: &Vm<'js>,
-    ) -> Result<Option<Class<'js, Request<'js>>>> {
-        if self.request.is_none() {
-            self.request = self.given(vm)?;
-        }
-        Ok(self.request.clone())
+    fn request_in_place(&mut self, vm: &Vm<'js>) -> Result<Option<Class<'js, Request<'js>>>> {
+        self.create_request(vm)?;
+        Ok(self.request_object().cloned())
     }
 
     /// The request for a `fetch` handler.
     pub(crate) fn handled(&mut self, vm: &Vm<'js>) -> Result<Class<'js, Request<'js>>> {
         let request = self.request_in_place(vm)?.ok_or(rquickjs::Error::Unknown)?;
-        request.try_borrow_mut()?.set_handler(self.call.id);
+        request.try_borrow_mut()?.set_handler(self.call().id);
         Ok(request)
     }
 
@@ -116,7 +137,7 @@ impl<'js> Context<'js> {
         let (call, given) = {
             let mut this = this.try_borrow_mut()?;
             this.has_passed_on = true;
-            (this.call.clone(), this.given(vm)?)
+            (this.call().clone(), this.given(vm)?)
         };
         next::begin(ctx, vm, call, given, request, service)
     }
@@ -131,10 +152,7 @@ impl<'js> Context<'js> {
 
     /// The URL of the current request. Empty if there is none.
     fn href(&self) -> Result<String> {
-        match (
-            self.request.as_ref().or(self.given.as_ref()),
-            &self.incoming,
-        ) {
+        match (self.request_object(), &self.incoming) {
             (Some(request), _) => Ok(request.try_borrow()?.href()),
             (None, Some(incoming)) => Ok(incoming.href()),
             (None, None) => Ok(String::new()),
@@ -148,29 +166,37 @@ impl<'js> Context<'js> {
 
     /// [`Response::has_read_head_body`] for the response that was passed to the hook.
     pub(crate) fn has_read_head_body(&self, negotiation: &Negotiation) -> bool {
+        if !negotiation.is_head {
+            return false;
+        }
         let given = self.replaced.as_ref().or(self.response.as_ref());
         given.is_some_and(|given| given.borrow().has_read_head_body(negotiation))
     }
 
     /// The headers of the request, if JavaScript has accessed or replaced it.
     pub(crate) fn request_headers(&self) -> Option<http::HeaderMap> {
-        Some(self.request.as_ref()?.borrow().header_map())
+        Some(self.request_object()?.borrow().header_map())
     }
 
     /// Stores `ctx.state` for the following hooks.
+    #[inline]
     pub(crate) fn store_state(this: &Class<'js, Self>, ctx: &Ctx<'js>) -> Result<()> {
         let (state, call) = {
-            let this = this.borrow();
+            let this = this.cell().borrow();
             match this
                 .accessed
                 .as_ref()
                 .and_then(|parts| parts.state.as_ref())
             {
-                Some(state) => (state.clone(), this.call.clone()),
+                Some(state) => (state.clone(), this.call().clone()),
                 None => return Ok(()),
             }
         };
         // The borrow has ended, because a `toJSON` may access the context.
+        Self::write_state(ctx, &call, state)
+    }
+
+    fn write_state(ctx: &Ctx<'js>, call: &Call, state: Value<'js>) -> Result<()> {
         let Some(mut json) = to_json(ctx, state)? else {
             return Ok(());
         };
@@ -186,64 +212,88 @@ impl<'js> Context<'js> {
     }
 }
 
-#[rquickjs::methods]
+impl<'js> Reusable<'js> for Context<'js> {
+    #[inline]
+    fn clear(&mut self, glue: &Glue<'js>) {
+        if let Some(request) = self.given.take() {
+            release(glue, &glue.request, request);
+        }
+        if let Some(response) = self.response.take() {
+            release(glue, &glue.response, response);
+        }
+        *self = Self::default();
+    }
+}
+
 impl<'js> Context<'js> {
-    /// `id`
-    #[qjs(get, rename = "id", enumerable)]
-    pub fn id(&self, ctx: Ctx<'js>) -> Result<Value<'js>> {
-        self.call.exchange().id().into_js(&ctx)
+    /// Adds the accessors below to the prototype.
+    pub(super) fn define_natives(ctx: &Ctx<'js>) -> Result<()> {
+        let prototype = Prototype::new::<Self>(ctx)?;
+        let set_request = Function::new(ctx.clone(), Self::set_request)?;
+        prototype.accessor("request", Self::get_request, set_request)?;
+        let set_response = Function::new(ctx.clone(), Self::set_response)?;
+        prototype.accessor("response", Self::get_response, set_response)
     }
 
     /// `request`
-    #[qjs(get, rename = "request", enumerable)]
-    pub fn request(
-        this: FastThis<'js, Self>,
-        ctx: Ctx<'js>,
-    ) -> Result<Option<Class<'js, Request<'js>>>> {
-        let mut this = this.0.try_borrow_mut()?;
-        match &this.request {
-            Some(request) => Ok(Some(request.clone())),
-            None => this.request_in_place(&*vm(&ctx)?),
-        }
+    fn get_request(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+        let mut this = call.this::<Self>()?.try_write()?;
+        this.create_request(&*vm(call.ctx())?)?;
+        Ok(match this.request_object() {
+            Some(request) => Returned::shared(request),
+            None => Returned::UNDEFINED,
+        })
     }
 
     /// `request = …`: replaces the request, like returning one.
-    #[qjs(set, rename = "request")]
-    pub fn set_request(&mut self, request: Class<'js, Request<'js>>) -> Result<()> {
-        let parsed = self
+    fn set_request(this: This<Class<'js, Self>>, request: Class<'js, Request<'js>>) -> Result<()> {
+        let mut this = this.0.try_borrow_mut()?;
+        let parsed = this
             .accessed
             .as_ref()
             .is_some_and(|parts| parts.url.is_some() || parts.query.is_some());
-        if parsed && self.href()? != request.try_borrow()?.href() {
-            self.accessed().url = None;
-            self.accessed().query = None;
+        if parsed && this.href()? != request.try_borrow()?.href() {
+            this.accessed().url = None;
+            this.accessed().query = None;
         }
-        self.request = Some(request);
+        this.request = Some(request);
         Ok(())
     }
 
     /// `response`
-    #[qjs(get, rename = "response", enumerable)]
-    pub fn response(this: FastThis<'js, Self>) -> Result<Option<Class<'js, Response<'js>>>> {
-        Ok(this.0.try_borrow()?.response_in_place())
+    fn get_response(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+        let this = call.this::<Self>()?.try_read()?;
+        Ok(match &this.response {
+            Some(response) => Returned::shared(response),
+            None => Returned::UNDEFINED,
+        })
     }
 
     /// `response = …`
-    #[qjs(set, rename = "response")]
-    pub fn set_response(
-        &mut self,
+    fn set_response(
+        this: This<Class<'js, Self>>,
         ctx: Ctx<'js>,
         response: Class<'js, Response<'js>>,
     ) -> Result<()> {
-        if self.response.is_none() {
+        let mut this = this.0.try_borrow_mut()?;
+        if this.response.is_none() {
             return Err(Exception::throw_type(
                 &ctx,
                 "ctx.response exists in responseModifier only: return a Response",
             ));
         }
-        let before = self.response.replace(response);
-        self.replaced = self.replaced.take().or(before);
+        let before = this.response.replace(response);
+        this.replaced = this.replaced.take().or(before);
         Ok(())
+    }
+}
+
+#[rquickjs::methods]
+impl<'js> Context<'js> {
+    /// `id`
+    #[qjs(get, rename = "id", enumerable)]
+    pub fn id(&self, ctx: Ctx<'js>) -> Result<Value<'js>> {
+        self.call().exchange().id().into_js(&ctx)
     }
 
     /// `url`
@@ -288,7 +338,7 @@ impl<'js> Context<'js> {
             return Ok(params.clone());
         }
         let object = Object::new(ctx)?;
-        for (name, value) in self.call.exchange().params() {
+        for (name, value) in self.call().exchange().params() {
             object.set(name.as_str(), value.as_str())?;
         }
         let params = object.into_value();
@@ -302,8 +352,8 @@ impl<'js> Context<'js> {
         if let Some(client) = &self.accessed().client {
             return Ok(client.clone());
         }
-        self.call.set_depends_on_client();
-        let exchange = self.call.exchange();
+        self.call().set_depends_on_client();
+        let exchange = self.call().exchange();
         let known = exchange.client();
         let object = Object::new(ctx.clone())?;
         match known.ip {
@@ -311,8 +361,8 @@ impl<'js> Context<'js> {
             None => object.set("ip", Value::new_null(ctx.clone()))?,
         }
         object.set("port", known.peer.map_or(0, |p| p.port()))?;
-        tls(&ctx, &object, &self.call)?;
-        if self.call.module.mentions_cf {
+        tls(&ctx, &object, self.call())?;
+        if self.call().module.mentions_cf {
             let exchange = exchange.downgrade();
             let get = move |ctx: Ctx<'js>| {
                 exchange
@@ -337,13 +387,13 @@ impl<'js> Context<'js> {
     #[qjs(get, rename = "namespace", enumerable)]
     pub fn namespace(&self, ctx: Ctx<'js>) -> Result<Object<'js>> {
         let object = Object::new(ctx.clone())?;
-        match self.call.exchange().route() {
+        match self.call().exchange().route() {
             Some(route) => {
                 object.set("name", &*route.namespace)?;
                 object.set("tags", &route.namespace_tags[..])?;
             }
             None => {
-                object.set("name", &*self.call.module.namespace)?;
+                object.set("name", &*self.call().module.namespace)?;
                 object.set("tags", Array::new(ctx)?)?;
             }
         }
@@ -354,7 +404,7 @@ impl<'js> Context<'js> {
     #[qjs(get, rename = "route", enumerable)]
     pub fn route(&self, ctx: Ctx<'js>) -> Result<Object<'js>> {
         let object = Object::new(ctx.clone())?;
-        if let Some(route) = self.call.exchange().route() {
+        if let Some(route) = self.call().exchange().route() {
             object.set("name", &*route.name)?;
             object.set("tags", &route.tags[..])?;
             object.set("paths", &route.paths[..])?;
@@ -365,7 +415,7 @@ impl<'js> Context<'js> {
     /// `service`
     #[qjs(get, rename = "service", enumerable)]
     pub fn service(&self, ctx: Ctx<'js>) -> Result<Option<Object<'js>>> {
-        let exchange = self.call.exchange();
+        let exchange = self.call().exchange();
         let Some(route) = exchange.route() else {
             return Ok(None);
         };
@@ -392,15 +442,15 @@ impl<'js> Context<'js> {
     #[qjs(get, rename = "module", enumerable)]
     pub fn module(&self, ctx: Ctx<'js>) -> Result<Object<'js>> {
         let object = Object::new(ctx)?;
-        object.set("name", &*self.call.module.name)?;
-        object.set("revision", self.call.module.revision as f64)?;
+        object.set("name", &*self.call().module.name)?;
+        object.set("revision", self.call().module.revision as f64)?;
         Ok(object)
     }
 
     /// `consumer`
     #[qjs(get, rename = "consumer", enumerable)]
     pub fn consumer(&self, ctx: Ctx<'js>) -> Result<Option<Object<'js>>> {
-        let exchange = self.call.exchange();
+        let exchange = self.call().exchange();
         let Some(identity) = exchange.identity() else {
             return Ok(None);
         };
@@ -417,7 +467,7 @@ impl<'js> Context<'js> {
     /// `attempt`
     #[qjs(get, rename = "attempt", enumerable)]
     pub fn attempt(&self) -> u32 {
-        self.call.exchange().attempt()
+        self.call().exchange().attempt()
     }
 
     /// `state`
@@ -427,14 +477,14 @@ impl<'js> Context<'js> {
             return Ok(state.clone());
         }
         let json = {
-            let exchange = self.call.exchange();
+            let exchange = self.call().exchange();
             let known = exchange.state();
             (!known.is_empty()).then(|| serde_json::to_string(&*known).unwrap_or_default())
         };
         let state = match json {
             Some(json) => {
                 // A login may have left its user there.
-                self.call.set_depends_on_client();
+                self.call().set_depends_on_client();
                 from_json(&ctx, json.as_bytes())?
             }
             None => Object::new(ctx)?.into_value(),
@@ -449,7 +499,7 @@ impl<'js> Context<'js> {
         if let Some(log) = &self.accessed().log {
             return Ok(log.clone());
         }
-        let log = log_fields::object(&ctx, &self.call)?;
+        let log = log_fields::object(&ctx, self.call())?;
         self.accessed().log = Some(log.clone());
         Ok(log)
     }
@@ -464,7 +514,7 @@ impl<'js> Context<'js> {
     /// `env`: not enumerable, so that a logged `ctx` shows no secrets.
     #[qjs(get, rename = "env")]
     pub fn env(this: This<Class<'js, Self>>, ctx: Ctx<'js>) -> Result<Object<'js>> {
-        let values = this.0.try_borrow()?.call.module.env.clone();
+        let values = this.0.try_borrow()?.call().module.env.clone();
         env::object(&ctx, &*vm(&ctx)?, &values)
     }
 
@@ -484,7 +534,7 @@ impl<'js> Context<'js> {
     ) -> Result<Promise<'js>> {
         let vm = vm(&ctx)?;
         let begin = || {
-            let call = this.0.try_borrow()?.call.clone();
+            let call = this.0.try_borrow()?.call().clone();
             let service = next::chosen_service(&ctx, &call, init.0.as_ref())?;
             let input = match input.0.filter(|input| !input.is_undefined()) {
                 Some(input) => input,
@@ -504,7 +554,7 @@ impl<'js> Context<'js> {
     #[qjs(rename = "passThroughOnException")]
     pub fn pass_through_on_exception(&mut self, ctx: Ctx<'js>) -> Result<()> {
         let given = self.given(&*vm(&ctx)?)?;
-        next::pass_through(&ctx, &self.call, given)
+        next::pass_through(&ctx, self.call(), given)
     }
 
     /// `setPersonal()`
@@ -516,7 +566,7 @@ impl<'js> Context<'js> {
                 "ctx.setPersonal: the cache has already answered: call it in requestModifier or in a request handler",
             ));
         }
-        self.call.exchange().set_personal();
+        self.call().exchange().set_personal();
         Ok(())
     }
 
@@ -525,11 +575,15 @@ impl<'js> Context<'js> {
     pub fn wait_until(&self, ctx: Ctx<'js>, work: Value<'js>) -> Result<()> {
         let vm = vm(&ctx)?;
         let glue = vm.glue()?;
-        if self.call.closed.load(std::sync::atomic::Ordering::Relaxed) {
+        if self
+            .call()
+            .closed
+            .load(std::sync::atomic::Ordering::Relaxed)
+        {
             return Err(throw_dom(&ctx, "AbortError", "the request has ended"));
         }
-        vm.background_begins(&self.call);
-        glue.until.call((work, self.call.id as f64))
+        vm.background_begins(self.call());
+        glue.until.call((work, self.call().id as f64))
     }
 }
 

@@ -1,8 +1,12 @@
 //! `Headers` (WHATWG Fetch §5.1): names in lower case, values as byte strings.
 
-use super::class::{FastThis, RequireNew, downcast, instance};
+use super::class::{FastThis, RequireNew, Reusable, downcast, empty_instance, release};
 use super::coding::{is_marked, set_mark};
 use super::framing::{is_framing, remove_framing};
+use super::prototype::Prototype;
+use crate::engine::glue::Glue;
+use crate::engine::raw::cell::DirectCell;
+use crate::engine::raw::native::{NativeCall, Returned};
 use crate::engine::raw::with_bytes;
 use crate::engine::text::coerced;
 use crate::engine::vm::vm;
@@ -15,7 +19,7 @@ use rquickjs::{
 };
 
 /// The global class `Headers`.
-#[derive(Trace, JsLifetime)]
+#[derive(Default, Trace, JsLifetime)]
 #[rquickjs::class]
 pub struct Headers {
     #[qjs(skip_trace)]
@@ -37,6 +41,90 @@ impl Headers {
         }
         &mut self.map
     }
+
+    /// Adds the methods below to the prototype.
+    pub(super) fn define_natives(ctx: &Ctx<'_>) -> Result<()> {
+        let prototype = Prototype::new::<Self>(ctx)?;
+        prototype.method("append", 2, Self::append)?;
+        prototype.method("set", 2, Self::set)?;
+        prototype.method("delete", 1, Self::delete)?;
+        prototype.method("get", 1, Self::get)?;
+        prototype.method("has", 1, Self::has)
+    }
+
+    // Arguments are converted before the object is borrowed, because their `toString` may use it.
+
+    /// `append(name, value)`: adds a value.
+    fn append<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+        let [name, value] = call.arguments()?;
+        let this = call.this::<Self>()?;
+        let name = header_name(call.ctx(), &name)?;
+        let value = header_value(call.ctx(), &value)?;
+        let mut this = this.try_write()?;
+        append(call.ctx(), this.changing(&name), name, value)?;
+        Ok(Returned::UNDEFINED)
+    }
+
+    /// `set(name, value)`: replaces all values of a name.
+    fn set<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+        let [name, value] = call.arguments()?;
+        let this = call.this::<Self>()?;
+        let name = header_name(call.ctx(), &name)?;
+        let value = header_value(call.ctx(), &value)?;
+        let mut this = this.try_write()?;
+        match this.changing(&name).try_insert(name, value) {
+            Ok(_) => Ok(Returned::UNDEFINED),
+            Err(_) => Err(Exception::throw_range(call.ctx(), "too many headers")),
+        }
+    }
+
+    /// `delete(name)`: removes all values of a name.
+    fn delete<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+        let [name] = call.arguments()?;
+        let this = call.this::<Self>()?;
+        let name = header_name(call.ctx(), &name)?;
+        this.try_write()?.changing(&name).remove(name);
+        Ok(Returned::UNDEFINED)
+    }
+
+    /// `get(name)`: the values of a name joined by `, `, or null.
+    fn get<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+        let [name] = call.arguments()?;
+        let this = call.this::<Self>()?;
+        let name = header_name(call.ctx(), &name)?;
+        note_read(call.ctx(), &name)?;
+        let values = joined(call.ctx(), &this.try_read()?.map, &name)?;
+        Ok(Returned::shared(&values))
+    }
+
+    /// `has(name)`: whether the name has a value.
+    fn has<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+        let [name] = call.arguments()?;
+        let this = call.this::<Self>()?;
+        let name = header_name(call.ctx(), &name)?;
+        note_read(call.ctx(), &name)?;
+        Returned::new(call.ctx(), this.try_read()?.map.contains_key(name))
+    }
+}
+
+impl<'js> Reusable<'js> for Headers {
+    #[inline]
+    fn clear(&mut self, _: &Glue<'js>) {
+        if self.map.capacity() > 0 {
+            self.map = HeaderMap::new();
+        }
+        self.framing = None;
+    }
+}
+
+/// Replaces a map that has usually been taken. Such a map owns nothing, and its destructor would be most of the cost.
+#[inline]
+pub(crate) fn replace_map(place: &mut HeaderMap, map: HeaderMap) {
+    if place.capacity() == 0 {
+        std::mem::forget(std::mem::replace(place, map));
+    } else {
+        *place = map;
+    }
 }
 
 #[rquickjs::methods]
@@ -51,62 +139,6 @@ impl Headers {
             framing: None,
             version: 0,
         })
-    }
-
-    // Arguments are converted before the object is borrowed, because their `toString` may use it.
-
-    /// Adds a value.
-    pub fn append<'js>(
-        this: FastThis<'js, Self>,
-        ctx: Ctx<'js>,
-        name: Value<'js>,
-        value: Value<'js>,
-    ) -> Result<()> {
-        let name = header_name(&ctx, &name)?;
-        let value = header_value(&ctx, &value)?;
-        let mut this = this.0.try_borrow_mut()?;
-        append(&ctx, this.changing(&name), name, value)
-    }
-
-    /// Replaces all values of a name.
-    pub fn set<'js>(
-        this: FastThis<'js, Self>,
-        ctx: Ctx<'js>,
-        name: Value<'js>,
-        value: Value<'js>,
-    ) -> Result<()> {
-        let name = header_name(&ctx, &name)?;
-        let value = header_value(&ctx, &value)?;
-        let mut this = this.0.try_borrow_mut()?;
-        match this.changing(&name).try_insert(name, value) {
-            Ok(_) => Ok(()),
-            Err(_) => Err(Exception::throw_range(&ctx, "too many headers")),
-        }
-    }
-
-    /// Removes all values of a name.
-    pub fn delete<'js>(this: FastThis<'js, Self>, ctx: Ctx<'js>, name: Value<'js>) -> Result<()> {
-        let name = header_name(&ctx, &name)?;
-        this.0.try_borrow_mut()?.changing(&name).remove(name);
-        Ok(())
-    }
-
-    /// The values of a name joined by `, `, or null.
-    pub fn get<'js>(
-        this: FastThis<'js, Self>,
-        ctx: Ctx<'js>,
-        name: Value<'js>,
-    ) -> Result<Value<'js>> {
-        let name = header_name(&ctx, &name)?;
-        note_read(&ctx, &name)?;
-        joined(&ctx, &this.0.try_borrow()?.map, &name)
-    }
-
-    /// Whether the name has a value.
-    pub fn has<'js>(this: FastThis<'js, Self>, ctx: Ctx<'js>, name: Value<'js>) -> Result<bool> {
-        let name = header_name(&ctx, &name)?;
-        note_read(&ctx, &name)?;
-        Ok(this.0.try_borrow()?.map.contains_key(name))
     }
 
     /// The values of `Set-Cookie` as a list.
@@ -239,10 +271,19 @@ fn append(ctx: &Ctx<'_>, map: &mut HeaderMap, name: HeaderName, value: HeaderVal
     }
 }
 
+#[inline]
 fn header_name<'js>(ctx: &Ctx<'js>, name: &Value<'js>) -> Result<HeaderName> {
+    match vm(ctx)?.header_strings.name(name) {
+        Some(known) => Ok(known),
+        None => convert_name(ctx, name),
+    }
+}
+
+fn convert_name<'js>(ctx: &Ctx<'js>, name: &Value<'js>) -> Result<HeaderName> {
     if let Some(string) = name.as_string()
         && let Ok(name) = with_bytes(string, HeaderName::from_bytes)?
     {
+        vm(ctx)?.header_strings.offer_name(string, &name);
         return Ok(name);
     }
     let name = coerced(ctx, name)?;
@@ -254,8 +295,16 @@ fn header_name<'js>(ctx: &Ctx<'js>, name: &Value<'js>) -> Result<HeaderName> {
     })
 }
 
-/// Converts a byte string without CR, LF and NUL, and removes surrounding whitespace.
+#[inline]
 fn header_value<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<HeaderValue> {
+    match vm(ctx)?.header_strings.value(value) {
+        Some(known) => Ok(known),
+        None => convert_value(ctx, value),
+    }
+}
+
+/// Converts a byte string without CR, LF and NUL, and removes surrounding whitespace.
+fn convert_value<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<HeaderValue> {
     let usual = |bytes: &[u8]| {
         let bare = bytes.is_ascii() && bytes.trim_ascii().len() == bytes.len();
         bare.then(|| HeaderValue::from_bytes(bytes).ok())?
@@ -263,6 +312,7 @@ fn header_value<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<HeaderValue> 
     if let Some(string) = value.as_string()
         && let Some(value) = with_bytes(string, usual)?
     {
+        vm(ctx)?.header_strings.offer_value(string, &value);
         return Ok(value);
     }
     let text = coerced(ctx, value)?;
@@ -343,44 +393,68 @@ fn framing(map: &HeaderMap) -> Framing {
 pub(super) enum HeadersCell<'js> {
     Map(#[qjs(skip_trace)] HeaderMap),
     Object(Class<'js, Headers>),
+    /// The map has been moved out. It reads as an empty one.
+    Taken,
 }
 
 impl<'js> HeadersCell<'js> {
     /// The object. Always the same one.
-    pub(super) fn object(&mut self, ctx: &Ctx<'js>) -> Result<Class<'js, Headers>> {
-        if let Self::Map(map) = self {
-            let headers = Headers {
-                map: std::mem::take(map),
-                framing: None,
-                version: 0,
-            };
-            *self = Self::Object(instance(&*vm(ctx)?, |known| &known.headers, headers)?);
+    #[inline]
+    pub(super) fn object(&mut self, ctx: &Ctx<'js>) -> Result<&Class<'js, Headers>> {
+        if !matches!(self, Self::Object(_)) {
+            let object: Class<Headers> = empty_instance(&vm(ctx)?.glue()?.headers)?;
+            if let Self::Map(map) = self {
+                std::mem::swap(map, &mut object.cell().borrow_mut().map);
+            }
+            // What is left is the empty map of the instance, which owns nothing.
+            std::mem::forget(std::mem::replace(self, Self::Object(object)));
         }
         match self {
-            Self::Object(object) => Ok(object.clone()),
-            Self::Map(_) => Err(rquickjs::Error::Unknown),
+            Self::Object(object) => Ok(object),
+            _ => Err(rquickjs::Error::Unknown),
+        }
+    }
+
+    /// Drops the headers of a message that is [cleared](Reusable::clear).
+    #[inline]
+    pub(super) fn release(&mut self, glue: &Glue<'js>) {
+        if let Self::Object(object) = std::mem::replace(self, Self::Taken) {
+            release(glue, &glue.headers, object);
         }
     }
 
     /// Takes the map, or copies it if JavaScript may still access it.
+    #[inline]
     pub(super) fn take(&mut self, keep: bool) -> HeaderMap {
         match self {
-            Self::Map(map) if keep => map.clone(),
-            Self::Map(map) => std::mem::take(map),
-            Self::Object(object) if keep => object.borrow().map.clone(),
-            Self::Object(object) => std::mem::take(&mut object.borrow_mut().map),
+            _ if keep => self.with(HeaderMap::clone),
+            Self::Object(object) => std::mem::take(&mut object.cell().borrow_mut().map),
+            _ => self.take_map(),
+        }
+    }
+
+    /// Takes the map of a cell without an object.
+    #[inline]
+    fn take_map(&mut self) -> HeaderMap {
+        match std::mem::replace(self, Self::Taken) {
+            Self::Map(map) => map,
+            _ => HeaderMap::new(),
         }
     }
 
     /// Like [`Self::take`], for a message whose body is unchanged. It keeps the original framing headers, whatever
     /// JavaScript has set. A wrong length would change the message for its receiver.
-    pub(super) fn take_framed(&mut self, keep: bool) -> HeaderMap {
+    /// `is_marked` says whether the message has arrived with a marked coding.
+    #[inline]
+    pub(super) fn take_framed(&mut self, keep: bool, is_marked: bool) -> HeaderMap {
         let framing = match self {
-            Self::Map(_) => None,
-            Self::Object(object) => object.borrow_mut().framing.take(),
+            Self::Object(object) => object.cell().borrow_mut().framing.take(),
+            _ => None,
         };
         let mut map = self.take(keep);
-        set_mark(&mut map, false);
+        if is_marked {
+            set_mark(&mut map, false);
+        }
         if let Some(framing) = framing {
             remove_framing(&mut map);
             for (name, value) in framing {
@@ -395,6 +469,7 @@ impl<'js> HeadersCell<'js> {
         match self {
             Self::Map(map) => read(map),
             Self::Object(object) => read(&object.borrow().map),
+            Self::Taken => read(&HeaderMap::new()),
         }
     }
 
@@ -407,6 +482,7 @@ impl<'js> HeadersCell<'js> {
             Self::Object(object) => {
                 object.borrow_mut().map.entry(name).or_insert(value);
             }
+            Self::Taken => *self = Self::Map(HeaderMap::from_iter([(name, value)])),
         }
     }
 }

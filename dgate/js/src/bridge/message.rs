@@ -5,6 +5,7 @@
 use super::body::OutBody;
 use super::coding::{Coding, is_marked, set_mark};
 use super::framing::{is_framing, remove_framing, set_header, upgrade};
+use super::headers::replace_map;
 use super::tape::BodySource;
 use super::validators::{Validators, lists};
 use crate::engine::vm::Vm;
@@ -12,14 +13,40 @@ use dgate_core::hook::ask_for_whole_response;
 use dgate_core::{Exchange, Response};
 use http::header::{
     ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG,
-    HeaderMap, HeaderValue, IF_NONE_MATCH, UPGRADE, VARY,
+    HeaderMap, HeaderValue, IF_MATCH, IF_NONE_MATCH, UPGRADE, VARY,
 };
 use http::{Method, StatusCode};
 use rquickjs::{Ctx, Exception, Result};
 
+/// Which of the headers that matter to hooks a request has. One pass over its names costs less than the lookups.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct NotableHeaders {
+    has_accept_encoding: bool,
+    has_if_none_match: bool,
+    pub(crate) has_if_match: bool,
+    pub(crate) has_upgrade: bool,
+}
+
+impl From<&HeaderMap> for NotableHeaders {
+    #[inline]
+    fn from(headers: &HeaderMap) -> Self {
+        let mut notable = Self::default();
+        for name in headers.keys() {
+            match *name {
+                ACCEPT_ENCODING => notable.has_accept_encoding = true,
+                IF_NONE_MATCH => notable.has_if_none_match = true,
+                IF_MATCH => notable.has_if_match = true,
+                UPGRADE => notable.has_upgrade = true,
+                _ => {}
+            }
+        }
+        notable
+    }
+}
+
 /// The parts of the client's request on which the form of the response depends. Each hook moves it several times, so
 /// its rare parts are boxed.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Negotiation {
     is_get_or_head: bool,
     pub(super) is_head: bool,
@@ -32,15 +59,20 @@ pub(crate) struct Negotiation {
 }
 
 impl Negotiation {
-    pub(crate) fn new(method: &Method, headers: &HeaderMap) -> Self {
-        Self {
+    #[inline]
+    pub(crate) fn new(method: &Method, headers: &HeaderMap, notable: NotableHeaders) -> Self {
+        let mut negotiation = Self {
             is_get_or_head: matches!(*method, Method::GET | Method::HEAD),
             is_head: method == Method::HEAD,
-            accept_encoding: headers.get(ACCEPT_ENCODING).cloned(),
-            if_none_match: headers.get(IF_NONE_MATCH).cloned().map(Box::new),
-            has_response: false,
-            original_validators: None,
+            ..Self::default()
+        };
+        if notable.has_accept_encoding {
+            negotiation.accept_encoding = headers.get(ACCEPT_ENCODING).cloned();
         }
+        if notable.has_if_none_match {
+            negotiation.if_none_match = headers.get(IF_NONE_MATCH).cloned().map(Box::new);
+        }
+        negotiation
     }
 
     /// Adds the response that a response modifier gets.
@@ -288,6 +320,6 @@ pub(super) fn response<'js>(
     }
     let mut response = Response::new(body.into_body(ctx, vm)?);
     *response.status_mut() = status;
-    *response.headers_mut() = headers;
+    replace_map(response.headers_mut(), headers);
     Ok(response)
 }

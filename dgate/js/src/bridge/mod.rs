@@ -19,6 +19,7 @@ mod log_fields;
 pub(super) mod message;
 pub(super) mod next;
 pub(super) mod operation;
+mod prototype;
 pub(super) mod request;
 pub(super) mod response;
 mod signal;
@@ -32,6 +33,10 @@ use rquickjs::{Class, Ctx, Object, Result};
 
 /// Defines the classes.
 pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
+    context::Context::define_natives(ctx)?;
+    headers::Headers::define_natives(ctx)?;
+    request::Request::define_natives(ctx)?;
+    response::Response::define_natives(ctx)?;
     let globals = ctx.globals();
     Class::<headers::Headers>::define(&globals)?;
     Class::<request::Request>::define(&globals)?;

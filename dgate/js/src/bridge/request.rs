@@ -2,13 +2,17 @@
 
 use super::body::{BodyCell, OutBody};
 use super::budget::Budget;
-use super::class::{FastThis, Init, RequireNew, downcast};
+use super::class::{FastThis, Init, RequireNew, Reusable, downcast};
 use super::coding::Coding;
 use super::framing::{self, remove_framing};
-use super::headers::{Headers, HeadersCell, to_header_map};
+use super::headers::{HeadersCell, to_header_map};
 use super::incoming::{Incoming, RequestHead, absolute};
+use super::prototype::Prototype;
 use super::whole::ReadAs;
 use super::{cf, message, signal};
+use crate::engine::glue::Glue;
+use crate::engine::raw::cell::DirectCell;
+use crate::engine::raw::native::{NativeCall, Returned};
 use crate::engine::text::coerced;
 use crate::engine::vm::{Vm, vm};
 use dgate_core::Body;
@@ -44,6 +48,9 @@ pub struct Request<'js> {
     /// See [`Incoming::body_gone`]. Such a request cannot be sent.
     #[qjs(skip_trace)]
     body_gone: bool,
+    /// Whether it has arrived with a marked coding.
+    #[qjs(skip_trace)]
+    is_marked: bool,
     /// Set for the request of a `fetch` handler, and for requests that are made from it.
     #[qjs(skip_trace)]
     pub(super) handled: Option<Arc<OriginHandler>>,
@@ -118,6 +125,7 @@ impl<'js> Request<'js> {
             redirect: Redirect::Follow,
             client: None,
             body_gone: false,
+            is_marked: false,
             handled: None,
         }
     }
@@ -166,6 +174,7 @@ impl<'js> Request<'js> {
     }
 
     /// The client's request for a hook.
+    #[inline]
     pub(super) fn from_incoming(incoming: Incoming, client: WeakExchange) -> Self {
         let RequestHead {
             method,
@@ -173,14 +182,20 @@ impl<'js> Request<'js> {
             mut headers,
             https,
         } = Arc::unwrap_or_clone(incoming.head);
-        let body = BodyCell::arrived(incoming.body, Coding::mark(&mut headers));
-        let mut request = Self::without_body(method, Address::Origin { https, uri }, headers);
-        // Redirects and their cookies are meant for the client.
-        request.redirect = Redirect::Manual;
-        request.client = Some(client);
-        request.body = body;
-        request.body_gone = incoming.body_gone;
-        request
+        let coding = Coding::mark(&mut headers);
+        Self {
+            method,
+            url: Address::Origin { https, uri },
+            headers: HeadersCell::Map(headers),
+            is_marked: coding.is_some(),
+            body: BodyCell::arrived(incoming.body, coding),
+            signal: None,
+            // Redirects and their cookies are meant for the client.
+            redirect: Redirect::Manual,
+            client: Some(client),
+            body_gone: incoming.body_gone,
+            handled: None,
+        }
     }
 
     /// A request with an absolute URL.
@@ -308,7 +323,7 @@ impl<'js> Request<'js> {
         keep: bool,
     ) -> Result<(HeaderMap, Body)> {
         let body = self.body.take(ctx)?.into_body(ctx, vm)?;
-        Ok((self.headers.take_framed(keep), body))
+        Ok((self.headers.take_framed(keep, self.is_marked), body))
     }
 
     /// A copy of the headers.
@@ -411,6 +426,39 @@ impl<'js> Request<'js> {
     }
 }
 
+impl<'js> Reusable<'js> for Request<'js> {
+    #[inline]
+    fn clear(&mut self, glue: &Glue<'js>) {
+        self.headers.release(glue);
+        *self = Self::without_body(Method::GET, Address::Text(String::new()), HeaderMap::new());
+    }
+}
+
+impl<'js> Request<'js> {
+    /// Adds the getters below to the prototype.
+    pub(super) fn define_natives(ctx: &Ctx<'js>) -> Result<()> {
+        let prototype = Prototype::new::<Self>(ctx)?;
+        prototype.getter("method", Self::get_method)?;
+        prototype.getter("url", Self::get_url)?;
+        prototype.getter("headers", Self::get_headers)
+    }
+
+    fn get_method(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+        let this = call.this::<Self>()?.try_read()?;
+        Returned::new(call.ctx(), this.method.as_str())
+    }
+
+    fn get_url(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+        let this = call.this::<Self>()?.try_read()?;
+        Returned::new(call.ctx(), this.href())
+    }
+
+    fn get_headers(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+        let mut this = call.this::<Self>()?.try_write()?;
+        Ok(Returned::shared(this.headers.object(call.ctx())?))
+    }
+}
+
 #[rquickjs::methods]
 impl<'js> Request<'js> {
     /// `new Request(input, init)`
@@ -422,24 +470,6 @@ impl<'js> Request<'js> {
         init: Opt<Value<'js>>,
     ) -> Result<Self> {
         Self::construct(&ctx, input, init.0)
-    }
-
-    /// `method`
-    #[qjs(get, rename = "method", enumerable, configurable)]
-    pub fn method(&self) -> String {
-        self.method.as_str().to_owned()
-    }
-
-    /// `url`
-    #[qjs(get, rename = "url", enumerable, configurable)]
-    pub fn url(&self) -> String {
-        self.href()
-    }
-
-    /// `headers`
-    #[qjs(get, rename = "headers", enumerable, configurable)]
-    pub fn headers(this: FastThis<'js, Self>, ctx: Ctx<'js>) -> Result<Class<'js, Headers>> {
-        this.0.try_borrow_mut()?.headers.object(&ctx)
     }
 
     /// `body`

@@ -1,16 +1,20 @@
 //! `Response` (WHATWG Fetch §5.5).
 
 use super::body::BodyCell;
-use super::class::{FastThis, Init, RequireNew, downcast, instance};
+use super::class::{FastThis, Init, RequireNew, Reusable, downcast, instance};
 use super::coding::Coding;
 use super::framing::remove_framing;
-use super::headers::{Headers, HeadersCell, to_header_map};
+use super::headers::{HeadersCell, to_header_map};
 use super::json::to_json;
 use super::message::{self, Negotiation, Received, is_bodiless};
+use super::prototype::Prototype;
 use super::request::not_absolute;
 use super::tape::{BODY_GONE_MESSAGE, BodySource, Cursor};
 use super::whole::ReadAs;
+use crate::engine::glue::Glue;
 use crate::engine::raw;
+use crate::engine::raw::cell::DirectCell;
+use crate::engine::raw::native::{NativeCall, Returned};
 use crate::engine::text::{coerced, text};
 use crate::engine::vm::{Vm, vm};
 use bytes::Bytes;
@@ -40,6 +44,9 @@ pub struct Response<'js> {
     pub(crate) socket: Option<Box<Value<'js>>>,
     #[qjs(skip_trace)]
     kind: Kind,
+    /// Whether the gateway's response has arrived with a marked coding.
+    #[qjs(skip_trace)]
+    is_marked: bool,
 }
 
 /// The origin of a response.
@@ -57,16 +64,18 @@ enum Kind {
 
 impl<'js> Response<'js> {
     /// The gateway's response for a hook.
+    #[inline]
     pub(crate) fn given(status: StatusCode, mut headers: HeaderMap, body: Option<Cursor>) -> Self {
         let body = if is_bodiless(status.as_u16()) {
             None
         } else {
             body
         };
-        let body = BodyCell::arrived(body, Coding::mark(&mut headers));
+        let coding = Coding::mark(&mut headers);
         Self {
             kind: Kind::Given,
-            ..Self::from_parts(status.as_u16(), headers, body)
+            is_marked: coding.is_some(),
+            ..Self::from_parts(status.as_u16(), headers, BodyCell::arrived(body, coding))
         }
     }
 
@@ -114,7 +123,7 @@ impl<'js> Response<'js> {
         keep: bool,
     ) -> Result<(StatusCode, HeaderMap, Body)> {
         let status = self.checked_status(ctx)?;
-        let mut headers = self.headers.take_framed(keep);
+        let mut headers = self.headers.take_framed(keep, self.is_marked);
         // The hook may have changed the status to one without a body, or the reverse.
         let bodiless = is_bodiless(self.status);
         let absent = self.body.is_null();
@@ -186,6 +195,7 @@ impl<'js> Response<'js> {
             body,
             socket: None,
             kind: Kind::Made,
+            is_marked: false,
         }
     }
 
@@ -277,6 +287,27 @@ pub(crate) fn socket_function<'js>(ctx: &Ctx<'js>, name: &str) -> Result<Functio
     let load = vm(ctx)?.glue()?.load.clone();
     let exports: Object = load.call(("dgate:socket/socket",))?;
     exports.get(name)
+}
+
+impl<'js> Reusable<'js> for Response<'js> {
+    #[inline]
+    fn clear(&mut self, glue: &Glue<'js>) {
+        self.headers.release(glue);
+        *self = Self::from_parts(0, HeaderMap::new(), BodyCell::default());
+    }
+}
+
+impl<'js> Response<'js> {
+    /// Adds the members below to the prototype.
+    pub(super) fn define_natives(ctx: &Ctx<'js>) -> Result<()> {
+        let prototype = Prototype::new::<Self>(ctx)?;
+        prototype.getter("headers", Self::get_headers)
+    }
+
+    fn get_headers(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+        let mut this = call.this::<Self>()?.try_write()?;
+        Ok(Returned::shared(this.headers.object(call.ctx())?))
+    }
 }
 
 #[rquickjs::methods]
@@ -423,12 +454,6 @@ impl<'js> Response<'js> {
                 ..
             }
         )
-    }
-
-    /// `headers`
-    #[qjs(get, rename = "headers", enumerable, configurable)]
-    pub fn headers(this: FastThis<'js, Self>, ctx: Ctx<'js>) -> Result<Class<'js, Headers>> {
-        this.0.try_borrow_mut()?.headers.object(&ctx)
     }
 
     /// `body`

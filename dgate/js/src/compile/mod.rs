@@ -13,6 +13,7 @@ pub(crate) mod limits;
 mod links;
 mod old;
 pub(crate) mod private;
+mod sent_request;
 mod top_level;
 
 use crate::engine::cache::CacheOwner;
@@ -312,6 +313,7 @@ impl Engine {
                 handler,
                 scheduled: exports.scheduled,
                 is_v1: member.is_v1(),
+                may_use_sent_request: sent_request::may_be_used(member, hooks),
                 isolation,
             };
             Ok((module.name.clone(), Arc::new(JsModule(Arc::new(inner)))))

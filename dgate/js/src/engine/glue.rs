@@ -1,5 +1,6 @@
 //! The JavaScript functions and prototypes that Rust uses. A slot looks them up once, before any module runs.
 
+use super::raw::spares::Spares;
 use rquickjs::function::Constructor;
 use rquickjs::{Function, JsLifetime, Object, Result};
 
@@ -40,28 +41,22 @@ pub(crate) struct Glue<'js> {
     pub(crate) abort_signal: Constructor<'js>,
     /// `Object.prototype`
     pub(crate) object_prototype: Object<'js>,
-    /// An empty object of each class that requests create. The engine drops the shape of a class with its last object.
-    _shapes: Vec<Object<'js>>,
-    /// The prototypes of the classes that requests create.
-    pub(crate) context: Object<'js>,
-    pub(crate) request: Object<'js>,
-    pub(crate) response: Object<'js>,
-    pub(crate) headers: Object<'js>,
+    /// An empty object with the shape of promises. The engine drops a shape with its last object.
+    _promise_shape: Object<'js>,
+    /// The classes that requests create.
+    pub(crate) context: Spares<'js>,
+    pub(crate) request: Spares<'js>,
+    pub(crate) response: Spares<'js>,
+    pub(crate) headers: Spares<'js>,
 }
 
 impl<'js> Glue<'js> {
     /// Reads the exports of `dgate:runtime`, and the prototypes of the native classes by their names.
     pub(crate) fn read_from(exports: &Object<'js>, prototypes: &Object<'js>) -> Result<Self> {
         let globals = exports.ctx().globals();
-        let context: Object = prototypes.get("Context")?;
-        let request: Object = prototypes.get("Request")?;
-        let response: Object = prototypes.get("Response")?;
-        let headers: Object = prototypes.get("Headers")?;
         let promise: Object = globals.get::<_, Object>("Promise")?.get("prototype")?;
-        let shapes = [&context, &request, &response, &headers, &promise];
-        let shapes = shapes.map(|kind| Object::new_proto(exports.ctx().clone(), Some(kind)));
         Ok(Self {
-            _shapes: shapes.into_iter().collect::<Result<_>>()?,
+            _promise_shape: Object::new_proto(exports.ctx().clone(), Some(&promise))?,
             load: exports.get("load")?,
             watch: exports.get("watch")?,
             resolve: exports.get("resolve")?,
@@ -81,10 +76,10 @@ impl<'js> Glue<'js> {
             readable: globals.get("ReadableStream")?,
             abort_signal: globals.get("AbortSignal")?,
             object_prototype: globals.get::<_, Object>("Object")?.get("prototype")?,
-            context,
-            request,
-            response,
-            headers,
+            context: Spares::new(prototypes.get("Context")?)?,
+            request: Spares::new(prototypes.get("Request")?)?,
+            response: Spares::new(prototypes.get("Response")?)?,
+            headers: Spares::new(prototypes.get("Headers")?)?,
         })
     }
 }

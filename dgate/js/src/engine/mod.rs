@@ -4,7 +4,7 @@
 //! - Per module: `code`, `env` with `links` and `redaction`, `imports`, `meta`, `counters`, `sockets`, and `trace` for source positions.
 //! - Per engine: `vm` and `glue`; `clock`, `watchdog`, `turns` and `pausable` for time; `raw` for all `unsafe` code.
 //! - Per run of a hook: `call`, `pass_on`, `operation`, `waits`, `channel` and `failure`.
-//! - Values: `text`, and `json` with its `keys`.
+//! - Values: `text`, `header_strings`, and `json` with its `keys`.
 
 pub(super) mod cache;
 pub(super) mod call;
@@ -16,6 +16,7 @@ pub(super) mod env;
 pub(super) mod failure;
 pub(super) mod frames;
 pub(super) mod glue;
+pub(super) mod header_strings;
 pub(super) mod host_environment;
 pub(super) mod imports;
 pub(super) mod json;

@@ -7,15 +7,16 @@ use super::clock::Clock;
 use super::code::{Hook, TopLevel};
 use super::frames::Frames;
 use super::glue::Glue;
+use super::header_strings::HeaderStrings;
 use super::host_environment::HostEnvironment;
 use super::json::Parser;
 use super::keys::Keys;
 use super::operation::{Outcome, StartedOperation, dom_exception, settle, throw_dom};
+use super::raw::data::{self, DataRef};
 use super::raw::{Memory, MemoryCharge};
 use super::redaction::without_secrets;
 use super::trace::SourceMaps;
 use futures_util::future::{AbortHandle, BoxFuture};
-use rquickjs::runtime::UserDataGuard;
 use rquickjs::{Ctx, Exception, Function, JsLifetime, Object, Promise, Result, Value};
 use std::borrow::Cow;
 use std::cell::{Cell, Ref, RefCell};
@@ -115,6 +116,7 @@ pub(crate) struct Vm<'js> {
     pub(crate) parser: Parser<'js>,
     /// The object keys that were recently written as JSON, each with its quotes and colon.
     pub(crate) written_keys: Keys<'js>,
+    pub(crate) header_strings: HeaderStrings<'js>,
     memory: Arc<Memory>,
     /// For `error.stack`.
     pub(crate) maps: Arc<SourceMaps>,
@@ -168,6 +170,7 @@ impl<'js> Vm<'js> {
             clock,
             memory,
             maps,
+            header_strings: HeaderStrings::default(),
             hooks: RefCell::default(),
             exports: RefCell::default(),
             glue: RefCell::default(),
@@ -483,9 +486,10 @@ impl<'js> Vm<'js> {
 }
 
 /// The userdata of a slot.
-pub(crate) fn vm<'a, 'js>(ctx: &'a Ctx<'js>) -> Result<UserDataGuard<'a, Vm<'js>>> {
+#[inline]
+pub(crate) fn vm<'a, 'js>(ctx: &'a Ctx<'js>) -> Result<DataRef<'a, Vm<'js>>> {
     // `ok_or` would create and drop the error in each call.
-    let Some(vm) = ctx.userdata::<Vm>() else {
+    let Some(vm) = data::get(ctx) else {
         return Err(rquickjs::Error::Unknown);
     };
     Ok(vm)

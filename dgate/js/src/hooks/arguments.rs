@@ -4,14 +4,15 @@ use crate::bridge::class::instance;
 use crate::bridge::context::Context;
 use crate::bridge::env;
 use crate::bridge::incoming::{Incoming, RequestHead};
-use crate::bridge::message::Negotiation;
+use crate::bridge::message::{Negotiation, NotableHeaders};
 use crate::bridge::response::Response;
 use crate::bridge::tape::Cursor;
 use crate::engine::code::Hook;
+use crate::engine::raw::native;
 use crate::engine::vm::Vm;
-use dgate_core::{Error, Exchange};
-use http::request::Parts;
-use http::{HeaderMap, StatusCode, Uri};
+use dgate_core::{Error, Exchange, Request};
+use http::{HeaderMap, Method, StatusCode, Uri};
+use http_body::Body as _;
 use rquickjs::{Ctx, Exception, Object, Value};
 
 /// A hook and what it gets.
@@ -58,8 +59,13 @@ impl Arguments {
         let index = call.module.index;
         let context = Context::new(call, self.request.take(), response);
         let context = instance(vm, |known| &known.context, context)?;
-        let missing = || Exception::throw_type(ctx, "the hook does not exist");
-        let function = vm.hook(index, self.hook).ok_or_else(missing)?;
+        let hooks = vm.hooks.borrow();
+        let Some(function) = hooks
+            .get(index)
+            .and_then(|all| all[self.hook as usize].as_ref())
+        else {
+            return Err(Exception::throw_type(ctx, "the hook does not exist"));
+        };
         let object = context.as_inner().clone();
         vm.contexts.borrow_mut().insert(id, object);
         match error {
@@ -67,48 +73,65 @@ impl Arguments {
             None if self.hook == Hook::Fetch => {
                 let request = context.try_borrow_mut()?.handled(vm)?;
                 let values = context.try_borrow()?.call().module.env.clone();
-                function.call((request, env::object(ctx, vm, &values)?, context))
+                let env = env::object(ctx, vm, &values)?;
+                native::call(function, [&request, &env, &context])
             }
-            None => function.call((context,)),
+            None => native::call(function, [&context]),
         }
     }
 }
 
 /// The request with these headers and this body.
+#[inline]
 pub(super) fn incoming(
     ctx: &Exchange,
-    parts: &Parts,
+    method: &Method,
+    uri: &Uri,
     headers: HeaderMap,
     body: Option<Cursor>,
 ) -> Incoming {
     let head = RequestHead {
-        method: parts.method.clone(),
-        uri: parts.uri.clone(),
+        method: method.clone(),
+        uri: uri.clone(),
         headers,
-        https: https(ctx, &parts.uri),
+        https: https(ctx, uri),
     };
     Incoming::new(head, body)
 }
 
-/// The request head after the last request modifier of a module, for hooks that run after the request was sent. It
-/// has no body.
-#[derive(Clone)]
-pub(super) struct StoredHead(pub(super) Incoming);
+/// What the hooks that run after the request was sent know about it. All modules see the request as it was after the last
+/// request modifier of a module with such a hook.
+#[derive(Clone, Default)]
+pub(super) struct StoredHead {
+    /// It has no body. `None` if no hook can use it, because the copy costs a third as much as a hook.
+    pub(super) request: Option<Incoming>,
+    pub(super) negotiation: Negotiation,
+}
 
 impl StoredHead {
-    pub(super) fn new(parts: &Parts, has_body: bool, ctx: &Exchange) -> Self {
-        let mut request = incoming(ctx, parts, parts.headers.clone(), None);
-        request.body_gone = has_body;
-        Self(request)
+    /// Stores the head in the exchange. `may_be_used` says whether the hooks of this module may use `ctx.request`.
+    pub(super) fn store(ctx: &Exchange, req: &Request, notable: NotableHeaders, may_be_used: bool) {
+        let mut locals = ctx.locals();
+        let is_used_by_others = locals
+            .get_mut::<Self>()
+            .is_some_and(|earlier| earlier.request.is_some());
+        let mut request = None;
+        // A response with a `webSocket` needs the headers of the handshake.
+        if may_be_used || is_used_by_others || notable.has_upgrade {
+            let mut copy = incoming(ctx, req.method(), req.uri(), req.headers().clone(), None);
+            copy.body_gone = !req.body().is_end_stream();
+            request = Some(copy);
+        }
+        locals.insert(Self {
+            request,
+            negotiation: Negotiation::new(req.method(), req.headers(), notable),
+        });
     }
 
-    /// The stored request of an exchange, and what it has asked for.
-    pub(super) fn load(ctx: &Exchange) -> (Option<Incoming>, Negotiation) {
-        let stored = ctx.locals().get_mut::<Self>().map(|head| head.0.clone());
-        let negotiation = stored
-            .as_ref()
-            .map(|s| Negotiation::new(&s.head.method, &s.head.headers));
-        (stored, negotiation.unwrap_or_default())
+    /// The stored head of an exchange.
+    #[inline]
+    pub(super) fn load(ctx: &Exchange) -> Self {
+        ctx.locals().get_mut::<Self>().cloned().unwrap_or_default()
     }
 }
 

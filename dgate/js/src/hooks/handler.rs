@@ -4,7 +4,7 @@ use super::JsModule;
 use super::arguments::{Arguments, ExtraArgument, https};
 use crate::bridge::cf::CONNECTING_IP;
 use crate::bridge::incoming::{Incoming, RequestHead};
-use crate::bridge::message::{Negotiation, Received};
+use crate::bridge::message::{Negotiation, NotableHeaders, Received};
 use crate::bridge::next::PassThrough;
 use crate::bridge::tape::{BodyBackup, BodySource};
 use crate::engine::code::Hook;
@@ -26,7 +26,8 @@ impl JsModule {
         let (mut parts, body) = req.into_parts();
         // The backup keeps the data that the hook reads, until the hook has ended.
         let (body, backup) = BodyBackup::split(body, BodySource::Handled);
-        let negotiation = Negotiation::new(&parts.method, &parts.headers);
+        let notable = NotableHeaders::from(&parts.headers);
+        let negotiation = Negotiation::new(&parts.method, &parts.headers, notable);
         let hook = self.0.handler;
         let mut progress = None;
         let mut fallback = None;

@@ -3,23 +3,25 @@
 use super::JsModule;
 use super::arguments::Arguments;
 use super::results::FinishedHook;
+use crate::bridge::class::release;
 use crate::bridge::context::Context;
 use crate::engine::call::{Call, ExchangeRef};
 use crate::engine::code::Hook;
 use crate::engine::failure::Failure;
 use crate::engine::pass_on::PassOn;
 use crate::engine::pausable::{self, Pausable};
-use crate::engine::raw::fiber::Progress;
+use crate::engine::raw::{self, fiber::Progress};
 use crate::engine::vm::Vm;
 use crate::invocation::group::SlotChoice;
 use crate::invocation::slot::Slot;
-use crate::invocation::{Convert, Invocation, Start, exported};
+use crate::invocation::{Convert, Invocation, Opening, exported};
 use dgate_core::exchange::Client;
+use dgate_core::hook::{Flow, Modification};
 use dgate_core::{Error, Exchange};
 use dgate_model::resource::Isolation;
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture as BorrowingFuture, Either};
-use rquickjs::{Ctx, Exception, Object, Value};
+use futures_util::future::Either;
+use rquickjs::{Class, Ctx, Exception, Value};
 use std::future::{Ready, ready};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -33,14 +35,15 @@ struct RequestSlots(Vec<(usize, Arc<Slot>)>);
 /// A called hook: it has ended, or it waits.
 type CalledHook<T> = Either<Ready<T>, Pausable<T>>;
 
-/// Continues after a hook. If it has ended, the future holds only the result.
-pub(super) fn then<'a, T: Send + 'static, U: Send + 'a>(
+/// Continues after a modifier.
+#[inline]
+pub(super) fn then<'a, T: Send + 'static>(
     step: CalledHook<T>,
-    rest: impl FnOnce(T) -> U + Send + 'a,
-) -> BorrowingFuture<'a, U> {
+    rest: impl FnOnce(T) -> Flow<()> + Send + 'a,
+) -> Modification<'a> {
     match step {
-        Either::Left(ended) => Box::pin(ready(rest(ended.into_inner()))),
-        Either::Right(waiting) => Box::pin(waiting.map(rest)),
+        Either::Left(ended) => Either::Left(ready(rest(ended.into_inner()))),
+        Either::Right(waiting) => Either::Right(Box::pin(waiting.map(rest))),
     }
 }
 
@@ -72,7 +75,7 @@ impl JsModule {
         ctx: &Exchange,
         mut arguments: Arguments,
         pass_on: Option<PassOn>,
-        convert: impl for<'js> FnOnce(&FinishedHook<'_, 'js>, Value<'js>) -> rquickjs::Result<T>
+        convert: impl for<'js> Fn(&FinishedHook<'_, 'js>, Value<'js>) -> rquickjs::Result<T>
         + Send
         + 'static,
     ) -> CalledHook<Result<T, Error>> {
@@ -86,20 +89,15 @@ impl JsModule {
         let call = Call::with_pass_on(self.0.meta.clone(), exchange, pass_on);
         let convert = as_convert_fn(move |ctx, vm, value| {
             let (context, keep) = context_of(vm, hook)?;
-            let Some(context) = context.as_class() else {
-                return Err(rquickjs::Error::Unknown);
-            };
-            Context::store_state(context, ctx)?;
+            Context::store_state(&context, ctx)?;
             let finished = FinishedHook {
                 ctx,
                 vm,
-                context,
+                context: &context,
                 keep,
             };
             let converted = convert(&finished, value);
-            if hook == Hook::Fetch {
-                release_context(vm);
-            }
+            release_context(vm, hook, context);
             converted
         });
         let run = HookRun {
@@ -153,15 +151,17 @@ impl JsModule {
         };
         // The time in which another thread is still in the slot counts too.
         let begun = begun.or_else(|| slot.is_entered().then(Instant::now));
-        // The closure is copied to another stack, so it creates the large invocation there.
+        // The closure is copied to another stack, so it holds as little as possible.
         let first_entry = move || {
-            let mut invocation = Invocation::since(slot, call, begun);
-            match invocation.start(|ctx, vm| arguments.call(ctx, vm), convert) {
-                Start::Ended(result) => Either::Left(ready(run.finish(invocation, result))),
-                Start::Waits(convert) => Either::Right(Pausable::new(async move {
-                    let result = invocation.wait(convert).await;
-                    run.finish(invocation, result)
-                })),
+            let mut opening = Opening::new(slot, call);
+            match opening.enter(|ctx, vm| arguments.call(ctx, vm), &convert) {
+                Ok(Some(value)) if opening.has_left_nothing() => {
+                    let took = begun.map_or(opening.entry_time(), |begun| begun.elapsed());
+                    run.count(opening.call(), true, took);
+                    opening.close();
+                    Either::Left(ready(Ok(value)))
+                }
+                entered => run.proceed(opening.into_invocation(begun), entered, convert),
             }
         };
         match pausable::run(first_entry) {
@@ -190,6 +190,23 @@ impl HookRun {
         result.map_err(|failure| call.error(self.hook, failure))
     }
 
+    /// Continues after a first entry that has failed, waits, or has left something behind.
+    #[inline(never)]
+    fn proceed<T: Send + 'static>(
+        self,
+        mut invocation: Invocation,
+        entered: Result<Option<T>, Failure>,
+        convert: impl Convert<T>,
+    ) -> CalledHook<Result<T, Error>> {
+        match entered.transpose() {
+            Some(result) => Either::Left(ready(self.finish(invocation, result))),
+            None => Either::Right(Pausable::new(async move {
+                let result = invocation.wait(convert).await;
+                self.finish(invocation, result)
+            })),
+        }
+    }
+
     /// Like [`Self::end`], and finishes the invocation. Only a failure needs the call after that.
     fn finish<T>(self, invocation: Invocation, result: Result<T, Failure>) -> Result<T, Error> {
         self.count(invocation.call(), result.is_ok(), invocation.age());
@@ -200,25 +217,32 @@ impl HookRun {
 }
 
 /// The context of the hook that has just returned its result, and whether JavaScript may still access it.
-fn context_of<'js>(vm: &Vm<'js>, hook: Hook) -> rquickjs::Result<(Object<'js>, bool)> {
+fn context_of<'js>(vm: &Vm<'js>, hook: Hook) -> rquickjs::Result<(Class<'js, Context<'js>>, bool)> {
     if let Some(call) = &*vm.current.borrow() {
         let context = match hook {
             Hook::Fetch => vm.contexts.borrow().get(call.id).cloned(),
             _ => vm.contexts.borrow_mut().remove(call.id),
         };
-        if let Some(context) = context {
+        if let Some(context) = context
+            && let Ok(context) = raw::into_instance(context.into_value())
+        {
             return Ok((context, call.background.load(Relaxed) > 0));
         }
     }
     Err(rquickjs::Error::Unknown)
 }
 
-/// Removes the context of a `fetch` handler, unless `waitUntil` or the code behind a stream may still pass its request on.
-fn release_context(vm: &Vm<'_>) {
-    if let Some(call) = &*vm.current.borrow()
+/// Gives up the context of a hook whose result has been read.
+fn release_context<'js>(vm: &Vm<'js>, hook: Hook, context: Class<'js, Context<'js>>) {
+    // `waitUntil` or the code behind a stream may still pass on the request of a `fetch` handler.
+    if hook == Hook::Fetch
+        && let Some(call) = &*vm.current.borrow()
         && call.background.load(Relaxed) == 0
     {
         vm.contexts.borrow_mut().remove(call.id);
+    }
+    if let Some(glue) = &*vm.glue.borrow() {
+        release(glue, &glue.context, context);
     }
 }
 
@@ -313,7 +337,7 @@ where
 
 pub(super) fn as_convert_fn<T, F>(convert: F) -> F
 where
-    F: for<'js> FnOnce(&Ctx<'js>, &Vm<'js>, Value<'js>) -> rquickjs::Result<T>,
+    F: for<'js> Fn(&Ctx<'js>, &Vm<'js>, Value<'js>) -> rquickjs::Result<T>,
 {
     convert
 }

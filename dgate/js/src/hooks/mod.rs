@@ -8,7 +8,8 @@ mod invoke;
 mod results;
 mod scheduled;
 
-use crate::bridge::message::{Negotiation, Received, reframe};
+use crate::bridge::headers::replace_map;
+use crate::bridge::message::{Negotiation, NotableHeaders, Received, reframe};
 use crate::bridge::response::as_response;
 use crate::bridge::tape::{BodyBackup, BodySource};
 use crate::bridge::validators::restore_if_match;
@@ -18,12 +19,11 @@ use crate::engine::meta::ModuleInfo;
 use crate::invocation::group::Group;
 use arguments::{Arguments, ExtraArgument, GatewayError, GivenResponse, StoredHead, incoming};
 pub(super) use callees::Reachable;
-use dgate_core::hook::{Flow, HookSet, Hooks, Interrupt};
-use dgate_core::{Body, Error, Exchange, Next, Request, Response, Target};
+use dgate_core::hook::{Flow, HookSet, Hooks, InPlaceModifiers, Interrupt, Modification};
+use dgate_core::{Error, Exchange, Next, Request, Response, Target};
 use dgate_model::resource::{self, Isolation, OnError};
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, Either};
 use http::request::Parts;
-use http_body::Body as _;
 use invoke::then;
 use results::{ModifiedRequest, ModifiedResponse};
 use std::future::ready;
@@ -46,6 +46,8 @@ pub(super) struct Inner {
     pub(super) scheduled: bool,
     /// Whether it has `api: v1`.
     pub(super) is_v1: bool,
+    /// Whether its response modifier or error handler may use the request.
+    pub(super) may_use_sent_request: bool,
     pub(super) isolation: Isolation,
     pub(super) assets: Option<ModuleAssets>,
 }
@@ -88,20 +90,121 @@ impl JsModule {
     }
 
     /// Prepares the later hooks of the module for a request that goes on.
-    fn forward(&self, ctx: &Exchange, mut parts: Parts, body: Body) -> Request {
-        if self.has(Hook::ResponseModifier) {
-            restore_if_match(&mut parts.headers);
+    fn forward(&self, ctx: &Exchange, req: &mut Request) {
+        if !self.needs_stored_head() {
+            return;
         }
-        if self.needs_stored_head() {
-            ctx.locals()
-                .insert(StoredHead::new(&parts, !body.is_end_stream(), ctx));
+        let notable = NotableHeaders::from(req.headers());
+        if notable.has_if_match && self.has(Hook::ResponseModifier) {
+            restore_if_match(req.headers_mut());
         }
-        Request::from_parts(parts, body)
+        StoredHead::store(ctx, req, notable, self.0.may_use_sent_request);
     }
 
     /// Whether requests pass if a hook fails.
     fn continues_on_error(&self) -> bool {
         self.0.meta.on_error == OnError::Continue
+    }
+}
+
+impl InPlaceModifiers for JsModule {
+    fn modify_request<'a>(&'a self, ctx: &'a Exchange, req: &'a mut Request) -> Modification<'a> {
+        if !self.has(Hook::RequestModifier) {
+            self.forward(ctx, req);
+            return Either::Left(ready(Ok(())));
+        }
+        ctx.set_passed_module();
+        let backup_headers = self
+            .continues_on_error()
+            .then(|| Box::new(req.headers().clone()));
+        let notable = NotableHeaders::from(req.headers());
+        if self.has(Hook::ErrorHandler) {
+            // If this hook fails, the module's own error handler runs and sees the original request.
+            StoredHead::store(ctx, req, notable, true);
+        }
+        let negotiation = Negotiation::new(req.method(), req.headers(), notable);
+        let (cursor, backup) =
+            BodyBackup::split(std::mem::take(req.body_mut()), BodySource::Request);
+        let headers = std::mem::take(req.headers_mut());
+        let arguments = Arguments {
+            hook: Hook::RequestModifier,
+            request: Some(incoming(ctx, req.method(), req.uri(), headers, cursor)),
+            extra: ExtraArgument::Nothing,
+        };
+        let step = self.invoke(ctx, arguments, None, move |finished, value| {
+            finished.request(value, &negotiation)
+        });
+        then(step, move |modified| {
+            match modified {
+                Ok(ModifiedRequest::Same(headers, body)) => {
+                    replace_map(req.headers_mut(), headers);
+                    *req.body_mut() = body;
+                }
+                Ok(ModifiedRequest::Replaced(new)) => {
+                    *req.method_mut() = new.method;
+                    *req.uri_mut() = new.uri;
+                    *req.headers_mut() = new.headers;
+                    *req.body_mut() = new.body;
+                }
+                Ok(ModifiedRequest::Reply(response)) => return Err(Interrupt::Reply(response)),
+                Err(error) => {
+                    let (Some(headers), Some(body)) = (backup_headers, backup.take()) else {
+                        return Err(error.into());
+                    };
+                    *req.headers_mut() = *headers;
+                    *req.body_mut() = body;
+                }
+            }
+            self.forward(ctx, req);
+            Ok(())
+        })
+    }
+
+    fn modify_response<'a>(&'a self, ctx: &'a Exchange, res: &'a mut Response) -> Modification<'a> {
+        let StoredHead {
+            request,
+            negotiation,
+        } = StoredHead::load(ctx);
+        let backup_headers = self
+            .continues_on_error()
+            .then(|| Box::new(res.headers().clone()));
+        let negotiation = negotiation.with_response(ctx, res.status(), res.headers());
+        let (cursor, backup) =
+            BodyBackup::split(std::mem::take(res.body_mut()), BodySource::Response);
+        let arguments = Arguments {
+            hook: Hook::ResponseModifier,
+            request,
+            extra: ExtraArgument::Response(Box::new(GivenResponse {
+                status: res.status(),
+                headers: std::mem::take(res.headers_mut()),
+                body: cursor,
+            })),
+        };
+        let step = self.invoke(ctx, arguments, None, move |finished, value| {
+            finished.response(value, &negotiation)
+        });
+        then(step, move |modified| {
+            match modified {
+                Ok(ModifiedResponse::Same(status, headers, body)) => {
+                    *res.status_mut() = status;
+                    replace_map(res.headers_mut(), headers);
+                    *res.body_mut() = body;
+                }
+                Ok(ModifiedResponse::Replaced(mut new)) => {
+                    *new.extensions_mut() = std::mem::take(res.extensions_mut());
+                    *res = *new;
+                }
+                Err(error) => {
+                    Received::after_failure(ctx);
+                    let (Some(headers), Some(body)) = (backup_headers, backup.take()) else {
+                        return Err(error.into());
+                    };
+                    *res.headers_mut() = *headers;
+                    *res.body_mut() = body;
+                }
+            }
+            Ok(())
+        })
     }
 }
 
@@ -124,72 +227,24 @@ impl Hooks for JsModule {
         false
     }
 
-    // The modifiers start at once, so that their futures need no room for the message and the arguments.
-    fn request_modifier<'s, 'c, 'f>(
-        &'s self,
-        ctx: &'c Exchange,
-        req: Request,
-    ) -> BoxFuture<'f, Flow<Request>>
-    where
-        's: 'f,
-        'c: 'f,
-        Self: 'f,
-    {
-        let (mut parts, body) = req.into_parts();
-        if !self.has(Hook::RequestModifier) {
-            return Box::pin(ready(Ok(self.forward(ctx, parts, body))));
-        }
-        ctx.set_passed_module();
-        let backup_headers = self.continues_on_error().then(|| parts.headers.clone());
-        if self.has(Hook::ErrorHandler) {
-            // If this hook fails, the module's own error handler runs and sees the original request.
-            ctx.locals()
-                .insert(StoredHead::new(&parts, !body.is_end_stream(), ctx));
-        }
-        let negotiation = Negotiation::new(&parts.method, &parts.headers);
-        let (cursor, backup) = BodyBackup::split(body, BodySource::Request);
-        let headers = std::mem::take(&mut parts.headers);
-        let arguments = Arguments {
-            hook: Hook::RequestModifier,
-            request: Some(incoming(ctx, &parts, headers, cursor)),
-            extra: ExtraArgument::Nothing,
-        };
-        let step = self.invoke(ctx, arguments, None, move |finished, value| {
-            finished.request(value, &negotiation)
-        });
-        then(step, move |modified| {
-            let body;
-            match modified {
-                Ok(ModifiedRequest::Same(headers, same)) => {
-                    parts.headers = headers;
-                    body = same;
-                }
-                Ok(ModifiedRequest::Replaced(new)) => {
-                    parts.method = new.method;
-                    parts.uri = new.uri;
-                    parts.headers = new.headers;
-                    body = new.body;
-                }
-                Ok(ModifiedRequest::Reply(response)) => return Err(Interrupt::Reply(response)),
-                Err(error) => match (backup_headers, backup.take()) {
-                    (Some(headers), Some(original_body)) => {
-                        parts.headers = headers;
-                        body = original_body;
-                    }
-                    _ => return Err(error.into()),
-                },
-            }
-            Ok(self.forward(ctx, parts, body))
-        })
+    fn in_place(&self) -> Option<&dyn InPlaceModifiers> {
+        Some(self)
+    }
+
+    async fn request_modifier(&self, ctx: &Exchange, mut req: Request) -> Flow<Request> {
+        self.modify_request(ctx, &mut req).await?;
+        Ok(req)
     }
 
     async fn fetch_upstream(&self, ctx: &Exchange, head: &Parts) -> Flow<Option<Target>> {
         let length = head.headers.get(http::header::CONTENT_LENGTH);
         let has_body = length.is_some_and(|length| length != "0")
             || head.headers.contains_key(http::header::TRANSFER_ENCODING);
+        let mut request = incoming(ctx, &head.method, &head.uri, head.headers.clone(), None);
+        request.body_gone = has_body;
         let arguments = Arguments {
             hook: Hook::FetchUpstream,
-            request: Some(StoredHead::new(head, has_body, ctx).0),
+            request: Some(request),
             extra: ExtraArgument::Nothing,
         };
         let chosen = self
@@ -239,61 +294,19 @@ impl Hooks for JsModule {
         self.handle(ctx, req, Some(next))
     }
 
-    fn response_modifier<'s, 'c, 'f>(
-        &'s self,
-        ctx: &'c Exchange,
-        res: Response,
-    ) -> BoxFuture<'f, Flow<Response>>
-    where
-        's: 'f,
-        'c: 'f,
-        Self: 'f,
-    {
-        let (mut parts, body) = res.into_parts();
-        let (stored, negotiation) = StoredHead::load(ctx);
-        let backup_headers = self.continues_on_error().then(|| parts.headers.clone());
-        let negotiation = negotiation.with_response(ctx, parts.status, &parts.headers);
-        let (cursor, backup) = BodyBackup::split(body, BodySource::Response);
-        let arguments = Arguments {
-            hook: Hook::ResponseModifier,
-            request: stored,
-            extra: ExtraArgument::Response(Box::new(GivenResponse {
-                status: parts.status,
-                headers: std::mem::take(&mut parts.headers),
-                body: cursor,
-            })),
-        };
-        let step = self.invoke(ctx, arguments, None, move |finished, value| {
-            finished.response(value, &negotiation)
-        });
-        then(step, move |changed| match changed {
-            Ok(ModifiedResponse::Same(status, headers, body)) => {
-                parts.status = status;
-                parts.headers = headers;
-                Ok(Response::from_parts(parts, body))
-            }
-            Ok(ModifiedResponse::Replaced(mut response)) => {
-                *response.extensions_mut() = parts.extensions;
-                Ok(*response)
-            }
-            Err(error) => {
-                Received::after_failure(ctx);
-                match (backup_headers, backup.take()) {
-                    (Some(headers), Some(original_body)) => {
-                        parts.headers = headers;
-                        Ok(Response::from_parts(parts, original_body))
-                    }
-                    _ => Err(error.into()),
-                }
-            }
-        })
+    async fn response_modifier(&self, ctx: &Exchange, mut res: Response) -> Flow<Response> {
+        self.modify_response(ctx, &mut res).await?;
+        Ok(res)
     }
 
     async fn error_handler(&self, ctx: &Exchange, err: Error) -> Result<Response, Error> {
-        let (stored, negotiation) = StoredHead::load(ctx);
+        let StoredHead {
+            request,
+            negotiation,
+        } = StoredHead::load(ctx);
         let arguments = Arguments {
             hook: Hook::ErrorHandler,
-            request: stored,
+            request,
             extra: ExtraArgument::Error(Box::new(GatewayError::new(&err))),
         };
         let answer = self

@@ -11,7 +11,7 @@
 
 use super::operations::Operations;
 use super::slot::Slot;
-use super::{Invocation, Stage};
+use super::{Invocation, Stage, close};
 use crate::engine::call::Call;
 use crate::engine::failure::Failure;
 use crate::engine::metrics::WAIT_UNTIL;
@@ -178,10 +178,7 @@ impl Invocation {
 
     /// Ends all remaining operations.
     fn end(&mut self) {
-        self.call.close();
-        if let Some(host_environment) = &self.call.module.services.host_environment {
-            host_environment.ended();
-        }
+        close(&self.call);
         if self.operation_count() == 0 && !self.call.registered.load(Relaxed) {
             return;
         }

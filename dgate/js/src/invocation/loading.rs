@@ -46,14 +46,14 @@ pub(super) fn load<'js>(
     clock: &Arc<Clock>,
     memory: &Arc<Memory>,
 ) -> rquickjs::Result<()> {
-    ctx.store_userdata(Vm::new(
+    let data = Vm::new(
         clock.clone(),
         memory.clone(),
         code.maps.clone(),
         code.top_level.clone(),
         code.isolated.clone(),
-    ))
-    .map_err(|_| rquickjs::Error::Unknown)?;
+    );
+    raw::data::set(ctx, data)?;
     vm(ctx)?.mark_stack();
     let native = Object::new(ctx.clone())?;
     bridge::install(ctx, &native)?;

@@ -1,11 +1,13 @@
 //! One run of a hook: enters a slot, polls the operations that the code has started, and enters the slot again with
 //! their results, within the limits. It runs in the request's own future, so no thread or task switch is needed.
 //!
-//! `group` chooses the `slot`, and `loading` fills a new one. `background` continues what is left after the hook.
+//! `group` chooses the `slot`, and `loading` fills a new one. `opening` makes the first entry of most hooks.
+//! `background` continues what is left after the hook.
 
 mod background;
 pub(super) mod group;
 mod loading;
+mod opening;
 mod operations;
 mod queued;
 pub(super) mod slot;
@@ -20,6 +22,7 @@ use crate::engine::vm::{Settled, Vm};
 use dgate_core::Exchange;
 use dgate_core::exchange::Background;
 pub(super) use loading::exported;
+pub(super) use opening::Opening;
 use operations::{Operations, sort_immediate_timers};
 use rquickjs::promise::PromiseState;
 use rquickjs::{Ctx, Value};
@@ -77,8 +80,7 @@ pub(crate) struct Invocation {
     started: Vec<StartedOperation>,
     /// Finished operations that the engine has not processed yet.
     ended: VecDeque<(u64, Outcome)>,
-    /// `None` if the invocation begins with its first entry. Most end there too, and need no clock of their own.
-    begun: Option<Instant>,
+    begun: Instant,
     wall: Option<Pin<Box<Sleep>>>,
     /// The age in nanoseconds since which `wall` does not count.
     wall_stopped_at: Option<NonZeroU64>,
@@ -106,51 +108,16 @@ pub(crate) enum Start<T, C> {
 
 impl Invocation {
     pub(crate) fn new(slot: Arc<Slot>, call: Arc<Call>, begun: Instant) -> Self {
-        Self::since(slot, call, Some(begun))
-    }
-
-    /// An invocation that has begun at this time, or that begins with its first entry.
-    pub(crate) fn since(slot: Arc<Slot>, call: Arc<Call>, begun: Option<Instant>) -> Self {
-        slot.occupancy.awaited.fetch_add(1, Relaxed);
-        if let Some(host_environment) = &call.module.services.host_environment {
-            host_environment.began();
-        }
-        Self {
-            slot,
-            _exchange: call.exchange_to_hold(),
-            shadow_work: None,
-            call,
-            stage: Stage::Running,
-            is_awaited: true,
-            renews_limits: true,
-            operations: Operations::default(),
-            started: Vec::new(),
-            ended: VecDeque::new(),
-            begun,
-            wall: None,
-            wall_stopped_at: None,
-        }
+        Opening::new(slot, call).into_invocation(Some(begun))
     }
 
     pub(crate) fn call(&self) -> &Arc<Call> {
         &self.call
     }
 
-    /// When the invocation began. Without `begun`, the first call must directly follow the first entry.
-    fn start_time(&mut self) -> Instant {
-        let took = Duration::from_nanos(self.call.last_entry_nanos.load(Relaxed));
-        *self.begun.get_or_insert_with(|| {
-            let now = Instant::now();
-            now.checked_sub(took).unwrap_or(now)
-        })
-    }
-
     /// The time since the invocation began.
     pub(crate) fn age(&self) -> Duration {
-        match self.begun {
-            Some(begun) => begun.elapsed(),
-            None => Duration::from_nanos(self.call.last_entry_nanos.load(Relaxed)),
-        }
+        self.begun.elapsed()
     }
 
     /// Makes the time limits hold for the whole invocation, because no client can end an endless stream.
@@ -172,7 +139,7 @@ impl Invocation {
         }
     }
 
-    /// The first entry. Most hooks need only this one.
+    /// The first entry.
     pub(crate) fn start<T, C>(
         &mut self,
         begin: impl for<'js> FnOnce(&Ctx<'js>, &Vm<'js>) -> rquickjs::Result<Value<'js>>,
@@ -184,7 +151,10 @@ impl Invocation {
         let mut begin = Some(begin);
         let mut convert = Some(convert);
         let mut converted = None;
-        let entered = self.first_entry(
+        let entered = first_entry(
+            &self.slot,
+            &self.call,
+            &mut self.started,
             &mut |ctx, vm| match begin.take() {
                 Some(begin) => begin(ctx, vm),
                 None => Err(rquickjs::Error::Unknown),
@@ -199,28 +169,9 @@ impl Invocation {
         match (entered, converted, convert) {
             (Err(failure), ..) => Start::Ended(Err(failure)),
             (Ok(()), Some(converted), _) => Start::Ended(Ok(converted)),
-            (Ok(()), None, Some(convert)) => {
-                // Later entries overwrite the duration of this one.
-                self.start_time();
-                Start::Waits(convert)
-            }
+            (Ok(()), None, Some(convert)) => Start::Waits(convert),
             (Ok(()), None, None) => Start::Ended(Err(Failure::Broken("it ended twice".to_owned()))),
         }
-    }
-
-    /// The part of [`Self::start`] that is not generic. It calls `end` if the result is there at once.
-    fn first_entry(&mut self, begin: CallFunction<'_>, end: TakeResult<'_>) -> Result<(), Failure> {
-        let slot = &self.slot;
-        let id = self.call.id;
-        slot.enter(&self.call, &mut self.started, |ctx, vm| {
-            let value = begin(ctx, vm)?;
-            slot.drain(ctx);
-            if let Some(value) = settled_or_watch(vm, id, value)? {
-                end(ctx, vm, value)?;
-            }
-            slot.drain(ctx);
-            Ok(())
-        })
     }
 
     /// Continues after the first entry.
@@ -358,7 +309,7 @@ impl Invocation {
             operations: std::mem::take(&mut self.operations),
             started: std::mem::take(&mut self.started),
             ended: std::mem::take(&mut self.ended),
-            begun: Some(self.start_time()),
+            begun: self.begun,
             wall: self.wall.take(),
             wall_stopped_at: self.wall_stopped_at.take(),
         }
@@ -369,6 +320,35 @@ impl Invocation {
         if self.stage == Stage::Running {
             self.stage = Stage::Returned;
         }
+    }
+}
+
+/// Calls the function of an invocation, and then `end` if its result is there at once.
+fn first_entry(
+    slot: &Slot,
+    call: &Arc<Call>,
+    started: &mut Vec<StartedOperation>,
+    begin: CallFunction<'_>,
+    end: TakeResult<'_>,
+) -> Result<(), Failure> {
+    let id = call.id;
+    slot.enter_once(call, started, &mut |ctx, vm| {
+        let value = begin(ctx, vm)?;
+        slot.drain(ctx);
+        if let Some(value) = settled_or_watch(vm, id, value)? {
+            end(ctx, vm, value)?;
+        }
+        slot.drain(ctx);
+        Ok(())
+    })
+}
+
+/// Records that the invocation of a call has ended.
+#[inline]
+fn close(call: &Call) {
+    call.close();
+    if let Some(host_environment) = &call.module.services.host_environment {
+        host_environment.ended();
     }
 }
 

@@ -211,8 +211,8 @@ impl Slot {
         result.ok_or_else(|| Failure::Broken("an entry has no result".to_owned()))
     }
 
-    /// The part of [`Self::enter`] that all hooks share. It is not generic, so it takes room in the processor's cache once.
-    fn enter_once(
+    /// [`Self::enter`] without a result. It is not generic, so it takes room in the processor's cache once.
+    pub(super) fn enter_once(
         &self,
         call: &Arc<Call>,
         started: &mut Vec<StartedOperation>,
@@ -293,7 +293,9 @@ impl Slot {
         if result.is_err() {
             vm.contexts.borrow_mut().remove(call.id);
         }
-        started.append(&mut vm.outbox.borrow_mut());
+        if !vm.outbox.borrow().is_empty() {
+            started.append(&mut vm.outbox.borrow_mut());
+        }
         log_rejections(ctx, vm, call);
         self.clock.leave();
         result
@@ -381,7 +383,9 @@ impl Slot {
 
     /// Runs all pending jobs. Returns false if the time was over.
     pub(crate) fn drain(&self, ctx: &Ctx<'_>) -> bool {
-        while !self.clock.has_interrupted() && ctx.execute_pending_job() {}
+        while !self.clock.has_interrupted() && raw::has_pending_job(ctx) {
+            ctx.execute_pending_job();
+        }
         !self.clock.has_interrupted()
     }
 

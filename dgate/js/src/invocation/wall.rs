@@ -10,7 +10,7 @@ use std::time::Duration;
 impl Invocation {
     /// Ready when the total time is over. The timer is created only when the invocation waits.
     pub(super) fn poll_wall(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let start = self.start_time();
+        let start = self.begun;
         if self.has_uncounted_wait() {
             let age = start.elapsed();
             // Otherwise a series of short waits would never meet the timer.

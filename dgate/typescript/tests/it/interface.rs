@@ -297,3 +297,40 @@ fn a_bundle_keeps_only_the_calls_that_change_a_name() {
     assert_eq!(left, ["other", "A", "ü"]);
     assert_eq!(javascript(code).code, code);
 }
+
+#[test]
+fn finds_the_properties_that_an_export_uses_of_its_first_argument() {
+    let used = |source: &str| {
+        let module = typescript(source);
+        let function = module.functions.iter().find(|one| one.name == "f").unwrap();
+        function.first.as_ref().map(|names| names.join(" "))
+    };
+    for (source, expected) in [
+        ("export function f() {}", ""),
+        ("export const f = (c: any) => c.a.b(c?.d);", "a d"),
+        ("export const f = function (c) { c.a = () => c.b; };", "a b"),
+        ("export async function f({ a, b: { c } }) {}", "a b"),
+    ] {
+        assert_eq!(used(source).as_deref(), Some(expected), "{source}");
+    }
+    for source in [
+        "function f(c) {}",
+        "export function f(c) {} f = String;",
+        "export function f(c) {} eval('');",
+        "export function f() { arguments[0]; }",
+        "export const f = (...c) => {};",
+        "export const f = ({ a, ...rest }) => {};",
+        "export const f = ({ [a]: b }) => {};",
+        "export const f = (c, d = c) => {};",
+        "export const f = (c) => g(c);",
+        "export const f = (c) => ({ c });",
+        "export const f = (c) => c['a'];",
+        "export const f = (c) => c.a();",
+        "export const f = (c) => (c.a)();",
+        "export const f = (c) => c?.a();",
+        "export const f = (c) => c.a?.();",
+        "export const f = (c) => c.a``;",
+    ] {
+        assert_eq!(used(source), None, "{source}");
+    }
+}

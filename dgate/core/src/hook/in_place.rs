@@ -1,0 +1,25 @@
+//! Modifiers that change a message where it is. Modules implement them, because most of their hooks do not wait.
+//!
+//! The methods of [`Hooks`](super::Hooks) take the message and return it from a boxed future. That costs an allocation
+//! and about ten copies of the message.
+
+use super::Flow;
+use crate::body::{Request, Response};
+use crate::exchange::Exchange;
+use futures_util::future::{BoxFuture, Either};
+use std::future::Ready;
+
+/// A modifier that has started: it has ended, or it waits. The message is incomplete until it has ended without an
+/// interrupt.
+#[doc(hidden)]
+pub type Modification<'a> = Either<Ready<Flow<()>>, BoxFuture<'a, Flow<()>>>;
+
+/// The two modifiers of a [`Hooks`](super::Hooks), which must behave like them.
+#[doc(hidden)]
+pub trait InPlaceModifiers: Send + Sync {
+    /// Starts the request modifier.
+    fn modify_request<'a>(&'a self, ctx: &'a Exchange, req: &'a mut Request) -> Modification<'a>;
+
+    /// Starts the response modifier.
+    fn modify_response<'a>(&'a self, ctx: &'a Exchange, res: &'a mut Response) -> Modification<'a>;
+}

@@ -1,0 +1,64 @@
+//! Adds the members that most requests use to a native class. They are functions of `engine/raw/native.rs`, and
+//! `#[rquickjs::methods]` defines all others.
+//!
+//! ```ignore
+//! Prototype::new::<Headers>(ctx)?.method("has", 1, Headers::has)?;
+//! ```
+
+use crate::engine::raw::native::{self, Native};
+use rquickjs::class::JsClass;
+use rquickjs::object::{AsProperty, Property, PropertyFlags};
+use rquickjs::{Class, Ctx, Function, IntoJs, Object, Result, Value, qjs};
+
+/// The prototype of a class.
+pub(super) struct Prototype<'js>(Object<'js>);
+
+impl<'js> Prototype<'js> {
+    pub(super) fn new<C: JsClass<'js>>(ctx: &Ctx<'js>) -> Result<Self> {
+        let prototype = Class::<C>::prototype(ctx)?;
+        prototype.map(Self).ok_or(rquickjs::Error::Unknown)
+    }
+
+    /// Adds a method with `length` required arguments.
+    pub(super) fn method(&self, name: &str, length: usize, method: Native<'js>) -> Result<()> {
+        let method = native::function(self.0.ctx(), length, method)?;
+        let property = Property::from(method).writable().configurable();
+        self.0.prop(name, property)
+    }
+
+    /// Adds an enumerable and configurable getter.
+    pub(super) fn getter(&self, name: &str, get: Native<'js>) -> Result<()> {
+        let accessor = Accessor {
+            get: native::function(self.0.ctx(), 0, get)?,
+            set: None,
+            flags: qjs::JS_PROP_ENUMERABLE | qjs::JS_PROP_CONFIGURABLE,
+        };
+        self.0.prop(name, accessor)
+    }
+
+    /// Adds an enumerable getter with a setter. Modules cannot redefine them.
+    pub(super) fn accessor(&self, name: &str, get: Native<'js>, set: Function<'js>) -> Result<()> {
+        let accessor = Accessor {
+            get: native::function(self.0.ctx(), 0, get)?,
+            set: Some(set),
+            flags: qjs::JS_PROP_ENUMERABLE,
+        };
+        self.0.prop(name, accessor)
+    }
+}
+
+/// The accessor of rquickjs takes only Rust closures.
+struct Accessor<'js> {
+    get: Function<'js>,
+    set: Option<Function<'js>>,
+    flags: u32,
+}
+
+impl<'js> AsProperty<'js, ()> for Accessor<'js> {
+    fn config(self, ctx: &Ctx<'js>) -> Result<(PropertyFlags, Value<'js>, Value<'js>, Value<'js>)> {
+        let flags = self.flags | qjs::JS_PROP_HAS_GET | qjs::JS_PROP_HAS_SET;
+        let value = Value::new_undefined(ctx.clone());
+        let get = self.get.into_value();
+        Ok((flags as PropertyFlags, value, get, self.set.into_js(ctx)?))
+    }
+}

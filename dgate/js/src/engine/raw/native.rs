@@ -1,0 +1,307 @@
+//! Calls between Rust and JavaScript that lend their values, for the functions that most requests use.
+//!
+//! rquickjs gives each parameter references of its own, to the value and to the context, which costs about 700
+//! instructions per call. A function from [`function`] costs about 100. Modules see no difference: it has the same errors,
+//! and no frame in stack traces, which a C function of the engine would have.
+
+use rquickjs::class::JsClass;
+use rquickjs::function::OnceFn;
+use rquickjs::{
+    Class, Coerced, Ctx, Error, FromJs, Function, IntoJs, JsLifetime, Result, Value, qjs,
+};
+use std::ffi::{c_int, c_void};
+use std::marker::PhantomData;
+use std::mem::ManuallyDrop;
+use std::ops::Deref;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::ptr::NonNull;
+
+/// A function that JavaScript can call.
+pub(crate) type Native<'js> = fn(&NativeCall<'_, 'js>) -> Result<Returned<'js>>;
+
+/// The context, `this` and the arguments of a call from JavaScript.
+pub(crate) struct NativeCall<'a, 'js> {
+    this: LentValue<'a, 'js>,
+    arguments: *const qjs::JSValue,
+    count: usize,
+}
+
+impl<'a, 'js> NativeCall<'a, 'js> {
+    #[inline]
+    pub(crate) fn ctx(&self) -> &Ctx<'js> {
+        self.this.ctx()
+    }
+
+    /// `this`, which must be an instance of the class.
+    #[inline]
+    pub(crate) fn this<C: JsClass<'js>>(&self) -> Result<&Class<'js, C>> {
+        match super::object(&self.this).and_then(rquickjs::Object::as_class) {
+            Some(instance) => Ok(instance),
+            None => Err(Error::new_from_js(self.this.type_name(), C::NAME)),
+        }
+    }
+
+    /// The first arguments, which are required.
+    #[inline]
+    pub(crate) fn arguments<const N: usize>(&self) -> Result<[LentValue<'a, 'js>; N]> {
+        if self.count < N {
+            return Err(Error::MissingArgs {
+                expected: N,
+                given: self.count,
+            });
+        }
+        // SAFETY: there are at least `N` arguments.
+        Ok(std::array::from_fn(|index| unsafe { self.argument(index) }))
+    }
+
+    /// An argument that may be missing.
+    #[inline]
+    pub(crate) fn optional(&self, index: usize) -> Option<LentValue<'a, 'js>> {
+        // SAFETY: the index is checked.
+        (index < self.count).then(|| unsafe { self.argument(index) })
+    }
+
+    /// # Safety
+    /// The index is less than `count`.
+    #[inline]
+    unsafe fn argument(&self, index: usize) -> LentValue<'a, 'js> {
+        // SAFETY: the engine lends the arguments until the call returns. It may not align them on 32-bit systems.
+        unsafe {
+            let value = self.arguments.add(index).read_unaligned();
+            LentValue::new(self.ctx().as_raw(), value)
+        }
+    }
+}
+
+/// A value that the engine lends for the time of a call.
+pub(crate) struct LentValue<'a, 'js>(ManuallyDrop<Value<'js>>, PhantomData<&'a ()>);
+
+impl<'js> LentValue<'_, 'js> {
+    /// # Safety
+    /// The value belongs to the context, and others keep both alive as long as the result exists.
+    #[inline]
+    unsafe fn new(ctx: NonNull<qjs::JSContext>, value: qjs::JSValue) -> Self {
+        // SAFETY: a `Ctx` is only this pointer, as its size shows. It is never dropped, so it needs no reference.
+        let value = unsafe {
+            let ctx = std::mem::transmute::<NonNull<qjs::JSContext>, Ctx<'js>>(ctx);
+            Value::from_raw(ctx, value)
+        };
+        Self(ManuallyDrop::new(value), PhantomData)
+    }
+}
+
+impl<'js> Deref for LentValue<'_, 'js> {
+    type Target = Value<'js>;
+
+    #[inline]
+    fn deref(&self) -> &Value<'js> {
+        &self.0
+    }
+}
+
+/// The result of a [`Native`]. It owns a reference that only the engine frees, so it must be returned at once.
+#[must_use]
+pub(crate) struct Returned<'js>(qjs::JSValue, PhantomData<Ctx<'js>>);
+
+impl<'js> Returned<'js> {
+    pub(crate) const UNDEFINED: Self = Self(qjs::JS_UNDEFINED, PhantomData);
+
+    /// A value that Rust keeps too.
+    #[inline]
+    pub(crate) fn shared(value: &Value<'js>) -> Self {
+        // SAFETY: the value is alive, and belongs to its context.
+        let shared = unsafe { qjs::JS_DupValue(value.ctx().as_raw().as_ptr(), value.as_raw()) };
+        Self(shared, PhantomData)
+    }
+
+    /// Converts a Rust value.
+    #[inline]
+    pub(crate) fn new(ctx: &Ctx<'js>, value: impl IntoJs<'js>) -> Result<Self> {
+        Ok(Self::shared(&value.into_js(ctx)?))
+    }
+}
+
+/// The class of the functions from [`function`], in the userdata of a runtime.
+#[derive(Clone, Copy, JsLifetime)]
+struct FunctionClass(qjs::JSClassID);
+
+impl FunctionClass {
+    fn find_or_register(ctx: &Ctx<'_>) -> Result<Self> {
+        if let Some(known) = ctx.userdata::<Self>() {
+            return Ok(*known);
+        }
+        let definition = qjs::JSClassDef {
+            class_name: c"RustFunction".as_ptr(),
+            finalizer: None,
+            gc_mark: None,
+            call: Some(call_native),
+            exotic: std::ptr::null_mut(),
+        };
+        let mut id = 0;
+        // SAFETY: the context is alive, and the engine copies the definition.
+        let status = unsafe {
+            let runtime = qjs::JS_GetRuntime(ctx.as_raw().as_ptr());
+            qjs::JS_NewClassID(runtime, &raw mut id);
+            qjs::JS_NewClass(runtime, id, &raw const definition)
+        };
+        if status != 0 {
+            return Err(Error::Allocation);
+        }
+        ctx.store_userdata(Self(id)).map_err(|_| Error::Unknown)?;
+        Ok(Self(id))
+    }
+}
+
+/// Creates a JavaScript function. `length` is the number of its required arguments.
+pub(crate) fn function<'js>(
+    ctx: &Ctx<'js>,
+    length: usize,
+    native: Native<'js>,
+) -> Result<Function<'js>> {
+    let FunctionClass(class) = FunctionClass::find_or_register(ctx)?;
+    let prototype = Function::prototype(ctx.clone());
+    // SAFETY: the class is registered, and only `call_native` reads its opaque pointer. The new object is ours.
+    let function = unsafe {
+        let object = qjs::JS_NewObjectProtoClass(ctx.as_raw().as_ptr(), prototype.as_raw(), class);
+        if qjs::JS_IsException(object) {
+            return Err(Error::Exception);
+        }
+        qjs::JS_SetOpaque(object, native as *mut c_void);
+        Value::from_raw(ctx.clone(), object)
+    };
+    Function::from_value(function)?.with_length(length)
+}
+
+unsafe extern "C" fn call_native(
+    ctx: *mut qjs::JSContext,
+    function: qjs::JSValue,
+    this: qjs::JSValue,
+    count: c_int,
+    arguments: *mut qjs::JSValue,
+    _flags: c_int,
+) -> qjs::JSValue {
+    let mut class = 0;
+    // SAFETY: the engine calls this only for the objects of `function`, whose opaque pointer is a `Native` of this runtime.
+    let native = unsafe {
+        let opaque = qjs::JS_GetAnyOpaque(function, &raw mut class);
+        std::mem::transmute::<*mut c_void, Native<'_>>(opaque)
+    };
+    let call = NativeCall {
+        // SAFETY: the engine lends its context and `this` until this function returns.
+        this: unsafe { LentValue::new(NonNull::new_unchecked(ctx), this) },
+        arguments,
+        count: count as usize,
+    };
+    let run = || match native(&call) {
+        Ok(returned) => returned.0,
+        Err(Error::Exception) => qjs::JS_EXCEPTION,
+        Err(error) => throw(call.ctx(), move || error),
+    };
+    catch_unwind(AssertUnwindSafe(run))
+        .unwrap_or_else(|panic| throw(call.ctx(), move || resume_unwind(panic)))
+}
+
+/// Throws an error, or passes a panic through the frames of the engine. rquickjs does both only for its own functions,
+/// so this calls one.
+#[cold]
+fn throw<'js>(ctx: &Ctx<'js>, fail: impl FnOnce() -> Error + 'js) -> qjs::JSValue {
+    let fail = OnceFn::new(move || Err::<(), _>(fail()));
+    if let Ok(function) = Function::new(ctx.clone(), fail) {
+        let ctx = ctx.as_raw().as_ptr();
+        let arguments = std::ptr::null_mut();
+        // SAFETY: the function is alive. It always throws, so it has no result to free.
+        unsafe { qjs::JS_Call(ctx, function.as_raw(), qjs::JS_UNDEFINED, 0, arguments) };
+    }
+    qjs::JS_EXCEPTION
+}
+
+/// Calls a JavaScript function, like [`Function::call`].
+#[inline]
+pub(crate) fn call<'js, const N: usize>(
+    function: &Function<'js>,
+    arguments: [&Value<'js>; N],
+) -> Result<Value<'js>> {
+    let ctx = function.ctx();
+    let mut arguments = arguments.map(Value::as_raw);
+    // SAFETY: the caller keeps the function and the arguments alive, and the engine copies them. The result is ours.
+    let result = unsafe {
+        let result = qjs::JS_Call(
+            ctx.as_raw().as_ptr(),
+            function.as_raw(),
+            qjs::JS_UNDEFINED,
+            N as c_int,
+            arguments.as_mut_ptr(),
+        );
+        Value::from_raw(ctx.clone(), result)
+    };
+    // SAFETY: this only reads the tag.
+    if unsafe { qjs::JS_IsException(result.as_raw()) } {
+        return Err(raise(result));
+    }
+    Ok(result)
+}
+
+/// Continues the panic of a native function, if there was one. rquickjs does that when one of its operations fails, and
+/// converting the marker of an exception fails without touching the exception.
+#[cold]
+fn raise(marker: Value<'_>) -> Error {
+    let ctx = marker.ctx().clone();
+    drop(Coerced::<rquickjs::String>::from_js(&ctx, marker));
+    Error::Exception
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rquickjs::{Context, Runtime};
+
+    fn second<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+        let [_, second] = call.arguments()?;
+        Ok(Returned::shared(&second))
+    }
+
+    fn broken<'js>(_: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+        panic!("on purpose")
+    }
+
+    fn with_context(test: impl FnOnce(Ctx<'_>)) {
+        let runtime = Runtime::new().unwrap();
+        Context::full(&runtime).unwrap().with(test);
+    }
+
+    #[test]
+    fn behaves_like_a_function_of_rquickjs() {
+        with_context(|ctx| {
+            let ours = function(&ctx, 2, second).unwrap();
+            let theirs = Function::new(ctx.clone(), |_: i32, second: String| second).unwrap();
+            let source = "(f) => {
+                const seen = [typeof f, f.name, f.length, f(1, 'a', 2)];
+                try { f(1); } catch (error) { seen.push(String(error), error.stack); }
+                return seen.join();
+            }";
+            let describe: Function = ctx.eval(source).unwrap();
+            let ours: String = describe.call((ours,)).unwrap();
+            let theirs: String = describe.call((theirs,)).unwrap();
+            assert_eq!(ours, theirs);
+        });
+    }
+
+    #[test]
+    fn a_call_keeps_the_exception() {
+        with_context(|ctx| {
+            let throwing: Function = ctx.eval("(value) => { throw value; }").unwrap();
+            let value = Value::new_int(ctx.clone(), 7);
+            assert!(matches!(call(&throwing, [&value]), Err(Error::Exception)));
+            assert_eq!(ctx.catch().as_int(), Some(7));
+        });
+    }
+
+    #[test]
+    fn a_panic_reaches_the_caller_in_rust() {
+        with_context(|ctx| {
+            let broken = function(&ctx, 0, broken).unwrap();
+            let result = catch_unwind(AssertUnwindSafe(|| call(&broken, []).is_ok()));
+            assert_eq!(result.unwrap_err().downcast_ref(), Some(&"on purpose"));
+        });
+    }
+}

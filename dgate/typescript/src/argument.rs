@@ -1,0 +1,99 @@
+//! Finds the properties that a function uses of its first argument, for `outline`.
+//!
+//! `(ctx) => ctx.response.ok` uses only `response`, and `(ctx) => log(ctx)` may use any property. The gateway omits
+//! data that is not in the result, so every doubt counts as "any". Names are compared without their scopes for that reason.
+
+use swc_core::ecma::ast::*;
+use swc_core::ecma::visit::{Visit, VisitWith};
+
+/// The properties that a function with these parameters and this body uses. `None` if it may use any.
+pub(crate) fn used_properties<B>(parameters: &[&Pat], body: &B) -> Option<Vec<String>>
+where
+    B: VisitWith<PropertyCollector>,
+{
+    let mut collector = PropertyCollector::default();
+    match parameters.first() {
+        None => {}
+        Some(Pat::Ident(name)) => collector.argument = name.id.sym.to_string(),
+        Some(Pat::Object(pattern)) => {
+            collector.properties = pattern.props.iter().map(key).collect::<Option<_>>()?;
+            pattern.visit_with(&mut collector);
+        }
+        Some(_) => return None,
+    }
+    for other in parameters.iter().skip(1) {
+        other.visit_with(&mut collector);
+    }
+    body.visit_with(&mut collector);
+    (!collector.may_use_any).then_some(collector.properties)
+}
+
+/// The name of a destructured property.
+fn key(property: &ObjectPatProp) -> Option<String> {
+    match property {
+        ObjectPatProp::Assign(shorthand) => Some(shorthand.key.id.sym.to_string()),
+        ObjectPatProp::KeyValue(pair) => Some(pair.key.as_ident()?.sym.to_string()),
+        _ => None,
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct PropertyCollector {
+    /// The name of the argument. Empty if it has none.
+    argument: String,
+    properties: Vec<String>,
+    may_use_any: bool,
+}
+
+impl PropertyCollector {
+    /// The property in `argument.property`.
+    fn property<'a>(&self, member: &'a MemberExpr) -> Option<&'a str> {
+        let object = member.obj.as_ident()?;
+        let property = member.prop.as_ident()?;
+        (*object.sym == *self.argument).then_some(&*property.sym)
+    }
+
+    /// A method gets the whole argument as `this`.
+    fn check_callee(&mut self, callee: &Expr) {
+        let member = match callee.unwrap_parens() {
+            Expr::OptChain(chain) => chain.base.as_member(),
+            other => other.as_member(),
+        };
+        if member.is_some_and(|member| self.property(member).is_some()) {
+            self.may_use_any = true;
+        }
+    }
+}
+
+impl Visit for PropertyCollector {
+    fn visit_ident(&mut self, name: &Ident) {
+        let name = &*name.sym;
+        if name == self.argument || name == "arguments" || name == "eval" {
+            self.may_use_any = true;
+        }
+    }
+
+    fn visit_member_expr(&mut self, member: &MemberExpr) {
+        match self.property(member) {
+            Some(property) => self.properties.push(property.to_owned()),
+            None => member.visit_children_with(self),
+        }
+    }
+
+    fn visit_callee(&mut self, callee: &Callee) {
+        if let Some(callee) = callee.as_expr() {
+            self.check_callee(callee);
+        }
+        callee.visit_children_with(self);
+    }
+
+    fn visit_opt_call(&mut self, call: &OptCall) {
+        self.check_callee(&call.callee);
+        call.visit_children_with(self);
+    }
+
+    fn visit_tagged_tpl(&mut self, template: &TaggedTpl) {
+        self.check_callee(&template.tag);
+        template.visit_children_with(self);
+    }
+}
