@@ -1,17 +1,25 @@
-//! HTTP/2 connections from clients. Each stream is a task.
+//! HTTP/2 connections from clients. Their streams run in the task of the connection (`scheduler.rs`), except WebSockets.
 //!
 //! This uses `h2` directly. hyper's server is based on it too, but cannot send `100 Continue`, and does not show
-//! whether a client reads the response.
+//! whether a client reads the response. h2 parses all that a client sends, but does not encode responses (`reply.rs`).
 //!
 //! A stream ends when the client leaves its response unread for `idle_timeout`. It would otherwise hold an upstream
 //! connection and a place in `max_inflight`.
 
 mod handshake;
+mod hpack;
+mod huffman;
+mod reply;
+mod scheduler;
+mod settled;
 mod socket;
 mod upgrade;
 mod websocket;
+mod writer;
 
 pub use handshake::WebSocketHandshake;
+#[cfg(feature = "http3")]
+pub(crate) use huffman::HUFFMAN_CODES;
 
 use super::call::HandlerService;
 use super::handler::Handler;
@@ -25,20 +33,24 @@ use bytes::Bytes;
 use dgate_core::body::pin_in_place;
 use dgate_core::exchange::EarlyHints;
 use dgate_core::frames::{RESET_MEMORY, RESET_STREAMS, TolerantStream};
-use dgate_core::trailers::remove_connection_fields;
 use h2::server::{Builder, Connection, SendResponse};
 use h2::{Reason, RecvStream, SendStream};
 use http::header::{CONTENT_LENGTH, EXPECT};
 use http::response::Parts;
-use http::{Method, Request, Response, StatusCode};
+use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body::Body;
+use reply::{HeadQueue, Reply};
+use scheduler::Scheduler;
+use settled::{LastAnswers, SettledStream};
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::task::coop::has_budget_remaining;
 use tokio::time::{Instant, Sleep, sleep, timeout};
+use writer::FrameWriter;
 
 const LOG_TARGET: &str = "dgate::server::http2";
 
@@ -59,6 +71,11 @@ const MAX_WRITE_SIZE: usize = 16 * 1024;
 /// An HTTP/2 connection.
 pub(super) struct Http2<S, H> {
     stage: Stage<S>,
+    scheduler: Scheduler,
+    /// The waker that h2 and the socket get.
+    waker: Waker,
+    socket_answers: Arc<LastAnswers>,
+    heads: Arc<HeadQueue>,
     service: HandlerService<H>,
     /// How long a client may leave a part of a response unread.
     idle_timeout: Option<Duration>,
@@ -70,9 +87,11 @@ pub(super) struct Http2<S, H> {
     max_websockets: u32,
 }
 
+type Io<S> = SettledStream<TolerantStream<FrameWriter<S>>>;
+
 enum Stage<S> {
-    Handshaking(h2::server::Handshake<TolerantStream<ResetReporter<S>>, Bytes>),
-    Open(Connection<TolerantStream<ResetReporter<S>>, Bytes>),
+    Handshaking(h2::server::Handshake<Io<S>, Bytes>),
+    Open(Connection<Io<S>, Bytes>),
 }
 
 impl<S, H> Http2<S, H>
@@ -103,9 +122,19 @@ where
         if limits.extended_connect {
             builder.enable_connect_protocol();
         }
-        let stream = ResetReporter::new(stream, service.info.clone());
+        let heads = Arc::new(HeadQueue::new(streams));
+        let resets = ResetReporter::new(service.info.clone());
+        let stream = FrameWriter::new(stream, heads.clone(), resets);
+        let stream = TolerantStream::from_client(stream);
+        let socket_answers = Arc::new(LastAnswers::default());
+        let stream = SettledStream::new(stream, socket_answers.clone());
+        let scheduler = Scheduler::new();
         Self {
-            stage: Stage::Handshaking(builder.handshake(TolerantStream::from_client(stream))),
+            stage: Stage::Handshaking(builder.handshake(stream)),
+            waker: scheduler.connection_waker(),
+            scheduler,
+            socket_answers,
+            heads,
             service,
             idle_timeout: limits.idle_timeout,
             is_shutting_down: false,
@@ -120,6 +149,7 @@ where
         self.is_shutting_down = true;
         if let Stage::Open(open) = &mut self.stage {
             open.graceful_shutdown();
+            self.waker.wake_by_ref();
         }
     }
 
@@ -128,12 +158,37 @@ where
         self.is_shutting_down = true;
         if let Stage::Open(open) = &mut self.stage {
             open.abrupt_shutdown(Reason::NO_ERROR);
+            self.waker.wake_by_ref();
         }
     }
 
     /// Ready when the connection has ended.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), h2::Error>> {
+        let has_woken_streams = self.scheduler.resume();
+        // A round begins with what the client has sent. If nothing is woken, a timer wants the socket checked.
+        if !self.scheduler.is_in_round()
+            && (self.scheduler.take_connection_wakeup() || !has_woken_streams)
+            && self.poll_frames()?.is_ready()
+        {
+            return Poll::Ready(Ok(()));
+        }
+        self.scheduler.run_round();
+        // The responses of a round leave together.
+        if has_budget_remaining()
+            && self.scheduler.take_connection_wakeup()
+            && self.poll_frames()?.is_ready()
+        {
+            return Poll::Ready(Ok(()));
+        }
+        self.scheduler.suspend(cx.waker());
+        Poll::Pending
+    }
+
+    /// Sends and receives frames, and begins the new requests. Ready when the connection has ended.
+    fn poll_frames(&mut self) -> Poll<Result<(), h2::Error>> {
+        self.socket_answers.forget();
         loop {
+            let cx = &mut Context::from_waker(&self.waker);
             match &mut self.stage {
                 Stage::Handshaking(handshaking) => {
                     let mut open = ready!(Pin::new(handshaking).poll(cx))?;
@@ -142,10 +197,14 @@ where
                     }
                     self.stage = Stage::Open(open);
                 }
-                Stage::Open(open) => match open.poll_accept(cx)? {
-                    Poll::Ready(Some((request, reply))) => self.begin(request, reply),
+                Stage::Open(open) => match open.poll_accept(cx) {
+                    Poll::Ready(Some(Ok((request, reply)))) => self.begin(request, reply),
+                    Poll::Ready(Some(Err(error))) => return Poll::Ready(Err(error)),
                     Poll::Ready(None) => return Poll::Ready(Ok(())),
                     Poll::Pending => {
+                        if self.socket_answers.is_flushed() {
+                            self.heads.remove_abandoned();
+                        }
                         let Some(windows) = &mut self.windows else {
                             return Poll::Pending;
                         };
@@ -158,13 +217,13 @@ where
         }
     }
 
+    #[inline]
     fn begin(&mut self, request: Request<RecvStream>, mut reply: SendResponse<Bytes>) {
-        let id = reply.stream_id().as_u32();
-        self.service.info.state.set_last_stream(id);
         // A request that is cancelled before it is accepted starts no work.
         if let Poll::Ready(Ok(_)) = reply.poll_reset(&mut Context::from_waker(Waker::noop())) {
             return;
         }
+        let reply = Reply::new(reply, self.heads.clone());
         if websocket::is_handshake(&request) {
             return self.begin_websocket(request, reply);
         }
@@ -180,18 +239,19 @@ where
             length = declared.and_then(|length| length.to_str().ok()?.parse().ok());
             meter = Some(self.windows.get_or_insert_default().meter());
         }
-        let request = request.map(|body| Upload::from_http2(body, length, meter, &in_flight));
         let mut stream = Stream {
+            hints: EarlyHints::new(reply.id),
             reply,
-            hints: EarlyHints::new(id),
             expects_continue,
             head_only: request.method() == Method::HEAD,
             send_timeout: SendTimeout::new(self.idle_timeout, info.clone()),
         };
-        let call = || self.service.handler.call(info, request);
+        let call = || {
+            let request = request.map(|body| Upload::from_http2(body, length, meter, &in_flight));
+            self.service.handler.call(info, request)
+        };
         let call = stream.hints.during(info, call, drop);
-        // Boxed, because tokio copies the future of a task several times.
-        tokio::spawn(pin_in_place(|| async move {
+        self.scheduler.add(pin_in_place(|| async move {
             if let Err(error) = stream.run(pin!(call), |_, _| Ok(false)).await {
                 tracing::debug!(target: LOG_TARGET, %error, "an HTTP/2 response ended early");
             }
@@ -203,7 +263,7 @@ where
 
 /// A request with its response.
 struct Stream {
-    reply: SendResponse<Bytes>,
+    reply: Reply,
     hints: EarlyHints,
     /// Whether the client waits for `100 Continue` before it sends the body.
     expects_continue: bool,
@@ -221,40 +281,38 @@ impl Drop for Stream {
 }
 
 impl Stream {
-    /// The arguments are borrowed, because the task would otherwise have space for each of them three times.
+    /// The arguments are borrowed, because the future would otherwise have space for each of them three times.
     /// `take_over` sees the head of the response first, and returns whether it has taken over the stream.
     async fn run<B>(
         &mut self,
         mut call: Pin<&mut impl Future<Output = Response<B>>>,
-        take_over: impl FnOnce(&mut SendResponse<Bytes>, &mut Parts) -> Result<bool, h2::Error>,
+        mut take_over: impl FnMut(&mut Reply, &mut Parts) -> Result<bool, h2::Error>,
     ) -> Result<(), h2::Error>
     where
         B: Body<Data = Bytes, Error = axum_core::Error> + Unpin,
     {
-        let Self {
-            reply,
-            hints,
-            expects_continue,
-            head_only,
-            send_timeout,
-        } = self;
+        // A response is large, so its head is sent at once and its body moves only here.
+        let mut body = None;
         let answered = poll_fn(|cx| {
-            let send = |hint| drop(reply.send_informational(hint));
-            if let Poll::Ready(response) =
-                hints.during(&send_timeout.info, || call.as_mut().poll(cx), send)
-            {
-                return Poll::Ready(Ok(response));
-            }
-            // The handler has not rejected the request immediately, so it may need the body.
-            if std::mem::take(expects_continue) {
-                let mut continue_response = Response::new(());
-                *continue_response.status_mut() = StatusCode::CONTINUE;
-                let _ = reply.send_informational(continue_response);
-            }
-            reply.poll_reset(cx).map(Err)
+            let send_hint = |hint: Response<()>| {
+                let (head, ()) = hint.into_parts();
+                self.reply.send_interim(head.status, head.headers);
+            };
+            let poll_call = || call.as_mut().poll(cx);
+            let info = &self.send_timeout.info;
+            let Poll::Ready(response) = self.hints.during(info, poll_call, send_hint) else {
+                return self.poll_while_waiting(cx).map(Err);
+            };
+            let (mut head, response_body) = response.into_parts();
+            let body = body.insert(response_body);
+            Poll::Ready(Ok(match take_over(&mut self.reply, &mut head) {
+                Ok(false) => self.send_head(head, body),
+                Ok(true) => Ok(None),
+                Err(error) => Err(error),
+            }))
         });
-        let response = match answered.await {
-            Ok(response) => response,
+        let open_stream = match answered.await {
+            Ok(sent) => sent?,
             // The client has cancelled this request.
             Err(Ok(reason)) => return Err(reason.into()),
             Err(Err(closed)) => {
@@ -262,19 +320,48 @@ impl Stream {
                 return Err(closed);
             }
         };
-        let (mut head, mut body) = response.into_parts();
-        if take_over(reply, &mut head)? {
-            return Ok(());
+        match (open_stream, &mut body) {
+            (Some(stream), Some(body)) => self.send_body(stream, body).await,
+            _ => Ok(()),
         }
-        finish_headers(&mut head.headers, &body);
-        let ended = *head_only || body.is_end_stream();
-        let mut stream = reply.send_response(Response::from_parts(head, ()), ended)?;
-        if ended {
-            return Ok(());
+    }
+
+    /// Ready if the stream or its connection ends before the handler has responded.
+    #[inline]
+    fn poll_while_waiting(&mut self, cx: &mut Context<'_>) -> Poll<Result<Reason, h2::Error>> {
+        // The handler has not rejected the request immediately, so it may need the body.
+        if std::mem::take(&mut self.expects_continue) {
+            self.reply
+                .send_interim(StatusCode::CONTINUE, HeaderMap::new());
         }
+        self.reply.stream.poll_reset(cx)
+    }
+
+    /// Returns the stream for the body, unless the response ends with its head.
+    #[inline]
+    fn send_head(
+        &mut self,
+        mut head: Parts,
+        body: &impl Body,
+    ) -> Result<Option<SendStream<Bytes>>, h2::Error> {
+        finish_headers(&mut head.headers, body);
+        let ended = self.head_only || body.is_end_stream();
+        let stream = self.reply.send_head(head.status, head.headers, ended)?;
+        Ok((!ended).then_some(stream))
+    }
+
+    async fn send_body<B>(
+        &mut self,
+        mut stream: SendStream<Bytes>,
+        body: &mut B,
+    ) -> Result<(), h2::Error>
+    where
+        B: Body<Data = Bytes, Error = axum_core::Error> + Unpin,
+    {
+        let send_timeout = &mut self.send_timeout;
         loop {
             let next = poll_fn(|cx| {
-                if let Poll::Ready(next) = Pin::new(&mut body).poll_frame(cx) {
+                if let Poll::Ready(next) = Pin::new(&mut *body).poll_frame(cx) {
                     return Poll::Ready(Ok(next));
                 }
                 let reset = stream.poll_reset(cx);
@@ -296,12 +383,8 @@ impl Stream {
                         }
                     }
                     Err(frame) => {
-                        if let Ok(mut trailers) = frame.into_trailers() {
-                            remove_connection_fields(&mut trailers);
-                            if trailers.is_empty() {
-                                return stream.send_data(Bytes::new(), true);
-                            }
-                            return stream.send_trailers(trailers);
+                        if let Ok(trailers) = frame.into_trailers() {
+                            return self.reply.send_trailers(&mut stream, trailers);
                         }
                     }
                 },
@@ -346,8 +429,11 @@ async fn send_data(
         .await?;
         // h2 would keep the rest until the client takes more, and lose it if the connection ends before that. Here,
         // the stream is still open.
-        let piece = data.split_to(data.len().min(MAX_WRITE_SIZE).min(capacity));
-        stream.send_data(piece, is_last && data.is_empty())?;
+        let room = capacity.min(MAX_WRITE_SIZE);
+        if data.len() <= room {
+            return stream.send_data(data, is_last);
+        }
+        stream.send_data(data.split_to(room), false)?;
     }
     Ok(())
 }
