@@ -5,7 +5,7 @@
 
 use super::budget::Budget;
 use super::coding::Coding;
-use super::json::from_json;
+use super::json::{self, from_json};
 use super::streams::{self, Sink, StreamSource, reading};
 use super::tape::{BODY_GONE_MESSAGE, BodySource, BodyStart, Cursor, UnreadBody};
 use super::whole::{ReadAs, collect, failed, outcome};
@@ -327,19 +327,22 @@ impl<'js> BodyCell<'js> {
             let fail = OperationError::type_error(
                 "the body has been read already, or is locked to a reader",
             );
-            return Outcome::Fail(fail).settled(ctx, &vm.parser);
+            return Outcome::Fail(fail).settled(ctx, &vm.parser, &vm.promises);
         }
         match &mut self.source {
-            Content::None => outcome(read_as, Bytes::new()).settled(ctx, &vm.parser),
+            Content::None => outcome(read_as, Bytes::new()).settled(ctx, &vm.parser, &vm.promises),
             Content::Bytes(counted) if self.stream.is_none() => {
                 self.used = true;
-                outcome(read_as, counted.bytes.clone()).settled(ctx, &vm.parser)
+                outcome(read_as, counted.bytes.clone()).settled(ctx, &vm.parser, &vm.promises)
             }
             Content::Native(unread) => {
                 self.used = true;
                 let Some(cursor) = unread.take().or_else(|| self.origin.rewind()) else {
-                    return Outcome::Fail(OperationError::type_error(BODY_GONE_MESSAGE))
-                        .settled(ctx, &vm.parser);
+                    return Outcome::Fail(OperationError::type_error(BODY_GONE_MESSAGE)).settled(
+                        ctx,
+                        &vm.parser,
+                        &vm.promises,
+                    );
                 };
                 self.read_native(ctx, &vm, cursor, read_as)
             }
@@ -396,7 +399,7 @@ impl<'js> BodyCell<'js> {
                 // The invocation leaves the worker for it.
                 reading(ctx, vm, &call, None, std::future::ready(outcome))
             } else {
-                outcome.settled(ctx, &vm.parser)
+                outcome.settled(ctx, &vm.parser, &vm.promises)
             };
         }
         reading(ctx, vm, &call, self.signal.as_ref(), work)
@@ -554,6 +557,7 @@ impl<'js> OutBody<'js> {
 
 pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     streams::install(ctx)?;
+    json::install(ctx)?;
     native.set(
         "json",
         Func::from(|ctx: Ctx<'js>, bytes: Value<'js>| {

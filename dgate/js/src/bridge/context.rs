@@ -197,7 +197,7 @@ impl<'js> Context<'js> {
     }
 
     fn write_state(ctx: &Ctx<'js>, call: &Call, state: Value<'js>) -> Result<()> {
-        let Some(mut json) = to_json(ctx, state)? else {
+        let Some(mut json) = to_json(ctx, &state)? else {
             return Ok(());
         };
         let exchange = call.exchange();

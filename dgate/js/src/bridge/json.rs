@@ -3,19 +3,22 @@
 //!
 //! The results equal those of the engine. The engine handles everything that is not plain data: values deeper than
 //! [`DEPTH`], which includes cycles, and objects with other prototypes.
+//!
+//! The global `JSON.parse` uses the native parser too. `JSON.stringify` stays the engine's, because this writer reads
+//! some getters twice before it leaves a value to the engine.
 
 use crate::engine::call::Call;
 use crate::engine::failure::Limit;
-use crate::engine::json::{StepCounter, parse, time_limit_error};
+use crate::engine::json::{StepCounter, parse, parse_string, time_limit_error};
 use crate::engine::keys::Keys;
-use crate::engine::raw;
+use crate::engine::raw::light::{AtomRef, Kind, LightValue, OwnedAtom};
+use crate::engine::raw::native::{self, NativeCall, Returned};
+use crate::engine::shapes::{KeyList, Shapes};
 use crate::engine::text::{coerced, text};
 use crate::engine::vm::vm;
 use rquickjs::atom::PredefinedAtom;
 use rquickjs::function::This;
-use rquickjs::{
-    Array, Atom, Ctx, Error, Exception, Function, Object, Result, String as JsString, Value,
-};
+use rquickjs::{Ctx, Error, Exception, Function, Object, Result, Value};
 
 /// Maximum depth of converted values.
 const DEPTH: usize = 64;
@@ -35,7 +38,7 @@ static PLAIN: [bool; 256] = {
 };
 
 /// `JSON.stringify(value)` in UTF-8. `None` for values without a JSON form.
-pub(crate) fn to_json<'js>(ctx: &Ctx<'js>, value: Value<'js>) -> Result<Option<Vec<u8>>> {
+pub(crate) fn to_json<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<Option<Vec<u8>>> {
     let vm = vm(ctx)?;
     let glue = vm.glue()?;
     let call = vm.current.borrow();
@@ -47,9 +50,10 @@ pub(crate) fn to_json<'js>(ctx: &Ctx<'js>, value: Value<'js>) -> Result<Option<V
         limit: call.map_or(LOADING, |call| call.module.limits.memory),
         call: call.map(|call| &**call),
         keys: &vm.written_keys,
+        shapes: &vm.parser.shapes,
         steps: StepCounter::new(&vm.clock),
     };
-    let has_form = writer.value(value, &Member::Root, 0)?;
+    let has_form = writer.value(&LightValue::from_value(value), Member::Root, 0)?;
     Ok(has_form.then_some(writer.out))
 }
 
@@ -58,11 +62,37 @@ pub(super) fn from_json<'js>(ctx: &Ctx<'js>, bytes: &[u8]) -> Result<Value<'js>>
     parse(ctx, &vm(ctx)?.parser, bytes)
 }
 
+/// Replaces `JSON.parse`.
+pub(super) fn install(ctx: &Ctx<'_>) -> Result<()> {
+    let json: Object = ctx.globals().get("JSON")?;
+    vm(ctx)?.engine_parse.replace(Some(json.get("parse")?));
+    let function = native::function(ctx, 2, global_parse)?;
+    json.set("parse", function.with_name("parse")?)
+}
+
+/// `JSON.parse(text, reviver)`. Revivers, errors and values other than strings are left to the engine's function.
+fn global_parse<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+    let ctx = call.ctx();
+    let vm = vm(ctx)?;
+    let text = call.optional(0);
+    let reviver = call.optional(1);
+    if reviver.is_none()
+        && let Some(text) = text.as_deref().and_then(Value::as_string)
+        && let Some(value) = parse_string(ctx, &vm.parser, text)?
+    {
+        return Ok(Returned::shared(&value));
+    }
+    let engine_parse = vm.engine_parse.borrow().clone().ok_or(Error::Unknown)?;
+    let arguments = (text.as_deref().cloned(), reviver.as_deref().cloned());
+    Returned::new(ctx, engine_parse.call::<_, Value>(arguments)?)
+}
+
 /// The position of a value, for its `toJSON`.
+#[derive(Clone, Copy)]
 enum Member<'a, 'js> {
     Root,
-    Index(usize),
-    Name(&'a Atom<'js>),
+    Index(u32),
+    Name(AtomRef<'a, 'js>),
 }
 
 /// ECMAScript §25.5.2 without replacer and indentation.
@@ -75,79 +105,94 @@ struct Writer<'a, 'js> {
     /// Maximum size of the text in bytes. The text is outside the engine's memory, but has the same limit.
     limit: usize,
     keys: &'a Keys<'js>,
+    shapes: &'a Shapes<'js>,
     steps: StepCounter<'a>,
 }
 
 impl<'js> Writer<'_, 'js> {
     /// Writes a value. Returns false and writes nothing if the value has no JSON form.
-    fn value(&mut self, value: Value<'js>, key: &Member<'_, 'js>, depth: usize) -> Result<bool> {
+    fn value(
+        &mut self,
+        value: &LightValue<'_, 'js>,
+        key: Member<'_, 'js>,
+        depth: usize,
+    ) -> Result<bool> {
         if self.out.len() > self.limit {
             return Err(self.exceeded());
         }
         if !self.steps.step_within_time() {
             return Err(time_limit_error(self.ctx));
         }
-        let Some(object) = raw::object(&value) else {
+        if !value.is_object() {
             return self.primitive(value);
-        };
+        }
         if depth >= DEPTH || value.is_proxy() {
             return self.engine(value);
         }
-        let to_json: Value = object.get(PredefinedAtom::ToJSON)?;
+        let to_json = value.get(AtomRef::predefined(PredefinedAtom::ToJSON))?;
         if to_json.is_function() {
-            let function = Function::from_value(to_json)?;
-            let value: Value = function.call((This(object.clone()), self.name(key)?))?;
-            return if value.is_object() && !value.is_proxy() {
-                self.members(&Object::from_value(value)?, depth)
-            } else {
-                self.primitive(value)
-            };
+            return self.converted(value, &to_json, key, depth);
         }
-        self.members(object, depth)
+        self.members(value, depth)
+    }
+
+    /// Writes the result of an object's `toJSON`.
+    #[inline(never)]
+    fn converted(
+        &mut self,
+        object: &LightValue<'_, 'js>,
+        to_json: &LightValue<'_, 'js>,
+        key: Member<'_, 'js>,
+        depth: usize,
+    ) -> Result<bool> {
+        let function = Function::from_value(to_json.to_value())?;
+        let result: Value = function.call((This(object.to_value()), self.name(key)?))?;
+        let result = LightValue::from_value(&result);
+        if result.is_object() && !result.is_proxy() {
+            self.members(&result, depth)
+        } else {
+            self.primitive(&result)
+        }
     }
 
     /// Writes any value except an object of a supported kind.
-    fn primitive(&mut self, value: Value<'js>) -> Result<bool> {
-        if let Some(int) = value.as_int() {
-            self.int(int.into());
-        } else if let Some(float) = value.as_float() {
-            self.float(float)?;
-        } else if value.is_string() {
-            return self.string(&JsString::from_value(value)?);
-        } else if let Some(bool) = value.as_bool() {
-            let literal: &[u8] = if bool { b"true" } else { b"false" };
-            self.out.extend_from_slice(literal);
-        } else if value.is_null() {
-            self.out.extend_from_slice(b"null");
-        } else {
-            return self.engine(value);
+    #[inline]
+    fn primitive(&mut self, value: &LightValue<'_, 'js>) -> Result<bool> {
+        match value.kind() {
+            Kind::Int(int) => self.int(int.into()),
+            Kind::Float(float) => self.float(float)?,
+            Kind::String => return self.string(value),
+            Kind::Bool(true) => self.out.extend_from_slice(b"true"),
+            Kind::Bool(false) => self.out.extend_from_slice(b"false"),
+            Kind::Null => self.out.extend_from_slice(b"null"),
+            Kind::Object | Kind::Other => return self.engine(value),
         }
         Ok(true)
     }
 
     /// Writes an object after its `toJSON` was called.
-    fn members(&mut self, object: &Object<'js>, depth: usize) -> Result<bool> {
-        if object.is_array()
-            && let Some(array) = object.as_array()
-        {
-            self.array(array, depth)?;
+    fn members(&mut self, object: &LightValue<'_, 'js>, depth: usize) -> Result<bool> {
+        if object.is_array() {
+            self.array(object, depth)?;
+        } else if let Some(keys) = self.shapes.keys_of(object) {
+            self.properties(object, keys.iter().map(OwnedAtom::borrowed), depth)?;
         } else if object.is_function() {
             return Ok(false);
-        } else if object.get_prototype().as_ref() == Some(self.plain) {
+        } else if object.has_prototype(self.plain)? {
             self.object(object, depth)?;
         } else {
-            return self.engine(object.clone().into_value());
+            return self.engine(object);
         }
         Ok(true)
     }
 
-    fn array(&mut self, array: &Array<'js>, depth: usize) -> Result<()> {
+    fn array(&mut self, array: &LightValue<'_, 'js>, depth: usize) -> Result<()> {
         self.out.push(b'[');
-        for at in 0..array.len() {
+        for at in 0..array.length()? {
             if at > 0 {
                 self.out.push(b',');
             }
-            if !self.value(array.get(at)?, &Member::Index(at), depth + 1)? {
+            if !self.value(&array.item(at)?, Member::Index(at), depth + 1)? {
                 self.out.extend_from_slice(b"null");
             }
         }
@@ -155,17 +200,34 @@ impl<'js> Writer<'_, 'js> {
         Ok(())
     }
 
-    fn object(&mut self, object: &Object<'js>, depth: usize) -> Result<()> {
+    fn object(&mut self, object: &LightValue<'_, 'js>, depth: usize) -> Result<()> {
+        let keys = object.keys()?;
+        self.properties(object, keys.iter(), depth)?;
+        // The next request probably creates an object with the same keys.
+        let mut key_list = KeyList::default();
+        keys.iter().for_each(|key| key_list.push(key));
+        self.shapes.count(self.ctx, key_list, object)
+    }
+
+    fn properties<'k>(
+        &mut self,
+        object: &LightValue<'_, 'js>,
+        keys: impl Iterator<Item = AtomRef<'k, 'js>>,
+        depth: usize,
+    ) -> Result<()>
+    where
+        'js: 'k,
+    {
         self.out.push(b'{');
         let empty = self.out.len();
-        for member in object.props::<Atom, Value>() {
-            let (key, value) = member?;
+        for key in keys {
+            let value = object.get(key)?;
             let before = self.out.len();
             if before > empty {
                 self.out.push(b',');
             }
-            self.key(&key)?;
-            if !self.value(value, &Member::Name(&key), depth + 1)? {
+            self.key(key)?;
+            if !self.value(&value, Member::Name(key), depth + 1)? {
                 self.out.truncate(before);
             }
         }
@@ -173,20 +235,21 @@ impl<'js> Writer<'_, 'js> {
         Ok(())
     }
 
-    fn key(&mut self, key: &Atom<'js>) -> Result<()> {
+    #[inline]
+    fn key(&mut self, key: AtomRef<'_, 'js>) -> Result<()> {
         if self.keys.write(key, &mut self.out) {
             return Ok(());
         }
         let begin = self.out.len();
-        self.string(&key.to_js_string()?)?;
+        self.string(&key.to_string(self.ctx)?)?;
         self.out.push(b':');
-        self.keys.remember(key, &self.out[begin..]);
+        self.keys.remember(self.ctx, key, &self.out[begin..]);
         Ok(())
     }
 
-    fn string(&mut self, string: &JsString<'js>) -> Result<bool> {
+    fn string(&mut self, string: &LightValue<'_, 'js>) -> Result<bool> {
         let out = &mut self.out;
-        let written = raw::with_bytes(string, |text| {
+        let written = string.with_bytes(|text| {
             if text.iter().all(|byte| PLAIN[usize::from(*byte)]) {
                 out.push(b'"');
                 out.extend_from_slice(text);
@@ -200,7 +263,7 @@ impl<'js> Writer<'_, 'js> {
             Ok(true)
         } else {
             // Lone surrogates are not valid UTF-8, so the engine escapes them.
-            self.engine(string.clone().into_value())
+            self.engine(string)
         }
     }
 
@@ -222,22 +285,22 @@ impl<'js> Writer<'_, 'js> {
         Ok(())
     }
 
-    fn engine(&mut self, value: Value<'js>) -> Result<bool> {
-        let Some(json) = self.ctx.json_stringify(value)? else {
+    #[inline(never)]
+    fn engine(&mut self, value: &LightValue<'_, 'js>) -> Result<bool> {
+        let Some(json) = self.ctx.json_stringify(value.to_value())? else {
             return Ok(false);
         };
         self.out.extend_from_slice(text(&json)?.as_bytes());
         Ok(true)
     }
 
-    fn name(&self, key: &Member<'_, 'js>) -> Result<JsString<'js>> {
-        match key {
-            Member::Root => JsString::from_str(self.ctx.clone(), ""),
-            Member::Index(at) => {
-                JsString::from_str(self.ctx.clone(), itoa::Buffer::new().format(*at))
-            }
-            Member::Name(key) => key.to_js_string(),
-        }
+    fn name(&self, key: Member<'_, 'js>) -> Result<Value<'js>> {
+        let name = match key {
+            Member::Root => LightValue::string(self.ctx, ""),
+            Member::Index(at) => LightValue::string(self.ctx, itoa::Buffer::new().format(at)),
+            Member::Name(key) => key.to_string(self.ctx),
+        };
+        name.map(LightValue::into_value)
     }
 
     fn exceeded(&self) -> Error {

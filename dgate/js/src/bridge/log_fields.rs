@@ -31,7 +31,7 @@ fn get<'js>(ctx: &Ctx<'js>, call: &Call) -> Result<Value<'js>> {
 fn set<'js>(ctx: &Ctx<'js>, call: &Call, name: &str, value: Value<'js>) -> Result<()> {
     let throw =
         |problem: String| Exception::throw_type(ctx, &format!("ctx.log.{name:.64}: {problem}"));
-    let mut json = to_json(ctx, value)?.unwrap_or_else(|| b"null".into());
+    let mut json = to_json(ctx, &value)?.unwrap_or_else(|| b"null".into());
     replace_lone_escapes(&mut json);
     let value = serde_json::from_slice(&json).map_err(|error| throw(error.to_string()))?;
     let value = without_secrets(&*vm(ctx)?, value);

@@ -41,6 +41,7 @@ pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     Class::<headers::Headers>::define(&globals)?;
     Class::<request::Request>::define(&globals)?;
     Class::<response::Response>::define(&globals)?;
+    response::Response::define_statics(ctx)?;
     body::install(ctx, native)?;
     contents::install(ctx, native)
 }

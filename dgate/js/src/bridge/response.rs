@@ -1,7 +1,7 @@
 //! `Response` (WHATWG Fetch §5.5).
 
 use super::body::BodyCell;
-use super::class::{FastThis, Init, RequireNew, Reusable, downcast, instance};
+use super::class::{Init, RequireNew, Reusable, downcast, instance};
 use super::coding::Coding;
 use super::framing::remove_framing;
 use super::headers::{HeadersCell, to_header_map};
@@ -14,7 +14,7 @@ use super::whole::ReadAs;
 use crate::engine::glue::Glue;
 use crate::engine::raw;
 use crate::engine::raw::cell::DirectCell;
-use crate::engine::raw::native::{NativeCall, Returned};
+use crate::engine::raw::native::{self, NativeCall, Returned};
 use crate::engine::text::{coerced, text};
 use crate::engine::vm::{Vm, vm};
 use bytes::Bytes;
@@ -25,8 +25,9 @@ use http::header::{
 };
 use rquickjs::class::Trace;
 use rquickjs::function::Opt;
+use rquickjs::object::Property;
 use rquickjs::{
-    Class, Coerced, Ctx, Exception, FromJs, Function, JsLifetime, Object, Promise, Result, Value,
+    Class, Coerced, Ctx, Exception, FromJs, Function, JsLifetime, Object, Result, Value,
 };
 use url::Url;
 
@@ -301,7 +302,41 @@ impl<'js> Response<'js> {
     /// Adds the members below to the prototype.
     pub(super) fn define_natives(ctx: &Ctx<'js>) -> Result<()> {
         let prototype = Prototype::new::<Self>(ctx)?;
+        prototype.method("text", 0, |call| Self::read(call, ReadAs::Text))?;
+        prototype.method("json", 0, |call| Self::read(call, ReadAs::Json))?;
+        prototype.method("arrayBuffer", 0, |call| Self::read(call, ReadAs::Buffer))?;
+        prototype.method("bytes", 0, |call| Self::read(call, ReadAs::Bytes))?;
         prototype.getter("headers", Self::get_headers)
+    }
+
+    /// Adds `Response.json` to the global class.
+    pub(super) fn define_statics(ctx: &Ctx<'js>) -> Result<()> {
+        let class: Object = ctx.globals().get("Response")?;
+        let json = native::function(ctx, 1, Self::from_json)?;
+        class.prop("json", Property::from(json).writable().configurable())
+    }
+
+    /// `Response.json(data, init)`
+    fn from_json(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+        const JSON: HeaderValue = HeaderValue::from_static("application/json");
+        let ctx = call.ctx();
+        let [data] = call.arguments()?;
+        let Some(json) = to_json(ctx, &data)? else {
+            return Err(Exception::throw_type(ctx, "the value has no JSON form"));
+        };
+        let init = call.optional(1).as_deref().cloned();
+        let mut response = Self::init(ctx, Opt(init))?;
+        let body = BodyCell::bytes(ctx, Bytes::from(json))?;
+        response.set_body(ctx, body, Some(JSON))?;
+        let response = instance(&*vm(ctx)?, |known| &known.response, response)?;
+        Ok(Returned::shared(&response))
+    }
+
+    /// `text()`, `json()`, `arrayBuffer()` and `bytes()`
+    fn read(call: &NativeCall<'_, 'js>, read_as: ReadAs) -> Result<Returned<'js>> {
+        let mut this = call.this::<Self>()?.try_write()?;
+        let promise = this.body.read(call.ctx(), read_as)?;
+        Ok(Returned::shared(&promise))
     }
 
     fn get_headers(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
@@ -329,26 +364,6 @@ impl<'js> Response<'js> {
             response.set_body(&ctx, body, kind)?;
         }
         Ok(response)
-    }
-
-    /// `Response.json(data, init)`
-    #[qjs(static, rename = "json")]
-    pub fn from_json(
-        ctx: Ctx<'js>,
-        data: Value<'js>,
-        init: Opt<Value<'js>>,
-    ) -> Result<Class<'js, Self>> {
-        let Some(json) = to_json(&ctx, data)? else {
-            return Err(Exception::throw_type(&ctx, "the value has no JSON form"));
-        };
-        let mut response = Self::init(&ctx, init)?;
-        let body = BodyCell::bytes(&ctx, Bytes::from(json))?;
-        response.set_body(
-            &ctx,
-            body,
-            Some(const { HeaderValue::from_static("application/json") }),
-        )?;
-        instance(&*vm(&ctx)?, |known| &known.response, response)
     }
 
     /// `Response.redirect(url, status)`
@@ -477,24 +492,6 @@ impl<'js> Response<'js> {
         self.body.used(&ctx)
     }
 
-    /// `text()`
-    pub fn text(this: FastThis<'js, Self>, ctx: Ctx<'js>) -> Result<Promise<'js>> {
-        this.0.try_borrow_mut()?.body.read(&ctx, ReadAs::Text)
-    }
-    /// `json()`
-    pub fn json(this: FastThis<'js, Self>, ctx: Ctx<'js>) -> Result<Promise<'js>> {
-        this.0.try_borrow_mut()?.body.read(&ctx, ReadAs::Json)
-    }
-    /// `arrayBuffer()`
-    #[qjs(rename = "arrayBuffer")]
-    pub fn array_buffer(this: FastThis<'js, Self>, ctx: Ctx<'js>) -> Result<Promise<'js>> {
-        this.0.try_borrow_mut()?.body.read(&ctx, ReadAs::Buffer)
-    }
-    /// `bytes()`
-    pub fn bytes(this: FastThis<'js, Self>, ctx: Ctx<'js>) -> Result<Promise<'js>> {
-        this.0.try_borrow_mut()?.body.read(&ctx, ReadAs::Bytes)
-    }
-
     /// `clone()`
     #[qjs(rename = "clone")]
     pub fn duplicate(&mut self, ctx: Ctx<'js>) -> Result<Self> {
@@ -539,7 +536,7 @@ pub(crate) fn from_value<'js>(
             ctx,
             "requestHandler returned nothing: return a Response",
         ));
-    } else if let Some(json) = to_json(ctx, value)? {
+    } else if let Some(json) = to_json(ctx, &value)? {
         ("application/json", json)
     } else {
         return Err(Exception::throw_type(

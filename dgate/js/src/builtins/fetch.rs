@@ -17,14 +17,15 @@ use crate::bridge::{framing, next};
 use crate::engine::call::Call;
 use crate::engine::meta::ModuleInfo;
 use crate::engine::operation::{OperationError, Outcome, rejected};
+use crate::engine::raw::native::{self, NativeCall, Returned};
 use crate::engine::vm::{Vm, vm};
 use bytes::Bytes;
 use dgate_core::exchange::WeakExchange;
 use dgate_core::{Body, BoxError, BoxFuture, Error, Target};
 use http::header::{self, HeaderMap, HeaderValue};
 use http::{Method, StatusCode};
-use rquickjs::function::{Func, Opt};
-use rquickjs::{Class, Ctx, Function, Object, Promise, Result, Value};
+use rquickjs::function::Func;
+use rquickjs::{Class, Ctx, Object, Promise, Result, Value};
 use std::sync::Arc;
 use url::Url;
 
@@ -39,22 +40,20 @@ const USER_AGENT: HeaderValue =
 
 pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("attachSignal", Func::from(attach_signal))?;
-    let function = Function::new(ctx.clone(), fetch)?;
-    let function = function.with_name("fetch")?.with_length(1)?;
+    let function = native::function(ctx, 1, fetch)?.with_name("fetch")?;
     ctx.globals().set("fetch", function)
 }
 
 /// `fetch(input, init)`: returns a promise for the response. Invalid arguments reject it too.
-fn fetch<'js>(
-    ctx: Ctx<'js>,
-    input: Opt<Value<'js>>,
-    init: Opt<Value<'js>>,
-) -> Result<Promise<'js>> {
-    let vm = vm(&ctx)?;
-    let input = input.0.unwrap_or_else(|| Value::new_undefined(ctx.clone()));
-    let result =
-        Request::construct(&ctx, input, init.0).and_then(|request| begin(&ctx, &vm, request));
-    result.or_else(|error| rejected(&ctx, error))
+fn fetch<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+    let ctx = call.ctx();
+    let vm = vm(ctx)?;
+    let input = call.optional(0).as_deref().cloned();
+    let input = input.unwrap_or_else(|| Value::new_undefined(ctx.clone()));
+    let init = call.optional(1).as_deref().cloned();
+    let result = Request::construct(ctx, input, init).and_then(|request| begin(ctx, &vm, request));
+    let promise = result.or_else(|error| rejected(ctx, error))?;
+    Ok(Returned::shared(&promise))
 }
 
 /// Starts a `fetch`. JavaScript has no access to the request, except to its signal.

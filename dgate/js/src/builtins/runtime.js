@@ -87,7 +87,7 @@ export const signal = (hasLeft, changed) => {
   return made;
 };
 
-// Using `then` would cost two more closures.
+// For the promises that `engine/raw/deferred.rs` cannot watch. Using `then` would cost two more closures.
 export const watch = async (promise, call) => {
   let value, fulfilled = true;
   try {

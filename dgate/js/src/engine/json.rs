@@ -1,27 +1,31 @@
-//! Parses JSON into values of the engine. This is faster than `JSON.parse`, which creates a string per key.
+//! Parses JSON into values of the engine. This is faster than its own parser, which creates a string per key.
 //!
 //! The results equal those of the engine. It parses invalid texts again, so that the error messages are its own.
 
 use super::clock::Clock;
+use super::json_reader::{JsonReader, Token};
 use super::keys::Keys;
+use super::raw;
+use super::raw::light::{FirstItems, LightValue};
+use super::shapes::{KeyList, Shapes};
 use super::text::decoded;
-use rquickjs::object::Property;
-use rquickjs::{
-    Array, Atom, Ctx, Error, Exception, JsLifetime, Object, Result, String as JsString, Value,
-};
-use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
+use rquickjs::{Ctx, Error, Exception, JsLifetime, Result, String as JsString, Value};
 use std::cell::Cell;
-use std::fmt;
 use std::sync::Arc;
 
 /// Number of values between two checks of the time limit.
 const STEPS_PER_CHECK: u32 = 1024;
+
+/// The engine parses texts that are nested deeper, because it checks its stack.
+const MAX_DEPTH: usize = 128;
 
 /// The state that an engine keeps for [`parse`].
 #[derive(JsLifetime)]
 pub(crate) struct Parser<'js> {
     clock: Arc<Clock>,
     keys: Keys<'js>,
+    /// Writing JSON uses them too.
+    pub(crate) shapes: Shapes<'js>,
 }
 
 impl Parser<'_> {
@@ -29,6 +33,7 @@ impl Parser<'_> {
         Self {
             clock,
             keys: Keys::default(),
+            shapes: Shapes::default(),
         }
     }
 }
@@ -36,35 +41,74 @@ impl Parser<'_> {
 /// `JSON.parse(text)` for bytes, which are decoded with [`decoded`].
 pub(crate) fn parse<'js>(ctx: &Ctx<'js>, parser: &Parser<'js>, bytes: &[u8]) -> Result<Value<'js>> {
     let json = decoded(bytes);
-    let builder = ValueBuilder {
-        ctx,
-        keys: &parser.keys,
-        steps: StepCounter::new(&parser.clock),
+    let failure = match build(ctx, parser, &json) {
+        Ok(value) => return Ok(value),
+        Err(Stop::OutOfTime) => return Err(time_limit_error(ctx)),
+        Err(failure) => failure,
     };
-    let mut source = serde_json::Deserializer::from_str(&json);
-    match builder.deserialize(&mut source) {
-        Ok(value) if source.end().is_ok() => Ok(value),
-        _ if builder.steps.is_out_of_time.get() => Err(time_limit_error(ctx)),
-        result => {
-            ctx.catch();
-            // The engine's parser reports a NUL and very deep nesting with other errors than `SyntaxError`.
-            let is_too_deep = result.is_err_and(|error| is_recursion_limit(&error));
-            if (is_too_deep || json.contains('\0'))
-                && let Err(error) = serde_json::from_str::<serde::de::IgnoredAny>(&json)
-            {
-                return Err(Exception::throw_syntax(
-                    ctx,
-                    &format!("invalid JSON: {error}"),
-                ));
-            }
-            ctx.json_parse(json.as_bytes())
-        }
+    // The engine's parser reports a NUL and very deep nesting with other errors than `SyntaxError`.
+    if (failure == Stop::TooDeep || json.contains('\0'))
+        && let Err(error) = serde_json::from_str::<serde::de::IgnoredAny>(&json)
+    {
+        return Err(Exception::throw_syntax(
+            ctx,
+            &format!("invalid JSON: {error}"),
+        ));
+    }
+    ctx.json_parse(json.as_bytes())
+}
+
+/// `JSON.parse(text)`. `None` if the engine has to parse the text.
+pub(crate) fn parse_string<'js>(
+    ctx: &Ctx<'js>,
+    parser: &Parser<'js>,
+    text: &JsString<'js>,
+) -> Result<Option<Value<'js>>> {
+    let built = raw::with_bytes(text, |bytes| match std::str::from_utf8(bytes) {
+        Ok(json) => build(ctx, parser, json),
+        // The text has a lone surrogate.
+        Err(_) => Err(Stop::Unreadable),
+    })?;
+    match built {
+        Ok(value) => Ok(Some(value)),
+        Err(Stop::OutOfTime) => Err(time_limit_error(ctx)),
+        Err(_) => Ok(None),
     }
 }
 
-/// `serde_json` keeps the code of this error private, so only its text tells it from other syntax errors.
-fn is_recursion_limit(error: &serde_json::Error) -> bool {
-    error.to_string().starts_with("recursion limit")
+/// Why a text has no value yet.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stop {
+    Unreadable,
+    TooDeep,
+    OutOfTime,
+    /// The engine has thrown, because its memory is full.
+    Engine,
+}
+
+impl From<Error> for Stop {
+    fn from(_: Error) -> Self {
+        Self::Engine
+    }
+}
+
+type Built<T> = std::result::Result<T, Stop>;
+
+fn build<'js>(ctx: &Ctx<'js>, parser: &Parser<'js>, json: &str) -> Built<Value<'js>> {
+    let mut builder = ValueBuilder {
+        ctx,
+        parser,
+        reader: JsonReader::new(json),
+        steps: StepCounter::new(&parser.clock),
+    };
+    match builder.value(0) {
+        Ok(value) if builder.reader.is_at_end() => Ok(value.into_value()),
+        Ok(_) => Err(Stop::Unreadable),
+        Err(stop) => {
+            ctx.catch();
+            Err(stop)
+        }
+    }
 }
 
 /// Counts steps. The engine's interrupt handler does not run in native loops, so they check the time themselves.
@@ -84,6 +128,7 @@ impl<'a> StepCounter<'a> {
     }
 
     /// Counts a value. Returns false if the time is over.
+    #[inline]
     pub(crate) fn step_within_time(&self) -> bool {
         self.count.set(self.count.get() + 1);
         if self.count.get() >= STEPS_PER_CHECK {
@@ -99,118 +144,67 @@ pub(crate) fn time_limit_error(ctx: &Ctx<'_>) -> Error {
     Exception::throw_message(ctx, "interrupted")
 }
 
-/// Creates values from the events of serde. If that fails, the engine parses the text again.
-struct ValueBuilder<'a, 'js> {
-    ctx: &'a Ctx<'js>,
-    keys: &'a Keys<'js>,
-    steps: StepCounter<'a>,
+/// Creates values from the tokens of a text.
+struct ValueBuilder<'c, 'js> {
+    ctx: &'c Ctx<'js>,
+    parser: &'c Parser<'js>,
+    reader: JsonReader<'c>,
+    steps: StepCounter<'c>,
 }
 
-impl<'de, 'js> DeserializeSeed<'de> for &ValueBuilder<'_, 'js> {
-    type Value = Value<'js>;
-
-    fn deserialize<D: Deserializer<'de>>(
-        self,
-        source: D,
-    ) -> std::result::Result<Value<'js>, D::Error> {
+impl<'c, 'js> ValueBuilder<'c, 'js> {
+    fn value(&mut self, depth: usize) -> Built<LightValue<'c, 'js>> {
         if !self.steps.step_within_time() {
-            return Err(D::Error::custom("interrupted"));
+            return Err(Stop::OutOfTime);
         }
-        source.deserialize_any(self)
-    }
-}
-
-impl<'de, 'js> Visitor<'de> for &ValueBuilder<'_, 'js> {
-    type Value = Value<'js>;
-
-    fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str("JSON")
-    }
-
-    fn visit_unit<E>(self) -> std::result::Result<Value<'js>, E> {
-        Ok(Value::new_null(self.ctx.clone()))
+        match self.reader.token().ok_or(Stop::Unreadable)? {
+            Token::Null => Ok(LightValue::null(self.ctx)),
+            Token::Bool(bool) => Ok(LightValue::bool(self.ctx, bool)),
+            Token::Number(number) => Ok(LightValue::number(self.ctx, number)),
+            Token::String(text) => Ok(LightValue::string(self.ctx, &text)?),
+            Token::Array | Token::Object if depth >= MAX_DEPTH => Err(Stop::TooDeep),
+            Token::Array => self.array(depth + 1),
+            Token::Object => self.object(depth + 1),
+        }
     }
 
-    fn visit_bool<E>(self, bool: bool) -> std::result::Result<Value<'js>, E> {
-        Ok(Value::new_bool(self.ctx.clone(), bool))
-    }
-
-    fn visit_i64<E>(self, int: i64) -> std::result::Result<Value<'js>, E> {
-        Ok(Value::new_number(self.ctx.clone(), int as f64))
-    }
-
-    fn visit_u64<E>(self, int: u64) -> std::result::Result<Value<'js>, E> {
-        Ok(Value::new_number(self.ctx.clone(), int as f64))
-    }
-
-    fn visit_f64<E>(self, float: f64) -> std::result::Result<Value<'js>, E> {
-        Ok(Value::new_float(self.ctx.clone(), float))
-    }
-
-    fn visit_str<E: serde::de::Error>(self, text: &str) -> std::result::Result<Value<'js>, E> {
-        let string = JsString::from_str(self.ctx.clone(), text);
-        string.map(JsString::into_value).map_err(E::custom)
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(
-        self,
-        mut list: A,
-    ) -> std::result::Result<Value<'js>, A::Error> {
-        let array = Array::new(self.ctx.clone()).map_err(A::Error::custom)?;
-        let mut index = 0;
-        while let Some(value) = list.next_element_seed(self)? {
-            array.set(index, value).map_err(A::Error::custom)?;
+    /// A short array gets its memory at once. A long one grows in the engine, where the memory limit counts it.
+    #[inline(never)]
+    fn array(&mut self, depth: usize) -> Built<LightValue<'c, 'js>> {
+        let mut first = FirstItems::new();
+        while first.len() < first.inline_size() {
+            if !self.has_item(first.is_empty())? {
+                return Ok(LightValue::array(self.ctx, first)?);
+            }
+            first.push(self.value(depth)?);
+        }
+        let mut index = first.len() as u32;
+        let array = LightValue::array(self.ctx, first)?;
+        while self.has_item(false)? {
+            array.define_item(index, self.value(depth)?)?;
             index += 1;
         }
-        Ok(array.into_value())
+        Ok(array)
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> std::result::Result<Value<'js>, A::Error> {
-        let object = Object::new(self.ctx.clone()).map_err(A::Error::custom)?;
-        while let Some(key) = map.next_key_seed(KeyBuilder(self))? {
-            let value = Property::from(map.next_value_seed(self)?);
-            // Defines the property instead of setting it, because the key may be `__proto__`.
-            let value = value.writable().enumerable().configurable();
-            object.prop(key, value).map_err(A::Error::custom)?;
+    #[inline]
+    fn has_item(&mut self, is_first: bool) -> Built<bool> {
+        self.reader.has_item(is_first).ok_or(Stop::Unreadable)
+    }
+
+    #[inline(never)]
+    fn object(&mut self, depth: usize) -> Built<LightValue<'c, 'js>> {
+        let object = LightValue::object(self.ctx)?;
+        let mut keys = KeyList::default();
+        let mut is_first = true;
+        while self.reader.has_member(is_first).ok_or(Stop::Unreadable)? {
+            is_first = false;
+            let key = self.reader.key().ok_or(Stop::Unreadable)?;
+            let key = self.parser.keys.atom(self.ctx, &key)?;
+            object.define(key.borrowed(), self.value(depth)?)?;
+            keys.push(key.borrowed());
         }
-        Ok(object.into_value())
-    }
-}
-
-/// Reads an object key.
-struct KeyBuilder<'a, 'b, 'js>(&'a ValueBuilder<'b, 'js>);
-
-impl<'de, 'js> DeserializeSeed<'de> for KeyBuilder<'_, '_, 'js> {
-    type Value = Atom<'js>;
-
-    fn deserialize<D: Deserializer<'de>>(
-        self,
-        source: D,
-    ) -> std::result::Result<Atom<'js>, D::Error> {
-        source.deserialize_str(self)
-    }
-}
-
-impl<'js> Visitor<'_> for KeyBuilder<'_, '_, 'js> {
-    type Value = Atom<'js>;
-
-    fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str("a key")
-    }
-
-    fn visit_str<E: serde::de::Error>(self, key: &str) -> std::result::Result<Atom<'js>, E> {
-        let ctx = self.0.ctx;
-        let create = || {
-            if key.is_ascii() {
-                Atom::from_str(ctx.clone(), key)
-            } else {
-                // `from_str` compares the bytes with known keys in Latin-1, and would find `Ã¤` for `ä`.
-                Atom::from_value(
-                    ctx.clone(),
-                    JsString::from_str(ctx.clone(), key)?.as_value(),
-                )
-            }
-        };
-        self.0.keys.atom(key.as_bytes(), create).map_err(E::custom)
+        self.parser.shapes.count(self.ctx, keys, &object)?;
+        Ok(object)
     }
 }

@@ -2,19 +2,19 @@
 //!
 //! Each key has one possible place in the table, and replaces the key that is there. A miss therefore costs little.
 
-use rquickjs::{Atom, JsLifetime};
+use super::raw::light::{AtomRef, OwnedAtom};
+use rquickjs::{Ctx, JsLifetime, Result};
 use std::cell::RefCell;
-use std::hash::{Hash, Hasher};
 
 /// Number of places.
 const TABLE_SIZE: usize = 128;
 
 /// The longest stored text, in bytes.
-const MAX_KEY_BYTES: usize = 39;
+pub(super) const MAX_KEY_BYTES: usize = 39;
 
 #[derive(JsLifetime)]
 struct Key<'js> {
-    atom: Atom<'js>,
+    atom: OwnedAtom<'js>,
     length: u8,
     bytes: [u8; MAX_KEY_BYTES],
 }
@@ -30,28 +30,25 @@ impl Key<'_> {
 pub(crate) struct Keys<'js>(RefCell<Vec<Option<Key<'js>>>>);
 
 impl<'js> Keys<'js> {
-    /// The atom of a text. `create` is called if it is not known.
-    pub(crate) fn atom(
-        &self,
-        text: &[u8],
-        create: impl FnOnce() -> rquickjs::Result<Atom<'js>>,
-    ) -> rquickjs::Result<Atom<'js>> {
-        let mut hash = KeyHash::default();
-        hash.write(&text[..text.len().min(MAX_KEY_BYTES)]);
-        if let Some(Some(key)) = self.0.borrow().get(hash.index())
-            && key.text() == text
+    /// The atom of a text.
+    #[inline]
+    pub(crate) fn atom(&self, ctx: &Ctx<'js>, text: &str) -> Result<OwnedAtom<'js>> {
+        let place = place_of_text(text.as_bytes());
+        if let Some(Some(key)) = self.0.borrow().get(place)
+            && key.text() == text.as_bytes()
         {
-            return Ok(key.atom.clone());
+            return Ok(key.atom.borrowed().to_owned(ctx));
         }
-        let atom = create()?;
-        self.store(hash, &atom, text);
+        let atom = OwnedAtom::new(ctx, text)?;
+        self.store(ctx, place, atom.borrowed(), text.as_bytes());
         Ok(atom)
     }
 
     /// Appends the text of an atom to `out`. Returns false if it is not known.
-    pub(crate) fn write(&self, atom: &Atom<'js>, out: &mut Vec<u8>) -> bool {
-        match self.0.borrow().get(KeyHash::from_atom(atom).index()) {
-            Some(Some(key)) if key.atom == *atom => {
+    #[inline]
+    pub(crate) fn write(&self, atom: AtomRef<'_, 'js>, out: &mut Vec<u8>) -> bool {
+        match self.0.borrow().get(place_of_atom(atom)) {
+            Some(Some(key)) if key.atom.borrowed().id() == atom.id() => {
                 out.extend_from_slice(key.text());
                 true
             }
@@ -60,11 +57,11 @@ impl<'js> Keys<'js> {
     }
 
     /// Remembers the text for [`Self::write`].
-    pub(crate) fn remember(&self, atom: &Atom<'js>, text: &[u8]) {
-        self.store(KeyHash::from_atom(atom), atom, text);
+    pub(crate) fn remember(&self, ctx: &Ctx<'js>, atom: AtomRef<'_, 'js>, text: &[u8]) {
+        self.store(ctx, place_of_atom(atom), atom, text);
     }
 
-    fn store(&self, hash: KeyHash, atom: &Atom<'js>, text: &[u8]) {
+    fn store(&self, ctx: &Ctx<'js>, place: usize, atom: AtomRef<'_, 'js>, text: &[u8]) {
         let mut bytes = [0; MAX_KEY_BYTES];
         let Some(start) = bytes.get_mut(..text.len()) else {
             return;
@@ -72,42 +69,20 @@ impl<'js> Keys<'js> {
         start.copy_from_slice(text);
         let mut keys = self.0.borrow_mut();
         keys.resize_with(TABLE_SIZE, || None);
-        keys[hash.index()] = Some(Key {
-            atom: atom.clone(),
+        keys[place] = Some(Key {
+            atom: atom.to_owned(ctx),
             length: text.len() as u8,
             bytes,
         });
     }
 }
 
-/// A simple hash. Collisions only cause misses.
-#[derive(Clone, Copy, Default)]
-struct KeyHash(u32);
-
-impl KeyHash {
-    fn from_atom(atom: &Atom<'_>) -> Self {
-        let mut hash = Self::default();
-        atom.hash(&mut hash);
-        hash
-    }
-
-    fn index(self) -> usize {
-        self.0 as usize % TABLE_SIZE
-    }
+/// Uses a simple hash, because collisions only cause misses.
+fn place_of_text(text: &[u8]) -> usize {
+    let add = |hash: usize, byte: &u8| hash.wrapping_mul(31).wrapping_add(usize::from(*byte));
+    text.iter().take(MAX_KEY_BYTES).fold(0, add) % TABLE_SIZE
 }
 
-impl Hasher for KeyHash {
-    fn write(&mut self, bytes: &[u8]) {
-        for byte in bytes {
-            self.write_u32(u32::from(*byte));
-        }
-    }
-
-    fn write_u32(&mut self, word: u32) {
-        self.0 = self.0.wrapping_mul(31).wrapping_add(word);
-    }
-
-    fn finish(&self) -> u64 {
-        self.0.into()
-    }
+fn place_of_atom(atom: AtomRef<'_, '_>) -> usize {
+    atom.id() as usize % TABLE_SIZE
 }

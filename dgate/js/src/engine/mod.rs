@@ -4,7 +4,7 @@
 //! - Per module: `code`, `env` with `links` and `redaction`, `imports`, `meta`, `counters`, `sockets`, and `trace` for source positions.
 //! - Per engine: `vm` and `glue`; `clock`, `watchdog`, `turns` and `pausable` for time; `raw` for all `unsafe` code.
 //! - Per run of a hook: `call`, `pass_on`, `operation`, `waits`, `channel` and `failure`.
-//! - Values: `text`, `header_strings`, and `json` with its `keys`.
+//! - Values: `text`, `header_strings`, and `json` with its `json_reader`, `keys` and `shapes`.
 
 pub(super) mod cache;
 pub(super) mod call;
@@ -20,6 +20,7 @@ pub(super) mod header_strings;
 pub(super) mod host_environment;
 pub(super) mod imports;
 pub(super) mod json;
+pub(super) mod json_reader;
 pub(super) mod keys;
 pub(super) mod links;
 pub(super) mod meta;
@@ -30,6 +31,7 @@ pub(super) mod pausable;
 pub(super) mod raw;
 pub(super) mod redaction;
 pub(super) mod services;
+pub(super) mod shapes;
 pub(super) mod sockets;
 pub(super) mod store;
 pub(super) mod text;

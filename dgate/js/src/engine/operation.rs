@@ -4,11 +4,12 @@
 
 use super::json::{self, Parser};
 use super::raw;
+use super::raw::deferred::{Deferred, Promises};
 use super::store::StoreError;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use rquickjs::function::Constructor;
-use rquickjs::{CaughtError, Ctx, Function, IntoJs, Object, Promise, Result, Value};
+use rquickjs::{CaughtError, Ctx, IntoJs, Object, Promise, Result, Value};
 use std::pin::Pin;
 use std::task::{self, Poll};
 
@@ -75,23 +76,28 @@ impl Outcome {
     }
 
     /// A promise that is already settled with this result.
-    pub(crate) fn settled<'js>(self, ctx: &Ctx<'js>, parser: &Parser<'js>) -> Result<Promise<'js>> {
-        let (promise, resolve, reject) = Promise::new(ctx)?;
-        settle(ctx, self.value(ctx, parser), &resolve, &reject)?;
-        Ok(promise)
+    pub(crate) fn settled<'js>(
+        self,
+        ctx: &Ctx<'js>,
+        parser: &Parser<'js>,
+        promises: &Promises<'js>,
+    ) -> Result<Promise<'js>> {
+        let deferred = promises.deferred(ctx)?;
+        settle(ctx, promises, &deferred, self.value(ctx, parser))?;
+        Ok(deferred.into_promise())
     }
 }
 
 /// Settles a promise with a value or an exception.
 pub(crate) fn settle<'js>(
     ctx: &Ctx<'js>,
+    promises: &Promises<'js>,
+    deferred: &Deferred<'js>,
     value: Result<Value<'js>>,
-    resolve: &Function<'js>,
-    reject: &Function<'js>,
 ) -> Result<()> {
     match value {
-        Ok(value) => resolve.call((value,)),
-        Err(error) => reject.call((reason(ctx, error)?,)),
+        Ok(value) => promises.resolve(deferred, &value),
+        Err(error) => promises.reject(deferred, &reason(ctx, error)?),
     }
 }
 

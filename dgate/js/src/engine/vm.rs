@@ -13,6 +13,8 @@ use super::json::Parser;
 use super::keys::Keys;
 use super::operation::{Outcome, StartedOperation, dom_exception, settle, throw_dom};
 use super::raw::data::{self, DataRef};
+use super::raw::deferred::{Deferred, Promises, SettlementListener};
+use super::raw::ids::ById;
 use super::raw::{Memory, MemoryCharge};
 use super::redaction::without_secrets;
 use super::trace::SourceMaps;
@@ -31,8 +33,7 @@ const MAX_CACHED_URL: usize = 1024;
 /// A promise that an operation will settle.
 #[derive(JsLifetime)]
 struct Pending<'js> {
-    resolve: Function<'js>,
-    reject: Function<'js>,
+    deferred: Deferred<'js>,
     abort: Option<AbortHandle>,
     /// A timer. It may end without settling its promise, through `clearTimeout` or with its invocation.
     timer: bool,
@@ -56,12 +57,10 @@ pub(crate) enum Settled<'js> {
 #[derive(JsLifetime)]
 struct RegisteredCall<'js> {
     call: Weak<Call>,
+    /// The promise of the hook, until it settles.
+    watched: Option<Promise<'js>>,
     settled: Option<Settled<'js>>,
 }
-
-/// A table with ascending ids as keys. A `HashMap` costs several times as much, because its hash is protected against
-/// attacks.
-type ById<T> = BTreeMap<u64, T>;
 
 /// The `ctx` objects of running hooks, by the id of the invocation. Most hooks end in their first entry, so the newest
 /// has its own field.
@@ -114,6 +113,9 @@ pub(crate) struct Vm<'js> {
     /// For native loops, which the interrupt handler cannot stop.
     pub(crate) clock: Arc<Clock>,
     pub(crate) parser: Parser<'js>,
+    /// The engine's own `JSON.parse`.
+    pub(crate) engine_parse: RefCell<Option<Function<'js>>>,
+    pub(crate) promises: Promises<'js>,
     /// The object keys that were recently written as JSON, each with its quotes and colon.
     pub(crate) written_keys: Keys<'js>,
     pub(crate) header_strings: HeaderStrings<'js>,
@@ -135,12 +137,12 @@ pub(crate) struct Vm<'js> {
     /// Gets the console output of the top level, in a try.
     pub(crate) isolated: Option<Arc<dyn HostEnvironment>>,
     /// The objects for each `env`, by its id.
-    pub(crate) envs: RefCell<ById<Object<'js>>>,
+    pub(crate) envs: RefCell<BTreeMap<u64, Object<'js>>>,
     /// An address on the stack from before the engine was entered.
     pub(crate) stack_top: Cell<usize>,
     pending: RefCell<ById<Pending<'js>>>,
-    /// Functions that reject the promises of operations whose invocation has ended.
-    orphans: RefCell<Vec<Function<'js>>>,
+    /// The promises of operations whose invocation has ended.
+    orphans: RefCell<Vec<Deferred<'js>>>,
     pub(crate) current: RefCell<Option<Arc<Call>>>,
     pub(crate) contexts: RefCell<Contexts<'js>>,
     /// Invocations that JavaScript refers to by id.
@@ -166,6 +168,8 @@ impl<'js> Vm<'js> {
     ) -> Self {
         Self {
             parser: Parser::new(clock.clone()),
+            engine_parse: RefCell::default(),
+            promises: Promises::new::<HookListener>(),
             written_keys: Keys::default(),
             clock,
             memory,
@@ -319,15 +323,15 @@ impl<'js> Vm<'js> {
         abort: Option<AbortHandle>,
         work: BoxFuture<'static, Outcome>,
     ) -> Result<(u64, Promise<'js>)> {
-        let (promise, resolve, reject) = Promise::new(ctx)?;
+        let deferred = self.promises.deferred(ctx)?;
+        let promise = deferred.promise().clone();
         let id = id.unwrap_or_else(|| {
             // Ids start at 1, so that the id of a timer is truthy.
             self.last_id.set(self.last_id.get() + 1);
             self.last_id.get()
         });
         let pending = Pending {
-            resolve,
-            reject,
+            deferred,
             abort,
             timer,
         };
@@ -344,7 +348,7 @@ impl<'js> Vm<'js> {
         if let Some(abort) = pending.abort {
             abort.abort();
         }
-        pending.reject.call((reason,))
+        self.promises.reject(&pending.deferred, &reason)
     }
 
     /// Ends a timer. Ignores ids of other operations.
@@ -364,7 +368,7 @@ impl<'js> Vm<'js> {
             return Ok(());
         };
         let value = outcome.value(ctx, &self.parser);
-        settle(ctx, value, &pending.resolve, &pending.reject)
+        settle(ctx, &self.promises, &pending.deferred, value)
     }
 
     /// Removes the operations of an ended invocation. The promises of timers are dropped. [`Self::settle_orphans`]
@@ -372,7 +376,7 @@ impl<'js> Vm<'js> {
     pub(crate) fn abandon(&self, operations: &[u64]) {
         let mut pending = self.pending.borrow_mut();
         let abandoned = operations.iter().filter_map(|id| pending.remove(id));
-        let abandoned = abandoned.filter(|one| !one.timer).map(|one| one.reject);
+        let abandoned = abandoned.filter(|one| !one.timer).map(|one| one.deferred);
         self.orphans.borrow_mut().extend(abandoned);
     }
 
@@ -398,9 +402,10 @@ impl<'js> Vm<'js> {
     /// Rejects the remaining promises of ended invocations. The code that runs because of this belongs to the current
     /// invocation, and may start new operations.
     pub(crate) fn settle_orphans(&self, ctx: &Ctx<'js>) -> Result<()> {
-        for reject in self.orphans.take() {
+        for orphan in self.orphans.take() {
             let reason = "the request that started this operation has ended";
-            reject.call::<_, ()>((dom_exception(ctx, "AbortError", reason)?,))?;
+            let error = dom_exception(ctx, "AbortError", reason)?;
+            self.promises.reject(&orphan, &error)?;
         }
         Ok(())
     }
@@ -409,8 +414,9 @@ impl<'js> Vm<'js> {
     /// left.
     pub(crate) fn other_open_call(&self, except: u64) -> Option<Arc<Call>> {
         let calls = self.calls.borrow();
-        let mut others = calls.iter().rev().filter(|(id, _)| **id != except);
-        others.find_map(|(_, entry)| entry.call.upgrade().filter(|c| !c.closed.load(Relaxed)))
+        let others = calls.values().filter_map(|entry| entry.call.upgrade());
+        let open = others.filter(|call| call.id != except && !call.closed.load(Relaxed));
+        open.max_by_key(|call| call.id)
     }
 
     /// Registers an invocation by its id, for [`Self::settle`] and [`Self::background_ended`].
@@ -418,10 +424,35 @@ impl<'js> Vm<'js> {
         if !call.registered.swap(true, Relaxed) {
             let entry = RegisteredCall {
                 call: Arc::downgrade(call),
+                watched: None,
                 settled: None,
             };
             self.calls.borrow_mut().insert(call.id, entry);
         }
+    }
+
+    /// Passes the result of a pending promise to [`Self::settle`] as soon as there is one. The invocation must be
+    /// registered.
+    pub(crate) fn watch(&self, id: u64, promise: Promise<'js>) -> Result<()> {
+        if !self.promises.watch(&promise, id)? {
+            return self.glue()?.watch.call((promise, id as f64));
+        }
+        if let Some(entry) = self.calls.borrow_mut().get_mut(&id) {
+            entry.watched = Some(promise);
+        }
+        Ok(())
+    }
+
+    /// Takes the result of the promise that [`Self::watch`] has stored.
+    fn take_watched(&self, ctx: &Ctx<'js>, id: u64) -> Option<Settled<'js>> {
+        let mut calls = self.calls.borrow_mut();
+        let watched = &mut calls.get_mut(&id)?.watched;
+        let result = watched.as_ref()?.result()?;
+        *watched = None;
+        Some(match result {
+            Ok(value) => Settled::Fulfilled(value),
+            Err(_) => Settled::Rejected(ctx.catch()),
+        })
     }
 
     /// The result of an invocation's hook, if it has ended. The invocation is then removed, unless it has background
@@ -482,6 +513,19 @@ impl<'js> Vm<'js> {
         let running = current.iter().map(|call| &call.module.env);
         let loaded = self.top_level.iter().map(|module| &module.env);
         without_secrets(text, running.chain(loaded).flat_map(|env| env.secrets()))
+    }
+}
+
+/// Gets the ends of the promises of hooks.
+struct HookListener;
+
+impl SettlementListener for HookListener {
+    fn settled(ctx: &Ctx<'_>, id: u64) {
+        if let Ok(vm) = vm(ctx)
+            && let Some(settled) = vm.take_watched(ctx, id)
+        {
+            vm.settle(id, settled);
+        }
     }
 }
 

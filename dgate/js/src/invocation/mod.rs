@@ -380,11 +380,10 @@ fn settled_or_watch<'js>(
             reason.map(Some)
         }
         PromiseState::Pending => {
-            let glue = vm.glue()?;
             if let Some(call) = &*vm.current.borrow() {
                 vm.register(call);
             }
-            glue.watch.call::<_, ()>((promise, id as f64))?;
+            vm.watch(id, promise)?;
             Ok(None)
         }
     }

@@ -2,8 +2,8 @@
 
 use super::{answer, compiled, module};
 
-/// For each of `values`, `Response.json` must equal `JSON.stringify`. For each of `texts`, `json()` must equal
-/// `JSON.parse`. Errors must have the same class. The response lists the differences.
+/// For each of `values`, `Response.json` must equal `JSON.stringify`. For each of `texts`, `json()` and the global
+/// `JSON.parse` must equal the engine's parser. Errors must have the same class. The response lists the differences.
 const SAME: &str = r#"
     const keys = [];
     const keyed = { toJSON(key) { keys.push(key); return key; } };
@@ -34,7 +34,8 @@ const SAME: &str = r#"
       '""', '"a"', '"ä€😀"', '"\\u0041\\n\\/\\""', '"\\ud83d\\ude00"', '"\\ud800"', '"\u2028"', "[]", "{}", "[1,[2,[3]]]", ' [ 1 , 2 ] ', "\t{\n}\r",
       '{"a":1,"b":{"a":2}}', '{"b":1,"1":2,"a":3,"0":4}', '{"a":1,"a":2}', '{"__proto__":{"x":1}}', '{"a":{"__proto__":1}}', '{"constructor":1,"":2}',
       '{"Ã¤":1}', '{"ä":1}', '{"Ã¶":1,"ö":2}', `{"${"k".repeat(39)}":1,"${"k".repeat(40)}":2,"${"k".repeat(41)}":3}`,
-      "[".repeat(200) + "]".repeat(200), "", " ", "x", "nul", "[1,]", "{a:1}", "{'a':1}", '{"a"}', "[1 2]", "1 2", "01", "+1", ".5", "1.", '"', '"\n"', "NaN", "\ufeff1", "\v1",
+      ...[7, 8, 9, 100].map((length) => JSON.stringify(Array.from({ length }, (_, i) => ({ id: i, name: "n" + i, 1: [i] })))),
+      "[".repeat(200) + "]".repeat(200), "", " ", "x", "nul", "[1,]", "{a:1}", "{'a':1}", '{"a"}', "[1 2]", "1 2", "01", "-", "-01", "1e", "1e+", "1E+2", "999999999999999", "-9007199254740993", "[,1]", '{"a":1,}', '{,"a":1}', "[1}", '"\\x"', '"a\\"b"c', "nullx", "+1", ".5", "1.", '"', '"\n"', "NaN", "\ufeff1", "\v1",
       JSON.stringify(Object.fromEntries(Array.from({ length: 40 }, (_, i) => ["key" + i, { ["key" + (39 - i)]: i }]))),
     ];
     const shape = (value) => {
@@ -65,8 +66,30 @@ const SAME: &str = r#"
         };
         await compare(`value ${at}`, () => Response.json(value).text(), text);
       }
+      // With a second argument, the engine parses the text.
+      const engineParse = (text) => JSON.parse(text, undefined);
+      const parsed = (parse, text) => () => {
+        try {
+          return shape(parse(text));
+        } catch (error) {
+          return String(error);
+        }
+      };
       for (const text of texts)
-        await compare(`text ${text.slice(0, 60)}`, async () => shape(await new Response(text).json()), () => shape(JSON.parse(text.replace(/^\ufeff/, ""))));
+        await compare(`text ${text.slice(0, 60)}`, async () => shape(await new Response(text).json()), () => shape(engineParse(text.replace(/^\ufeff/, ""))));
+      for (const text of [...texts, '"\ud800"', '{"\udc00":1}', "1\0", '"\0"'])
+        await compare(`string ${text.slice(0, 60)}`, parsed(JSON.parse, text), parsed(engineParse, text));
+      // From about the 17th time, the writer knows the keys of an object by its shape.
+      const changes = [
+        () => {}, (o) => delete o.a, (o) => (o.c = 3), (o) => (o[0] = 0), Object.freeze, (o) => Object.setPrototypeOf(o, Told.prototype),
+        (o) => Object.defineProperty(o, "a", { enumerable: false }), (o) => Object.defineProperty(o, "b", { get: () => 5 }),
+        (o) => (o.a = { toJSON: () => delete o.b }),
+      ];
+      for (const [at, change] of changes.entries()) {
+        for (let i = 0; i < 40; i++) Response.json({ a: 1, b: 2 });
+        const make = () => { const object = { a: 1, b: 2 }; change(object); return object; };
+        await compare(`change ${at}`, () => Response.json(make()).text(), () => JSON.stringify(make()));
+      }
       return different.join("\n") || `${values.length} values, ${texts.length} texts`;
     };"#;
 

@@ -6,6 +6,7 @@ mod fuzz;
 mod json;
 mod life;
 mod limits;
+mod promises;
 mod slots;
 mod tables;
 mod wall;

@@ -1,8 +1,10 @@
-//! The fuzz target for what modules parse in bodies: multipart forms, and the frame of gzip.
+//! The fuzz target for what modules parse in bodies: multipart forms, JSON, and the frame of gzip.
 
 use super::deflate::{CodecState, Stage};
 use super::multipart::PartReader;
+use crate::engine::json_reader::{JsonReader, Token};
 use dgate_core::fuzz::{FuzzTarget, cuts};
+use serde_json::Value;
 use std::io::Read;
 
 pub const TARGET: FuzzTarget = FuzzTarget {
@@ -12,6 +14,8 @@ pub const TARGET: FuzzTarget = FuzzTarget {
           --cut \r\ncontent-disposition: form-data; name=c; filename*=utf-8''d\r\n\r\n--cut--\r\n",
         b"\x1f\x8b\x08\0\0\0\0\0\x02\x03\x4b\x2f\x3a\xbc\x27\xb5\x2a\x13\0\xbd\x23\x24\xc3\x07\0\0\0",
         b"\x1f\x8b\x08\x1c\0\0\0\0\0\x03\x02\0xyname\0note\0\x03\0\0\0\0\0\0\0\0\0",
+        br#"{"a": [0, -12, 1.5e-3, 1234567890123456789, true, false, null], "b\u00e4\n": {"c": "a longer text"}}"#,
+        b"[10,[],{},\"\"]",
     ],
     words: &[b"\r\n--cut", b"\r\n\r\n", b"--", b"\"", b"\\", b";", b"name=", b"\0", b"\xff\xff"],
     check,
@@ -21,6 +25,9 @@ pub const TARGET: FuzzTarget = FuzzTarget {
 const LARGEST: usize = 1 << 20;
 
 fn check(input: &[u8]) {
+    if let Ok(text) = std::str::from_utf8(input) {
+        check_json(text);
+    }
     if let Ok(mut reader) = PartReader::new(input, "cut") {
         let mut end = 0;
         while let Ok(Some(part)) = reader.part() {
@@ -39,6 +46,52 @@ fn check(input: &[u8]) {
                 .is_ok()
         );
         assert_eq!(plain, model);
+    }
+}
+
+fn check_json(text: &str) {
+    let mut reader = JsonReader::new(text);
+    let read = read_json(&mut reader, 0).filter(|_| reader.is_at_end());
+    let model = serde_json::from_str(text).ok().map(with_floats);
+    assert_eq!(read, model, "{text}");
+}
+
+/// Like serde_json, this rejects infinite numbers and a depth of 128.
+fn read_json(reader: &mut JsonReader<'_>, depth: usize) -> Option<Value> {
+    match reader.token()? {
+        Token::Null => Some(Value::Null),
+        Token::Bool(bool) => Some(bool.into()),
+        Token::Number(number) => number.is_finite().then(|| number.into()),
+        Token::String(text) => Some(text.into()),
+        Token::Array | Token::Object if depth == 127 => None,
+        Token::Array => {
+            let mut items = Vec::new();
+            while reader.has_item(items.is_empty())? {
+                items.push(read_json(reader, depth + 1)?);
+            }
+            Some(Value::Array(items))
+        }
+        Token::Object => {
+            let mut members = serde_json::Map::new();
+            while reader.has_member(members.is_empty())? {
+                let key = reader.key()?.into_owned();
+                members.insert(key, read_json(reader, depth + 1)?);
+            }
+            Some(Value::Object(members))
+        }
+    }
+}
+
+/// JavaScript has only one type of number.
+fn with_floats(value: Value) -> Value {
+    match value {
+        Value::Number(number) => number.as_f64().into(),
+        Value::Array(items) => items.into_iter().map(with_floats).collect(),
+        Value::Object(members) => {
+            let convert = |(key, value)| (key, with_floats(value));
+            Value::Object(members.into_iter().map(convert).collect())
+        }
+        other => other,
     }
 }
 

@@ -1,5 +1,5 @@
 //! The only `unsafe` code of the engine: it loads bytecode, reads buffers and strings, counts memory, and switches stacks.
-//! `promises` observes promises, and `scrypt` calls AWS-LC.
+//! `deferred` creates promises, `promises` observes them, `light` has values for native loops, and `scrypt` calls AWS-LC.
 //! `cell`, `data`, `native` and `spares` make frequent calls cheaper.
 //!
 //! Loading bytecode is as powerful as running native code. Therefore [`Bytecode`] can only be created by [`compile`] in
@@ -10,7 +10,10 @@
 
 pub(crate) mod cell;
 pub(crate) mod data;
+pub(crate) mod deferred;
 pub(crate) mod fiber;
+pub(crate) mod ids;
+pub(crate) mod light;
 pub(crate) mod native;
 pub(crate) mod promises;
 mod script;
@@ -60,7 +63,7 @@ pub(crate) fn load<'js>(ctx: &Ctx<'js>, code: &Bytecode) -> Result<Module<'js, D
 
 /// Copies the bytes of an `ArrayBuffer`, a typed array or a `DataView`. `None` for other values.
 pub(crate) fn copy_bytes(value: &Value<'_>) -> Option<Vec<u8>> {
-    let object = value.as_object()?;
+    let object = object(value)?;
     if let Some(array) = object.as_typed_array::<u8>() {
         // The engine returns the length from the creation of the view, but a view may track the length of its buffer.
         let length: Option<usize> = object.get("byteLength").ok();
@@ -90,19 +93,7 @@ fn copy_view_bytes(object: &rquickjs::Object<'_>) -> Option<Vec<u8>> {
 
 /// Passes the text of a string to `read` without copying it. It is UTF-8, except for lone surrogates.
 pub(crate) fn with_bytes<T>(string: &JsString<'_>, read: impl FnOnce(&[u8]) -> T) -> Result<T> {
-    let ctx = string.ctx().as_raw().as_ptr();
-    let mut length = 0usize;
-    // SAFETY: the string belongs to the context. The engine returns this number of bytes or null, and keeps the bytes
-    // until they are freed.
-    unsafe {
-        let text = qjs::JS_ToCStringLen(ctx, &mut length, string.as_raw());
-        if text.is_null() {
-            return Err(Error::Exception);
-        }
-        let result = read(std::slice::from_raw_parts(text.cast::<u8>(), length));
-        qjs::JS_FreeCString(ctx, text);
-        Ok(result)
-    }
+    light::LightValue::from_value(string).with_bytes(read)
 }
 
 /// The value as an object. [`Value::as_object`] first asks the engine which of six kinds of object it is.

@@ -1,0 +1,78 @@
+//! A table with the ids of invocations or operations as keys.
+//!
+//! The gateway chooses these ids, so their hash needs no protection against attacks. The default hash costs several times as
+//! much, and a `BTreeMap` moves its entries whenever the oldest one is removed.
+
+use rquickjs::JsLifetime;
+use std::collections::HashMap;
+use std::hash::{BuildHasherDefault, Hasher};
+use std::ops::{Deref, DerefMut};
+
+/// An empty table with room for more entries frees its memory.
+const MAX_IDLE_CAPACITY: usize = 256;
+
+type Table<T> = HashMap<u64, T, BuildHasherDefault<IdHasher>>;
+
+/// The table. It has no order.
+pub(crate) struct ById<T>(Table<T>);
+
+// SAFETY: only the values have a lifetime.
+unsafe impl<'js, T: JsLifetime<'js>> JsLifetime<'js> for ById<T> {
+    type Changed<'to> = ById<T::Changed<'to>>;
+}
+
+impl<T> ById<T> {
+    #[inline]
+    pub(crate) fn remove(&mut self, id: &u64) -> Option<T> {
+        if self.0.is_empty() {
+            return None;
+        }
+        let removed = self.0.remove(id);
+        if self.0.is_empty() && self.0.capacity() > MAX_IDLE_CAPACITY {
+            self.0.shrink_to_fit();
+        }
+        removed
+    }
+}
+
+impl<T> Default for ById<T> {
+    fn default() -> Self {
+        Self(Table::default())
+    }
+}
+
+impl<T> Deref for ById<T> {
+    type Target = Table<T>;
+
+    fn deref(&self) -> &Table<T> {
+        &self.0
+    }
+}
+
+impl<T> DerefMut for ById<T> {
+    fn deref_mut(&mut self) -> &mut Table<T> {
+        &mut self.0
+    }
+}
+
+/// Multiplies by an odd number, so that neighbouring ids differ in their low and their high bits.
+#[derive(Default)]
+pub(crate) struct IdHasher(u64);
+
+impl Hasher for IdHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        for byte in bytes {
+            self.write_u64(u64::from(*byte));
+        }
+    }
+
+    #[inline]
+    fn write_u64(&mut self, id: u64) {
+        self.0 = (self.0 ^ id).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    }
+
+    #[inline]
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
