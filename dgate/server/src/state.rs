@@ -82,6 +82,8 @@ pub(super) struct ConnState {
     requests: AtomicU32,
     progress: AtomicU32,
     streams: AtomicU32,
+    /// HTTP/2: the id of the last stream that h2 has handed over.
+    last_stream: AtomicU32,
     interims: Mutex<InterimQueue>,
     task: AtomicWaker,
 }
@@ -134,6 +136,14 @@ impl ConnState {
 
     pub(super) fn streams(&self) -> u32 {
         self.streams.load(Relaxed)
+    }
+
+    pub(super) fn last_stream(&self) -> u32 {
+        self.last_stream.load(Relaxed)
+    }
+
+    pub(super) fn set_last_stream(&self, id: u32) {
+        self.last_stream.store(id, Relaxed);
     }
 
     pub(super) fn is_blocked(&self) -> bool {

@@ -28,13 +28,10 @@ pub(super) fn finish_headers(headers: &mut HeaderMap, body: &impl Body) {
     let mut has_date = false;
     let mut has_length = false;
     for name in headers.keys() {
-        match name.as_str() {
-            "date" => has_date = true,
-            "content-length" => has_length = true,
-            // These are the `CONNECTION_FIELDS`.
-            "connection" | "keep-alive" | "proxy-connection" | "transfer-encoding" | "upgrade"
-            | "te" => has_hop = true,
-            _ => {}
+        match *name {
+            DATE => has_date = true,
+            CONTENT_LENGTH => has_length = true,
+            _ => has_hop |= CONNECTION_FIELDS.contains(name),
         }
     }
     if has_hop {
@@ -56,20 +53,5 @@ pub(super) fn finish_headers(headers: &mut HeaderMap, body: &impl Body) {
         && let Some(length) = body.size_hint().exact()
     {
         headers.insert(CONTENT_LENGTH, length.into());
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn removes_each_field_of_a_connection() {
-        for name in &CONNECTION_FIELDS {
-            let mut headers = HeaderMap::new();
-            headers.insert(name, HeaderValue::from_static("close"));
-            finish_headers(&mut headers, &dgate_core::Body::empty());
-            assert_eq!(headers.keys().collect::<Vec<_>>(), [&DATE], "{name}");
-        }
     }
 }

@@ -1,25 +1,19 @@
 //! HTTP/2 connections from clients. Their streams run in the task of the connection (`scheduler.rs`), except WebSockets.
 //!
 //! This uses `h2` directly. hyper's server is based on it too, but cannot send `100 Continue`, and does not show
-//! whether a client reads the response. h2 parses all that a client sends, but does not encode responses (`reply.rs`).
+//! whether a client reads the response.
 //!
 //! A stream ends when the client leaves its response unread for `idle_timeout`. It would otherwise hold an upstream
 //! connection and a place in `max_inflight`.
 
 mod handshake;
-mod hpack;
-mod huffman;
-mod reply;
 mod scheduler;
 mod settled;
 mod socket;
 mod upgrade;
 mod websocket;
-mod writer;
 
 pub use handshake::WebSocketHandshake;
-#[cfg(feature = "http3")]
-pub(crate) use huffman::HUFFMAN_CODES;
 
 use super::call::HandlerService;
 use super::handler::Handler;
@@ -33,13 +27,13 @@ use bytes::Bytes;
 use dgate_core::body::pin_in_place;
 use dgate_core::exchange::EarlyHints;
 use dgate_core::frames::{RESET_MEMORY, RESET_STREAMS, TolerantStream};
+use dgate_core::trailers::remove_connection_fields;
 use h2::server::{Builder, Connection, SendResponse};
 use h2::{Reason, RecvStream, SendStream};
 use http::header::{CONTENT_LENGTH, EXPECT};
 use http::response::Parts;
-use http::{HeaderMap, Method, Request, Response, StatusCode};
+use http::{Method, Request, Response, StatusCode};
 use http_body::Body;
-use reply::{HeadQueue, Reply};
 use scheduler::Scheduler;
 use settled::{LastAnswers, SettledStream};
 use std::future::{Future, poll_fn};
@@ -50,7 +44,6 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::coop::has_budget_remaining;
 use tokio::time::{Instant, Sleep, sleep, timeout};
-use writer::FrameWriter;
 
 const LOG_TARGET: &str = "dgate::server::http2";
 
@@ -75,7 +68,6 @@ pub(super) struct Http2<S, H> {
     /// The waker that h2 and the socket get.
     waker: Waker,
     socket_answers: Arc<LastAnswers>,
-    heads: Arc<HeadQueue>,
     service: HandlerService<H>,
     /// How long a client may leave a part of a response unread.
     idle_timeout: Option<Duration>,
@@ -87,7 +79,7 @@ pub(super) struct Http2<S, H> {
     max_websockets: u32,
 }
 
-type Io<S> = SettledStream<TolerantStream<FrameWriter<S>>>;
+type Io<S> = SettledStream<TolerantStream<ResetReporter<S>>>;
 
 enum Stage<S> {
     Handshaking(h2::server::Handshake<Io<S>, Bytes>),
@@ -122,9 +114,7 @@ where
         if limits.extended_connect {
             builder.enable_connect_protocol();
         }
-        let heads = Arc::new(HeadQueue::new(streams));
-        let resets = ResetReporter::new(service.info.clone());
-        let stream = FrameWriter::new(stream, heads.clone(), resets);
+        let stream = ResetReporter::new(stream, service.info.clone());
         let stream = TolerantStream::from_client(stream);
         let socket_answers = Arc::new(LastAnswers::default());
         let stream = SettledStream::new(stream, socket_answers.clone());
@@ -134,7 +124,6 @@ where
             waker: scheduler.connection_waker(),
             scheduler,
             socket_answers,
-            heads,
             service,
             idle_timeout: limits.idle_timeout,
             is_shutting_down: false,
@@ -202,9 +191,6 @@ where
                     Poll::Ready(Some(Err(error))) => return Poll::Ready(Err(error)),
                     Poll::Ready(None) => return Poll::Ready(Ok(())),
                     Poll::Pending => {
-                        if self.socket_answers.is_flushed() {
-                            self.heads.remove_abandoned();
-                        }
                         let Some(windows) = &mut self.windows else {
                             return Poll::Pending;
                         };
@@ -219,11 +205,12 @@ where
 
     #[inline]
     fn begin(&mut self, request: Request<RecvStream>, mut reply: SendResponse<Bytes>) {
+        let id = reply.stream_id().as_u32();
+        self.service.info.state.set_last_stream(id);
         // A request that is cancelled before it is accepted starts no work.
         if let Poll::Ready(Ok(_)) = reply.poll_reset(&mut Context::from_waker(Waker::noop())) {
             return;
         }
-        let reply = Reply::new(reply, self.heads.clone());
         if websocket::is_handshake(&request) {
             return self.begin_websocket(request, reply);
         }
@@ -240,7 +227,7 @@ where
             meter = Some(self.windows.get_or_insert_default().meter());
         }
         let mut stream = Stream {
-            hints: EarlyHints::new(reply.id),
+            hints: EarlyHints::new(id),
             reply,
             expects_continue,
             head_only: request.method() == Method::HEAD,
@@ -263,7 +250,7 @@ where
 
 /// A request with its response.
 struct Stream {
-    reply: Reply,
+    reply: SendResponse<Bytes>,
     hints: EarlyHints,
     /// Whether the client waits for `100 Continue` before it sends the body.
     expects_continue: bool,
@@ -286,7 +273,7 @@ impl Stream {
     async fn run<B>(
         &mut self,
         mut call: Pin<&mut impl Future<Output = Response<B>>>,
-        mut take_over: impl FnMut(&mut Reply, &mut Parts) -> Result<bool, h2::Error>,
+        mut take_over: impl FnMut(&mut SendResponse<Bytes>, &mut Parts) -> Result<bool, h2::Error>,
     ) -> Result<(), h2::Error>
     where
         B: Body<Data = Bytes, Error = axum_core::Error> + Unpin,
@@ -294,10 +281,7 @@ impl Stream {
         // A response is large, so its head is sent at once and its body moves only here.
         let mut body = None;
         let answered = poll_fn(|cx| {
-            let send_hint = |hint: Response<()>| {
-                let (head, ()) = hint.into_parts();
-                self.reply.send_interim(head.status, head.headers);
-            };
+            let send_hint = |hint| drop(self.reply.send_informational(hint));
             let poll_call = || call.as_mut().poll(cx);
             let info = &self.send_timeout.info;
             let Poll::Ready(response) = self.hints.during(info, poll_call, send_hint) else {
@@ -331,10 +315,11 @@ impl Stream {
     fn poll_while_waiting(&mut self, cx: &mut Context<'_>) -> Poll<Result<Reason, h2::Error>> {
         // The handler has not rejected the request immediately, so it may need the body.
         if std::mem::take(&mut self.expects_continue) {
-            self.reply
-                .send_interim(StatusCode::CONTINUE, HeaderMap::new());
+            let mut continue_response = Response::new(());
+            *continue_response.status_mut() = StatusCode::CONTINUE;
+            let _ = self.reply.send_informational(continue_response);
         }
-        self.reply.stream.poll_reset(cx)
+        self.reply.poll_reset(cx)
     }
 
     /// Returns the stream for the body, unless the response ends with its head.
@@ -346,7 +331,8 @@ impl Stream {
     ) -> Result<Option<SendStream<Bytes>>, h2::Error> {
         finish_headers(&mut head.headers, body);
         let ended = self.head_only || body.is_end_stream();
-        let stream = self.reply.send_head(head.status, head.headers, ended)?;
+        let head = Response::from_parts(head, ());
+        let stream = self.reply.send_response(head, ended)?;
         Ok((!ended).then_some(stream))
     }
 
@@ -383,8 +369,12 @@ impl Stream {
                         }
                     }
                     Err(frame) => {
-                        if let Ok(trailers) = frame.into_trailers() {
-                            return self.reply.send_trailers(&mut stream, trailers);
+                        if let Ok(mut trailers) = frame.into_trailers() {
+                            remove_connection_fields(&mut trailers);
+                            if trailers.is_empty() {
+                                return stream.send_data(Bytes::new(), true);
+                            }
+                            return stream.send_trailers(trailers);
                         }
                     }
                 },

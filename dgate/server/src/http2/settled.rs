@@ -24,11 +24,6 @@ impl LastAnswers {
         self.is_read_pending.store(false, Relaxed);
         self.is_flushed.store(false, Relaxed);
     }
-
-    /// Whether the socket has taken all that h2 has written.
-    pub(super) fn is_flushed(&self) -> bool {
-        self.is_flushed.load(Relaxed)
-    }
 }
 
 /// The stream below an HTTP/2 connection.

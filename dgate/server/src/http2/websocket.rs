@@ -1,7 +1,6 @@
 //! WebSocket over HTTP/2 (RFC 8441). The handler gets the handshake of HTTP/1.1, and its 101 becomes status 200.
 
 use super::handshake::Unguarded;
-use super::reply::Reply;
 use super::upgrade::Pending;
 use super::{Http2, SendTimeout, Stage, Stream, socket};
 use crate::handler::Handler;
@@ -14,9 +13,10 @@ use data_encoding::BASE64;
 use dgate_core::Body;
 use dgate_core::exchange::EarlyHints;
 use h2::ext::Protocol;
+use h2::server::SendResponse;
 use h2::{Reason, RecvStream};
 use http::header::{CONNECTION, CONTENT_LENGTH, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, UPGRADE};
-use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, request, response};
+use http::{HeaderValue, Method, Request, Response, StatusCode, request, response};
 use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
@@ -44,7 +44,11 @@ where
     H: Handler,
 {
     #[cold]
-    pub(super) fn begin_websocket(&mut self, request: Request<RecvStream>, reply: Reply) {
+    pub(super) fn begin_websocket(
+        &mut self,
+        request: Request<RecvStream>,
+        reply: SendResponse<Bytes>,
+    ) {
         let counted = self.count_websocket();
         let info = self.service.info.clone();
         let in_flight = InFlight::begin(&info, false);
@@ -57,7 +61,7 @@ where
         }
         let empty = Upload::from_receiver(BodyReceiver::new(Bytes::new(), None, 0));
         let mut stream = Stream {
-            hints: EarlyHints::new(reply.id),
+            hints: EarlyHints::new(reply.stream_id().as_u32()),
             reply,
             expects_continue: false,
             head_only: false,
@@ -75,10 +79,10 @@ where
             let mut is_unguarded = false;
             let answered = async {
                 let call = pin!(call);
-                let take_over = |reply: &mut Reply, head: &mut response::Parts| {
+                let take_over = |reply: &mut SendResponse<Bytes>, head: &mut response::Parts| {
                     is_unguarded = head.extensions.get::<Unguarded>().is_some();
-                    if let Some(headers) = accepting_headers(head, has_key) {
-                        opened = Some(reply.send_head(StatusCode::OK, headers, false)?);
+                    if let Some(head) = accepting_head(head, has_key) {
+                        opened = Some(reply.send_response(head, false)?);
                     }
                     Ok(opened.is_some())
                 };
@@ -95,7 +99,7 @@ where
             upgrade.complete(socket).await;
             tokio::select! {
                 () = receiver.run() => {}
-                () = shutdown(&info), if is_unguarded => stream.reply.stream.send_reset(Reason::CANCEL),
+                () = shutdown(&info), if is_unguarded => stream.reply.send_reset(Reason::CANCEL),
             }
         });
     }
@@ -134,8 +138,8 @@ fn to_http1_handshake(head: &mut request::Parts) -> bool {
     has_key
 }
 
-/// The headers of the response that opens the socket, if the handler has accepted it.
-fn accepting_headers(head: &mut response::Parts, has_key: bool) -> Option<HeaderMap> {
+/// The head that opens the socket, if the handler has accepted it.
+fn accepting_head(head: &mut response::Parts, has_key: bool) -> Option<Response<()>> {
     if head.status != StatusCode::SWITCHING_PROTOCOLS {
         // The client would take this response for an open socket.
         if head.status.is_success() {
@@ -149,7 +153,9 @@ fn accepting_headers(head: &mut response::Parts, has_key: bool) -> Option<Header
         headers.remove(SEC_WEBSOCKET_ACCEPT);
     }
     finish_headers(&mut headers, &Body::empty());
-    Some(headers)
+    let mut accepted = Response::new(());
+    *accepted.headers_mut() = headers;
+    Some(accepted)
 }
 
 /// Waits until a shutdown ends the sockets of the program's handlers. It would otherwise wait for their connections.

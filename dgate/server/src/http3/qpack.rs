@@ -3,8 +3,21 @@
 //! h3 decodes the frame, but keeps only the last pseudo-header of each name and not its position. The gateway offers no
 //! dynamic table, so a line is a literal or refers to the static table.
 
-use crate::http2::HUFFMAN_CODES;
-
+/// The visible characters, in the order of their Huffman codes (RFC 7541, appendix B). Each entry has the length of its
+/// codes in bits. The codes of one length are consecutive numbers, and the next length continues them.
+const HUFFMAN_CODES: [(u32, &[u8]); 11] = [
+    (5, b"012aceiost"),
+    (6, b" %-./3456789=A_bdfghlmnpru"),
+    (7, b":BCDEFGHIJKLMNOPQRSTUVWYjkqvwxyz"),
+    (8, b"&*,;XZ"),
+    (10, b"!\"()?"),
+    (11, b"'+|"),
+    (12, b"#>"),
+    (13, b"\0$@[]~"),
+    (14, b"^}"),
+    (15, b"<`{"),
+    (19, b"\\\xc3\xd0"),
+];
 /// The longer codes, as their length and their number. They are control characters and bytes beyond ASCII.
 const OTHER_CODES: [(u32, usize); 10] = [
     (20, 8),
