@@ -10,14 +10,11 @@ use std::ffi::{c_int, c_long};
 #[used]
 static LINKED: unsafe fn(&MiMalloc, Layout) -> *mut u8 = <MiMalloc as GlobalAlloc>::alloc;
 
-#[allow(
-    unsafe_code,
-    reason = "any thread may call these functions of mimalloc at any time"
-)]
+#[allow(unsafe_code, reason = "any thread may call `mi_collect` at any time")]
 unsafe extern "C" {
     safe fn mi_collect(force: bool);
-    safe fn mi_option_get(option: c_int) -> c_long;
-    safe fn mi_option_set_default(option: c_int, value: c_long);
+    fn mi_option_get(option: c_int) -> c_long;
+    fn mi_option_set_default(option: c_int, value: c_long);
 }
 
 /// `mi_option_page_full_retain` of `mimalloc.h`, which the crate does not export, and its default.
@@ -27,10 +24,14 @@ const DEFAULT_RETAINED_FULL_PAGES: c_long = 2;
 /// Makes new threads take full pages out of their queues. mimalloc keeps an empty page only if it is alone in its queue.
 /// Beside a page that lasting objects have filled, each request would free a page and fetch it again, which takes 2,500
 /// instructions.
+#[allow(unsafe_code)]
 fn keep_empty_pages() {
-    // In another version of mimalloc, the number may name another option.
-    if mi_option_get(RETAINED_FULL_PAGES) == DEFAULT_RETAINED_FULL_PAGES {
-        mi_option_set_default(RETAINED_FULL_PAGES, 0);
+    // SAFETY: the options are not thread safe, and `main` calls this before it starts a thread.
+    unsafe {
+        // In another version of mimalloc, the number may name another option.
+        if mi_option_get(RETAINED_FULL_PAGES) == DEFAULT_RETAINED_FULL_PAGES {
+            mi_option_set_default(RETAINED_FULL_PAGES, 0);
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Brings `103 Early Hints` from the upstream client to the stream of an HTTP/2 or HTTP/3 request.
 //!
-//! The task of a stream polls the upstream client itself. The hints are therefore passed within the thread, and a request
+//! The future of a stream polls the upstream client itself. The hints are therefore passed within the thread, and a request
 //! needs no channel. A request that a layer has moved to another task gets none.
 
 use http::{HeaderMap, Response, StatusCode};

@@ -24,7 +24,7 @@ pub(super) fn bucket(latency: Duration) -> usize {
         return BUCKETS_PER_DOUBLING * DOUBLINGS - 1;
     }
     let micros = latency.as_secs() as u32 * 1_000_000 + latency.subsec_micros();
-    let shift = (micros | 1 << PRECISION).ilog2() - PRECISION;
+    let shift = (micros | (1 << PRECISION)).ilog2() - PRECISION;
     ((shift << PRECISION) + (micros >> shift)) as usize
 }
 
