@@ -58,7 +58,8 @@ pub(crate) fn parse<'js>(ctx: &Ctx<'js>, parser: &Parser<'js>, bytes: &[u8]) -> 
     ctx.json_parse(json.as_bytes())
 }
 
-/// `JSON.parse(text)`. `None` if the engine has to parse the text.
+/// `JSON.parse(text)`. `None` if the engine has to parse the text. That includes the end of the time limit, because a
+/// module would catch [`time_limit_error`] and treat a valid text as invalid.
 pub(crate) fn parse_string<'js>(
     ctx: &Ctx<'js>,
     parser: &Parser<'js>,
@@ -69,11 +70,7 @@ pub(crate) fn parse_string<'js>(
         // The text has a lone surrogate.
         Err(_) => Err(Stop::Unreadable),
     })?;
-    match built {
-        Ok(value) => Ok(Some(value)),
-        Err(Stop::OutOfTime) => Err(time_limit_error(ctx)),
-        Err(_) => Ok(None),
-    }
+    Ok(built.ok())
 }
 
 /// Why a text has no value yet.
@@ -206,5 +203,24 @@ impl<'c, 'js> ValueBuilder<'c, 'js> {
         }
         self.parser.shapes.count(self.ctx, keys, &object)?;
         Ok(object)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    #[test]
+    fn the_time_limit_leaves_a_string_to_the_engine() {
+        let (context, _) = raw::engine(usize::MAX).unwrap();
+        context.with(|ctx| {
+            let clock = Clock::new();
+            clock.enter(0, Duration::ZERO);
+            let parser = Parser::new(clock);
+            let json = format!("[{}1]", "1,".repeat(STEPS_PER_CHECK as usize));
+            let text = JsString::from_str(ctx.clone(), &json).unwrap();
+            assert!(parse_string(&ctx, &parser, &text).unwrap().is_none());
+        });
     }
 }

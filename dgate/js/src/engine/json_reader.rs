@@ -1,6 +1,6 @@
 //! Reads the tokens of valid JSON (RFC 8259) for `json`. It explains no errors, because the engine parses such texts again.
 //!
-//! The visitors of serde took twice as many instructions. `builtins/web/fuzz.rs` compares this reader with serde_json.
+//! The visitors of serde take twice as many instructions. `builtins/web/fuzz.rs` compares this reader with serde_json.
 //!
 //! ```ignore
 //! let mut reader = JsonReader::new("[1]");

@@ -160,16 +160,17 @@ pub(crate) struct Vm<'js> {
 
 impl<'js> Vm<'js> {
     pub(crate) fn new(
+        ctx: &Ctx<'js>,
         clock: Arc<Clock>,
         memory: Arc<Memory>,
         maps: Arc<SourceMaps>,
         top_level: Arc<[TopLevel]>,
         isolated: Option<Arc<dyn HostEnvironment>>,
-    ) -> Self {
-        Self {
+    ) -> Result<Self> {
+        Ok(Self {
             parser: Parser::new(clock.clone()),
             engine_parse: RefCell::default(),
-            promises: Promises::new::<HookListener>(),
+            promises: Promises::new::<HookListener>(ctx)?,
             written_keys: Keys::default(),
             clock,
             memory,
@@ -196,7 +197,7 @@ impl<'js> Vm<'js> {
             collected: Cell::default(),
             last_id: Cell::default(),
             url: RefCell::default(),
-        }
+        })
     }
 
     /// Records how deep the stack is now.
@@ -413,10 +414,19 @@ impl<'js> Vm<'js> {
     /// An invocation other than `except` that can continue its remaining work: the newest, because it has the most time
     /// left.
     pub(crate) fn other_open_call(&self, except: u64) -> Option<Arc<Call>> {
-        let calls = self.calls.borrow();
-        let others = calls.values().filter_map(|entry| entry.call.upgrade());
-        let open = others.filter(|call| call.id != except && !call.closed.load(Relaxed));
-        open.max_by_key(|call| call.id)
+        let mut newest: Option<Arc<Call>> = None;
+        // Thousands of clients may disconnect at once, so this reads only the invocations whose id could win.
+        for (&id, entry) in self.calls.borrow().iter() {
+            let is_newer = newest.as_ref().is_none_or(|newest| id > newest.id);
+            if is_newer
+                && id != except
+                && let Some(call) = entry.call.upgrade()
+                && !call.closed.load(Relaxed)
+            {
+                newest = Some(call);
+            }
+        }
+        newest
     }
 
     /// Registers an invocation by its id, for [`Self::settle`] and [`Self::background_ended`].
@@ -516,7 +526,7 @@ impl<'js> Vm<'js> {
     }
 }
 
-/// Gets the ends of the promises of hooks.
+/// Stores the result of a hook when its promise settles.
 struct HookListener;
 
 impl SettlementListener for HookListener {

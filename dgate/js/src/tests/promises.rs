@@ -52,3 +52,22 @@ async fn a_late_rejection_fails_the_hook_even_if_it_has_a_handler() {
     let error = result(body).await.unwrap_err();
     assert_eq!(error.kind(), dgate_core::ErrorKind::Module);
 }
+
+#[tokio::test]
+async fn a_replaced_constructor_makes_the_gateway_call_then() {
+    let body = r#"
+        Promise.prototype.constructor = class extends Promise {};
+        const promise = sleep(1);
+        promise.then = (resolve) => resolve("own then");
+        return promise;"#;
+    assert_eq!(result(body).await.unwrap(), "own then");
+}
+
+#[tokio::test]
+async fn reading_a_body_calls_no_getter_of_constructor() {
+    let body = r#"
+        Object.defineProperty(Promise.prototype, "constructor", { get() { throw new Error("called"); } });
+        new Response("1").text();
+        return "not called";"#;
+    assert_eq!(result(body).await.unwrap(), "not called");
+}

@@ -13,7 +13,7 @@
 
 use rquickjs::atom::PredefinedAtom;
 use rquickjs::{Ctx, Error, Function, JsLifetime, Promise, Result, Value, qjs};
-use std::cell::{Cell, OnceCell};
+use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 use std::ptr::{self, NonNull};
 
@@ -89,10 +89,9 @@ struct Resolvers<'js> {
 
 /// The promises of the gateway in one engine.
 pub(crate) struct Promises<'js> {
-    /// Created on first use. `None` if the layout is unknown.
-    shortcuts: OnceCell<Option<Shortcuts<'js>>>,
+    /// `None` if the layout is unknown.
+    shortcuts: Option<Shortcuts<'js>>,
     is_observed: Cell<bool>,
-    listener: qjs::JSClassCall,
 }
 
 // SAFETY: `'js` is the lifetime of the values, and the only lifetime.
@@ -101,12 +100,12 @@ unsafe impl<'js> JsLifetime<'js> for Promises<'js> {
 }
 
 impl<'js> Promises<'js> {
-    pub(crate) fn new<L: SettlementListener>() -> Self {
-        Self {
-            shortcuts: OnceCell::new(),
+    /// Call it before any module runs, because a module can replace `Promise.prototype.constructor`.
+    pub(crate) fn new<L: SettlementListener>(ctx: &Ctx<'js>) -> Result<Self> {
+        Ok(Self {
+            shortcuts: Shortcuts::new(ctx, Some(call_watcher::<L>))?,
             is_observed: Cell::new(false),
-            listener: Some(call_watcher::<L>),
-        }
+        })
     }
 
     /// Uses ordinary promises from now on, because an observer has to see each of them.
@@ -116,7 +115,7 @@ impl<'js> Promises<'js> {
 
     /// A new pending promise.
     pub(crate) fn deferred(&self, ctx: &Ctx<'js>) -> Result<Deferred<'js>> {
-        if let Some(shortcuts) = self.shortcuts(ctx)? {
+        if let Some(shortcuts) = self.shortcuts() {
             let promise = shortcuts.promise(ctx)?;
             let resolvers = None;
             return Ok(Deferred { promise, resolvers });
@@ -144,7 +143,7 @@ impl<'js> Promises<'js> {
         if let Some(own) = &deferred.resolvers {
             return choose(own).call((argument.clone(),));
         }
-        let Some(Some(shortcuts)) = self.shortcuts.get() else {
+        let Some(shortcuts) = &self.shortcuts else {
             return Err(Error::Unknown);
         };
         // SAFETY: the function is one of the pair that `Shortcuts::new` has checked.
@@ -154,7 +153,7 @@ impl<'js> Promises<'js> {
     /// Tells the listener when a pending promise has settled, in the job in which `await` would continue. A rejection
     /// counts as handled. Returns false if that needs a real `await`, such as for a subclass with its own `then`.
     pub(crate) fn watch(&self, promise: &Promise<'js>, id: u64) -> Result<bool> {
-        let Some(shortcuts) = self.shortcuts(promise.ctx())? else {
+        let Some(shortcuts) = self.shortcuts() else {
             return Ok(false);
         };
         let Ok(id) = usize::try_from(id) else {
@@ -169,15 +168,12 @@ impl<'js> Promises<'js> {
         unsafe { add_reactions(promise, &watcher) }
     }
 
-    fn shortcuts(&self, ctx: &Ctx<'js>) -> Result<Option<&Shortcuts<'js>>> {
+    /// The shortcuts, if they may be used for another promise.
+    fn shortcuts(&self) -> Option<&Shortcuts<'js>> {
         if self.is_observed.get() {
-            return Ok(None);
+            return None;
         }
-        if let Some(known) = self.shortcuts.get() {
-            return Ok(known.as_ref());
-        }
-        let created = Shortcuts::new(ctx, self.listener)?;
-        Ok(self.shortcuts.get_or_init(|| created).as_ref())
+        self.shortcuts.as_ref()
     }
 }
 
@@ -185,7 +181,7 @@ impl<'js> Promises<'js> {
 struct Shortcuts<'js> {
     /// Modules never see these functions.
     resolvers: Resolvers<'js>,
-    /// `Promise.prototype.constructor`
+    /// The original `Promise`.
     constructor: Value<'js>,
     promise_class: qjs::JSClassID,
     /// The index of the pointer to the [`PromiseData`] among the words of a promise.
@@ -195,7 +191,6 @@ struct Shortcuts<'js> {
 }
 
 impl<'js> Shortcuts<'js> {
-    #[cold]
     fn new(ctx: &Ctx<'js>, listener: qjs::JSClassCall) -> Result<Option<Self>> {
         let (probe, resolve, reject) = Promise::new(ctx)?;
         let resolvers = Resolvers { resolve, reject };
@@ -207,11 +202,9 @@ impl<'js> Shortcuts<'js> {
         if !has_known_resolvers(&probe, &resolvers) || !has_known_data(&probe, &watcher)? {
             return Ok(None);
         }
-        // From the prototype, so that a getter of a module does not get the probe.
-        let prototype = probe.get_prototype().ok_or(Error::Unknown)?;
         Ok(Some(Self {
             resolvers,
-            constructor: prototype.get(PredefinedAtom::Constructor)?,
+            constructor: probe.get(PredefinedAtom::Constructor)?,
             // SAFETY: the value is alive, and the function only reads it.
             promise_class: unsafe { qjs::JS_GetClassID(probe.as_raw()) },
             data_index,
@@ -480,7 +473,7 @@ mod tests {
         let (context, _) = crate::engine::raw::engine(usize::MAX).unwrap();
         context.with(|ctx| {
             ctx.eval::<(), _>("var log = [];").unwrap();
-            let promises = Promises::new::<Logger>();
+            let promises = Promises::new::<Logger>(&ctx).unwrap();
             test(&ctx, &promises);
             ctx.run_gc();
             while ctx.execute_pending_job() {}
@@ -494,7 +487,7 @@ mod tests {
 
     #[test]
     fn the_engine_has_the_known_layout() {
-        logged(|ctx, promises| assert!(promises.shortcuts(ctx).unwrap().is_some()));
+        logged(|_, promises| assert!(promises.shortcuts().is_some()));
     }
 
     #[test]

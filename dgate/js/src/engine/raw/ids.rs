@@ -1,7 +1,7 @@
 //! A table with the ids of invocations or operations as keys.
 //!
-//! The gateway chooses these ids, so their hash needs no protection against attacks. The default hash costs several times as
-//! much, and a `BTreeMap` moves its entries whenever the oldest one is removed.
+//! The gateway chooses these ids, so their hash needs no protection against attacks. The default hash costs several
+//! times as much, and a `BTreeMap` moves its entries whenever the oldest one is removed.
 
 use rquickjs::JsLifetime;
 use std::collections::HashMap;
