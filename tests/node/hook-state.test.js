@@ -119,3 +119,24 @@ test("a response modifier sees the changes of a module that does not use the sen
   const { headers } = await finish(h1("GET", "/", { "x-tag": "client" }));
   assert.deepEqual([headers["x-seen"], headers["x-inner"]], ["inner", "1"]);
 });
+
+test("a response modifier gets the request, however its source reaches it", async (t) => {
+  const show = (request) => `ctx.response.headers.set("x-method", ${request}.method)`;
+  const modifier = `(ctx) => ${show("ctx.request")}`;
+  const sources = {
+    alias: `export function responseModifier(ctx) { const other = ctx; ${show("other.request")}; }`,
+    typed: `export function responseModifier(this: void, ctx: any) { ${show("ctx.request")}; }`,
+    cast: `export const responseModifier = (ctx) => ${show("(ctx as any)!.request")};`,
+    evaluated: `export const responseModifier = (ctx) => ${show('eval("ctx.request")')};`,
+    assigned: `export let responseModifier = (ctx) => {}; [responseModifier] = [${modifier}];`,
+    redeclared: `export var responseModifier = (ctx) => {}; { var responseModifier = ${modifier}; }`,
+    renamed: `function responseModifier() {} const other = ${modifier}; export { other as responseModifier };`,
+  };
+  const names = Object.keys(sources);
+  const { h1 } = await serve(t, {
+    services: [{ name: "app", urls: [(await upstream(t, "http", echoHeaders)).url] }],
+    modules: names.map((name) => ({ name, source: sources[name] })),
+    routes: names.map((name) => ({ name, paths: [`/${name}`], service: "app", modules: [name] })),
+  });
+  for (const name of names) assert.equal((await finish(h1("GET", `/${name}`))).headers["x-method"], "GET", name);
+});

@@ -20,8 +20,8 @@ pub struct Outline {
     pub is_used: bool,
     /// The methods of its first argument that it calls.
     pub calls: Vec<(String, Position)>,
-    /// The properties of its first argument that it uses. `None` if it may use any, and unless it is certain that the
-    /// export of its name is this function.
+    /// The properties of its first argument that it uses. `None` if it may use any. Also `None` if the function is not
+    /// exported, or if other code may replace it.
     pub first: Option<Vec<String>>,
     /// The properties of its second argument that it uses. `None` if it may use any.
     pub second: Option<Vec<String>>,

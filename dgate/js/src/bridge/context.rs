@@ -102,7 +102,7 @@ impl<'js> Context<'js> {
         self.given.as_ref()
     }
 
-    /// The same request, or its replacement.
+    /// The replacement of the request, or else [`Self::given_object`].
     pub(crate) fn request_object(&self) -> Option<&Class<'js, Request<'js>>> {
         self.request.as_ref().or(self.given.as_ref())
     }

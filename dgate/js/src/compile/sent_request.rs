@@ -1,4 +1,4 @@
-//! Decides whether a module may use the request after it was sent. Otherwise the gateway keeps no copy of the head for it.
+//! Decides whether a module may use the request after it was sent. The gateway copies the head only for such modules.
 
 use super::Prepared;
 use crate::engine::code::Hook;

@@ -105,7 +105,7 @@ impl<'js> HeaderStrings<'js> {
     }
 }
 
-/// `None` if the value is no string.
+/// `None` if the value is not a string.
 #[inline]
 fn place_of(value: &Value<'_>) -> Option<usize> {
     // A string takes more than 16 bytes.

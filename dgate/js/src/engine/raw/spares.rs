@@ -18,7 +18,7 @@ const MAX_SPARES: usize = 32;
 #[repr(C)]
 struct ObjectData {
     _links: [usize; 2],
-    /// They include `extensible`.
+    /// The first flags, which include `extensible`.
     flags: u8,
     /// Stands for the prototype and the names of the properties.
     shape: usize,
@@ -64,7 +64,7 @@ pub(crate) struct Spares<'js> {
     /// An object that JavaScript never gets. It keeps the shape of new instances alive, and makes the engine copy that
     /// shape before any change.
     _template: Object<'js>,
-    /// That of the template. `None` if the layout of objects is unknown.
+    /// The condition of the template. `None` if the layout of objects is unknown.
     as_new: Option<Condition>,
     objects: RefCell<Vec<Spare<'js>>>,
 }
