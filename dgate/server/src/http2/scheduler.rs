@@ -4,7 +4,7 @@
 //! own, so only woken streams are polled, and a panic ends only its stream.
 //!
 //! The streams run in rounds. A round has those that were woken before it began, in that order. It pauses when the task
-//! has used up its cooperative budget, and other tasks run before the next one. So a busy stream holds up neither the
+//! has had its turn or used up its budget, and other tasks run before the next one. So a busy stream holds up neither the
 //! other streams nor other connections.
 
 use dgate_core::BoxFuture;
@@ -17,6 +17,10 @@ use std::sync::atomic::{AtomicU8, Ordering::AcqRel, Ordering::Acquire};
 use std::task::{Context, Wake, Waker};
 use tokio::runtime::Handle;
 use tokio::task::coop::has_budget_remaining;
+
+/// Number of streams after which a round pauses. The runtime looks for I/O only every few dozen turns, and a hook that
+/// computes uses no budget.
+const STREAMS_PER_TURN: usize = 16;
 
 /// The states of a [`StreamWaker`]. A slot without a stream is never `ASLEEP`, so a late wake-up does nothing.
 const ASLEEP: u8 = 0;
@@ -118,9 +122,13 @@ impl Scheduler {
         if !self.is_in_round() {
             swap(&mut self.round, &mut self.wakeups.0.lock().slots);
         }
-        while has_budget_remaining()
-            && let Some(slot) = self.round.pop_front()
-        {
+        for _ in 0..STREAMS_PER_TURN {
+            if !has_budget_remaining() {
+                return;
+            }
+            let Some(slot) = self.round.pop_front() else {
+                return;
+            };
             self.run_stream(slot);
         }
     }
@@ -249,6 +257,19 @@ mod tests {
         }
         assert_eq!(polls[0].load(Relaxed), 1);
         assert_eq!(polls[1].load(Relaxed), 3);
+    }
+
+    #[test]
+    fn a_long_round_takes_several_turns() {
+        let mut scheduler = Scheduler::new();
+        for _ in 0..=STREAMS_PER_TURN {
+            scheduler.add(Box::pin(async {}));
+        }
+        scheduler.run_round();
+        assert_eq!(scheduler.free.len(), STREAMS_PER_TURN);
+        assert!(scheduler.is_in_round());
+        scheduler.run_round();
+        assert!(!scheduler.is_in_round());
     }
 
     #[tokio::test]
