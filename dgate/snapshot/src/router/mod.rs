@@ -99,7 +99,7 @@ pub enum Found<'r, 'p, T> {
 }
 
 /// Names and values of path parameters, in the order of the path. The values are still encoded; use
-/// [`decode`](super::path::decode).
+/// [`decode`].
 pub type Params<'r, 'p> = SmallVec<[(&'r str, &'p str); 4]>;
 
 /// The values of path parameters, in the order of the path.
