@@ -89,7 +89,7 @@ fn is_ascii(text: &[u8]) -> bool {
 /// frequent names are compared first.
 ///
 /// # Errors
-/// It is no token, or too long.
+/// The name has an invalid character, or is empty or too long.
 pub fn name(text: &str) -> Result<HeaderName, InvalidHeaderName> {
     Ok(match text {
         "Accept" | "accept" => header::ACCEPT,

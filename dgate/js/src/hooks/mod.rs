@@ -148,7 +148,10 @@ impl InPlaceModifiers for JsModule {
                 }
                 Ok(ModifiedRequest::Reply(response)) => return Err(Interrupt::Reply(response)),
                 Err(error) => {
-                    let (Some(headers), Some(body)) = (backup_headers, backup.take()) else {
+                    let Some(headers) = backup_headers else {
+                        return Err(error.into());
+                    };
+                    let Some(body) = backup.take() else {
                         return Err(error.into());
                     };
                     *req.headers_mut() = *headers;
@@ -196,7 +199,10 @@ impl InPlaceModifiers for JsModule {
                 }
                 Err(error) => {
                     Received::after_failure(ctx);
-                    let (Some(headers), Some(body)) = (backup_headers, backup.take()) else {
+                    let Some(headers) = backup_headers else {
+                        return Err(error.into());
+                    };
+                    let Some(body) = backup.take() else {
                         return Err(error.into());
                     };
                     *res.headers_mut() = *headers;

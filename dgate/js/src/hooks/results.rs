@@ -126,9 +126,8 @@ impl<'js> FinishedHook<'_, 'js> {
         }
         context.create_request(self.vm)?;
         let chosen = returned.or(context.request_object());
-        let (Some(chosen), Some(given)) = (chosen, context.given_object()) else {
-            return Err(rquickjs::Error::Unknown);
-        };
+        let chosen = chosen.ok_or(rquickjs::Error::Unknown)?;
+        let given = context.given_object().ok_or(rquickjs::Error::Unknown)?;
         if chosen == given {
             let (headers, body) = chosen
                 .cell()
