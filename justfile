@@ -28,10 +28,10 @@ verify:
     trap wait EXIT
     (renice -n 19 -p $BASHPID >/dev/null && stages build-tests clippy check-fuzz api check-minimal program) >"$logs/builds" &
     builds=$!
-    stages node install image python kubernetes
+    stages node install image python kubernetes programs
     wait $builds || { cat "$logs/builds"; exit 1; }
     cat "$logs/builds"
-    stages programs rust
+    stages rust
 
     printf '\nStages:\n%s\n%5d s  in total\n\n' "$(cat "$logs/times")" $SECONDS
     grep --no-filename ' Summary ' "$logs/programs.log" "$logs/rust.log"

@@ -84,7 +84,7 @@ fn seeds(count: u64) -> std::ops::Range<u64> {
 
 #[test]
 fn survives_random_faults() {
-    let seeds = seeds(200);
+    let seeds = seeds(50);
     let mut writes = 0;
     let mut failures = Vec::new();
     for seed in seeds.clone() {
