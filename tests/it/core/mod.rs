@@ -5,5 +5,7 @@ mod grpc;
 mod hooks;
 mod layers;
 mod outcomes;
+mod plugin_errors;
 mod plugin_setup;
+mod plugin_shapes;
 pub(crate) mod upstream;

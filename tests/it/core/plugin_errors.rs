@@ -1,0 +1,72 @@
+//! Tests of the compile errors of `#[plugin]`, with a golden file for each program in `golden/plugin-errors`.
+//!
+//! rustc gets the `dgate-core` that cargo has built for the tests. A project of its own would build it again.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+const PACKAGE: &str = env!("CARGO_MANIFEST_DIR");
+
+/// The files in a folder that have this extension.
+fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
+    let entries = fs::read_dir(folder).unwrap();
+    let paths = entries.map(|entry| entry.unwrap().path());
+    paths
+        .filter(|path| path.extension().is_some_and(|own| own == extension))
+        .collect()
+}
+
+/// There is one for each set of features. The newest is at least as new as the one in this test.
+fn newest_core(libraries: &Path) -> PathBuf {
+    let mut builds = files(libraries, "rlib");
+    builds.retain(|path| {
+        let name = path.file_name().unwrap().to_string_lossy();
+        name.starts_with("libdgate_core-")
+    });
+    let newest = builds
+        .into_iter()
+        .max_by_key(|path| path.metadata().unwrap().modified().unwrap());
+    newest.expect("dgate-core is beside the test")
+}
+
+/// What rustc says about a program, without its closing count.
+fn errors_of(program: &Path, core: &Path, libraries: &Path) -> String {
+    let scratch = tempfile::tempdir().unwrap();
+    let output = Command::new("rustc")
+        .current_dir(PACKAGE)
+        .arg(program.strip_prefix(PACKAGE).unwrap())
+        .args(["--edition=2024", "--emit=metadata", "--allow=dead_code"])
+        .arg(format!("--out-dir={}", scratch.path().display()))
+        .arg(format!("--extern=dgate_core={}", core.display()))
+        .arg(format!("-Ldependency={}", libraries.display()))
+        .output()
+        .unwrap();
+    let text = String::from_utf8(output.stderr).unwrap();
+    let Some((errors, _)) = text.split_once("\nerror: aborting due to") else {
+        panic!("{} has no errors: {text}", program.display());
+    };
+    errors.to_owned()
+}
+
+#[test]
+fn reports_errors_in_plugins() {
+    let test = std::env::current_exe().unwrap();
+    let libraries = test.parent().unwrap();
+    let core = newest_core(libraries);
+    let programs = files(&Path::new(PACKAGE).join("golden/plugin-errors"), "rs");
+    assert!(!programs.is_empty());
+
+    for program in programs {
+        let errors = errors_of(&program, &core, libraries);
+        let golden = program.with_extension("stderr");
+        if std::env::var_os("DGATE_BLESS").is_some() {
+            fs::write(&golden, &errors).unwrap();
+        }
+        let known = fs::read_to_string(&golden).unwrap_or_default();
+        assert_eq!(
+            errors, known,
+            "if it is meant so: DGATE_BLESS=1 just it plugin_errors"
+        );
+    }
+}
