@@ -22,7 +22,6 @@
 //! 2. `invocation/group/mod.rs` chooses the slot of this worker. `invocation/loading.rs` fills a new one if there is
 //!    none.
 //! 3. `invocation/slot.rs` enters the engine and starts the clock. The hook runs with a `bridge/context.rs` as `ctx`.
-//!    Its objects are often those of an earlier hook (`engine/raw/spares.rs`).
 //! 4. A function that waits, such as `builtins/fetch.rs`, leaves a future in `engine/vm.rs` and returns a promise.
 //!    `invocation/mod.rs` polls the future in the request's task, and enters the slot again with its result. A task for
 //!    each `fetch` would cost a wake-up.

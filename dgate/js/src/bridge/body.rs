@@ -327,22 +327,19 @@ impl<'js> BodyCell<'js> {
             let fail = OperationError::type_error(
                 "the body has been read already, or is locked to a reader",
             );
-            return Outcome::Fail(fail).settled(ctx, &vm.parser, &vm.promises);
+            return Outcome::Fail(fail).settled(ctx, &vm.parser);
         }
         match &mut self.source {
-            Content::None => outcome(read_as, Bytes::new()).settled(ctx, &vm.parser, &vm.promises),
+            Content::None => outcome(read_as, Bytes::new()).settled(ctx, &vm.parser),
             Content::Bytes(counted) if self.stream.is_none() => {
                 self.used = true;
-                outcome(read_as, counted.bytes.clone()).settled(ctx, &vm.parser, &vm.promises)
+                outcome(read_as, counted.bytes.clone()).settled(ctx, &vm.parser)
             }
             Content::Native(unread) => {
                 self.used = true;
                 let Some(cursor) = unread.take().or_else(|| self.origin.rewind()) else {
-                    return Outcome::Fail(OperationError::type_error(BODY_GONE_MESSAGE)).settled(
-                        ctx,
-                        &vm.parser,
-                        &vm.promises,
-                    );
+                    return Outcome::Fail(OperationError::type_error(BODY_GONE_MESSAGE))
+                        .settled(ctx, &vm.parser);
                 };
                 self.read_native(ctx, &vm, cursor, read_as)
             }
@@ -399,7 +396,7 @@ impl<'js> BodyCell<'js> {
                 // The invocation leaves the worker for it.
                 reading(ctx, vm, &call, None, std::future::ready(outcome))
             } else {
-                outcome.settled(ctx, &vm.parser, &vm.promises)
+                outcome.settled(ctx, &vm.parser)
             };
         }
         reading(ctx, vm, &call, self.signal.as_ref(), work)

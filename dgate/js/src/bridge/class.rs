@@ -1,8 +1,6 @@
-//! Creates, reuses and recognises instances of the native classes.
+//! Creates and recognises instances of the native classes.
 
 use crate::engine::glue::Glue;
-use crate::engine::raw::cell::DirectCell;
-use crate::engine::raw::spares::Spares;
 use crate::engine::raw::{self, is_plain};
 use crate::engine::vm::Vm;
 use rquickjs::class::JsClass;
@@ -68,51 +66,15 @@ impl<'js> Init<'js> {
     }
 }
 
-/// A class whose instances later hooks use again.
-pub(crate) trait Reusable<'js>: JsClass<'js> {
-    /// Releases the instances that it holds, and becomes a value that owns nothing. That value is never dropped.
-    fn clear(&mut self, glue: &Glue<'js>);
-}
-
-/// An instance with this value: a spare one, or a new one. [`Class::instance`] would also search for the prototype in a
-/// table.
+/// An instance with this value. [`Class::instance`] would search for the prototype in a table.
 #[inline]
-pub(crate) fn instance<'js, C: Reusable<'js>>(
+pub(crate) fn instance<'js, C: JsClass<'js>>(
     vm: &Vm<'js>,
-    spares: impl for<'a> Fn(&'a Glue<'js>) -> &'a Spares<'js>,
+    prototype: impl for<'a> Fn(&'a Glue<'js>) -> &'a Object<'js>,
     value: C,
 ) -> Result<Class<'js, C>> {
-    let glue = vm.glue()?;
-    let spares = spares(&glue);
-    let Some(spare) = spares.take::<C>() else {
-        return Class::instance_proto(value, spares.prototype.clone());
-    };
-    std::mem::forget(std::mem::replace(&mut *spare.cell().borrow_mut(), value));
-    Ok(spare)
-}
-
-/// An instance with the value that [`Reusable::clear`] leaves. Filling it in place saves copies of a large value.
-#[inline]
-pub(super) fn empty_instance<'js, C: Reusable<'js> + Default>(
-    spares: &Spares<'js>,
-) -> Result<Class<'js, C>> {
-    match spares.take() {
-        Some(spare) => Ok(spare),
-        None => Class::instance_proto(C::default(), spares.prototype.clone()),
-    }
-}
-
-/// Drops a reference to an instance. If JavaScript could not notice it, the instance becomes a spare one.
-#[inline]
-pub(crate) fn release<'js, C: Reusable<'js>>(
-    glue: &Glue<'js>,
-    spares: &Spares<'js>,
-    instance: Class<'js, C>,
-) {
-    if spares.accepts(&instance) {
-        instance.cell().borrow_mut().clear(glue);
-        spares.put(instance);
-    }
+    let prototype = prototype(&*vm.glue()?).clone();
+    Class::instance_proto(value, prototype)
 }
 
 /// The object as an instance of a class. For a plain object, [`Object::as_class`] would create an exception with its

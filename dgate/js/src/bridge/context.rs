@@ -1,6 +1,6 @@
 //! `ctx`, the context of a hook. Its parts are created on first access.
 
-use super::class::{Reusable, instance, release};
+use super::class::instance;
 use super::incoming::Incoming;
 use super::json::{from_json, to_json};
 use super::message::Negotiation;
@@ -9,9 +9,7 @@ use super::request::Request;
 use super::response::Response;
 use super::{cf, env, log_fields, next};
 use crate::engine::call::Call;
-use crate::engine::glue::Glue;
 use crate::engine::operation::{rejected, throw_dom};
-use crate::engine::raw::cell::DirectCell;
 use crate::engine::raw::native::{NativeCall, Returned};
 use crate::engine::text::replace_lone_escapes;
 use crate::engine::vm::{Vm, vm};
@@ -182,7 +180,7 @@ impl<'js> Context<'js> {
     #[inline]
     pub(crate) fn store_state(this: &Class<'js, Self>, ctx: &Ctx<'js>) -> Result<()> {
         let (state, call) = {
-            let this = this.cell().borrow();
+            let this = this.borrow();
             match this
                 .accessed
                 .as_ref()
@@ -212,19 +210,6 @@ impl<'js> Context<'js> {
     }
 }
 
-impl<'js> Reusable<'js> for Context<'js> {
-    #[inline]
-    fn clear(&mut self, glue: &Glue<'js>) {
-        if let Some(request) = self.given.take() {
-            release(glue, &glue.request, request);
-        }
-        if let Some(response) = self.response.take() {
-            release(glue, &glue.response, response);
-        }
-        *self = Self::default();
-    }
-}
-
 impl<'js> Context<'js> {
     /// Adds the accessors below to the prototype.
     pub(super) fn define_natives(ctx: &Ctx<'js>) -> Result<()> {
@@ -237,7 +222,7 @@ impl<'js> Context<'js> {
 
     /// `request`
     fn get_request(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
-        let mut this = call.this::<Self>()?.try_write()?;
+        let mut this = call.this::<Self>()?.try_borrow_mut()?;
         this.create_request(&*vm(call.ctx())?)?;
         Ok(match this.request_object() {
             Some(request) => Returned::shared(request),
@@ -262,7 +247,7 @@ impl<'js> Context<'js> {
 
     /// `response`
     fn get_response(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
-        let this = call.this::<Self>()?.try_read()?;
+        let this = call.this::<Self>()?.try_borrow()?;
         Ok(match &this.response {
             Some(response) => Returned::shared(response),
             None => Returned::UNDEFINED,

@@ -1,11 +1,9 @@
 //! `Headers` (WHATWG Fetch §5.1): names in lower case, values as byte strings.
 
-use super::class::{FastThis, RequireNew, Reusable, downcast, empty_instance, release};
+use super::class::{FastThis, RequireNew, downcast, instance};
 use super::coding::{is_marked, set_mark};
 use super::framing::{is_framing, remove_framing};
 use super::prototype::Prototype;
-use crate::engine::glue::Glue;
-use crate::engine::raw::cell::DirectCell;
 use crate::engine::raw::native::{NativeCall, Returned};
 use crate::engine::raw::with_bytes;
 use crate::engine::text::coerced;
@@ -60,7 +58,7 @@ impl Headers {
         let this = call.this::<Self>()?;
         let name = header_name(call.ctx(), &name)?;
         let value = header_value(call.ctx(), &value)?;
-        let mut this = this.try_write()?;
+        let mut this = this.try_borrow_mut()?;
         append(call.ctx(), this.changing(&name), name, value)?;
         Ok(Returned::UNDEFINED)
     }
@@ -71,7 +69,7 @@ impl Headers {
         let this = call.this::<Self>()?;
         let name = header_name(call.ctx(), &name)?;
         let value = header_value(call.ctx(), &value)?;
-        let mut this = this.try_write()?;
+        let mut this = this.try_borrow_mut()?;
         match this.changing(&name).try_insert(name, value) {
             Ok(_) => Ok(Returned::UNDEFINED),
             Err(_) => Err(Exception::throw_range(call.ctx(), "too many headers")),
@@ -83,7 +81,7 @@ impl Headers {
         let [name] = call.arguments()?;
         let this = call.this::<Self>()?;
         let name = header_name(call.ctx(), &name)?;
-        this.try_write()?.changing(&name).remove(name);
+        this.try_borrow_mut()?.changing(&name).remove(name);
         Ok(Returned::UNDEFINED)
     }
 
@@ -93,7 +91,7 @@ impl Headers {
         let this = call.this::<Self>()?;
         let name = header_name(call.ctx(), &name)?;
         note_read(call.ctx(), &name)?;
-        let values = joined(call.ctx(), &this.try_read()?.map, &name)?;
+        let values = joined(call.ctx(), &this.try_borrow()?.map, &name)?;
         Ok(Returned::shared(&values))
     }
 
@@ -103,17 +101,7 @@ impl Headers {
         let this = call.this::<Self>()?;
         let name = header_name(call.ctx(), &name)?;
         note_read(call.ctx(), &name)?;
-        Returned::new(call.ctx(), this.try_read()?.map.contains_key(name))
-    }
-}
-
-impl<'js> Reusable<'js> for Headers {
-    #[inline]
-    fn clear(&mut self, _: &Glue<'js>) {
-        if self.map.capacity() > 0 {
-            self.map = HeaderMap::new();
-        }
-        self.framing = None;
+        Returned::new(call.ctx(), this.try_borrow()?.map.contains_key(name))
     }
 }
 
@@ -402,24 +390,13 @@ impl<'js> HeadersCell<'js> {
     #[inline]
     pub(super) fn object(&mut self, ctx: &Ctx<'js>) -> Result<&Class<'js, Headers>> {
         if !matches!(self, Self::Object(_)) {
-            let object: Class<Headers> = empty_instance(&vm(ctx)?.glue()?.headers)?;
-            if let Self::Map(map) = self {
-                std::mem::swap(map, &mut object.cell().borrow_mut().map);
-            }
-            // What is left is the empty map of the instance, which owns nothing.
-            std::mem::forget(std::mem::replace(self, Self::Object(object)));
+            let object = instance(&*vm(ctx)?, |known| &known.headers, Headers::default())?;
+            object.borrow_mut().map = self.take_map();
+            *self = Self::Object(object);
         }
         match self {
             Self::Object(object) => Ok(object),
             _ => Err(rquickjs::Error::Unknown),
-        }
-    }
-
-    /// Drops the headers of a message that is [cleared](Reusable::clear).
-    #[inline]
-    pub(super) fn release(&mut self, glue: &Glue<'js>) {
-        if let Self::Object(object) = std::mem::replace(self, Self::Taken) {
-            release(glue, &glue.headers, object);
         }
     }
 
@@ -428,7 +405,7 @@ impl<'js> HeadersCell<'js> {
     pub(super) fn take(&mut self, keep: bool) -> HeaderMap {
         match self {
             _ if keep => self.with(HeaderMap::clone),
-            Self::Object(object) => std::mem::take(&mut object.cell().borrow_mut().map),
+            Self::Object(object) => std::mem::take(&mut object.borrow_mut().map),
             _ => self.take_map(),
         }
     }
@@ -448,7 +425,7 @@ impl<'js> HeadersCell<'js> {
     #[inline]
     pub(super) fn take_framed(&mut self, keep: bool, is_marked: bool) -> HeaderMap {
         let framing = match self {
-            Self::Object(object) => object.cell().borrow_mut().framing.take(),
+            Self::Object(object) => object.borrow_mut().framing.take(),
             _ => None,
         };
         let mut map = self.take(keep);

@@ -11,7 +11,7 @@ use crate::engine::call::Call;
 use crate::engine::failure::Limit;
 use crate::engine::json::{StepCounter, parse, parse_string, time_limit_error};
 use crate::engine::keys::Keys;
-use crate::engine::raw::light::{AtomRef, Kind, LightValue, OwnedAtom};
+use crate::engine::raw::light::{AtomRef, Kind, LightValue};
 use crate::engine::raw::native::{self, NativeCall, Returned};
 use crate::engine::shapes::{KeyList, Shapes};
 use crate::engine::text::{coerced, text};
@@ -174,8 +174,6 @@ impl<'js> Writer<'_, 'js> {
     fn members(&mut self, object: &LightValue<'_, 'js>, depth: usize) -> Result<bool> {
         if object.is_array() {
             self.array(object, depth)?;
-        } else if let Some(keys) = self.shapes.keys_of(object) {
-            self.properties(object, keys.iter().map(OwnedAtom::borrowed), depth)?;
         } else if object.is_function() {
             return Ok(false);
         } else if object.has_prototype(self.plain)? {
@@ -202,25 +200,11 @@ impl<'js> Writer<'_, 'js> {
 
     fn object(&mut self, object: &LightValue<'_, 'js>, depth: usize) -> Result<()> {
         let keys = object.keys()?;
-        self.properties(object, keys.iter(), depth)?;
-        // The next request probably creates an object with the same keys.
-        let mut key_list = KeyList::default();
-        keys.iter().for_each(|key| key_list.push(key));
-        self.shapes.count(self.ctx, key_list, object)
-    }
-
-    fn properties<'k>(
-        &mut self,
-        object: &LightValue<'_, 'js>,
-        keys: impl Iterator<Item = AtomRef<'k, 'js>>,
-        depth: usize,
-    ) -> Result<()>
-    where
-        'js: 'k,
-    {
         self.out.push(b'{');
         let empty = self.out.len();
-        for key in keys {
+        let mut key_list = KeyList::default();
+        for key in keys.iter() {
+            key_list.push(key);
             let value = object.get(key)?;
             let before = self.out.len();
             if before > empty {
@@ -232,7 +216,8 @@ impl<'js> Writer<'_, 'js> {
             }
         }
         self.out.push(b'}');
-        Ok(())
+        // The next request probably creates an object with the same keys.
+        self.shapes.count(self.ctx, key_list, object)
     }
 
     #[inline]

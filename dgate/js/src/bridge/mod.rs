@@ -29,12 +29,10 @@ pub(super) mod tape;
 pub(super) mod validators;
 mod whole;
 
-use crate::engine::raw::cell;
 use rquickjs::{Class, Ctx, Object, Result};
 
 /// Defines the classes.
 pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
-    cell::check_layout(ctx, headers::Headers::default())?;
     context::Context::define_natives(ctx)?;
     headers::Headers::define_natives(ctx)?;
     request::Request::define_natives(ctx)?;

@@ -2,7 +2,7 @@
 
 use super::body::{BodyCell, OutBody};
 use super::budget::Budget;
-use super::class::{FastThis, Init, RequireNew, Reusable, downcast};
+use super::class::{FastThis, Init, RequireNew, downcast};
 use super::coding::Coding;
 use super::framing::{self, remove_framing};
 use super::headers::{HeadersCell, to_header_map};
@@ -10,8 +10,6 @@ use super::incoming::{Incoming, RequestHead, absolute};
 use super::prototype::Prototype;
 use super::whole::ReadAs;
 use super::{cf, message, signal};
-use crate::engine::glue::Glue;
-use crate::engine::raw::cell::DirectCell;
 use crate::engine::raw::native::{NativeCall, Returned};
 use crate::engine::text::coerced;
 use crate::engine::vm::{Vm, vm};
@@ -426,14 +424,6 @@ impl<'js> Request<'js> {
     }
 }
 
-impl<'js> Reusable<'js> for Request<'js> {
-    #[inline]
-    fn clear(&mut self, glue: &Glue<'js>) {
-        self.headers.release(glue);
-        *self = Self::without_body(Method::GET, Address::Text(String::new()), HeaderMap::new());
-    }
-}
-
 impl<'js> Request<'js> {
     /// Adds the getters below to the prototype.
     pub(super) fn define_natives(ctx: &Ctx<'js>) -> Result<()> {
@@ -444,17 +434,17 @@ impl<'js> Request<'js> {
     }
 
     fn get_method(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
-        let this = call.this::<Self>()?.try_read()?;
+        let this = call.this::<Self>()?.try_borrow()?;
         Returned::new(call.ctx(), this.method.as_str())
     }
 
     fn get_url(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
-        let this = call.this::<Self>()?.try_read()?;
+        let this = call.this::<Self>()?.try_borrow()?;
         Returned::new(call.ctx(), this.href())
     }
 
     fn get_headers(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
-        let mut this = call.this::<Self>()?.try_write()?;
+        let mut this = call.this::<Self>()?.try_borrow_mut()?;
         Ok(Returned::shared(this.headers.object(call.ctx())?))
     }
 }

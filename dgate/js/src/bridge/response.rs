@@ -1,7 +1,7 @@
 //! `Response` (WHATWG Fetch §5.5).
 
 use super::body::BodyCell;
-use super::class::{Init, RequireNew, Reusable, downcast, instance};
+use super::class::{Init, RequireNew, downcast, instance};
 use super::coding::Coding;
 use super::framing::remove_framing;
 use super::headers::{HeadersCell, to_header_map};
@@ -11,9 +11,7 @@ use super::prototype::Prototype;
 use super::request::not_absolute;
 use super::tape::{BODY_GONE_MESSAGE, BodySource, Cursor};
 use super::whole::ReadAs;
-use crate::engine::glue::Glue;
 use crate::engine::raw;
-use crate::engine::raw::cell::DirectCell;
 use crate::engine::raw::native::{self, NativeCall, Returned};
 use crate::engine::text::{coerced, text};
 use crate::engine::vm::{Vm, vm};
@@ -290,14 +288,6 @@ pub(crate) fn socket_function<'js>(ctx: &Ctx<'js>, name: &str) -> Result<Functio
     exports.get(name)
 }
 
-impl<'js> Reusable<'js> for Response<'js> {
-    #[inline]
-    fn clear(&mut self, glue: &Glue<'js>) {
-        self.headers.release(glue);
-        *self = Self::from_parts(0, HeaderMap::new(), BodyCell::default());
-    }
-}
-
 impl<'js> Response<'js> {
     /// Adds the members below to the prototype.
     pub(super) fn define_natives(ctx: &Ctx<'js>) -> Result<()> {
@@ -334,13 +324,13 @@ impl<'js> Response<'js> {
 
     /// `text()`, `json()`, `arrayBuffer()` and `bytes()`
     fn read(call: &NativeCall<'_, 'js>, read_as: ReadAs) -> Result<Returned<'js>> {
-        let mut this = call.this::<Self>()?.try_write()?;
+        let mut this = call.this::<Self>()?.try_borrow_mut()?;
         let promise = this.body.read(call.ctx(), read_as)?;
         Ok(Returned::shared(&promise))
     }
 
     fn get_headers(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
-        let mut this = call.this::<Self>()?.try_write()?;
+        let mut this = call.this::<Self>()?.try_borrow_mut()?;
         Ok(Returned::shared(this.headers.object(call.ctx())?))
     }
 }

@@ -87,7 +87,7 @@ export const signal = (hasLeft, changed) => {
   return made;
 };
 
-// For the promises that `engine/raw/deferred.rs` cannot watch. Using `then` would cost two more closures.
+// Reports the result of a hook. Using `then` would cost two more closures.
 export const watch = async (promise, call) => {
   let value, fulfilled = true;
   try {

@@ -1,6 +1,5 @@
 //! The JavaScript functions and prototypes that Rust uses. A slot looks them up once, before any module runs.
 
-use super::raw::spares::Spares;
 use rquickjs::function::Constructor;
 use rquickjs::{Function, JsLifetime, Object, Result};
 
@@ -43,11 +42,11 @@ pub(crate) struct Glue<'js> {
     pub(crate) object_prototype: Object<'js>,
     /// An empty object with the shape of promises. The engine drops a shape with its last object.
     _promise_shape: Object<'js>,
-    /// The classes that requests create.
-    pub(crate) context: Spares<'js>,
-    pub(crate) request: Spares<'js>,
-    pub(crate) response: Spares<'js>,
-    pub(crate) headers: Spares<'js>,
+    /// The prototypes of the classes that requests create.
+    pub(crate) context: Object<'js>,
+    pub(crate) request: Object<'js>,
+    pub(crate) response: Object<'js>,
+    pub(crate) headers: Object<'js>,
 }
 
 impl<'js> Glue<'js> {
@@ -76,10 +75,10 @@ impl<'js> Glue<'js> {
             readable: globals.get("ReadableStream")?,
             abort_signal: globals.get("AbortSignal")?,
             object_prototype: globals.get::<_, Object>("Object")?.get("prototype")?,
-            context: Spares::new(prototypes.get("Context")?)?,
-            request: Spares::new(prototypes.get("Request")?)?,
-            response: Spares::new(prototypes.get("Response")?)?,
-            headers: Spares::new(prototypes.get("Headers")?)?,
+            context: prototypes.get("Context")?,
+            request: prototypes.get("Request")?,
+            response: prototypes.get("Response")?,
+            headers: prototypes.get("Headers")?,
         })
     }
 }

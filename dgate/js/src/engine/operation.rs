@@ -4,12 +4,11 @@
 
 use super::json::{self, Parser};
 use super::raw;
-use super::raw::deferred::{Deferred, Promises};
 use super::store::StoreError;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use rquickjs::function::Constructor;
-use rquickjs::{CaughtError, Ctx, IntoJs, Object, Promise, Result, Value};
+use rquickjs::{CaughtError, Ctx, Function, IntoJs, JsLifetime, Object, Promise, Result, Value};
 use std::pin::Pin;
 use std::task::{self, Poll};
 
@@ -76,36 +75,45 @@ impl Outcome {
     }
 
     /// A promise that is already settled with this result.
-    pub(crate) fn settled<'js>(
-        self,
-        ctx: &Ctx<'js>,
-        parser: &Parser<'js>,
-        promises: &Promises<'js>,
-    ) -> Result<Promise<'js>> {
-        let deferred = promises.deferred(ctx)?;
-        settle(ctx, promises, &deferred, self.value(ctx, parser))?;
-        Ok(deferred.into_promise())
+    pub(crate) fn settled<'js>(self, ctx: &Ctx<'js>, parser: &Parser<'js>) -> Result<Promise<'js>> {
+        let (promise, resolvers) = Resolvers::new(ctx)?;
+        resolvers.settle(ctx, self.value(ctx, parser))?;
+        Ok(promise)
     }
 }
 
-/// Settles a promise with a value or an exception.
-pub(crate) fn settle<'js>(
-    ctx: &Ctx<'js>,
-    promises: &Promises<'js>,
-    deferred: &Deferred<'js>,
-    value: Result<Value<'js>>,
-) -> Result<()> {
-    match value {
-        Ok(value) => promises.resolve(deferred, &value),
-        Err(error) => promises.reject(deferred, &reason(ctx, error)?),
+/// The functions that settle a promise.
+#[derive(JsLifetime)]
+pub(crate) struct Resolvers<'js> {
+    resolve: Function<'js>,
+    reject: Function<'js>,
+}
+
+impl<'js> Resolvers<'js> {
+    /// A pending promise and its functions.
+    pub(crate) fn new(ctx: &Ctx<'js>) -> Result<(Promise<'js>, Self)> {
+        let (promise, resolve, reject) = Promise::new(ctx)?;
+        Ok((promise, Self { resolve, reject }))
+    }
+
+    /// Settles the promise with a value or an exception.
+    pub(crate) fn settle(self, ctx: &Ctx<'js>, value: Result<Value<'js>>) -> Result<()> {
+        match value {
+            Ok(value) => self.resolve.call((value,)),
+            Err(error) => self.reject(reason(ctx, error)?),
+        }
+    }
+
+    pub(crate) fn reject(self, reason: Value<'js>) -> Result<()> {
+        self.reject.call((reason,))
     }
 }
 
 /// A promise that is rejected with an exception.
 pub(crate) fn rejected<'js>(ctx: &Ctx<'js>, error: rquickjs::Error) -> Result<Promise<'js>> {
     let reason = reason(ctx, error)?;
-    let (promise, _, reject) = Promise::new(ctx)?;
-    reject.call::<_, ()>((reason,))?;
+    let (promise, resolvers) = Resolvers::new(ctx)?;
+    resolvers.reject(reason)?;
     Ok(promise)
 }
 

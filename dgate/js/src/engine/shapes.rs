@@ -3,13 +3,12 @@
 //! A *shape* is the engine's list of the keys of an object. For each new property, the engine looks for a shape with the
 //! keys so far and the new one, and otherwise builds it. A shape only lives as long as an object has it, so the engine
 //! usually builds all of them again for each object. This table holds an object for each start of a frequent list of keys.
-//! Literals and spreads with these keys gain too, and the writer of JSON finds the keys of such an object by its shape.
+//! Literals and spreads with these keys gain too.
 
 use super::keys::MAX_KEY_BYTES;
-use super::raw::light::{AtomRef, LightValue, OwnedAtom};
+use super::raw::light::{AtomRef, LightValue};
 use rquickjs::{Ctx, JsLifetime, Result, Value};
 use std::cell::RefCell;
-use std::rc::Rc;
 
 /// Number of places.
 const TABLE_SIZE: usize = 16;
@@ -45,18 +44,9 @@ struct Place<'js> {
     keys: KeyList,
     /// Rises with each object that has these keys, and falls with each other one. At 0, another list gets the place.
     score: u8,
-    /// `None` until the list is frequent.
-    held: Option<HeldShapes<'js>>,
-}
-
-/// The shapes for each start of a list.
-#[derive(JsLifetime)]
-struct HeldShapes<'js> {
-    /// Modules never get these objects. The engine copies a shared shape before it changes it, so theirs stay as they are.
-    _holders: Vec<Value<'js>>,
-    /// The shape of the last holder, and its keys.
-    shape: Option<usize>,
-    keys: Rc<Vec<OwnedAtom<'js>>>,
+    /// An object for each start of the list. `None` until the list is frequent. Modules never get these objects. The
+    /// engine copies a shared shape before it changes it, so theirs stay as they are.
+    held: Option<Vec<Value<'js>>>,
 }
 
 /// The table of an engine.
@@ -64,21 +54,6 @@ struct HeldShapes<'js> {
 pub(crate) struct Shapes<'js>(RefCell<Vec<Place<'js>>>);
 
 impl<'js> Shapes<'js> {
-    /// The keys of an object with a frequent shape, as in `Object.keys`. Its prototype is `Object.prototype`.
-    #[inline]
-    pub(crate) fn keys_of(&self, object: &LightValue<'_, 'js>) -> Option<Rc<Vec<OwnedAtom<'js>>>> {
-        let shape = Some(object.shape()?);
-        for place in self.0.borrow_mut().iter_mut() {
-            if let Some(held) = &place.held
-                && held.shape == shape
-            {
-                place.score = FREQUENT;
-                return Some(held.keys.clone());
-            }
-        }
-        None
-    }
-
     /// Counts an object with these keys. It must be no proxy, so that no code runs.
     pub(crate) fn count(
         &self,
@@ -114,7 +89,7 @@ impl<'js> Shapes<'js> {
 /// Creates objects without keys, with the first key of an object, with its first two keys, and so on. A long key ends
 /// the list.
 #[cold]
-fn hold<'js>(ctx: &Ctx<'js>, object: &LightValue<'_, 'js>) -> Result<HeldShapes<'js>> {
+fn hold<'js>(ctx: &Ctx<'js>, object: &LightValue<'_, 'js>) -> Result<Vec<Value<'js>>> {
     let mut keys = Vec::new();
     let mut holders = Vec::new();
     let mut holder = LightValue::object(ctx)?;
@@ -129,11 +104,6 @@ fn hold<'js>(ctx: &Ctx<'js>, object: &LightValue<'_, 'js>) -> Result<HeldShapes<
             holder.define(key.borrowed(), LightValue::null(ctx))?;
         }
     }
-    let shape = holder.shape();
     holders.push(holder.into_value());
-    Ok(HeldShapes {
-        _holders: holders,
-        shape,
-        keys: Rc::new(keys),
-    })
+    Ok(holders)
 }

@@ -11,9 +11,8 @@ use super::header_strings::HeaderStrings;
 use super::host_environment::HostEnvironment;
 use super::json::Parser;
 use super::keys::Keys;
-use super::operation::{Outcome, StartedOperation, dom_exception, settle, throw_dom};
+use super::operation::{Outcome, Resolvers, StartedOperation, dom_exception, throw_dom};
 use super::raw::data::{self, DataRef};
-use super::raw::deferred::{Deferred, Promises, SettlementListener};
 use super::raw::ids::ById;
 use super::raw::{Memory, MemoryCharge};
 use super::redaction::without_secrets;
@@ -33,7 +32,7 @@ const MAX_CACHED_URL: usize = 1024;
 /// A promise that an operation will settle.
 #[derive(JsLifetime)]
 struct Pending<'js> {
-    deferred: Deferred<'js>,
+    resolvers: Resolvers<'js>,
     abort: Option<AbortHandle>,
     /// A timer. It may end without settling its promise, through `clearTimeout` or with its invocation.
     timer: bool,
@@ -57,8 +56,6 @@ pub(crate) enum Settled<'js> {
 #[derive(JsLifetime)]
 struct RegisteredCall<'js> {
     call: Weak<Call>,
-    /// The promise of the hook, until it settles.
-    watched: Option<Promise<'js>>,
     settled: Option<Settled<'js>>,
 }
 
@@ -115,7 +112,6 @@ pub(crate) struct Vm<'js> {
     pub(crate) parser: Parser<'js>,
     /// The engine's own `JSON.parse`.
     pub(crate) engine_parse: RefCell<Option<Function<'js>>>,
-    pub(crate) promises: Promises<'js>,
     /// The object keys that were recently written as JSON, each with its quotes and colon.
     pub(crate) written_keys: Keys<'js>,
     pub(crate) header_strings: HeaderStrings<'js>,
@@ -142,7 +138,7 @@ pub(crate) struct Vm<'js> {
     pub(crate) stack_top: Cell<usize>,
     pending: RefCell<ById<Pending<'js>>>,
     /// The promises of operations whose invocation has ended.
-    orphans: RefCell<Vec<Deferred<'js>>>,
+    orphans: RefCell<Vec<Resolvers<'js>>>,
     pub(crate) current: RefCell<Option<Arc<Call>>>,
     pub(crate) contexts: RefCell<Contexts<'js>>,
     /// Invocations that JavaScript refers to by id.
@@ -160,17 +156,15 @@ pub(crate) struct Vm<'js> {
 
 impl<'js> Vm<'js> {
     pub(crate) fn new(
-        ctx: &Ctx<'js>,
         clock: Arc<Clock>,
         memory: Arc<Memory>,
         maps: Arc<SourceMaps>,
         top_level: Arc<[TopLevel]>,
         isolated: Option<Arc<dyn HostEnvironment>>,
-    ) -> Result<Self> {
-        Ok(Self {
+    ) -> Self {
+        Self {
             parser: Parser::new(clock.clone()),
             engine_parse: RefCell::default(),
-            promises: Promises::new::<HookListener>(ctx)?,
             written_keys: Keys::default(),
             clock,
             memory,
@@ -197,7 +191,7 @@ impl<'js> Vm<'js> {
             collected: Cell::default(),
             last_id: Cell::default(),
             url: RefCell::default(),
-        })
+        }
     }
 
     /// Records how deep the stack is now.
@@ -324,15 +318,14 @@ impl<'js> Vm<'js> {
         abort: Option<AbortHandle>,
         work: BoxFuture<'static, Outcome>,
     ) -> Result<(u64, Promise<'js>)> {
-        let deferred = self.promises.deferred(ctx)?;
-        let promise = deferred.promise().clone();
+        let (promise, resolvers) = Resolvers::new(ctx)?;
         let id = id.unwrap_or_else(|| {
             // Ids start at 1, so that the id of a timer is truthy.
             self.last_id.set(self.last_id.get() + 1);
             self.last_id.get()
         });
         let pending = Pending {
-            deferred,
+            resolvers,
             abort,
             timer,
         };
@@ -349,7 +342,7 @@ impl<'js> Vm<'js> {
         if let Some(abort) = pending.abort {
             abort.abort();
         }
-        self.promises.reject(&pending.deferred, &reason)
+        pending.resolvers.reject(reason)
     }
 
     /// Ends a timer. Ignores ids of other operations.
@@ -369,7 +362,7 @@ impl<'js> Vm<'js> {
             return Ok(());
         };
         let value = outcome.value(ctx, &self.parser);
-        settle(ctx, &self.promises, &pending.deferred, value)
+        pending.resolvers.settle(ctx, value)
     }
 
     /// Removes the operations of an ended invocation. The promises of timers are dropped. [`Self::settle_orphans`]
@@ -377,7 +370,7 @@ impl<'js> Vm<'js> {
     pub(crate) fn abandon(&self, operations: &[u64]) {
         let mut pending = self.pending.borrow_mut();
         let abandoned = operations.iter().filter_map(|id| pending.remove(id));
-        let abandoned = abandoned.filter(|one| !one.timer).map(|one| one.deferred);
+        let abandoned = abandoned.filter(|one| !one.timer).map(|one| one.resolvers);
         self.orphans.borrow_mut().extend(abandoned);
     }
 
@@ -406,7 +399,7 @@ impl<'js> Vm<'js> {
         for orphan in self.orphans.take() {
             let reason = "the request that started this operation has ended";
             let error = dom_exception(ctx, "AbortError", reason)?;
-            self.promises.reject(&orphan, &error)?;
+            orphan.reject(error)?;
         }
         Ok(())
     }
@@ -434,7 +427,6 @@ impl<'js> Vm<'js> {
         if !call.registered.swap(true, Relaxed) {
             let entry = RegisteredCall {
                 call: Arc::downgrade(call),
-                watched: None,
                 settled: None,
             };
             self.calls.borrow_mut().insert(call.id, entry);
@@ -444,25 +436,7 @@ impl<'js> Vm<'js> {
     /// Passes the result of a pending promise to [`Self::settle`] as soon as there is one. The invocation must be
     /// registered.
     pub(crate) fn watch(&self, id: u64, promise: Promise<'js>) -> Result<()> {
-        if !self.promises.watch(&promise, id)? {
-            return self.glue()?.watch.call((promise, id as f64));
-        }
-        if let Some(entry) = self.calls.borrow_mut().get_mut(&id) {
-            entry.watched = Some(promise);
-        }
-        Ok(())
-    }
-
-    /// Takes the result of the promise that [`Self::watch`] has stored.
-    fn take_watched(&self, ctx: &Ctx<'js>, id: u64) -> Option<Settled<'js>> {
-        let mut calls = self.calls.borrow_mut();
-        let watched = &mut calls.get_mut(&id)?.watched;
-        let result = watched.as_ref()?.result()?;
-        *watched = None;
-        Some(match result {
-            Ok(value) => Settled::Fulfilled(value),
-            Err(_) => Settled::Rejected(ctx.catch()),
-        })
+        self.glue()?.watch.call((promise, id as f64))
     }
 
     /// The result of an invocation's hook, if it has ended. The invocation is then removed, unless it has background
@@ -523,19 +497,6 @@ impl<'js> Vm<'js> {
         let running = current.iter().map(|call| &call.module.env);
         let loaded = self.top_level.iter().map(|module| &module.env);
         without_secrets(text, running.chain(loaded).flat_map(|env| env.secrets()))
-    }
-}
-
-/// Stores the result of a hook when its promise settles.
-struct HookListener;
-
-impl SettlementListener for HookListener {
-    fn settled(ctx: &Ctx<'_>, id: u64) {
-        if let Ok(vm) = vm(ctx)
-            && let Some(settled) = vm.take_watched(ctx, id)
-        {
-            vm.settle(id, settled);
-        }
     }
 }
 

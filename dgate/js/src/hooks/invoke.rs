@@ -3,14 +3,13 @@
 use super::JsModule;
 use super::arguments::Arguments;
 use super::results::FinishedHook;
-use crate::bridge::class::release;
 use crate::bridge::context::Context;
 use crate::engine::call::{Call, ExchangeRef};
 use crate::engine::code::Hook;
 use crate::engine::failure::Failure;
 use crate::engine::pass_on::PassOn;
 use crate::engine::pausable::{self, Pausable};
-use crate::engine::raw::{self, fiber::Progress};
+use crate::engine::raw::fiber::Progress;
 use crate::engine::vm::Vm;
 use crate::invocation::group::SlotChoice;
 use crate::invocation::slot::Slot;
@@ -97,7 +96,7 @@ impl JsModule {
                 keep,
             };
             let converted = convert(&finished, value);
-            release_context(vm, hook, context);
+            release_context(vm, hook);
             converted
         });
         let run = HookRun {
@@ -224,7 +223,7 @@ fn context_of<'js>(vm: &Vm<'js>, hook: Hook) -> rquickjs::Result<(Class<'js, Con
             _ => vm.contexts.borrow_mut().remove(call.id),
         };
         if let Some(context) = context
-            && let Ok(context) = raw::into_instance(context.into_value())
+            && let Some(context) = Class::from_object(&context)
         {
             return Ok((context, call.background.load(Relaxed) > 0));
         }
@@ -233,16 +232,13 @@ fn context_of<'js>(vm: &Vm<'js>, hook: Hook) -> rquickjs::Result<(Class<'js, Con
 }
 
 /// Gives up the context of a hook whose result has been read.
-fn release_context<'js>(vm: &Vm<'js>, hook: Hook, context: Class<'js, Context<'js>>) {
+fn release_context(vm: &Vm<'_>, hook: Hook) {
     // `waitUntil` or the code behind a stream may still pass on the request of a `fetch` handler.
     if hook == Hook::Fetch
         && let Some(call) = &*vm.current.borrow()
         && call.background.load(Relaxed) == 0
     {
         vm.contexts.borrow_mut().remove(call.id);
-    }
-    if let Some(glue) = &*vm.glue.borrow() {
-        release(glue, &glue.context, context);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Converts the value that a hook returns, inside the engine.
 
-use crate::bridge::class::{downcast, release};
+use crate::bridge::class::downcast;
 use crate::bridge::context::Context;
 use crate::bridge::message::Negotiation;
 use crate::bridge::next;
@@ -9,7 +9,6 @@ use crate::bridge::response::{Response as JsResponse, as_response, from_value};
 use crate::builtins::socket;
 use crate::engine::code::Hook;
 use crate::engine::raw;
-use crate::engine::raw::cell::DirectCell;
 use crate::engine::text::text;
 use crate::engine::vm::Vm;
 use dgate_core::{Body, Response, Target};
@@ -49,16 +48,11 @@ impl<'js> FinishedHook<'_, 'js> {
         value: Value<'js>,
         negotiation: &Negotiation,
     ) -> rquickjs::Result<Box<Response>> {
-        let response = match raw::into_instance::<JsResponse>(value) {
-            Ok(response) => response,
-            Err(other) => {
-                return from_value(self.ctx, self.vm, other, negotiation, self.keep).map(Box::new);
-            }
+        let sent = match raw::object(&value).and_then(downcast::<JsResponse>) {
+            Some(response) => self.send(&mut response.borrow_mut(), negotiation),
+            None => from_value(self.ctx, self.vm, value, negotiation, self.keep),
         };
-        let sent = Box::new(self.send(&mut response.cell().borrow_mut(), negotiation)?);
-        let glue = self.vm.glue()?;
-        release(&glue, &glue.response, response);
-        Ok(sent)
+        sent.map(Box::new)
     }
 
     /// Converts a `Response` for the client, who also gets its `webSocket`.
@@ -94,7 +88,7 @@ impl<'js> FinishedHook<'_, 'js> {
             return Err(self.type_error("fetch must return a Response, or a promise of one"));
         }
         let mut response = self.reply(value, negotiation)?;
-        let context = self.context.cell().borrow();
+        let context = self.context.borrow();
         if context.has_passed_on {
             next::restore(context.call(), &mut response);
         }
@@ -111,7 +105,7 @@ impl<'js> FinishedHook<'_, 'js> {
         if as_response(&value).is_some() {
             return self.reply(value, negotiation).map(ModifiedRequest::Reply);
         }
-        let mut context = self.context.cell().borrow_mut();
+        let mut context = self.context.borrow_mut();
         let returned = raw::object(&value).and_then(downcast::<JsRequest>);
         if returned.is_none() && !value.is_undefined() && !value.is_null() {
             let message = "requestModifier must return a Request, a Response or nothing";
@@ -130,7 +124,6 @@ impl<'js> FinishedHook<'_, 'js> {
         let given = context.given_object().ok_or(rquickjs::Error::Unknown)?;
         if chosen == given {
             let (headers, body) = chosen
-                .cell()
                 .borrow_mut()
                 .give_back(self.ctx, self.vm, self.keep)?;
             return Ok(ModifiedRequest::Same(headers, body));
@@ -149,7 +142,7 @@ impl<'js> FinishedHook<'_, 'js> {
         value: Value<'js>,
         negotiation: &Negotiation,
     ) -> rquickjs::Result<ModifiedResponse> {
-        let context = self.context.cell().borrow();
+        let context = self.context.borrow();
         let chosen = match as_response(&value) {
             Some(response) => Some(response.clone()),
             None if value.is_undefined() || value.is_null() => context.response_in_place(),
@@ -162,7 +155,7 @@ impl<'js> FinishedHook<'_, 'js> {
         };
         let lacks_body = context.has_read_head_body(negotiation);
         drop(context);
-        let mut chosen = chosen.cell().borrow_mut();
+        let mut chosen = chosen.borrow_mut();
         if chosen.is_given() {
             let (status, headers, body) =
                 chosen.give_back(self.ctx, self.vm, negotiation, self.keep)?;

@@ -47,13 +47,12 @@ pub(super) fn load<'js>(
     memory: &Arc<Memory>,
 ) -> rquickjs::Result<()> {
     let data = Vm::new(
-        ctx,
         clock.clone(),
         memory.clone(),
         code.maps.clone(),
         code.top_level.clone(),
         code.isolated.clone(),
-    )?;
+    );
     raw::data::set(ctx, data)?;
     vm(ctx)?.mark_stack();
     let native = Object::new(ctx.clone())?;

@@ -28,7 +28,6 @@ fn start<'js>(
     promise_prototype: Object<'js>,
 ) -> Result<()> {
     promises::observe::<FrameObserver>(&ctx)?;
-    vm(&ctx)?.promises.set_observed();
     let frames = Frames {
         current: root.clone(),
         root,

@@ -162,12 +162,6 @@ impl<'c, 'js> LightValue<'c, 'js> {
         }
     }
 
-    /// A number that plain objects share only if they have the same prototype, and the same keys with the same flags.
-    #[inline]
-    pub(crate) fn shape(&self) -> Option<usize> {
-        super::spares::shape_of(self.raw)
-    }
-
     /// `value[key]`
     #[inline]
     pub(crate) fn get(&self, key: AtomRef<'_, 'js>) -> Result<Self> {

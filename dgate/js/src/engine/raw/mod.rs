@@ -1,6 +1,6 @@
 //! The only `unsafe` code of the engine: it loads bytecode, reads buffers and strings, counts memory, and switches stacks.
-//! `deferred` creates promises, `promises` observes them, `light` has values for native loops, and `scrypt` calls AWS-LC.
-//! `cell`, `data`, `native` and `spares` make frequent calls cheaper.
+//! `promises` observes promises, `light` has values for native loops, and `scrypt` calls AWS-LC. `data` and `native` make
+//! frequent calls cheaper.
 //!
 //! Loading bytecode is as powerful as running native code. Therefore [`Bytecode`] can only be created by [`compile`] in
 //! this process, and is never stored or sent, so [`load`] always reads valid code. Bytes of a buffer are copied before
@@ -8,9 +8,7 @@
 
 #![allow(unsafe_code)]
 
-pub(crate) mod cell;
 pub(crate) mod data;
-pub(crate) mod deferred;
 pub(crate) mod fiber;
 pub(crate) mod ids;
 pub(crate) mod light;
@@ -18,18 +16,16 @@ pub(crate) mod native;
 pub(crate) mod promises;
 mod script;
 pub(crate) mod scrypt;
-pub(crate) mod spares;
 mod trigger;
 
 pub(crate) use script::Script;
 pub(crate) use trigger::InterruptTrigger;
 
 use rquickjs::allocator::{Allocator, RustAllocator};
-use rquickjs::class::JsClass;
 use rquickjs::module::Declared;
 use rquickjs::{
-    ArrayBuffer, Class, Context, Ctx, Error, Module, Result, Runtime, String as JsString,
-    TypedArray, Value, WriteOptions, qjs,
+    ArrayBuffer, Context, Ctx, Error, Module, Result, Runtime, String as JsString, TypedArray,
+    Value, WriteOptions, qjs,
 };
 use std::cell::Cell;
 use std::sync::Arc;
@@ -100,18 +96,6 @@ pub(crate) fn with_bytes<T>(string: &JsString<'_>, read: impl FnOnce(&[u8]) -> T
 pub(crate) fn object<'a, 'js>(value: &'a Value<'js>) -> Option<&'a rquickjs::Object<'js>> {
     // SAFETY: the value has the tag of an object.
     value.is_object().then(|| unsafe { value.ref_object() })
-}
-
-/// The value as an instance of a class, or else the value. [`Class::from_value`] would take a second reference.
-#[inline]
-pub(crate) fn into_instance<'js, C: JsClass<'js>>(
-    value: Value<'js>,
-) -> std::result::Result<Class<'js, C>, Value<'js>> {
-    if !object(&value).is_some_and(|object| !is_plain(object) && object.instance_of::<C>()) {
-        return Err(value);
-    }
-    // SAFETY: the value is an instance of the class, and `Class` is a transparent wrapper of it.
-    Ok(unsafe { std::mem::transmute::<Value<'js>, Class<'js, C>>(value) })
 }
 
 /// The address of a string. `None` for other values.
