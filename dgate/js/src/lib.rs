@@ -39,8 +39,8 @@
 //!
 //! - The memory limit is a counting allocator with a reserve. At its own limit, the engine throws `null` and loses
 //!   jobs, so requests would hang. All `unsafe` code is in `engine/raw`.
-//! - The watchdog resets the engine's step counter when the time of a module is over. The engine checks the time every
-//!   10,000 steps, and a native call is one step. A check at each call would slow down every module.
+//! - By itself, the engine checks the time every 10,000 steps, and a native call is one step. So the watchdog rings an alarm
+//!   when the time of a module is over (`engine/raw/interrupts.rs`). Reading the clock at each step would slow down every module.
 
 #![allow(
     missing_docs,

@@ -35,7 +35,7 @@ thread_local! {
 pub(crate) struct Clock {
     /// The value of [`now`] at the start of the entry. 0 while no thread is in the engine.
     entered_at: AtomicU64,
-    /// The value of [`now`] at the end of the last pause, which may belong to an earlier entry.
+    /// The value of [`now`] at the end of the last pause, which may belong to an earlier entry. `u64::MAX` during a pause.
     resumed_at: AtomicU64,
     /// The running module, by its index in the group.
     module_index: AtomicUsize,
@@ -108,13 +108,14 @@ impl Clock {
     /// Whether the entry has run long enough for a pause.
     pub(crate) fn is_slice_over(&self) -> bool {
         let first_end = self.entered_at.load(Relaxed) + nanos(FIRST_SLICE);
-        let later_end = self.resumed_at.load(Relaxed) + nanos(SLICE);
+        let later_end = self.resumed_at.load(Relaxed).saturating_add(nanos(SLICE));
         self.budget.load(Relaxed) > nanos(GRACE) && now() >= first_end.max(later_end)
     }
 
     /// Runs a pause. The CPU time that the thread spends in it does not count.
     pub(crate) fn without_counting(&self, pause: impl FnOnce()) {
         let before = thread_cpu_time(now());
+        self.resumed_at.store(u64::MAX, Relaxed);
         pause();
         let resumed_at = now();
         let spent = thread_cpu_time(resumed_at).saturating_sub(before);
@@ -122,11 +123,16 @@ impl Clock {
         self.resumed_at.store(resumed_at, Relaxed);
     }
 
-    /// How long the current entry has run without a pause.
+    /// How long the current entry has run without a pause. It is zero during a pause and between entries.
     pub(crate) fn since_pause(&self) -> Duration {
+        // The time is read first. A thread that is delayed between the readings then gets too little, and never too much.
+        let now = now();
         let entered_at = self.entered_at.load(Relaxed);
+        if entered_at == 0 {
+            return Duration::ZERO;
+        }
         let since = entered_at.max(self.resumed_at.load(Relaxed));
-        Duration::from_nanos(now().saturating_sub(since))
+        Duration::from_nanos(now.saturating_sub(since))
     }
 
     /// Allows a little more CPU time if the engine was interrupted. Reading the exception calls getters, and a second
@@ -189,8 +195,9 @@ impl Clock {
 
     /// The current entry: its duration, and the index of its module.
     pub(crate) fn running(&self) -> Option<(Duration, usize)> {
+        let now = now();
         let entered_at = self.entered_at.load(Relaxed);
-        let elapsed = Duration::from_nanos(now().saturating_sub(entered_at));
+        let elapsed = Duration::from_nanos(now.saturating_sub(entered_at));
         (entered_at > 0).then(|| (elapsed, self.module_index.load(Relaxed)))
     }
 }
@@ -214,4 +221,19 @@ fn thread_cpu_time(at: u64) -> u64 {
     let time = read(ClockId::ThreadCPUTime);
     LAST_CPU_READING.set(Some((at, time)));
     time
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_engine_blocks_nothing_between_entries_and_during_pauses() {
+        let clock = Clock::new();
+        assert_eq!(clock.since_pause(), Duration::ZERO);
+        clock.enter(0, Duration::from_secs(1));
+        clock.without_counting(|| assert_eq!(clock.since_pause(), Duration::ZERO));
+        clock.leave();
+        assert_eq!(clock.since_pause(), Duration::ZERO);
+    }
 }

@@ -5,7 +5,7 @@
 
 use super::clock::Clock;
 use super::code::Code;
-use super::raw::InterruptTrigger;
+use super::raw::interrupts::Alarm;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -23,7 +23,7 @@ const ROUNDS: u64 = 4;
 
 struct WatchedEngine {
     clock: Weak<Clock>,
-    trigger: Weak<InterruptTrigger>,
+    alarm: Arc<Alarm>,
     code: Arc<Code>,
     rounds: u64,
     /// The duration at which the entry is reported next.
@@ -32,7 +32,7 @@ struct WatchedEngine {
 
 /// Watches an engine that has just been entered.
 #[cold]
-pub(crate) fn watch(clock: &Arc<Clock>, trigger: &Arc<InterruptTrigger>, code: &Arc<Code>) {
+pub(crate) fn watch(clock: &Arc<Clock>, alarm: &Arc<Alarm>, code: &Arc<Code>) {
     static SENDER: OnceLock<Sender<WatchedEngine>> = OnceLock::new();
     let sender = SENDER.get_or_init(|| {
         let (sender, receiver) = channel();
@@ -46,7 +46,7 @@ pub(crate) fn watch(clock: &Arc<Clock>, trigger: &Arc<InterruptTrigger>, code: &
     // Without the thread, the engine still checks its clock every 10,000 steps.
     let _ = sender.send(WatchedEngine {
         clock: Arc::downgrade(clock),
-        trigger: Arc::downgrade(trigger),
+        alarm: alarm.clone(),
         code: code.clone(),
         rounds: 0,
         next_report: LONG,
@@ -78,12 +78,13 @@ impl WatchedEngine {
         let Some((_, index)) = clock.running() else {
             return self.rounds <= ROUNDS;
         };
-        if (clock.is_due() || clock.is_slice_over())
-            && let Some(trigger) = self.trigger.upgrade()
-        {
-            trigger.pull();
+        if clock.is_due() || clock.is_slice_over() {
+            self.alarm.ring();
         }
         let took = clock.since_pause();
+        if took < LONG {
+            self.next_report = LONG;
+        }
         if took >= self.next_report && self.code.isolated.is_none() {
             self.next_report = took * 2;
             let module = self.code.names.get(index).or(self.code.test.as_ref());

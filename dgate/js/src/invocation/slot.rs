@@ -12,7 +12,8 @@ use crate::engine::clock::{Clock, GRACE, SLOW};
 use crate::engine::code::{Code, Exports, HOOKS, Hook};
 use crate::engine::failure::{Failure, Limit, failure, thrown};
 use crate::engine::operation::StartedOperation;
-use crate::engine::raw::{self, InterruptTrigger, Memory, fiber};
+use crate::engine::raw::interrupts::InterruptHandler;
+use crate::engine::raw::{self, Memory, fiber};
 use crate::engine::turns::{Turns, on_worker};
 use crate::engine::vm::{Rejection, Vm, vm};
 use crate::engine::watchdog::{self, LONG};
@@ -40,7 +41,7 @@ pub(crate) struct Slot {
     context: Context,
     code: Arc<Code>,
     clock: Arc<Clock>,
-    trigger: Arc<InterruptTrigger>,
+    interrupts: InterruptHandler,
     memory: Arc<Memory>,
     retired: AtomicBool,
     /// Whether the last entry took long.
@@ -95,13 +96,11 @@ impl Slot {
         let runtime = context.runtime();
         let clock = Clock::new();
         runtime.set_max_stack_size(fiber::JAVASCRIPT_BYTES);
-        let trigger = Arc::new(InterruptTrigger::new(context.clone()));
         let watched = clock.clone();
-        let weak_trigger = Arc::downgrade(&trigger);
         let heap = memory.clone();
         let turns = Arc::<Turns>::default();
         let paused_turns = turns.clone();
-        runtime.set_interrupt_handler(Some(Box::new(move || {
+        let interrupts = InterruptHandler::install(&context, &memory, move || {
             if !watched.is_time_up() {
                 if fiber::can_pause() && watched.is_slice_over() {
                     watched.without_counting(|| paused_turns.pause());
@@ -109,12 +108,8 @@ impl Slot {
                 return false;
             }
             heap.make_room_for_interrupt();
-            // `new Promise` turns the interruption into a rejection, so the next step must be interrupted too.
-            if let Some(trigger) = weak_trigger.upgrade() {
-                trigger.pull();
-            }
             true
-        })));
+        });
         set_imports(runtime, code);
         runtime.set_host_promise_rejection_tracker(Some(Box::new(
             |ctx, promise, reason, handled| {
@@ -129,7 +124,7 @@ impl Slot {
         )));
         COUNT.fetch_add(1, Relaxed);
         let slot = Self {
-            trigger,
+            interrupts,
             code: code.clone(),
             turns,
             context,
@@ -152,10 +147,10 @@ impl Slot {
         self.clock.enter(index, budget);
         if budget.is_zero() {
             // The watchdog would miss short entries.
-            self.trigger.pull();
+            self.interrupts.alarm().ring();
         }
         if !self.clock.is_watched() {
-            watchdog::watch(&self.clock, &self.trigger, &self.code);
+            watchdog::watch(&self.clock, self.interrupts.alarm(), &self.code);
         }
     }
 

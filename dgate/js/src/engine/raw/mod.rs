@@ -1,6 +1,6 @@
 //! The only `unsafe` code of the engine: it loads bytecode, reads buffers and strings, counts memory, and switches stacks.
-//! `promises` observes promises, `light` has values for native loops, and `scrypt` calls AWS-LC. `data` and `native` make
-//! frequent calls cheaper.
+//! `promises` observes promises, `interrupts` makes an engine check its time, `light` has values for native loops,
+//! and `scrypt` calls AWS-LC. `data` and `native` make frequent calls cheaper.
 //!
 //! Loading bytecode is as powerful as running native code. Therefore [`Bytecode`] can only be created by [`compile`] in
 //! this process, and is never stored or sent, so [`load`] always reads valid code. Bytes of a buffer are copied before
@@ -11,16 +11,16 @@
 pub(crate) mod data;
 pub(crate) mod fiber;
 pub(crate) mod ids;
+pub(crate) mod interrupts;
 pub(crate) mod light;
 pub(crate) mod native;
 pub(crate) mod promises;
 mod script;
 pub(crate) mod scrypt;
-mod trigger;
 
 pub(crate) use script::Script;
-pub(crate) use trigger::InterruptTrigger;
 
+use interrupts::Alarm;
 use rquickjs::allocator::{Allocator, RustAllocator};
 use rquickjs::module::Declared;
 use rquickjs::{
@@ -184,6 +184,8 @@ pub(crate) struct Memory {
     /// The size up to which the last interrupt may allocate, even if the reserve is used up.
     interrupt_limit: AtomicUsize,
     exceeded: AtomicBool,
+    /// Most native calls that take long allocate, so the allocator looks at the alarm.
+    alarm: Arc<Alarm>,
 }
 
 impl Memory {
@@ -272,6 +274,7 @@ pub(crate) fn engine(limit: usize) -> Result<(Context, Arc<Memory>)> {
         external: AtomicUsize::new(0),
         interrupt_limit: AtomicUsize::new(0),
         exceeded: AtomicBool::new(false),
+        alarm: Arc::default(),
     });
     let context = without_memory_limit(|| {
         Context::full(&Runtime::new_with_alloc(CountingAllocator(memory.clone()))?)
@@ -283,6 +286,12 @@ pub(crate) fn engine(limit: usize) -> Result<(Context, Arc<Memory>)> {
 struct CountingAllocator(Arc<Memory>);
 
 impl CountingAllocator {
+    fn has_room(&self, size: usize) -> bool {
+        // SAFETY: only the engine calls its allocator.
+        unsafe { self.0.alarm.pass_on() };
+        self.0.has_room(size)
+    }
+
     fn counted(&self, pointer: *mut u8) -> *mut u8 {
         if !pointer.is_null() {
             // SAFETY: `RustAllocator` has just allocated it.
@@ -296,7 +305,7 @@ impl CountingAllocator {
 // null in some cases, which the contract allows.
 unsafe impl Allocator for CountingAllocator {
     fn alloc(&mut self, size: usize) -> *mut u8 {
-        if self.0.has_room(size) {
+        if self.has_room(size) {
             self.counted(RustAllocator.alloc(size))
         } else {
             std::ptr::null_mut()
@@ -304,7 +313,7 @@ unsafe impl Allocator for CountingAllocator {
     }
 
     fn calloc(&mut self, count: usize, size: usize) -> *mut u8 {
-        if self.0.has_room(count.saturating_mul(size)) {
+        if self.has_room(count.saturating_mul(size)) {
             self.counted(RustAllocator.calloc(count, size))
         } else {
             std::ptr::null_mut()
@@ -326,7 +335,7 @@ unsafe impl Allocator for CountingAllocator {
         // SAFETY: as above. If resizing fails, the memory stays unchanged.
         unsafe {
             let before = RustAllocator::usable_size(pointer);
-            if size > before && !self.0.has_room(size - before) {
+            if size > before && !self.has_room(size - before) {
                 return std::ptr::null_mut();
             }
             let resized = RustAllocator.realloc(pointer, size);
