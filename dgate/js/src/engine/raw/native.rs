@@ -1,8 +1,7 @@
-//! Calls between Rust and JavaScript that lend their values, for the functions that most requests use.
+//! Calls between Rust and JavaScript for the functions that most requests use. It needs only the public functions of the engine.
 //!
-//! rquickjs gives each parameter references of its own, to the value and to the context, which costs about 700
-//! instructions per call. A function from [`function`] costs about 100. Modules see no difference: it has the same errors,
-//! and no frame in stack traces, which a C function of the engine would have.
+//! A function of rquickjs costs about 700 instructions per call, and one from [`function`] about 150. Modules see no
+//! difference: it has the same errors, and no frame in stack traces, which a C function of the engine would have.
 
 use rquickjs::class::JsClass;
 use rquickjs::function::OnceFn;
@@ -11,8 +10,6 @@ use rquickjs::{
 };
 use std::ffi::{c_int, c_void};
 use std::marker::PhantomData;
-use std::mem::ManuallyDrop;
-use std::ops::Deref;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::ptr::NonNull;
 
@@ -21,12 +18,13 @@ pub(crate) type Native<'js> = fn(&NativeCall<'_, 'js>) -> Result<Returned<'js>>;
 
 /// The context, `this` and the arguments of a call from JavaScript.
 pub(crate) struct NativeCall<'a, 'js> {
-    this: LentValue<'a, 'js>,
+    this: Value<'js>,
     arguments: *const qjs::JSValue,
     count: usize,
+    lent: PhantomData<&'a qjs::JSValue>,
 }
 
-impl<'a, 'js> NativeCall<'a, 'js> {
+impl<'js> NativeCall<'_, 'js> {
     #[inline]
     pub(crate) fn ctx(&self) -> &Ctx<'js> {
         self.this.ctx()
@@ -43,7 +41,7 @@ impl<'a, 'js> NativeCall<'a, 'js> {
 
     /// The first arguments, which are required.
     #[inline]
-    pub(crate) fn arguments<const N: usize>(&self) -> Result<[LentValue<'a, 'js>; N]> {
+    pub(crate) fn arguments<const N: usize>(&self) -> Result<[Value<'js>; N]> {
         if self.count < N {
             return Err(Error::MissingArgs {
                 expected: N,
@@ -56,7 +54,7 @@ impl<'a, 'js> NativeCall<'a, 'js> {
 
     /// An argument that may be missing.
     #[inline]
-    pub(crate) fn optional(&self, index: usize) -> Option<LentValue<'a, 'js>> {
+    pub(crate) fn optional(&self, index: usize) -> Option<Value<'js>> {
         // SAFETY: the index is checked.
         (index < self.count).then(|| unsafe { self.argument(index) })
     }
@@ -64,38 +62,25 @@ impl<'a, 'js> NativeCall<'a, 'js> {
     /// # Safety
     /// The index is less than `count`.
     #[inline]
-    unsafe fn argument(&self, index: usize) -> LentValue<'a, 'js> {
+    unsafe fn argument(&self, index: usize) -> Value<'js> {
         // SAFETY: the engine lends the arguments until the call returns. It may not align them on 32-bit systems.
         unsafe {
             let value = self.arguments.add(index).read_unaligned();
-            LentValue::new(self.ctx().as_raw(), value)
+            owned(self.ctx().clone(), value)
         }
     }
 }
 
-/// A value that the engine lends for the time of a call.
-pub(crate) struct LentValue<'a, 'js>(ManuallyDrop<Value<'js>>, PhantomData<&'a ()>);
-
-impl<'js> LentValue<'_, 'js> {
-    /// # Safety
-    /// The value belongs to the context, and others keep both alive as long as the result exists.
-    #[inline]
-    unsafe fn new(ctx: NonNull<qjs::JSContext>, value: qjs::JSValue) -> Self {
-        // SAFETY: a `Ctx` is only this pointer, as its size shows. It is never dropped, so it needs no reference.
-        let value = unsafe {
-            let ctx = std::mem::transmute::<NonNull<qjs::JSContext>, Ctx<'js>>(ctx);
-            Value::from_raw(ctx, value)
-        };
-        Self(ManuallyDrop::new(value), PhantomData)
-    }
-}
-
-impl<'js> Deref for LentValue<'_, 'js> {
-    type Target = Value<'js>;
-
-    #[inline]
-    fn deref(&self) -> &Value<'js> {
-        &self.0
+/// A reference of our own to a value that the engine lends.
+///
+/// # Safety
+/// The value is alive, and belongs to the context.
+#[inline]
+unsafe fn owned(ctx: Ctx<'_>, value: qjs::JSValue) -> Value<'_> {
+    // SAFETY: see above.
+    unsafe {
+        let value = qjs::JS_DupValue(ctx.as_raw().as_ptr(), value);
+        Value::from_raw(ctx, value)
     }
 }
 
@@ -188,9 +173,10 @@ unsafe extern "C" fn call_native(
     };
     let call = NativeCall {
         // SAFETY: the engine lends its context and `this` until this function returns.
-        this: unsafe { LentValue::new(NonNull::new_unchecked(ctx), this) },
+        this: unsafe { owned(Ctx::from_raw(NonNull::new_unchecked(ctx)), this) },
         arguments,
         count: count as usize,
+        lent: PhantomData,
     };
     let run = || match native(&call) {
         Ok(returned) => returned.0,
