@@ -75,6 +75,7 @@ pub use compile::private::{PrivateBinding, private_bindings};
 pub use compile::siblings;
 pub use compile::{Engine, Fault, Modules, Source};
 pub use engine::counters::CounterSeries;
+pub use engine::database::{DatabaseUrl, DatabaseUrlError};
 pub use engine::failure::Limit;
 pub use engine::host_environment::{HostEnvironment, LogRecord, quietly};
 pub use engine::metrics::ModuleMetrics;

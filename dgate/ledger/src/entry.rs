@@ -121,7 +121,7 @@ impl Entry {
     /// | `f` | streams, `x-delete`, and later fields, plugins and built-in modules (`newest_field`) |
     /// | `k` | a gRPC health check (`newest_field`) |
     /// | `b` | the identity of a backup |
-    /// | `s` | `set` of a transform (`newest_field`) |
+    /// | `s` | `set` of a transform, sockets and later built-in modules (`newest_field`) |
     pub fn kind(&self) -> char {
         // A release that knows a letter knows those that are tested after it too.
         let of_restore = self.options.identity.is_some().then_some(Self::RESTORE);

@@ -1,11 +1,10 @@
-//! Finds imports of the built-in modules that releases without the letter `f` lack. They cannot compile such a source.
+//! Finds imports of the built-in modules that releases without the letter `f` or `s` lack. They cannot compile such a source.
 //!
 //! The text is searched and not parsed, so an import statement in a comment counts too.
 
-const NEW_MODULES: [&str; 18] = [
+const NEW_MODULES: [&str; 17] = [
     "async_hooks",
     "cloudflare:email",
-    "cloudflare:sockets",
     "cloudflare:workers",
     "cloudflare:workflows",
     "console",
@@ -23,16 +22,45 @@ const NEW_MODULES: [&str; 18] = [
     "tty",
 ];
 
-/// The name of the first new module, or new function, that a source imports.
+/// The modules that need the letter `s`.
+const NEWEST_MODULES: [&str; 6] = ["dns", "dns/promises", "net", "os", "tls", "zlib"];
+
+/// An earlier release loads this module, but cannot connect. Drivers import it dynamically.
+const SOCKETS: &str = "cloudflare:sockets";
+
+/// The name of the first module, or function, that a source imports and that needs the letter `f`.
 pub(crate) fn first_new(source: &str) -> Option<&'static str> {
-    let after = |word| source.split(word).skip(1);
-    after("import")
-        .chain(after("export"))
-        .find_map(new_in_statement)
+    static_imports(source).find_map(|Import { names, module }| {
+        if module == "crypto" && names.contains("scrypt") {
+            return Some("scrypt");
+        }
+        NEW_MODULES.into_iter().find(|new| *new == module)
+    })
+}
+
+/// The name of the first module that a source imports and that needs the letter `s`.
+pub(crate) fn first_newest(source: &str) -> Option<&'static str> {
+    if source.contains(SOCKETS) {
+        return Some(SOCKETS);
+    }
+    static_imports(source)
+        .find_map(|import| NEWEST_MODULES.into_iter().find(|new| *new == import.module))
+}
+
+struct Import<'a> {
+    /// The text before the specifier.
+    names: &'a str,
+    /// The specifier without `node:`.
+    module: &'a str,
+}
+
+fn static_imports(source: &str) -> impl Iterator<Item = Import<'_>> {
+    let after = move |word: &'static str| source.split(word).skip(1);
+    after("import").chain(after("export")).filter_map(parse)
 }
 
 /// `statement` is the text after the word `import` or `export`.
-fn new_in_statement(statement: &str) -> Option<&'static str> {
+fn parse(statement: &str) -> Option<Import<'_>> {
     let quotes = ['"', '\''];
     let (names, rest) = statement.split_once(quotes)?;
     let names = names.trim();
@@ -42,10 +70,7 @@ fn new_in_statement(statement: &str) -> Option<&'static str> {
     }
     let specifier = rest.split_once(quotes)?.0;
     let module = specifier.strip_prefix("node:").unwrap_or(specifier);
-    if module == "crypto" && names.contains("scrypt") {
-        return Some("scrypt");
-    }
-    NEW_MODULES.into_iter().find(|new| *new == module)
+    Some(Import { names, module })
 }
 
 #[cfg(test)]

@@ -103,9 +103,8 @@ pub(super) fn new_kind(key: &Key) -> Option<NewField> {
 /// The field of a resource that needs the latest release, among those with the letters `f`, `k` and `s`.
 pub fn newest_field(spec: &Spec) -> Option<NewField> {
     let mut plugins = plugins_of(spec).iter();
-    if let Some(description) =
-        plugins.find_map(|plugin| listed_field(&NEWEST_PLUGIN_FIELDS, plugin, spec))
-    {
+    let of_plugin = plugins.find_map(|plugin| listed_field(&NEWEST_PLUGIN_FIELDS, plugin, spec));
+    if let Some(description) = of_plugin.or_else(|| newest_use_of_module(spec)) {
         return Some(NewField {
             kind: 's',
             description,
@@ -305,14 +304,31 @@ fn new_permission(spec: &Spec) -> Option<String> {
     Some(format!("`{entry}` in `permissions.net` of {}", spec.key()))
 }
 
-/// Describes the first value of `env` that needs the letter `f`.
-fn new_env_value(spec: &Spec) -> Option<String> {
+/// The values in the `env` of a module, or in those that a route gives its modules.
+fn env_values(spec: &Spec) -> impl Iterator<Item = &EnvValue> {
     let lists = match spec {
         Spec::Module(module) => vec![&module.env],
         Spec::Route(route) => route.module_env.values().collect(),
-        _ => return None,
+        _ => Vec::new(),
     };
-    for value in lists.into_iter().flat_map(|env| env.values()) {
+    lists.into_iter().flat_map(|env| env.values())
+}
+
+/// Describes a binding or an import that needs the letter `s`.
+fn newest_use_of_module(spec: &Spec) -> Option<String> {
+    if env_values(spec).any(|value| matches!(value, EnvValue::Hyperdrive(_))) {
+        return Some(format!("`hyperdrive` in `env` of {}", spec.key()));
+    }
+    let Spec::Module(module) = spec else {
+        return None;
+    };
+    let name = crate::node_imports::first_newest(&module.source)?;
+    Some(format!("the import of `{name}` in {}", spec.key()))
+}
+
+/// Describes the first value of `env` that needs the letter `f`.
+fn new_env_value(spec: &Spec) -> Option<String> {
+    for value in env_values(spec) {
         let field = match value {
             EnvValue::Json(_) => "json",
             EnvValue::Module(_) => "module",
@@ -649,6 +665,35 @@ mod tests {
             let field = newest_field(&spec).unwrap();
             assert_eq!(field.kind, 's');
             assert!(field.description.starts_with("`set` of plugin"));
+        }
+    }
+
+    #[test]
+    fn databases_need_the_newest_release() {
+        let env = json!({"DB": {"hyperdrive": "url"}});
+        for (kind, mut fields, named) in [
+            (
+                Kind::Module,
+                json!({"source": "", "env": env}),
+                "hyperdrive",
+            ),
+            (
+                Kind::Route,
+                json!({"paths": ["/"], "modules": [{"name": "m", "env": env}]}),
+                "hyperdrive",
+            ),
+            (Kind::Module, json!({"source": "import 'node:net'"}), "net"),
+            (
+                Kind::Module,
+                json!({"source": "await import('cloudflare:sockets')"}),
+                "cloudflare:sockets",
+            ),
+        ] {
+            fields["name"] = "a".into();
+            let spec = Spec::stored(kind, &Node::from_json(&fields)).unwrap();
+            let field = newest_field(&spec).unwrap();
+            assert_eq!(field.kind, 's', "{fields}");
+            assert_eq!(field.description.split('`').nth(1), Some(named));
         }
     }
 

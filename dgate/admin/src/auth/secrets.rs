@@ -48,7 +48,7 @@ pub(super) fn first_exposing_module<'a>(
 
 /// The names of the modules with a secret, and of those that imports connect with them.
 fn with_access_to_secrets<'a>(all: &[&'a Module]) -> BTreeSet<&'a str> {
-    let is_secret = |value: &EnvValue| matches!(value, EnvValue::Secret(_));
+    let is_secret = |value: &EnvValue| value.secret().is_some();
     let with_secret = all
         .iter()
         .filter(|module| module.env.values().any(is_secret));

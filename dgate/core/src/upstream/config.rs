@@ -176,6 +176,16 @@ pub enum TlsFields {
     Acme,
     /// In `telemetry.otlp`.
     Otlp,
+    /// In the options of a module's socket.
+    Socket,
+}
+
+/// See [`TlsFields::pem_names`].
+#[cfg(feature = "tls")]
+pub(crate) struct PemNames {
+    pub(crate) ca: &'static str,
+    pub(crate) cert: &'static str,
+    pub(crate) key: &'static str,
 }
 
 #[cfg(feature = "tls")]
@@ -186,6 +196,7 @@ impl TlsFields {
             Self::Service => Some("tls.ca_cert"),
             Self::Acme => Some("proxy.tls.acme.ca_cert_file"),
             Self::Otlp => Some("telemetry.otlp.ca_cert_file"),
+            Self::Socket => Some("ca"),
         }
     }
 
@@ -194,6 +205,23 @@ impl TlsFields {
             Self::None | Self::Acme => None,
             Self::Service => Some("tls.client_cert"),
             Self::Otlp => Some("telemetry.otlp.cert_file"),
+            Self::Socket => Some("cert"),
+        }
+    }
+
+    /// The names of the PEM texts in errors about their content.
+    pub(crate) fn pem_names(self) -> PemNames {
+        match self {
+            Self::Socket => PemNames {
+                ca: "`ca`",
+                cert: "`cert`",
+                key: "`key`",
+            },
+            _ => PemNames {
+                ca: "ca_cert",
+                cert: "client_cert",
+                key: "client_key",
+            },
         }
     }
 }

@@ -28,6 +28,8 @@ mod tcp;
 
 pub use builder::UpstreamBuilder;
 #[doc(hidden)]
+pub use client::{CertificateFault, DialError, Dialer, Duplex, Secured, SocketTls};
+#[doc(hidden)]
 pub use client::{RelayEnd, Relayed, SwitchedConnection};
 pub use client::{
     Resolve, Resolved, SIDE_THREADS, TunnelGuard, enter_worker, set_workers, worker, workers,
@@ -186,6 +188,12 @@ impl Upstream {
             ctx.pass_upgrade(&client);
             result
         })
+    }
+
+    /// Opens plain connections with the resolver of this upstream.
+    #[doc(hidden)]
+    pub fn dialer(&self) -> Dialer {
+        Dialer::new(self.parts().endpoints.client().clone())
     }
 
     /// Declares that this upstream and its clones only finish their open requests. Their health checks and lookups end,

@@ -27,6 +27,16 @@ pub(crate) fn object<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, env: &Env) -> Result<Obj
             Binding::Module(module) => {
                 export(vm, BINDINGS, "service")?.call((name.as_str(), module.as_str()))?
             }
+            Binding::Hyperdrive(database) => match &database.parts {
+                Ok(parts) => {
+                    let parts = serde_json::to_string(parts).unwrap_or_default();
+                    export(vm, BINDINGS, "hyperdrive")?.call((ctx.json_parse(parts)?,))?
+                }
+                Err(reason) => {
+                    let message = format!("env.{name} cannot be used: its secret {reason}");
+                    export(vm, BINDINGS, "missing")?.call((message, Object::new(ctx.clone())?))?
+                }
+            },
             Binding::Unsupported(kind) => {
                 export(vm, BINDINGS, "unsupported")?.call((name.as_str(), kind.as_str()))?
             }

@@ -1,5 +1,6 @@
 //! The `env` of a module, with the texts of its secrets. Each slot makes one object of it, on first use.
 
+use super::database::Database;
 use dgate_model::resource::{Env as Declared, EnvValue};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ pub(crate) enum Binding {
     Collection(String),
     Assets(Arc<crate::assets::Site>),
     Module(String),
+    Hyperdrive(Arc<Database>),
     /// The kind of a binding that does not exist here.
     Unsupported(String),
 }
@@ -48,6 +50,9 @@ impl Env {
                 EnvValue::Module(module) => Binding::Module(module.clone()),
                 EnvValue::Unsupported(kind) => Binding::Unsupported(kind.clone()),
                 EnvValue::Collection(collection) => Binding::Collection(collection.clone()),
+                EnvValue::Hyperdrive(secret) => {
+                    Binding::Hyperdrive(Arc::new(Database::from_url(secrets(secret)?)))
+                }
                 _ => return None,
             };
             Some((name.clone(), binding))
@@ -65,10 +70,12 @@ impl Env {
 
     /// The texts of its secrets.
     pub(crate) fn secrets(&self) -> impl Iterator<Item = &str> {
-        self.values.values().filter_map(|value| match value {
-            Binding::Secret(text) => Some(text.as_str()),
-            _ => None,
-        })
+        let texts = self.values.values().flat_map(|value| match value {
+            Binding::Secret(text) => [Some(text.as_str()), None],
+            Binding::Hyperdrive(database) => [Some(database.url.as_str()), database.password()],
+            _ => [None, None],
+        });
+        texts.flatten()
     }
 
     /// Whether it names this collection.

@@ -1,7 +1,7 @@
 //! The base of a JavaScript engine. It knows no class of the web and no built-in module.
 //!
 //! - Per gateway: `services`, with `cache`, `store`, `threads` and `host_environment`.
-//! - Per module: `code`, `env` with `links` and `redaction`, `imports`, `meta`, `counters`, `sockets`, and `trace` for source positions.
+//! - Per module: `code`, `env` with `database`, `links` and `redaction`, `imports`, `meta`, `counters`, `sockets`, and `trace` for source positions.
 //! - Per engine: `vm` and `glue`; `clock`, `watchdog`, `turns` and `pausable` for time; `raw` for all `unsafe` code.
 //! - Per run of a hook: `call`, `pass_on`, `operation`, `waits`, `channel` and `failure`.
 //! - Values: `text`, `header_strings`, and `json` with its `json_reader`, `keys` and `shapes`.
@@ -12,6 +12,7 @@ pub(super) mod channel;
 pub(super) mod clock;
 pub(super) mod code;
 pub(super) mod counters;
+pub(super) mod database;
 pub(super) mod env;
 pub(super) mod failure;
 pub(super) mod frames;

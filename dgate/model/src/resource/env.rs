@@ -25,17 +25,30 @@ pub enum EnvValue {
     Module(String),
     /// A binding of Workers that DGate lacks, such as `D1`. Using it throws an error with this text.
     Unsupported(String),
+    /// The database whose URL is in the secret with this name, as a Hyperdrive binding of Workers.
+    Hyperdrive(String),
     /// This text.
     #[serde(untagged)]
     Text(String),
 }
 
 impl EnvValue {
+    /// The name of the secret that the module gets to read.
+    #[doc(hidden)]
+    pub fn secret(&self) -> Option<&str> {
+        match self {
+            Self::Secret(name) | Self::Hyperdrive(name) => Some(name),
+            _ => None,
+        }
+    }
+
     /// The resource that it names.
     #[doc(hidden)]
     pub fn needs(&self, namespace: &str) -> Option<Key> {
         match self {
-            Self::Secret(name) => Some(Key::new(Kind::Secret, namespace, name)),
+            Self::Secret(name) | Self::Hyperdrive(name) => {
+                Some(Key::new(Kind::Secret, namespace, name))
+            }
             Self::Collection(name) => Some(Key::new(Kind::Collection, namespace, name)),
             Self::Module(name) => Some(Key::new(Kind::Module, namespace, name)),
             Self::Text(_) | Self::Json(_) | Self::Unsupported(_) => None,
@@ -57,6 +70,7 @@ impl JsonSchema for EnvValue {
                 "collection": {"description": "A collection of the same namespace, as a key-value store.", "type": "string", "pattern": NAME},
                 "json": {"description": "Any JSON value, such as a number, a list or an object."},
                 "module": {"description": "A module of the same namespace, as a service binding with `fetch`. Not on a route.", "type": "string", "pattern": NAME},
+                "hyperdrive": {"description": "A secret of the same namespace with the URL of a database. The module gets its parts, as from a Hyperdrive binding of Workers.", "type": "string", "pattern": NAME},
                 "unsupported": {"description": "The kind of a binding that DGate lacks, such as `D1`. Using it throws an error.", "type": "string"},
             },
             "additionalProperties": false,

@@ -30,8 +30,8 @@ pub struct Module {
     /// Source code, at most 8MiB. In configuration files, `source_file` can name a file instead, relative to the
     /// configuration file.
     pub source: String,
-    /// Values for `env` and `ctx.env`, by name: a text, `{json: VALUE}`, `{secret: NAME}`, `{collection: NAME}` or
-    /// `{module: NAME}`. They need no permission.
+    /// Values for `env` and `ctx.env`, by name: a text, `{json: VALUE}`, `{secret: NAME}`, `{collection: NAME}`,
+    /// `{module: NAME}` or `{hyperdrive: SECRET}`. They need no permission.
     #[serde(default, skip_serializing_if = "is_default")]
     pub env: BTreeMap<String, EnvValue>,
     /// Static files, which are served in front of its request handler. With them, the source can be empty.

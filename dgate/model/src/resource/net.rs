@@ -56,6 +56,12 @@ impl NetPermission {
         if self.port.is_some_and(|own| own != port) {
             return false;
         }
+        self.allows_host(host)
+    }
+
+    /// Whether the entry allows any port of this host.
+    #[doc(hidden)]
+    pub fn allows_host(&self, host: &str) -> bool {
         let host = host.strip_suffix('.').unwrap_or(host);
         let bare = host
             .strip_prefix('[')

@@ -48,12 +48,6 @@ pub(super) fn names_in_plugins<'a>(
 
 /// The names of the secrets in the TLS key of a service, or in the `env` of a module or a route.
 pub(super) fn names_in_resource(stored: &Stored) -> Vec<&str> {
-    fn name(value: &EnvValue) -> Option<&str> {
-        match value {
-            EnvValue::Secret(name) => Some(name),
-            _ => None,
-        }
-    }
     match &stored.spec {
         Spec::Service(service) => {
             let key = service
@@ -62,10 +56,10 @@ pub(super) fn names_in_resource(stored: &Stored) -> Vec<&str> {
                 .and_then(|tls| tls.client_key.as_deref());
             names_in_text(key.unwrap_or_default()).collect()
         }
-        Spec::Module(module) => module.env.values().filter_map(name).collect(),
+        Spec::Module(module) => module.env.values().filter_map(EnvValue::secret).collect(),
         Spec::Route(route) => {
             let values = route.module_env.values().flat_map(|env| env.values());
-            values.filter_map(name).collect()
+            values.filter_map(EnvValue::secret).collect()
         }
         _ => Vec::new(),
     }

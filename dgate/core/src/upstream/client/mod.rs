@@ -3,6 +3,8 @@
 
 mod announce;
 mod connect;
+mod dial;
+mod dialed;
 mod direction;
 mod early;
 mod http1;
@@ -22,6 +24,8 @@ mod tls;
 mod transfer;
 mod tunnel;
 
+pub use dial::Dialer;
+pub use dialed::{CertificateFault, DialError, Duplex, Secured, SocketTls};
 pub use pool::{SIDE_THREADS, enter_worker, set_workers, worker, workers};
 pub use relay::{RelayEnd, Relayed};
 pub use resolve::{Resolve, Resolved};

@@ -1,4 +1,4 @@
-// The values of `env` for another module, and for a binding that DGate lacks.
+// The values of `env` for another module, for a database, and for a binding that DGate lacks.
 import { natives, tag } from "dgate:idl";
 
 const native = natives<{ fetch(module: string, input: unknown, init: unknown): Promise<Response> }>(
@@ -30,6 +30,11 @@ class UnsupportedBinding {}
 
 export const unsupported = (name: string, kind: string): object =>
   missing(`env.${name} cannot be used: DGate does not support bindings of the kind ${kind}`, new UnsupportedBinding());
+
+class Hyperdrive {}
+tag(Hyperdrive);
+
+export const hyperdrive = (parts: object): object => Object.assign(new Hyperdrive(), parts);
 
 class Fetcher {
   readonly fetch: (input: unknown, init?: unknown) => Promise<Response>;

@@ -18,7 +18,7 @@ const REFERENCES: [RegExp, string][] = [
   [/^\/namespace$/, "namespace"],
   [/(?<!\/grpc|\/headers|\/query|\/metadata)\/service$/, "service"],
   [/^\/modules\/\d+(\/name)?$|\/env\/[^/]+\/module$/, "module"],
-  [/\/env\/[^/]+\/secret$/, "secret"],
+  [/\/env\/[^/]+\/(secret|hyperdrive)$/, "secret"],
   [/\/env\/[^/]+\/collection$/, "collection"],
   [/\/config\/anonymous$/, "consumer"],
 ];

@@ -48,7 +48,7 @@ impl Explainer {
         let message = match tls_error(&error) {
             Some(Error::InvalidMessage(
                 InvalidMessage::InvalidContentType | InvalidMessage::UnknownProtocolVersion,
-            )) => "the upstream does not speak TLS on this port: use an http:// URL, or its port for HTTPS".to_owned(),
+            )) => self.no_tls().to_owned(),
             Some(cause) => self.explain(cause),
             None if matches!(error.kind(), BrokenPipe | ConnectionReset | UnexpectedEof) => {
                 format!(
@@ -59,6 +59,17 @@ impl Explainer {
             None => return error,
         };
         io::Error::new(error.kind(), message)
+    }
+
+    fn no_tls(self) -> &'static str {
+        match self.fields {
+            TlsFields::Socket => {
+                "the upstream does not speak TLS on this port: connect without TLS, or use its port for TLS"
+            }
+            _ => {
+                "the upstream does not speak TLS on this port: use an http:// URL, or its port for HTTPS"
+            }
+        }
     }
 
     /// The same for an established connection.
@@ -79,6 +90,7 @@ impl Explainer {
             TlsFields::Service => {
                 "set `tls.server_name` to a host name without a scheme, port or wildcard"
             }
+            TlsFields::Socket => "set `servername` to a host name",
             _ => "use another host in the URL",
         };
         format!("`{name}` is not a valid name for TLS: {remedy}")
@@ -119,7 +131,7 @@ impl Explainer {
         }
     }
 
-    fn certificate(self, error: &CertificateError) -> String {
+    pub(super) fn certificate(self, error: &CertificateError) -> String {
         let problem = match error {
             CertificateError::UnknownIssuer => format!(
                 "is not trusted, because it is self-signed, its authority is unknown, or its chain is incomplete: {}",
@@ -249,6 +261,9 @@ impl Explainer {
 
     fn no_http_version(self) -> String {
         let remedy = match self.fields {
+            TlsFields::Socket => {
+                return "the upstream offers none of the protocols in `ALPNProtocols`: check them and the port".to_owned();
+            }
             TlsFields::Service => "set `protocol: auto`, and check that this port speaks HTTP",
             _ => "check the port",
         };
@@ -275,6 +290,10 @@ impl Explainer {
 
     fn trust(self) -> String {
         match self.fields.ca_cert() {
+            // Not every driver passes its options on.
+            Some(field) if matches!(self.fields, TlsFields::Socket) => format!(
+                "put it or its authority into the option `{field}`, or into the gateway's SSL_CERT_FILE"
+            ),
             Some(field) => format!("put it or its authority into `{field}`"),
             None => "add it or its authority to the certificates of the system (or of SSL_CERT_FILE), and restart the gateway".to_owned(),
         }
@@ -283,6 +302,7 @@ impl Explainer {
     fn rename(self) -> &'static str {
         match self.fields {
             TlsFields::Service => "set `tls.server_name` to a name that it has",
+            TlsFields::Socket => "connect to a name that it has, or set `servername` to one",
             _ => "use a name that it has in the URL",
         }
     }

@@ -7,7 +7,8 @@ use crate::batch::BatchedStream;
 use crate::body::BoxError;
 use crate::pem;
 use crate::target::Target;
-use crate::upstream::config::{Protocol, TlsConfig, TlsFields};
+use crate::upstream::config::{PemNames, Protocol, TlsConfig, TlsFields};
+use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -88,27 +89,39 @@ impl Tls {
 
 fn build(settings: &TlsConfig, fields: TlsFields) -> Result<ClientConfig, BoxError> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let verifier = if settings.skip_verify {
+        Verifier::accepting_all(&provider)
+    } else {
+        Verifier::trusting(roots(settings, fields)?, &provider)?
+    };
+    build_with_verifier(settings, fields, &provider, Arc::new(verifier))
+}
+
+pub(super) fn build_with_verifier(
+    settings: &TlsConfig,
+    fields: TlsFields,
+    provider: &Arc<CryptoProvider>,
+    verifier: Arc<dyn ServerCertVerifier>,
+) -> Result<ClientConfig, BoxError> {
     let versions: &[&rustls::SupportedProtocolVersion] = match settings.min_version.as_str() {
         "1.3" => &[&rustls::version::TLS13],
         _ => &[&rustls::version::TLS13, &rustls::version::TLS12],
     };
     let builder =
         ClientConfig::builder_with_provider(provider.clone()).with_protocol_versions(versions)?;
-    let verifier = if settings.skip_verify {
-        Verifier::accepting_all(&provider)
-    } else {
-        Verifier::trusting(roots(settings, fields)?, &provider)?
-    };
     let builder = builder
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier));
+        .with_custom_certificate_verifier(verifier);
     let mut config = match (&settings.client_cert, &settings.client_key) {
         (Some(cert), Some(key)) => {
-            let identity = client_identity(cert, key, &provider)?;
+            let identity = client_identity(cert, key, fields, provider)?;
             builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))
         }
         (None, None) => builder.with_no_client_auth(),
-        _ => return Err("client_cert and client_key belong together: give both or none".into()),
+        _ => {
+            let PemNames { cert, key, .. } = fields.pem_names();
+            return Err(format!("{cert} and {key} belong together: give both or none").into());
+        }
     };
     // Sessions for 32 host names. Each service has its own, so none is resumed with another one's certificate.
     config.resumption = rustls::client::Resumption::in_memory_sessions(256);
@@ -125,23 +138,29 @@ fn build(settings: &TlsConfig, fields: TlsFields) -> Result<ClientConfig, BoxErr
 fn client_identity(
     cert: &str,
     key: &str,
+    fields: TlsFields,
     provider: &CryptoProvider,
 ) -> Result<CertifiedKey, BoxError> {
-    let key = pem::private_key(key.as_bytes()).map_err(|e| format!("client_key {e}"))?;
-    let chain = pem::certificates(cert.as_bytes()).map_err(|e| format!("client_cert {e}"))?;
+    let PemNames {
+        cert: cert_name,
+        key: key_name,
+        ..
+    } = fields.pem_names();
+    let key = pem::private_key(key.as_bytes()).map_err(|e| format!("{key_name} {e}"))?;
+    let chain = pem::certificates(cert.as_bytes()).map_err(|e| format!("{cert_name} {e}"))?;
     let Ok(key) = provider.key_provider.load_private_key(key) else {
-        return Err("client_key is damaged or not supported: use RSA with at least 2048 bits, ECDSA or Ed25519".into());
+        return Err(format!("{key_name} is damaged or not supported: use RSA with at least 2048 bits, ECDSA or Ed25519").into());
     };
     let Some(certified) = chain.first().and_then(public_key) else {
-        return Err("client_cert has a damaged certificate: export it again".into());
+        return Err(format!("{cert_name} has a damaged certificate: export it again").into());
     };
     if key.public_key().is_some_and(|own| own != certified) {
-        return Err("client_key does not belong to the first certificate of client_cert: give its key, and put the chain after it".into());
+        return Err(format!("{key_name} does not belong to the first certificate of {cert_name}: give its key, and put the chain after it").into());
     }
     Ok(CertifiedKey::new(chain, key))
 }
 
-fn roots(settings: &TlsConfig, fields: TlsFields) -> Result<RootCertStore, BoxError> {
+pub(super) fn roots(settings: &TlsConfig, fields: TlsFields) -> Result<RootCertStore, BoxError> {
     let mut roots = RootCertStore::empty();
     let Some(text) = &settings.ca_cert else {
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
@@ -150,10 +169,11 @@ fn roots(settings: &TlsConfig, fields: TlsFields) -> Result<RootCertStore, BoxEr
         }
         return Ok(roots);
     };
-    let found = pem::certificates(text.as_bytes()).map_err(|e| format!("ca_cert {e}"))?;
+    let name = fields.pem_names().ca;
+    let found = pem::certificates(text.as_bytes()).map_err(|e| format!("{name} {e}"))?;
     for certificate in found {
         let added = roots.add(certificate);
-        added.map_err(|_| "ca_cert has a damaged certificate: export it again")?;
+        added.map_err(|_| format!("{name} has a damaged certificate: export it again"))?;
     }
     Ok(roots)
 }

@@ -1,10 +1,12 @@
 //! TLS to upstreams, with rustls. `handshake` opens connections, `verify` checks certificates, and `failure` explains
-//! what went wrong. A build without the feature `tls` has only a placeholder.
+//! what went wrong. `socket` uses them for the sockets of modules. A build without the feature `tls` has only a placeholder.
 
 #[cfg(feature = "tls")]
 mod failure;
 #[cfg(feature = "tls")]
 mod handshake;
+#[cfg(feature = "tls")]
+mod socket;
 #[cfg(feature = "tls")]
 mod stream;
 #[cfg(feature = "tls")]
@@ -12,6 +14,8 @@ mod verify;
 
 #[cfg(feature = "tls")]
 pub(crate) use handshake::Tls;
+#[cfg(feature = "tls")]
+pub(super) use socket::SocketHandshakes;
 #[cfg(feature = "tls")]
 pub(super) use stream::SecureStream;
 
@@ -30,5 +34,21 @@ impl Tls {
 
     pub(crate) fn same(&self, _: &crate::upstream::config::TlsConfig) -> bool {
         true
+    }
+}
+
+#[cfg(not(feature = "tls"))]
+#[derive(Default)]
+pub(super) struct SocketHandshakes {}
+
+#[cfg(not(feature = "tls"))]
+impl SocketHandshakes {
+    pub(super) async fn connect(
+        &self,
+        _: crate::batch::BatchedStream,
+        _: super::dialed::SocketTls,
+    ) -> Result<super::dialed::Secured, super::dialed::DialError> {
+        let reason = "TLS needs the feature `tls` of dgate-core, which this build leaves out";
+        Err(super::dialed::DialError::InvalidTls(reason.to_owned()))
     }
 }

@@ -1,0 +1,81 @@
+//! Plain connections for code that speaks its own protocol, such as a module with a database driver. They follow the
+//! rules of the client's requests: its resolver, the addresses that a [`Target`] may use, and its checks of certificates.
+
+use super::Client;
+use super::connect::addresses;
+use super::dialed::{DialError, Secured, SocketTls};
+use super::race::race;
+use super::tls::SocketHandshakes;
+use super::tunnel::KEEP_ALIVE;
+use crate::batch::BatchedStream;
+use crate::error::{Error, chain};
+use crate::target::Target;
+use crate::upstream::config::TimeoutsConfig;
+use socket2::SockRef;
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use tokio::time::timeout;
+
+/// Opens connections, and starts TLS on them.
+pub struct Dialer {
+    client: Arc<Client>,
+    handshakes: SocketHandshakes,
+}
+
+impl Dialer {
+    pub(crate) fn new(client: Arc<Client>) -> Self {
+        Self {
+            client,
+            handshakes: SocketHandshakes::default(),
+        }
+    }
+
+    /// The addresses of a target's host that it may use, best first.
+    ///
+    /// # Errors
+    /// The host has no address, or none that is allowed.
+    pub async fn resolve(&self, target: &Target) -> Result<Vec<IpAddr>, DialError> {
+        match addresses(target, &*self.client.resolver).await {
+            Ok(found) => Ok(found.into_vec()),
+            Err(error) => Err(lookup_error(&error)),
+        }
+    }
+
+    /// Connects to the first address that accepts. The addresses are those of [`Self::resolve`].
+    ///
+    /// # Errors
+    /// No address accepts the connection in time.
+    pub async fn connect(
+        &self,
+        addresses: Vec<IpAddr>,
+        port: u16,
+    ) -> Result<BatchedStream, DialError> {
+        let connected = timeout(TimeoutsConfig::CONNECT, race(addresses, port)).await;
+        let tcp = connected.map_err(|_| DialError::Timeout)??;
+        tcp.set_nodelay(true)?;
+        SockRef::from(&tcp).set_tcp_keepalive(&KEEP_ALIVE)?;
+        Ok(BatchedStream::new(tcp))
+    }
+
+    /// Makes a TLS handshake on a connection.
+    ///
+    /// # Errors
+    /// A setting is invalid, or the handshake fails or takes too long.
+    pub async fn secure(&self, tcp: BatchedStream, tls: SocketTls) -> Result<Secured, DialError> {
+        let handshake = self.handshakes.connect(tcp, tls);
+        let secured = timeout(TimeoutsConfig::CONNECT, handshake).await;
+        secured.map_err(|_| DialError::Timeout)?
+    }
+}
+
+fn lookup_error(error: &Error) -> DialError {
+    let text = error.cause_text().unwrap_or_default();
+    let causes = chain(std::error::Error::source(error));
+    let mut causes = causes.filter_map(|cause| cause.downcast_ref::<io::Error>());
+    if causes.any(|cause| cause.kind() == io::ErrorKind::PermissionDenied) {
+        DialError::Forbidden(text)
+    } else {
+        DialError::Unresolved(text)
+    }
+}

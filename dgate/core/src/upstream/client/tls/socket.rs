@@ -1,0 +1,195 @@
+//! Handshakes for the sockets of modules. Each has its own settings, and the caller learns what is wrong with a
+//! certificate even if it accepts all. No session is resumed, so each connection shows its certificate.
+
+use super::super::dialed::{CertificateFault, DialError, Secured, SocketTls};
+use super::failure::Explainer;
+use super::handshake::{build_with_verifier, roots};
+use super::stream::SecureStream;
+use super::verify::Verifier;
+use crate::batch::BatchedStream;
+use crate::body::BoxError;
+use crate::upstream::config::{TlsConfig, TlsFields};
+use parking_lot::Mutex;
+use rustls::client::Resumption;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{CertificateError, DigitallySignedStruct, ProtocolVersion, SignatureScheme};
+use std::sync::Arc;
+use tokio::sync::OnceCell;
+
+const FIELDS: TlsFields = TlsFields::Socket;
+
+/// Makes the handshakes, and keeps the certificates of the system from their first use.
+#[derive(Default)]
+pub(crate) struct SocketHandshakes {
+    system: OnceCell<Result<Arc<Verifier>, String>>,
+}
+
+impl SocketHandshakes {
+    pub(crate) async fn connect(
+        &self,
+        tcp: BatchedStream,
+        tls: SocketTls,
+    ) -> Result<Secured, DialError> {
+        let settings = &tls.config;
+        let explainer = Explainer::new(settings, FIELDS);
+        let name = settings.server_name.as_deref().unwrap_or_default();
+        let Ok(name) = ServerName::try_from(name.to_owned()) else {
+            return Err(DialError::InvalidTls(explainer.invalid_name(name)));
+        };
+        let provider = provider();
+        let mut fault = None;
+        let verifier = match self.verifier(settings).await {
+            Ok(verifier) => verifier,
+            // The system has no certificates, and the caller needs none.
+            Err(_) if settings.skip_verify && settings.ca_cert.is_none() => {
+                fault = Some(CertificateError::UnknownIssuer);
+                Arc::new(Verifier::accepting_all(&provider))
+            }
+            Err(reason) => return Err(DialError::InvalidTls(reason)),
+        };
+        let verdict = Arc::new(Verdict {
+            verifier,
+            checks_name: tls.checks_name,
+            accepts_all: settings.skip_verify,
+            fault: Mutex::new(fault),
+        });
+        let config = build_with_verifier(settings, FIELDS, &provider, verdict.clone());
+        let mut config = config.map_err(|error| DialError::InvalidTls(error.to_string()))?;
+        config.resumption = Resumption::disabled();
+        config.alpn_protocols = tls.protocols.clone();
+
+        let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
+        let handshake = connector.connect(name, tcp).await;
+        let fault = verdict.fault.lock().take().map(|error| CertificateFault {
+            code: openssl_code(&error),
+            message: explainer.certificate(&error),
+        });
+        let stream = match (handshake, &fault) {
+            (Ok(stream), _) => stream,
+            (Err(_), Some(fault)) if !settings.skip_verify => {
+                return Err(DialError::Certificate(fault.clone()));
+            }
+            (Err(error), _) => return Err(explainer.in_handshake(error).into()),
+        };
+        let session = stream.get_ref().1;
+        let certificates = session.peer_certificates().unwrap_or_default();
+        let chain = certificates.iter().map(|der| der.to_vec()).collect();
+        let is_tls13 = session.protocol_version() == Some(ProtocolVersion::TLSv1_3);
+        let protocol = session.alpn_protocol().map(<[u8]>::to_vec);
+        Ok(Secured {
+            stream: Box::new(SecureStream::new(stream, explainer)),
+            chain,
+            fault,
+            is_tls13,
+            protocol,
+        })
+    }
+
+    async fn verifier(&self, settings: &TlsConfig) -> Result<Arc<Verifier>, String> {
+        if settings.ca_cert.is_some() {
+            return trusting(settings.clone()).await;
+        }
+        let system = self.system.get_or_init(|| trusting(TlsConfig::default()));
+        system.await.clone()
+    }
+}
+
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::aws_lc_rs::default_provider())
+}
+
+/// Reads the trusted certificates on another thread, because a long list takes milliseconds.
+async fn trusting(settings: TlsConfig) -> Result<Arc<Verifier>, String> {
+    let read = move || -> Result<Verifier, BoxError> {
+        Verifier::trusting(roots(&settings, FIELDS)?, &provider())
+    };
+    match tokio::task::spawn_blocking(read).await {
+        Ok(Ok(verifier)) => Ok(Arc::new(verifier)),
+        Ok(Err(error)) => Err(error.to_string()),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+fn is_wrong_name(error: &CertificateError) -> bool {
+    matches!(
+        error,
+        CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. }
+    )
+}
+
+fn openssl_code(error: &CertificateError) -> &'static str {
+    match error {
+        _ if is_wrong_name(error) => "HOSTNAME_MISMATCH",
+        CertificateError::UnknownIssuer => "UNABLE_TO_VERIFY_LEAF_SIGNATURE",
+        CertificateError::BadSignature => "CERT_SIGNATURE_FAILURE",
+        CertificateError::Expired | CertificateError::ExpiredContext { .. } => "CERT_HAS_EXPIRED",
+        CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
+            "CERT_NOT_YET_VALID"
+        }
+        CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
+            "INVALID_PURPOSE"
+        }
+        _ => "CERT_UNTRUSTED",
+    }
+}
+
+/// Checks the certificate of one handshake, and remembers its fault.
+#[derive(Debug)]
+struct Verdict {
+    verifier: Arc<Verifier>,
+    checks_name: bool,
+    accepts_all: bool,
+    fault: Mutex<Option<CertificateError>>,
+}
+
+impl ServerCertVerifier for Verdict {
+    fn verify_server_cert(
+        &self,
+        cert: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let verified = self
+            .verifier
+            .verify_server_cert(cert, chain, name, ocsp, now);
+        let fault = match verified {
+            Err(rustls::Error::InvalidCertificate(fault)) => fault,
+            other => return other,
+        };
+        // The name is checked last, so the chain is valid.
+        if is_wrong_name(&fault) && !self.checks_name {
+            return Ok(ServerCertVerified::assertion());
+        }
+        *self.fault.lock() = Some(fault.clone());
+        if self.accepts_all {
+            return Ok(ServerCertVerified::assertion());
+        }
+        Err(fault.into())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.verifier.verify_tls12_signature(message, cert, dss)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.verifier.verify_tls13_signature(message, cert, dss)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.verifier.supported_verify_schemes()
+    }
+}

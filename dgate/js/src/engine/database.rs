@@ -1,0 +1,80 @@
+//! The value of a `hyperdrive` binding: the URL of a database, and its parts.
+
+use percent_encoding::percent_decode_str;
+use serde::Serialize;
+use url::Url;
+
+/// The URL in the secret of a binding.
+#[derive(PartialEq)]
+pub(crate) struct Database {
+    pub(crate) url: String,
+    pub(crate) parts: Result<DatabaseUrl, DatabaseUrlError>,
+}
+
+/// The URL of a PostgreSQL or MySQL database. Its fields are those of the binding.
+#[derive(PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct DatabaseUrl {
+    connection_string: String,
+    /// Without the brackets of an IPv6 address.
+    host: String,
+    port: u16,
+    user: String,
+    password: String,
+    database: String,
+}
+
+/// A text is not the URL of a database. The message follows the name of the text, and does not quote it.
+#[derive(Debug, PartialEq, thiserror::Error)]
+#[error(
+    "is not the URL of a database: write `postgres://USER:PASSWORD@HOST:PORT/DATABASE` or the same with `mysql://`, \
+     with special characters of the password percent-encoded"
+)]
+pub struct DatabaseUrlError;
+
+impl Database {
+    pub(crate) fn from_url(url: String) -> Self {
+        let parts = url.parse();
+        Self { url, parts }
+    }
+
+    pub(crate) fn password(&self) -> Option<&str> {
+        let parts = self.parts.as_ref().ok()?;
+        Some(&parts.password)
+    }
+}
+
+impl DatabaseUrl {
+    /// The entry of `permissions.net` that allows this database.
+    pub fn permission(&self) -> String {
+        if self.host.contains(':') {
+            return format!("[{}]:{}", self.host, self.port);
+        }
+        format!("{}:{}", self.host, self.port)
+    }
+}
+
+impl std::str::FromStr for DatabaseUrl {
+    type Err = DatabaseUrlError;
+
+    fn from_str(text: &str) -> Result<Self, DatabaseUrlError> {
+        // A secret from a file often ends with a line break.
+        let text = text.trim();
+        let url = Url::parse(text).map_err(|_| DatabaseUrlError)?;
+        let default_port = match url.scheme() {
+            "postgres" | "postgresql" => 5432,
+            "mysql" => 3306,
+            _ => return Err(DatabaseUrlError),
+        };
+        let host = url.host_str().ok_or(DatabaseUrlError)?;
+        let decode = |part: &str| percent_decode_str(part).decode_utf8_lossy().into_owned();
+        Ok(Self {
+            connection_string: text.to_owned(),
+            host: host.trim_matches(['[', ']']).to_owned(),
+            port: url.port().unwrap_or(default_port),
+            user: decode(url.username()),
+            password: decode(url.password().unwrap_or_default()),
+            database: decode(url.path().trim_start_matches('/')),
+        })
+    }
+}
