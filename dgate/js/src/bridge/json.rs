@@ -77,13 +77,13 @@ fn global_parse<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
     let text = call.optional(0);
     let reviver = call.optional(1);
     if reviver.is_none()
-        && let Some(text) = text.as_deref().and_then(Value::as_string)
+        && let Some(text) = text.as_ref().and_then(Value::as_string)
         && let Some(value) = parse_string(ctx, &vm.parser, text)?
     {
         return Ok(Returned::shared(&value));
     }
     let engine_parse = vm.engine_parse.borrow().clone().ok_or(Error::Unknown)?;
-    let arguments = (text.as_deref().cloned(), reviver.as_deref().cloned());
+    let arguments = (text, reviver);
     Returned::new(ctx, engine_parse.call::<_, Value>(arguments)?)
 }
 

@@ -314,7 +314,7 @@ impl<'js> Response<'js> {
         let Some(json) = to_json(ctx, &data)? else {
             return Err(Exception::throw_type(ctx, "the value has no JSON form"));
         };
-        let init = call.optional(1).as_deref().cloned();
+        let init = call.optional(1);
         let mut response = Self::init(ctx, Opt(init))?;
         let body = BodyCell::bytes(ctx, Bytes::from(json))?;
         response.set_body(ctx, body, Some(JSON))?;

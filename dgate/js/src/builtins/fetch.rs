@@ -48,9 +48,9 @@ pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
 fn fetch<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
     let ctx = call.ctx();
     let vm = vm(ctx)?;
-    let input = call.optional(0).as_deref().cloned();
+    let input = call.optional(0);
     let input = input.unwrap_or_else(|| Value::new_undefined(ctx.clone()));
-    let init = call.optional(1).as_deref().cloned();
+    let init = call.optional(1);
     let result = Request::construct(ctx, input, init).and_then(|request| begin(ctx, &vm, request));
     let promise = result.or_else(|error| rejected(ctx, error))?;
     Ok(Returned::shared(&promise))
