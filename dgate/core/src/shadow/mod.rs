@@ -212,10 +212,12 @@ impl PreparedCopy {
             observer,
         } = self;
         ctx.start_copy();
+        ctx.set_begun();
         ctx.mark_shadow(req.headers_mut());
         let own_observer = ShadowObserver::from_exchange(&ctx);
         let stack = destination.route(&ctx, &mut req);
         let mut copy = send(&copies, &ctx, req, stack, &original).await;
+        ctx.set_ended();
         // `waitUntil` may still try to write, or exceed a limit. Its `wall` limit ends it.
         ctx.background_ended().await;
         original.module_limit |= observer.has_exceeded_limit();

@@ -17,6 +17,7 @@ mod log_fields;
 mod notes;
 mod observer;
 mod origin;
+mod progress;
 mod rare;
 mod recording;
 mod shadow;
@@ -129,6 +130,7 @@ struct Inner {
     upgrade: RarelySet<OnUpgrade>,
     /// See [`Exchange::client_left`].
     left: OnceLock<watch::Sender<bool>>,
+    progress: progress::Progress,
     vars: Mutex<http::Extensions>,
     locals: Mutex<Locals>,
     state: Mutex<serde_json::Map<String, serde_json::Value>>,
@@ -321,6 +323,7 @@ impl Exchange {
             service_choice: RarelySet::none(),
             upgrade: RarelySet::none(),
             left: OnceLock::new(),
+            progress: progress::Progress::default(),
             vars: Mutex::new(http::Extensions::new()),
             locals: Mutex::default(),
             state: Mutex::new(serde_json::Map::new()),

@@ -303,6 +303,7 @@ impl Record {
             line.extend([method, " ", path]);
             line.into()
         };
+        ctx.set_begun();
         Self {
             ctx,
             written: false,
@@ -512,6 +513,7 @@ impl Record {
         if error == Some(closed) && (!self.bodiless || status == closed.status()) {
             ctx.set_client_left();
         }
+        ctx.set_ended();
         let latency = ctx.started().elapsed();
         let route = ctx.route();
         let mut candidate = None;

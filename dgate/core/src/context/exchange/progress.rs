@@ -1,0 +1,79 @@
+//! Whether an exchange still runs. Work that a hook has left behind needs that, and keeps the exchange from being dropped.
+
+use super::Exchange;
+use std::sync::OnceLock;
+use std::sync::atomic::AtomicU8;
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed};
+use tokio::sync::Notify;
+
+/// Some layer will report the end.
+const BEGUN: u8 = 1;
+const ENDED: u8 = 2;
+/// A task waits for the end.
+const AWAITED: u8 = 4;
+
+#[derive(Default)]
+pub(super) struct Progress {
+    flags: AtomicU8,
+    end: OnceLock<Box<Notify>>,
+}
+
+impl Exchange {
+    /// Promises a call of [`Self::set_ended`]. It comes before any hook.
+    pub(crate) fn set_begun(&self) {
+        self.0.progress.flags.store(BEGUN, Relaxed);
+    }
+
+    /// Records that the response is complete, or that nobody waits for it any more.
+    pub(crate) fn set_ended(&self) {
+        let progress = &self.0.progress;
+        if progress.flags.fetch_or(ENDED, AcqRel) & AWAITED != 0
+            && let Some(end) = progress.end.get()
+        {
+            end.notify_waiters();
+        }
+    }
+
+    /// Whether [`Self::ended`] will return. It does not in a stack without DGate's outer layers.
+    #[doc(hidden)]
+    pub fn reports_its_end(&self) -> bool {
+        self.0.progress.flags.load(Relaxed) & BEGUN != 0
+    }
+
+    /// Whether the response is complete, or the client has left.
+    #[doc(hidden)]
+    pub fn has_ended(&self) -> bool {
+        self.0.progress.flags.load(Acquire) & ENDED != 0
+    }
+
+    /// Waits until the exchange [has ended](Self::has_ended).
+    #[doc(hidden)]
+    pub async fn ended(&self) {
+        let progress = &self.0.progress;
+        let notified = progress.end.get_or_init(Box::default).notified();
+        if progress.flags.fetch_or(AWAITED, AcqRel) & ENDED == 0 {
+            notified.await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::exchange::Client;
+    use futures_util::FutureExt;
+    use std::pin::pin;
+
+    #[test]
+    fn the_end_reaches_earlier_and_later_waiters() {
+        let exchange = Exchange::new(Client::default());
+        assert!(!exchange.reports_its_end());
+        exchange.set_begun();
+        let mut earlier = pin!(exchange.ended());
+        assert!(earlier.as_mut().now_or_never().is_none());
+        exchange.set_ended();
+        assert!(exchange.reports_its_end() && exchange.has_ended());
+        assert!(earlier.now_or_never().is_some());
+        assert!(exchange.ended().now_or_never().is_some());
+    }
+}
