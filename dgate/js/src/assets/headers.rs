@@ -2,7 +2,7 @@
 //! rules that match apply, in their order.
 
 use super::AssetRequest;
-use super::pattern::{Pattern, normalize, read_lines, split_host};
+use super::pattern::{Line, Pattern, normalize, read_lines, split_host};
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use url::Position;
 
@@ -15,6 +15,8 @@ const MAX_HEADERS: usize = 100;
 /// Maximum length of all values that the rules add to one response. Further ones are left out.
 const MAX_ADDED: usize = 64 * 1024;
 
+const INVALID_PATTERN: &str = "a pattern must start with `/` or `https://`";
+
 pub(super) struct HeaderRules(Vec<Rule>);
 
 struct Rule {
@@ -26,25 +28,9 @@ struct Rule {
 
 impl HeaderRules {
     pub(super) fn parse(text: &str, warnings: &mut Vec<String>) -> Self {
-        let mut rules = Vec::new();
-        // The headers after an invalid pattern must not go to the rule before it.
-        let mut is_open = false;
-        read_lines("_headers", text, warnings, |line| {
-            if !is_pattern(line) {
-                let rule: Option<&mut Rule> = rules.last_mut().filter(|_| is_open);
-                return rule
-                    .ok_or("a header needs a valid path in a line above it")?
-                    .add(line);
-            }
-            is_open = false;
-            if rules.len() == MAX_RULES {
-                return Err("the file can have 100 rules");
-            }
-            rules.push(Rule::new(line)?);
-            is_open = true;
-            Ok(())
-        });
-        Self(rules)
+        let mut reader = RuleReader::default();
+        read_lines("_headers", text, warnings, |line| reader.read(line));
+        Self(reader.rules)
     }
 
     pub(super) fn apply(&self, request: &AssetRequest<'_>, headers: &mut HeaderMap) {
@@ -80,6 +66,73 @@ impl HeaderRules {
     }
 }
 
+/// Reads the lines of the file in their order.
+#[derive(Default)]
+struct RuleReader {
+    rules: Vec<Rule>,
+    /// The layout of the last rule, while headers belong to it. Those after an invalid pattern belong to no rule.
+    open: Option<Layout>,
+}
+
+#[derive(Clone, Copy)]
+struct Layout {
+    pattern_indentation: usize,
+    has_indented_headers: bool,
+}
+
+impl RuleReader {
+    fn read(&mut self, line: Line<'_>) -> Result<(), &'static str> {
+        if is_pattern(line.text) {
+            return self.begin_rule(line);
+        }
+        if is_mistyped_pattern(line.text) {
+            self.open = None;
+            return Err(INVALID_PATTERN);
+        }
+        let (Some(layout), Some(rule)) = (&mut self.open, self.rules.last_mut()) else {
+            return Err("a header needs a valid path in a line above it");
+        };
+        let added = line.within_limit().and_then(|text| rule.add(text));
+        if line.indentation > layout.pattern_indentation {
+            layout.has_indented_headers = true;
+            return added;
+        }
+        // A line such as `admin` is no header, and stands where a pattern would.
+        let is_one_word = !line.text.contains([' ', '\t', ':', '=', '!']);
+        if added.is_err() && (layout.has_indented_headers || is_one_word) {
+            self.open = None;
+            return Err(INVALID_PATTERN);
+        }
+        added
+    }
+
+    fn begin_rule(&mut self, line: Line<'_>) -> Result<(), &'static str> {
+        self.open = None;
+        if self.rules.len() == MAX_RULES {
+            return Err("the file can have 100 rules");
+        }
+        self.rules.push(Rule::new(line.within_limit()?)?);
+        self.open = Some(Layout {
+            pattern_indentation: line.indentation,
+            has_indented_headers: false,
+        });
+        Ok(())
+    }
+}
+
+/// Whether a line is like `static/*`, `*.js`, `:page`, `https:/example.com/*` or `localhost:3000/*`.
+fn is_mistyped_pattern(line: &str) -> bool {
+    let end = line.find([':', '=', ' ', '\t']).unwrap_or(line.len());
+    let (name, rest) = line.split_at(end);
+    let after_port = rest
+        .strip_prefix(':')
+        .map(|rest| rest.trim_start_matches(|c: char| c.is_ascii_digit()));
+    let has_port =
+        after_port.is_some_and(|path| path.starts_with('/') && path.len() + 1 < rest.len());
+    let is_scheme = name.eq_ignore_ascii_case("https") || name.eq_ignore_ascii_case("http");
+    line.starts_with(':') || name.contains(['/', '\\', '*']) || is_scheme || has_port
+}
+
 fn is_pattern(line: &str) -> bool {
     let scheme = line.split_once("://").map(|(scheme, _)| scheme);
     line.starts_with('/') || scheme.is_some_and(|scheme| !scheme.contains([' ', '\t', ':']))
@@ -101,8 +154,8 @@ fn append(headers: &mut HeaderMap, name: &HeaderName, value: &str) {
 
 impl Rule {
     fn new(line: &str) -> Result<Self, &'static str> {
-        let address = normalize(line, Position::AfterPath)
-            .ok_or("a pattern must start with `/` or `https://`")?;
+        let without_comment = line.split('#').next().unwrap_or(line).trim_end();
+        let address = normalize(without_comment, Position::AfterPath).ok_or(INVALID_PATTERN)?;
         let host = split_host(&address).map(|(host, _)| host);
         let port = host.and_then(|host| host.rsplit_once(':'));
         if port.is_some_and(|(_, port)| port.parse::<u16>().is_ok()) {

@@ -1,10 +1,14 @@
 //! The patterns of `_redirects`, `_headers` and `run_worker_first`, and the lines of the two files.
 
+use dgate_model::config::text::numbered_lines;
 use regex::{Captures, Regex};
 use url::{Position, Url};
 
 /// Maximum length of a line, as on Cloudflare.
 const MAX_LINE: usize = 2000;
+
+/// Maximum number of ignored lines of a file that get a warning each.
+const MAX_WARNINGS: usize = 20;
 
 /// Maximum length of a value with its placeholders replaced. Clients choose these, and a line can have hundreds.
 const MAX_FILLED: usize = 16 * 1024;
@@ -122,24 +126,52 @@ pub(super) fn normalize(text: &str, end: Position) -> Option<String> {
     Some(origin + &url[Position::BeforePath..end])
 }
 
+/// A line of `_redirects` or `_headers`.
+#[derive(Clone, Copy)]
+pub(super) struct Line<'a> {
+    /// Without the spaces around it.
+    pub(super) text: &'a str,
+    /// The number of bytes before the text.
+    pub(super) indentation: usize,
+}
+
+impl<'a> Line<'a> {
+    /// The text, unless it is too long.
+    pub(super) fn within_limit(self) -> Result<&'a str, &'static str> {
+        if self.text.len() > MAX_LINE {
+            return Err("it is longer than 2000 bytes");
+        }
+        Ok(self.text)
+    }
+}
+
 /// Calls `read` for each line that is not a comment. An error becomes a warning, and the line is ignored.
 pub(super) fn read_lines(
     file: &str,
     text: &str,
     warnings: &mut Vec<String>,
-    mut read: impl FnMut(&str) -> Result<(), &'static str>,
+    mut read: impl FnMut(Line<'_>) -> Result<(), &'static str>,
 ) {
-    const MAX_WARNINGS: usize = 20;
-    for (at, line) in text.lines().map(str::trim).enumerate() {
-        let result = match line.len() {
-            _ if line.is_empty() || line.starts_with('#') => continue,
-            0..=MAX_LINE => read(line),
-            _ => Err("it is longer than 2000 bytes"),
+    let mut ignored = 0;
+    for (number, written) in numbered_lines(text) {
+        let line = Line {
+            text: written.trim(),
+            indentation: written.len() - written.trim_start().len(),
         };
-        if let Err(reason) = result
-            && warnings.len() < MAX_WARNINGS
-        {
-            warnings.push(format!("line {} of `{file}` is ignored: {reason}", at + 1));
+        if line.text.is_empty() || line.text.starts_with('#') {
+            continue;
         }
+        let Err(reason) = read(line) else {
+            continue;
+        };
+        ignored += 1;
+        if ignored <= MAX_WARNINGS {
+            warnings.push(format!("line {number} of `{file}` is ignored: {reason}"));
+        }
+    }
+    if ignored > MAX_WARNINGS {
+        warnings.push(format!(
+            "{ignored} lines of `{file}` are ignored in all: correct the first ones to see the others"
+        ));
     }
 }

@@ -56,7 +56,7 @@ impl Redirects {
     pub(super) fn parse(text: &str, html: HtmlHandling, warnings: &mut Vec<String>) -> Self {
         let mut redirects = Self::default();
         read_lines("_redirects", text, warnings, |line| {
-            redirects.add(line, html)
+            redirects.add(line.within_limit()?, html)
         });
         redirects
     }
@@ -71,7 +71,7 @@ impl Redirects {
             [from, to, status] => (from, to, status),
             _ => return Err("write a path, a target and optionally a status"),
         };
-        if split_host(from).is_some() {
+        if !from.starts_with('/') && from.contains("://") {
             return Err("the source must be a path without a host");
         }
         let from = format!("/{}", from.trim_start_matches('/'));
@@ -85,25 +85,32 @@ impl Redirects {
                 .ok_or("the status must be 200, 301, 302, 303, 307 or 308")?,
         };
         rule.check(&from, html)?;
+        let pattern = self.admit(&from)?;
         if rule.status == StatusCode::OK {
             self.add_source(words.join(" "), &from, &rule.to);
         }
-        if is_dynamic(&from) {
+        match pattern {
+            Some(pattern) => self.by_pattern.push((pattern, rule)),
+            None => drop(self.by_path.insert(from, rule)),
+        }
+        Ok(())
+    }
+
+    /// Checks that there is room for a rule with this source, and only then compiles its pattern, if it has one.
+    fn admit(&self, from: &str) -> Result<Option<Pattern>, &'static str> {
+        if is_dynamic(from) {
             if self.by_pattern.len() == MAX_DYNAMIC {
                 return Err("the file can have 100 rules with patterns");
             }
-            self.by_pattern
-                .push((Pattern::with_placeholders(&from)?, rule));
-            return Ok(());
+            return Pattern::with_placeholders(from).map(Some);
         }
         if self.by_path.len() == MAX_STATIC {
             return Err("the file can have 2000 rules without patterns");
         }
-        if self.by_path.contains_key(&from) {
+        if self.by_path.contains_key(from) {
             return Err("an earlier rule has the same path");
         }
-        self.by_path.insert(from, rule);
-        Ok(())
+        Ok(None)
     }
 
     fn add_source(&mut self, line: String, from: &str, to: &str) {
@@ -117,9 +124,7 @@ impl Redirects {
             self.sources_by_path.entry(path).or_default().push(source);
             return;
         }
-        if self.by_pattern.len() < MAX_DYNAMIC
-            && let Ok(pattern) = Pattern::with_placeholders(&path.replace(":splat", "*"))
-        {
+        if let Ok(pattern) = Pattern::with_placeholders(&path.replace(":splat", "*")) {
             self.sources_by_pattern.push((pattern, source));
         }
     }

@@ -3,7 +3,7 @@
 //! - A byte order mark is not part of the text.
 //! - UTF-16, which Windows PowerShell writes, is converted. Other encodings than that and UTF-8 are errors.
 //! - Line ends stay as they are, because a secret or a module may depend on them. Only YAML, JSON and TOML get
-//!   `plain_lines`.
+//!   `plain_lines`, and files with one rule per line are read with [`numbered_lines`].
 
 use std::borrow::Cow;
 use std::fmt;
@@ -138,6 +138,14 @@ pub(crate) fn plain_lines(text: &str, keeps_crlf: bool) -> Cow<'_, str> {
             .map(|line| line.trim_start_matches(BYTE_ORDER_MARK))
             .collect(),
     )
+}
+
+/// The lines of a text with their numbers, from 1. They end with LF, CRLF or CR. A byte order mark shows where `cat` has
+/// joined two files, so it splits a line too, and both parts have the same number.
+pub fn numbered_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    let lines = text.split("\r\n").flat_map(|part| part.split(['\r', '\n']));
+    let numbered = (1..).zip(lines);
+    numbered.flat_map(|(number, line)| line.split(BYTE_ORDER_MARK).map(move |part| (number, part)))
 }
 
 /// Reads a text to its end. No other copy of plain UTF-8 is made, so the caller can erase a key.

@@ -22,7 +22,7 @@ pub const MAX_ASSETS: Size = Size::mib(32);
 pub const MAX_ASSET_FILES: usize = 20_000;
 
 /// Maximum size of `headers` and of `redirects`.
-const MAX_RULES: Size = Size::mib(1);
+pub(crate) const MAX_RULES: Size = Size::mib(1);
 
 /// Static files that are served in front of the request handler of a module.
 #[non_exhaustive]

@@ -35,6 +35,7 @@ mod state;
 mod stream;
 mod timestamp;
 
+pub(crate) use assets::MAX_RULES;
 pub use assets::{
     AssetContents, Assets, HtmlHandling, MAX_ASSET_FILES, MAX_ASSETS, NotFoundHandling,
     RunWorkerFirst,

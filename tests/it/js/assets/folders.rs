@@ -25,8 +25,7 @@ fn assert_refused(place: &Place, reason: &str) {
 
 #[tokio::test]
 async fn ignored_files_and_the_files_of_rules_are_not_served() {
-    let patterns =
-        "# build output\n_worker.js\n*.MAP\n!keep.map\n/top.txt\ndrafts/\nlib/**/x[0-9].txt\n";
+    let patterns = "# build output\n_worker.js\n*.MAP\r!keep.map\r\n\u{feff}/top.txt\ndrafts/\nlib/**/x[0-9].txt\n";
     let place = project()
         .file("public/.assetsignore", patterns)
         .file("public/_headers", "/*\n  X-From: file")
@@ -113,6 +112,35 @@ fn a_folder_that_cannot_be_served_is_an_error() {
         &place,
         "more than 32MiB: list some in `.assetsignore`; the largest are /film.mp4 (33792 KiB)",
     );
+}
+
+#[test]
+fn limits_end_the_reading_of_a_folder() {
+    let place = project().file("public/_redirects", "");
+    let rules = std::fs::File::create(place.path().join("public/_redirects")).unwrap();
+    rules.set_len(1 << 30).unwrap();
+    assert_refused(&place, "_redirects: the file is larger than 1MiB");
+    rules.set_len(0).unwrap();
+
+    // The links double at each level, and lead to no file that counts.
+    let levels = 24;
+    for n in 0..200 {
+        place.write(&format!("levels/{levels}/.hidden{n}"), "");
+    }
+    let link = |target: String, name: String| {
+        std::os::unix::fs::symlink(target, place.path().join(name)).unwrap();
+    };
+    for level in 0..levels {
+        std::fs::create_dir(place.path().join(format!("levels/{level}"))).unwrap();
+        for name in ["left", "right"] {
+            link(
+                format!("../{}", level + 1),
+                format!("levels/{level}/{name}"),
+            );
+        }
+    }
+    link("../levels/0".to_owned(), "public/tree".to_owned());
+    assert_refused(&place, "links repeat more than 40000 files and folders");
 }
 
 #[test]

@@ -135,3 +135,66 @@ async fn a_rule_that_leads_around_a_login_gets_a_warning() {
     let warnings = gateway.apply(bundle).await["warnings"].to_string();
     assert!(!warnings.contains("_redirects"), "{warnings}");
 }
+
+#[tokio::test]
+async fn rules_apply_with_any_line_end_and_in_joined_files() {
+    let assets = json!({
+        "redirects": "/a /1\r/b /2\r\n\u{feff}/c /3\n# the end\u{feff}/d /4\u{feff}/e /5",
+        "headers": "/other\r  X-Other: 1\r\n\u{feff}/page.txt # a comment\r  X-Page: 1\r",
+    });
+    let gateway = serve("", assets, &["/page.txt", "/other"]);
+    for (from, to) in [("/a", 1), ("/b", 2), ("/c", 3), ("/d", 4), ("/e", 5)] {
+        assert_outcomes(gateway.addr(), &[(from, &format!("302 /{to}"))]).await;
+    }
+    let page = get(gateway.addr(), "/page.txt").await;
+    assert_eq!(page.header("x-page"), Some("1"));
+    assert_eq!(get(gateway.addr(), "/other").await.header("x-page"), None);
+}
+
+#[tokio::test]
+async fn headers_after_a_mistyped_pattern_belong_to_no_rule() {
+    let too_long = format!("/{}", "a".repeat(2000));
+    let patterns = [
+        "static/*",
+        "*.js",
+        "admin",
+        ":page",
+        "\\admin\\*",
+        "\"/admin\"",
+        "example.com/:id",
+        "https:/example.com/*",
+        "localhost:3000/*",
+        &too_long,
+    ];
+    let mut rules = String::new();
+    for indentation in ["  ", ""] {
+        for pattern in patterns {
+            rules += &format!("/*\n{indentation}X-Own: 1\n{pattern}\n{indentation}X-Lost: 1\n");
+        }
+        // A mistyped header does not end its rule.
+        rules += &format!("/*\n{indentation}X-Frame-Options DENY\n{indentation}X-Kept: 1\n");
+    }
+    let gateway = serve("", json!({"headers": rules}), &["/a.txt"]);
+    let file = get(gateway.addr(), "/a.txt").await;
+    assert_eq!(file.header("x-lost"), None);
+    assert_eq!(file.header("https"), None);
+    assert_eq!(file.header("localhost"), None);
+    assert_eq!(file.header("x-own"), Some(&*["1"; 20].join(", ")));
+    assert_eq!(file.header("x-kept"), Some("1, 1"));
+}
+
+#[tokio::test]
+async fn many_ignored_lines_are_counted_and_hide_no_other_warning() {
+    let gateway = TestGateway::start(json!({}));
+    let ignored = "/old/*/* /new/:splat 200\r".repeat(500);
+    let assets = json!({"redirects": ignored + "/last/* /:splat", "headers": "X-Early: 1"});
+    let warnings = gateway.apply(site("", assets)).await["warnings"].to_string();
+    for part in [
+        "line 20 of `_redirects`",
+        "500 lines of `_redirects`",
+        "line 1 of `_headers`",
+    ] {
+        assert!(warnings.contains(part), "{part}: {warnings}");
+    }
+    assert_outcomes(gateway.addr(), &[("/last/a", "302 /a")]).await;
+}

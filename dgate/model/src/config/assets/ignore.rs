@@ -1,5 +1,6 @@
 //! `.assetsignore`, which has the syntax of `.gitignore`. As in wrangler, case does not count.
 
+use crate::input::text::numbered_lines;
 use dgate_core::content::is_hidden_name;
 use regex::{Regex, RegexBuilder};
 
@@ -16,7 +17,8 @@ impl IgnoreList {
     /// An invalid pattern is an error, because ignoring it would publish files.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let mut patterns = Vec::new();
-        for line in text.lines().map(str::trim_end) {
+        for (_, line) in numbered_lines(text) {
+            let line = line.trim_end();
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }

@@ -4,10 +4,10 @@
 mod ignore;
 
 use crate::input::{Diagnostic, Node, Span, Value, text};
-use crate::resource::{Assets, MAX_ASSET_FILES, MAX_ASSETS};
+use crate::resource::{Assets, MAX_ASSET_FILES, MAX_ASSETS, MAX_RULES};
 use ignore::IgnoreList;
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -17,6 +17,10 @@ const IGNORE_FILE: &str = ".assetsignore";
 /// ignore file serves one.
 const USUALLY_IGNORED: &str =
     "/_headers\n/_redirects\n/dgate.yaml\n/wrangler.json\n/wrangler.jsonc\n/wrangler.toml";
+
+/// Maximum number of entries in the folders that links show once more. Two links to the next folder double them at each
+/// level, and empty folders never reach the limit of files.
+const MAX_REPEATED_ENTRIES: usize = 2 * MAX_ASSET_FILES;
 
 /// The start of the keys of assets among the files of a bundle.
 const KEY_PREFIX: &str = "asset ";
@@ -111,19 +115,21 @@ fn fill(
         files: Vec::new(),
         inputs: Vec::new(),
         ancestors: Vec::new(),
+        listed_folders: HashSet::new(),
+        repeated_entries: 0,
         outward_links: Vec::new(),
     };
-    listing.add_folder(&root, "")?;
-    let found = listing.read()?;
-    assets.set(&["files"], Node::from_json(&json!(found.files)));
-    assets.set(&["contents"], Node::from_json(&found.contents.to_json()));
     for field in ["headers", "redirects"] {
         let file = root.join(format!("_{field}"));
-        if let Some(rules) = optional_text(&file)? {
+        if let Some(rules) = optional_rules(&file)? {
             assets.set(&[field], Node::new(Value::String(rules)));
         }
         listing.inputs.push(file);
     }
+    listing.add_folder(&root, "")?;
+    let found = listing.read()?;
+    assets.set(&["files"], Node::from_json(&json!(found.files)));
+    assets.set(&["contents"], Node::from_json(&found.contents.to_json()));
     for input in listing.inputs {
         files.insert(format!("{KEY_PREFIX}{}", input.display()), input);
     }
@@ -131,6 +137,16 @@ fn fill(
         files.insert(format!("{LINK_PREFIX}{link}"), ignore_file.clone());
     }
     Ok(())
+}
+
+/// Does not read a file that validation would refuse in any encoding. UTF-16 has up to twice the bytes, and its mark.
+fn optional_rules(path: &Path) -> Result<Option<String>, String> {
+    let size = path.metadata().map_or(0, |metadata| metadata.len());
+    if size > 2 * MAX_RULES.bytes() + 2 {
+        let detail = format!("the file is larger than {MAX_RULES}: remove rules");
+        return Err(failed(path, detail));
+    }
+    optional_text(path)
 }
 
 fn optional_text(path: &Path) -> Result<Option<String>, String> {
@@ -152,6 +168,9 @@ struct Listing {
     inputs: Vec<PathBuf>,
     /// The real paths of the folders that are being listed. The first one is the root.
     ancestors: Vec<PathBuf>,
+    /// The real paths of all folders so far.
+    listed_folders: HashSet<PathBuf>,
+    repeated_entries: usize,
     /// A description of each link whose target is outside the root.
     outward_links: Vec<String>,
 }
@@ -175,10 +194,18 @@ impl Listing {
                 "links form a loop here: remove one, or list it in `.assetsignore`",
             ));
         }
+        let is_repeated = !self.listed_folders.insert(real.clone());
         self.ancestors.push(real);
         self.inputs.push(folder.join(IGNORE_FILE));
         for entry in folder.read_dir().map_err(|error| failed(folder, error))? {
             let entry = entry.map_err(|error| failed(folder, error))?;
+            self.repeated_entries += usize::from(is_repeated);
+            if self.repeated_entries > MAX_REPEATED_ENTRIES {
+                let detail = format!(
+                    "links repeat more than {MAX_REPEATED_ENTRIES} files and folders: remove some, or list them in `.assetsignore`"
+                );
+                return Err(failed(folder, detail));
+            }
             let path = format!("{prefix}/{}", entry.file_name().to_string_lossy());
             self.add_entry(entry.path(), path)?;
         }
