@@ -15,6 +15,7 @@ mod events;
 mod fetches;
 mod globals;
 mod language;
+mod lifetimes;
 mod limits;
 mod messages;
 mod node_context;

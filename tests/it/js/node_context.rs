@@ -119,14 +119,21 @@ async fn limits_end_loops_that_have_a_store() {
 }
 
 #[tokio::test]
-async fn an_engine_without_the_import_has_plain_promises() {
-    let source = "import 'node:stream'; import 'node:events'; import 'node:diagnostics_channel';
-        export const requestHandler = () => Object.keys(Object.getOwnPropertyDescriptor(Promise.prototype, 'constructor'))[0];";
-    let other = format!("{STORAGE} export const requestHandler = now;");
-    let modules = [("a", &*other, generous()), ("b", source, generous())];
-    let gateway = gateway(&modules, None);
-    assert_eq!(get(gateway.addr(), "/a").await.status, 200);
-    assert_eq!(get(gateway.addr(), "/b").await.text(), "value");
+async fn the_constructor_of_promises_can_be_read_and_replaced() {
+    let source = "export async function requestHandler() {
+        const promise = Promise.resolve();
+        const seen = [promise.constructor === Promise, Object.keys(Promise.prototype).length];
+        promise.constructor = 'own';
+        seen.push(promise.constructor, Promise.resolve().constructor === Promise);
+        class Other extends Promise {}
+        Promise.prototype.constructor = Other;
+        return [...seen, await Promise.resolve(1), Promise.resolve().constructor === Other].join();
+    }";
+    let gateway = gateway(&[("m", source, generous())], None);
+    assert_eq!(
+        get(gateway.addr(), "/m").await.text(),
+        "true,0,own,true,1,true"
+    );
 }
 
 #[tokio::test]

@@ -13,10 +13,13 @@ use rquickjs::function::{Func, Opt};
 use rquickjs::{CaughtError, Class, Ctx, Object, Promise, Result, Value};
 use std::time::Duration;
 
-/// The longest timer. Far longer than any `wall` limit.
-const MAX_TIMER_MILLIS: f64 = 86_400_000.0;
+/// The longest timer, as in Node: almost 25 days.
+const MAX_TIMER_MILLIS: f64 = i32::MAX as f64;
 
-pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
+pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
+    let vm = vm(ctx)?;
+    vm.install_labels(ctx, native)?;
+    native.set("hasSockets", vm.lasting.lifetimes.has_sockets())?;
     native.set("sleep", Func::from(sleep))?;
     native.set("timer", Func::from(timer))?;
     native.set("timeout", Func::from(timeout))?;
@@ -52,12 +55,12 @@ fn sleep(ctx: Ctx<'_>, milliseconds: f64) -> Result<Promise<'_>> {
 fn timer(
     ctx: Ctx<'_>,
     milliseconds: f64,
+    is_immediate: bool,
     id: Opt<Option<f64>>,
 ) -> Result<List<(f64, Promise<'_>)>> {
     let vm = vm(&ctx)?;
-    let call = vm.call(&ctx, "a timer")?;
     let id = id.0.flatten().map(|id| id as u64);
-    let (id, promise) = vm.start_timer(&ctx, &call, id, elapse(milliseconds))?;
+    let (id, promise) = vm.start_global_timer(&ctx, id, is_immediate, elapse(milliseconds))?;
     Ok(List((id as f64, promise)))
 }
 

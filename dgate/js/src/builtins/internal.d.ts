@@ -6,6 +6,12 @@ declare module "dgate:native" {
   export default native;
 }
 
+declare module "dgate:timers" {
+  export type Kind = "timeout" | "interval" | "immediate";
+  /** Returns the id of the timer. */
+  export function start(kind: Kind, callback: () => void, delay: number | undefined, args: unknown[]): number;
+}
+
 declare module "dgate:idl" {
   type Class = abstract new (...args: never[]) => unknown;
   /** The native functions of the optional module with this name. */

@@ -1,27 +1,55 @@
+// The global timers, and the hooks that let `engine/vm/labels.rs` follow promises and microtasks.
 import native from "dgate:native";
+import { later } from "dgate:idl";
 
 // A timer is identified by the id of its operation. An interval keeps the id of its first one.
-function arm(callback, delay, args, repeat, id) {
-  const [timer, elapsed] = native.timer(delay, id);
+function arm(callback, delay, args, kind, id) {
+  const [timer, elapsed] = native.timer(delay, kind === "immediate", id);
   elapsed.then(() => {
     // Before the callback, because it may clear the interval.
-    if (repeat) arm(callback, delay, args, true, timer);
+    if (kind === "interval") arm(callback, delay, args, kind, timer);
     callback(...args);
   });
   return timer;
 }
 
-function start(callback, delay, args, repeat) {
+export function start(kind, callback, delay, args) {
   if (typeof callback !== "function") throw new TypeError("a timer needs a function");
-  return arm(callback, delay > 0 ? Number(delay) : 0, args, repeat);
+  const least = kind === "interval" ? 1 : 0;
+  return arm(callback, delay > least ? Number(delay) : least, args, kind);
+}
+
+// It also takes the objects of `node:timers`.
+function clear(timer) {
+  if (typeof timer?.refresh === "function") timer.close();
+  else native.dropTimer(Number(timer));
 }
 
 const define = (name, value) =>
   Object.defineProperty(globalThis, name, { value, writable: true, configurable: true, enumerable: true });
-define("setTimeout", function setTimeout(callback, delay, ...args) { return start(callback, delay, args, false); });
-define("setInterval", function setInterval(callback, delay, ...args) { return start(callback, Math.max(delay || 0, 1), args, true); });
-define("clearTimeout", function clearTimeout(id) { native.dropTimer(Number(id)); });
-define("clearInterval", function clearInterval(id) { native.dropTimer(Number(id)); });
+if (native.hasSockets) {
+  // Database drivers expect the timers of Node.
+  later("dgate:node/timers", ["setTimeout", "setInterval"], true);
+} else {
+  define("setTimeout", function setTimeout(callback, delay, ...args) { return start("timeout", callback, delay, args); });
+  define("setInterval", function setInterval(callback, delay, ...args) { return start("interval", callback, delay, args); });
+}
+define("clearTimeout", function clearTimeout(id) { clear(id); });
+define("clearInterval", function clearInterval(id) { clear(id); });
+
+const enqueue = globalThis.queueMicrotask;
+globalThis.queueMicrotask = function queueMicrotask(callback) {
+  native.labelJob();
+  enqueue(callback);
+};
+
+Object.defineProperty(Promise.prototype, "constructor", {
+  get: native.promiseClass,
+  set(value) {
+    if (this === Promise.prototype) native.setPromiseClass(value);
+    else Reflect.defineProperty(this, "constructor", { value, writable: true, enumerable: true, configurable: true });
+  },
+});
 
 // `Performance` is loaded later, and needs the clock of the engine.
 native.now = performance.now;

@@ -9,6 +9,7 @@ mod bytecode;
 pub(super) mod files;
 mod handlers;
 mod imports;
+mod lifetimes;
 pub(crate) mod limits;
 mod links;
 mod old;
@@ -247,6 +248,9 @@ impl Engine {
             namespace: namespace.into(),
             modules: code,
             script,
+            lifetimes: lifetimes::lifetimes(members),
+            own_modules: Arc::default(),
+            has_thenables: lifetimes::has_thenables(members),
             load_time: limits::load_time(cpu.unwrap_or_default()),
             maps: maps.clone(),
             names: members
@@ -318,7 +322,9 @@ impl Engine {
             };
             Ok((module.name.clone(), Arc::new(JsModule(Arc::new(inner)))))
         });
-        compiled.collect()
+        let compiled = compiled.collect::<Result<Vec<_>, Vec<Fault>>>()?;
+        group.set_own_modules(lifetimes::own_modules(&compiled));
+        Ok(compiled)
     }
 }
 
@@ -429,6 +435,9 @@ pub(super) fn test(modules: &[Module], memory: usize) -> Result<Code, Vec<Fault>
         namespace: "test".into(),
         modules: bytecode(&members, &maps)?,
         script: None,
+        lifetimes: lifetimes::lifetimes(&members),
+        own_modules: Arc::default(),
+        has_thenables: lifetimes::has_thenables(&members),
         load_time: limits::load_time(dgate_model::resource::ModuleLimits::default().cpu()),
         maps,
         names: Vec::new(),

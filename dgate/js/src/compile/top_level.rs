@@ -53,7 +53,9 @@ fn common_env(members: &[Arc<Prepared>]) -> Arc<Env> {
 /// Whether the modules need markers.
 pub(super) fn needs_markers(members: &[Arc<Prepared>]) -> bool {
     let needs_marker = |member: &Arc<Prepared>| {
-        !member.env.values.is_empty() || member.transpiled.code.contains("addEventListener")
+        !member.env.values.is_empty()
+            || member.transpiled.code.contains("addEventListener")
+            || super::lifetimes::imports_sockets(member)
     };
     members.len() > 1 && members.iter().any(needs_marker)
 }

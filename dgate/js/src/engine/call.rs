@@ -5,6 +5,7 @@ use super::channel::Channel;
 use super::code::Hook;
 use super::failure::{Failure, Limit};
 use super::meta::ModuleInfo;
+use super::metrics::CALLBACK;
 use super::operation::StartedOperation;
 use super::pass_on::PassOn;
 use super::waits::{Awaited, Waits};
@@ -23,6 +24,7 @@ use std::time::Duration;
 pub(crate) struct Call {
     pub(crate) id: u64,
     pub(crate) module: Arc<ModuleInfo>,
+    pub(crate) role: Role,
     exchange: ExchangeRef,
     /// Set while a request handler runs.
     pub(crate) pass_on: Mutex<Option<PassOn>>,
@@ -54,6 +56,9 @@ pub(crate) struct Call {
     timeouts: AtomicU32,
     /// Operations that another invocation's code has started for this one, and that it has not polled yet.
     inherited: Mutex<Vec<StartedOperation>>,
+    has_inherited: AtomicBool,
+    /// Number of pending promises for which its code may wait, apart from most of its own operations.
+    pub(crate) reactions: AtomicU32,
     /// Whether the engine has a result for this invocation, such as a settled promise.
     pub(crate) settled: AtomicBool,
     /// Whether the engine has registered its id.
@@ -61,7 +66,18 @@ pub(crate) struct Call {
     pub(crate) waker: AtomicWaker,
 }
 
+/// Whose code a call runs. `vm/owners.rs` creates those that are no hook.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    Hook,
+    /// Code of the top level and of ended requests that one entry has resumed, in an engine without lasting sockets.
+    Leftover,
+    /// Such code and all callbacks, in an engine with lasting sockets. Each entry starts its limits again.
+    Engine,
+}
+
 /// The exchange of an invocation. If the module stores `ctx` in a global, that keeps the exchange too.
+#[derive(Clone)]
 pub(crate) enum ExchangeRef {
     Strong(Exchange),
     /// With `isolation: request`, the exchange owns the engine with all its globals. A strong reference in the call
@@ -80,10 +96,31 @@ impl Call {
         exchange: ExchangeRef,
         pass_on: Option<PassOn>,
     ) -> Arc<Self> {
+        Self::with_role(module, Role::Hook, exchange, pass_on)
+    }
+
+    /// A call for code that belongs to no request. In an engine for shadow copies, it is a copy too.
+    pub(super) fn of_engine(module: Arc<ModuleInfo>, role: Role, host: &Self) -> Arc<Self> {
+        let exchange = if host.exchange().is_shadow() {
+            host.exchange.clone()
+        } else {
+            ExchangeRef::Strong(Exchange::new(Client::default()))
+        };
+        Self::with_role(module, role, exchange, None)
+    }
+
+    #[inline]
+    fn with_role(
+        module: Arc<ModuleInfo>,
+        role: Role,
+        exchange: ExchangeRef,
+        pass_on: Option<PassOn>,
+    ) -> Arc<Self> {
         static NEXT: AtomicU64 = AtomicU64::new(1);
         Arc::new(Self {
             id: NEXT.fetch_add(1, Relaxed),
             module,
+            role,
             exchange,
             is_handler: pass_on.is_some(),
             pass_on: Mutex::new(pass_on),
@@ -101,6 +138,8 @@ impl Call {
             streams: Mutex::default(),
             timeouts: AtomicU32::new(0),
             inherited: Mutex::default(),
+            has_inherited: AtomicBool::new(false),
+            reactions: AtomicU32::new(0),
             settled: AtomicBool::new(false),
             registered: AtomicBool::new(false),
             waker: AtomicWaker::new(),
@@ -136,6 +175,60 @@ impl Call {
             let pass_on = self.pass_on.lock().take();
             drop(pass_on);
         }
+    }
+
+    /// Why a closed call can do nothing more. `which` follows the subject, as in "the request that …".
+    pub(crate) fn describe_end(&self, which: &str) -> String {
+        if let Some(limit) = self.exceeded.get() {
+            return format!(
+                "the hook{which} has exceeded its limit `{}`",
+                limit.as_str()
+            );
+        }
+        let exchange = self.exchange();
+        if exchange.reports_its_end() && !exchange.has_ended() {
+            return format!("the hook{which} has ended");
+        }
+        format!("the request{which} has ended")
+    }
+
+    /// The CPU time that is left of its limit.
+    #[inline]
+    pub(crate) fn cpu_left(&self) -> Duration {
+        let spent = Duration::from_nanos(self.spent_nanos.load(Relaxed));
+        self.module.limits.cpu.saturating_sub(spent)
+    }
+
+    #[inline]
+    pub(crate) fn add_cpu_time(&self, spent: Duration) {
+        // Only the thread in the engine adds to it.
+        let total = self.spent_nanos.load(Relaxed) + spent.as_nanos() as u64;
+        self.spent_nanos.store(total, Relaxed);
+    }
+
+    /// Records an exceeded limit, which ends the invocation. The call of an engine only reports it, because the other
+    /// callbacks go on.
+    pub(crate) fn exceed(&self, limit: Limit) {
+        if self.role != Role::Engine {
+            if self.exceeded.set(limit).is_err() {
+                return;
+            }
+            self.request_entry();
+        }
+        if self.role != Role::Hook {
+            self.report_failure(CALLBACK, &Failure::Limit(limit));
+        }
+    }
+
+    /// Counts what the call of an engine has done in an entry, and starts its limits again. Returns its CPU time.
+    pub(super) fn end_callback(&self, is_ok: bool) -> Duration {
+        self.fetches.store(0, Relaxed);
+        self.errors.lock().clear();
+        let spent = Duration::from_nanos(self.spent_nanos.swap(0, Relaxed));
+        if !spent.is_zero() && !self.exchange().is_shadow() {
+            self.module.metrics.record_callback(is_ok, spent);
+        }
+        spent
     }
 
     /// The exchange.
@@ -214,7 +307,7 @@ impl Call {
         if self.fetches.fetch_add(1, Relaxed) < limit {
             return Ok(());
         }
-        let _ = self.exceeded.set(Limit::Fetches);
+        self.exceed(Limit::Fetches);
         Err(Exception::throw_type(
             ctx,
             &format!(
@@ -307,15 +400,24 @@ impl Call {
         self.timeouts.load(Relaxed) as usize
     }
 
-    /// Adds operations that were started for this invocation.
-    pub(crate) fn inherit(&self, mut operations: Vec<StartedOperation>) {
-        self.inherited.lock().append(&mut operations);
-        self.request_entry();
+    /// Adds an operation that was started in the entry of another call.
+    pub(super) fn inherit(&self, operation: StartedOperation) {
+        self.inherited.lock().push(operation);
+        self.has_inherited.store(true, Relaxed);
+        self.waker.wake();
+    }
+
+    pub(crate) fn has_inherited(&self) -> bool {
+        self.has_inherited.load(Relaxed)
     }
 
     /// Takes the operations added with [`Self::inherit`].
-    pub(crate) fn inherited(&self) -> Vec<StartedOperation> {
-        std::mem::take(&mut self.inherited.lock())
+    #[inline]
+    pub(crate) fn take_inherited(&self, started: &mut Vec<StartedOperation>) {
+        if self.has_inherited() {
+            self.has_inherited.store(false, Relaxed);
+            started.append(&mut self.inherited.lock());
+        }
     }
 
     /// Makes the invocation enter the engine again.

@@ -37,6 +37,8 @@ pub(crate) struct Clock {
     entered_at: AtomicU64,
     /// The value of [`now`] at the end of the last pause, which may belong to an earlier entry. `u64::MAX` during a pause.
     resumed_at: AtomicU64,
+    /// The value of [`now`] when the running call took over.
+    armed_at: AtomicU64,
     /// The running module, by its index in the group.
     module_index: AtomicUsize,
     deadline: AtomicU64,
@@ -53,6 +55,7 @@ impl Clock {
         Arc::new(Self {
             entered_at: AtomicU64::new(0),
             resumed_at: AtomicU64::new(0),
+            armed_at: AtomicU64::new(0),
             module_index: AtomicUsize::new(0),
             deadline: AtomicU64::new(0),
             budget: AtomicU64::new(0),
@@ -64,14 +67,15 @@ impl Clock {
 
     /// Starts an entry with a time limit.
     pub(crate) fn enter(&self, module_index: usize, budget: Duration) {
-        self.module_index.store(module_index, Relaxed);
-        let now = self.arm(budget);
+        let now = self.hand_over(module_index, budget);
         self.entered_at.store(now.max(1), Relaxed);
     }
 
-    /// Sets the remaining time of the thread in the engine.
-    pub(crate) fn arm(&self, budget: Duration) -> u64 {
+    /// Lets another call continue the entry, with this time limit.
+    pub(super) fn hand_over(&self, module_index: usize, budget: Duration) -> u64 {
         let now = now();
+        self.armed_at.store(now, Relaxed);
+        self.module_index.store(module_index, Relaxed);
         let budget = nanos(budget);
         let cpu_at_start = match LAST_CPU_READING.get() {
             Some((read_at, cpu_at_start))
@@ -168,14 +172,14 @@ impl Clock {
         self.tripped.load(Relaxed)
     }
 
-    /// The duration of the entry so far, and its CPU time.
+    /// The duration of the entry so far, and the CPU time since the running call took over.
     pub(crate) fn spent(&self) -> (Duration, Duration) {
-        let elapsed = now().saturating_sub(self.entered_at.load(Relaxed));
-        let spent = if elapsed > nanos(SLOW) {
-            elapsed.min(self.cpu_since_start())
-        } else {
-            elapsed
-        };
+        let now = now();
+        let elapsed = now.saturating_sub(self.entered_at.load(Relaxed));
+        let mut spent = now.saturating_sub(self.armed_at.load(Relaxed));
+        if spent > nanos(SLOW) {
+            spent = spent.min(self.cpu_since_start());
+        }
         (Duration::from_nanos(elapsed), Duration::from_nanos(spent))
     }
 

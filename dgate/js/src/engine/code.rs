@@ -2,6 +2,7 @@
 
 use super::env::Env;
 use super::host_environment::HostEnvironment;
+use super::lasting::{Lifetimes, OwnModules};
 use super::raw::{Bytecode, Script};
 use super::trace::SourceMaps;
 use dgate_core::hook::HookSet;
@@ -17,6 +18,10 @@ pub(crate) struct Code {
     pub(crate) modules: BTreeMap<String, Bytecode>,
     /// Replaces the modules, if the group is one script with `addEventListener`.
     pub(crate) script: Option<Script>,
+    pub(crate) lifetimes: Lifetimes,
+    pub(crate) own_modules: OwnModules,
+    /// Whether the sources may define a `then` of their own.
+    pub(crate) has_thenables: bool,
     /// The source maps of these modules.
     pub(crate) maps: Arc<SourceMaps>,
     /// The names by index.

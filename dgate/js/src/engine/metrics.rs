@@ -14,6 +14,9 @@ use std::time::Duration;
 /// The label `hook` for work that goes on after its hook.
 pub(crate) const WAIT_UNTIL: &str = "waitUntil";
 
+/// The label `hook` for code that belongs to no request.
+pub(crate) const CALLBACK: &str = "callback";
+
 static MODULES: Family<ModuleMetrics> = Family::new();
 
 /// The name of a counter, and its label beside `namespace` and `module`.
@@ -38,6 +41,7 @@ pub struct ModuleMetrics {
     is_registered: bool,
     tally: Arc<Tally>,
     durations: [OnceLock<Histogram>; Hook::Scheduled as usize + 1],
+    callbacks: OnceLock<Histogram>,
     entries: OnceLock<Histogram>,
     /// Only failures and scrapes use them.
     counters: Mutex<BTreeMap<Series, OnceLock<Counter>>>,
@@ -94,9 +98,25 @@ impl ModuleMetrics {
     /// Records the run of a hook.
     #[inline]
     pub(crate) fn record_run(&self, hook: Hook, is_ok: bool, took: Duration) {
+        self.record(&self.durations[hook as usize], hook.name(), is_ok, took);
+    }
+
+    /// Records the CPU time of a callback of a socket or timer.
+    pub(crate) fn record_callback(&self, is_ok: bool, spent: Duration) {
+        self.record(&self.callbacks, CALLBACK, is_ok, spent);
+    }
+
+    #[inline]
+    fn record(
+        &self,
+        durations: &OnceLock<Histogram>,
+        hook: &'static str,
+        is_ok: bool,
+        took: Duration,
+    ) {
         self.tally.ended(is_ok, took);
-        let labels = || self.labels(Some(("hook", hook.name())));
-        self.durations[hook as usize]
+        let labels = || self.labels(Some(("hook", hook)));
+        durations
             .get_or_init(|| {
                 if self.is_registered {
                     histogram!("dgate_module_duration_seconds", labels())

@@ -2,7 +2,7 @@
 //!
 //! - Per gateway: `services`, with `cache`, `store`, `threads` and `host_environment`.
 //! - Per module: `code`, `env` with `database`, `links` and `redaction`, `imports`, `meta`, `counters`, `sockets`, and `trace` for source positions.
-//! - Per engine: `vm` and `glue`; `clock`, `watchdog`, `turns` and `pausable` for time; `raw` for all `unsafe` code.
+//! - Per engine: `vm`, `glue` and `lasting`; `clock`, `watchdog`, `turns` and `pausable` for time; `raw` for all `unsafe` code.
 //! - Per run of a hook: `call`, `pass_on`, `operation`, `waits`, `channel` and `failure`.
 //! - Values: `text`, `header_strings`, and `json` with its `json_reader`, `keys` and `shapes`.
 
@@ -15,7 +15,6 @@ pub(super) mod counters;
 pub(super) mod database;
 pub(super) mod env;
 pub(super) mod failure;
-pub(super) mod frames;
 pub(super) mod glue;
 pub(super) mod header_strings;
 pub(super) mod host_environment;
@@ -23,6 +22,7 @@ pub(super) mod imports;
 pub(super) mod json;
 pub(super) mod json_reader;
 pub(super) mod keys;
+pub(super) mod lasting;
 pub(super) mod links;
 pub(super) mod meta;
 pub(super) mod metrics;

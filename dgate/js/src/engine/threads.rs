@@ -16,8 +16,7 @@ pub(crate) const THREADS: usize = SIDE_THREADS;
 /// Maximum number of invocations that wait for a thread. Further ones fail at once.
 const QUEUE_CAPACITY: usize = 1024;
 
-/// A job, which gets the index of its thread.
-type Job = Box<dyn FnOnce(usize) + Send>;
+type Job = Box<dyn FnOnce() + Send>;
 
 /// Started when the first module needs them.
 #[derive(Default)]
@@ -46,39 +45,46 @@ impl Load {
 }
 
 impl Threads {
-    /// Runs an invocation until `end`, on the thread that will probably start it first. Dropping the future ends the
-    /// invocation. The end may move while it runs. All shadow copies use one thread, so that they cannot occupy the others.
+    fn all(&self) -> &[Thread] {
+        self.started
+            .get_or_init(|| (0..THREADS).map(start_thread).collect())
+    }
+
+    /// The index of the thread that will probably start an invocation first.
+    pub(crate) fn choose(&self) -> usize {
+        let threads = self.all();
+        // Starts with a different thread each time, because the first one of equal load is chosen.
+        let first = self.next.fetch_add(1, Relaxed);
+        let candidates = (0..THREADS).map(|n| first.wrapping_add(n) % THREADS);
+        let chosen = candidates.min_by_key(|index| threads[*index].load.jobs());
+        chosen.unwrap_or_default()
+    }
+
+    /// Runs an invocation until `end`, on the thread with this index. Dropping the future ends the invocation. The end may
+    /// move while it runs.
     pub(crate) async fn run<T, F>(
         &self,
-        is_shadow: bool,
+        thread: usize,
         end: impl Fn() -> Instant,
-        work: impl FnOnce(usize) -> F + Send + 'static,
+        work: impl FnOnce() -> F + Send + 'static,
     ) -> Result<T, Failure>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, Failure>> + 'static,
     {
-        let threads = self
-            .started
-            .get_or_init(|| (0..THREADS).map(start_thread).collect());
-        let threads = if is_shadow { &threads[..1] } else { threads };
+        let thread = &self.all()[thread];
         let (mut sender, mut receiver) = oneshot::channel();
-        let job: Job = Box::new(move |thread| {
+        let job: Job = Box::new(move || {
             tokio::task::spawn_local(async move {
                 tokio::select! {
                     // First, because a caller that gave up in the meantime needs no result.
                     biased;
                     () = sender.closed() => {}
-                    result = work(thread) => drop(sender.send(result)),
+                    result = work() => drop(sender.send(result)),
                 }
             });
         });
-        // Starts with a different thread each time, because the first one of equal load is chosen.
-        let first = self.next.fetch_add(1, Relaxed);
-        let candidates =
-            (0..threads.len()).map(|n| &threads[first.wrapping_add(n) % threads.len()]);
         let full = || Failure::Broken("too many invocations wait for a thread".to_owned());
-        let thread = candidates.min_by_key(|t| t.load.jobs()).ok_or_else(full)?;
         thread.load.queued.fetch_add(1, Relaxed);
         if thread.jobs.try_send(job).is_err() {
             thread.load.queued.fetch_sub(1, Relaxed);
@@ -117,7 +123,7 @@ fn start_thread(index: usize) -> Thread {
         local.block_on(&runtime, async move {
             while let Some(job) = receiver.recv().await {
                 load_on_job.queued.fetch_sub(1, Relaxed);
-                job(index);
+                job();
             }
         });
     };

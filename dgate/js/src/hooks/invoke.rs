@@ -31,6 +31,10 @@ use tokio::time::Instant;
 #[derive(Clone, Default)]
 struct RequestSlots(Vec<(usize, Arc<Slot>)>);
 
+/// The thread of `isolation: thread` for all hooks of a request, so that they see the same globals.
+#[derive(Clone, Copy)]
+struct RequestThread(usize);
+
 /// A called hook: it has ended, or it waits.
 type CalledHook<T> = Either<Ready<T>, Pausable<T>>;
 
@@ -65,6 +69,24 @@ impl JsModule {
         let slots = vars.get_or_insert_default::<RequestSlots>();
         slots.0.push((key, slot.clone()));
         Ok(SlotChoice::Ready(slot))
+    }
+
+    /// The thread for the hooks of this request. All shadow copies use one, so that they cannot occupy the others.
+    fn thread(&self, ctx: &Exchange) -> usize {
+        if ctx.is_shadow() {
+            return 0;
+        }
+        let group = &self.0.group;
+        if !group.has_several_hooks() {
+            return group.threads().choose();
+        }
+        let mut locals = ctx.locals();
+        if let Some(RequestThread(thread)) = locals.get_mut() {
+            return *thread;
+        }
+        let thread = group.threads().choose();
+        locals.insert(RequestThread(thread));
+        thread
     }
 
     /// Runs a hook. `pass_on` is the rest of the route, and `convert` reads the result.
@@ -105,6 +127,8 @@ impl JsModule {
         };
         if isolation == Isolation::Thread {
             let group = self.0.group.for_request(ctx).clone();
+            let thread = self.thread(ctx);
+            group.keep_slots_of_thread(thread, ctx);
             let timed_call = call.clone();
             let begun = Instant::now();
             let deadline = move || {
@@ -118,16 +142,17 @@ impl JsModule {
             return Either::Right(Pausable::new(async move {
                 let thread_group = group.clone();
                 let reported_call = call.clone();
-                let work = move |thread| {
+                let work = move || {
                     run_when_ready(
                         thread_group.slot_of_thread(thread),
+                        Some(hook),
                         call,
                         begun,
                         begin,
                         convert,
                     )
                 };
-                let result = group.threads().run(run.is_shadow, deadline, work).await;
+                let result = group.threads().run(thread, deadline, work).await;
                 run.end(&reported_call, result, begun.elapsed())
             }));
         }
@@ -139,7 +164,9 @@ impl JsModule {
                 let begun = begun.unwrap_or_else(Instant::now);
                 let begin = as_begin_fn(move |ctx, vm| arguments.call(ctx, vm));
                 return Either::Right(Pausable::new(async move {
-                    let result = run_when_ready(choice, call.clone(), begun, begin, convert).await;
+                    let result =
+                        run_when_ready(choice, Some(hook), call.clone(), begun, begin, convert)
+                            .await;
                     run.end(&call, result, begun.elapsed())
                 }));
             }
@@ -210,7 +237,7 @@ impl HookRun {
     fn finish<T>(self, invocation: Invocation, result: Result<T, Failure>) -> Result<T, Error> {
         self.count(invocation.call(), result.is_ok(), invocation.age());
         let result = result.map_err(|failure| (invocation.call().clone(), failure));
-        invocation.finish();
+        invocation.finish_hook(self.hook);
         result.map_err(|(call, failure)| call.error(self.hook, failure))
     }
 }
@@ -292,6 +319,7 @@ impl JsModule {
             Ok(slot) => {
                 run_when_ready(
                     SlotChoice::Ready(slot),
+                    None,
                     call,
                     Instant::now(),
                     begin,
@@ -308,6 +336,7 @@ impl JsModule {
 /// Runs a hook completely if its slot belongs to another thread or is not ready yet.
 async fn run_when_ready<T: Send + 'static>(
     choice: SlotChoice,
+    hook: Option<Hook>,
     call: Arc<Call>,
     begun: Instant,
     begin: impl for<'js> FnOnce(&Ctx<'js>, &Vm<'js>) -> rquickjs::Result<Value<'js>> + Send + 'static,
@@ -319,7 +348,10 @@ async fn run_when_ready<T: Send + 'static>(
         Some(turn) => invocation.run_in_turn(turn, begin, convert).await,
         None => invocation.run(begin, convert).await,
     };
-    invocation.finish();
+    match hook {
+        Some(hook) => invocation.finish_hook(hook),
+        None => invocation.finish(),
+    }
     result
 }
 

@@ -5,6 +5,7 @@ use crate::engine::clock::Clock;
 use crate::engine::code::{Code, HOOKS, Hook, sibling};
 use crate::engine::glue::Glue;
 use crate::engine::imports;
+use crate::engine::lasting::Lasting;
 use crate::engine::raw::{self, Memory};
 use crate::engine::vm::{HookFunctions, Vm, vm};
 use crate::{bridge, builtins};
@@ -45,10 +46,12 @@ pub(super) fn load<'js>(
     code: &Arc<Code>,
     clock: &Arc<Clock>,
     memory: &Arc<Memory>,
+    lasting: &Arc<Lasting>,
 ) -> rquickjs::Result<()> {
     let data = Vm::new(
         clock.clone(),
         memory.clone(),
+        lasting.clone(),
         code.maps.clone(),
         code.top_level.clone(),
         code.isolated.clone(),
@@ -67,6 +70,9 @@ pub(super) fn load<'js>(
     let glue = Glue::read_from(&runtime, &prototypes)?;
     let vm = vm(ctx)?;
     vm.glue.replace(Some(glue));
+    if code.has_thenables {
+        vm.label_all(ctx)?;
+    }
     if matches!(&*code.top_level, [module] if module.needs_globals()) {
         workers::expose_env(ctx)?;
     }
@@ -88,6 +94,7 @@ pub(super) fn load<'js>(
         }
     }
     vm.hooks.replace(hooks);
+    vm.set_frame(None);
     Ok(())
 }
 
@@ -109,14 +116,17 @@ fn evaluate<'js>(ctx: &Ctx<'js>, module: Module<'js, Declared>) -> rquickjs::Res
 
 /// The value of a promise that must be settled after all jobs have run, because loading cannot wait.
 fn settled_value<'js>(ctx: &Ctx<'js>, promise: &Promise<'js>) -> rquickjs::Result<Value<'js>> {
-    while promise.state() == PromiseState::Pending && ctx.execute_pending_job() {}
-    match promise.result::<Value>() {
-        Some(value) => value,
-        None => Err(rquickjs::Exception::throw_type(
-            ctx,
-            "top-level await is not possible here: use await inside hooks",
-        )),
+    let vm = vm(ctx)?;
+    while promise.state() == PromiseState::Pending && vm.run_job(ctx) {}
+    if let Some(value) = promise.result::<Value>() {
+        return value;
     }
+    let message = if vm.has_parked() && vm.lasting.lifetimes.has_sockets() {
+        "top-level await is not possible here, because connections and timers start with the first request: write `const ready = client.connect()`, and await `ready` in the handler"
+    } else {
+        "top-level await is not possible here: use await inside hooks"
+    };
+    Err(rquickjs::Exception::throw_type(ctx, message))
 }
 
 /// A property that exists. A `Proxy` may make up others when they are read.

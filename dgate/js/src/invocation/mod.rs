@@ -2,19 +2,24 @@
 //! their results, within the limits. It runs in the request's own future, so no thread or task switch is needed.
 //!
 //! `group` chooses the `slot`, and `loading` fills a new one. `opening` makes the first entry of most hooks.
-//! `background` continues what is left after the hook.
+//! `background` continues what is left after the hook, and `abandoned` a hook whose client has left. `resident` polls the
+//! sockets and timers of an engine, on the worker of its `home`.
 
+mod abandoned;
 mod background;
 pub(super) mod group;
+mod home;
 mod loading;
 mod opening;
 mod operations;
 mod queued;
+mod resident;
 pub(super) mod slot;
 mod wall;
 
 use crate::bridge::response::as_response;
-use crate::engine::call::Call;
+use crate::engine::call::{Call, Role};
+use crate::engine::code::Hook;
 use crate::engine::failure::{Failure, Limit};
 use crate::engine::operation::{Outcome, StartedOperation};
 use crate::engine::raw;
@@ -23,7 +28,7 @@ use dgate_core::Exchange;
 use dgate_core::exchange::Background;
 pub(super) use loading::exported;
 pub(super) use opening::Opening;
-use operations::{Operations, sort_immediate_timers};
+use operations::Operations;
 use rquickjs::promise::PromiseState;
 use rquickjs::{Ctx, Value};
 use slot::Slot;
@@ -72,6 +77,8 @@ pub(crate) struct Invocation {
     /// Set if a copy has to wait for the work of `waitUntil`.
     shadow_work: Option<Background>,
     stage: Stage,
+    /// Set when it has run as a hook of a request, which may go on.
+    finished_hook: Option<Hook>,
     /// Whether it counts in `Occupancy::awaited`. It does as long as a caller waits for one of its own results.
     is_awaited: bool,
     /// Whether chunks of streams start the time limits again.
@@ -97,6 +104,8 @@ enum Stage {
     Background,
     /// Another value has taken everything over.
     Moved,
+    /// It makes one entry for the task of `resident`, which owns the operations.
+    Engine,
 }
 
 /// The result of the first entry.
@@ -109,6 +118,35 @@ pub(crate) enum Start<T, C> {
 impl Invocation {
     pub(crate) fn new(slot: Arc<Slot>, call: Arc<Call>, begun: Instant) -> Self {
         Opening::new(slot, call).into_invocation(Some(begun))
+    }
+
+    /// One that has no operations, and that nobody awaits.
+    #[inline]
+    fn at_stage(slot: Arc<Slot>, call: Arc<Call>, stage: Stage, begun: Instant) -> Self {
+        Self {
+            slot,
+            _exchange: call.exchange_to_hold(),
+            call,
+            shadow_work: None,
+            stage,
+            finished_hook: None,
+            is_awaited: false,
+            renews_limits: true,
+            operations: Operations::default(),
+            started: Vec::new(),
+            ended: VecDeque::new(),
+            begun,
+            wall: None,
+            wall_stopped_at: None,
+        }
+    }
+
+    /// Continues the operations of a call that the engine has created.
+    fn continue_for_engine(slot: &Arc<Slot>, call: Arc<Call>) {
+        match call.role {
+            Role::Engine => Self::reside(slot, call),
+            _ => Self::new(slot.clone(), call, Instant::now()).finish(),
+        }
     }
 
     pub(crate) fn call(&self) -> &Arc<Call> {
@@ -220,7 +258,9 @@ impl Invocation {
         self.resume_wall();
         loop {
             self.call.waker.register(cx.waker());
-            self.take_ended(cx);
+            self.call.take_inherited(&mut self.started);
+            self.operations
+                .poll_all(cx, &mut self.started, &mut self.ended);
             // Background work that sends nothing must end, even if it reads an endless stream.
             if self.call.has_streamed()
                 && self.renews_limits
@@ -231,20 +271,17 @@ impl Invocation {
                     return Poll::Pending;
                 }
             }
-            if self.ended.is_empty() {
-                if !self.call.settled.swap(false, Relaxed) {
-                    ready!(self.poll_wall(cx));
-                    // A WebSocket has its own limit for silence.
-                    if self.call.serves_socket() {
-                        self.call.restart_limits(self.age());
-                        continue;
-                    }
-                    let _ = self.call.exceeded.set(Limit::Wall);
-                    return Poll::Ready(Err(Failure::Limit(Limit::Wall)));
+            if self.ended.is_empty() && !self.call.settled.swap(false, Relaxed) {
+                ready!(self.poll_wall(cx));
+                // A WebSocket has its own limit for silence.
+                if self.call.serves_socket() {
+                    self.call.restart_limits(self.age());
+                    continue;
                 }
-                self.started.append(&mut self.call.inherited());
+                let _ = self.call.exceeded.set(Limit::Wall);
+                return Poll::Ready(Err(Failure::Limit(Limit::Wall)));
             }
-            if self.slot.turns.is_needed() || self.has_large_results() {
+            if self.must_queue() {
                 return Poll::Ready(Ok(None));
             }
             if let Some(value) = entry(self)? {
@@ -261,39 +298,29 @@ impl Invocation {
         let slot = &self.slot;
         let call = &self.call;
         let ended = &mut self.ended;
+        // Each callback of the engine has its own limits.
+        let batch = if self.stage == Stage::Engine {
+            1
+        } else {
+            BATCH
+        };
         slot.enter(call, &mut self.started, |ctx, vm| {
             if vm.has_orphans() {
                 vm.settle_orphans(ctx)?;
-                slot.drain(ctx);
+                vm.run_jobs(ctx);
             }
-            for _ in 0..BATCH {
+            for _ in 0..batch {
                 let Some((id, outcome)) = ended.pop_front() else {
                     break;
                 };
                 vm.complete(ctx, id, outcome)?;
                 // Each result is a separate task of the event loop: the jobs that it causes run before the next one.
-                if !slot.drain(ctx) {
+                if !vm.run_jobs(ctx) {
                     return Ok(None);
                 }
             }
-            let result = done(ctx, vm, call)?;
-            slot.drain(ctx);
-            Ok(result)
+            done(ctx, vm, call)
         })
-    }
-
-    /// Polls the operations and collects the finished ones.
-    fn take_ended(&mut self, cx: &mut Context<'_>) {
-        for started in self.started.drain(..) {
-            self.operations.push(started);
-        }
-        let known = self.ended.len();
-        while let Poll::Ready(end) = self.operations.poll_next(cx) {
-            self.ended.push_back(end);
-        }
-        if self.ended.len() > known + 1 {
-            sort_immediate_timers(&mut self.ended.make_contiguous()[known..]);
-        }
     }
 
     /// Moves everything into a new invocation at this stage.
@@ -304,6 +331,7 @@ impl Invocation {
             _exchange: self.call.exchange_to_hold(),
             shadow_work: self.shadow_work.take(),
             stage,
+            finished_hook: self.finished_hook,
             is_awaited: std::mem::replace(&mut self.is_awaited, false),
             renews_limits: self.renews_limits,
             operations: std::mem::take(&mut self.operations),
@@ -321,11 +349,17 @@ impl Invocation {
             self.stage = Stage::Returned;
         }
     }
+
+    /// Like [`Self::finish`], for a hook of a request. Its remaining work goes on while that runs.
+    pub(crate) fn finish_hook(mut self, hook: Hook) {
+        self.finished_hook = Some(hook);
+        self.finish();
+    }
 }
 
 /// Calls the function of an invocation, and then `end` if its result is there at once.
 fn first_entry(
-    slot: &Slot,
+    slot: &Arc<Slot>,
     call: &Arc<Call>,
     started: &mut Vec<StartedOperation>,
     begin: CallFunction<'_>,
@@ -334,11 +368,10 @@ fn first_entry(
     let id = call.id;
     slot.enter_once(call, started, &mut |ctx, vm| {
         let value = begin(ctx, vm)?;
-        slot.drain(ctx);
+        vm.run_jobs(ctx);
         if let Some(value) = settled_or_watch(vm, id, value)? {
             end(ctx, vm, value)?;
         }
-        slot.drain(ctx);
         Ok(())
     })
 }
@@ -375,8 +408,7 @@ fn settled_or_watch<'js>(
             let reason: rquickjs::Result<Value> =
                 promise.result().ok_or(rquickjs::Error::Unknown)?;
             // The gateway reports the rejection, so it is handled.
-            let mut unhandled = vm.unhandled.borrow_mut();
-            unhandled.retain(|known| known.promise != *promise.as_value());
+            vm.remove_unhandled(promise.as_value());
             reason.map(Some)
         }
         PromiseState::Pending => {

@@ -1,7 +1,6 @@
 //! The start of an invocation, up to the end of its first entry. Most hooks end there and leave nothing behind, so they
 //! never need the rest of an [`Invocation`].
 
-use super::operations::Operations;
 use super::slot::Slot;
 use super::{Invocation, Stage, close, first_entry};
 use crate::engine::call::Call;
@@ -10,7 +9,6 @@ use crate::engine::operation::StartedOperation;
 use crate::engine::vm::Vm;
 use dgate_core::Exchange;
 use rquickjs::{Ctx, Value};
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -22,7 +20,7 @@ pub(crate) struct Opening {
     slot: Arc<Slot>,
     call: Arc<Call>,
     /// Set if the call does not hold the exchange.
-    exchange: Option<Exchange>,
+    _exchange: Option<Exchange>,
     started: Vec<StartedOperation>,
 }
 
@@ -35,7 +33,7 @@ impl Opening {
         }
         Self {
             slot,
-            exchange: call.exchange_to_hold(),
+            _exchange: call.exchange_to_hold(),
             call,
             started: Vec::new(),
         }
@@ -70,7 +68,8 @@ impl Opening {
     #[inline]
     pub(crate) fn has_left_nothing(&self) -> bool {
         let is_known = self.call.registered.load(Relaxed) || self.call.settled.load(Relaxed);
-        self.started.is_empty() && !is_known
+        let may_resume = self.call.reactions.load(Relaxed) > 0 || self.call.has_inherited();
+        self.started.is_empty() && !is_known && !may_resume
     }
 
     /// The duration of the first entry. Most hooks therefore need no clock of their own.
@@ -82,7 +81,7 @@ impl Opening {
     /// Ends a call that [has left nothing](Self::has_left_nothing).
     #[inline]
     pub(crate) fn close(self) {
-        self.slot.occupancy.remove_awaited();
+        self.slot.remove_awaited();
         close(&self.call);
     }
 
@@ -92,20 +91,9 @@ impl Opening {
             let now = Instant::now();
             now.checked_sub(self.entry_time()).unwrap_or(now)
         });
-        Invocation {
-            slot: self.slot,
-            call: self.call,
-            _exchange: self.exchange,
-            shadow_work: None,
-            stage: Stage::Running,
-            is_awaited: true,
-            renews_limits: true,
-            operations: Operations::default(),
-            started: self.started,
-            ended: VecDeque::new(),
-            begun,
-            wall: None,
-            wall_stopped_at: None,
-        }
+        let mut invocation = Invocation::at_stage(self.slot, self.call, Stage::Running, begun);
+        invocation.is_awaited = true;
+        invocation.started = self.started;
+        invocation
     }
 }

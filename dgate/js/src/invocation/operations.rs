@@ -2,6 +2,7 @@
 
 use crate::engine::operation::{Outcome, StartedOperation};
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use std::collections::VecDeque;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -14,7 +15,7 @@ pub(super) struct Operations {
 }
 
 impl Operations {
-    pub(super) fn push(&mut self, started: StartedOperation) {
+    fn push(&mut self, started: StartedOperation) {
         match &self.one {
             None => self.one = Some(started),
             Some(_) => self.others.get_or_insert_default().push(started),
@@ -31,8 +32,27 @@ impl Operations {
         self.one.iter().chain(others).map(|started| started.id)
     }
 
+    /// Adds the `started` operations, polls all, and moves the finished ones to `ended`.
+    pub(super) fn poll_all(
+        &mut self,
+        cx: &mut Context<'_>,
+        started: &mut Vec<StartedOperation>,
+        ended: &mut VecDeque<(u64, Outcome)>,
+    ) {
+        for started in started.drain(..) {
+            self.push(started);
+        }
+        let known = ended.len();
+        while let Poll::Ready(end) = self.poll_next(cx) {
+            ended.push_back(end);
+        }
+        if ended.len() > known + 1 {
+            sort_immediate_timers(&mut ended.make_contiguous()[known..]);
+        }
+    }
+
     /// The next finished operation.
-    pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<(u64, Outcome)> {
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<(u64, Outcome)> {
         if let Some(one) = &mut self.one
             && let Poll::Ready(end) = Pin::new(one).poll(cx)
         {
@@ -50,7 +70,7 @@ impl Operations {
 }
 
 /// Sorts timers of 0 ms by the order in which they were set, because the runtime wakes the last one first.
-pub(super) fn sort_immediate_timers(ended: &mut [(u64, Outcome)]) {
+fn sort_immediate_timers(ended: &mut [(u64, Outcome)]) {
     let turns = |end: &&mut (u64, Outcome)| matches!(end.1, Outcome::Turn);
     let mut ids: Vec<u64> = ended.iter_mut().filter(turns).map(|end| end.0).collect();
     ids.sort_unstable();

@@ -35,8 +35,13 @@ impl Invocation {
         self.with_turn(turn, entry).await
     }
 
+    /// Whether the next entry has to go through [`Self::queue`].
+    pub(super) fn must_queue(&self) -> bool {
+        self.slot.turns.is_needed() || self.has_large_results()
+    }
+
     /// Whether the next entry leaves this thread because of the size of its data.
-    pub(super) fn has_large_results(&self) -> bool {
+    fn has_large_results(&self) -> bool {
         self.ended.iter().any(|(_, outcome)| outcome.is_large()) && turns::on_worker()
     }
 

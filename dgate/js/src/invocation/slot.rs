@@ -2,17 +2,21 @@
 //!
 //! A thread enters it only to run JavaScript, never across an `await`. The interrupt handler stops code that exceeds
 //! its time. After that, or after an out-of-memory error or a panic of the host, the slot is *retired*: requests that
-//! wait in it may finish, and new ones get another slot.
+//! wait in it may finish, and new ones get another slot. Its sockets close after those requests.
 
+use super::Invocation;
+use super::home::Home;
 use super::loading::{load, set_imports};
 use crate::bridge::context::Context as JsContext;
 use crate::builtins::workers;
-use crate::engine::call::Call;
-use crate::engine::clock::{Clock, GRACE, SLOW};
+use crate::engine::call::{Call, Role};
+use crate::engine::clock::{Clock, SLOW};
 use crate::engine::code::{Code, Exports, HOOKS, Hook};
 use crate::engine::failure::{Failure, Limit, failure, thrown};
+use crate::engine::lasting::{Lasting, Lifetimes};
 use crate::engine::operation::StartedOperation;
 use crate::engine::raw::interrupts::InterruptHandler;
+use crate::engine::raw::promises::address;
 use crate::engine::raw::{self, Memory, fiber};
 use crate::engine::turns::{Turns, on_worker};
 use crate::engine::vm::{Rejection, Vm, vm};
@@ -43,7 +47,8 @@ pub(crate) struct Slot {
     clock: Arc<Clock>,
     interrupts: InterruptHandler,
     memory: Arc<Memory>,
-    retired: AtomicBool,
+    pub(super) lasting: Arc<Lasting>,
+    pub(super) home: Home,
     /// Whether the last entry took long.
     slow: AtomicBool,
     pub(crate) turns: Arc<Turns>,
@@ -53,14 +58,15 @@ pub(crate) struct Slot {
 impl Drop for Slot {
     fn drop(&mut self) {
         COUNT.fetch_sub(1, Relaxed);
+        self.lasting.close();
     }
 }
 
 /// The invocations in a slot.
 #[derive(Default)]
 pub(crate) struct Occupancy {
-    /// Number of invocations that a caller waits for: unfinished hooks, streams that are being sent, and `waitUntil`.
-    /// Each of them may wait for operations of another one.
+    /// Number of invocations that a caller waits for: unfinished hooks, streams that are being sent, `waitUntil`, and
+    /// other work whose request still runs. Each of them may wait for operations of another one.
     pub(super) awaited: AtomicU32,
     /// Number of invocations that continue after that.
     pub(super) in_background: AtomicU32,
@@ -79,12 +85,6 @@ impl Occupancy {
     #[cfg(test)]
     pub(crate) fn background_count(&self) -> u32 {
         self.in_background.load(Relaxed)
-    }
-
-    pub(super) fn remove_awaited(&self) {
-        if self.awaited.fetch_sub(1, Relaxed) == 1 && self.in_background.load(Relaxed) > 0 {
-            self.none_awaited.notify_waiters();
-        }
     }
 }
 
@@ -114,11 +114,11 @@ impl Slot {
         runtime.set_host_promise_rejection_tracker(Some(Box::new(
             |ctx, promise, reason, handled| {
                 let Ok(vm) = vm(&ctx) else { return };
-                let mut unhandled = vm.unhandled.borrow_mut();
                 if handled {
-                    unhandled.retain(|known| known.promise != promise);
-                } else if unhandled.len() < 64 {
-                    unhandled.push(Rejection { promise, reason });
+                    vm.remove_unhandled(&promise);
+                } else {
+                    let address = address(&promise);
+                    vm.add_unhandled(Some(promise), address, reason);
                 }
             },
         )));
@@ -130,7 +130,8 @@ impl Slot {
             context,
             clock,
             memory,
-            retired: AtomicBool::new(false),
+            lasting: Lasting::new(code.lifetimes, code.own_modules.clone()),
+            home: Home::new(),
             slow: AtomicBool::new(false),
             occupancy: Occupancy::default(),
         };
@@ -158,7 +159,7 @@ impl Slot {
         self.start_clock(usize::MAX, code.load_time);
         let loaded = catch_unwind(AssertUnwindSafe(|| {
             self.context.with(|ctx| {
-                let result = load(&ctx, code, &self.clock, &self.memory);
+                let result = load(&ctx, code, &self.clock, &self.memory, &self.lasting);
                 if self.clock.has_interrupted() {
                     return Err(Failure::Limit(Limit::Cpu));
                 }
@@ -174,7 +175,28 @@ impl Slot {
 
     /// Whether new requests should use another slot.
     pub(crate) fn is_retired(&self) -> bool {
-        self.retired.load(Relaxed)
+        self.lasting.is_retired()
+    }
+
+    /// Stops counting an invocation in [`Occupancy::awaited`].
+    #[inline]
+    pub(super) fn remove_awaited(&self) {
+        let occupancy = &self.occupancy;
+        if occupancy.awaited.fetch_sub(1, Relaxed) > 1 {
+            return;
+        }
+        if occupancy.in_background.load(Relaxed) > 0 {
+            occupancy.none_awaited.notify_waiters();
+        }
+        self.close_if_drained();
+    }
+
+    /// Closes the sockets of a retired slot that no request needs any more.
+    #[inline]
+    pub(super) fn close_if_drained(&self) {
+        if self.is_retired() && self.occupancy.awaited.load(Relaxed) == 0 {
+            self.lasting.close();
+        }
     }
 
     /// Whether a thread is in the slot.
@@ -190,7 +212,7 @@ impl Slot {
     /// Runs an action in the engine for an invocation, followed by all pending jobs. New operations are added to
     /// `started`.
     pub(crate) fn enter<R>(
-        &self,
+        self: &Arc<Self>,
         call: &Arc<Call>,
         started: &mut Vec<StartedOperation>,
         work: impl for<'js> FnOnce(&Ctx<'js>, &Vm<'js>) -> rquickjs::Result<R>,
@@ -208,7 +230,7 @@ impl Slot {
 
     /// [`Self::enter`] without a result. It is not generic, so it takes room in the processor's cache once.
     pub(super) fn enter_once(
-        &self,
+        self: &Arc<Self>,
         call: &Arc<Call>,
         started: &mut Vec<StartedOperation>,
         work: EngineWork<'_>,
@@ -221,10 +243,14 @@ impl Slot {
             // The worker would wait for a lock that it holds itself.
             return Err(Failure::Broken("the engine is in use".to_owned()));
         }
-        let locked = || self.context.with(|ctx| self.run(&ctx, call, started, work));
+        let mut new_calls = Vec::new();
+        let locked = || {
+            self.context
+                .with(|ctx| self.run(&ctx, call, started, &mut new_calls, work))
+        };
         let entry = AssertUnwindSafe(|| on_large_stack(locked));
-        catch_unwind(entry).unwrap_or_else(|panic| {
-            self.retired.store(true, Relaxed);
+        let result = catch_unwind(entry).unwrap_or_else(|panic| {
+            self.lasting.retire();
             self.clock.leave();
             let message = panic
                 .downcast_ref::<&str>()
@@ -233,7 +259,14 @@ impl Slot {
             Err(Failure::Broken(
                 message.unwrap_or_else(|| "a host function panicked".to_owned()),
             ))
-        })
+        });
+        if self.lasting.lifetimes == Lifetimes::Lasting && call.role == Role::Hook {
+            self.home.visit();
+        }
+        for call in new_calls {
+            Invocation::continue_for_engine(self, call);
+        }
+        result
     }
 
     fn run(
@@ -241,17 +274,15 @@ impl Slot {
         ctx: &Ctx<'_>,
         call: &Arc<Call>,
         started: &mut Vec<StartedOperation>,
+        new_calls: &mut Vec<Arc<Call>>,
         work: EngineWork<'_>,
     ) -> Result<(), Failure> {
         let vm = &*vm(ctx).map_err(|e| Failure::Broken(e.to_string()))?;
-        let limits = &call.module.limits;
-        let spent_before = call.spent_nanos.load(Relaxed);
-        let left = limits
-            .cpu
-            .saturating_sub(Duration::from_nanos(spent_before));
-        self.start_clock(call.module.index, left);
-        vm.current.replace(Some(call.clone()));
-        vm.mark_stack();
+        if self.lasting.discards_copies() && !call.closed.load(Relaxed) {
+            return Err(self.discard(vm, call));
+        }
+        self.start_clock(call.module.index, call.cpu_left());
+        vm.begin_entry(call);
         let mut result = work(ctx, vm).map_err(|e| self.clock.with_extra_time(|| failure(ctx, e)));
         if let Err(Failure::Thrown(thrown)) = &mut result
             && self.clock.has_interrupted()
@@ -259,19 +290,20 @@ impl Slot {
             let _ = call.interrupted.set(std::mem::take(&mut thrown.stack));
         }
         if matches!(result, Err(Failure::Thrown(_))) {
-            self.after_exception(ctx, vm, call);
+            after_exception(ctx, vm, call);
         }
-        if !vm.unhandled.borrow().is_empty() && !self.clock.has_interrupted() {
+        // Other invocations may wait for results of the code before an exception or an interrupt.
+        if vm.run_jobs(ctx) && !vm.unhandled.borrow().is_empty() {
             workers::announce_rejections(ctx, vm);
-            self.drain(ctx);
+            vm.run_jobs(ctx);
         }
-        let interrupted = self.clock.has_interrupted();
-        self.record_time(call, spent_before);
-        if interrupted {
-            self.after_interrupt(ctx, vm, call, started);
-            result = Err(Failure::Limit(Limit::Cpu));
+        let (took, mut spent) = self.clock.spent();
+        call.add_cpu_time(spent);
+        if let Some(guests) = vm.end_entry(call) {
+            spent += guests.spent;
+            *new_calls = guests.new_calls;
         }
-        vm.current.replace(None);
+        self.record_time(call, took, spent);
         // Code can catch the engine's own error, or it is lost with the job that it ends.
         if self.memory.exceeded() {
             result = Err(Failure::Limit(Limit::Memory));
@@ -279,13 +311,10 @@ impl Slot {
         if let Some(limit) = call.exceeded.get() {
             result = Err(Failure::Limit(*limit));
         }
-        if matches!(result, Err(Failure::Limit(Limit::Memory))) {
-            self.retired.store(true, Relaxed);
-        }
-        if let Err(Failure::Limit(limit)) = &result {
-            let _ = call.exceeded.set(*limit);
-        }
-        if result.is_err() {
+        if let Err(failure) = &result {
+            if let Failure::Limit(limit) = failure {
+                self.after_limit(call, *limit);
+            }
             vm.contexts.borrow_mut().remove(call.id);
         }
         if !vm.outbox.borrow().is_empty() {
@@ -296,26 +325,27 @@ impl Slot {
         result
     }
 
-    /// Finishes what a hook has left behind when it threw.
-    fn after_exception<'js>(&self, ctx: &Ctx<'js>, vm: &Vm<'js>, call: &Call) {
-        // Other invocations may wait for results of the code before the exception.
-        self.drain(ctx);
-        // Error handlers see the values that a failed hook has stored in `ctx.state`, as with plugins.
-        let context = vm.contexts.borrow().get(call.id).cloned();
-        if let Some(context) = context
-            && let Some(context) = context.as_class()
-            && JsContext::store_state(context, ctx).is_err()
-        {
-            ctx.catch();
+    fn after_limit(&self, call: &Call, limit: Limit) {
+        if limit == Limit::Memory {
+            self.lasting.retire();
         }
+        call.exceed(limit);
     }
 
-    /// Adds the time of this entry to the nanoseconds that the call had spent, and reports a slow entry.
+    /// Fails a shadow copy in an engine that has no connection. It would wait for its driver, or give another answer.
+    #[cold]
+    fn discard(&self, vm: &Vm<'_>, call: &Call) -> Failure {
+        if self.lasting.close() {
+            vm.wake_all();
+        }
+        call.exchange().discard_shadow();
+        vm.contexts.borrow_mut().remove(call.id);
+        Failure::error("sockets are not possible in a shadow copy of a request".to_owned())
+    }
+
+    /// Records the duration and the CPU time of an entry, and reports a slow one.
     #[inline]
-    fn record_time(&self, call: &Call, spent_before: u64) {
-        let (took, spent) = self.clock.spent();
-        call.spent_nanos
-            .store(spent_before + spent.as_nanos() as u64, Relaxed);
+    fn record_time(&self, call: &Call, took: Duration, spent: Duration) {
         call.last_entry_nanos.store(took.as_nanos() as u64, Relaxed);
         self.turns.record(spent);
         self.slow.store(took > SLOW, Relaxed);
@@ -336,29 +366,6 @@ impl Slot {
         }
     }
 
-    /// Retires the slot after a call has exceeded its CPU limit.
-    fn after_interrupt(
-        &self,
-        ctx: &Ctx<'_>,
-        vm: &Vm<'_>,
-        call: &Call,
-        started: &mut Vec<StartedOperation>,
-    ) {
-        // The state of this invocation's promises is now undefined. The jobs of others get a short time, for one of
-        // their invocations.
-        self.retired.store(true, Relaxed);
-        let other = vm.other_open_call(call.id);
-        if let Some(other) = &other {
-            started.append(&mut vm.outbox.borrow_mut());
-            vm.current.replace(Some(other.clone()));
-        }
-        self.clock.arm(GRACE);
-        self.drain(ctx);
-        if let Some(other) = other {
-            other.inherit(vm.outbox.take());
-        }
-    }
-
     /// What each module exports, by index.
     pub(crate) fn exports(&self) -> Vec<Exports> {
         self.context.with(|ctx| {
@@ -376,14 +383,6 @@ impl Slot {
         })
     }
 
-    /// Runs all pending jobs. Returns false if the time was over.
-    pub(crate) fn drain(&self, ctx: &Ctx<'_>) -> bool {
-        while !self.clock.has_interrupted() && raw::has_pending_job(ctx) {
-            ctx.execute_pending_job();
-        }
-        !self.clock.has_interrupted()
-    }
-
     /// Number of bytes that the engine has allocated.
     #[cfg(test)]
     pub(crate) fn memory(&self) -> i64 {
@@ -395,12 +394,26 @@ fn on_large_stack(work: impl FnOnce() -> Result<(), Failure>) -> Result<(), Fail
     fiber::on_large_stack(work).unwrap_or(Err(Failure::Limit(Limit::Memory)))
 }
 
+/// Finishes what a hook has left behind when it threw.
+fn after_exception<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, call: &Call) {
+    vm.run_jobs(ctx);
+    // Error handlers see the values that a failed hook has stored in `ctx.state`, as with plugins.
+    let context = vm.contexts.borrow().get(call.id).cloned();
+    if let Some(context) = context
+        && let Some(context) = context.as_class()
+        && JsContext::store_state(context, ctx).is_err()
+    {
+        ctx.catch();
+    }
+}
+
 /// Logs unhandled rejections. They do not end the invocation.
-fn log_rejections<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, call: &Call) {
+fn log_rejections<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, host: &Call) {
     if vm.unhandled.borrow().is_empty() {
         return;
     }
-    for Rejection { reason, .. } in vm.unhandled.take() {
+    for Rejection { reason, call, .. } in vm.unhandled.take() {
+        let call = call.as_deref().unwrap_or(host);
         let thrown = thrown(ctx, CaughtError::Value(reason));
         call.module.log_uncaught(
             &call.exchange(),

@@ -38,8 +38,23 @@ impl Invocation {
         }
     }
 
+    /// Whether only its request keeps it running. The timeouts of the route limit that.
+    fn waits_for_its_request(&self) -> bool {
+        if !self.lives_with_request() || self.call.background.load(Relaxed) > 0 {
+            return false;
+        }
+        let exchange = self.call.exchange();
+        // A copy can be given up without a report of its end.
+        self.call.module.limits.is_default_wall
+            && exchange.reports_its_end()
+            && !exchange.is_shadow()
+    }
+
     /// Whether a wait runs that has its own timeout, and whose result someone needs.
     fn has_uncounted_wait(&self) -> bool {
+        if self.waits_for_its_request() {
+            return true;
+        }
         let waits = &self.call.waits;
         if waits.is_empty() || !self.renews_limits {
             return false;

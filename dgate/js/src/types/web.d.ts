@@ -264,6 +264,8 @@ declare function setTimeout(callback: (value: undefined) => void, delay?: number
 declare function setInterval<A extends unknown[]>(callback: (...args: A) => void, delay?: number, ...args: A): number;
 declare function clearTimeout(id: number | undefined): void;
 declare function clearInterval(id: number | undefined): void;
+declare const setImmediate: typeof import("node:timers").setImmediate;
+declare const clearImmediate: typeof import("node:timers").clearImmediate;
 declare function queueMicrotask(callback: () => void): void;
 
 interface Performance extends EventTarget {

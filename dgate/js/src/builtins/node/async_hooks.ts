@@ -1,6 +1,6 @@
 // `node:async_hooks`. `frames.ts` carries the stores. As on Workers, there are no ids, and hooks are never called.
 import { needFunction, needString } from "dgate:node/errors";
-import { currentFrame, type Frame, newFrame, runIn } from "dgate:node/frames";
+import { currentFrame, enterFrame, type Frame, runIn } from "dgate:node/frames";
 
 type Action<T = unknown> = (...args: never[]) => T;
 
@@ -38,12 +38,12 @@ export class AsyncLocalStorage<T> {
   }
 
   #frameWith(store: T | undefined): Frame {
-    return newFrame(new Map(currentFrame().stores).set(this.#key, store));
+    return new Map(currentFrame()).set(this.#key, store);
   }
 
   getStore(): T | undefined {
-    const { stores } = currentFrame();
-    return stores.has(this.#key) ? (stores.get(this.#key) as T) : this.#defaultValue;
+    const stores = currentFrame();
+    return stores?.has(this.#key) ? (stores.get(this.#key) as T) : this.#defaultValue;
   }
 
   run<R>(store: T | undefined, callback: Action<R>, ...args: unknown[]): R {
@@ -56,8 +56,7 @@ export class AsyncLocalStorage<T> {
   }
 
   enterWith(store: T): void {
-    const enter = this.#frameWith(store);
-    enter();
+    enterFrame(this.#frameWith(store));
   }
 
   disable(): void {

@@ -50,7 +50,7 @@ pub(super) const PARTS: &[Builtin] = &[
     part!("node/stream/writable"),
     part!("node/stream/writing"),
     part!("node/string_decoder").node("string_decoder"),
-    part!("node/timers").node("timers"),
+    part!("node/timers").globals(&["setImmediate", "clearImmediate"]).node("timers"),
     part!("node/timers_promises").node("timers/promises"),
     part!("node/tty").node("tty"),
     part!("node/types").node("util/types"),

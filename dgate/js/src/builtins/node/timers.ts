@@ -1,9 +1,10 @@
-// `node:timers`. Its timers are objects, as in Node, which the global `clearTimeout` also takes.
+// `node:timers`. Its timers are objects, as in Node, which the global `clearTimeout` also takes. Modules with sockets have them
+// as globals, and all modules have `setImmediate`.
 import { needFunction } from "dgate:node/errors";
 import promises from "dgate:node/timers_promises";
+import { type Kind, start } from "dgate:timers";
 
 type Action = (...args: unknown[]) => void;
-type Start = (callback: () => void, delay?: number) => number;
 
 export { promises };
 export const { clearInterval, clearTimeout } = globalThis;
@@ -11,24 +12,28 @@ export const clearImmediate = clearTimeout;
 
 class Timeout {
   #id: number;
-  #start: () => number;
+  /** A closed timer has none. */
+  #start: (() => number) | undefined;
   #hasRef = true;
 
-  constructor(start: Start, callback: Action, delay: number | undefined, args: unknown[]) {
+  constructor(kind: Kind, callback: Action, delay: number | undefined, args: unknown[]) {
     needFunction(callback, "callback");
-    this.#start = () => start(() => callback.apply(this, args), delay);
+    const fire = () => callback.apply(this, args);
+    this.#start = () => start(kind, fire, delay, []);
     this.#id = this.#start();
   }
   refresh(): this {
-    this.close();
+    if (this.#start === undefined) return this;
+    clearTimeout(this.#id);
     this.#id = this.#start();
     return this;
   }
   close(): this {
     clearTimeout(this.#id);
+    this.#start = undefined;
     return this;
   }
-  // Timers end with their request, with or without a reference.
+  // A timer keeps neither its request nor its engine alive, with or without a reference.
   ref(): this {
     this.#hasRef = true;
     return this;
@@ -49,10 +54,10 @@ class Timeout {
 }
 
 export const setTimeout = (callback: Action, delay?: number, ...args: unknown[]) =>
-  new Timeout(globalThis.setTimeout, callback, delay, args);
+  new Timeout("timeout", callback, delay, args);
 export const setInterval = (callback: Action, delay?: number, ...args: unknown[]) =>
-  new Timeout(globalThis.setInterval, callback, delay, args);
-export const setImmediate = (callback: Action, ...args: unknown[]) => setTimeout(callback, 0, ...args);
+  new Timeout("interval", callback, delay, args);
+export const setImmediate = (callback: Action, ...args: unknown[]) => new Timeout("immediate", callback, 0, args);
 
 const PROMISIFIED = Symbol.for("nodejs.util.promisify.custom");
 Object.defineProperty(setTimeout, PROMISIFIED, { value: promises.setTimeout });

@@ -183,5 +183,9 @@ export function handler(type: keyof Handlers, module: number) {
 }
 
 /** Returns whether the rejection should be logged. */
-export const rejected = (promise: object, reason: unknown): boolean =>
-  target.dispatchEvent(new PromiseRejectionEvent("unhandledrejection", { cancelable: true, promise, reason }));
+export function rejected(known: Promise<unknown> | undefined, reason: unknown): boolean {
+  // The gateway keeps no reference to a promise with a label, so an equal one takes its place.
+  const promise = known ?? Promise.reject(reason);
+  if (!known) promise.catch(() => {});
+  return target.dispatchEvent(new PromiseRejectionEvent("unhandledrejection", { cancelable: true, promise, reason }));
+}

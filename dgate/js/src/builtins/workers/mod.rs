@@ -131,7 +131,8 @@ pub(crate) fn announce_rejections<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>) {
     };
     let mut rejections = vm.unhandled.take();
     rejections.retain(|rejection| {
-        let is_unhandled = announce.call((rejection.promise.clone(), rejection.reason.clone()));
+        let arguments = (rejection.promise.clone(), rejection.reason.clone());
+        let is_unhandled = announce.call(arguments);
         is_unhandled
             .inspect_err(|_| drop(ctx.catch()))
             .unwrap_or(true)

@@ -30,6 +30,11 @@ impl<'js> NativeCall<'_, 'js> {
         self.this.ctx()
     }
 
+    #[inline]
+    pub(crate) fn this_value(&self) -> &Value<'js> {
+        &self.this
+    }
+
     /// `this`, which must be an instance of the class.
     #[inline]
     pub(crate) fn this<C: JsClass<'js>>(&self) -> Result<&Class<'js, C>> {

@@ -1,93 +1,79 @@
-//! Observes the promises of an engine, and adds reactions to them that do not count as handlers.
-//!
-//! The engine has no function that resets the flag `is_handled` of a promise, so this file writes to it.
+//! Observes the promises of an engine, and adds reactions and jobs without running the code of a module. It needs only the
+//! public functions of the engine.
 
-use rquickjs::{Ctx, Error, Exception, Function, Object, Promise, Result, Value, qjs};
+use rquickjs::{Ctx, Error, Object, Result, Value, qjs};
 use std::ffi::{c_int, c_void};
 use std::ptr::NonNull;
-
-/// The start of the engine's `JSPromiseData`. [`observe`] checks the layout.
-#[repr(C)]
-struct PromiseData {
-    _state: c_int,
-    _reactions: [*mut c_void; 4],
-    is_handled: u8,
-}
 
 /// Gets the events of promises. Its functions must not panic, and their errors are dropped.
 pub(crate) trait PromiseObserver {
     /// A promise was created. If it is the result of `then`, `parent` is about to get the reaction.
-    fn created<'js>(promise: &Object<'js>, parent: Option<&Object<'js>>) -> Result<()>;
+    fn created<'js>(promise: &Object<'js>, parent: &Value<'js>) -> Result<()>;
 
     /// A job is about to call `then` of the value with which this promise was resolved.
     fn adopts(promise: &Object<'_>) -> Result<()>;
 }
 
 /// Reports the promises of this engine from now on.
-pub(crate) fn observe<O: PromiseObserver>(ctx: &Ctx<'_>) -> Result<()> {
-    if !has_known_layout(ctx)? {
-        let message = "this version of the engine cannot follow promises";
-        return Err(Exception::throw_internal(ctx, message));
-    }
+pub(crate) fn observe<O: PromiseObserver>(ctx: &Ctx<'_>) {
     // SAFETY: the context is alive, and the hook needs no data.
     unsafe {
         let runtime = qjs::JS_GetRuntime(ctx.as_raw().as_ptr());
         qjs::JS_SetPromiseHook(runtime, Some(hook::<O>), std::ptr::null_mut());
     }
-    Ok(())
 }
 
-/// Calls `reaction` when a promise settles. A rejection stays unhandled. Ignores other values.
-///
-/// Call it only after [`observe`] has succeeded.
-pub(crate) fn add_reaction<'js>(promise: &Value<'js>, reaction: &Function<'js>) -> Result<()> {
-    let Some(data) = data_of(promise) else {
-        return Ok(());
+/// Tells an object from all others that exist at the same time.
+#[inline]
+pub(crate) fn address(object: &Value<'_>) -> usize {
+    // SAFETY: this only reads the value itself.
+    unsafe { qjs::JS_VALUE_GET_PTR(object.as_raw()).addr() }
+}
+
+/// Like `promise.then`, but it reads no property.
+pub(crate) fn add_reaction<'js>(
+    promise: &Value<'js>,
+    on_fulfilled: &Value<'js>,
+    on_rejected: &Value<'js>,
+) -> Result<()> {
+    let ctx = promise.ctx();
+    // SAFETY: the values are alive, and the engine checks their types. The result is ours.
+    let result = unsafe {
+        let result = qjs::JS_PromiseThen(
+            ctx.as_raw().as_ptr(),
+            promise.as_raw(),
+            on_fulfilled.as_raw(),
+            on_rejected.as_raw(),
+        );
+        Value::from_raw(ctx.clone(), result)
     };
-    let ctx = promise.ctx().as_raw().as_ptr();
-    let reaction = reaction.as_value().as_raw();
-    // SAFETY: `promise` keeps its data alive, and `observe` has checked the layout. The result is ours to free.
-    unsafe {
-        let flag = &raw mut (*data.as_ptr()).is_handled;
-        // While the flag is set, the engine does not report a rejection as handled.
-        let was_handled = flag.replace(1);
-        let result = qjs::JS_PromiseThen(ctx, promise.as_raw(), reaction, reaction);
-        flag.write(was_handled);
-        if qjs::JS_IsException(result) {
-            return Err(Error::Exception);
-        }
-        qjs::JS_FreeValue(ctx, result);
+    if result.is_exception() {
+        return Err(Error::Exception);
     }
     Ok(())
 }
 
-fn data_of(promise: &Value<'_>) -> Option<NonNull<PromiseData>> {
-    let mut class = 0;
-    // SAFETY: the value is alive, and the functions only read it.
-    unsafe {
-        if !qjs::JS_IsPromise(promise.as_raw()) {
-            return None;
-        }
-        NonNull::new(qjs::JS_GetAnyOpaque(promise.as_raw(), &raw mut class).cast())
+/// Queues a job that calls a function with one argument.
+pub(crate) fn enqueue<'js>(function: &Value<'js>, argument: &Value<'js>) -> Result<()> {
+    let ctx = function.ctx().as_raw().as_ptr();
+    let mut values = [function.as_raw(), argument.as_raw()];
+    // SAFETY: the values are alive, and the engine takes references of its own.
+    let status = unsafe { qjs::JS_EnqueueJob(ctx, Some(job), 2, values.as_mut_ptr()) };
+    if status < 0 {
+        return Err(Error::Exception);
     }
+    Ok(())
 }
 
-/// Whether the engine sets the flag where [`PromiseData`] has it.
-fn has_known_layout(ctx: &Ctx<'_>) -> Result<bool> {
-    let promise = Promise::new(ctx)?.0.into_value();
-    let Some(data) = data_of(&promise) else {
-        return Ok(false);
-    };
-    let data = data.as_ptr();
-    let ctx = ctx.as_raw().as_ptr();
-    // SAFETY: the data is one zero-initialized allocation of the engine, and is read only within its size.
+unsafe extern "C" fn job(
+    ctx: *mut qjs::JSContext,
+    _: c_int,
+    values: *mut qjs::JSValue,
+) -> qjs::JSValue {
+    // SAFETY: these are the two values of `enqueue`. The engine frees the result.
     unsafe {
-        let size = qjs::js_malloc_usable_size(ctx, data.cast_const().cast()) as usize;
-        if size < size_of::<PromiseData>() || (*data).is_handled != 0 {
-            return Ok(false);
-        }
-        qjs::JS_PromiseMarkAsHandled(ctx, promise.as_raw());
-        Ok((*data).is_handled == 1)
+        let function = values.read_unaligned();
+        qjs::JS_Call(ctx, function, qjs::JS_UNDEFINED, 1, values.add(1))
     }
 }
 
@@ -105,22 +91,23 @@ unsafe extern "C" fn hook<O: PromiseObserver>(
     let Some(context) = NonNull::new(raw_ctx) else {
         return;
     };
-    // SAFETY: the engine calls this on the thread that holds its lock, and nothing here outlives the call.
-    let ctx = unsafe { Ctx::from_raw(context) };
-    // SAFETY: the engine lends the values, so each gets a reference of its own.
-    let owned = |value| unsafe { Value::from_raw(ctx.clone(), qjs::JS_DupValue(raw_ctx, value)) };
-    let promise = owned(promise);
-    let parent = owned(parent);
+    // SAFETY: the engine calls this on the thread that holds its lock, and lends the values. Each gets a reference of its
+    // own, and nothing here outlives the call.
+    let [promise, parent] = unsafe {
+        let ctx = Ctx::from_raw(context);
+        [promise, parent]
+            .map(|value| Value::from_raw(ctx.clone(), qjs::JS_DupValue(raw_ctx, value)))
+    };
     let Some(promise) = super::object(&promise) else {
         return;
     };
     let result = if is_new {
-        O::created(promise, super::object(&parent))
+        O::created(promise, &parent)
     } else {
         O::adopts(promise)
     };
     if result.is_err() {
         // The slot notices an exceeded limit without the exception.
-        drop(ctx.catch());
+        drop(promise.ctx().catch());
     }
 }

@@ -10,9 +10,11 @@ mod sweeper;
 use super::slot::{STALLED, Slot};
 use crate::engine::code::{Code, Exports, HOOKS, Hook};
 use crate::engine::failure::Failure;
+use crate::engine::lasting::Lifetimes;
+use crate::engine::meta::ModuleInfo;
 use crate::engine::services::Services;
 use crate::engine::threads::{THREADS, Threads};
-use crate::engine::turns::Turn;
+use crate::engine::turns::{Turn, on_worker};
 use dgate_core::Exchange;
 use dgate_core::exchange::WeakExchange;
 use parking_lot::Mutex;
@@ -81,7 +83,8 @@ impl Seat {
             if s.turns.is_taken() {
                 !group.avoids(s)
             } else {
-                !s.is_entered()
+                // A callback of a socket may still run on the last worker. Another slot would have another pool.
+                !s.is_entered() || s.lasting.lifetimes == Lifetimes::Lasting && on_worker()
             }
         });
         let index = match free {
@@ -284,6 +287,22 @@ impl Group {
     /// there.
     pub(crate) fn slot_of_thread(self: &Arc<Self>, thread: usize) -> SlotChoice {
         SlotChoice::Pending(self.clone(), self.workers + thread)
+    }
+
+    /// Keeps the slot of a thread with it while a request may call another hook.
+    pub(crate) fn keep_slots_of_thread(&self, thread: usize, request: &Exchange) {
+        if self.several_hooks {
+            self.seats[self.workers + thread].lock().keep_for(request);
+        }
+    }
+
+    pub(crate) fn has_several_hooks(&self) -> bool {
+        self.several_hooks
+    }
+
+    /// Tells the slots as which module their code runs outside requests.
+    pub(crate) fn set_own_modules(&self, modules: Vec<Arc<ModuleInfo>>) {
+        let _ = self.code.own_modules.set(modules);
     }
 
     /// Whether requests take another slot than this one. Those with several hooks stay, so that all see the same globals.

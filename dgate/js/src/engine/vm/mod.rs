@@ -1,23 +1,33 @@
 //! The Rust data of a slot: the running invocation, the table of pending operations, and the JavaScript functions that
 //! Rust calls. It is stored in the runtime's userdata, because a JavaScript value elsewhere would abort the process
 //! when the runtime is dropped.
+//!
+//! `labels` follows promises, so that `owners` knows whose code runs. `outliving` starts sockets and timers.
+
+mod labels;
+mod outliving;
+mod owners;
 
 use super::call::Call;
 use super::clock::Clock;
 use super::code::{Hook, TopLevel};
-use super::frames::Frames;
 use super::glue::Glue;
 use super::header_strings::HeaderStrings;
 use super::host_environment::HostEnvironment;
 use super::json::Parser;
 use super::keys::Keys;
+use super::lasting::Lasting;
 use super::operation::{Outcome, Resolvers, StartedOperation, dom_exception, throw_dom};
 use super::raw::data::{self, DataRef};
 use super::raw::ids::ById;
+use super::raw::promises::address;
 use super::raw::{Memory, MemoryCharge};
 use super::redaction::without_secrets;
 use super::trace::SourceMaps;
 use futures_util::future::{AbortHandle, BoxFuture};
+use labels::Labels;
+use outliving::Parked;
+use owners::{Owner, Owners};
 use rquickjs::{Ctx, Exception, Function, JsLifetime, Object, Promise, Result, Value};
 use std::borrow::Cow;
 use std::cell::{Cell, Ref, RefCell};
@@ -33,16 +43,33 @@ const MAX_CACHED_URL: usize = 1024;
 #[derive(JsLifetime)]
 struct Pending<'js> {
     resolvers: Resolvers<'js>,
+    owner: Owner,
     abort: Option<AbortHandle>,
-    /// A timer. It may end without settling its promise, through `clearTimeout` or with its invocation.
+    /// A timer or a socket. It may end without settling its promise, through `clearTimeout` or with its invocation.
     timer: bool,
+    /// The id of its socket.
+    socket: Option<u64>,
 }
+
+/// An operation whose invocation has ended.
+#[derive(JsLifetime)]
+struct Orphan<'js> {
+    pending: Pending<'js>,
+    reason: String,
+}
+
+/// Maximum number of unhandled rejections that one entry reports.
+const MAX_UNHANDLED: usize = 64;
 
 /// A rejected promise and its reason.
 #[derive(JsLifetime)]
 pub(crate) struct Rejection<'js> {
-    pub(crate) promise: Value<'js>,
+    /// `None` if a label has noticed the rejection.
+    pub(crate) promise: Option<Value<'js>>,
+    pub(crate) address: usize,
     pub(crate) reason: Value<'js>,
+    /// The call whose code has rejected it. `None` for the top level.
+    pub(crate) call: Option<Arc<Call>>,
 }
 
 /// The result of an awaited hook.
@@ -123,8 +150,10 @@ pub(crate) struct Vm<'js> {
     /// All exports of each module, by the same index.
     pub(crate) exports: RefCell<Vec<Object<'js>>>,
     pub(crate) glue: RefCell<Option<Glue<'js>>>,
-    /// `None` until a module imports `node:async_hooks`.
-    pub(crate) frames: RefCell<Option<Box<Frames<'js>>>>,
+    labels: Labels<'js>,
+    owners: Owners,
+    pub(crate) lasting: Arc<Lasting>,
+    parked: RefCell<Vec<Parked>>,
     /// The exports of the optional built-in modules that are loaded. `None` while one is evaluated.
     pub(crate) optional_exports: RefCell<BTreeMap<String, Option<Object<'js>>>>,
     /// What each module sees while it is loaded, and the index of the one that is being loaded.
@@ -137,12 +166,13 @@ pub(crate) struct Vm<'js> {
     /// An address on the stack from before the engine was entered.
     pub(crate) stack_top: Cell<usize>,
     pending: RefCell<ById<Pending<'js>>>,
-    /// The promises of operations whose invocation has ended.
-    orphans: RefCell<Vec<Resolvers<'js>>>,
+    orphans: RefCell<Vec<Orphan<'js>>>,
+    /// The call whose code runs. It can change between two jobs.
     pub(crate) current: RefCell<Option<Arc<Call>>>,
     pub(crate) contexts: RefCell<Contexts<'js>>,
     /// Invocations that JavaScript refers to by id.
     calls: RefCell<ById<RegisteredCall<'js>>>,
+    /// The new operations of the call that has entered the engine.
     pub(crate) outbox: RefCell<Vec<StartedOperation>>,
     /// Unhandled rejections.
     pub(crate) unhandled: RefCell<Vec<Rejection<'js>>>,
@@ -158,6 +188,7 @@ impl<'js> Vm<'js> {
     pub(crate) fn new(
         clock: Arc<Clock>,
         memory: Arc<Memory>,
+        lasting: Arc<Lasting>,
         maps: Arc<SourceMaps>,
         top_level: Arc<[TopLevel]>,
         isolated: Option<Arc<dyn HostEnvironment>>,
@@ -173,7 +204,10 @@ impl<'js> Vm<'js> {
             hooks: RefCell::default(),
             exports: RefCell::default(),
             glue: RefCell::default(),
-            frames: RefCell::default(),
+            labels: Labels::default(),
+            owners: Owners::default(),
+            lasting,
+            parked: RefCell::default(),
             optional_exports: RefCell::default(),
             top_level,
             loading: Cell::default(),
@@ -231,7 +265,7 @@ impl<'js> Vm<'js> {
     pub(crate) fn call(&self, ctx: &Ctx<'js>, what: &str) -> Result<Arc<Call>> {
         match &*self.current.borrow() {
             Some(call) if !call.closed.load(Relaxed) => Ok(call.clone()),
-            Some(_) => Err(throw_dom(ctx, "AbortError", "the request has ended")),
+            Some(call) => Err(throw_dom(ctx, "AbortError", &call.describe_end(""))),
             None => Err(Exception::throw_type(
                 ctx,
                 &format!(
@@ -286,8 +320,7 @@ impl<'js> Vm<'js> {
         self.abortable(ctx, None, false, work)
     }
 
-    /// Like [`Self::start`], for a timer. If it ends early, its promise is dropped without being settled. An interval
-    /// keeps its first id.
+    /// Like [`Self::start`], for a timer of the gateway. If it ends early, its promise is dropped without being settled.
     pub(crate) fn start_timer(
         &self,
         ctx: &Ctx<'js>,
@@ -310,6 +343,21 @@ impl<'js> Vm<'js> {
         self.begin(ctx, id, timer, Some(abort), work)
     }
 
+    fn next_id(&self) -> u64 {
+        // Ids start at 1, so that the id of a timer is truthy.
+        self.last_id.set(self.last_id.get() + 1);
+        self.last_id.get()
+    }
+
+    /// Gives an operation to the call that polls it.
+    fn deliver(&self, call: &Call, operation: StartedOperation) {
+        if self.is_host(call) {
+            self.outbox.borrow_mut().push(operation);
+        } else {
+            call.inherit(operation);
+        }
+    }
+
     fn begin(
         &self,
         ctx: &Ctx<'js>,
@@ -318,19 +366,20 @@ impl<'js> Vm<'js> {
         abort: Option<AbortHandle>,
         work: BoxFuture<'static, Outcome>,
     ) -> Result<(u64, Promise<'js>)> {
-        let (promise, resolvers) = Resolvers::new(ctx)?;
-        let id = id.unwrap_or_else(|| {
-            // Ids start at 1, so that the id of a timer is truthy.
-            self.last_id.set(self.last_id.get() + 1);
-            self.last_id.get()
-        });
+        let owner = self.owner();
+        let (promise, resolvers) = self.operation_promise(ctx, &owner)?;
+        let id = id.unwrap_or_else(|| self.next_id());
         let pending = Pending {
             resolvers,
+            owner,
             abort,
             timer,
+            socket: None,
         };
         self.pending.borrow_mut().insert(id, pending);
-        self.outbox.borrow_mut().push(StartedOperation { id, work });
+        if let Some(call) = &*self.current.borrow() {
+            self.deliver(call, StartedOperation { id, work });
+        }
         Ok((id, promise))
     }
 
@@ -342,13 +391,16 @@ impl<'js> Vm<'js> {
         if let Some(abort) = pending.abort {
             abort.abort();
         }
+        self.label_jobs_of(reason.ctx(), pending.owner)?;
         pending.resolvers.reject(reason)
     }
 
     /// Ends a timer. Ignores ids of other operations.
     pub(crate) fn drop_timer(&self, id: u64) {
         let mut pending = self.pending.borrow_mut();
-        if pending.get(&id).is_some_and(|p| p.timer)
+        if pending
+            .get(&id)
+            .is_some_and(|p| p.timer && p.abort.is_some())
             && let Some(abort) = pending.remove(&id).and_then(|p| p.abort)
         {
             abort.abort();
@@ -361,31 +413,38 @@ impl<'js> Vm<'js> {
         let Some(pending) = self.pending.borrow_mut().remove(&id) else {
             return Ok(());
         };
+        self.owners.socket.set(pending.socket);
         let value = outcome.value(ctx, &self.parser);
         pending.resolvers.settle(ctx, value)
     }
 
     /// Removes the operations of an ended invocation. The promises of timers are dropped. [`Self::settle_orphans`]
     /// rejects the others, because globals of a module may refer to them.
-    pub(crate) fn abandon(&self, operations: &[u64]) {
+    pub(crate) fn abandon(&self, call: &Call, operations: &[u64]) {
         let mut pending = self.pending.borrow_mut();
         let abandoned = operations.iter().filter_map(|id| pending.remove(id));
-        let abandoned = abandoned.filter(|one| !one.timer).map(|one| one.resolvers);
-        self.orphans.borrow_mut().extend(abandoned);
+        let orphans = abandoned.filter(|one| !one.timer).map(|pending| Orphan {
+            pending,
+            reason: call.describe_end(" that started this operation"),
+        });
+        self.orphans.borrow_mut().extend(orphans);
     }
 
-    /// Whether the hook of an invocation has no result yet, and these operations of it are timers or have ended.
-    pub(crate) fn waits_for_timers(&self, call: &Call, operations: &[u64]) -> bool {
+    /// Whether the hook of an invocation has no result yet.
+    pub(crate) fn is_waiting(&self, call: &Call) -> bool {
         let calls = self.calls.borrow();
-        let pending = self.pending.borrow();
-        let is_waiting = calls
+        calls
             .get(&call.id)
-            .is_some_and(|entry| entry.settled.is_none());
-        is_waiting
-            && operations
-                .iter()
-                .filter_map(|id| pending.get(id))
-                .all(|one| one.timer)
+            .is_some_and(|entry| entry.settled.is_none())
+    }
+
+    /// Whether these operations are timers or have ended.
+    pub(crate) fn are_timers(&self, operations: &[u64]) -> bool {
+        let pending = self.pending.borrow();
+        operations
+            .iter()
+            .filter_map(|id| pending.get(id))
+            .all(|one| one.timer)
     }
 
     /// Whether [`Self::settle_orphans`] has anything to do.
@@ -393,15 +452,47 @@ impl<'js> Vm<'js> {
         !self.orphans.borrow().is_empty()
     }
 
-    /// Rejects the remaining promises of ended invocations. The code that runs because of this belongs to the current
-    /// invocation, and may start new operations.
+    /// Rejects the remaining promises of ended invocations.
     pub(crate) fn settle_orphans(&self, ctx: &Ctx<'js>) -> Result<()> {
-        for orphan in self.orphans.take() {
-            let reason = "the request that started this operation has ended";
-            let error = dom_exception(ctx, "AbortError", reason)?;
-            orphan.reject(error)?;
+        for Orphan { pending, reason } in self.orphans.take() {
+            let error = dom_exception(ctx, "AbortError", &reason)?;
+            self.label_jobs_of(ctx, pending.owner)?;
+            pending.resolvers.reject(error)?;
         }
         Ok(())
+    }
+
+    /// Records a rejection that nothing has handled so far.
+    pub(crate) fn add_unhandled(
+        &self,
+        promise: Option<Value<'js>>,
+        address: usize,
+        reason: Value<'js>,
+    ) {
+        let mut unhandled = self.unhandled.borrow_mut();
+        if unhandled.len() < MAX_UNHANDLED {
+            unhandled.push(Rejection {
+                promise,
+                address,
+                reason,
+                call: self.current.borrow().clone(),
+            });
+        }
+    }
+
+    /// Records that the rejection of a promise is handled.
+    pub(crate) fn remove_unhandled(&self, promise: &Value<'js>) {
+        let address = address(promise);
+        let mut unhandled = self.unhandled.borrow_mut();
+        unhandled.retain(|known| known.address != address);
+    }
+
+    /// Makes all waiting invocations enter the engine.
+    pub(crate) fn wake_all(&self) {
+        let calls = self.calls.borrow();
+        for call in calls.values().filter_map(|entry| entry.call.upgrade()) {
+            call.request_entry();
+        }
     }
 
     /// An invocation other than `except` that can continue its remaining work: the newest, because it has the most time
@@ -436,7 +527,12 @@ impl<'js> Vm<'js> {
     /// Passes the result of a pending promise to [`Self::settle`] as soon as there is one. The invocation must be
     /// registered.
     pub(crate) fn watch(&self, id: u64, promise: Promise<'js>) -> Result<()> {
-        self.glue()?.watch.call((promise, id as f64))
+        // It does not matter who reports the result.
+        self.cover(&promise);
+        let watch = self.glue()?.watch.clone();
+        watch.call::<_, ()>((promise, id as f64))?;
+        self.uncover();
+        Ok(())
     }
 
     /// The result of an invocation's hook, if it has ended. The invocation is then removed, unless it has background

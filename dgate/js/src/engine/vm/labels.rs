@@ -1,0 +1,429 @@
+//! Makes code after `await` and `then` continue as the request that waited, and with its stores of `AsyncLocalStorage`.
+//!
+//! The engine has no hook for that. But jobs run in the order in which they are queued, so a *label* that is queued right
+//! before a job can name the owner and the frame of that job. Both then hold until the next label.
+//!
+//! | Code | What queues the label |
+//! | --- | --- |
+//! | `await promise`, `promise.then` | the engine reads `constructor`. The getter makes the label a reaction of a pending promise |
+//! | `await` of another value | the engine creates a promise for the value |
+//! | `then` of a subclass | the engine creates the promise of the result |
+//! | `queueMicrotask` | that function |
+//!
+//! Two frequent cases need no label: a job in an empty queue, and the reaction to an operation that was just started.
+//!
+//! `await` of an object with its own `then` creates a promise that looks like any other. Therefore an engine with such code,
+//! or with `AsyncLocalStorage`, *labels all*: each new promise gets a label as its first reaction, and keeps it for the job
+//! that calls `then`.
+//!
+//! The engine takes a label for a handler of the rejection, so this file decides which of these rejections are unhandled:
+//! those whose labels no other reaction follows.
+
+use super::owners::Owner;
+use super::{Rejection, Vm, vm};
+use crate::engine::operation::Resolvers;
+use crate::engine::raw;
+use crate::engine::raw::native::{self, NativeCall, Returned};
+use crate::engine::raw::promises::{self, PromiseObserver, address};
+use rquickjs::class::{ClassKind, JsCell, JsClass, Readable, Trace};
+use rquickjs::function::{Constructor, Func, Params};
+use rquickjs::object::Property;
+use rquickjs::promise::PromiseState;
+use rquickjs::{Class, Ctx, Function, JsLifetime, Object, Promise, Result, Symbol, Value};
+use std::cell::{Cell, RefCell};
+use std::sync::atomic::Ordering::Relaxed;
+
+/// A function that makes an owner and a frame the current ones.
+#[derive(Trace, JsLifetime)]
+struct Label<'js> {
+    #[qjs(skip_trace)]
+    owner: Owner,
+    /// The stores of `AsyncLocalStorage`.
+    frame: Option<Value<'js>>,
+    /// Set if its argument is the reason of a rejection.
+    #[qjs(skip_trace)]
+    rejection: Option<RejectionOf>,
+}
+
+/// The promise of a label. A reference would be a cycle, which keeps all that waits for a lost promise until the next
+/// garbage collection.
+#[derive(Clone, Copy)]
+struct RejectionOf {
+    address: usize,
+    cause: Cause,
+}
+
+/// Why a promise has a label.
+#[derive(Clone, Copy, PartialEq)]
+enum Cause {
+    /// It is new.
+    Creation,
+    /// Code may wait for it. That counts in `Call::reactions`.
+    Waiting,
+    /// Code may handle it after its rejection.
+    LateHandler,
+}
+
+impl<'js> JsClass<'js> for Label<'js> {
+    const NAME: &'static str = "Label";
+    const KIND: ClassKind = ClassKind::Callable;
+    type Mutable = Readable;
+
+    fn constructor(_: &Ctx<'js>) -> Result<Option<Constructor<'js>>> {
+        Ok(None)
+    }
+
+    fn call<'a>(this: &JsCell<'js, Self>, params: Params<'a, 'js>) -> Result<Value<'js>> {
+        let ctx = params.ctx();
+        let vm = vm(ctx)?;
+        let label = this.borrow();
+        vm.apply(&label);
+        if let Some(promise) = label.rejection
+            && let Some(reason) = params.arg(0)
+        {
+            vm.note_rejection(promise, reason);
+        }
+        Ok(Value::new_undefined(ctx.clone()))
+    }
+}
+
+impl Drop for Label<'_> {
+    fn drop(&mut self) {
+        if self.rejection.is_some_and(|of| of.cause == Cause::Waiting)
+            && let Some(call) = self.owner.call.upgrade()
+        {
+            call.reactions.fetch_sub(1, Relaxed);
+        }
+    }
+}
+
+/// A rejected promise. Its address alone could be that of a newer one.
+#[derive(PartialEq, JsLifetime)]
+struct Rejected<'js> {
+    address: usize,
+    reason: Value<'js>,
+}
+
+/// The state of the labels in an engine.
+#[derive(Default, JsLifetime)]
+pub(super) struct Labels<'js> {
+    /// The value of `Promise.prototype.constructor`.
+    promise_class: RefCell<Option<Value<'js>>>,
+    /// Set if the engine labels all: the property in which a promise keeps the label of its creation.
+    key: RefCell<Option<Symbol<'js>>>,
+    /// The current frame, and that of the last label.
+    frame: RefCell<Option<Value<'js>>>,
+    labelled_frame: RefCell<Option<Value<'js>>>,
+    /// The label for the current frame and the owner with the id `current_for`.
+    current: RefCell<Option<Class<'js, Label<'js>>>>,
+    current_for: Cell<u64>,
+    /// The address of a pending promise whose next reaction needs no label, if the owner with this id adds it.
+    covered: Cell<(usize, u64)>,
+    /// The address of the promise whose `constructor` was read last.
+    just_read: Cell<usize>,
+    /// Whether the gateway creates a promise that needs no label.
+    is_creating: Cell<bool>,
+    /// Whether the running job may be a reaction in the code of a module.
+    is_reaction: Cell<bool>,
+    /// The rejection whose label was the last job, and the last one that a reaction has followed.
+    announced: RefCell<Option<Rejected<'js>>>,
+    handled: RefCell<Option<Rejected<'js>>>,
+}
+
+impl<'js> Vm<'js> {
+    /// Begins to follow promises, and gives `dgate:runtime` the functions for that.
+    pub(crate) fn install_labels(&self, ctx: &Ctx<'js>, natives: &Object<'js>) -> Result<()> {
+        promises::observe::<Observer>(ctx);
+        let class = ctx.globals().get("Promise")?;
+        self.labels.promise_class.replace(Some(class));
+        natives.set("promiseClass", native::function(ctx, 0, promise_class)?)?;
+        natives.set("setPromiseClass", Func::from(set_promise_class))?;
+        natives.set("labelJob", native::function(ctx, 0, label_job)?)
+    }
+
+    /// Labels all promises from now on.
+    pub(crate) fn label_all(&self, ctx: &Ctx<'js>) -> Result<()> {
+        if !self.labels_all() {
+            let create: Function = ctx.globals().get("Symbol")?;
+            self.labels.key.replace(Some(create.call(("label",))?));
+        }
+        Ok(())
+    }
+
+    fn labels_all(&self) -> bool {
+        self.labels.key.borrow().is_some()
+    }
+
+    /// The current stores of `AsyncLocalStorage`.
+    pub(crate) fn frame(&self) -> Option<Value<'js>> {
+        self.labels.frame.borrow().clone()
+    }
+
+    pub(crate) fn set_frame(&self, frame: Option<Value<'js>>) {
+        let labels = &self.labels;
+        if *labels.frame.borrow() != frame {
+            labels.frame.replace(frame);
+            labels.current.take();
+            labels.covered.take();
+        }
+    }
+
+    /// Runs the next job. Returns false if there is none.
+    pub(crate) fn run_job(&self, ctx: &Ctx<'js>) -> bool {
+        let labels = &self.labels;
+        let announced = labels.announced.take();
+        labels.is_reaction.set(true);
+        let has_run = ctx.execute_pending_job();
+        if has_run && labels.is_reaction.get() {
+            if let Some(rejected) = announced {
+                let mut unhandled = self.unhandled.borrow_mut();
+                unhandled.retain(|known| !rejected.is(known));
+                labels.handled.replace(Some(rejected));
+            }
+            if self.labels_all() {
+                // The job may have called `enterWith`, and the next one may share its label.
+                let frame = labels.labelled_frame.borrow().clone();
+                self.set_frame(frame);
+            }
+        }
+        has_run
+    }
+
+    /// Drops what only holds between the jobs of one task.
+    #[inline]
+    pub(super) fn end_labels(&self) {
+        let labels = &self.labels;
+        if self.labels_all() {
+            labels.labelled_frame.take();
+            self.set_frame(None);
+        }
+        labels.announced.take();
+        labels.handled.take();
+    }
+
+    /// The promise of an operation. The code that waits for it next continues as `owner`.
+    pub(super) fn operation_promise(
+        &self,
+        ctx: &Ctx<'js>,
+        owner: &Owner,
+    ) -> Result<(Promise<'js>, Resolvers<'js>)> {
+        let (promise, resolvers) = self.unlabelled(|| Resolvers::new(ctx))?;
+        if self.labels.frame.borrow().is_some() {
+            let label = self.new_label(ctx, owner.clone(), None)?;
+            self.add_label(&promise, &label, Cause::Creation)?;
+        }
+        self.cover(&promise);
+        Ok((promise, resolvers))
+    }
+
+    /// Lets the next reaction of a pending promise go without a label.
+    pub(super) fn cover(&self, promise: &Value<'js>) {
+        self.labels.covered.set((address(promise), self.owner_id()));
+    }
+
+    pub(super) fn uncover(&self) {
+        self.labels.covered.take();
+    }
+
+    /// Lets the jobs that are queued next run as this owner.
+    pub(super) fn label_jobs_of(&self, ctx: &Ctx<'js>, owner: Owner) -> Result<()> {
+        let label = Label {
+            owner,
+            frame: None,
+            rejection: None,
+        };
+        let label = Class::instance(ctx.clone(), label)?;
+        promises::enqueue(&label, &label)
+    }
+
+    fn unlabelled<T>(&self, create: impl FnOnce() -> T) -> T {
+        let before = self.labels.is_creating.replace(true);
+        let created = create();
+        self.labels.is_creating.set(before);
+        created
+    }
+
+    /// A label with the current frame.
+    fn new_label(
+        &self,
+        ctx: &Ctx<'js>,
+        owner: Owner,
+        rejection: Option<RejectionOf>,
+    ) -> Result<Class<'js, Label<'js>>> {
+        let label = Label {
+            owner,
+            frame: self.frame(),
+            rejection,
+        };
+        Class::instance(ctx.clone(), label)
+    }
+
+    /// The label of the running code.
+    fn current_label(&self, ctx: &Ctx<'js>) -> Result<Class<'js, Label<'js>>> {
+        let labels = &self.labels;
+        let id = self.owner_id();
+        if labels.current_for.get() == id
+            && let Some(label) = &*labels.current.borrow()
+        {
+            return Ok(label.clone());
+        }
+        let label = self.new_label(ctx, self.owner(), None)?;
+        labels.current.replace(Some(label.clone()));
+        labels.current_for.set(id);
+        Ok(label)
+    }
+
+    /// Makes a label the next reaction of a pending promise.
+    fn add_label(
+        &self,
+        promise: &Value<'js>,
+        label: &Class<'js, Label<'js>>,
+        cause: Cause,
+    ) -> Result<()> {
+        let owner = label.borrow().owner.clone();
+        if cause == Cause::Waiting
+            && let Some(call) = owner.call.upgrade()
+        {
+            call.reactions.fetch_add(1, Relaxed);
+        }
+        let address = address(promise);
+        let rejection = Some(RejectionOf { address, cause });
+        let on_rejected = self.new_label(promise.ctx(), owner, rejection)?;
+        self.unlabelled(|| promises::add_reaction(promise, label, &on_rejected))?;
+        self.cover(promise);
+        Ok(())
+    }
+
+    /// Labels the job that the running code queues next.
+    #[inline]
+    fn label_job(&self, ctx: &Ctx<'js>) -> Result<()> {
+        // A frame can end before the job begins.
+        if !raw::has_pending_job(ctx) && !self.labels_all() {
+            return Ok(());
+        }
+        let label = self.current_label(ctx)?;
+        promises::enqueue(&label, &label)
+    }
+
+    /// Labels the reaction that the running code may add to a promise next. Ignores other values.
+    fn label_reaction(&self, value: &Value<'js>) -> Result<()> {
+        let Some(promise) = value.is_promise().then(|| value.as_promise()).flatten() else {
+            return Ok(());
+        };
+        let ctx = value.ctx();
+        let address = address(value);
+        match promise.state() {
+            PromiseState::Resolved => self.label_job(ctx),
+            PromiseState::Pending if self.labels.covered.get() == (address, self.owner_id()) => {
+                Ok(())
+            }
+            PromiseState::Pending => {
+                self.add_label(value, &self.current_label(ctx)?, Cause::Waiting)
+            }
+            PromiseState::Rejected => {
+                // Reading the result throws the reason.
+                drop(promise.result::<Value>());
+                let reason = ctx.catch();
+                let cause = Cause::LateHandler;
+                let rejection = Some(RejectionOf { address, cause });
+                let label = self.new_label(ctx, self.owner(), rejection)?;
+                promises::enqueue(&label, &reason)
+            }
+        }
+    }
+
+    fn apply(&self, label: &Label<'js>) {
+        self.labels.is_reaction.set(false);
+        self.switch_to_owner(&label.owner);
+        if self.labels_all() {
+            self.labels.labelled_frame.replace(label.frame.clone());
+            self.set_frame(label.frame.clone());
+        }
+    }
+
+    /// Counts a rejection as unhandled, until a reaction follows.
+    fn note_rejection(&self, promise: RejectionOf, reason: Value<'js>) {
+        let rejected = Rejected {
+            address: promise.address,
+            reason,
+        };
+        let is_known = promise.cause == Cause::LateHandler
+            || self.labels.handled.borrow().as_ref() == Some(&rejected)
+            || self.unhandled.borrow().iter().any(|one| rejected.is(one));
+        if !is_known {
+            self.add_unhandled(None, rejected.address, rejected.reason.clone());
+        }
+        self.labels.announced.replace(Some(rejected));
+    }
+}
+
+impl<'js> Rejected<'js> {
+    fn is(&self, known: &Rejection<'js>) -> bool {
+        known.address == self.address && known.reason == self.reason
+    }
+}
+
+/// The getter of `Promise.prototype.constructor`.
+fn promise_class<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+    let vm = vm(call.ctx())?;
+    let promise = call.this_value();
+    vm.label_reaction(promise)?;
+    vm.labels.just_read.set(address(promise));
+    let class = vm.labels.promise_class.borrow();
+    Ok(class.as_ref().map_or(Returned::UNDEFINED, Returned::shared))
+}
+
+fn set_promise_class<'js>(ctx: Ctx<'js>, class: Value<'js>) -> Result<()> {
+    let vm = vm(&ctx)?;
+    vm.labels.promise_class.replace(Some(class));
+    // `await` now treats each promise as an object with its own `then`.
+    vm.label_all(&ctx)
+}
+
+fn label_job<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+    vm(call.ctx())?.label_job(call.ctx())?;
+    Ok(Returned::UNDEFINED)
+}
+
+struct Observer;
+
+impl PromiseObserver for Observer {
+    fn created<'js>(promise: &Object<'js>, parent: &Value<'js>) -> Result<()> {
+        let ctx = promise.ctx();
+        let vm = vm(ctx)?;
+        let labels = &vm.labels;
+        if labels.covered.get().0 == address(promise) {
+            // It has the address of a promise that was freed.
+            labels.covered.take();
+        }
+        if labels.is_creating.get() {
+            return Ok(());
+        }
+        let key = labels.key.borrow().clone();
+        if let Some(key) = &key {
+            promise.prop(key.clone(), Property::from(vm.current_label(ctx)?))?;
+        }
+        if parent.is_object() {
+            if labels.just_read.take() == address(parent) {
+                return Ok(());
+            }
+            return vm.label_reaction(parent);
+        }
+        match key {
+            Some(_) => vm.add_label(promise, &vm.current_label(ctx)?, Cause::Creation),
+            None => vm.label_job(ctx),
+        }
+    }
+
+    fn adopts(promise: &Object<'_>) -> Result<()> {
+        let vm = vm(promise.ctx())?;
+        vm.labels.is_reaction.set(false);
+        let Some(key) = vm.labels.key.borrow().clone() else {
+            return Ok(());
+        };
+        if let Some(label) = promise.get::<_, Option<Class<Label>>>(key)? {
+            vm.apply(&label.borrow());
+        }
+        Ok(())
+    }
+}

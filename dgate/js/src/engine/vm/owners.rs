@@ -1,0 +1,304 @@
+//! Whose code runs, and who pays for it.
+//!
+//! The call that enters the engine is the *host* of that entry. If its code resolves a promise for which another call waits,
+//! that one continues in the same entry, as a *guest* with its own limits. `labels` says when.
+//!
+//! Code that belongs to no running request gets a call of the engine, with the `env` and the permissions of the module
+//! itself. With lasting sockets, that call lives as long as the engine. Otherwise each entry makes a new one, which ends
+//! like the work that a hook leaves behind.
+
+use super::Vm;
+use crate::engine::call::{Call, Role};
+use crate::engine::clock::GRACE;
+use crate::engine::failure::Limit;
+use crate::engine::lasting::Lifetimes;
+use crate::engine::raw;
+use rquickjs::Ctx;
+use std::cell::{Cell, RefCell};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+/// The call to which code belongs, as long as that runs.
+#[derive(Clone)]
+pub(super) struct Owner {
+    pub(super) call: Weak<Call>,
+    /// The index of its module.
+    pub(super) module: usize,
+}
+
+impl From<&Arc<Call>> for Owner {
+    fn from(call: &Arc<Call>) -> Self {
+        Self {
+            call: Arc::downgrade(call),
+            module: call.module.index,
+        }
+    }
+}
+
+/// The calls in an entry besides the current one.
+#[derive(Default)]
+pub(super) struct Owners {
+    /// Set while a guest runs.
+    host: RefCell<Option<Arc<Call>>>,
+    /// The calls of the engine, at most one for each module.
+    of_engine: RefCell<Vec<Arc<Call>>>,
+    /// Those of them that nothing polls yet.
+    unpolled: RefCell<Vec<Arc<Call>>>,
+    /// Whether this entry has changed any field here.
+    is_used: Cell<bool>,
+    /// The CPU time of the entry before the current call took over.
+    spent_before: Cell<Duration>,
+    /// The time that is left for the calls of the engine, after an interrupt in this entry.
+    grace: Cell<Option<Duration>>,
+    /// Whether they have used it up. The remaining jobs then wait for the next entry.
+    has_stopped: Cell<bool>,
+    /// The socket whose operation has caused the running jobs.
+    pub(super) socket: Cell<Option<u64>>,
+}
+
+/// What an entry has done besides the work of its host.
+#[derive(Default)]
+pub(crate) struct GuestWork {
+    /// The CPU time that the clock no longer shows.
+    pub(crate) spent: Duration,
+    /// The new calls of the engine. Their operations need a task.
+    pub(crate) new_calls: Vec<Arc<Call>>,
+}
+
+impl<'js> Vm<'js> {
+    /// The owner of the running code. The top level has no call.
+    pub(super) fn owner(&self) -> Owner {
+        match &*self.current.borrow() {
+            Some(call) => call.into(),
+            None => Owner {
+                call: Weak::new(),
+                module: self.loading.get(),
+            },
+        }
+    }
+
+    /// A number that differs for each [`Self::owner`].
+    pub(super) fn owner_id(&self) -> u64 {
+        match &*self.current.borrow() {
+            Some(call) => call.id,
+            None => u64::MAX - self.loading.get() as u64,
+        }
+    }
+
+    /// The call that has entered the engine.
+    pub(super) fn host(&self) -> Option<Arc<Call>> {
+        let host = self.owners.host.borrow().clone();
+        host.or_else(|| self.current.borrow().clone())
+    }
+
+    /// Whether this call has entered the engine.
+    pub(super) fn is_host(&self, call: &Call) -> bool {
+        match &*self.owners.host.borrow() {
+            Some(host) => host.id == call.id,
+            None => self.owner_id() == call.id,
+        }
+    }
+
+    /// The call of the engine for code of this module. `None` while the modules are loaded.
+    pub(super) fn engine_call(&self, module: usize) -> Option<Arc<Call>> {
+        let owners = &self.owners;
+        owners.is_used.set(true);
+        let modules = self.lasting.modules.get();
+        let module = match modules.and_then(|modules| modules.get(module)) {
+            Some(module) => module.clone(),
+            None => self.host()?.module.clone(),
+        };
+        let mut calls = owners.of_engine.borrow_mut();
+        if let Some(known) = calls.iter().find(|call| call.module.index == module.index) {
+            return Some(known.clone());
+        }
+        let host = self.host()?;
+        let is_lasting = self.lasting.lifetimes == Lifetimes::Lasting;
+        let role = if is_lasting {
+            Role::Engine
+        } else {
+            Role::Leftover
+        };
+        let call = Call::of_engine(module, role, &host);
+        if host.closed.load(Relaxed) && !is_lasting {
+            // Nobody needs this code, and it could try its operations again for ever.
+            call.close();
+        } else {
+            owners.unpolled.borrow_mut().push(call.clone());
+        }
+        calls.push(call.clone());
+        Some(call)
+    }
+
+    /// Lets the following code run as this owner, or as the engine if the owner has ended.
+    pub(super) fn switch_to_owner(&self, owner: &Owner) {
+        let call = owner.call.upgrade().filter(|call| self.may_run(call));
+        if let Some(call) = call.or_else(|| self.engine_call(owner.module)) {
+            self.switch_to(call);
+        }
+    }
+
+    fn may_run(&self, call: &Call) -> bool {
+        if matches!(call.exceeded.get(), Some(Limit::Cpu | Limit::Memory)) {
+            return false;
+        }
+        // The last entry of a call runs the code that its end causes.
+        !call.closed.load(Relaxed)
+            || self.is_host(call) && self.lasting.lifetimes != Lifetimes::Lasting
+    }
+
+    fn switch_to(&self, call: Arc<Call>) {
+        if self.owner_id() != call.id {
+            self.hand_over(call);
+        }
+    }
+
+    /// Charges the current call for its time, and starts the clock for the next one.
+    fn hand_over(&self, next: Arc<Call>) {
+        let Some(previous) = self.current.replace(Some(next.clone())) else {
+            return;
+        };
+        self.owners.is_used.set(true);
+        self.charge_time(&previous);
+        let host = self.owners.host.take().unwrap_or_else(|| previous.clone());
+        if previous.id != host.id && previous.role != Role::Engine {
+            // Its task must see what its code has done.
+            previous.waker.wake();
+        }
+        let mut budget = next.cpu_left();
+        if host.closed.load(Relaxed) {
+            // A destructor may have made this entry, so it must not pause.
+            budget = budget.min(GRACE);
+        }
+        if next.role != Role::Hook {
+            budget = self.owners.grace.get().unwrap_or(budget);
+        }
+        self.clock.hand_over(next.module.index, budget);
+        if next.id != host.id {
+            self.owners.host.replace(Some(host));
+        }
+    }
+
+    fn charge_time(&self, call: &Call) {
+        let owners = &self.owners;
+        let (_, spent) = self.clock.spent();
+        call.add_cpu_time(spent);
+        owners.spent_before.set(owners.spent_before.get() + spent);
+        if call.role != Role::Hook {
+            let left = owners.grace.get().map(|left| left.saturating_sub(spent));
+            owners.grace.set(left);
+        }
+        if self.memory.exceeded() {
+            self.lasting.retire();
+            call.exceed(Limit::Memory);
+        }
+    }
+
+    /// Runs all pending jobs, and returns to the host. Returns false if the host has no time left.
+    #[inline]
+    pub(crate) fn run_jobs(&self, ctx: &Ctx<'js>) -> bool {
+        if !raw::has_pending_job(ctx) && !self.clock.has_interrupted() {
+            self.end_labels();
+            return true;
+        }
+        self.run_pending_jobs(ctx)
+    }
+
+    fn run_pending_jobs(&self, ctx: &Ctx<'js>) -> bool {
+        while !self.owners.has_stopped.get() {
+            if self.clock.has_interrupted() {
+                self.after_interrupt();
+            } else if raw::has_pending_job(ctx) {
+                self.run_job(ctx);
+            } else {
+                break;
+            }
+        }
+        self.end_labels();
+        if !self.owners.is_used.get() {
+            return true;
+        }
+        let Some(host) = self.host() else {
+            return true;
+        };
+        let has_time = host.exceeded.get() != Some(&Limit::Cpu) && !self.owners.has_stopped.get();
+        self.switch_to(host);
+        has_time
+    }
+
+    /// Ends the current call, whose time is over. Its promises are now in an undefined state, so the engine is retired. Its
+    /// remaining jobs get a short time, because other calls may wait for them.
+    #[cold]
+    fn after_interrupt(&self) {
+        let owners = &self.owners;
+        owners.is_used.set(true);
+        self.lasting.retire();
+        let current = self.current.borrow().clone();
+        let Some(call) = current else {
+            return owners.has_stopped.set(true);
+        };
+        let is_of_engine = call.role != Role::Hook;
+        if is_of_engine && owners.grace.get().is_some() {
+            return self.stop_jobs();
+        }
+        call.exceed(Limit::Cpu);
+        if is_of_engine && let Some(socket) = owners.socket.get() {
+            self.lasting.close_socket(socket);
+        }
+        let Some(next) = self.engine_call(call.module.index) else {
+            return owners.has_stopped.set(true);
+        };
+        self.hand_over(next.clone());
+        let grace = owners.grace.get().unwrap_or(GRACE);
+        owners.grace.set(Some(grace));
+        self.clock.hand_over(next.module.index, grace);
+    }
+
+    /// Gives up jobs that do not end. Those of the host may be among them, so it fails, and another call tries the rest.
+    fn stop_jobs(&self) {
+        self.owners.has_stopped.set(true);
+        let Some(host) = self.host() else { return };
+        if host.role == Role::Hook {
+            host.exceed(Limit::Cpu);
+        }
+        if let Some(other) = self.other_open_call(host.id) {
+            other.request_entry();
+        }
+    }
+
+    /// Makes a call the host of an entry.
+    #[inline]
+    pub(crate) fn begin_entry(&self, call: &Arc<Call>) {
+        self.current.replace(Some(call.clone()));
+        self.mark_stack();
+        if !self.parked.borrow().is_empty() {
+            self.start_parked(call);
+        }
+    }
+
+    /// Ends an entry, after the host was charged for its time.
+    #[inline]
+    pub(crate) fn end_entry(&self, host: &Call) -> Option<GuestWork> {
+        self.current.replace(None);
+        (self.owners.is_used.get() || host.role == Role::Engine).then(|| self.take_guest_work())
+    }
+
+    fn take_guest_work(&self) -> GuestWork {
+        let owners = &self.owners;
+        owners.is_used.set(false);
+        owners.has_stopped.set(false);
+        owners.socket.set(None);
+        let is_ok = owners.grace.take().is_none();
+        let mut calls = owners.of_engine.borrow_mut();
+        calls.retain(|call| call.role == Role::Engine);
+        for call in &*calls {
+            let spent = call.end_callback(is_ok).as_nanos() as u64;
+            self.lasting.spent_nanos.fetch_add(spent, Relaxed);
+        }
+        GuestWork {
+            spent: owners.spent_before.take(),
+            new_calls: owners.unpolled.take(),
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! A hook whose client has disconnected.
+//!
+//! With sockets, it runs on to its end or its `wall`, so that it commits its transaction or releases its connection.
+//! Otherwise its operations are rejected. A timer cannot be rejected, so the hook continues while it waits for timers only,
+//! and its `finally` blocks run.
+
+use super::Invocation;
+use crate::engine::failure::Failure;
+use crate::engine::pausable::Pausable;
+use std::future::poll_fn;
+use std::sync::atomic::Ordering::Relaxed;
+use tokio::runtime::Handle;
+
+impl Invocation {
+    /// Moves an unfinished hook to a task of its own. Returns false if it ends here.
+    pub(super) fn continue_without_client(&mut self) -> bool {
+        let has_sockets = self.slot.lasting.lifetimes.has_sockets();
+        if self.call.exceeded.get().is_some() || !has_sockets && !self.may_be_shared() {
+            return false;
+        }
+        let Ok(runtime) = Handle::try_current() else {
+            return false;
+        };
+        let is_needed = has_sockets || self.is_needed();
+        let mut rest = self.split_off_remaining();
+        if !is_needed {
+            rest.leave();
+        }
+        runtime.spawn(Pausable::new(rest.run_without_client(is_needed)));
+        true
+    }
+
+    /// Continues a hook without a client until it ends, or until it waits for anything else than timers.
+    async fn run_timers(&mut self) -> Result<(), Failure> {
+        let entry = |this: &mut Self| -> Result<Option<()>, Failure> {
+            this.enter(|_, _, _| Ok(None::<()>))?;
+            let operations = this.operations();
+            let waits = this
+                .enter(|_, vm, call| Ok(Some(vm.is_waiting(call) && vm.are_timers(&operations))))?;
+            let continues = waits == Some(true) && this.may_be_shared();
+            Ok((!continues).then_some(()))
+        };
+        self.run_until(entry).await
+    }
+
+    /// Continues a hook until it has a result.
+    async fn run_to_end(&mut self) -> Result<(), Failure> {
+        let entry =
+            |this: &mut Self| this.enter(|_, vm, call| Ok((!vm.is_waiting(call)).then_some(())));
+        self.run_until(entry).await?;
+        self.run_rest().await
+    }
+
+    /// Makes entries, the first one at once, until one returns a value.
+    async fn run_until(
+        &mut self,
+        entry: fn(&mut Self) -> Result<Option<()>, Failure>,
+    ) -> Result<(), Failure> {
+        self.call.request_entry();
+        loop {
+            if poll_fn(|cx| self.poll_entries(cx, entry)).await?.is_some() {
+                return Ok(());
+            }
+            if Box::pin(self.queue(entry)).await??.is_some() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Continues a hook without a client. `is_needed` says whether others need its operations now.
+    async fn run_abandoned(&mut self, mut is_needed: bool) -> Result<(), Failure> {
+        loop {
+            if is_needed {
+                self.run_rest().await?;
+            }
+            self.leave();
+            self.run_timers().await?;
+            // The hook may have called `waitUntil`, and other hooks may have begun.
+            let has_work = self.call.background.load(Relaxed) as usize > self.call.open_streams();
+            is_needed =
+                has_work || self.may_be_shared() && self.slot.occupancy.awaited.load(Relaxed) > 0;
+            if !is_needed {
+                return Ok(());
+            }
+        }
+    }
+
+    /// The task of a hook whose client has disconnected.
+    async fn run_without_client(mut self, is_needed: bool) {
+        let ended = if self.slot.lasting.lifetimes.has_sockets() {
+            self.run_to_end().await
+        } else {
+            self.run_abandoned(is_needed).await
+        };
+        self.report_background(ended);
+    }
+}

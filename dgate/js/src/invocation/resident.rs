@@ -1,0 +1,150 @@
+//! The task that polls the sockets and timers of an engine, also between requests.
+//!
+//! It does not keep its slot alive, and ends when the engine closes. It follows the slot to another worker, so that two
+//! workers do not wait for one engine.
+
+use super::operations::Operations;
+use super::slot::Slot;
+use super::{Invocation, Stage};
+use crate::engine::call::Call;
+use crate::engine::failure::{Failure, Limit};
+use crate::engine::lasting::Lasting;
+use crate::engine::metrics::CALLBACK;
+use crate::engine::operation::{Outcome, StartedOperation};
+use crate::engine::pausable::Pausable;
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+
+/// The time in which all callbacks together get `limits.cpu`, while no request runs.
+const IDLE_PERIOD: Duration = Duration::from_secs(10);
+
+struct Resident {
+    slot: Weak<Slot>,
+    lasting: Arc<Lasting>,
+    call: Arc<Call>,
+    operations: Operations,
+    started: Vec<StartedOperation>,
+    ended: VecDeque<(u64, Outcome)>,
+    /// The start of the current period without requests, and the CPU time in it.
+    idle_since: Instant,
+    spent_idle: Duration,
+}
+
+impl Invocation {
+    /// Polls the operations of a call of the engine until the engine closes.
+    pub(super) fn reside(slot: &Arc<Slot>, call: Arc<Call>) {
+        slot.lasting.add_call(call.clone());
+        let resident = Resident {
+            slot: Arc::downgrade(slot),
+            lasting: slot.lasting.clone(),
+            call,
+            operations: Operations::default(),
+            started: Vec::new(),
+            ended: VecDeque::new(),
+            idle_since: Instant::now(),
+            spent_idle: Duration::ZERO,
+        };
+        if let Ok(runtime) = Handle::try_current() {
+            resident.spawn(&runtime, dgate_core::upstream::worker());
+        }
+    }
+}
+
+impl Resident {
+    fn spawn(self, runtime: &Handle, worker: usize) {
+        runtime.spawn(Pausable::new(self.run(worker)));
+    }
+
+    async fn run(mut self, worker: usize) {
+        loop {
+            poll_fn(|cx| self.poll_work(cx)).await;
+            let Some(slot) = self.slot.upgrade().filter(|_| !self.lasting.is_closed()) else {
+                return;
+            };
+            if let Some((runtime, worker)) = slot.home.other_than(worker) {
+                self.call.request_entry();
+                return self.spawn(&runtime, worker);
+            }
+            if self.enter(slot).await.is_err() {
+                return;
+            }
+            // A fast sender must not hold up the other tasks of the worker.
+            tokio::task::coop::consume_budget().await;
+        }
+    }
+
+    /// Ready when there is a reason to enter the engine, or when it has closed.
+    fn poll_work(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.call.waker.register(cx.waker());
+        if self.lasting.is_closed() {
+            return Poll::Ready(());
+        }
+        self.call.take_inherited(&mut self.started);
+        self.operations
+            .poll_all(cx, &mut self.started, &mut self.ended);
+        if self.call.settled.swap(false, Relaxed) || !self.ended.is_empty() {
+            return Poll::Ready(());
+        }
+        Poll::Pending
+    }
+
+    /// Runs one callback. Fails if the engine cannot be entered any more.
+    async fn enter(&mut self, slot: Arc<Slot>) -> Result<(), Failure> {
+        let is_idle = !slot.home.take_visit() && slot.occupancy.awaited.load(Relaxed) == 0;
+        let mut entry =
+            Invocation::at_stage(slot, self.call.clone(), Stage::Engine, self.idle_since);
+        entry.started = std::mem::take(&mut self.started);
+        entry.ended = std::mem::take(&mut self.ended);
+        let enter = |this: &mut Invocation| this.enter(|_, _, _| Ok(None::<()>));
+        let result = if entry.must_queue() {
+            Box::pin(entry.queue(enter)).await?
+        } else {
+            enter(&mut entry)
+        };
+        self.started = std::mem::take(&mut entry.started);
+        self.ended = std::mem::take(&mut entry.ended);
+        self.count_idle_time(is_idle);
+        entry.slot.close_if_drained();
+        // A limit was reported when it was exceeded, and the running requests still need the other sockets.
+        if let Err(failure @ Failure::Broken(_)) = result {
+            self.call.report_failure(CALLBACK, &failure);
+            return Err(failure);
+        }
+        Ok(())
+    }
+
+    /// Retires an engine that computes too much without requests.
+    fn count_idle_time(&mut self, is_idle: bool) {
+        let spent = Duration::from_nanos(self.lasting.spent_nanos.swap(0, Relaxed));
+        if !is_idle {
+            self.spent_idle = Duration::ZERO;
+            return;
+        }
+        if self.spent_idle.is_zero() || self.idle_since.elapsed() > IDLE_PERIOD {
+            self.idle_since = Instant::now();
+            self.spent_idle = Duration::ZERO;
+        }
+        self.spent_idle += spent;
+        if self.spent_idle > self.call.module.limits.cpu && self.lasting.retire() {
+            self.call.exceed(Limit::Cpu);
+        }
+    }
+}
+
+/// Without this task, such as after its runtime has ended, no socket of the engine would work.
+impl Drop for Resident {
+    fn drop(&mut self) {
+        self.call.close();
+        // These may hold the call.
+        self.call.take_inherited(&mut self.started);
+        if self.lasting.close() {
+            self.lasting.retire();
+        }
+    }
+}

@@ -1,0 +1,274 @@
+//! Tests of who owns the code after an `await`, and of how long the work of a hook lives.
+
+use super::{bundle, gateway, local, problem};
+use dgate_tests::client::{Conn, get, poll_until};
+use dgate_tests::gateway::TestGateway;
+use dgate_tests::process::Process;
+use dgate_tests::upstream::TestUpstream;
+use serde_json::{Value, json};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// One module on the routes `/north` and `/south`, each with its name in `env.REGION`.
+pub(super) fn regions(source: &str, mut module: Value) -> Value {
+    let routes = ["north", "south"].map(|name| {
+        let modules = [json!({"name": "m", "env": {"REGION": name}})];
+        json!({"name": name, "paths": [format!("/{name}/**")], "modules": modules})
+    });
+    module["name"] = "m".into();
+    module["source"] = source.into();
+    module["env"] = json!({"REGION": "module"});
+    json!({"namespaces": [{"name": "default", "tags": ["main"]}], "modules": [module], "routes": routes})
+}
+
+pub(super) fn one_worker(bundle: Value) -> TestGateway {
+    TestGateway::configured(bundle, json!({"proxy": {"workers": 1}}))
+}
+
+/// Sends a request, and does not wait for its response.
+pub(super) async fn send(addr: SocketAddr, path: &str) -> Conn {
+    let mut conn = Conn::open(addr).await;
+    conn.send(format!("GET {path} HTTP/1.1\r\nHost: h\r\n\r\n"))
+        .await;
+    conn
+}
+
+pub(super) async fn says(addr: SocketAddr, path: &str, wanted: &str) {
+    poll_until(PATIENCE, path, async || {
+        get(addr, path).await.text() == wanted
+    })
+    .await;
+}
+
+/// `/north/?NAME` runs `ways.NAME`, which waits until a request of `/south` calls `release`. That one goes on in several ways,
+/// and says as whom.
+const WAITING: &str = "let release;
+    const region = () => process.env.REGION;
+    const later = () => new Promise((resolve) => { release = resolve; });
+    const failure = () => new Promise((_, reject) => { release = reject; });
+    export async function requestHandler(ctx) {
+        const [name] = ctx.query.keys();
+        if (region() === 'north') return await ways[name]();
+        if (!release) return 'nobody waits';
+        release();
+        release = undefined;
+        const seen = await Promise.all([
+            (async () => { await null; return region(); })(),
+            Promise.resolve().then(region),
+            new Promise((resolve) => queueMicrotask(() => resolve(region()))),
+        ]);
+        return seen.join();
+    }";
+
+async fn each_way_continues_as_its_request(ways: &[(&str, &str)]) {
+    let members = ways
+        .iter()
+        .map(|(name, body)| format!("async {name}() {{ {body} }},"));
+    let source = format!(
+        "{WAITING} const ways = {{ {} }};",
+        String::from_iter(members)
+    );
+    let gateway = one_worker(regions(&source, json!({})));
+    for (name, _) in ways {
+        let mut north = send(gateway.addr(), &format!("/north/?{name}")).await;
+        says(gateway.addr(), "/south/", "south,south,south").await;
+        assert_eq!(north.read_response().await.text(), "north", "{name}");
+    }
+}
+
+#[tokio::test]
+async fn code_continues_as_the_request_that_waited() {
+    each_way_continues_as_its_request(&[
+        ("awaited", "await later(); return region();"),
+        ("twice", "await later(); await null; await Promise.resolve(); return region();"),
+        ("callback", "return later().then(() => 1).then(region);"),
+        ("rejected", "try { await failure(); } catch { return region(); }"),
+        ("caught", "return failure().then(() => 'no').catch(region);"),
+        ("cleanup", "let seen; await later().finally(() => { seen = region(); }); return seen;"),
+        ("all", "await Promise.all([later(), 1]); return region();"),
+        ("nested", "await (async () => later())(); return region();"),
+        ("microtask", "await later(); return new Promise((go) => queueMicrotask(() => go(region())));"),
+        ("timer", "await later(); return new Promise((go) => setTimeout(() => go(region()), 1));"),
+        ("immediate", "await later(); return new Promise((go) => setImmediate(() => go(region())));"),
+        ("generator", "for await (const seen of (async function* () { await later(); yield region(); })()) return seen;"),
+        ("stream", "await new ReadableStream({ start(out) { release = () => out.enqueue(1); } }).getReader().read(); return region();"),
+        // Nothing follows these labels, and the jobs of the other request must not take them.
+        ("unused", "const lost = later(); Promise.resolve(lost); lost.constructor; while (release) await scheduler.wait(1); return region();"),
+    ])
+    .await;
+}
+
+#[tokio::test]
+async fn code_with_its_own_then_continues_as_the_request_that_waited() {
+    each_way_continues_as_its_request(&[
+        ("awaited", "await later(); return region();"),
+        ("thenable", "await { then(resolve) { release = resolve; } }; return region();"),
+        ("rejected", "try { await { then(_, reject) { release = reject; } }; } catch { return region(); }"),
+        ("returned", "await later(); return { then: (resolve) => resolve(region()) };"),
+        ("subclass", "await new (class extends Promise {})((resolve) => { release = resolve; }); return region();"),
+        ("callback", "return new (class extends Promise {})((resolve) => { release = resolve; }).then(region);"),
+    ])
+    .await;
+}
+
+/// `/north` runs `after` when a request of `/south` has released it. `/north/?leave` responds without waiting for that.
+fn released(after: &str) -> String {
+    format!(
+        "let release, seen = 'nothing';
+        const wait = async (up) => {{ await new Promise((resolve) => {{ release = resolve; }}); {after} }};
+        export async function requestHandler(ctx) {{
+            const up = ctx.query.get('up');
+            if (ctx.query.has('leave')) {{ seen = wait(up); return 'left'; }}
+            if (process.env.REGION === 'north') return await wait(up);
+            if (!release) return 'nobody waits';
+            release();
+            release = undefined;
+            await null;
+            if (up) await fetch(up);
+            return ctx.query.has('seen') ? await seen : 'released';
+        }}"
+    )
+}
+
+#[tokio::test]
+async fn a_waiter_pays_for_its_own_fetches() {
+    let upstream = TestUpstream::with(|_| async { http::Response::new("x") });
+    let source = released("return await (await fetch(up)).text();");
+    let module = json!({"permissions": {"net": ["127.0.0.1"]}, "limits": {"fetches": 1}});
+    let gateway = one_worker(regions(&source, module));
+    let up = upstream.url();
+    let mut north = send(gateway.addr(), &format!("/north/?up={up}")).await;
+    says(gateway.addr(), &format!("/south/?up={up}"), "released").await;
+    assert_eq!(north.read_response().await.text(), "x");
+}
+
+#[tokio::test]
+async fn an_endless_loop_fails_only_the_request_that_waited() {
+    for after in ["for (;;);", "for (;;) await null;"] {
+        let module = json!({"limits": {"cpu": "100ms"}});
+        let gateway = one_worker(regions(&released(after), module));
+        let mut north = send(gateway.addr(), "/north/").await;
+        says(gateway.addr(), "/south/", "released").await;
+        problem(&north.read_response().await, 500, "module_limit");
+    }
+}
+
+#[tokio::test]
+async fn code_of_an_ended_request_belongs_to_the_module() {
+    let upstream = TestUpstream::with(|_| async { http::Response::new("x") });
+    let source = released("return `${process.env.REGION} ${await (await fetch(up)).text()}`;");
+    let gateway = one_worker(regions(&source, local()));
+    let leave = format!("/north/?leave&up={}", upstream.url());
+    assert_eq!(get(gateway.addr(), &leave).await.text(), "left");
+    assert_eq!(get(gateway.addr(), "/south/?seen").await.text(), "module x");
+}
+
+#[tokio::test]
+async fn log_lines_and_lost_rejections_name_the_request_that_waited() {
+    let after = "console.log('went on');
+        const fail = async (text) => { await null; throw new Error(text); };
+        Promise.resolve(fail('was lost'));
+        const late = fail('was caught');
+        Promise.resolve(late);
+        await fail('was caught').catch(() => {});
+        await late.catch(() => {});
+        return 'done';";
+    // The second source makes the engine label all promises.
+    for extra in ["", "export const query = { then() {} };"] {
+        let resources = regions(&(released(after) + extra), json!({}));
+        let process = Process::start(json!({"resources": resources, "proxy": {"workers": 1}}));
+        let mut north = send(process.addr(), "/north/").await;
+        says(process.addr(), "/south/", "released").await;
+        assert_eq!(north.read_response().await.text(), "done");
+        for text in ["went on", "was lost"] {
+            let line = process.wait_for_line(text);
+            assert!(line.contains("north"), "{line}");
+        }
+        assert!(!process.output().contains("was caught"));
+    }
+}
+
+/// An upstream whose `/side` responds at once, and whose other paths respond only after that one was called.
+fn service_after_side() -> TestUpstream {
+    let (called, _) = tokio::sync::watch::channel(false);
+    TestUpstream::with(move |req| {
+        let path = req.path().to_owned();
+        let called = called.clone();
+        async move {
+            if path == "/side" {
+                called.send_replace(true);
+            }
+            let _ = called.subscribe().wait_for(|is_called| *is_called).await;
+            http::Response::new(path)
+        }
+    })
+}
+
+#[tokio::test]
+async fn work_of_a_request_modifier_runs_beside_the_service() {
+    for isolation in ["shared", "request", "thread"] {
+        let upstream = service_after_side();
+        let source = "let lookup;
+            const pause = () => new Promise((resolve) => setTimeout(resolve, 1));
+            export function requestModifier(ctx) {
+                const up = ctx.query.get('up');
+                lookup = pause().then(() => fetch(up + '/side')).then((answer) => answer.text());
+            }
+            export async function responseModifier(ctx) { ctx.response.headers.set('x-found', await lookup); }";
+        let mut fields = local();
+        fields["isolation"] = isolation.into();
+        let gateway = gateway(&[("m", source, fields)], Some(&upstream.url()));
+        let reply = get(gateway.addr(), &format!("/m/?up={}", upstream.url())).await;
+        assert_eq!(reply.header("x-found"), Some("/side"), "{isolation}");
+    }
+}
+
+#[tokio::test]
+async fn an_error_handler_awaits_the_work_of_a_failed_hook() {
+    let source = "let work;
+        export function requestModifier() {
+            work = new Promise((resolve) => setTimeout(resolve, 5, 'finished'));
+            throw new Error('no');
+        }
+        export const errorHandler = async () => new Response(await work);";
+    let upstream = service_after_side();
+    let gateway = gateway(&[("m", source, json!({}))], Some(&upstream.url()));
+    assert_eq!(get(gateway.addr(), "/m/").await.text(), "finished");
+}
+
+#[tokio::test]
+async fn unfinished_work_ends_with_its_request_and_says_why() {
+    let source = "import { sleep } from 'dgate';
+        let ended = 'runs';
+        export function requestModifier(ctx) {
+            if (ctx.query.has('ended')) return new Response(ended);
+            sleep(60_000).catch((error) => { ended = error.message; });
+        }";
+    let upstream = service_after_side();
+    let modules = [
+        ("short", source, json!({"limits": {"wall": "50ms"}})),
+        ("m", source, json!({})),
+    ];
+    let gateway = one_worker(bundle(&modules, Some(&upstream.url())));
+    let addr = gateway.addr();
+    let mut waiting = send(addr, "/m/").await;
+    let _short = send(addr, "/short/").await;
+    let exceeded = "the hook that started this operation has exceeded its limit `wall`";
+    says(addr, "/short/?ended", exceeded).await;
+    assert_eq!(get(addr, "/m/?ended").await.text(), "runs");
+    get(upstream.addr(), "/side").await;
+    assert_eq!(waiting.read_response().await.status, 200);
+    let ended = "the request that started this operation has ended";
+    says(addr, "/m/?ended", ended).await;
+}
+
+#[tokio::test]
+async fn an_immediate_of_the_top_level_runs_with_the_first_request() {
+    let source = "const ready = new Promise((resolve) => setImmediate(resolve, 'ready'));
+        clearImmediate(setImmediate(() => { throw new Error('was cleared'); }));
+        export const requestHandler = async () => `${await ready} ${typeof setTimeout(() => {})}`;";
+    let gateway = gateway(&[("m", source, json!({}))], None);
+    assert_eq!(get(gateway.addr(), "/m/").await.text(), "ready number");
+}
