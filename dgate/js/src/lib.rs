@@ -22,14 +22,23 @@
 //! 2. `invocation/group/mod.rs` chooses the slot of this worker. `invocation/loading.rs` fills a new one if there is
 //!    none.
 //! 3. `invocation/slot.rs` enters the engine and starts the clock. The hook runs with a `bridge/context.rs` as `ctx`.
-//! 4. A function that waits, such as `builtins/fetch.rs`, leaves a future in `engine/vm.rs` and returns a promise.
+//! 4. A function that waits, such as `builtins/fetch.rs`, leaves a future in `engine/vm/mod.rs` and returns a promise.
 //!    `invocation/mod.rs` polls the future in the request's task, and enters the slot again with its result. A task for
 //!    each `fetch` would cost a wake-up.
 //! 5. `hooks/results.rs` converts the returned value. `Call::error` in `engine/call.rs` converts a failure.
-//! 6. `invocation/background.rs` continues streams and `waitUntil`, and ends everything else.
+//! 6. `invocation/background.rs` continues streams, `waitUntil`, and other work while the request runs.
 //!
 //! `fetch` of Workers is the request handler under another name (`hooks/handler.rs`), and `ctx.next` is the `Next` of
 //! plugins (`bridge/next.rs`). `builtins/v1` adapts modules with `api: v1` to today's hooks.
+//!
+//! # Lifetimes
+//!
+//! Each job in an engine has an owner, a `Call`, whose `env`, permissions, limits and log apply. Code after `await` belongs to
+//! the call that has waited (`engine/vm/labels.rs`), so one entry can run code of several requests (`engine/vm/owners.rs`).
+//! Code that belongs to no running request gets a call of the engine.
+//!
+//! In a module with sockets, that call also owns the sockets and timers (`engine/vm/outliving.rs`), and a task polls them
+//! until the engine closes (`invocation/resident.rs`, `engine/lasting.rs`).
 //!
 //! # Threads and limits
 //!

@@ -47,10 +47,14 @@ impl Sockets {
         lease
     }
 
+    pub(crate) fn is_retired(&self) -> bool {
+        self.is_retired.load(Relaxed)
+    }
+
     /// Waits until no configuration contains this version.
     pub(crate) async fn retired(&self) {
         let notified = self.retirement.notified();
-        if !self.is_retired.load(Relaxed) {
+        if !self.is_retired() {
             notified.await;
         }
     }

@@ -261,7 +261,7 @@ impl Slot {
             ))
         });
         if self.lasting.lifetimes == Lifetimes::Lasting && call.role == Role::Hook {
-            self.home.visit();
+            self.home.visit(call);
         }
         for call in new_calls {
             Invocation::continue_for_engine(self, call);

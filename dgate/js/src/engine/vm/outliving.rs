@@ -48,6 +48,10 @@ impl<'js> Vm<'js> {
         connection: Weak<dyn Connection>,
     ) -> Result<SocketPlace> {
         let lasting = &self.lasting;
+        if !lasting.lifetimes.has_sockets() {
+            let message = "connect: a module must import its sockets: add `import \"node:net\"`";
+            return Err(Exception::throw_type(ctx, message));
+        }
         let call = self.caller(ctx, "connect", false)?;
         if let Some(call) = &call {
             if call.role == Role::Leftover {
@@ -151,8 +155,8 @@ impl<'js> Vm<'js> {
         let pending = Pending {
             resolvers,
             owner,
+            timer: traits.abort.is_some() || traits.socket.is_some(),
             abort: traits.abort,
-            timer: true,
             socket: traits.socket,
         };
         self.pending.borrow_mut().insert(id, pending);

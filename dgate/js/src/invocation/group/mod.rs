@@ -106,13 +106,15 @@ impl Seat {
     }
 
     fn forget_ended(&mut self) {
-        self.requests.retain(|request| request.upgrade().is_some());
+        // A global may keep the exchange of an ended request.
+        let runs = |request: &WeakExchange| request.upgrade().is_some_and(|one| !one.has_ended());
+        self.requests.retain(runs);
     }
 
     /// Removes a slot that nothing uses, and that has been idle for this time.
     fn take_idle(&mut self, min_idle: Duration) -> Option<Arc<Slot>> {
         let unused = |(slot, idle): &(Arc<Slot>, Duration)| {
-            *idle >= min_idle && Arc::strong_count(slot) == 1
+            (*idle >= min_idle || slot.home.is_outdated()) && Arc::strong_count(slot) == 1
         };
         let index = self.slots.iter().position(unused)?;
         self.forget_ended();
