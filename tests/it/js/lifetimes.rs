@@ -146,7 +146,11 @@ async fn a_waiter_pays_for_its_own_fetches() {
 
 #[tokio::test]
 async fn an_endless_loop_fails_only_the_request_that_waited() {
-    for after in ["for (;;);", "for (;;) await null;"] {
+    for after in [
+        "for (;;);",
+        "for (;;) await null;",
+        "const twice = () => { queueMicrotask(twice); queueMicrotask(twice); }; twice(); await new Promise(() => {});",
+    ] {
         let module = json!({"limits": {"cpu": "100ms"}});
         let gateway = one_worker(regions(&released(after), module));
         let mut north = send(gateway.addr(), "/north/").await;

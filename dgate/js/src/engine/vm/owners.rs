@@ -51,8 +51,6 @@ pub(super) struct Owners {
     spent_before: Cell<Duration>,
     /// The time that is left for the calls of the engine, after an interrupt in this entry.
     grace: Cell<Option<Duration>>,
-    /// Whether they have used it up. The remaining jobs then wait for the next entry.
-    has_stopped: Cell<bool>,
     /// The socket whose operation has caused the running jobs.
     pub(super) socket: Cell<Option<u64>>,
 }
@@ -206,14 +204,14 @@ impl<'js> Vm<'js> {
     }
 
     fn run_pending_jobs(&self, ctx: &Ctx<'js>) -> bool {
-        while !self.owners.has_stopped.get() {
+        loop {
             if self.clock.has_interrupted() {
                 self.after_interrupt();
-            } else if raw::has_pending_job(ctx) {
-                self.run_job(ctx);
-            } else {
+            }
+            if !raw::has_pending_job(ctx) {
                 break;
             }
+            self.run_job(ctx);
         }
         self.end_labels();
         if !self.owners.is_used.get() {
@@ -222,9 +220,9 @@ impl<'js> Vm<'js> {
         let Some(host) = self.host() else {
             return true;
         };
-        let has_time = host.exceeded.get() != Some(&Limit::Cpu) && !self.owners.has_stopped.get();
+        let is_exceeded = host.exceeded.get() == Some(&Limit::Cpu);
         self.switch_to(host);
-        has_time
+        !is_exceeded && !self.clock.has_interrupted()
     }
 
     /// Ends the current call, whose time is over. Its promises are now in an undefined state, so the engine is retired. Its
@@ -232,39 +230,26 @@ impl<'js> Vm<'js> {
     #[cold]
     fn after_interrupt(&self) {
         let owners = &self.owners;
-        owners.is_used.set(true);
-        self.lasting.retire();
-        let current = self.current.borrow().clone();
-        let Some(call) = current else {
-            return owners.has_stopped.set(true);
+        let Some(call) = self.current.borrow().clone() else {
+            return;
         };
         let is_of_engine = call.role != Role::Hook;
         if is_of_engine && owners.grace.get().is_some() {
-            return self.stop_jobs();
+            // That time is over too. The clock stays so, and interrupts each job at its first step.
+            return;
         }
+        self.lasting.retire();
         call.exceed(Limit::Cpu);
         if is_of_engine && let Some(socket) = owners.socket.get() {
             self.lasting.close_socket(socket);
         }
         let Some(next) = self.engine_call(call.module.index) else {
-            return owners.has_stopped.set(true);
+            return;
         };
         self.hand_over(next.clone());
         let grace = owners.grace.get().unwrap_or(GRACE);
         owners.grace.set(Some(grace));
         self.clock.hand_over(next.module.index, grace);
-    }
-
-    /// Gives up jobs that do not end. Those of the host may be among them, so it fails, and another call tries the rest.
-    fn stop_jobs(&self) {
-        self.owners.has_stopped.set(true);
-        let Some(host) = self.host() else { return };
-        if host.role == Role::Hook {
-            host.exceed(Limit::Cpu);
-        }
-        if let Some(other) = self.other_open_call(host.id) {
-            other.request_entry();
-        }
     }
 
     /// Makes a call the host of an entry.
@@ -287,7 +272,6 @@ impl<'js> Vm<'js> {
     fn take_guest_work(&self) -> GuestWork {
         let owners = &self.owners;
         owners.is_used.set(false);
-        owners.has_stopped.set(false);
         owners.socket.set(None);
         let is_ok = owners.grace.take().is_none();
         let mut calls = owners.of_engine.borrow_mut();
