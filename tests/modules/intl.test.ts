@@ -137,6 +137,26 @@ test("the toLocale methods add their default fields", () => {
   expect((10n ** 22n + 1n).toLocaleString("en-US")).toBe("10,000,000,000,000,000,000,001");
 });
 
+test("the toLocale methods use en-US without arguments", () => {
+  const numbers = [0, -0, 0.5, 999, 1000, -1234567.5, 1234.5678, 1e15, 1e21, 1e-7, NaN, -Infinity, -1234n, 10n ** 20n];
+  const format = new Intl.NumberFormat("en-US");
+  expect(numbers.map((value) => value.toLocaleString())).toEqual(numbers.map(format.format));
+  expect((-1234567.5).toLocaleString()).toBe("-1,234,567.5");
+  const local = new Date(2026, 0, 5, 4, 7, 9);
+  expect([local.toLocaleString(), local.toLocaleDateString(), local.toLocaleTimeString()]).toEqual([
+    "1/5/2026, 4:07:09 AM",
+    "1/5/2026",
+    "4:07:09 AM",
+  ]);
+});
+
+test("arrays pass the locale and the options to their items", () => {
+  const list: unknown[] = [1234.5, null, [2n], "text"];
+  list.push(list);
+  expect(list.toLocaleString("en-US", { minimumFractionDigits: 2 })).toBe("1,234.50,,2.00,text,");
+  expect(new Uint16Array([1000, 2]).toLocaleString("en-US", { style: "percent" })).toBe("100,000%,200%");
+});
+
 test("numbers are rounded by their decimal digits", () => {
   expect([1.005, 999.999, -0.001, 1e21, NaN].map((value) => number(value, { maximumFractionDigits: 2 }))).toEqual([
     "1.01",

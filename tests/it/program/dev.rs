@@ -105,6 +105,24 @@ async fn a_folder_without_a_file_has_the_settings_of_the_environment_and_a_log()
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_exception_is_shown_once_with_its_source_line_in_short_lines() {
+    let source = "export function requestHandler() {
+  throw new Error('sold' + 'out' + '!'.repeat(5000), { cause: 'no' + 'stock' });
+}";
+    let process = Place::new().file("shop.js", source).dev(&[]);
+    assert_eq!(get(process.addr(), "/shop/cart").await.status, 500);
+    process.wait_for_line("status=500 latency_ms=");
+    let output = process.output();
+    for once in ["soldout", "[cause]: nostock", "2 |   throw new Error("] {
+        assert_eq!(output.matches(once).count(), 1, "{once} in {output}");
+    }
+    assert!(output.lines().all(|line| line.len() < 320), "{output}");
+    let admin = format!("http://{}", process.admin_addr());
+    let log = ends(process.place().run(&["logs", "--admin", &admin]), 0).stdout;
+    assert!(log.contains("request failed"), "{log}");
+}
+
 #[test]
 fn rejects_upstream_with_a_configuration() {
     let place = Place::new().file("dgate.yaml", "version: 1\n");

@@ -53,9 +53,12 @@ pub(crate) fn begin<'js, F: Future<Output = Outcome> + Send + 'static>(
     }
     let (call, work) = prepare()?;
     let Some(signal) = signal else {
-        return Ok(vm.start(ctx, &call, work)?.1);
+        let (operation, answer) = vm.start(ctx, &call, work)?;
+        vm.keep_call_site(ctx, operation)?;
+        return Ok(answer);
     };
     let (operation, answer) = vm.start_cancellable(ctx, &call, work)?;
+    vm.keep_call_site(ctx, operation)?;
     let glue = vm.glue()?;
     glue.abortable
         .call::<_, ()>((signal, operation as f64, answer.clone()))?;

@@ -57,9 +57,12 @@ pub(super) fn reading<'js>(
     work: impl Future<Output = Outcome> + Send + 'static,
 ) -> Result<Promise<'js>> {
     let Some(signal) = signal else {
-        return Ok(vm.start(ctx, call, work)?.1);
+        let (operation, promise) = vm.start(ctx, call, work)?;
+        vm.keep_call_site(ctx, operation)?;
+        return Ok(promise);
     };
     let (operation, promise) = vm.start_cancellable(ctx, call, work)?;
+    vm.keep_call_site(ctx, operation)?;
     let glue = vm.glue()?;
     let arguments = (signal.clone(), operation as f64, promise.clone());
     glue.abort_on_signal.call::<_, ()>(arguments)?;

@@ -2,7 +2,7 @@
 
 use crate::bridge::request::Request;
 use crate::engine::call::Timeout;
-use crate::engine::failure::thrown;
+use crate::engine::exception::thrown;
 use crate::engine::host_environment::log_while_loading;
 use crate::engine::metrics::WAIT_UNTIL;
 use crate::engine::operation::Outcome;

@@ -12,6 +12,11 @@ declare module "dgate:timers" {
   export function start(kind: Kind, callback: () => void, delay: number | undefined, args: unknown[]): number;
 }
 
+declare module "dgate:stack" {
+  /** Gives the error of work that fails later the stack of the running code. */
+  export function fromHere<T>(work: Promise<T>): Promise<T>;
+}
+
 declare module "dgate:idl" {
   type Class = abstract new (...args: never[]) => unknown;
   /** The native functions of the optional module with this name. */

@@ -20,6 +20,7 @@ mod node;
 mod secrets;
 mod service_binding;
 pub(super) mod socket;
+mod stack;
 mod state;
 mod table;
 pub(super) mod v1;
@@ -92,6 +93,11 @@ pub(super) fn exists(name: &str) -> bool {
 /// The code of a built-in module.
 pub(super) fn code(name: &str) -> Option<&'static Bytecode> {
     find(name).map(compiled::code)
+}
+
+/// The sources of all built-in modules.
+fn sources() -> impl Iterator<Item = &'static str> {
+    all().map(|module| module.source)
 }
 
 /// The code of the module that a slot loads first.

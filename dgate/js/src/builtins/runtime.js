@@ -1,6 +1,7 @@
 import native from "dgate:native";
-import "dgate:stack";
+import { fromHere } from "dgate:stack";
 import "dgate:timers";
+import "dgate:language/methods";
 import { later, load } from "dgate:idl";
 import { abortSignal, isDisturbed, isLocked, newSignal, onAbort, readAll, streamFrom, urlWith } from "dgate:web";
 
@@ -14,8 +15,8 @@ for (const type of [Headers, Request, Response])
   Object.defineProperty(type.prototype, Symbol.toStringTag, { value: type.name, configurable: true });
 
 const forms = {
-  blob() { return load("dgate:web/body").blob(this); },
-  formData() { return load("dgate:web/body").formData(this); },
+  blob() { return fromHere(load("dgate:web/body").blob(this)); },
+  formData() { return fromHere(load("dgate:web/body").formData(this)); },
 };
 for (const type of [Request, Response]) methods(type.prototype, forms);
 
@@ -30,34 +31,6 @@ Object.defineProperty(Headers.prototype, Symbol.iterator, { value: Headers.proto
 later("dgate:webcrypto", ["crypto"], true);
 later("dgate:webcrypto", ["Crypto", "CryptoKey", "SubtleCrypto"], false);
 for (const [module, ...names] of native.globals()) later(module, names, false);
-
-// Without arguments, these methods keep the results of the engine.
-function localize(prototype, name, kind) {
-  const plain = prototype[name];
-  const { [name]: value } = {
-    [name](locales = undefined, options = undefined) {
-      if (locales === undefined && options === undefined) return plain.call(this);
-      return load("dgate:intl/intl").toLocale(kind, this, locales, options);
-    },
-  };
-  Object.defineProperty(prototype, name, { value, writable: true, configurable: true });
-}
-localize(Date.prototype, "toLocaleString", "date-time");
-localize(Date.prototype, "toLocaleDateString", "date");
-localize(Date.prototype, "toLocaleTimeString", "time");
-localize(Number.prototype, "toLocaleString", "number");
-localize(BigInt.prototype, "toLocaleString", "number");
-
-// The engine keeps no code of functions, and compares texts by their code points.
-const engineText = Function.prototype.toString;
-const asInV8 = {
-  toString() { return load("dgate:language/functions").textOf(this) ?? engineText.call(this); },
-  localeCompare(other, locales = undefined, options = undefined) {
-    return load("dgate:language/collation").localeCompare(this, other, locales, options);
-  },
-};
-Function.prototype.toString = asInV8.toString;
-String.prototype.localeCompare = asInV8.localeCompare;
 
 // Lets a signal abort a `fetch`, and afterwards the reading of its response.
 export const abortable = (signal, operation, answer) => {
@@ -115,12 +88,13 @@ export const stream = (body) => {
 };
 export const source = (made) => sources.get(made);
 
-export const read = async (from, how, limit) => {
+const readStream = async (from, how, limit) => {
   const bytes = await readAll(from, limit);
   if (how === "bytes") return bytes;
   if (how === "arrayBuffer") return bytes.byteLength === bytes.buffer.byteLength ? bytes.buffer : bytes.slice().buffer;
   return how === "json" ? native.json(bytes) : native.decode(bytes);
 };
+export const read = (from, how, limit) => fromHere(readStream(from, how, limit));
 
 export const pump = async (from, sink) => {
   const reader = new ReadableStreamDefaultReader(from);

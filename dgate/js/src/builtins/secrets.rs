@@ -32,5 +32,7 @@ fn get(ctx: Ctx<'_>, Text(name): Text) -> Result<Promise<'_>> {
             Err(error) => error.into(),
         }
     };
-    Ok(vm.start(&ctx, &call, work)?.1)
+    let (operation, promise) = vm.start(&ctx, &call, work)?;
+    vm.keep_call_site(&ctx, operation)?;
+    Ok(promise)
 }

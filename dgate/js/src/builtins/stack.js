@@ -31,6 +31,15 @@ defineProperty(Error.prototype, "stack", {
   set(value) { replace(this, "stack", value); },
 });
 
+// Gives the error of work that fails later the stack of the running code.
+export function fromHere(work) {
+  const site = new Error();
+  return work.catch((error) => {
+    native.addCallSite(error, site);
+    throw error;
+  });
+}
+
 // In the remaining cases, the engine stores the stack in a property of the object.
 function placed(error) {
   const stack = own(Object(error), "stack")?.value;

@@ -3,15 +3,6 @@ import native from "dgate:native";
 
 const shown = ({ id, data, version }) => ({ id, data: JSON.parse(data), version });
 
-// An error from Rust has no position in a module, so it gets the stack of the call.
-const placed = (asked) => {
-  const here = new Error();
-  return asked.catch((error) => {
-    error.stack = `${here.stack}`.replace("Error", () => `${error}`);
-    throw error;
-  });
-};
-
 class Collection {
   #name;
   constructor(name) { this.#name = name; }
@@ -19,24 +10,24 @@ class Collection {
   get name() { return this.#name; }
 
   async get(id, { consistent } = {}) {
-    const found = await placed(native.stateGet(this.#name, String(id), consistent === true));
+    const found = await native.stateGet(this.#name, String(id), consistent === true);
     return found && shown(found);
   }
 
   async put(id, data, { if_version, ttl } = {}) {
     const json = JSON.stringify(data);
     if (json === undefined) throw new TypeError("a value without a JSON form cannot be stored");
-    return shown(await placed(native.statePut(this.#name, String(id), json, if_version, ttl)));
+    return shown(await native.statePut(this.#name, String(id), json, if_version, ttl));
   }
 
   async increment(id, options = {}) {
-    return await placed(native.stateIncrement(this.#name, String(id), JSON.stringify(options)));
+    return await native.stateIncrement(this.#name, String(id), JSON.stringify(options));
   }
 
-  async delete(id) { await placed(native.stateDelete(this.#name, String(id))); }
+  async delete(id) { await native.stateDelete(this.#name, String(id)); }
 
   async list({ prefix, limit, cursor } = {}) {
-    const { items, next } = await placed(native.stateList(this.#name, prefix ?? "", limit, cursor));
+    const { items, next } = await native.stateList(this.#name, prefix ?? "", limit, cursor);
     return { items: items.map(shown), next: next ?? null };
   }
 }

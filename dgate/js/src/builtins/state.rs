@@ -105,7 +105,9 @@ where
     let call = vm.call(ctx, "dgate/state")?;
     let work = work(call.clone());
     let work = async move { work.await.unwrap_or_else(Outcome::from) };
-    Ok(vm.start(ctx, &call, work)?.1)
+    let (operation, promise) = vm.start(ctx, &call, work)?;
+    vm.keep_call_site(ctx, operation)?;
+    Ok(promise)
 }
 
 /// Like [`start_operation`], for work that changes documents.

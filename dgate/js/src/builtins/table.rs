@@ -4,7 +4,7 @@
 use super::builtin::Builtin;
 use super::{
     cache, caches, console, crypto, fetch, host, html, intl, language, metrics, node, secrets,
-    socket, state, v1, web, workers,
+    socket, stack, state, v1, web, workers,
 };
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -20,11 +20,11 @@ pub(crate) const TEST: &str = "dgate/test";
 const BASE: &[Builtin] = &[
     Builtin::new("dgate:native", "", "export default globalThis.__native; delete globalThis.__native;"),
     module!(RUNTIME, "runtime.js").natives(&[host::install, fetch::install]),
-    module!("dgate:stack", "stack.js"),
+    module!("dgate:stack", "stack.js").natives(&[stack::install]),
     module!("dgate:timers", "timers.js"),
     module!("dgate:idl", "web/idl.js"),
     module!("dgate:contents", "web/contents.js").optional(),
-    module!("dgate:console", "web/console.js").optional().natives(&[console::install]).hints(&["console", "reportError"]),
+    module!("dgate:console", "web/console.js").optional().natives(&[console::install]).hints(&["cause", "console", "reportError"]),
     part!("comparison"),
     module!("dgate:url", "web/url.js"),
     module!("dgate:encoding", "web/encoding.js").optional().hints(&["TextDecoder", "TextEncoder"]),

@@ -3,7 +3,8 @@
 use super::{Fault, Prepared, engine_name, top_level};
 use crate::builtins;
 use crate::engine::code::sibling;
-use crate::engine::failure::{Failure, Limit, Thrown, thrown};
+use crate::engine::exception::thrown;
+use crate::engine::failure::{Failure, Limit, Thrown};
 use crate::engine::imports;
 use crate::engine::raw::{self, Bytecode, Script};
 use crate::engine::trace::{File, SourceMaps};
@@ -125,10 +126,11 @@ fn fault_from_exception(members: &[Arc<Prepared>], maps: &SourceMaps, thrown: &T
         "" => thrown.message.clone(),
         name => format!("{name}: {}", thrown.message),
     };
-    let detail = match stack.lines().count() {
+    let mut detail = match stack.lines().count() {
         0 | 1 => text,
         _ => format!("{text}\n{stack}"),
     };
+    detail += &thrown.causes;
     match maps.first_location(&thrown.stack) {
         Some((File::Module(module), position)) => Fault::new(module, Some(position), detail),
         Some((File::Bundled(file), (line, column))) => {

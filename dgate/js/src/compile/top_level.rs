@@ -6,6 +6,7 @@ use super::Prepared;
 use super::imports::specifiers;
 use crate::engine::code::{TopLevel, sibling};
 use crate::engine::env::Env;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -31,6 +32,7 @@ pub(super) fn collect(members: &[Arc<Prepared>]) -> Vec<TopLevel> {
             old: member
                 .is_v1()
                 .then(|| super::old::describe(member, members)),
+            missing_locales: Mutex::default(),
         }
     };
     members.iter().map(top_level).collect()

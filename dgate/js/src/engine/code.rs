@@ -6,6 +6,7 @@ use super::lasting::{Lifetimes, OwnModules};
 use super::raw::{Bytecode, Script};
 use super::trace::SourceMaps;
 use dgate_core::hook::HookSet;
+use parking_lot::Mutex;
 use rquickjs::{Ctx, Object};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -49,6 +50,8 @@ pub(crate) struct TopLevel {
     pub(crate) is_script: bool,
     /// Set for `api: v1`.
     pub(crate) old: Option<OldCode>,
+    /// The missing locales of which one of its engines has warned.
+    pub(crate) missing_locales: Mutex<Vec<String>>,
 }
 
 /// What the adapter knows about the code of a module with `api: v1`.

@@ -92,6 +92,9 @@ pub(crate) fn log_while_loading(
             failure: false,
         }),
         None if QUIET.get() => {}
+        None if matches!(level, "warn" | "error") => {
+            tracing::warn!(target: "dgate::module", namespace, "while a module is loaded: {text}")
+        }
         None => {
             tracing::info!(target: "dgate::module", namespace, "while a module is loaded: {text}")
         }

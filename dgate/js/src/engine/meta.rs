@@ -107,19 +107,18 @@ impl ModuleInfo {
 
     /// Formats an exception with positions in the original source.
     pub(crate) fn describe(&self, thrown: &Thrown) -> String {
-        self.with_stack(
-            format!("{}: {}", thrown.name, thrown.message),
-            &thrown.stack,
-        )
+        let head = format!("{}: {}", thrown.name, thrown.message);
+        self.with_stack(head, &thrown.stack) + &thrown.causes
     }
 
     /// An exception as the cause of an error. It gets into traces, so it hides what the module's log lines hide.
     pub(crate) fn exception(&self, thrown: &Thrown) -> Exception {
         let hide = |text: &str| without_secrets(text, self.env.secrets()).into_owned();
+        let stack = self.maps.stack(&thrown.stack) + &thrown.causes;
         Exception {
             name: hide(&thrown.name),
             message: hide(&thrown.message),
-            stack: hide(&self.maps.stack(&thrown.stack)),
+            stack: hide(stack.trim_start_matches('\n')),
         }
     }
 

@@ -4,16 +4,21 @@
 //! - Per module: `code`, `env` with `database`, `links` and `redaction`, `imports`, `meta`, `counters`, `sockets`, and `trace` for source positions.
 //! - Per engine: `vm`, `glue` and `lasting`; `clock`, `watchdog`, `turns` and `pausable` for time; `raw` for all `unsafe` code.
 //! - Per run of a hook: `call`, `pass_on`, `operation`, `waits`, `channel` and `failure`.
+//! - Per engine: `vm` and `glue`; `clock`, `watchdog`, `turns` and `pausable` for time; `raw` for all `unsafe` code.
+//! - Per run of a hook: `call`, `pass_on`, `operation` with its `call_site`, `waits`, `channel`, `failure`, and `exception` with its `causes`.
 //! - Values: `text`, `header_strings`, and `json` with its `json_reader`, `keys` and `shapes`.
 
 pub(super) mod cache;
 pub(super) mod call;
+pub(super) mod call_site;
+mod causes;
 pub(super) mod channel;
 pub(super) mod clock;
 pub(super) mod code;
 pub(super) mod counters;
 pub(super) mod database;
 pub(super) mod env;
+pub(super) mod exception;
 pub(super) mod failure;
 pub(super) mod glue;
 pub(super) mod header_strings;

@@ -2,6 +2,7 @@
 //! promise. The invocation polls the future, and enters the engine again to settle the promise with the result. It owns
 //! the operation; `invocation` describes what happens to operations of an ended invocation.
 
+use super::call_site::CallSite;
 use super::json::{self, Parser};
 use super::raw;
 use super::store::StoreError;
@@ -87,13 +88,19 @@ impl Outcome {
 pub(crate) struct Resolvers<'js> {
     resolve: Function<'js>,
     reject: Function<'js>,
+    pub(crate) call_site: Option<CallSite<'js>>,
 }
 
 impl<'js> Resolvers<'js> {
     /// A pending promise and its functions.
     pub(crate) fn new(ctx: &Ctx<'js>) -> Result<(Promise<'js>, Self)> {
         let (promise, resolve, reject) = Promise::new(ctx)?;
-        Ok((promise, Self { resolve, reject }))
+        let resolvers = Self {
+            resolve,
+            reject,
+            call_site: None,
+        };
+        Ok((promise, resolvers))
     }
 
     /// Settles the promise with a value or an exception.
@@ -105,6 +112,9 @@ impl<'js> Resolvers<'js> {
     }
 
     pub(crate) fn reject(self, reason: Value<'js>) -> Result<()> {
+        if let Some(call_site) = &self.call_site {
+            call_site.add_to(&reason);
+        }
         self.reject.call((reason,))
     }
 }

@@ -5,7 +5,7 @@ use super::raw::Script;
 use dgate_model::input::source_map::InlineMap;
 use dgate_typescript::Transpiled;
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// Maximum number of frames shown per stack.
 const MAX_FRAMES: usize = 16;
@@ -22,6 +22,8 @@ pub(crate) struct SourceFile {
     added_lines: u32,
     inline: Option<InlineMap>,
     is_bundle: bool,
+    /// Whether it reads `RegExp.$1` or a relative. The first engine finds that out.
+    pub(crate) reads_last_match: OnceLock<bool>,
 }
 
 impl SourceFile {
@@ -38,7 +40,13 @@ impl SourceFile {
             added_lines: if is_script { Script::ADDED_LINES } else { 0 },
             inline: InlineMap::from_source(text),
             is_bundle: dgate_typescript::is_bundle(text),
+            reads_last_match: OnceLock::new(),
         }
+    }
+
+    /// The JavaScript that the engine runs.
+    pub(crate) fn code(&self) -> &str {
+        &self.transpiled.code
     }
 
     /// Converts a position of the engine to one in the transpiled code. The column still counts from [`first_column`].

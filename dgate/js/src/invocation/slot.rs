@@ -12,7 +12,8 @@ use crate::builtins::workers;
 use crate::engine::call::{Call, Role};
 use crate::engine::clock::{Clock, SLOW};
 use crate::engine::code::{Code, Exports, HOOKS, Hook};
-use crate::engine::failure::{Failure, Limit, failure, thrown};
+use crate::engine::exception::{failure, thrown_with};
+use crate::engine::failure::{Failure, Limit};
 use crate::engine::lasting::{Lasting, Lifetimes};
 use crate::engine::operation::StartedOperation;
 use crate::engine::raw::interrupts::InterruptHandler;
@@ -414,7 +415,7 @@ fn log_rejections<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, host: &Call) {
     }
     for Rejection { reason, call, .. } in vm.unhandled.take() {
         let call = call.as_deref().unwrap_or(host);
-        let thrown = thrown(ctx, CaughtError::Value(reason));
+        let thrown = thrown_with(ctx, Some(&call.module.env), CaughtError::Value(reason));
         call.module.log_uncaught(
             &call.exchange(),
             "warn",

@@ -287,11 +287,28 @@ declare function structuredClone<T>(value: T, options?: { transfer?: ArrayBuffer
 
 /** Writes to the log of the gateway, with the request id and the name of the module. */
 interface Console {
+  /** Logs an error if the condition is false. It does not throw. */
+  assert(condition?: unknown, ...data: unknown[]): void;
+  /** Does nothing. */
+  clear(): void;
+  count(label?: string): void;
+  countReset(label?: string): void;
   debug(...data: unknown[]): void;
+  dir(value?: unknown, options?: { depth?: number | null; colors?: boolean }): void;
+  dirxml(...data: unknown[]): void;
   error(...data: unknown[]): void;
+  group(...data: unknown[]): void;
+  groupCollapsed(...data: unknown[]): void;
+  groupEnd(): void;
   info(...data: unknown[]): void;
   /** The same as `info`. */
   log(...data: unknown[]): void;
+  table(rows?: unknown, columns?: readonly string[]): void;
+  time(label?: string): void;
+  timeEnd(label?: string): void;
+  timeLog(label?: string, ...data: unknown[]): void;
+  /** Logs the data and the stack of the call. */
+  trace(...data: unknown[]): void;
   warn(...data: unknown[]): void;
 }
 declare var console: Console;

@@ -53,8 +53,6 @@ pub struct Builder {
     pub(super) site: Option<super::site::Flags>,
     #[cfg(all(feature = "cli", feature = "js"))]
     engine: Option<dgate_js::Engine>,
-    #[cfg(all(feature = "cli", feature = "js"))]
-    host_environment: Option<Arc<dyn dgate_js::HostEnvironment>>,
     #[cfg(feature = "admin")]
     pub(super) admin: Option<dgate_admin::Admin>,
 }
@@ -428,16 +426,6 @@ impl Builder {
         self
     }
 
-    /// Passes on the log output and exceptions of modules, in addition to logging them.
-    #[cfg(all(feature = "cli", feature = "js"))]
-    pub(crate) fn host_environment(
-        mut self,
-        host_environment: Arc<dyn dgate_js::HostEnvironment>,
-    ) -> Self {
-        self.host_environment = Some(host_environment);
-        self
-    }
-
     /// Adds an Admin API, which starts when the gateway serves. It replaces that of the configuration.
     #[cfg(feature = "admin")]
     pub fn admin(mut self, admin: crate::admin::Admin) -> Self {
@@ -583,16 +571,6 @@ impl Builder {
         #[cfg(feature = "js")]
         {
             let stores = Arc::new(dgate_control::ModuleStores(ledger.clone()));
-            #[cfg(feature = "cli")]
-            let engine = match self.host_environment.take() {
-                Some(host_environment) => dgate_js::Engine::with_host_environment(
-                    host_environment,
-                    Some(stores.clone()),
-                    Some(stores),
-                ),
-                None => dgate_js::Engine::with_stores(Some(stores.clone()), Some(stores)),
-            };
-            #[cfg(not(feature = "cli"))]
             let engine = dgate_js::Engine::with_stores(Some(stores.clone()), Some(stores));
             compiler = compiler.with_engine(engine);
         }

@@ -1,6 +1,7 @@
 //! Turns the events of `tracing` into lines. The formats of `tracing_subscriber` limit neither their size nor their
 //! line breaks.
 
+use super::brief::{self, SourceLines};
 use super::line::Style;
 use super::record::{FieldValue, Record};
 use crate::secrecy::EventSecrets;
@@ -14,7 +15,10 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields, FormattedFields};
 use tracing_subscriber::registry::LookupSpan;
 
-pub(super) struct EventFormat(pub(super) Style);
+pub(super) struct EventFormat {
+    pub(super) style: Style,
+    pub(super) source_lines: Option<SourceLines>,
+}
 
 impl<S, N> FormatEvent<S, N> for EventFormat
 where
@@ -38,7 +42,11 @@ where
         }
         record.add_event(event);
         let mut line = Vec::with_capacity(512);
-        self.0.write(&mut line, &record);
+        if self.style.is_brief {
+            brief::write(self.style, &mut line, record, self.source_lines.as_ref());
+        } else {
+            self.style.write(&mut line, &record);
+        }
         writer.write_str(&String::from_utf8_lossy(&line))
     }
 }

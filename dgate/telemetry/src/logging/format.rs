@@ -3,9 +3,9 @@
 //! Most of them are short and have nothing to escape. As text or JSON, those are written directly, which is several
 //! times faster than [`Style::write`] and gives the same line.
 
-use super::combined;
 use super::line::Style;
 use super::record::Record;
+use super::{brief, combined};
 use dgate_core::layer::trace::access::{AccessRecord, Value, Visitor};
 use dgate_model::config::LogFormat;
 use std::io::Write;
@@ -39,6 +39,9 @@ impl Format {
             texts.len() <= MAX_DIRECT_BYTES && is_plain(texts) && record.added().len() == 0;
         match self.style.format {
             LogFormat::Combined => combined::write(out, time, record),
+            _ if self.style.is_brief => {
+                brief::write(self.style, out, Record::from_access(time, record), None);
+            }
             LogFormat::Json if direct => {
                 out.extend_from_slice(br#"{"timestamp":""#);
                 self.time(out, time);

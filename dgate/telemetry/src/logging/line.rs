@@ -17,6 +17,8 @@ pub(super) struct Style {
     /// Whether a person reads the lines.
     pub(super) terminal: bool,
     pub(super) color: bool,
+    /// Whether records have the short form of `brief`.
+    pub(super) is_brief: bool,
 }
 
 impl Style {
@@ -26,6 +28,7 @@ impl Style {
             format,
             terminal: false,
             color: false,
+            is_brief: false,
         }
     }
 

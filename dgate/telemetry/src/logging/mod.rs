@@ -3,6 +3,7 @@
 //!
 //! All lines pass through one `Queue`. Access records go there directly, and other lines through `tracing`.
 
+mod brief;
 mod combined;
 mod ecs;
 mod escape;
@@ -17,6 +18,7 @@ mod queue;
 mod record;
 
 use crate::ring::{LogLayer, LogRing};
+pub use brief::SourceLines;
 use dgate_core::layer::trace::access::divert;
 use dgate_core::layer::trace::policy;
 use dgate_model::StartError;
@@ -48,12 +50,15 @@ impl Drop for Guard {
 
 /// Starts logging. If the program has installed a subscriber, that one gets all lines instead.
 pub fn init(config: &LogConfig) -> Result<(Guard, LogRing), StartError> {
-    start(config, std::io::stderr().is_terminal())
+    start(config, None)
 }
 
-/// Like [`init`], for a log that a person reads also through a pipe or a file: a stack has a line for each frame.
-pub fn init_for_people(config: &LogConfig) -> Result<(Guard, LogRing), StartError> {
-    start(config, true)
+/// Like [`init`], for `dgate dev`: as text, lines are short, and an exception appears once, with its source lines.
+pub fn init_for_development(
+    config: &LogConfig,
+    source_lines: SourceLines,
+) -> Result<(Guard, LogRing), StartError> {
+    start(config, Some(source_lines))
 }
 
 /// Prepares foreign text for printing beside the log. It escapes control characters and indents further lines, so the
@@ -64,11 +69,17 @@ pub fn printable(text: &str) -> String {
     String::from_utf8_lossy(&out).into_owned()
 }
 
-fn start(config: &LogConfig, is_for_people: bool) -> Result<(Guard, LogRing), StartError> {
+fn start(
+    config: &LogConfig,
+    source_lines: Option<SourceLines>,
+) -> Result<(Guard, LogRing), StartError> {
+    let is_text = matches!(config.format, LogFormat::Text | LogFormat::Combined);
+    let is_brief = is_text && source_lines.is_some();
     let terminal = std::io::stderr().is_terminal();
     let style = Style {
         format: config.format,
-        terminal: is_for_people,
+        terminal: terminal || is_brief,
+        is_brief,
         color: terminal && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty()),
     };
     let ring = LogRing::default();
@@ -76,7 +87,10 @@ fn start(config: &LogConfig, is_for_people: bool) -> Result<(Guard, LogRing), St
     let layer = tracing_subscriber::fmt::layer()
         .with_ansi(false)
         .with_writer(queue.clone())
-        .event_format(EventFormat(style));
+        .event_format(EventFormat {
+            style,
+            source_lines,
+        });
     #[cfg(feature = "otlp")]
     let layer = layer.and_then(export::ExportLayer);
     ring.count_unwritten({

@@ -25,6 +25,15 @@ pub(super) enum FieldValue<'a> {
     Literal(String),
 }
 
+impl FieldValue<'_> {
+    pub(super) fn text(&self) -> &str {
+        match self {
+            Self::Quoted(text) | Self::Bare(text) => text,
+            Self::Literal(text) => text,
+        }
+    }
+}
+
 impl<'a> Record<'a> {
     pub(super) fn new(time: SystemTime, level: Level, target: &'a str) -> Self {
         Self {

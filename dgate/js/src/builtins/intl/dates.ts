@@ -1,5 +1,16 @@
 // `Intl.DateTimeFormat`, in the Gregorian calendar.
-import { choice, choose, count, defined, joined, type Options, optionsOf, type Part, WIDTHS } from "dgate:intl/locale";
+import {
+  checkSystem,
+  choice,
+  choose,
+  count,
+  defined,
+  joined,
+  type Options,
+  optionsOf,
+  type Part,
+  WIDTHS,
+} from "dgate:intl/locale";
 import { type Fields, isNumeric, LOCALES, type Locale, pattern } from "dgate:intl/patterns";
 import { STYLES, zoneName } from "dgate:intl/zone_names";
 import { type Zone, zoneOf } from "dgate:intl/zones";
@@ -80,6 +91,8 @@ export class Dates {
     const [name, tag] = choose(locales, AVAILABLE);
     const locale = LOCALES[name] as Locale;
     const options = optionsOf(given);
+    checkSystem("calendar", options, tag);
+    checkSystem("numberingSystem", options, tag);
     const { hour12 } = options;
     const tagged = /-u-(?:.*-)?hc-(h1[12]|h2[34])\b/.exec(tag)?.[1];
     const asked = choice(options, "hourCycle", CYCLES) ?? tagged ?? locale.hourCycle;

@@ -1,4 +1,6 @@
 // What all formats of `Intl` share: the choice of a locale, options, and constructors.
+import { natives } from "dgate:idl";
+import native from "dgate:native";
 
 export type Options = Record<string, unknown>;
 
@@ -41,13 +43,52 @@ export function getCanonicalLocales(locales?: unknown): string[] {
 const lookup = (tag: string, available: string[]) =>
   available.findLast((name) => tag === name || tag.startsWith(`${name}-`));
 
+export const languageOf = (tag: string): string => tag.split("-")[0];
+
+const { isFirstWarning, maxWarnings } = natives<{ isFirstWarning(subject: string): boolean; maxWarnings: number }>(
+  "dgate:intl/locale",
+);
+const warned = new Set<string>();
+
+/** Logs that a locale or one of its settings is missing, unless the module has been told. */
+export function warnOnce(subject: string, text: string): void {
+  if (warned.size >= maxWarnings || warned.has(subject)) return;
+  warned.add(subject);
+  if (isFirstWarning(subject)) native.log("warn", text);
+}
+
+const EXTENSIONS = /-[a-z\d]-.*/;
+const ADVICE = "format the value yourself, or with a package that has its own locale data";
+
+/** These write numbers, lists and relative times as `en-US` does, apart from details. */
+const LIKE_AMERICAN = ["en-GB", "en-CA"];
+
 /** The first of `locales` that is available, or its language, and the tag that asked for it. `available` lists a language before its regions. */
 export function choose(locales: unknown, available: string[]): [locale: string, tag: string] {
-  for (const tag of getCanonicalLocales(locales)) {
-    const found = lookup(tag, available);
-    if (found !== undefined) return [found, tag];
+  const tags = getCanonicalLocales(locales);
+  const tag = tags.find((one) => lookup(one, available));
+  const locale = (tag && lookup(tag, available)) ?? DEFAULT;
+  const asked = (tag ?? tags[0] ?? DEFAULT).replace(EXTENSIONS, "");
+  if (asked !== locale && !LIKE_AMERICAN.includes(asked)) {
+    const used = locale === "en" ? DEFAULT : locale;
+    warnOnce(asked, `Intl does not have the locale "${asked}" for this format, and uses "${used}": ${ADVICE}`);
   }
-  return [DEFAULT, DEFAULT];
+  return [locale, tag ?? DEFAULT];
+}
+
+/** Warns if the options or the tag ask for a calendar or for digits other than the only ones. */
+export function checkSystem(name: "calendar" | "numberingSystem", options: Options, tag: string): void {
+  const [inTag, only] = name === "calendar" ? [/-u-(?:.*-)?ca-(\w+)/, "gregory"] : [/-u-(?:.*-)?nu-(\w+)/, "latn"];
+  const asked = `${options[name] ?? inTag.exec(tag)?.[1] ?? only}`.slice(0, 50);
+  if (asked !== only) warnOnce(asked, `Intl does not have the ${name} "${asked}", and uses "${only}": ${ADVICE}`);
+}
+
+/** Warns of the languages that have their own rules for the case of `i`. */
+export function checkCases(locales: unknown): void {
+  const [tag] = getCanonicalLocales(locales);
+  if (tag !== undefined && ["az", "lt", "tr"].includes(languageOf(tag))) {
+    warnOnce(tag, `Intl does not have the locale "${tag}", and changes the case of letters as in English`);
+  }
 }
 
 export const supported = (locales: unknown, available: string[]): string[] =>

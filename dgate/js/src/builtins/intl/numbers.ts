@@ -11,6 +11,7 @@ import {
   scaled,
 } from "dgate:intl/decimal";
 import {
+  checkSystem,
   choice,
   choose,
   defined,
@@ -56,8 +57,9 @@ function groupingOf(options: Options, compact: boolean): string | false {
 }
 
 function resolve(locales: unknown, given: unknown) {
-  const [locale] = choose(locales, ENGLISH);
+  const [locale, tag] = choose(locales, ENGLISH);
   const options = optionsOf(given);
+  checkSystem("numberingSystem", options, tag);
   const style = styleOf(options);
   const notation = choice(options, "notation", ["standard", "scientific", "engineering", "compact"]) ?? "standard";
   const compact = notation === "compact";

@@ -1,5 +1,5 @@
 // The English names of time zones, for the option `timeZoneName`. A zone without a name here is shown as its offset.
-import type { Zone } from "dgate:intl/zones";
+import { SEASON, type Zone } from "dgate:intl/zones";
 
 export const STYLES = ["short", "long", "shortOffset", "longOffset", "shortGeneric", "longGeneric"] as const;
 
@@ -49,8 +49,6 @@ const COUNTRIES: Record<string, string> = {
   Rome: "Italy", Santiago: "Chile", Sao_Paulo: "São Paulo", Seoul: "South Korea", Shanghai: "China", St_Johns: "St. John’s", Stockholm: "Sweden",
   Taipei: "Taiwan", Tehran: "Iran", Tokyo: "Japan", Vienna: "Austria", Warsaw: "Poland", Zurich: "Switzerland",
 };
-
-const SEASON = 92 * 86_400_000;
 
 function offsetName(offset: number, long: boolean): string {
   const size = Math.abs(offset);

@@ -6,14 +6,32 @@ use jiff::tz::{self, TimeZone};
 use rquickjs::convert::List;
 use rquickjs::function::Func;
 use rquickjs::{Ctx, Object, Result};
+use std::sync::LazyLock;
 
 /// Seconds in 400 years, after which the calendar repeats.
 const CALENDAR_CYCLE: i64 = 146_097 * 86_400;
+
+/// The name of the zone that the C library is told to use, if the database has it.
+static MACHINE_ZONE: LazyLock<Option<String>> = LazyLock::new(|| {
+    let setting = std::env::var("TZ").unwrap_or_else(|_| "/etc/localtime".to_owned());
+    let setting = setting.trim_start_matches(':');
+    // A file in the folder of zones has the name in its path. Any other file may be a link to one.
+    let is_link = setting.starts_with('/') && !setting.contains("zoneinfo/");
+    let path = if is_link {
+        std::fs::read_link(setting).ok()?
+    } else {
+        setting.into()
+    };
+    let found = path.to_str()?.rsplit("zoneinfo/").next()?;
+    let found = name(Text(found.trim_start_matches("posix/").to_owned()))?;
+    (found != "Factory").then_some(found)
+});
 
 /// Installs the functions on `native`.
 pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("zoneName", Func::from(name))?;
     native.set("zoneNames", Func::from(names))?;
+    native.set("machineZoneName", Func::from(|| MACHINE_ZONE.clone()))?;
     native.set("zoneAt", Func::from(offset_at))
 }
 

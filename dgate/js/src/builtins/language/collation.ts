@@ -1,7 +1,7 @@
 // `localeCompare` in the default order of Unicode, which English, German, French and many other languages use.
 //
 // Letters decide first, then accents, then case. The tables cover the Latin script. Other letters follow by code point.
-import { choice, getCanonicalLocales, optionsOf } from "dgate:intl/locale";
+import { choice, getCanonicalLocales, languageOf, optionsOf, warnOnce } from "dgate:intl/locale";
 
 interface Rules {
   accents: boolean;
@@ -19,6 +19,9 @@ interface Key {
 }
 
 const DEFAULT_RULES: Rules = { accents: true, case: true, upperFirst: false, numeric: false, ignorePunctuation: false };
+
+/** Languages that have no order of their own. */
+const DEFAULT_ORDER = ["de", "en", "fr", "ga", "id", "it", "ms", "nl", "pt", "sw", "und"];
 
 const PUNCTUATION = "\t\n\v\f\r _-‐–—,;:!¡?¿.·'‘’‚‹›\"“”„«»()[]{}§¶@*/\\&#%•";
 const SYMBOLS = "`´¨^¯°©®+±÷×<=>¬|¦~";
@@ -143,12 +146,18 @@ function rulesOf(given: unknown): Rules {
   };
 }
 
+function checkLocales(locales: unknown): void {
+  const [tag] = getCanonicalLocales(locales);
+  if (tag !== undefined && !DEFAULT_ORDER.includes(languageOf(tag))) {
+    warnOnce(tag, `localeCompare does not have the locale "${tag}", and sorts as in English`);
+  }
+}
+
 export function localeCompare(self: unknown, other: unknown, locales: unknown, options: unknown): number {
   if (self === undefined || self === null) throw new TypeError("localeCompare was called on null or undefined");
   const left = `${self}`;
   const right = `${other}`;
-  // All locales have the same order, but an invalid one is an error.
-  if (locales !== undefined) getCanonicalLocales(locales);
+  if (locales !== undefined) checkLocales(locales);
   const rules = rulesOf(options);
   if (left === right) return 0;
   const early = rules.numeric || rules.ignorePunctuation ? 0 : compareAsciiStart(left, right);

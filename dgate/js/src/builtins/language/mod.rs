@@ -1,7 +1,11 @@
-//! Methods of the language that behave as in V8: `toString` of functions, and `localeCompare`.
+//! Methods of the language that behave as in V8: `toString` of functions, `localeCompare`, `RegExp.$1`, and the local
+//! time of `Date`.
+
+mod last_match;
 
 use super::builtin::Builtin;
 use crate::engine::text::Text;
+use crate::engine::trace::SourceFile;
 use crate::engine::vm::vm;
 use rquickjs::function::Func;
 use rquickjs::{Ctx, Object, Result};
@@ -10,7 +14,35 @@ use rquickjs::{Ctx, Object, Result};
 pub(super) const PARTS: &[Builtin] = &[
     part!("language/collation").hints(&["localeCompare"]),
     part!("language/functions").natives(&[install]),
+    part!("language/last_match").natives(&[install_for_last_match]),
+    part!("language/local_time"),
+    module!("dgate:language/methods", "language/methods.js").natives(&[install_for_methods]),
 ];
+
+fn install_for_methods<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
+    native.set("readsLastMatch", Func::from(reads_last_match))
+}
+
+fn reads_last_match(ctx: Ctx<'_>) -> Result<bool> {
+    let vm = vm(&ctx)?;
+    let mut sources = vm.maps.0.values();
+    Ok(sources.any(|source| {
+        let search = || last_match::is_read_by(source.code());
+        *source.reads_last_match.get_or_init(search)
+    }))
+}
+
+fn install_for_last_match<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
+    native.set("isInternalPattern", Func::from(is_internal_pattern))
+}
+
+/// Whether only built-in modules have a literal with this pattern.
+fn is_internal_pattern(ctx: Ctx<'_>, Text(pattern): Text) -> Result<bool> {
+    let vm = vm(&ctx)?;
+    let has_it = |code: &str| last_match::has_literal(code, &pattern);
+    let mut own_code = vm.maps.0.values().map(SourceFile::code);
+    Ok(super::sources().any(has_it) && !own_code.any(has_it))
+}
 
 fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("textAt", Func::from(text_at))

@@ -14,6 +14,8 @@ const MAX_LENGTH = 10_000;
 const DEFAULT_DEPTH = 4;
 const LINE_WIDTH = 72;
 const MAX_ITEMS = 100;
+// Errors are shown at any depth, so their number is limited.
+const MAX_ERRORS = 32;
 // Of `console.count` and of `console.time`.
 const MAX_LABELS = 1000;
 const getter = (proto, name) => own(proto, name).get;
@@ -52,6 +54,7 @@ class LogInspector extends Inspector {
   remaining = MAX_LENGTH;
   // The object to which a cycle has led back.
   circular = null;
+  errors = 0;
 
   constructor(depth) {
     super();
@@ -169,6 +172,7 @@ class LogInspector extends Inspector {
   }
 
   error(value) {
+    if (++this.errors > MAX_ERRORS) return `[${className(value) ?? "Error"}]`;
     const name = dataProperty(value, "name");
     const message = dataProperty(value, "message");
     const label = typeof name === "string" && name !== "Error" ? name : (className(value) ?? "Error");
@@ -182,10 +186,13 @@ class LogInspector extends Inspector {
     }
     const indent = "  ".repeat(this.path.length - 1);
     const lines = [];
-    for (const key of ["cause", "errors"]) {
+    // An error inside another one is part of its reason, and does not count as a level.
+    this.depth += 2;
+    for (const key of ["cause", "errors", "error", "suppressed"]) {
       const found = own(value, key);
       if (found !== undefined && !found.enumerable) lines.push(`[${key}]: ${this.property(found)}`);
     }
+    this.depth -= 2;
     return this.braces(hide(head).replaceAll("\n", `\n${indent}`) + (lines.length ? " " : ""), lines, value, "{}", /^(stack|message|name)$/);
   }
 

@@ -4,6 +4,7 @@
 // `{"$kv": {"expiration", "metadata"}, "text" or "base64"}`. Any other document is read as its JSON text.
 import { bytesOf, natives, tag, usv } from "dgate:idl";
 import native from "dgate:native";
+import { fromHere } from "dgate:stack";
 
 type Kind = "text" | "json" | "arrayBuffer" | "stream";
 type GetOptions = Kind | { type?: Kind } | undefined;
@@ -40,15 +41,6 @@ const MAX_GET_KEYS = 100;
 /** A value is a document, and has its limit. */
 const MAX_VALUE_BYTES = 1024 * 1024;
 const MAX_METADATA_BYTES = 1024;
-
-/** An error from Rust has no position in a module, so it gets the stack of the call. */
-function placed<T>(asked: Promise<T>): Promise<T> {
-  const { stack } = new Error();
-  return asked.catch((error) => {
-    error.stack = `${stack}`.replace("Error", () => `${error}`);
-    throw error;
-  });
-}
 
 function keyOf(key: unknown): string {
   const text = usv(key);
@@ -99,8 +91,7 @@ async function collect(stream: ReadableStream<Uint8Array>): Promise<Uint8Array> 
   return all;
 }
 
-async function contentOf(value: unknown): Promise<Omit<Wrapped, "$kv">> {
-  if (value instanceof ReadableStream) return { base64: (await collect(value)).toBase64() };
+function contentOf(value: unknown): Omit<Wrapped, "$kv"> {
   if (value instanceof ArrayBuffer || ArrayBuffer.isView(value)) {
     return { base64: bytesOf(value, "the value").toBase64() };
   }
@@ -124,7 +115,7 @@ class KVNamespace {
   }
 
   async #read(key: unknown, kind: Kind): Promise<{ value: unknown; metadata: unknown } | null> {
-    const found = await placed<{ data: string } | null>(native.stateGet(this.#name, idOf(keyOf(key)), false));
+    const found: { data: string } | null = await native.stateGet(this.#name, idOf(keyOf(key)), false);
     if (found === null) return null;
     const { value, about } = unwrap(found.data);
     return { value: convert(value, kind), metadata: about.metadata ?? null };
@@ -155,22 +146,22 @@ class KVNamespace {
       throw new TypeError(`the metadata has more than ${MAX_METADATA_BYTES} bytes as JSON`);
     }
     const expiration = seconds && Math.round(Date.now() / 1000 + seconds);
-    const content = await contentOf(value);
+    // After an `await`, the stack of an error would no longer have the caller.
+    const content = contentOf(value instanceof ReadableStream ? await fromHere(collect(value)) : value);
     const isPlain = content.text !== undefined && seconds === undefined && metadata === undefined;
     const json = JSON.stringify(isPlain ? content.text : { $kv: { expiration, metadata }, ...content });
     const ttl = seconds && `${Math.ceil(seconds * 1000)}ms`;
-    await placed(native.statePut(this.#name, idOf(name), json, undefined, ttl));
+    await native.statePut(this.#name, idOf(name), json, undefined, ttl);
   }
 
   async delete(key: unknown): Promise<void> {
-    await placed(native.stateDelete(this.#name, idOf(keyOf(key))));
+    await native.stateDelete(this.#name, idOf(keyOf(key)));
   }
 
   async list(options?: ListOptions | null) {
     const { prefix, limit, cursor } = options ?? {};
-    const { items, next } = await placed(
-      keys(this.#name, idOf(usv(prefix ?? "")), Number(limit || MAX_PAGE_KEYS), cursor || undefined),
-    );
+    const count = Number(limit || MAX_PAGE_KEYS);
+    const { items, next } = await keys(this.#name, idOf(usv(prefix ?? "")), count, cursor || undefined);
     const page = {
       keys: items.map(({ name, about }) => ({ name: nameOf(name), ...about })),
       list_complete: next === undefined,

@@ -9,6 +9,7 @@ mod outliving;
 mod owners;
 
 use super::call::Call;
+use super::call_site::CallSite;
 use super::clock::Clock;
 use super::code::{Hook, TopLevel};
 use super::glue::Glue;
@@ -24,6 +25,7 @@ use super::raw::promises::address;
 use super::raw::{Memory, MemoryCharge};
 use super::redaction::without_secrets;
 use super::trace::SourceMaps;
+use dgate_core::secrets::{self, Scope};
 use futures_util::future::{AbortHandle, BoxFuture};
 use labels::Labels;
 use outliving::Parked;
@@ -383,6 +385,16 @@ impl<'js> Vm<'js> {
         Ok((id, promise))
     }
 
+    /// Lets the error of an operation have the stack of the running code.
+    pub(crate) fn keep_call_site(&self, ctx: &Ctx<'js>, id: u64) -> Result<()> {
+        // This may run `Error.prepareStackTrace` of a module, so nothing is borrowed yet.
+        let call_site = CallSite::capture(ctx)?;
+        if let Some(pending) = self.pending.borrow_mut().get_mut(&id) {
+            pending.resolvers.call_site = Some(call_site);
+        }
+        Ok(())
+    }
+
     /// Ends an operation early and rejects its promise with `reason`.
     pub(crate) fn cancel(&self, id: u64, reason: Value<'js>) -> Result<()> {
         let Some(pending) = self.pending.borrow_mut().remove(&id) else {
@@ -593,6 +605,15 @@ impl<'js> Vm<'js> {
         let running = current.iter().map(|call| &call.module.env);
         let loaded = self.top_level.iter().map(|module| &module.env);
         without_secrets(text, running.chain(loaded).flat_map(|env| env.secrets()))
+    }
+
+    /// Also without the secrets of plugins. The log removes those too, but not from a text that was cut inside one.
+    pub(crate) fn without_any_secrets(&self, text: &str) -> String {
+        let text = self.without_secrets(text);
+        match self.top_level.first() {
+            Some(module) => secrets::hide(&text, Scope::Team(&module.namespace)).into_owned(),
+            None => text.into_owned(),
+        }
     }
 }
 

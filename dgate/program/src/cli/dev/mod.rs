@@ -18,12 +18,12 @@ use dgate_admin::{Admin, Running};
 use dgate_client::bundler::relocate;
 use dgate_client::wrangler::{self, LocalProjects};
 use dgate_gateway::Gateway;
-use dgate_js::{Engine, HostEnvironment, LogRecord};
+use dgate_js::Engine;
 use dgate_model::StartError;
 use dgate_model::config::{ConfigError, Limit, ListenAddr, Loaded};
 use dgate_model::resource::{Key, Kind, Spec, State};
 use dgate_server::{Inherited, Server};
-use dgate_telemetry::logging;
+use dgate_telemetry::logging::{self, SourceLines};
 use dgate_telemetry::ring::LogRing;
 use folder::Folder;
 use std::path::PathBuf;
@@ -61,21 +61,12 @@ pub(super) struct Dev {
     other_workers: Vec<PathBuf>,
 }
 
-/// Shows the source lines for exceptions, in addition to the log.
-#[derive(Default)]
-struct ExceptionPrinter(ArcSwap<Texts>);
-
-impl HostEnvironment for ExceptionPrinter {
-    fn log(&self, record: LogRecord) {
-        let place = self.0.load().place(&record.message);
-        if record.failure
-            && let Some((place, lines)) = place
-        {
-            let first = record.message.lines().next().unwrap_or_default();
-            let heading = logging::printable(&format!("{place}: {first}"));
-            eprintln!("{heading}\n{lines}");
-        }
-    }
+/// Finds the lines of an exception in the files that are served now.
+fn source_lines(texts: Arc<ArcSwap<Texts>>) -> SourceLines {
+    Box::new(move |trace| {
+        let (place, lines) = texts.load().place(trace)?;
+        Some(format!("{}\n{lines}", logging::printable(&place)))
+    })
 }
 
 impl Dev {
@@ -107,8 +98,11 @@ impl Dev {
             Some(_) => self.load_and_watch(&mut watch)?.loaded,
             None => self.with_options(folder::empty(&self.dir)?),
         };
-        let (_log, lines) = logging::init_for_people(&loaded.config.log)?;
-        self.serve(program, loaded, signals, watch, lines).await
+        let texts = Arc::<ArcSwap<Texts>>::default();
+        let (_log, lines) =
+            logging::init_for_development(&loaded.config.log, source_lines(texts.clone()))?;
+        self.serve(program, loaded, signals, watch, lines, &texts)
+            .await
     }
 
     /// Whether the folder is the project of a Cloudflare Worker. A configuration of DGate comes first.
@@ -177,9 +171,9 @@ impl Dev {
         mut signals: Signals,
         mut watch: Watch,
         lines: LogRing,
+        texts: &ArcSwap<Texts>,
     ) -> Result<(), StartError> {
         let config = loaded.config;
-        let printer = Arc::new(ExceptionPrinter::default());
         // Without the content of the folder, so that errors in it do not prevent watching.
         let mut settings = config.clone();
         settings.resources = None;
@@ -188,9 +182,9 @@ impl Dev {
         let own_stores = !self.is_configured();
         let builder = if own_stores {
             // Without a file, there are no declared collections, so modules may use any name.
-            builder.engine(Engine::with_host_environment(printer.clone(), None, None))
+            builder.engine(Engine::with_stores(None, None))
         } else {
-            builder.host_environment(printer.clone())
+            builder
         };
         let gateway = builder.build_now()?;
         gateway.control().run_schedules();
@@ -237,7 +231,7 @@ impl Dev {
             server: &server,
             status: &status,
             admin: admin.as_ref(),
-            printer: &printer,
+            texts,
             is_serving: false,
             last_error: None,
             own_stores,
@@ -281,7 +275,8 @@ struct FolderReloader<'a> {
     server: &'a Server,
     status: &'a Status,
     admin: Option<&'a Running>,
-    printer: &'a ExceptionPrinter,
+    /// The files of the modules, for the source lines in the log.
+    texts: &'a ArcSwap<Texts>,
     /// Whether there was a revision to serve.
     is_serving: bool,
     /// The error after the last change.
@@ -304,7 +299,7 @@ impl FolderReloader<'_> {
     fn apply(&mut self, folder: Result<Folder, StartError>) {
         if let Ok(Folder { loaded, left_out }) = &folder {
             let texts = Texts::new(loaded.files.values().cloned());
-            self.printer.0.store(Arc::new(texts));
+            self.texts.store(Arc::new(texts));
             for line in left_out.iter().filter(|line| !self.left_out.contains(line)) {
                 eprintln!("{line}");
             }

@@ -1,0 +1,13 @@
+//! The native function of `stack.js`.
+
+use crate::engine::call_site::CallSite;
+use rquickjs::function::Func;
+use rquickjs::{Ctx, Object, Result, Value};
+
+pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
+    native.set("addCallSite", Func::from(add_call_site))
+}
+
+fn add_call_site<'js>(reason: Value<'js>, site: Object<'js>) {
+    CallSite(site).add_to(&reason);
+}

@@ -1,0 +1,176 @@
+//! Describes the errors inside an error for the log: its `cause`, the `errors` of an `AggregateError`, and the two
+//! parts of a `SuppressedError`. The labels are those of `console`:
+//!
+//! ```text
+//!   [cause]: AggregateError: no warehouse answers
+//!       at reserve (stock.ts:9:11)
+//!     [errors][0]: TypeError: fetch: GET https://north.example: connection refused
+//!         at ask (stock.ts:2:10)
+//! ```
+//!
+//! Other properties of errors are left out, because those of HTTP clients contain the credentials of the request.
+
+use super::env::Env;
+use super::redaction::without_secrets;
+use super::text::{Text, coerced};
+use super::vm::Vm;
+use rquickjs::{FromJs, Function, Object, Result, Value};
+use std::fmt::Write;
+
+/// Maximum number of errors in the text. With the next two limits, it usually fits a line of the log.
+const MAX_ERRORS: usize = 16;
+const MAX_MESSAGE_BYTES: usize = 500;
+const MAX_FRAMES: usize = 3;
+/// Maximum number of the `errors` of one error. The first ones leave room for their own causes.
+const MAX_LISTED: u32 = 8;
+
+/// The lines for the errors inside `error`, each with a line break before it. Empty if there are none.
+pub(super) fn describe<'js>(vm: &Vm<'js>, env: Option<&Env>, error: &Object<'js>) -> String {
+    let mut causes = Causes {
+        vm,
+        env,
+        path: Vec::new(),
+        count: 0,
+        text: String::new(),
+    };
+    causes.add_inner_errors(error);
+    causes.text
+}
+
+/// A property of the expected type. A getter that throws counts as a missing property.
+pub(super) fn property<'js, T: FromJs<'js>>(object: &Object<'js>, name: &str) -> Option<T> {
+    let found = object.get(name);
+    drop(object.ctx().catch());
+    found.ok()
+}
+
+/// The start of a text. Secrets are removed first, because the log would not recognize a part of one.
+pub(super) fn shortened(vm: &Vm<'_>, env: Option<&Env>, text: &str, max_bytes: usize) -> String {
+    let text = without_secrets(text, env.into_iter().flat_map(Env::secrets));
+    let text = vm.without_any_secrets(&text);
+    let (start, rest) = text.split_at(text.floor_char_boundary(max_bytes));
+    if rest.is_empty() {
+        return text;
+    }
+    format!("{start}… ({} bytes more)", rest.len())
+}
+
+/// The text while it is written. Writing to a `String` cannot fail.
+struct Causes<'a, 'js> {
+    vm: &'a Vm<'js>,
+    env: Option<&'a Env>,
+    /// The errors around the current one.
+    path: Vec<Object<'js>>,
+    count: usize,
+    text: String,
+}
+
+impl<'js> Causes<'_, 'js> {
+    fn add_inner_errors(&mut self, error: &Object<'js>) {
+        self.path.push(error.clone());
+        self.add("[cause]", property(error, "cause"));
+        if let Some(suppressed) = property::<Value>(error, "suppressed")
+            && !suppressed.is_undefined()
+        {
+            self.add("[error]", property(error, "error"));
+            self.add("[suppressed]", Some(suppressed));
+        }
+        if let Some(errors) = property::<Object>(error, "errors")
+            && errors.is_array()
+        {
+            self.add_list(&errors);
+        }
+        self.path.pop();
+    }
+
+    fn add_list(&mut self, errors: &Object<'js>) {
+        let length: u32 = property(errors, "length").unwrap_or_default();
+        for index in 0..length.min(MAX_LISTED) {
+            let item = property(errors, &index.to_string());
+            self.add(&format!("[errors][{index}]"), item);
+        }
+        if length > MAX_LISTED && self.count <= MAX_ERRORS {
+            self.add_lines(&format!("… {} more errors", length - MAX_LISTED));
+        }
+    }
+
+    fn add(&mut self, label: &str, value: Option<Value<'js>>) {
+        let Some(value) = value.filter(|value| !value.is_undefined()) else {
+            return;
+        };
+        self.count += 1;
+        if self.count > MAX_ERRORS {
+            if self.count == MAX_ERRORS + 1 {
+                self.add_lines("… further errors are left out");
+            }
+            return;
+        }
+        let Some(error) = value.as_object().filter(|object| is_error(object)) else {
+            let text = shortened(
+                self.vm,
+                self.env,
+                &self.inspected(&value),
+                MAX_MESSAGE_BYTES,
+            );
+            self.add_lines(&format!("{label}: {text}"));
+            return;
+        };
+        if self.path.contains(error) {
+            self.add_lines(&format!("{label}: [Circular]"));
+            return;
+        }
+        self.add_lines(&format!("{label}: {}", self.head_and_frames(error)));
+        self.add_inner_errors(error);
+    }
+
+    fn add_lines(&mut self, text: &str) {
+        let indent = 2 * self.path.len();
+        for line in text.lines() {
+            _ = write!(self.text, "\n{:indent$}{line}", "");
+        }
+    }
+
+    fn head_and_frames(&self, error: &Object<'js>) -> String {
+        let field = |name| property(error, name).map_or_else(String::new, |Text(text)| text);
+        let message = field("message");
+        let mut head = field("name");
+        if !message.is_empty() {
+            _ = write!(head, ": {message}");
+        }
+        let mut text = shortened(self.vm, self.env, &head, MAX_MESSAGE_BYTES);
+        let stack = self.vm.maps.stack(own_frames(&field("stack"), &message));
+        for frame in stack.lines().take(MAX_FRAMES) {
+            _ = write!(text, "\n{frame}");
+        }
+        text
+    }
+
+    /// Any other value, as `console` shows it.
+    fn inspected(&self, value: &Value<'js>) -> String {
+        let inspect = || -> Result<String> {
+            if !value.is_object() {
+                return coerced(value.ctx(), value);
+            }
+            let load = self.vm.glue()?.load.clone();
+            let console: Object = load.call(("dgate:console",))?;
+            let inspect: Function = console.get("inspect")?;
+            inspect.call((value.clone(), 1)).map(|Text(text)| text)
+        };
+        let text = inspect();
+        drop(value.ctx().catch());
+        text.unwrap_or_else(|_| value.type_name().to_owned())
+    }
+}
+
+/// A `DOMException` and the errors of old packages are no errors for the engine, but have a stack.
+fn is_error(object: &Object<'_>) -> bool {
+    object.is_error() || property::<Text>(object, "stack").is_some()
+}
+
+/// A stack starts with the message, and that may quote the frames of another error.
+pub(super) fn own_frames<'a>(stack: &'a str, message: &str) -> &'a str {
+    match stack.split_once(message) {
+        Some((_, frames)) if message.contains('\n') => frames,
+        _ => stack,
+    }
+}

@@ -1,0 +1,98 @@
+//! Reads what JavaScript has thrown.
+
+use super::causes::{self, own_frames, property, shortened};
+use super::env::Env;
+use super::failure::{Failure, Limit, Thrown};
+use super::text::{Text, text};
+use super::vm::vm;
+use rquickjs::{CaughtError, Ctx, Value};
+
+/// Maximum size of a message that has causes. The log cuts a long line at its end, where they are.
+const MAX_OUTER_MESSAGE_BYTES: usize = 2000;
+
+/// Converts an error of the engine, and takes the exception out of the context.
+pub(crate) fn failure<'js>(ctx: &Ctx<'js>, error: rquickjs::Error) -> Failure {
+    let thrown = match CaughtError::from_error(ctx, error) {
+        CaughtError::Error(rquickjs::Error::Allocation) => return Failure::Limit(Limit::Memory),
+        CaughtError::Error(other) => return Failure::error(other.to_string()),
+        caught => thrown(ctx, caught),
+    };
+    match (thrown.name.as_str(), thrown.message.as_str()) {
+        ("InternalError", "out of memory") => Failure::Limit(Limit::Memory),
+        ("RangeError" | "InternalError", "Maximum call stack size exceeded" | "stack overflow") => {
+            Failure::Limit(Limit::Stack)
+        }
+        _ => Failure::Thrown(Box::new(thrown)),
+    }
+}
+
+/// Reads an exception. Of the module's code, only getters can run.
+pub(crate) fn thrown<'js>(ctx: &Ctx<'js>, caught: CaughtError<'js>) -> Thrown {
+    thrown_with(ctx, None, caught)
+}
+
+/// Like [`thrown`], for an invocation that is not running. The engine does not know the secrets of its `env`.
+pub(crate) fn thrown_with<'js>(
+    ctx: &Ctx<'js>,
+    env: Option<&Env>,
+    caught: CaughtError<'js>,
+) -> Thrown {
+    let value = match caught {
+        CaughtError::Exception(exception) => exception.into_value(),
+        CaughtError::Value(value) => value,
+        CaughtError::Error(error) => {
+            return Thrown {
+                message: error.to_string(),
+                ..Thrown::default()
+            };
+        }
+    };
+    let Some(object) = value.as_object() else {
+        return Thrown {
+            name: "thrown".to_owned(),
+            message: primitive_text(&value),
+            ..Thrown::default()
+        };
+    };
+    let field = |name| property(object, name).map_or_else(String::new, |Text(text)| text);
+    let message = field("message");
+    let mut thrown = Thrown {
+        name: field("name"),
+        stack: own_frames(&field("stack"), &message).to_owned(),
+        message,
+        code: field("code"),
+        causes: String::new(),
+    };
+    if thrown.name.is_empty() {
+        thrown.name = "Error".to_owned();
+    }
+    if thrown.message.is_empty() && thrown.stack.is_empty() {
+        let json = ctx.json_stringify(value.clone()).ok().flatten();
+        let json = json.and_then(|json| text(&json).ok());
+        thrown.message = json.unwrap_or_else(|| "an object".to_owned());
+        let _ = ctx.catch();
+    } else if let Ok(vm) = vm(ctx) {
+        thrown.causes = causes::describe(&vm, env, object);
+        if !thrown.causes.is_empty() {
+            thrown.message = shortened(&vm, env, &thrown.message, MAX_OUTER_MESSAGE_BYTES);
+        }
+    }
+    thrown
+}
+
+/// A readable text for a value that is not an object.
+fn primitive_text(value: &Value<'_>) -> String {
+    if value.is_null() {
+        "null".to_owned()
+    } else if value.is_undefined() {
+        "undefined".to_owned()
+    } else if let Some(bool) = value.as_bool() {
+        bool.to_string()
+    } else if let Some(number) = value.as_number() {
+        number.to_string()
+    } else if let Some(string) = value.as_string() {
+        text(string).unwrap_or_default()
+    } else {
+        value.type_name().to_owned()
+    }
+}

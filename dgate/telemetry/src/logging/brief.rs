@@ -1,0 +1,88 @@
+//! The text log of `dgate dev`: short lines, and each exception once, with its source lines.
+//!
+//! Only stderr is shortened. `dgate logs` and the exporters get the whole records.
+
+use super::escape::{self, Notation};
+use super::line::Style;
+use super::record::{FieldValue, Record};
+use std::borrow::Cow;
+use tracing::Level;
+
+/// Returns the lines of the source to which a stack trace points, ready for a terminal.
+pub type SourceLines = Box<dyn Fn(&str) -> Option<String> + Send + Sync>;
+
+const MODULE: &str = "dgate::module";
+const FAILURE: &str = "dgate_core::layer::trace";
+const ACCESS: &str = "dgate::access";
+
+/// The fields that tell the requests of many clients apart. A developer knows their own.
+#[rustfmt::skip]
+const OMITTED: &[&str] = &[
+    "attempt", "attempts", "bytes", "client", "error.source", "exchange.id", "host", "protocol", "request_bytes",
+    "revision", "trace_id", "user_agent",
+];
+
+/// Maximum size of a line of an exception. Its message may quote a whole response.
+const MAX_EXCEPTION_LINE_BYTES: usize = 200;
+const MAX_EXCEPTION_LINES: usize = 200;
+
+/// Appends the short form of a record, if it has one.
+pub(super) fn write(
+    style: Style,
+    out: &mut Vec<u8>,
+    mut record: Record<'_>,
+    source_lines: Option<&SourceLines>,
+) {
+    if repeats_failure_of_module(&record) {
+        return;
+    }
+    if [MODULE, FAILURE, ACCESS].contains(&record.target) {
+        record.fields.retain(|(name, value)| {
+            let is_default = *name == "namespace" && value.text() == "default";
+            !is_default && !OMITTED.contains(name)
+        });
+    }
+    let message = field(&record, "message").to_owned();
+    let is_exception =
+        record.target == MODULE && record.level <= Level::WARN && message.contains("\n    at ");
+    if !is_exception {
+        style.write(out, &record);
+        return;
+    }
+    // The fields follow the first line, so that the frames stand alone.
+    let mut lines = message.lines().map(shortened);
+    record.fields.retain(|(name, _)| *name != "message");
+    let first = FieldValue::Bare(lines.next().unwrap_or_default().into_owned().into());
+    record.fields.insert(0, ("message", first));
+    style.write(out, &record);
+    for line in lines.take(MAX_EXCEPTION_LINES) {
+        out.extend_from_slice(b"    ");
+        escape::text(out, &line, Notation::Bare, 8 * MAX_EXCEPTION_LINE_BYTES);
+        out.push(b'\n');
+    }
+    if let Some(lines) = source_lines.and_then(|find| find(&message)) {
+        out.extend_from_slice(lines.as_bytes());
+        out.push(b'\n');
+    }
+}
+
+/// Whether this is `request failed` for an exception or a limit that the module has logged.
+fn repeats_failure_of_module(record: &Record<'_>) -> bool {
+    let error = field(record, "error");
+    record.target == FAILURE
+        && field(record, "message") == "request failed"
+        && (error.starts_with("module_error: module `")
+            || error.starts_with("module_limit: module `"))
+}
+
+fn field<'a>(record: &'a Record<'_>, name: &str) -> &'a str {
+    let found = record.fields.iter().find(|(known, _)| *known == name);
+    found.map_or("", |(_, value)| value.text())
+}
+
+fn shortened(line: &str) -> Cow<'_, str> {
+    match line.split_at(line.floor_char_boundary(MAX_EXCEPTION_LINE_BYTES)) {
+        (_, "") => line.into(),
+        (start, rest) => format!("{start}… ({} bytes more)", rest.len()).into(),
+    }
+}

@@ -1,0 +1,129 @@
+//! Tests that an error keeps its reason: the errors inside it, and the place of a failed operation.
+
+use super::{bundle, gateway};
+use dgate_tests::client::get;
+use dgate_tests::process::{Place, Process};
+use dgate_tests::upstream::TestUpstream;
+use serde_json::{Value, json};
+
+const ERRORS: &str = "const errors = {
+    chain: () => new Error('', { cause: new RangeError('middle', { cause: 'root' }) }),
+    list: () => new Error('', { cause: new AggregateError([new DOMException('first'), { code: 2 }], 'all') }),
+    suppressed: () => new SuppressedError(new Error('closing'), new Error('working')),
+    cycle() { const error = new Error(''); error.cause = new Error('inner', { cause: error }); return error; },
+    endless() { const next = () => Object.defineProperty(new Error('more'), 'cause', { get: next }); return next(); },
+    wide: () => new AggregateError(Array(10000).fill(new Error('same'))),
+    getter: () => Object.defineProperty(new AggregateError(['kept']), 'cause', { get() { throw 1; } }),
+    secret: (env) => new Error('x'.repeat(9000), { cause: 'y'.repeat(490) + env.KEY + 'z'.repeat(9000) }),
+    client: () => new Error('', { cause: Object.assign(new Error('denied'), { config: { token: 'private' } }) }),
+    deep() { let error; for (let i = 0; i < 2000; i++) error = new Error('again', { cause: error }); return error; },
+};
+export default { fetch(request, env, ctx) {
+    const [, , how, name] = new URL(request.url).pathname.split('/');
+    const error = errors[name](env);
+    error.name = `${how}-${name}`;
+    if (how === 'throw') throw error;
+    if (how === 'reject') Promise.reject(error);
+    if (how === 'later') ctx.waitUntil(Promise.reject(error));
+    if (how === 'timer') ctx.waitUntil(new Promise((done) => setTimeout(() => { done(); throw error; })));
+    if (how === 'console') console.error(error);
+    return new Response();
+} };";
+
+/// The module's record for an error of [`ERRORS`].
+async fn logged(process: &Process, how: &str, name: &str) -> String {
+    get(process.addr(), &format!("/m/{how}/{name}")).await;
+    let line = process.wait_for_line(&format!("{how}-{name}"));
+    let record: Value = serde_json::from_str(&line).unwrap();
+    record["message"].as_str().unwrap().to_owned()
+}
+
+#[tokio::test]
+async fn the_log_has_the_errors_inside_an_error() {
+    let fields = json!({"limits": {"cpu": "5s"}, "env": {"KEY": {"secret": "key"}}});
+    let mut resources = bundle(&[("m", ERRORS, fields)], None);
+    resources["secrets"] = json!([{"name": "key", "data": "tiger-tiger-burning-bright"}]);
+    let process = Process::start(json!({"resources": resources}));
+    for how in ["throw", "reject", "later", "timer", "console"] {
+        let text = logged(&process, how, "chain").await;
+        assert!(text.contains("\n  [cause]: RangeError: middle\n"), "{text}");
+        assert!(text.contains("root"), "{text}");
+        assert_eq!(text.matches("at chain (m.ts:2:").count(), 2, "{text}");
+    }
+    for (how, name, shown) in [
+        ("throw", "list", "\n    [errors][0]: Error: first\n"),
+        ("reject", "list", "\n    [errors][1]: { code: 2 }"),
+        ("throw", "suppressed", "[suppressed]: Error: working"),
+        ("console", "suppressed", "[error]: Error: closing"),
+        ("throw", "cycle", "\n    [cause]: [Circular]"),
+        ("throw", "endless", "… further errors are left out"),
+        ("throw", "wide", "… 9992 more errors"),
+        ("throw", "getter", "[errors][0]: kept"),
+        ("throw", "secret", "yyy<hidden>zz… (8998 bytes more)"),
+        ("throw", "client", "[cause]: Error: denied"),
+        ("console", "deep", "[cause]: Error: again"),
+    ] {
+        let text = logged(&process, how, name).await;
+        assert!(text.contains(shown), "{how} {name}: {text}");
+    }
+    let output = process.output();
+    assert!(!output.contains("tiger") && !output.contains("private"));
+}
+
+#[test]
+fn commands_show_the_cause() {
+    let error = "new Error('outer', { cause: new Error('no' + 'stock') })";
+    let test =
+        format!("import {{ test }} from 'dgate/test'; test('t', () => {{ throw {error}; }});");
+    let place = Place::new()
+        .file(
+            "hook.js",
+            &format!("export function requestHandler() {{ throw {error}; }}"),
+        )
+        .file(
+            "loading.js",
+            &format!("throw {error}; export function requestHandler() {{}}"),
+        )
+        .file("a.test.js", &test);
+    for [command, file] in [
+        ["run", "hook.js"],
+        ["run", "loading.js"],
+        ["test", "a.test.js"],
+    ] {
+        let done = place.run(&["module", command, file]);
+        let output = done.stdout + &done.stderr;
+        assert!(output.contains("[cause]: Error: nostock"), "{output}");
+    }
+}
+
+#[tokio::test]
+async fn a_failed_operation_has_the_stack_of_its_call() {
+    let source = "import { collection } from 'dgate/state';
+        import { get } from 'dgate/secrets';
+        const stream = () => new ReadableStream({ pull(to) { to.enqueue(new Uint8Array(1)); to.close(); } });
+        const calls = {
+            forbidden: () => fetch(UPSTREAM.replace('127.0.0.1', 'localhost')),
+            invalid: () => fetch('data:no comma'),
+            aborted() { const stop = new AbortController(); const sent = fetch(UPSTREAM, stop); stop.abort(reason); return sent; },
+            streamed: () => new Response(stream()).json(),
+            form: () => new Response('text').formData(),
+            stored: () => collection('missing').get('a'),
+            secret: () => get('missing'),
+        };
+        const reason = new DOMException('too late');
+        reason.stack = 'Error: too late';
+        export const requestHandler = () =>
+            Promise.all(Object.entries(calls).map(([name, call]) => call().catch((error) => [name, error.stack])));";
+    let upstream = TestUpstream::echo();
+    let source = source.replace("UPSTREAM", &format!("'{}'", upstream.url()));
+    let fields = json!({"limits": {"cpu": "2s"}, "permissions": {"net": ["127.0.0.1"]}});
+    let gateway = gateway(&[("m", &source, fields)], None);
+    let stacks: Vec<(String, String)> =
+        serde_json::from_value(get(gateway.addr(), "/m/").await.json()).unwrap();
+    for (line, (name, stack)) in (5..).zip(stacks) {
+        assert!(
+            stack.contains(&format!("\n    at {name} (m.ts:{line}:")),
+            "{name}: {stack}"
+        );
+    }
+}

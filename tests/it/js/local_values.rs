@@ -1,0 +1,113 @@
+//! Tests of values that depend on the machine's time zone or on a locale. The expected ones are those of Node.
+
+use super::bundle;
+use dgate_tests::client::get;
+use dgate_tests::process::{Place, Process};
+use serde_json::{Value, json};
+
+/// A gateway with two workers, on a machine with this `TZ`.
+fn serve(zone: &str, source: &str) -> Process {
+    let config = json!({
+        "version": 1,
+        "proxy": {"listen": "127.0.0.1:0", "workers": 2},
+        "admin": {"listen": "127.0.0.1:0"},
+        "log": {"format": "json"},
+        "resources": bundle(&[("m", source, json!({"limits": {"cpu": "5s"}}))], None),
+    });
+    let place = Place::new().variable("TZ", zone);
+    place.file("dgate.yaml", &config.to_string()).serve(&[])
+}
+
+async fn value_in(zone: &str, body: &str) -> Value {
+    let source = format!("export function requestHandler() {{ {body} }}");
+    get(serve(zone, &source).addr(), "/m/").await.json()
+}
+
+/// The rules of New York, which need no files of zones.
+const EASTERN: &str = "EST5EDT,M3.2.0,M11.1.0";
+
+#[tokio::test]
+async fn intl_has_the_zone_of_date() {
+    let body = "const { timeZone } = Intl.DateTimeFormat().resolvedOptions();
+        const dates = ['2024-01-05T23:30Z', '2024-07-05T23:30Z'].map((text) => new Date(text));
+        const hours = (options) => dates.map((date) => Number(date.toLocaleString('en-GB', { hour: 'numeric', ...options })));
+        return { timeZone, text: dates[1].toLocaleString(), date: dates.map((date) => date.getHours()),
+            intl: hours(), named: hours({ timeZone }) };";
+    for (zone, name, text) in [
+        ("JST-9", "+09:00", "7/6/2024, 8:30:00 AM"),
+        (EASTERN, "Etc/Unknown", "7/5/2024, 7:30:00 PM"),
+        (":Europe/Zurich", "Europe/Zurich", "7/6/2024, 1:30:00 AM"),
+        ("No/Where", "UTC", "7/5/2024, 11:30:00 PM"),
+    ] {
+        let found = value_in(zone, body).await;
+        assert_eq!(found["intl"], found["date"], "{zone}");
+        assert_eq!(found["named"], found["date"], "{zone}");
+        // Without the files of zones, the C library stays in UTC.
+        let is_missing = name == "Europe/Zurich"
+            && !std::path::Path::new("/usr/share/zoneinfo/Europe/Zurich").exists();
+        let expected = if is_missing {
+            ["UTC", "7/5/2024, 11:30:00 PM"]
+        } else {
+            [name, text]
+        };
+        assert_eq!(json!([found["timeZone"], found["text"]]), json!(expected));
+    }
+}
+
+#[tokio::test]
+async fn local_times_are_right_on_the_days_on_which_the_clocks_change() {
+    let body = "class Own extends Date {}
+        const set = new Date(2024, 2, 10);
+        set.setHours(5);
+        return [
+            new Date(2024, 2, 10, 5), new Own(2024, 2, 10, 5), new Date('2024-03-10T05:00'), new Date('Mar 10 2024 05:00'), set,
+            new Date('2024-03-10T05:00-04:00'), new Date(2024, 2, 10, 2, 30), new Date(2024, 10, 3, 1, 30), new Date(2024, 10, 3, 3),
+            new Date('2024-03-10'), new Date(NaN, 0), set.constructor === Date && new Own() instanceof Own,
+        ];";
+    let five = "2024-03-10T09:00:00.000Z";
+    let expected = json!([
+        five,
+        five,
+        five,
+        five,
+        five,
+        five,
+        "2024-03-10T07:30:00.000Z",
+        "2024-11-03T05:30:00.000Z",
+        "2024-11-03T08:00:00.000Z",
+        "2024-03-10T00:00:00.000Z",
+        null,
+        true,
+    ]);
+    assert_eq!(value_in(EASTERN, body).await, expected);
+}
+
+#[tokio::test]
+async fn a_missing_locale_gives_one_warning() {
+    let source = "const early = new Intl.NumberFormat('fr-FR');
+        export function requestHandler(ctx) {
+            const date = new Date();
+            for (const locale of ['de-DE', 'en-AU', 'en', 'en-GB', 'sv-SE', ['ja', 'en-US'], []]) date.toLocaleDateString(locale);
+            date.toLocaleDateString('en-US-u-ca-hebrew');
+            [1].toLocaleString('de-DE');
+            'a'.localeCompare('b', 'it') + 'a'.localeCompare('b', 'da');
+            if (ctx.url.search) for (const letter of 'abcdefghij') date.toLocaleDateString(`q${letter}`);
+            return 'ok';
+        }";
+    let process = serve("UTC", source);
+    for path in ["/m/", "/m/", "/m/", "/m/", "/m/last?many"] {
+        assert_eq!(get(process.addr(), path).await.text(), "ok");
+    }
+    process.wait_for_line("/m/last");
+    let output = process.output();
+    let warnings = output
+        .lines()
+        .filter(|line| line.contains("WARN") && line.contains("does not have"));
+    let subjects: Vec<_> = warnings
+        .filter_map(|line| line.split("\\\"").nth(1))
+        .collect();
+    assert_eq!(
+        subjects,
+        ["fr-FR", "de-DE", "en-AU", "hebrew", "da", "qa", "qb", "qc"]
+    );
+}
