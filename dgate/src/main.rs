@@ -10,6 +10,10 @@ use std::ffi::{c_int, c_long};
 #[used]
 static LINKED: unsafe fn(&MiMalloc, Layout) -> *mut u8 = <MiMalloc as GlobalAlloc>::alloc;
 
+// A faster matcher for the regular expressions of modules, if `build.rs` has found that the linker can insert it.
+#[cfg(dgate_wraps_regexp)]
+dgate_js::wrap_regexp_matcher!();
+
 #[allow(unsafe_code, reason = "any thread may call `mi_collect` at any time")]
 unsafe extern "C" {
     safe fn mi_collect(force: bool);

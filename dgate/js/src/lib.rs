@@ -89,6 +89,7 @@ pub use engine::failure::Limit;
 pub use engine::host_environment::{HostEnvironment, LogRecord, quietly};
 pub use engine::metrics::ModuleMetrics;
 pub use engine::metrics::publish_metrics;
+pub use engine::raw::regexp::RegexpCall;
 pub use engine::store::check_id;
 pub use engine::store::{
     Document, MemorySecrets, MemoryState, Page, Query, SecretStore, StateStore, StoreError,

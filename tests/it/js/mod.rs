@@ -26,6 +26,7 @@ mod pauses;
 mod private;
 mod ranges;
 mod recording;
+mod regexps;
 mod sockets;
 mod streams;
 mod swaps;

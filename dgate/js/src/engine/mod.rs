@@ -7,6 +7,7 @@
 //! - Per engine: `vm` and `glue`; `clock`, `watchdog`, `turns` and `pausable` for time; `raw` for all `unsafe` code.
 //! - Per run of a hook: `call`, `pass_on`, `operation` with its `call_site`, `waits`, `channel`, `failure`, and `exception` with its `causes`.
 //! - Values: `text`, `header_strings`, and `json` with its `json_reader`, `keys` and `shapes`.
+//! - `regexp` matches the regular expressions that a module uses often.
 
 pub(super) mod cache;
 pub(super) mod call;
@@ -36,6 +37,7 @@ pub(super) mod pass_on;
 pub(super) mod pausable;
 pub(super) mod raw;
 pub(super) mod redaction;
+mod regexp;
 pub(super) mod services;
 pub(super) mod shapes;
 pub(super) mod sockets;

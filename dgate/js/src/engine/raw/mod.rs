@@ -1,6 +1,7 @@
 //! The only `unsafe` code of the engine: it loads bytecode, reads buffers and strings, counts memory, and switches stacks.
 //! `promises` observes promises, `interrupts` makes an engine check its time, `light` has values for native loops,
 //! and `scrypt` calls AWS-LC. `data` and `native` make frequent calls cheaper.
+//! `regexp` takes over the matching of regular expressions.
 //!
 //! Loading bytecode is as powerful as running native code. Therefore [`Bytecode`] can only be created by [`compile`] in
 //! this process, and is never stored or sent, so [`load`] always reads valid code. Bytes of a buffer are copied before
@@ -15,6 +16,7 @@ pub(crate) mod interrupts;
 pub(crate) mod light;
 pub(crate) mod native;
 pub(crate) mod promises;
+pub(crate) mod regexp;
 mod script;
 pub(crate) mod scrypt;
 
@@ -279,6 +281,7 @@ pub(crate) fn engine(limit: usize) -> Result<(Context, Arc<Memory>)> {
     let context = without_memory_limit(|| {
         Context::full(&Runtime::new_with_alloc(CountingAllocator(memory.clone()))?)
     })?;
+    context.with(|ctx| regexp::add_matcher(&ctx, &memory))?;
     Ok((context, memory))
 }
 

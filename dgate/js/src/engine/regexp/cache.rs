@@ -1,0 +1,159 @@
+//! Decides which patterns of an engine are worth compiling, and keeps their programs.
+//!
+//! Patterns are found by their bytecode and not by its address: addresses are reused, and `new RegExp` and `split`
+//! compile the same pattern again and again.
+
+use super::host::{Charge, Host};
+use super::program::Program;
+use std::collections::HashMap;
+use std::collections::hash_map::Entry as MapEntry;
+
+const LOG_TARGET: &str = "dgate::js::engine::regexp";
+
+/// A pattern is hot when the engine may have spent about the time of a compilation on it. The unit of this *heat* is one
+/// position of a text.
+const HOT: usize = 1024;
+const HOT_PER_BYTE: usize = 2;
+const HEAT_OF_CALL: usize = 16;
+
+/// The memory of an entry without programs, with its share of the map.
+const ENTRY_BYTES: usize = 192;
+
+/// The most patterns with the same fingerprint. Each call may compare its bytecode with all of them.
+const MAX_VARIANTS: usize = 8;
+
+/// A full cache is emptied after so many calls that it could not serve. If that happened at once, a module with too many
+/// patterns would compile them all the time.
+const MISSES_BEFORE_RESET: u32 = 100_000;
+
+pub(super) struct Cache {
+    entries: HashMap<u64, Entry>,
+    room: Room,
+}
+
+/// The patterns with one fingerprint.
+struct Entry {
+    heat: usize,
+    variants: Vec<Variant>,
+    _charge: Charge,
+}
+
+struct Variant {
+    bytecode: Box<[u8]>,
+    /// `None` if only the engine can match the pattern.
+    program: Option<Program>,
+    _charge: Charge,
+}
+
+/// The memory of the cache.
+struct Room {
+    max_bytes: usize,
+    used_bytes: usize,
+    /// `None` until something has not fitted.
+    misses_since_full: Option<u32>,
+}
+
+impl Room {
+    fn take(&mut self, bytes: usize, host: &dyn Host) -> Option<Charge> {
+        if self.used_bytes + bytes <= self.max_bytes
+            && let Some(charge) = host.charge_if_spare(bytes)
+        {
+            self.used_bytes += bytes;
+            return Some(charge);
+        }
+        self.misses_since_full = Some(0);
+        None
+    }
+
+    /// Counts a call without a program, and returns whether the cache is full.
+    fn count_miss(&mut self) -> bool {
+        if let Some(misses) = &mut self.misses_since_full {
+            *misses += 1;
+        }
+        self.misses_since_full.is_some()
+    }
+}
+
+impl Cache {
+    pub(super) fn new(max_bytes: usize) -> Self {
+        Self {
+            entries: HashMap::new(),
+            room: Room {
+                max_bytes,
+                used_bytes: 0,
+                misses_since_full: None,
+            },
+        }
+    }
+
+    /// The program for a call that may try this number of positions. `None` leaves the call to the engine.
+    pub(super) fn program(
+        &mut self,
+        bytecode: &[u8],
+        positions: usize,
+        host: &dyn Host,
+    ) -> Option<&Program> {
+        if self.room.misses_since_full == Some(MISSES_BEFORE_RESET) {
+            *self = Self::new(self.room.max_bytes);
+        }
+        let entry = match self.entries.entry(fingerprint(bytecode)) {
+            MapEntry::Occupied(known) => known.into_mut(),
+            MapEntry::Vacant(_) if self.room.count_miss() => return None,
+            MapEntry::Vacant(new) => new.insert(Entry {
+                heat: 0,
+                variants: Vec::new(),
+                _charge: self.room.take(ENTRY_BYTES, host)?,
+            }),
+        };
+        if let Some(index) = entry
+            .variants
+            .iter()
+            .position(|known| *known.bytecode == *bytecode)
+        {
+            return entry.variants[index].program.as_ref();
+        }
+        if self.room.count_miss() || entry.variants.len() == MAX_VARIANTS {
+            return None;
+        }
+        entry.heat += HEAT_OF_CALL + positions;
+        if entry.heat < HOT + HOT_PER_BYTE * bytecode.len() {
+            return None;
+        }
+        entry.heat = 0;
+        let variant = Variant::compile(bytecode, &mut self.room, host)?;
+        entry.variants.reserve_exact(1);
+        entry.variants.push(variant);
+        entry.variants.last()?.program.as_ref()
+    }
+}
+
+impl Variant {
+    /// `None` if there is no room for it.
+    #[cold]
+    fn compile(bytecode: &[u8], room: &mut Room, host: &dyn Host) -> Option<Self> {
+        let program = Program::compile(bytecode, host);
+        let bytes = size_of::<Self>() + bytecode.len() + program.as_ref().map_or(0, Program::bytes);
+        let charge = room.take(bytes, host)?;
+        if program.is_some() {
+            tracing::debug!(target: LOG_TARGET, bytes, "compiled a hot regular expression");
+        }
+        Some(Self {
+            bytecode: bytecode.into(),
+            program,
+            _charge: charge,
+        })
+    }
+}
+
+/// A hash of short bytecode, and of samples of long bytecode. One class of Unicode can take thousands of bytes.
+fn fingerprint(bytecode: &[u8]) -> u64 {
+    const SAMPLES: usize = 16;
+    const ODD_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
+    let (words, _) = bytecode.as_chunks::<8>();
+    let samples = words.iter().step_by(words.len() / SAMPLES + 1);
+    let mut hash = bytecode.len() as u64;
+    for word in samples.chain(bytecode.last_chunk()) {
+        hash = (hash.rotate_left(23) ^ u64::from_ne_bytes(*word)).wrapping_mul(ODD_MULTIPLIER);
+    }
+    hash
+}

@@ -1,0 +1,169 @@
+//! Computes for each step which two symbols must come next, so that the rest of the pattern can match.
+//!
+//! The sets may be too large, but never too small: in `a*b`, the first step needs `a` or `b`, and before a
+//! reference to a group anything may come.
+
+use super::class::Class;
+use super::simplify::Simplified;
+use super::step::{Assertion, Index, Repeat, Step};
+use super::symbols::{END, HIGHER, Symbols};
+
+/// Each level of nested loops may need a further pass. This bounds the time of a compilation, which cannot pause.
+const MAX_PASSES: usize = 12;
+
+const TEXT_END: Symbols = Symbols::NONE.with(END);
+const LINE_END: Symbols = TEXT_END
+    .with(b'\n' as usize)
+    .with(b'\r' as usize)
+    .with(HIGHER);
+
+/// The symbols that may be at a position, and at the one after it.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) struct Prefix {
+    pub(super) first: Symbols,
+    pub(super) second: Symbols,
+}
+
+impl Prefix {
+    const IMPOSSIBLE: Self = Self {
+        first: Symbols::NONE,
+        second: Symbols::NONE,
+    };
+    const ANY: Self = Self {
+        first: Symbols::ALL,
+        second: Symbols::ALL,
+    };
+
+    /// One character of a class, and then one of the symbols.
+    fn after_class(class: &Class, then: Symbols) -> Self {
+        // The second half of a surrogate pair is a symbol too.
+        let second = if class.symbols.contains(HIGHER) {
+            then.with(HIGHER)
+        } else {
+            then
+        };
+        Self {
+            first: class.symbols,
+            second,
+        }
+    }
+
+    fn or(self, other: Self) -> Self {
+        Self {
+            first: self.first.union(other.first),
+            second: self.second.union(other.second),
+        }
+    }
+
+    fn and(self, other: Self) -> Self {
+        Self {
+            first: self.first.intersection(other.first),
+            second: self.second.intersection(other.second),
+        }
+    }
+
+    fn starting_with(self, first: Symbols) -> Self {
+        self.and(Self { first, ..Self::ANY })
+    }
+}
+
+/// The positions of a text for which prefixes are valid.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Positions {
+    All,
+    /// All but the first, so `^` fails.
+    Later,
+}
+
+/// The prefix of each step. `None` if loops are nested too deeply.
+pub(super) fn prefixes(
+    code: &Simplified,
+    classes: &[Class],
+    positions: Positions,
+) -> Option<Vec<Prefix>> {
+    let mut analysis = Analysis {
+        code,
+        classes,
+        positions,
+        prefixes: vec![Prefix::IMPOSSIBLE; code.steps.len()],
+    };
+    for _ in 0..MAX_PASSES {
+        if !analysis.widen() {
+            return Some(analysis.prefixes);
+        }
+    }
+    None
+}
+
+struct Analysis<'a> {
+    code: &'a Simplified,
+    classes: &'a [Class],
+    positions: Positions,
+    prefixes: Vec<Prefix>,
+}
+
+impl Analysis<'_> {
+    /// Computes each prefix from those of the steps that follow it, and returns whether one has changed.
+    fn widen(&mut self) -> bool {
+        let mut has_changed = false;
+        for at in (0..self.prefixes.len()).rev() {
+            let prefix = self.compute(at);
+            has_changed |= prefix != self.prefixes[at];
+            self.prefixes[at] = prefix;
+        }
+        has_changed
+    }
+
+    fn compute(&self, at: usize) -> Prefix {
+        let of = |step: Index| self.prefixes[usize::from(step)];
+        let next = self
+            .prefixes
+            .get(at + 1)
+            .copied()
+            .unwrap_or(Prefix::IMPOSSIBLE);
+        match self.code.steps[at] {
+            Step::Take(class) => Prefix::after_class(&self.classes[usize::from(class)], next.first),
+            Step::Repeat(repeat) => self.of_repeat(repeat, next),
+            Step::Assert(Assertion::TextStart) if self.positions == Positions::Later => {
+                Prefix::IMPOSSIBLE
+            }
+            Step::Assert(Assertion::TextEnd) => next.starting_with(TEXT_END),
+            Step::Assert(Assertion::LineEnd) => next.starting_with(LINE_END),
+            Step::Jump(target) => of(target),
+            Step::Split {
+                preferred,
+                fallback,
+            } => of(preferred).or(of(fallback)),
+            Step::Choose(choice) => {
+                let alternatives = self.code.choices[usize::from(choice)].iter();
+                alternatives.fold(Prefix::IMPOSSIBLE, |all, &one| all.or(of(one)))
+            }
+            Step::Loop(end) => of(end.body).or(next),
+            Step::Look {
+                is_negative: true,
+                after,
+            } => of(after),
+            Step::Look {
+                is_negative: false,
+                after,
+            } => of(after).and(next),
+            Step::Assert(_)
+            | Step::Save(_)
+            | Step::Clear { .. }
+            | Step::RequireProgress(_)
+            | Step::SetCounter { .. } => next,
+            Step::Back | Step::Reference { .. } | Step::EndLook | Step::Match => Prefix::ANY,
+        }
+    }
+
+    fn of_repeat(&self, repeat: Repeat, next: Prefix) -> Prefix {
+        let class = &self.classes[usize::from(repeat.class)];
+        let several = Prefix::after_class(class, class.symbols);
+        let one = Prefix::after_class(class, next.first);
+        match repeat.min {
+            0 => several.or(one).or(next),
+            1 => several.or(one),
+            _ => several,
+        }
+    }
+}

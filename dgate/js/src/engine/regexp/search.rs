@@ -1,0 +1,493 @@
+//! Runs a program on a text, by backtracking. It tries the same paths in the same order as the engine, but leaves out those
+//! that the next symbol rules out.
+
+use super::class::{Case, Class};
+use super::host::{Exceeded, Host};
+use super::program::Program;
+use super::stack::{Frame, Stack, UNSET};
+use super::step::{Index, Loop, Repeat, Step};
+use super::symbols::Symbols;
+use super::text::{Text, Unit};
+
+/// The steps and characters between two checks of the CPU limit, as in the engine.
+const WORK_BETWEEN_CHECKS: usize = 10_000;
+
+/// Where a match continues.
+#[derive(Clone, Copy)]
+struct Place {
+    step: Index,
+    position: usize,
+}
+
+impl Place {
+    /// The next step, at a position.
+    #[inline(always)]
+    fn next_at(self, position: usize) -> Self {
+        Self {
+            step: self.step + 1,
+            position,
+        }
+    }
+
+    /// Another step, at the same position.
+    #[inline(always)]
+    fn jump(self, step: Index) -> Self {
+        Self { step, ..self }
+    }
+}
+
+/// The result of a step. `None` if it has failed.
+type Outcome = Result<Option<Place>, Exceeded>;
+
+/// Characters of one class in a row.
+struct Run {
+    count: u32,
+    end: usize,
+}
+
+/// Looks for the first match from `start` on. If there is one, the slots of the stack have its groups.
+pub(super) fn search<U: Unit>(
+    program: &Program,
+    units: &[U],
+    start: usize,
+    stack: &mut Stack,
+    host: &dyn Host,
+) -> Result<bool, Exceeded> {
+    stack.reset(program.header.all_slots());
+    let mut search = Search {
+        program,
+        text: Text {
+            units,
+            is_unicode: program.header.is_unicode(),
+        },
+        stack,
+        host,
+        work: 0,
+    };
+    let result = search.try_positions(start);
+    stack.release();
+    result
+}
+
+struct Search<'a, U> {
+    program: &'a Program,
+    text: Text<'a, U>,
+    stack: &'a mut Stack,
+    host: &'a dyn Host,
+    /// Since the last check of the CPU limit.
+    work: usize,
+}
+
+impl<U: Unit> Search<'_, U> {
+    fn try_positions(&mut self, mut position: usize) -> Result<bool, Exceeded> {
+        if self.text.is_inside_pair(position) {
+            position -= 1;
+        }
+        let is_anchored =
+            self.program.header.is_sticky() || self.program.later_start.first == Symbols::NONE;
+        loop {
+            let start = Place { step: 0, position };
+            if self.may_succeed(start) && self.matches_at(start)? {
+                return Ok(true);
+            }
+            if is_anchored {
+                return Ok(false);
+            }
+            match self.next_start(position + 1)? {
+                Some(next) => position = next,
+                None => return Ok(false),
+            }
+        }
+    }
+
+    /// The first position from this one on whose two symbols allow a match.
+    fn next_start(&mut self, mut position: usize) -> Result<Option<usize>, Exceeded> {
+        let text = self.text;
+        let prefix = &self.program.later_start;
+        while position <= text.units.len() {
+            let start = position;
+            let end = (start + WORK_BETWEEN_CHECKS).min(text.units.len() + 1);
+            while position < end {
+                if prefix.first.contains(text.symbol(position))
+                    && prefix.second.contains(text.symbol(position + 1))
+                    && !text.is_inside_pair(position)
+                {
+                    self.spend(position - start)?;
+                    return Ok(Some(position));
+                }
+                position += 1;
+            }
+            self.spend(end - start)?;
+        }
+        Ok(None)
+    }
+
+    /// Runs the steps. A failure leaves the stack as it was.
+    fn matches_at(&mut self, mut place: Place) -> Result<bool, Exceeded> {
+        loop {
+            self.spend(1)?;
+            let position = place.position;
+            let next = place.next_at(position);
+            let outcome = match self.program.steps[place.step as usize] {
+                Step::Take(class) => self.take(class, position).map(|end| place.next_at(end)),
+                Step::Repeat(repeat) => self.repeat(repeat, place)?,
+                Step::Back => (position > 0).then(|| place.next_at(self.text.before(position))),
+                Step::Assert(assertion) => self.text.satisfies(assertion, position).then_some(next),
+                Step::Reference { slot, ignores_case } => {
+                    self.reference(slot, ignores_case, place)?
+                }
+                Step::Jump(target) => Some(place.jump(target)),
+                Step::Split {
+                    preferred,
+                    fallback,
+                } => self.split(place.jump(preferred), place.jump(fallback))?,
+                Step::Choose(choice) => {
+                    let table = &self.program.choices[choice as usize];
+                    let candidates = table
+                        .candidates(self.text.symbol(position), self.text.symbol(position + 1));
+                    self.choose(choice, candidates, position)?
+                }
+                Step::Save(slot) => {
+                    self.stack.set(slot, position as u32, self.host)?;
+                    Some(next)
+                }
+                Step::Clear { first, last } => {
+                    self.clear(first, last)?;
+                    Some(next)
+                }
+                Step::RequireProgress(slot) => self.has_moved(slot, position).then_some(next),
+                Step::SetCounter { slot, rounds } => {
+                    self.stack.set(slot, rounds, self.host)?;
+                    Some(next)
+                }
+                Step::Loop(end) => self.end_round(end, place)?,
+                Step::Look { is_negative, after } => self.start_look(is_negative, after, place)?,
+                Step::EndLook => self.end_look()?,
+                Step::Match => return Ok(true),
+            };
+            place = match outcome {
+                Some(place) => place,
+                None => match self.backtrack()? {
+                    Some(place) => place,
+                    None => return Ok(false),
+                },
+            };
+        }
+    }
+
+    /// Returns to the latest alternative that is left.
+    #[inline(always)]
+    fn backtrack(&mut self) -> Outcome {
+        while let Some(frame) = self.stack.pop() {
+            let at = |step, position: u32| Place {
+                step,
+                position: position as usize,
+            };
+            let outcome = match frame {
+                Frame::Resume { step, position } => Some(at(step, position)),
+                Frame::Restore { slot, value } => {
+                    self.stack.slots[slot as usize] = value;
+                    None
+                }
+                Frame::Shorten {
+                    next,
+                    position,
+                    earliest,
+                } => {
+                    let position = self.text.before(position as usize);
+                    self.end_greedily(
+                        Place {
+                            step: next,
+                            position,
+                        },
+                        earliest as usize,
+                    )?
+                }
+                Frame::Extend {
+                    step,
+                    position,
+                    allowed,
+                } => self.extend(at(step, position), allowed)?,
+                Frame::Choose {
+                    choice,
+                    position,
+                    candidates,
+                } => self.choose(choice, candidates, position as usize)?,
+                Frame::Look {
+                    is_negative,
+                    after,
+                    position,
+                } => is_negative.then_some(at(after, position)),
+            };
+            if outcome.is_some() {
+                return Ok(outcome);
+            }
+        }
+        Ok(None)
+    }
+
+    /// The position after the next character, if that is in the class.
+    #[inline(always)]
+    fn take(&self, class: Index, position: usize) -> Option<usize> {
+        let character = self.text.character(position)?;
+        let class = &self.program.classes[class as usize];
+        class
+            .contains(character.code, self.host)
+            .then_some(character.end)
+    }
+
+    #[inline(always)]
+    fn split(&mut self, preferred: Place, fallback: Place) -> Outcome {
+        if !self.may_succeed(preferred) {
+            return Ok(Some(fallback));
+        }
+        if self.may_succeed(fallback) {
+            let frame = Frame::Resume {
+                step: fallback.step,
+                position: fallback.position as u32,
+            };
+            self.stack.push(frame, self.host)?;
+        }
+        Ok(Some(preferred))
+    }
+
+    /// Continues with the first of the candidates.
+    #[inline(always)]
+    fn choose(&mut self, choice: Index, candidates: u32, position: usize) -> Outcome {
+        if candidates == 0 {
+            return Ok(None);
+        }
+        let first = candidates.trailing_zeros();
+        let others = candidates & !(1 << first);
+        if others != 0 {
+            let frame = Frame::Choose {
+                choice,
+                position: position as u32,
+                candidates: others,
+            };
+            self.stack.push(frame, self.host)?;
+        }
+        let step = self.program.choices[choice as usize].alternatives[first as usize];
+        Ok(Some(Place { step, position }))
+    }
+
+    #[inline(always)]
+    fn repeat(&mut self, repeat: Repeat, place: Place) -> Outcome {
+        let class = &self.program.classes[repeat.class as usize];
+        let required = self.scan(class, place.position, repeat.min)?;
+        if required.count < repeat.min {
+            return Ok(None);
+        }
+        let allowed = repeat.max - repeat.min;
+        if !repeat.is_greedy {
+            let position = required.end;
+            return self.end_lazily(repeat.class, Place { position, ..place }, allowed);
+        }
+        let optional = self.scan(class, required.end, allowed)?;
+        self.end_greedily(place.next_at(optional.end), required.end)
+    }
+
+    /// Takes as many characters of a class as there are, up to `max`.
+    #[inline(always)]
+    fn scan(&mut self, class: &Class, start: usize, max: u32) -> Result<Run, Exceeded> {
+        let text = self.text;
+        let mut run = Run {
+            count: 0,
+            end: start,
+        };
+        while run.count < max {
+            let before = run.count;
+            let limit = max.min(before.saturating_add(WORK_BETWEEN_CHECKS as u32));
+            while run.count < limit
+                && let Some(character) = text.character(run.end)
+                && class.contains(character.code, self.host)
+            {
+                run.count += 1;
+                run.end = character.end;
+            }
+            self.spend((run.count - before) as usize)?;
+            if run.count < limit {
+                break;
+            }
+        }
+        Ok(run)
+    }
+
+    /// Gives characters back until the step after a greedy `Repeat` may succeed.
+    #[inline(always)]
+    fn end_greedily(&mut self, mut next: Place, earliest: usize) -> Outcome {
+        let expected = self.program.expected_by(next.step);
+        while !expected.contains(self.text.symbol(next.position)) {
+            if next.position <= earliest {
+                return Ok(None);
+            }
+            next.position = self.text.before(next.position);
+            self.spend(1)?;
+        }
+        if next.position > earliest {
+            let frame = Frame::Shorten {
+                next: next.step,
+                position: next.position as u32,
+                earliest: earliest as u32,
+            };
+            self.stack.push(frame, self.host)?;
+        }
+        Ok(Some(next))
+    }
+
+    /// Takes up to `allowed` characters until the step after a lazy `Repeat` may succeed.
+    fn end_lazily(&mut self, class: Index, repeat: Place, mut allowed: u32) -> Outcome {
+        let expected = self.program.expected_by(repeat.step + 1);
+        let mut position = repeat.position;
+        while !expected.contains(self.text.symbol(position)) {
+            match self.take(class, position) {
+                Some(end) if allowed > 0 => position = end,
+                _ => return Ok(None),
+            }
+            allowed -= 1;
+            self.spend(1)?;
+        }
+        if allowed > 0 {
+            let frame = Frame::Extend {
+                step: repeat.step,
+                position: position as u32,
+                allowed,
+            };
+            self.stack.push(frame, self.host)?;
+        }
+        Ok(Some(repeat.next_at(position)))
+    }
+
+    /// Lets a lazy `Repeat` take at least one more character.
+    fn extend(&mut self, place: Place, allowed: u32) -> Outcome {
+        let Step::Repeat(Repeat { class, .. }) = self.program.steps[place.step as usize] else {
+            return Ok(None);
+        };
+        match self.take(class, place.position) {
+            Some(position) => self.end_lazily(class, Place { position, ..place }, allowed - 1),
+            None => Ok(None),
+        }
+    }
+
+    fn end_round(&mut self, end: Loop, place: Place) -> Outcome {
+        let rounds_left = self.stack.slots[end.counter as usize].wrapping_sub(1);
+        self.stack.set(end.counter, rounds_left, self.host)?;
+        let again = place.jump(end.body);
+        let leave = place.next_at(place.position);
+        if rounds_left > end.optional_rounds {
+            return Ok(Some(again));
+        }
+        let was_optional = rounds_left < end.optional_rounds;
+        if end.requires_progress && was_optional && !self.has_moved(end.counter + 1, place.position)
+        {
+            return Ok(None);
+        }
+        if rounds_left == 0 {
+            Ok(Some(leave))
+        } else if end.is_greedy {
+            self.split(again, leave)
+        } else {
+            self.split(leave, again)
+        }
+    }
+
+    #[inline(always)]
+    fn start_look(&mut self, is_negative: bool, after: Index, place: Place) -> Outcome {
+        let body = place.next_at(place.position);
+        if !self.may_succeed(body) {
+            return Ok(is_negative.then_some(place.jump(after)));
+        }
+        let frame = Frame::Look {
+            is_negative,
+            after,
+            position: place.position as u32,
+        };
+        self.stack.push(frame, self.host)?;
+        Ok(Some(body))
+    }
+
+    fn end_look(&mut self) -> Outcome {
+        let Some((
+            Frame::Look {
+                is_negative,
+                after,
+                position,
+            },
+            frames,
+        )) = self.stack.leave_look()
+        else {
+            return Ok(None);
+        };
+        self.spend(frames)?;
+        let after = Place {
+            step: after,
+            position: position as usize,
+        };
+        Ok((!is_negative).then_some(after))
+    }
+
+    /// A reference to a group that has not matched is empty.
+    fn reference(&mut self, slot: Index, ignores_case: bool, place: Place) -> Outcome {
+        let start = self.stack.slots[slot as usize];
+        let end = self.stack.slots[slot as usize + 1];
+        if start == UNSET || end == UNSET {
+            return Ok(Some(place.next_at(place.position)));
+        }
+        let is_unicode = self.text.is_unicode;
+        let case = if ignores_case {
+            Case::Folded { is_unicode }
+        } else {
+            Case::Exact
+        };
+        let mut in_group = start as usize;
+        let mut position = place.position;
+        while in_group < end as usize {
+            let Some(expected) = self.text.character(in_group) else {
+                break;
+            };
+            let Some(found) = self.text.character(position) else {
+                return Ok(None);
+            };
+            if case.apply(expected.code, self.host) != case.apply(found.code, self.host) {
+                return Ok(None);
+            }
+            in_group = expected.end;
+            position = found.end;
+            self.spend(1)?;
+        }
+        Ok(Some(place.next_at(position)))
+    }
+
+    fn clear(&mut self, first: Index, last: Index) -> Result<(), Exceeded> {
+        for slot in first..last + 1 {
+            if self.stack.slots[slot as usize] != UNSET {
+                self.stack.set(slot, UNSET, self.host)?;
+            }
+        }
+        Ok(())
+    }
+
+    #[inline(always)]
+    fn has_moved(&self, slot: Index, position: usize) -> bool {
+        self.stack.slots[slot as usize] as usize != position
+    }
+
+    #[inline(always)]
+    fn may_succeed(&self, place: Place) -> bool {
+        let symbol = self.text.symbol(place.position);
+        self.program.expected_by(place.step).contains(symbol)
+    }
+
+    /// Counts work. From time to time it checks the CPU limit, and may then pause.
+    #[inline(always)]
+    fn spend(&mut self, work: usize) -> Result<(), Exceeded> {
+        self.work += work;
+        if self.work >= WORK_BETWEEN_CHECKS {
+            self.work = 0;
+            if self.host.is_time_up() {
+                return Err(Exceeded::Time);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,124 @@
+//! The memory of a match: its slots, and the frames to which it returns after a failure.
+
+use super::host::{Charge, Exceeded, Host};
+use super::step::Index;
+
+/// The value of a slot without a position.
+pub(super) const UNSET: u32 = u32::MAX;
+
+/// The frames that an engine keeps between matches, which take 3 KiB. More are charged, and freed after the match.
+const KEPT_FRAMES: usize = 256;
+
+/// What to do when the steps after it have failed. The engine's strings are so short that a position fits into `u32`.
+#[derive(Clone, Copy)]
+pub(super) enum Frame {
+    /// Continue at a step.
+    Resume { step: Index, position: u32 },
+    /// Give a slot its earlier value.
+    Restore { slot: Index, value: u32 },
+    /// Let a greedy `Repeat` end before `position`, but not before `earliest`. `next` is the step after it.
+    Shorten {
+        next: Index,
+        position: u32,
+        earliest: u32,
+    },
+    /// Let the lazy `Repeat` at `step` take more characters, at most `allowed`.
+    Extend {
+        step: Index,
+        position: u32,
+        allowed: u32,
+    },
+    /// Try the remaining candidates of a choice.
+    Choose {
+        choice: Index,
+        position: u32,
+        candidates: u32,
+    },
+    /// The body of a lookahead or lookbehind has failed.
+    Look {
+        is_negative: bool,
+        after: Index,
+        position: u32,
+    },
+}
+
+#[derive(Default)]
+pub(super) struct Stack {
+    pub(super) slots: Vec<u32>,
+    frames: Vec<Frame>,
+    charges: Vec<Charge>,
+}
+
+impl Stack {
+    /// Prepares a match.
+    pub(super) fn reset(&mut self, slots: usize) {
+        self.frames.clear();
+        self.slots.clear();
+        self.slots.resize(slots, UNSET);
+    }
+
+    /// Frees the frames of a match that has needed many.
+    pub(super) fn release(&mut self) {
+        if !self.charges.is_empty() {
+            self.frames = Vec::new();
+            self.charges.clear();
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn push(&mut self, frame: Frame, host: &dyn Host) -> Result<(), Exceeded> {
+        if self.frames.len() == self.frames.capacity() {
+            self.grow(host)?;
+        }
+        self.frames.push(frame);
+        Ok(())
+    }
+
+    #[inline(always)]
+    pub(super) fn pop(&mut self) -> Option<Frame> {
+        self.frames.pop()
+    }
+
+    /// Changes a slot until the steps after this one fail.
+    #[inline(always)]
+    pub(super) fn set(&mut self, slot: Index, value: u32, host: &dyn Host) -> Result<(), Exceeded> {
+        let value = std::mem::replace(&mut self.slots[slot as usize], value);
+        // The counter of a loop without alternatives needs one frame for all its rounds.
+        if matches!(self.frames.last(), Some(&Frame::Restore { slot: last, .. }) if last == slot) {
+            return Ok(());
+        }
+        self.push(Frame::Restore { slot, value }, host)
+    }
+
+    /// Removes the innermost [`Frame::Look`], and the alternatives within its body. Returns that frame, and the number
+    /// of frames after it.
+    pub(super) fn leave_look(&mut self) -> Option<(Frame, usize)> {
+        let start = self
+            .frames
+            .iter()
+            .rposition(|frame| matches!(frame, Frame::Look { .. }))?;
+        let look = self.frames[start];
+        let end = self.frames.len();
+        let mut kept = start;
+        for index in start..end {
+            if let Frame::Restore { .. } = self.frames[index] {
+                self.frames[kept] = self.frames[index];
+                kept += 1;
+            }
+        }
+        self.frames.truncate(kept);
+        Some((look, end - start))
+    }
+
+    #[cold]
+    fn grow(&mut self, host: &dyn Host) -> Result<(), Exceeded> {
+        let more = KEPT_FRAMES.max(self.frames.len() / 2);
+        if !self.frames.is_empty() {
+            let charge = host.charge(more * size_of::<Frame>());
+            self.charges.push(charge.ok_or(Exceeded::Memory)?);
+        }
+        self.frames
+            .try_reserve_exact(more)
+            .map_err(|_| Exceeded::Memory)
+    }
+}
