@@ -3,7 +3,7 @@
 use super::super::CompiledRoute;
 use super::super::ambiguity::RouteResources;
 use super::super::host_groups::HostGroups;
-use super::super::order::{Member, Order, note_credentials, note_intended};
+use super::super::order::{Member, Order, note_credentials, note_intended, watch_limited_headers};
 use super::super::router::Pattern;
 use super::super::{choice, stack, upstream};
 use super::cache_scopes::CachedRoute;
@@ -539,7 +539,8 @@ impl Compilation<'_> {
         }
 
         let upstream = self.route_upstream(spec, inputs, &info);
-        let modules = self.module_hooks(spec, &order);
+        let mut modules = self.module_hooks(spec, &order);
+        watch_limited_headers(&mut modules, &running);
         let inside_plugins = stack::inside_plugins(&modules, upstream_path.as_ref(), upstream);
         let exclusive_plugins = order.exclusive_plugins().to_vec();
         let limit = BodyLimitLayer::of_route(info.max_body);

@@ -1,0 +1,150 @@
+//! Warns about a limit by a header that a module of the route sets. Plugins run before modules, so the limit never sees
+//! that value. Only requests can show this, because a module may compute the name.
+
+use super::Member;
+use dgate_core::plugin::Fact;
+use dgate_core::{Exchange, Flow, Guard, HookSet, Hooks, Next, Request, Response};
+use futures_util::future::BoxFuture;
+use http::{HeaderName, HeaderValue};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+const LOG_TARGET: &str = "dgate::snapshot::order";
+
+/// A plugin with `by: header:NAME`.
+struct Limit {
+    plugin: String,
+    header: HeaderName,
+    has_warned: AtomicBool,
+}
+
+/// The value that each limit has counted, in the locals of the exchange.
+#[derive(Clone)]
+struct CountedValues(Vec<Option<HeaderValue>>);
+
+/// The hook in front of the modules.
+struct BeforeModules(Arc<[Limit]>);
+
+/// The hooks behind the modules.
+struct AfterModules {
+    limits: Arc<[Limit]>,
+    /// Whether a module has a request handler, which may pass on other headers.
+    follows_handler: bool,
+}
+
+/// Surrounds the modules of a route with the hooks that compare the headers, if one of its plugins limits by a header.
+pub(crate) fn watch_limited_headers(modules: &mut Vec<Arc<dyn Hooks>>, running: &[Member<'_>]) {
+    let has_hook = |hook| modules.iter().any(|module| module.points().contains(hook));
+    let follows_handler = has_hook(HookSet::REQUEST_HANDLER);
+    if !follows_handler && !has_hook(HookSet::REQUEST_MODIFIER) {
+        return;
+    }
+    let limits: Arc<[Limit]> = running.iter().filter_map(limit_by_header).collect();
+    if limits.is_empty() {
+        return;
+    }
+    modules.insert(0, Arc::new(BeforeModules(limits.clone())));
+    modules.push(Arc::new(AfterModules {
+        limits,
+        follows_handler,
+    }));
+}
+
+fn limit_by_header(member: &Member<'_>) -> Option<Limit> {
+    let input = member.inputs().find(|input| input.pointer == "/by")?;
+    let Fact::Header(name) = &input.fact else {
+        return None;
+    };
+    Some(Limit {
+        plugin: member.name().to_owned(),
+        header: name.parse().ok()?,
+        has_warned: AtomicBool::new(false),
+    })
+}
+
+impl Hooks for BeforeModules {
+    fn points(&self) -> HookSet {
+        HookSet::GUARD
+    }
+
+    fn sees_extensions(&self) -> bool {
+        false
+    }
+
+    fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
+        let value = |limit: &Limit| req.headers().get(&limit.header).cloned();
+        let values = self.0.iter().map(value).collect();
+        ctx.locals().insert(CountedValues(values));
+        Ok(Guard::Passed)
+    }
+}
+
+impl AfterModules {
+    fn compare(&self, ctx: &Exchange, req: &Request) {
+        let mut locals = ctx.locals();
+        let Some(CountedValues(values)) = locals.get_mut() else {
+            return;
+        };
+        for (limit, counted) in self.limits.iter().zip(values) {
+            let now = req.headers().get(&limit.header);
+            if now.is_some() && now != counted.as_ref() {
+                limit.warn_once(ctx);
+            }
+        }
+    }
+}
+
+impl Limit {
+    fn warn_once(&self, ctx: &Exchange) {
+        if self.has_warned.load(Relaxed) || self.has_warned.swap(true, Relaxed) {
+            return;
+        }
+        let Self { plugin, header, .. } = self;
+        tracing::warn!(
+            target: LOG_TARGET,
+            namespace = ctx.route().map(|route| &*route.namespace),
+            route = ctx.route().map(|route| &*route.name),
+            "`{plugin}` does not see the header `{header}` that a module sets, because plugins run before modules. \
+            It counts by the value of the client, or else by address: move the plugin to a service that the module \
+            calls with `ctx.next(request, {{ service }})`, and remove `service` from the route",
+        );
+    }
+}
+
+impl Hooks for AfterModules {
+    fn points(&self) -> HookSet {
+        if self.follows_handler {
+            HookSet::GUARD | HookSet::REQUEST_HANDLER
+        } else {
+            HookSet::GUARD
+        }
+    }
+
+    fn sees_extensions(&self) -> bool {
+        false
+    }
+
+    fn admits_everybody(&self) -> bool {
+        true
+    }
+
+    fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
+        self.compare(ctx, req);
+        Ok(Guard::Passed)
+    }
+
+    fn request_handler_with_next<'s, 'c, 'f>(
+        &'s self,
+        ctx: &'c Exchange,
+        req: Request,
+        next: Next,
+    ) -> BoxFuture<'f, Flow<Response>>
+    where
+        's: 'f,
+        'c: 'f,
+        Self: 'f,
+    {
+        self.compare(ctx, &req);
+        Box::pin(async move { Ok(next.run(req).await?) })
+    }
+}
