@@ -32,13 +32,19 @@ describe("ctx.next with a service", () => {
     expect(await (await gw.fetch("/provider")).text()).toBe("of-provider");
   });
 
-  test("rejects unknown options, and keeps those of a request", async () => {
+  test("rejects an unknown service, and keeps the options of a request", async () => {
     const tried = (options: string) =>
       through(`return ctx.next(request, ${options}).catch((e) => new Response(e.message));`);
-    expect(await tried("{ servise: 'a' }")).toContain("unknown option `servise`");
+    expect(await tried("{ service: 'nowhere' }")).toContain("cannot use service `nowhere`");
     expect(await tried("{ service: 1 }")).toContain("must be the name");
     expect(await tried("{ method: 'PUT', cf: {}, cache: 'no-store', service: undefined }")).toBe("PUT /a?b=1");
     expect(await tried("request")).toBe("GET /a?b=1");
+  });
+
+  test("ignores an unknown option, and logs it once", async () => {
+    const gw = gateway({ modules: [worker("return ctx.next(request, { timeout: 5 });")], service: [echo()] });
+    for (const path of ["/a", "/b"]) expect(await (await gw.fetch(path)).text()).toBe(`GET ${path}`);
+    expect(gw.logs.map((entry) => entry.message)).toEqual([expect.stringContaining("unknown option `timeout`")]);
   });
 });
 

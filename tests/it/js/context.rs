@@ -132,3 +132,14 @@ async fn the_last_page_of_a_collection_has_no_cursor() {
     let answer = get(gateway.addr(), "/m/").await;
     assert_eq!(answer.text(), "[2,1]");
 }
+
+#[tokio::test]
+async fn kept_states_are_freed_after_their_requests_also_if_they_refer_to_ctx() {
+    let source = "export function requestModifier(ctx) { Object.assign(ctx.state, { ctx, bytes: new ArrayBuffer(4 << 20) }); }
+        export const requestHandler = (ctx) => ctx.state.bytes.byteLength;";
+    let limits = json!({"limits": {"memory": "48MiB"}});
+    let gateway = gateway(&[("m", source, limits)], None);
+    for _ in 0..30 {
+        assert_eq!(get(gateway.addr(), "/m/").await.json(), 4 << 20);
+    }
+}

@@ -15,6 +15,7 @@ mod engines;
 mod events;
 mod fetches;
 mod globals;
+mod headers;
 mod language;
 mod lifetimes;
 mod limits;

@@ -117,6 +117,15 @@ impl<'js> BodyCell<'js> {
         Self::native(cursor, None)
     }
 
+    /// A body that has left the engine. Every use of it fails.
+    pub(super) fn sent() -> Self {
+        Self {
+            source: Content::Native(UnreadBody::Own(None)),
+            used: true,
+            ..Self::default()
+        }
+    }
+
     fn native(cursor: Cursor, signal: Option<Value<'js>>) -> Self {
         Self {
             origin: cursor.origin(),
@@ -240,11 +249,6 @@ impl<'js> BodyCell<'js> {
         Ok(Some((Self::bytes(ctx, bytes.into())?, kind)))
     }
 
-    /// Whether JavaScript produces the body while it is sent. It may then still access the message.
-    pub(crate) fn is_js_stream(&self) -> bool {
-        matches!(self.source, Content::Stream)
-    }
-
     pub(crate) fn is_null(&self) -> bool {
         matches!(self.source, Content::None)
     }
@@ -325,7 +329,7 @@ impl<'js> BodyCell<'js> {
         self.read_attempted = true;
         if !self.is_null() && self.is_taken(ctx)? {
             let fail = OperationError::type_error(
-                "the body has been read already, or is locked to a reader",
+                "the body has been read or sent already, or is locked to a reader: call clone() before that",
             );
             return Outcome::Fail(fail).settled(ctx, &vm.parser);
         }
@@ -402,11 +406,6 @@ impl<'js> BodyCell<'js> {
         reading(ctx, vm, &call, self.signal.as_ref(), work)
     }
 
-    /// Whether [`Self::take`] has moved its bytes out.
-    pub(super) fn was_sent(&self) -> bool {
-        self.used && self.is_null()
-    }
-
     fn is_aborted(&self) -> Result<bool> {
         let signal = self.signal.as_ref().and_then(Value::as_object);
         signal.map_or(Ok(false), |signal| signal.get("aborted"))
@@ -475,7 +474,7 @@ impl<'js> BodyCell<'js> {
                 .clone()
                 .map(OutBody::Stream)
                 .ok_or_else(consumed_error),
-            _ => Ok(match std::mem::take(&mut self.source) {
+            _ => Ok(match std::mem::replace(self, Self::sent()).source {
                 Content::Bytes(counted) => OutBody::Bytes(counted.bytes),
                 _ => OutBody::Empty,
             }),

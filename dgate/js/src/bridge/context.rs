@@ -2,16 +2,16 @@
 
 use super::class::instance;
 use super::incoming::Incoming;
-use super::json::{from_json, to_json};
+use super::json::from_json;
 use super::message::Negotiation;
 use super::prototype::Prototype;
 use super::request::Request;
 use super::response::Response;
+use super::state::HookState;
 use super::{cf, env, log_fields, next};
 use crate::engine::call::Call;
 use crate::engine::operation::{rejected, throw_dom};
 use crate::engine::raw::native::{NativeCall, Returned};
-use crate::engine::text::replace_lone_escapes;
 use crate::engine::vm::{Vm, vm};
 use rquickjs::class::Trace;
 use rquickjs::function::{Opt, This};
@@ -20,14 +20,14 @@ use rquickjs::{
     Array, Class, Ctx, Exception, Function, IntoJs, JsLifetime, Object, Promise, Result, Value,
 };
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The argument of each hook.
-#[derive(Default, Trace, JsLifetime)]
+#[derive(Trace, JsLifetime)]
 #[rquickjs::class]
 pub struct Context<'js> {
-    /// `None` while the instance is a spare one.
     #[qjs(skip_trace)]
-    call: Option<Arc<Call>>,
+    call: Arc<Call>,
     /// The request of the hook, until JavaScript accesses it.
     #[qjs(skip_trace)]
     incoming: Option<Incoming>,
@@ -43,6 +43,9 @@ pub struct Context<'js> {
     /// Whether the hook has passed a request on.
     #[qjs(skip_trace)]
     pub(crate) has_passed_on: bool,
+    /// Whether the hook has returned or thrown. Its module may still use the context.
+    #[qjs(skip_trace)]
+    has_ended: bool,
 }
 
 /// The parts of a context that are created on first access, and then stay the same object.
@@ -52,7 +55,7 @@ struct AccessedParts<'js> {
     query: Option<Value<'js>>,
     params: Option<Value<'js>>,
     client: Option<Value<'js>>,
-    state: Option<Value<'js>>,
+    state: Option<HookState<'js>>,
     log: Option<Value<'js>>,
 }
 
@@ -63,7 +66,7 @@ impl<'js> Context<'js> {
         response: Option<Class<'js, Response<'js>>>,
     ) -> Self {
         Self {
-            call: Some(call),
+            call,
             incoming,
             given: None,
             request: None,
@@ -71,7 +74,33 @@ impl<'js> Context<'js> {
             replaced: None,
             accessed: None,
             has_passed_on: false,
+            has_ended: false,
         }
+    }
+
+    /// The object for a hook, without the names that its module uses for values of its own.
+    #[inline]
+    pub(crate) fn into_object(self, vm: &Vm<'js>) -> Result<Class<'js, Self>> {
+        let has_own_names = !self.call().module.own_names.hidden.is_empty();
+        let object = instance(vm, |known| &known.context, self)?;
+        if has_own_names {
+            Self::hide_own_names(&object, vm)?;
+        }
+        Ok(object)
+    }
+
+    #[cold]
+    fn hide_own_names(this: &Class<'js, Self>, vm: &Vm<'js>) -> Result<()> {
+        let module = this.try_borrow()?.call().module.clone();
+        let mut names = module.own_names.hidden.clone();
+        // A module with values is newer than `ctx.env`. A route may add some, so the compiler cannot know.
+        if !module.env.values.is_empty() {
+            names.retain(|name| *name != "env");
+        }
+        let load = vm.glue()?.load.clone();
+        let exports: Object = load.call(("dgate:own_names",))?;
+        let hide: Function = exports.get("hide")?;
+        hide.call((this.clone(), names.join(",")))
     }
 
     fn accessed(&mut self) -> &mut AccessedParts<'js> {
@@ -80,9 +109,7 @@ impl<'js> Context<'js> {
 
     /// The invocation.
     pub(crate) fn call(&self) -> &Arc<Call> {
-        self.call
-            .as_ref()
-            .expect("nothing can access a spare context")
+        &self.call
     }
 
     /// Creates the object for the request that was passed to the hook, unless it exists.
@@ -176,37 +203,40 @@ impl<'js> Context<'js> {
         Some(self.request_object()?.borrow().header_map())
     }
 
-    /// Stores `ctx.state` for the following hooks.
+    /// Ends the hook, and stores `ctx.state` for the following ones.
     #[inline]
     pub(crate) fn store_state(this: &Class<'js, Self>, ctx: &Ctx<'js>) -> Result<()> {
-        let (state, call) = {
-            let this = this.borrow();
-            match this
-                .accessed
-                .as_ref()
-                .and_then(|parts| parts.state.as_ref())
-            {
-                Some(state) => (state.clone(), this.call().clone()),
-                None => return Ok(()),
+        let vm = vm(ctx)?;
+        let mut context = this.try_borrow_mut()?;
+        context.has_ended = true;
+        let accessed = context.accessed.as_ref();
+        let state = match accessed.and_then(|parts| parts.state.clone()) {
+            Some(state) => state,
+            None => {
+                // Other code of the module may have changed it since the last hook.
+                let Some(kept) = HookState::kept(&vm, context.call()) else {
+                    return Ok(());
+                };
+                kept.resume(ctx, &vm, context.call())?;
+                context.accessed().state.insert(kept).clone()
             }
         };
-        // The borrow has ended, because a `toJSON` may access the context.
-        Self::write_state(ctx, &call, state)
+        let call = context.call().clone();
+        // A `toJSON` may access the context.
+        drop(context);
+        state.store(ctx, &vm, &call)
     }
 
-    fn write_state(ctx: &Ctx<'js>, call: &Call, state: Value<'js>) -> Result<()> {
-        let Some(mut json) = to_json(ctx, &state)? else {
-            return Ok(());
-        };
-        let exchange = call.exchange();
-        let mut known = exchange.state();
-        if json == b"{}" && known.is_empty() {
-            return Ok(());
+    /// The running hook of the same request, if the invocation of this context is over.
+    fn later_call(&self, vm: &Vm<'js>) -> Option<Arc<Call>> {
+        let own = self.call();
+        if !own.closed.load(Relaxed) {
+            return None;
         }
-        replace_lone_escapes(&mut json);
-        *known = serde_json::from_slice(&json)
-            .map_err(|e| Exception::throw_type(ctx, &format!("ctx.state: {e}")))?;
-        Ok(())
+        let current = vm.current.borrow().clone()?;
+        // Ids of requests can come from clients, so this compares the addresses of a part of the exchanges.
+        let is_same_request = std::ptr::eq(own.exchange().client(), current.exchange().client());
+        is_same_request.then_some(current)
     }
 }
 
@@ -457,25 +487,25 @@ impl<'js> Context<'js> {
 
     /// `state`
     #[qjs(get, rename = "state", enumerable)]
-    pub fn state(&mut self, ctx: Ctx<'js>) -> Result<Value<'js>> {
-        if let Some(state) = &self.accessed().state {
-            return Ok(state.clone());
-        }
-        let json = {
-            let exchange = self.call().exchange();
-            let known = exchange.state();
-            (!known.is_empty()).then(|| serde_json::to_string(&*known).unwrap_or_default())
-        };
-        let state = match json {
-            Some(json) => {
-                // A login may have left its user there.
-                self.call().set_depends_on_client();
-                from_json(&ctx, json.as_bytes())?
+    pub fn state(&mut self, ctx: Ctx<'js>) -> Result<Object<'js>> {
+        let vm = vm(&ctx)?;
+        let state = match self.accessed().state.clone() {
+            Some(state) => state,
+            None => {
+                let opened = HookState::open(&ctx, &vm, self.call())?;
+                self.accessed().state.insert(opened).clone()
             }
-            None => Object::new(ctx)?.into_value(),
         };
-        self.accessed().state = Some(state.clone());
-        Ok(state)
+        if self.has_ended {
+            if let Some(reader) = &*vm.current.borrow()
+                && reader.id != self.call().id
+            {
+                // It may be a later request handler, and the state may have the user of a login.
+                reader.set_depends_on_client();
+            }
+            state.resume(&ctx, &vm, self.call())?;
+        }
+        Ok(state.object)
     }
 
     /// `log`: not enumerable, so that a copy of `ctx` does not create it.
@@ -518,6 +548,9 @@ impl<'js> Context<'js> {
         init: Opt<Value<'js>>,
     ) -> Result<Promise<'js>> {
         let vm = vm(&ctx)?;
+        let later = this.0.try_borrow()?.later_call(&vm);
+        let running = later.and_then(|call| Class::from_object(vm.contexts.borrow().get(call.id)?));
+        let this = running.map_or(this, This);
         let begin = || {
             let call = this.0.try_borrow()?.call().clone();
             let service = next::chosen_service(&ctx, &call, init.0.as_ref())?;
@@ -560,15 +593,13 @@ impl<'js> Context<'js> {
     pub fn wait_until(&self, ctx: Ctx<'js>, work: Value<'js>) -> Result<()> {
         let vm = vm(&ctx)?;
         let glue = vm.glue()?;
-        if self
-            .call()
-            .closed
-            .load(std::sync::atomic::Ordering::Relaxed)
-        {
+        let later = self.later_call(&vm);
+        let call = later.as_ref().unwrap_or(self.call());
+        if call.closed.load(Relaxed) {
             return Err(throw_dom(&ctx, "AbortError", "the request has ended"));
         }
-        vm.background_begins(self.call());
-        glue.until.call((work, self.call().id as f64))
+        vm.background_begins(call);
+        glue.until.call((work, call.id as f64))
     }
 }
 

@@ -1,8 +1,10 @@
-//! `Headers` (WHATWG Fetch §5.1): names in lower case, values as byte strings.
+//! `Headers` (WHATWG Fetch §5.1): names in lower case, values as byte strings. A value with a character above U+00FF
+//! is sent as UTF-8, as in Workers.
 
 use super::class::{FastThis, RequireNew, downcast, instance};
-use super::coding::{is_marked, set_mark};
-use super::framing::{is_framing, remove_framing};
+use super::coding::is_marked;
+use super::framing::is_framing;
+use super::lending::{Framing, LendableMap, LentHeaders};
 use super::prototype::Prototype;
 use crate::engine::raw::native::{NativeCall, Returned};
 use crate::engine::raw::with_bytes;
@@ -15,13 +17,14 @@ use rquickjs::{
     Class, Ctx, Exception, Filter, Function, IntoJs, JsLifetime, Object, Result,
     String as JsString, Value,
 };
+use std::sync::Arc;
 
 /// The global class `Headers`.
 #[derive(Default, Trace, JsLifetime)]
 #[rquickjs::class]
 pub struct Headers {
     #[qjs(skip_trace)]
-    map: HeaderMap,
+    map: LendableMap,
     /// The framing headers before their first change.
     #[qjs(skip_trace)]
     framing: Option<Framing>,
@@ -37,7 +40,7 @@ impl Headers {
         if self.framing.is_none() && is_framing(name) {
             self.framing = Some(framing(&self.map));
         }
-        &mut self.map
+        self.map.for_change()
     }
 
     /// Adds the methods below to the prototype.
@@ -123,7 +126,7 @@ impl Headers {
         let init = init.0.filter(|init| !init.is_undefined());
         let map = init.map(|init| to_header_map(&ctx, &init)).transpose()?;
         Ok(Self {
-            map: map.unwrap_or_default(),
+            map: LendableMap::Own(map.unwrap_or_default()),
             framing: None,
             version: 0,
         })
@@ -244,12 +247,31 @@ fn joined<'js>(ctx: &Ctx<'js>, map: &HeaderMap, name: &HeaderName) -> Result<Val
     all.into_js(ctx)
 }
 
-/// Converts a header value into a byte string with one character per byte.
+/// Converts a header value into a byte string with one character per byte, or into the text of [`utf8_value`].
 fn decode(value: &HeaderValue) -> String {
-    match value.to_str() {
-        Ok(text) => text.to_owned(),
-        Err(_) => value.as_bytes().iter().map(|b| char::from(*b)).collect(),
+    if let Ok(text) = value.to_str() {
+        return text.to_owned();
     }
+    if value.is_sensitive()
+        && let Ok(text) = std::str::from_utf8(value.as_bytes())
+        && needs_utf8(text)
+    {
+        return text.to_owned();
+    }
+    value.as_bytes().iter().map(|b| char::from(*b)).collect()
+}
+
+/// Whether a text is no byte string.
+fn needs_utf8(text: &str) -> bool {
+    text.chars().any(|c| c > '\u{ff}')
+}
+
+/// The value for a text that is no byte string. Modules must read it as the same text, so it has a mark. The only one
+/// that a value has is `is_sensitive`, which changes nothing but the compression of HTTP/2 and HTTP/3.
+fn utf8_value(text: &str) -> Option<HeaderValue> {
+    let mut value = HeaderValue::from_bytes(text.as_bytes()).ok()?;
+    value.set_sensitive(true);
+    Some(value)
 }
 
 fn append(ctx: &Ctx<'_>, map: &mut HeaderMap, name: HeaderName, value: HeaderValue) -> Result<()> {
@@ -291,7 +313,7 @@ fn header_value<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<HeaderValue> 
     }
 }
 
-/// Converts a byte string without CR, LF and NUL, and removes surrounding whitespace.
+/// Converts a text without CR, LF and NUL, and removes surrounding whitespace.
 fn convert_value<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<HeaderValue> {
     let usual = |bytes: &[u8]| {
         let bare = bytes.is_ascii() && bytes.trim_ascii().len() == bytes.len();
@@ -305,19 +327,16 @@ fn convert_value<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<HeaderValue>
     }
     let text = coerced(ctx, value)?;
     let bare = text.trim_matches([' ', '\t', '\r', '\n']);
-    let invalid = |what| {
-        Exception::throw_type(
-            ctx,
-            &format!("a header value must not contain {what} (RFC 9110 §5.5)"),
-        )
+    let converted = if needs_utf8(bare) {
+        utf8_value(bare)
+    } else {
+        let bytes: Vec<u8> = bare.chars().map(|c| c as u8).collect();
+        HeaderValue::from_bytes(&bytes).ok()
     };
-    let bytes: Option<Vec<u8>> = bare
-        .chars()
-        .map(|c| u8::try_from(u32::from(c)).ok())
-        .collect();
-    let bytes = bytes.ok_or_else(|| invalid("characters above U+00FF"))?;
-    HeaderValue::from_bytes(&bytes)
-        .map_err(|_| invalid("line breaks, NUL or other control characters"))
+    converted.ok_or_else(|| {
+        let message = "a header value must not contain line breaks, NUL or other control characters (RFC 9110 §5.5)";
+        Exception::throw_type(ctx, message)
+    })
 }
 
 /// The map for any argument that `new Headers()` accepts.
@@ -331,7 +350,7 @@ pub(super) fn to_header_map<'js>(ctx: &Ctx<'js>, init: &Value<'js>) -> Result<He
     };
     if let Some(other) = downcast::<Headers>(object) {
         let other = other.borrow();
-        for (name, value) in &other.map {
+        for (name, value) in other.map.iter() {
             append(ctx, &mut map, name.clone(), value.clone())?;
         }
         return Ok(map);
@@ -368,9 +387,6 @@ pub(super) fn to_header_map<'js>(ctx: &Ctx<'js>, init: &Value<'js>) -> Result<He
     Ok(map)
 }
 
-/// The headers that define the framing of a message.
-type Framing = Vec<(HeaderName, HeaderValue)>;
-
 fn framing(map: &HeaderMap) -> Framing {
     let fields = map.iter().filter(|(name, _)| is_framing(name));
     fields.map(|(n, v)| (n.clone(), v.clone())).collect()
@@ -379,66 +395,57 @@ fn framing(map: &HeaderMap) -> Framing {
 /// The headers of a request or response: a map until JavaScript accesses the object.
 #[derive(Trace, JsLifetime)]
 pub(super) enum HeadersCell<'js> {
-    Map(#[qjs(skip_trace)] HeaderMap),
+    Map(#[qjs(skip_trace)] LendableMap),
     Object(Class<'js, Headers>),
-    /// The map has been moved out. It reads as an empty one.
-    Taken,
 }
 
 impl<'js> HeadersCell<'js> {
+    #[inline]
+    pub(super) fn new(map: HeaderMap) -> Self {
+        Self::Map(LendableMap::Own(map))
+    }
+
     /// The object. Always the same one.
     #[inline]
     pub(super) fn object(&mut self, ctx: &Ctx<'js>) -> Result<&Class<'js, Headers>> {
-        if !matches!(self, Self::Object(_)) {
+        if let Self::Map(map) = self {
             let object = instance(&*vm(ctx)?, |known| &known.headers, Headers::default())?;
-            object.borrow_mut().map = self.take_map();
+            std::mem::swap(map, &mut object.borrow_mut().map);
             *self = Self::Object(object);
         }
         match self {
             Self::Object(object) => Ok(object),
-            _ => Err(rquickjs::Error::Unknown),
+            Self::Map(_) => Err(rquickjs::Error::Unknown),
         }
     }
 
-    /// Takes the map, or copies it if JavaScript may still access it.
-    #[inline]
-    pub(super) fn take(&mut self, keep: bool) -> HeaderMap {
-        match self {
-            _ if keep => self.with(HeaderMap::clone),
-            Self::Object(object) => std::mem::take(&mut object.borrow_mut().map),
-            _ => self.take_map(),
-        }
+    /// Takes the map of a message that JavaScript cannot access.
+    pub(super) fn take(&mut self) -> HeaderMap {
+        self.with_mut(|map| std::mem::take(map.for_change()))
     }
 
-    /// Takes the map of a cell without an object.
+    /// The map for a message that leaves the engine.
     #[inline]
-    fn take_map(&mut self) -> HeaderMap {
-        match std::mem::replace(self, Self::Taken) {
-            Self::Map(map) => map,
-            _ => HeaderMap::new(),
-        }
+    pub(super) fn lend(&mut self) -> Arc<HeaderMap> {
+        self.with_mut(LendableMap::lend)
     }
 
-    /// Like [`Self::take`], for a message whose body is unchanged. It keeps the original framing headers, whatever
-    /// JavaScript has set. A wrong length would change the message for its receiver.
-    /// `is_marked` says whether the message has arrived with a marked coding.
+    /// Like [`Self::lend`], for a message whose body is unchanged.
     #[inline]
-    pub(super) fn take_framed(&mut self, keep: bool, is_marked: bool) -> HeaderMap {
-        let framing = match self {
-            Self::Object(object) => object.borrow_mut().framing.take(),
-            _ => None,
-        };
-        let mut map = self.take(keep);
-        if is_marked {
-            set_mark(&mut map, false);
-        }
-        if let Some(framing) = framing {
-            remove_framing(&mut map);
-            for (name, value) in framing {
-                map.append(name, value);
+    pub(super) fn lend_framed(&mut self, is_marked: bool) -> LentHeaders {
+        let (map, framing) = match self {
+            Self::Map(map) => (map.lend(), None),
+            Self::Object(object) => {
+                let mut object = object.borrow_mut();
+                (object.map.lend(), object.framing.take())
             }
+        };
+        LentHeaders {
+            map,
+            framing,
+            is_marked,
+            has_wrong_length: false,
         }
-        map
     }
 
     /// Reads the map.
@@ -446,20 +453,21 @@ impl<'js> HeadersCell<'js> {
         match self {
             Self::Map(map) => read(map),
             Self::Object(object) => read(&object.borrow().map),
-            Self::Taken => read(&HeaderMap::new()),
+        }
+    }
+
+    #[inline]
+    fn with_mut<R>(&mut self, change: impl FnOnce(&mut LendableMap) -> R) -> R {
+        match self {
+            Self::Map(map) => change(map),
+            Self::Object(object) => change(&mut object.borrow_mut().map),
         }
     }
 
     /// Sets a header unless it exists.
     pub(super) fn set_if_absent(&mut self, name: HeaderName, value: HeaderValue) {
-        match self {
-            Self::Map(map) => {
-                map.entry(name).or_insert(value);
-            }
-            Self::Object(object) => {
-                object.borrow_mut().map.entry(name).or_insert(value);
-            }
-            Self::Taken => *self = Self::Map(HeaderMap::from_iter([(name, value)])),
-        }
+        self.with_mut(|map| {
+            map.for_change().entry(name).or_insert(value);
+        });
     }
 }

@@ -24,6 +24,8 @@ pub(crate) struct Incoming {
     pub(crate) body: Option<Cursor>,
     /// Whether the request has a body that this hook cannot get.
     pub(crate) body_gone: bool,
+    /// Whether its body has gone on, after the hook.
+    pub(super) is_body_sent: bool,
 }
 
 impl Incoming {
@@ -32,13 +34,16 @@ impl Incoming {
             head: Arc::new(head),
             body,
             body_gone: false,
+            is_body_sent: false,
         }
     }
 
-    /// Takes the request if JavaScript has not accessed it. The rest keeps its shape.
-    pub(crate) fn take(&mut self) -> (HeaderMap, Option<Body>) {
-        let headers = std::mem::take(&mut Arc::make_mut(&mut self.head).headers);
-        (headers, self.body.take().map(Cursor::into_body))
+    /// The head and the body of a request that JavaScript has not accessed. The head is only [lent](super::lending),
+    /// because the module may have kept `ctx`.
+    pub(crate) fn give_back(&mut self) -> (Arc<RequestHead>, Body) {
+        self.is_body_sent = self.body.is_some();
+        let body = self.body.take().map(Cursor::into_body);
+        (self.head.clone(), body.unwrap_or_default())
     }
 
     /// The same URL as `request.url`.

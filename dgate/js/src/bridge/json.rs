@@ -39,6 +39,18 @@ static PLAIN: [bool; 256] = {
 
 /// `JSON.stringify(value)` in UTF-8. `None` for values without a JSON form.
 pub(crate) fn to_json<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<Option<Vec<u8>>> {
+    write(ctx, value, false)
+}
+
+/// Like [`to_json`], but also `None` unless the value is plain data, which `JSON.parse` would restore.
+pub(super) fn to_plain_json<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<Option<Vec<u8>>> {
+    match write(ctx, value, true) {
+        Err(Error::FromJs { .. }) => Ok(None),
+        written => written,
+    }
+}
+
+fn write<'js>(ctx: &Ctx<'js>, value: &Value<'js>, is_plain_only: bool) -> Result<Option<Vec<u8>>> {
     let vm = vm(ctx)?;
     let glue = vm.glue()?;
     let call = vm.current.borrow();
@@ -46,6 +58,7 @@ pub(crate) fn to_json<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<Option<
     let mut writer = Writer {
         ctx,
         plain: &glue.object_prototype,
+        is_plain_only,
         out: Vec::with_capacity(256),
         limit: call.map_or(LOADING, |call| call.module.limits.memory),
         call: call.map(|call| &**call),
@@ -101,6 +114,8 @@ struct Writer<'a, 'js> {
     call: Option<&'a Call>,
     /// `Object.prototype`
     plain: &'a Object<'js>,
+    /// Whether it stops at the first value that is not plain data.
+    is_plain_only: bool,
     out: Vec<u8>,
     /// Maximum size of the text in bytes. The text is outside the engine's memory, but has the same limit.
     limit: usize,
@@ -127,13 +142,23 @@ impl<'js> Writer<'_, 'js> {
             return self.primitive(value);
         }
         if depth >= DEPTH || value.is_proxy() {
+            self.allow_other_value()?;
             return self.engine(value);
         }
         let to_json = value.get(AtomRef::predefined(PredefinedAtom::ToJSON))?;
         if to_json.is_function() {
+            self.allow_other_value()?;
             return self.converted(value, &to_json, key, depth);
         }
         self.members(value, depth)
+    }
+
+    /// Called before a value that is not plain data.
+    fn allow_other_value(&self) -> Result<()> {
+        if self.is_plain_only {
+            return Err(Error::new_from_js("value", "plain data"));
+        }
+        Ok(())
     }
 
     /// Writes the result of an object's `toJSON`.
@@ -165,7 +190,11 @@ impl<'js> Writer<'_, 'js> {
             Kind::Bool(true) => self.out.extend_from_slice(b"true"),
             Kind::Bool(false) => self.out.extend_from_slice(b"false"),
             Kind::Null => self.out.extend_from_slice(b"null"),
-            Kind::Object | Kind::Other => return self.engine(value),
+            Kind::Other if value.to_value().is_undefined() => return Ok(false),
+            Kind::Object | Kind::Other => {
+                self.allow_other_value()?;
+                return self.engine(value);
+            }
         }
         Ok(true)
     }
@@ -175,10 +204,12 @@ impl<'js> Writer<'_, 'js> {
         if object.is_array() {
             self.array(object, depth)?;
         } else if object.is_function() {
+            self.allow_other_value()?;
             return Ok(false);
         } else if object.has_prototype(self.plain)? {
             self.object(object, depth)?;
         } else {
+            self.allow_other_value()?;
             return self.engine(object);
         }
         Ok(true)
@@ -259,6 +290,7 @@ impl<'js> Writer<'_, 'js> {
 
     fn float(&mut self, float: f64) -> Result<()> {
         if !float.is_finite() {
+            self.allow_other_value()?;
             self.out.extend_from_slice(b"null");
         } else if float.trunc() == float && float.abs() < 1e15 {
             self.int(float as i64);

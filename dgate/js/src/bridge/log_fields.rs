@@ -13,7 +13,11 @@ use std::sync::Arc;
 pub(super) fn object<'js>(ctx: &Ctx<'js>, call: &Arc<Call>) -> Result<Value<'js>> {
     let load = vm(ctx)?.glue()?.load.clone();
     let exports: Object = load.call(("dgate:log_fields",))?;
-    let create: Function = exports.get("logFields")?;
+    let create: Function = if call.module.own_names.shares_log {
+        exports.get("sharedLogFields")?
+    } else {
+        exports.get("logFields")?
+    };
     let reader = call.clone();
     let writer = call.clone();
     let get = move |ctx: Ctx<'js>| get(&ctx, &reader);

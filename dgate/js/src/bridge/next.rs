@@ -89,7 +89,7 @@ pub(super) fn chosen_service<'js>(
     let Some(options) = options.and_then(Value::as_object) else {
         return Ok(None);
     };
-    check_option_names(ctx, options)?;
+    check_option_names(call, options)?;
     let name: Value = options.get("service")?;
     if name.is_undefined() {
         return Ok(None);
@@ -117,7 +117,8 @@ pub(super) fn chosen_service<'js>(
     Err(Exception::throw_type(ctx, &message))
 }
 
-fn check_option_names<'js>(ctx: &Ctx<'js>, options: &Object<'js>) -> Result<()> {
+/// An unknown option is no error, because modules for 3.0.0 may pass some.
+fn check_option_names<'js>(call: &Call, options: &Object<'js>) -> Result<()> {
     // Frameworks add properties of their own to requests.
     if options.instance_of::<Request<'js>>() {
         return Ok(());
@@ -126,9 +127,9 @@ fn check_option_names<'js>(ctx: &Ctx<'js>, options: &Object<'js>) -> Result<()> 
         let name = name?;
         if !OPTIONS.contains(&name.as_str()) {
             let message = format!(
-                "ctx.next: unknown option `{name}`: expected `service`, or an option of `new Request`"
+                "ctx.next: the unknown option `{name:.64}` is ignored: expected `service`, or an option of `new Request`"
             );
-            return Err(Exception::throw_type(ctx, &message));
+            call.module.warn_once(&call.exchange(), &message);
         }
     }
     Ok(())
@@ -169,7 +170,7 @@ pub(super) fn begin<'js>(
     vm: &Vm<'js>,
     call: Arc<Call>,
     original: Option<Class<'js, Request<'js>>>,
-    mut request: Request<'js>,
+    request: Request<'js>,
     service: Option<FoundService>,
 ) -> Result<Promise<'js>> {
     operation::begin(ctx, vm, request.signal_if_any(), || {

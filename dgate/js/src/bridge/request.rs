@@ -7,6 +7,7 @@ use super::coding::Coding;
 use super::framing::{self, remove_framing};
 use super::headers::{HeadersCell, to_header_map};
 use super::incoming::{Incoming, RequestHead, absolute};
+use super::lending::LentHeaders;
 use super::prototype::Prototype;
 use super::whole::ReadAs;
 use super::{cf, message, signal};
@@ -111,13 +112,22 @@ pub(crate) struct ReplacementRequest {
     pub(crate) body: Body,
 }
 
+/// A request on its way out of the engine.
+struct LeavingRequest<'js> {
+    method: Method,
+    url: String,
+    /// See [`super::lending`].
+    headers: Arc<HeaderMap>,
+    body: OutBody<'js>,
+}
+
 impl<'js> Request<'js> {
     /// A request without a body.
     fn without_body(method: Method, url: Address, headers: HeaderMap) -> Self {
         Self {
             method,
             url,
-            headers: HeadersCell::Map(headers),
+            headers: HeadersCell::new(headers),
             body: BodyCell::default(),
             signal: None,
             redirect: Redirect::Follow,
@@ -151,13 +161,15 @@ impl<'js> Request<'js> {
 
     /// Takes this request for the rest of the route. A body of the client is kept for another call while there is room.
     pub(super) fn pass_on(
-        &mut self,
+        mut self,
         ctx: &Ctx<'js>,
         vm: &Vm<'js>,
         original: &Self,
     ) -> Result<ReplacementRequest> {
-        let is_same = self.href() == original.href();
-        let mut sent = self.replace_with(ctx, vm, original, false, |body| {
+        let leaving = self.leave(ctx)?;
+        drop(self);
+        let is_same = leaving.url == original.href();
+        let mut sent = original.replace_with(ctx, vm, leaving, |body| {
             if let OutBody::Native(cursor) = body
                 && http_body::Body::size_hint(cursor).lower() <= MAX_REPLAYED_BODY
             {
@@ -181,12 +193,18 @@ impl<'js> Request<'js> {
             https,
         } = Arc::unwrap_or_clone(incoming.head);
         let coding = Coding::mark(&mut headers);
+        let is_marked = coding.is_some();
+        let body = if incoming.is_body_sent {
+            BodyCell::sent()
+        } else {
+            BodyCell::arrived(incoming.body, coding)
+        };
         Self {
             method,
             url: Address::Origin { https, uri },
-            headers: HeadersCell::Map(headers),
-            is_marked: coding.is_some(),
-            body: BodyCell::arrived(incoming.body, coding),
+            headers: HeadersCell::new(headers),
+            is_marked,
+            body,
             signal: None,
             // Redirects and their cookies are meant for the client.
             redirect: Redirect::Manual,
@@ -245,7 +263,7 @@ impl<'js> Request<'js> {
             request.method = method(ctx, &value)?;
         }
         if let Some(value) = init.get("headers")? {
-            request.headers = HeadersCell::Map(to_header_map(ctx, &value)?);
+            request.headers = HeadersCell::new(to_header_map(ctx, &value)?);
         }
         if let Some(value) = init.get("redirect")? {
             request.redirect = redirect_mode(ctx, &value)?;
@@ -318,10 +336,9 @@ impl<'js> Request<'js> {
         &mut self,
         ctx: &Ctx<'js>,
         vm: &Vm<'js>,
-        keep: bool,
-    ) -> Result<(HeaderMap, Body)> {
+    ) -> Result<(LentHeaders, Body)> {
         let body = self.body.take(ctx)?.into_body(ctx, vm)?;
-        Ok((self.headers.take_framed(keep, self.is_marked), body))
+        Ok((self.headers.lend_framed(self.is_marked), body))
     }
 
     /// A copy of the headers.
@@ -329,33 +346,41 @@ impl<'js> Request<'js> {
         self.headers.with(Clone::clone)
     }
 
-    /// Takes this request, which JavaScript has created, to replace the original one.
+    /// Takes a request that JavaScript has created, to replace this one.
     pub(crate) fn replace(
-        &mut self,
+        &self,
         ctx: &Ctx<'js>,
         vm: &Vm<'js>,
-        original: &Self,
-        keep: bool,
+        new: Class<'js, Self>,
     ) -> Result<ReplacementRequest> {
-        self.replace_with(ctx, vm, original, keep, |_| {})
+        let leaving = new.try_borrow_mut()?.leave(ctx)?;
+        drop(new);
+        self.replace_with(ctx, vm, leaving, |_| {})
+    }
+
+    fn leave(&mut self, ctx: &Ctx<'js>) -> Result<LeavingRequest<'js>> {
+        Ok(LeavingRequest {
+            method: self.method.clone(),
+            url: self.href(),
+            body: self.body.take(ctx)?,
+            headers: self.headers.lend(),
+        })
     }
 
     /// Like [`Self::replace`]. `inspect` sees the body before it leaves the engine.
     fn replace_with(
-        &mut self,
+        &self,
         ctx: &Ctx<'js>,
         vm: &Vm<'js>,
-        original: &Self,
-        keep: bool,
+        new: LeavingRequest<'js>,
         inspect: impl FnOnce(&OutBody<'js>),
     ) -> Result<ReplacementRequest> {
-        let url = self.href();
-        let url = Url::parse(&url).map_err(|e| Exception::throw_type(ctx, &not_absolute(e)))?;
+        let url = Url::parse(&new.url).map_err(|e| Exception::throw_type(ctx, &not_absolute(e)))?;
         let target = &url[url::Position::BeforePath..url::Position::AfterQuery];
         let uri: Uri = target
             .parse()
             .map_err(|_| Exception::throw_type(ctx, "the URL has no valid path"))?;
-        let mut headers = self.headers.take(keep || self.body.is_js_stream());
+        let mut headers = Arc::unwrap_or_clone(new.headers);
         let upgrades = headers.contains_key(UPGRADE);
         let has_te = headers.contains_key(TE);
         remove_framing(&mut headers);
@@ -366,7 +391,7 @@ impl<'js> Request<'js> {
             headers.insert(HOST, host);
         }
         // A module must not drop the headers in which the gateway describes the client.
-        original.headers.with(|original| {
+        self.headers.with(|original| {
             if upgrades && let Some(protocol) = original.get(UPGRADE) {
                 framing::upgrade(&mut headers, protocol.clone());
             }
@@ -380,12 +405,12 @@ impl<'js> Request<'js> {
                 }
             }
         });
-        let body = message::request(&mut headers, self.body.take(ctx)?);
+        let body = message::request(&mut headers, new.body);
         inspect(&body);
         let body = body.into_body(ctx, vm)?;
-        framing::declare_empty(&self.method, &mut headers, &body);
+        framing::declare_empty(&new.method, &mut headers, &body);
         Ok(ReplacementRequest {
-            method: self.method.clone(),
+            method: new.method,
             uri,
             headers,
             body,
@@ -408,7 +433,7 @@ impl<'js> Request<'js> {
             let message = "fetch: this hook cannot send the request body: use requestModifier or requestHandler";
             return Err(Exception::throw_type(ctx, message));
         }
-        let mut headers = self.headers.take(false);
+        let mut headers = self.headers.take();
         let protocol = headers.get(UPGRADE).cloned();
         let upgrade = protocol.map(|protocol| (self.client.take(), protocol));
         remove_framing(&mut headers);

@@ -6,10 +6,11 @@ use super::coding::Coding;
 use super::framing::remove_framing;
 use super::headers::{HeadersCell, to_header_map};
 use super::json::to_json;
+use super::lending::LentHeaders;
 use super::message::{self, Negotiation, Received, is_bodiless};
 use super::prototype::Prototype;
 use super::request::not_absolute;
-use super::tape::{BODY_GONE_MESSAGE, BodySource, Cursor};
+use super::tape::{BodySource, Cursor};
 use super::whole::ReadAs;
 use crate::engine::raw;
 use crate::engine::raw::native::{self, NativeCall, Returned};
@@ -27,6 +28,7 @@ use rquickjs::object::Property;
 use rquickjs::{
     Class, Coerced, Ctx, Exception, FromJs, Function, JsLifetime, Object, Result, Value,
 };
+use std::sync::Arc;
 use url::Url;
 
 /// The global class `Response`.
@@ -119,23 +121,15 @@ impl<'js> Response<'js> {
         ctx: &Ctx<'js>,
         vm: &Vm<'js>,
         negotiation: &Negotiation,
-        keep: bool,
-    ) -> Result<(StatusCode, HeaderMap, Body)> {
+    ) -> Result<(StatusCode, LentHeaders, Body)> {
         let status = self.checked_status(ctx)?;
-        let mut headers = self.headers.take_framed(keep, self.is_marked);
+        let mut headers = self.headers.lend_framed(self.is_marked);
         // The hook may have changed the status to one without a body, or the reverse.
         let bodiless = is_bodiless(self.status);
         let absent = self.body.is_null();
         let describes = absent && (self.status == 304 || negotiation.is_head && !bodiless);
-        if !describes
-            && (bodiless
-                || absent
-                    && headers
-                        .get(CONTENT_LENGTH)
-                        .is_some_and(|length| length != "0"))
-        {
-            headers.remove(CONTENT_LENGTH);
-        }
+        headers.has_wrong_length = !describes
+            && (bodiless || absent && headers.content_length().is_some_and(|length| length != "0"));
         let body = if bodiless {
             Body::empty()
         } else {
@@ -144,31 +138,30 @@ impl<'js> Response<'js> {
         Ok((status, headers, body))
     }
 
-    /// Converts the response for Rust.
+    /// Converts a response for Rust. Its headers are [copied](super::lending) unless `this` is the last reference to it.
     pub(crate) fn send(
-        &mut self,
+        this: Class<'js, Self>,
         ctx: &Ctx<'js>,
         vm: &Vm<'js>,
         negotiation: &Negotiation,
-        keep: bool,
     ) -> Result<dgate_core::Response> {
-        if matches!(self.kind, Kind::Error) {
+        let mut response = this.try_borrow_mut()?;
+        if matches!(response.kind, Kind::Error) {
             return Err(Exception::throw_type(
                 ctx,
                 "Response.error() cannot be sent",
             ));
         }
-        let status = self.checked_status(ctx)?;
-        if self.socket.is_some() {
-            return Ok(self.switching_protocols());
+        let status = response.checked_status(ctx)?;
+        if response.socket.is_some() {
+            return Ok(response.switching_protocols());
         }
-        if self.body.was_sent() {
-            return Err(Exception::throw_type(ctx, BODY_GONE_MESSAGE));
-        }
-        // A response without a body can be sent any number of times.
-        let keep = keep || self.body.is_js_stream() || self.body.is_null();
-        let body = self.body.take(ctx)?;
-        message::response(ctx, vm, negotiation, status, self.headers.take(keep), body)
+        let body = response.body.take(ctx)?;
+        let headers = response.headers.lend();
+        drop(response);
+        drop(this);
+        let headers = Arc::unwrap_or_clone(headers);
+        message::response(ctx, vm, negotiation, status, headers, body)
     }
 
     /// The head of a response with a socket. `builtins/socket` adds the headers of the handshake.
@@ -190,7 +183,7 @@ impl<'js> Response<'js> {
         Self {
             status,
             reason: None,
-            headers: HeadersCell::Map(headers),
+            headers: HeadersCell::new(headers),
             body,
             socket: None,
             kind: Kind::Made,
@@ -246,7 +239,7 @@ impl<'js> Response<'js> {
             response.reason = Some(reason);
         }
         if let Some(headers) = init.get("headers")? {
-            response.headers = HeadersCell::Map(to_header_map(ctx, &headers)?);
+            response.headers = HeadersCell::new(to_header_map(ctx, &headers)?);
         }
         Ok(response)
     }
@@ -514,10 +507,10 @@ pub(crate) fn from_value<'js>(
     vm: &Vm<'js>,
     value: Value<'js>,
     negotiation: &Negotiation,
-    keep: bool,
 ) -> Result<dgate_core::Response> {
-    if let Some(response) = as_response(&value) {
-        return response.borrow_mut().send(ctx, vm, negotiation, keep);
+    if let Some(response) = as_response(&value).cloned() {
+        drop(value);
+        return Response::send(response, ctx, vm, negotiation);
     }
     let (kind, body) = if let Some(string) = value.as_string() {
         ("text/plain;charset=UTF-8", text(string)?.into())

@@ -23,3 +23,19 @@ export function logFields(get: Get, set: Set): object {
     },
   );
 }
+
+/** `ctx.log` of a module that may take it for an object of its own. It holds any value, and logs those that it can. */
+export function sharedLogFields(get: Get, set: Set): object {
+  const tryToLog = (name: string | symbol, value: unknown) => {
+    try {
+      if (typeof name === "string") set(name, value);
+    } catch {
+      // The name or the value is not meant for the log.
+    }
+    return true;
+  };
+  return new Proxy(get(), {
+    set: (own, name, value) => Reflect.set(own, name, value) && tryToLog(name, value),
+    deleteProperty: (own, name) => Reflect.deleteProperty(own, name) && tryToLog(name, undefined),
+  });
+}

@@ -13,6 +13,7 @@ mod lifetimes;
 pub(crate) mod limits;
 mod links;
 mod old;
+mod own_names;
 pub(crate) mod private;
 mod sent_request;
 mod top_level;
@@ -307,6 +308,8 @@ impl Engine {
                 maps: maps.clone(),
                 metrics,
                 failures: ModuleInfo::rate_of_failures(),
+                warnings: Arc::default(),
+                own_names: own_names::for_module(member, members),
                 index,
             };
             let inner = Inner {

@@ -10,6 +10,7 @@ use super::redaction::without_secrets;
 use super::services::Services;
 use super::sockets::Sockets;
 use super::trace::SourceMaps;
+use super::warnings::Warnings;
 use dgate_core::rate::LogRateLimit;
 use dgate_core::timeline::Exception;
 use dgate_core::{Exchange, Target};
@@ -87,8 +88,19 @@ pub(crate) struct ModuleInfo {
     pub(crate) metrics: Arc<ModuleMetrics>,
     /// Limits the records of failures, which clients can cause at will.
     pub(crate) failures: Arc<LogRateLimit>,
+    pub(crate) warnings: Arc<Warnings>,
+    pub(crate) own_names: OwnNames,
     /// Its index in its group.
     pub(crate) index: usize,
+}
+
+/// The names of `ctx` that a module uses for values of its own. `compile/own_names.rs` finds them.
+#[derive(Clone, Default)]
+pub(crate) struct OwnNames {
+    /// Those that its `ctx` lacks.
+    pub(crate) hidden: Vec<&'static str>,
+    /// Whether its `ctx.log` has to work both as an object of its own and for the access log.
+    pub(crate) shares_log: bool,
 }
 
 /// Why a record is written.
@@ -143,6 +155,13 @@ impl ModuleInfo {
     /// Logs a message of the module.
     pub(crate) fn log(&self, exchange: &Exchange, level: &str, text: &str) {
         self.write(exchange, level, text, Cause::Console);
+    }
+
+    /// Logs a warning about the code of the module, unless this version has logged it already.
+    pub(crate) fn warn_once(&self, exchange: &Exchange, text: &str) {
+        if self.warnings.admit(text) {
+            self.log(exchange, "warn", text);
+        }
     }
 
     /// Logs an exception that nobody catches, and that does not fail a hook.

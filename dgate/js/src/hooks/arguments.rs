@@ -57,8 +57,7 @@ impl Arguments {
         };
         let id = call.id;
         let index = call.module.index;
-        let context = Context::new(call, self.request.take(), response);
-        let context = instance(vm, |known| &known.context, context)?;
+        let context = Context::new(call, self.request.take(), response).into_object(vm)?;
         let hooks = vm.hooks.borrow();
         let Some(function) = hooks
             .get(index)

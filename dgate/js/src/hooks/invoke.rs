@@ -109,13 +109,12 @@ impl JsModule {
         };
         let call = Call::with_pass_on(self.0.meta.clone(), exchange, pass_on);
         let convert = as_convert_fn(move |ctx, vm, value| {
-            let (context, keep) = context_of(vm, hook)?;
+            let context = context_of(vm, hook)?;
             Context::store_state(&context, ctx)?;
             let finished = FinishedHook {
                 ctx,
                 vm,
                 context: &context,
-                keep,
             };
             let converted = convert(&finished, value);
             release_context(vm, hook);
@@ -242,8 +241,8 @@ impl HookRun {
     }
 }
 
-/// The context of the hook that has just returned its result, and whether JavaScript may still access it.
-fn context_of<'js>(vm: &Vm<'js>, hook: Hook) -> rquickjs::Result<(Class<'js, Context<'js>>, bool)> {
+/// The context of the hook that has just returned its result.
+fn context_of<'js>(vm: &Vm<'js>, hook: Hook) -> rquickjs::Result<Class<'js, Context<'js>>> {
     if let Some(call) = &*vm.current.borrow() {
         let context = match hook {
             Hook::Fetch => vm.contexts.borrow().get(call.id).cloned(),
@@ -252,7 +251,7 @@ fn context_of<'js>(vm: &Vm<'js>, hook: Hook) -> rquickjs::Result<(Class<'js, Con
         if let Some(context) = context
             && let Some(context) = Class::from_object(&context)
         {
-            return Ok((context, call.background.load(Relaxed) > 0));
+            return Ok(context);
         }
     }
     Err(rquickjs::Error::Unknown)

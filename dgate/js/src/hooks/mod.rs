@@ -136,8 +136,12 @@ impl InPlaceModifiers for JsModule {
         });
         then(step, move |modified| {
             match modified {
+                Ok(ModifiedRequest::Untouched(head, body)) => {
+                    replace_map(req.headers_mut(), Arc::unwrap_or_clone(head).headers);
+                    *req.body_mut() = body;
+                }
                 Ok(ModifiedRequest::Same(headers, body)) => {
-                    replace_map(req.headers_mut(), headers);
+                    replace_map(req.headers_mut(), headers.into_map());
                     *req.body_mut() = body;
                 }
                 Ok(ModifiedRequest::Replaced(new)) => {
@@ -190,7 +194,7 @@ impl InPlaceModifiers for JsModule {
             match modified {
                 Ok(ModifiedResponse::Same(status, headers, body)) => {
                     *res.status_mut() = status;
-                    replace_map(res.headers_mut(), headers);
+                    replace_map(res.headers_mut(), headers.into_map());
                     *res.body_mut() = body;
                 }
                 Ok(ModifiedResponse::Replaced(mut new)) => {

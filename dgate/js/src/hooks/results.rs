@@ -2,6 +2,8 @@
 
 use crate::bridge::class::downcast;
 use crate::bridge::context::Context;
+use crate::bridge::incoming::RequestHead;
+use crate::bridge::lending::LentHeaders;
 use crate::bridge::message::Negotiation;
 use crate::bridge::next;
 use crate::bridge::request::{ReplacementRequest, Request as JsRequest};
@@ -12,19 +14,22 @@ use crate::engine::raw;
 use crate::engine::text::text;
 use crate::engine::vm::Vm;
 use dgate_core::{Body, Response, Target};
-use http::{HeaderMap, StatusCode};
+use http::StatusCode;
 use rquickjs::{Class, Ctx, Exception, Value};
+use std::sync::Arc;
 
 /// The result of `requestModifier`.
 pub(super) enum ModifiedRequest {
-    Same(HeaderMap, Body),
+    /// The hook has not accessed the request.
+    Untouched(Arc<RequestHead>, Body),
+    Same(LentHeaders, Body),
     Replaced(Box<ReplacementRequest>),
     Reply(Box<Response>),
 }
 
 /// The result of `responseModifier`.
 pub(super) enum ModifiedResponse {
-    Same(StatusCode, HeaderMap, Body),
+    Same(StatusCode, LentHeaders, Body),
     Replaced(Box<Response>),
 }
 
@@ -33,8 +38,6 @@ pub(super) struct FinishedHook<'a, 'js> {
     pub(super) ctx: &'a Ctx<'js>,
     pub(super) vm: &'a Vm<'js>,
     pub(super) context: &'a Class<'js, Context<'js>>,
-    /// Whether JavaScript may still access its arguments.
-    pub(super) keep: bool,
 }
 
 impl<'js> FinishedHook<'_, 'js> {
@@ -48,23 +51,24 @@ impl<'js> FinishedHook<'_, 'js> {
         value: Value<'js>,
         negotiation: &Negotiation,
     ) -> rquickjs::Result<Box<Response>> {
-        let sent = match raw::object(&value).and_then(downcast::<JsResponse>) {
-            Some(response) => self.send(&mut response.borrow_mut(), negotiation),
-            None => from_value(self.ctx, self.vm, value, negotiation, self.keep),
+        let Some(response) = as_response(&value).cloned() else {
+            return from_value(self.ctx, self.vm, value, negotiation).map(Box::new);
         };
-        sent.map(Box::new)
+        drop(value);
+        self.send(response, negotiation).map(Box::new)
     }
 
     /// Converts a `Response` for the client, who also gets its `webSocket`.
     fn send(
         &self,
-        response: &mut JsResponse<'js>,
+        response: Class<'js, JsResponse<'js>>,
         negotiation: &Negotiation,
     ) -> rquickjs::Result<Response> {
-        let Some(socket) = response.socket.as_deref().cloned() else {
-            return response.send(self.ctx, self.vm, negotiation, self.keep);
+        let socket = response.try_borrow()?.socket.as_deref().cloned();
+        let mut sent = JsResponse::send(response, self.ctx, self.vm, negotiation)?;
+        let Some(socket) = socket else {
+            return Ok(sent);
         };
-        let mut sent = response.send(self.ctx, self.vm, negotiation, self.keep)?;
         let request = self.context.borrow_mut().given(self.vm)?;
         let request = request.map(|request| request.borrow().header_map());
         socket::serve(
@@ -106,34 +110,27 @@ impl<'js> FinishedHook<'_, 'js> {
             return self.reply(value, negotiation).map(ModifiedRequest::Reply);
         }
         let mut context = self.context.borrow_mut();
-        let returned = raw::object(&value).and_then(downcast::<JsRequest>);
+        let returned = raw::object(&value).and_then(downcast::<JsRequest>).cloned();
         if returned.is_none() && !value.is_undefined() && !value.is_null() {
             let message = "requestModifier must return a Request, a Response or nothing";
             return Err(self.type_error(message));
         }
+        drop(value);
         if returned.is_none()
-            && !self.keep
             && let Some(untouched) = context.untouched()
         {
-            let (headers, body) = untouched.take();
-            return Ok(ModifiedRequest::Same(headers, body.unwrap_or_default()));
+            let (head, body) = untouched.give_back();
+            return Ok(ModifiedRequest::Untouched(head, body));
         }
         context.create_request(self.vm)?;
-        let chosen = returned.or(context.request_object());
-        let chosen = chosen.ok_or(rquickjs::Error::Unknown)?;
         let given = context.given_object().ok_or(rquickjs::Error::Unknown)?;
-        if chosen == given {
-            let (headers, body) = chosen
-                .borrow_mut()
-                .give_back(self.ctx, self.vm, self.keep)?;
+        let chosen = returned.or_else(|| context.request_object().cloned());
+        let Some(new) = chosen.filter(|chosen| chosen != given) else {
+            let (headers, body) = given.borrow_mut().give_back(self.ctx, self.vm)?;
             return Ok(ModifiedRequest::Same(headers, body));
-        }
-        let original = given.borrow();
-        chosen
-            .borrow_mut()
-            .replace(self.ctx, self.vm, &original, self.keep)
-            .map(Box::new)
-            .map(ModifiedRequest::Replaced)
+        };
+        let replacement = given.borrow().replace(self.ctx, self.vm, new)?;
+        Ok(ModifiedRequest::Replaced(Box::new(replacement)))
     }
 
     /// Nothing returned: the response in the context. A `Response`: this response.
@@ -155,13 +152,15 @@ impl<'js> FinishedHook<'_, 'js> {
         };
         let lacks_body = context.has_read_head_body(negotiation);
         drop(context);
-        let mut chosen = chosen.borrow_mut();
-        if chosen.is_given() {
+        drop(value);
+        if chosen.borrow().is_given() {
             let (status, headers, body) =
-                chosen.give_back(self.ctx, self.vm, negotiation, self.keep)?;
+                chosen
+                    .borrow_mut()
+                    .give_back(self.ctx, self.vm, negotiation)?;
             return Ok(ModifiedResponse::Same(status, headers, body));
         }
-        let mut response = self.send(&mut chosen, negotiation)?;
+        let mut response = self.send(chosen, negotiation)?;
         if lacks_body {
             *response.body_mut() = Body::empty();
         }

@@ -2,7 +2,6 @@
 
 use super::JsModule;
 use super::invoke::{as_begin_fn, as_convert_fn};
-use crate::bridge::class::instance;
 use crate::bridge::context::Context;
 use crate::bridge::env;
 use crate::engine::call::{Call, ExchangeRef};
@@ -87,7 +86,7 @@ impl JsModule {
             // Runs are never repeated.
             event.prop("noRetry", Function::new(ctx.clone(), || {})?)?;
             let env = env::object(ctx, vm, &own.module.env)?;
-            let context = instance(vm, |known| &known.context, Context::new(own, None, None))?;
+            let context = Context::new(own, None, None).into_object(vm)?;
             function.call((event, env, context))
         });
         let mut invocation =

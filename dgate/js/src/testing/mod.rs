@@ -17,7 +17,7 @@ use crate::engine::env::Env;
 use crate::engine::failure::{Failure, Limit};
 use crate::engine::host_environment::LogRecord;
 use crate::engine::links::Links;
-use crate::engine::meta::{Limits, ModuleInfo, Permissions};
+use crate::engine::meta::{Limits, ModuleInfo, OwnNames, Permissions};
 use crate::engine::services::Services;
 use crate::engine::trace::SourceMaps;
 use crate::invocation::Invocation;
@@ -289,6 +289,8 @@ impl FileContext {
             maps: self.maps.clone(),
             metrics: Arc::default(),
             failures: ModuleInfo::rate_of_failures(),
+            warnings: Arc::default(),
+            own_names: OwnNames::default(),
             index: 0,
         };
         let exchange = ExchangeRef::Strong(Exchange::new(Client::default()));

@@ -15,7 +15,6 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use rquickjs::Class;
 use std::net::SocketAddr;
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use tokio::task::JoinSet;
 
@@ -104,7 +103,7 @@ pub(super) async fn serve(
     let slot = file_context.slot.get().and_then(Weak::upgrade);
     let slot = slot.ok_or("the test has ended")?;
     let call = file_context.call(TIMEOUT);
-    let mut invocation = Invocation::new(slot, call.clone(), tokio::time::Instant::now());
+    let mut invocation = Invocation::new(slot, call, tokio::time::Instant::now());
     let response = invocation
         .run(
             move |ctx, _| {
@@ -117,15 +116,7 @@ pub(super) async fn serve(
                 let request = Class::instance(ctx.clone(), request)?;
                 super::runner::serve(ctx, id, request)
             },
-            move |ctx, vm, value| {
-                from_value(
-                    ctx,
-                    vm,
-                    value,
-                    &Negotiation::default(),
-                    call.background.load(Relaxed) > 0,
-                )
-            },
+            move |ctx, vm, value| from_value(ctx, vm, value, &Negotiation::default()),
         )
         .await;
     invocation.finish();

@@ -65,8 +65,8 @@ declare module "dgate" {
     /** The number of the attempt, from 0, in `fetchUpstream` and `errorHandler`. */
     readonly attempt: number;
     /**
-     * JSON values that all hooks of this request share, also those of other modules and plugins. They see your changes
-     * when your hook ends.
+     * Values for the later hooks of this request. Those of this module get any value, such as a promise or a `Map`.
+     * Other modules and plugins get them as JSON, and see your changes when your hook ends.
      */
     readonly state: Record<string, unknown>;
     /**

@@ -7,8 +7,12 @@ const native = natives<{ values(headers: Headers, name: string): string[] }>("dg
 const WIDE = /[\u0080-\uffff]/;
 export const toWire = (value: unknown, text = String(value ?? "")) =>
   WIDE.test(text) ? String.fromCharCode(...new TextEncoder().encode(text)) : text;
+// What another module has set as a text stays one.
+const DECODED = /[\u0100-\uffff]/;
 const fromWire = (text: string) =>
-  WIDE.test(text) ? new TextDecoder().decode(Uint8Array.from(text, (byte) => byte.charCodeAt(0))) : text;
+  WIDE.test(text) && !DECODED.test(text)
+    ? new TextDecoder().decode(Uint8Array.from(text, (byte) => byte.charCodeAt(0)))
+    : text;
 
 type Fields = Headers | URLSearchParams;
 

@@ -24,6 +24,7 @@ use super::raw::ids::ById;
 use super::raw::promises::address;
 use super::raw::{Memory, MemoryCharge};
 use super::redaction::without_secrets;
+use super::states::States;
 use super::trace::SourceMaps;
 use dgate_core::secrets::{self, Scope};
 use futures_util::future::{AbortHandle, BoxFuture};
@@ -165,6 +166,7 @@ pub(crate) struct Vm<'js> {
     pub(crate) isolated: Option<Arc<dyn HostEnvironment>>,
     /// The objects for each `env`, by its id.
     pub(crate) envs: RefCell<BTreeMap<u64, Object<'js>>>,
+    pub(crate) states: RefCell<States<'js>>,
     /// An address on the stack from before the engine was entered.
     pub(crate) stack_top: Cell<usize>,
     pending: RefCell<ById<Pending<'js>>>,
@@ -215,6 +217,7 @@ impl<'js> Vm<'js> {
             loading: Cell::default(),
             isolated,
             envs: RefCell::default(),
+            states: RefCell::default(),
             stack_top: Cell::default(),
             pending: RefCell::default(),
             orphans: RefCell::default(),

@@ -1,0 +1,298 @@
+//! `ctx.state`. The exchange has it as JSON, for all modules and plugins, and a hook gets an object made from that.
+//!
+//! The later hooks of a module get the same object again if JSON would lose something: it has a value such as a promise or a
+//! `Map`, or code of the module can still change it. `engine/states.rs` keeps it for them.
+
+use super::json::{from_json, to_json, to_plain_json};
+use crate::engine::call::Call;
+use crate::engine::code::Hook;
+use crate::engine::meta::ModuleInfo;
+use crate::engine::states::KeptState;
+use crate::engine::text::{replace_lone_escapes, text};
+use crate::engine::vm::Vm;
+use dgate_core::Exchange;
+use rquickjs::class::Trace;
+use rquickjs::object::Property;
+use rquickjs::{Atom, Ctx, Error, Exception, Filter, JsLifetime, Object, Result, Value};
+use serde_json::{Map, Value as Json};
+use std::sync::Arc;
+
+const EMPTY: &[u8] = b"{}";
+
+/// The largest `Uint8Array` that gets a JSON form. That form has a property for each byte.
+const MAX_WRITTEN_BYTES: usize = 64 * 1024;
+
+/// The state in one `ctx`.
+#[derive(Clone, Trace, JsLifetime)]
+pub(super) struct HookState<'js> {
+    pub(super) object: Object<'js>,
+    /// Its id in the engine. `None` if the module has no other hook that could get it.
+    #[qjs(skip_trace)]
+    id: Option<u64>,
+    /// See [`KeptState::users`].
+    #[qjs(skip_trace)]
+    _user: Option<Arc<()>>,
+}
+
+/// The modules that have used the state, in the locals of the exchange.
+#[derive(Clone, Default)]
+struct Holders(Vec<Holder>);
+
+#[derive(Clone)]
+struct Holder {
+    module: Arc<ModuleInfo>,
+    /// The id of its state in its engine.
+    id: Option<u64>,
+    /// The names of its values that are not JSON.
+    kept_names: Vec<String>,
+}
+
+impl Holder {
+    /// Calls `change` with the entry of a module.
+    fn update(exchange: &Exchange, module: &Arc<ModuleInfo>, change: impl FnOnce(&mut Self)) {
+        let mut locals = exchange.locals();
+        if let Some(Holders(all)) = locals.get_mut()
+            && let Some(own) = all.iter_mut().find(|one| one.module.name == module.name)
+        {
+            return change(own);
+        }
+        let mut new = Self {
+            module: module.clone(),
+            id: None,
+            kept_names: Vec::new(),
+        };
+        change(&mut new);
+        match locals.get_mut() {
+            Some(Holders(all)) => all.push(new),
+            None => locals.insert(Holders(vec![new])),
+        }
+    }
+
+    fn state_id(exchange: &Exchange, module: &ModuleInfo) -> Option<u64> {
+        let mut locals = exchange.locals();
+        let Holders(all) = locals.get_mut()?;
+        all.iter().find(|one| one.module.name == module.name)?.id
+    }
+
+    /// Warns about the values that a reader gets only as JSON. `kept` is the id of the state that it has as an object.
+    fn warn_about_copies(exchange: &Exchange, kept: Option<u64>) {
+        let losing: Vec<Self> = match exchange.locals().get_mut() {
+            Some(Holders(all)) => {
+                let is_lost =
+                    |one: &&Self| !one.kept_names.is_empty() && (kept.is_none() || one.id != kept);
+                all.iter().filter(is_lost).cloned().collect()
+            }
+            None => return,
+        };
+        for holder in losing {
+            warn_about_copy(exchange, &holder.module, &holder.kept_names);
+        }
+    }
+}
+
+fn warn_about_copy(exchange: &Exchange, module: &ModuleInfo, names: &[String]) {
+    let names = names.iter().take(5).map(|name| format!("`{name:.64}`"));
+    let names = names.collect::<Vec<_>>().join(", ");
+    let text = format!(
+        "ctx.state has values that are not JSON: {names}. Other modules, plugins and other engines of this module get \
+        only their JSON form, which is `{{}}` for a promise or a Map: store JSON values for them"
+    );
+    module.warn_once(exchange, &text);
+}
+
+impl<'js> HookState<'js> {
+    /// The state for a `ctx` that has none yet.
+    pub(super) fn open(ctx: &Ctx<'js>, vm: &Vm<'js>, call: &Call) -> Result<Self> {
+        let exchange = call.exchange();
+        let json = shared_json(&exchange);
+        if json != EMPTY {
+            // A login may have left its user there.
+            call.set_depends_on_client();
+        }
+        if let Some(kept) = Self::kept(vm, call) {
+            Holder::warn_about_copies(&exchange, kept.id);
+            kept.refresh(ctx, vm, json)?;
+            return Ok(kept);
+        }
+        let object = if json == EMPTY {
+            Object::new(ctx.clone())?
+        } else {
+            Holder::warn_about_copies(&exchange, None);
+            Object::from_value(from_json(ctx, &json)?)?
+        };
+        if only_hook(vm, &call.module).is_some() {
+            return Ok(Self {
+                object,
+                id: None,
+                _user: None,
+            });
+        }
+        let state = KeptState::new(object, json, &exchange);
+        let opened = Self::user_of(&state, call.id);
+        vm.states.borrow_mut().insert(call.id, state);
+        Holder::update(&exchange, &call.module, |own| own.id = Some(call.id));
+        Ok(opened)
+    }
+
+    fn user_of(state: &KeptState<'js>, id: u64) -> Self {
+        Self {
+            object: state.object.clone(),
+            id: Some(id),
+            _user: Some(state.users.clone()),
+        }
+    }
+
+    /// The state of an earlier hook, if this engine has kept it.
+    #[inline]
+    pub(super) fn kept(vm: &Vm<'js>, call: &Call) -> Option<Self> {
+        let mut states = vm.states.borrow_mut();
+        if states.is_empty() {
+            return None;
+        }
+        let id = Holder::state_id(&call.exchange(), &call.module)?;
+        Some(Self::user_of(states.get(id)?, id))
+    }
+
+    fn with_kept<R>(
+        &self,
+        vm: &Vm<'js>,
+        access: impl FnOnce(&mut KeptState<'js>) -> R,
+    ) -> Option<R> {
+        vm.states.borrow_mut().get(self.id?).map(access)
+    }
+
+    /// Prepares the object for code that runs between the hooks. What that changes goes to the exchange after the next hook.
+    pub(super) fn resume(&self, ctx: &Ctx<'js>, vm: &Vm<'js>, call: &Call) -> Result<()> {
+        if self.with_kept(vm, |kept| kept.has_more = true).is_none() {
+            return Ok(());
+        }
+        self.refresh(ctx, vm, shared_json(&call.exchange()))
+    }
+
+    /// Applies what others have changed. `json` is what the exchange has now.
+    fn refresh(&self, ctx: &Ctx<'js>, vm: &Vm<'js>, json: Vec<u8>) -> Result<()> {
+        let replace = |kept: &mut KeptState<'js>| std::mem::replace(&mut kept.json, json.clone());
+        let Some(before) = self.with_kept(vm, replace).filter(|before| *before != json) else {
+            return Ok(());
+        };
+        let before = parse(ctx, &before)?;
+        let now = parse(ctx, &json)?;
+        for name in before.keys().filter(|name| !now.contains_key(*name)) {
+            self.object.remove(name.as_str())?;
+        }
+        for (name, value) in &now {
+            if before.get(name) != Some(value) {
+                let value = from_json(ctx, value.to_string().as_bytes())?;
+                let property = Property::from(value).writable().enumerable().configurable();
+                self.object.prop(name.as_str(), property)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the object to the exchange, at the end of a hook.
+    pub(super) fn store(&self, ctx: &Ctx<'js>, vm: &Vm<'js>, call: &Call) -> Result<()> {
+        let (mut json, kept_names) = to_shared_json(ctx, vm, &self.object)?;
+        replace_lone_escapes(&mut json);
+        let exchange = call.exchange();
+        // The callback of an operation may hold the object without its `ctx`.
+        let has_more = !kept_names.is_empty() || !vm.outbox.borrow().is_empty();
+        let is_unchanged = self.with_kept(vm, |kept| {
+            kept.has_more |= has_more;
+            kept.json == json
+        });
+        if !kept_names.is_empty() && only_hook(vm, &call.module) == Some(Hook::RequestModifier) {
+            // Only others can read them, and a plugin would do so unnoticed.
+            warn_about_copy(&exchange, &call.module, &kept_names);
+        }
+        if self.id.is_some() || !kept_names.is_empty() {
+            Holder::update(&exchange, &call.module, |own| own.kept_names = kept_names);
+        }
+        if is_unchanged != Some(true) {
+            *exchange.state() = parse(ctx, &json)?;
+            self.with_kept(vm, |kept| kept.json = json);
+        }
+        Ok(())
+    }
+}
+
+/// The hook of a module that runs no other one in a request.
+fn only_hook(vm: &Vm<'_>, module: &ModuleInfo) -> Option<Hook> {
+    let all = vm.hooks.borrow();
+    let functions = all.get(module.index)?;
+    let in_requests = [
+        Hook::RequestModifier,
+        Hook::FetchUpstream,
+        Hook::RequestHandler,
+        Hook::Fetch,
+        Hook::ResponseModifier,
+        Hook::ErrorHandler,
+    ];
+    let mut exported = in_requests
+        .into_iter()
+        .filter(|hook| functions[*hook as usize].is_some());
+    let first = exported.next()?;
+    // `fetchUpstream` runs for each attempt.
+    (first != Hook::FetchUpstream && exported.next().is_none()).then_some(first)
+}
+
+fn shared_json(exchange: &Exchange) -> Vec<u8> {
+    serde_json::to_vec(&*exchange.state()).unwrap_or_else(|_| EMPTY.to_vec())
+}
+
+fn parse(ctx: &Ctx<'_>, json: &[u8]) -> Result<Map<String, Json>> {
+    serde_json::from_slice(json).map_err(|e| Exception::throw_type(ctx, &format!("ctx.state: {e}")))
+}
+
+/// The JSON for others, and the names of the values that it does not represent. Each of those is in it, at least as
+/// `null`, because a cache must see that the state is not empty.
+fn to_shared_json<'js>(
+    ctx: &Ctx<'js>,
+    vm: &Vm<'js>,
+    object: &Object<'js>,
+) -> Result<(Vec<u8>, Vec<String>)> {
+    let mut symbols = object.own_keys::<Atom>(Filter::new().symbol());
+    if symbols.next().is_none()
+        && let Some(json) = to_plain_json(ctx, object.as_value())?
+    {
+        return Ok((json, Vec::new()));
+    }
+    let mut values = Map::new();
+    let mut kept_names = Vec::new();
+    for property in object.own_props::<Atom, Value>(Filter::new().string().symbol().enum_only()) {
+        let (key, value) = property?;
+        if value.is_undefined() {
+            continue;
+        }
+        let mut name = text(&key.to_js_string()?)?;
+        let mut json = None;
+        if key.to_value()?.is_symbol() {
+            name = format!("Symbol({name})");
+            kept_names.push(name.clone());
+        } else if let Some(plain) = to_plain_json(ctx, &value)? {
+            json = Some(plain);
+        } else {
+            json = json_form(ctx, vm, &value)?;
+            kept_names.push(name.clone());
+        }
+        let mut json = json.unwrap_or_default();
+        replace_lone_escapes(&mut json);
+        values.insert(name, serde_json::from_slice(&json).unwrap_or(Json::Null));
+    }
+    Ok((Json::Object(values).to_string().into_bytes(), kept_names))
+}
+
+/// What `JSON.stringify` makes of a value. `None` also if that throws, as for a cycle or a `BigInt`.
+fn json_form<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, value: &Value<'js>) -> Result<Option<Vec<u8>>> {
+    let bytes = value.as_object().and_then(Object::as_typed_array::<u8>);
+    if bytes.is_some_and(|bytes| bytes.len() > MAX_WRITTEN_BYTES) {
+        return Ok(None);
+    }
+    match to_json(ctx, value) {
+        Err(Error::Exception) if !vm.clock.has_interrupted() => {
+            ctx.catch();
+            Ok(None)
+        }
+        written => written,
+    }
+}

@@ -1,0 +1,98 @@
+//! Tests of the headers that modules set: their bytes, and limits that count by them.
+
+use super::{bundle, gateway};
+use dgate_tests::client::{exchange, get};
+use dgate_tests::process::Process;
+use dgate_tests::upstream::TestUpstream;
+use serde_json::json;
+
+fn has_line(head: &[u8], line: &[u8]) -> bool {
+    head.split(|byte| *byte == b'\n')
+        .any(|known| known.trim_ascii_end() == line)
+}
+
+#[tokio::test]
+async fn only_values_above_latin_1_are_sent_as_utf_8() {
+    let source = "export function requestHandler(ctx) {
+            const headers = new Headers([['x-pair', 'é ё']]);
+            headers.set('x-set', 'отчёт.txt');
+            headers.append('set-cookie', 'mood=😀');
+            headers.set('x-cut', '😀'.slice(1));
+            headers.set('x-latin', 'é');
+            headers.set('x-copied', ctx.request.headers.get('x-sent'));
+            headers.set('x-longer', headers.get('x-set') + ' ж');
+            return new Response(null, { headers: { ...Object.fromEntries(headers), 'x-object': '€' } });
+        }
+        export function responseModifier({ response: { headers } }) {
+            headers.set('x-later', headers.get('x-set') === 'отчёт.txt');
+            try { headers.set('x-broken', 'ё\\r\\nx: y'); } catch (error) { headers.set('x-error', error.name); }
+        }";
+    let gateway = gateway(&[("m", source, json!({}))], None);
+    let request =
+        b"GET /m/ HTTP/1.1\r\nhost: a\r\nconnection: close\r\nx-sent: \xd1\x91 \xff\r\n\r\n";
+    let head = exchange(gateway.addr(), request).await;
+    for line in [
+        "x-pair: é ё".as_bytes(),
+        "x-set: отчёт.txt".as_bytes(),
+        "set-cookie: mood=😀".as_bytes(),
+        "x-cut: \u{fffd}".as_bytes(),
+        "x-longer: отчёт.txt ж".as_bytes(),
+        "x-object: €".as_bytes(),
+        b"x-latin: \xe9",
+        b"x-copied: \xd1\x91 \xff",
+        b"x-later: true",
+        b"x-error: TypeError",
+    ] {
+        let missing = line.escape_ascii();
+        assert!(has_line(&head, line), "{missing}: {}", head.escape_ascii());
+    }
+}
+
+#[tokio::test]
+async fn a_limit_by_the_header_of_a_module_warns_once_and_works_on_a_chosen_service() {
+    let upstream = TestUpstream::echo();
+    let set = "ctx.request.headers.set('x-tenant', ctx.url.search);";
+    let modifier = format!("export function requestModifier(ctx) {{ {set} }}");
+    let handler = |options| {
+        format!(
+            "export function requestHandler(ctx) {{ {set} return ctx.next(ctx.request, {options}); }}"
+        )
+    };
+    let reader = "export function requestModifier(ctx) { ctx.request.headers.get('x-tenant'); }";
+    let modules = [
+        ("modifier", &*modifier, json!({})),
+        ("handler", &*handler("{}"), json!({})),
+        ("reader", reader, json!({})),
+        ("chooser", &*handler("{ service: 'limited' }"), json!({})),
+    ];
+    let limit = |limit: u32| json!([{"name": "rate-limit", "config": {"limit": limit, "window": "1h", "by": "header:X-Tenant"}}]);
+    let mut resources = bundle(&modules, Some(&upstream.url()));
+    resources["services"] = json!([
+        {"name": "svc", "urls": [upstream.url()], "plugins": limit(100)},
+        {"name": "limited", "urls": [upstream.url()], "plugins": limit(1)},
+    ]);
+    resources["routes"][3] =
+        json!({"name": "chooser", "paths": ["/chooser/**"], "modules": ["chooser"]});
+    let process = Process::start(json!({"resources": resources, "log": {"format": "json"}}));
+    for (path, status) in [
+        ("/chooser/?a", 200),
+        ("/chooser/?b", 200),
+        ("/chooser/?a", 429),
+        ("/reader/?a", 200),
+        ("/modifier/?a", 200),
+        ("/modifier/?b", 200),
+        ("/handler/?a", 200),
+    ] {
+        assert_eq!(get(process.addr(), path).await.status, status, "{path}");
+    }
+    get(process.addr(), "/last").await;
+    process.wait_for_line("/last");
+    let output = process.output();
+    let warnings = output
+        .lines()
+        .filter(|line| line.contains("does not see the header `x-tenant`"));
+    let route = |line| serde_json::from_str::<serde_json::Value>(line).unwrap()["route"].clone();
+    let mut routes: Vec<_> = warnings.map(route).collect();
+    routes.sort_by_key(ToString::to_string);
+    assert_eq!(routes, ["handler", "modifier"]);
+}
