@@ -73,7 +73,7 @@ pub use assets::Detour;
 pub use bridge::coding::decoded;
 #[cfg(dgate_fuzz)]
 pub use builtins::fuzz;
-pub use builtins::node_modules;
+pub use builtins::{lacks_export, node_modules};
 pub use compile::compile_alone;
 pub use compile::files::LoadError;
 pub use compile::files::{
@@ -106,6 +106,7 @@ pub const TYPES: &str = concat!(
     include_str!("types/node.d.ts"),
     include_str!("types/node_runtime.d.ts"),
     include_str!("types/node_stream.d.ts"),
+    include_str!("types/node_zlib.d.ts"),
     include_str!("types/sockets.d.ts"),
     include_str!("types/workers.d.ts"),
     include_str!("types/handlers.d.ts"),

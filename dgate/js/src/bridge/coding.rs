@@ -27,12 +27,12 @@ const LAYERS: usize = 3;
 const CHUNK: usize = 32 * 1024;
 
 /// The largest window of zstd in HTTP is 8 MiB (RFC 9659).
-const ZSTD_WINDOW_LOG: u32 = 23;
+pub(crate) const ZSTD_WINDOW_LOG: u32 = 23;
 
 type BoxBufRead = Pin<Box<dyn AsyncBufRead + Send>>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Format {
+pub(crate) enum Format {
     Gzip,
     Deflate,
     Brotli,
@@ -58,7 +58,7 @@ impl Format {
     }
 
     /// The memory that the window of a decoder may take after this much output. `first` is the first byte of its input.
-    fn window(self, first: u8, output: usize) -> usize {
+    pub(crate) fn window(self, first: u8, output: usize) -> usize {
         match self {
             // The decoder may fill its whole window before it returns a chunk. RFC 7932 §9.1 defines the size.
             Self::Brotli if output >= CHUNK && first & 1 == 1 => 1 << (17 + ((first >> 1) & 7)),
@@ -82,8 +82,7 @@ impl Format {
             Self::Deflate if first & 0x0f == 8 => reader!(ZlibDecoder::new(input)),
             // Some servers omit the zlib header, and browsers accept that.
             Self::Deflate => reader!(DeflateDecoder::new(input)),
-            // The library accepts an extension with windows of up to 1 GiB, which is not valid in `br`.
-            Self::Brotli if first & 0x7f == 0x11 => {
+            Self::Brotli if has_large_brotli_window(first) => {
                 return Err(io::Error::other("the brotli window is too large"));
             }
             Self::Brotli => brotli(input),
@@ -93,6 +92,12 @@ impl Format {
             }
         })
     }
+}
+
+/// Whether brotli data with this first byte uses an extension with windows of up to 1 GiB. The library accepts that, but it
+/// is not valid in `br`.
+pub(crate) fn has_large_brotli_window(first: u8) -> bool {
+    first & 0x7f == 0x11
 }
 
 /// Decodes one brotli stream. Further data is an error, because a second stream would have an unchecked window.

@@ -80,6 +80,11 @@ pub(super) fn exports(name: &str, test: bool) -> Option<&'static BTreeSet<String
     importable(name, test).map(compiled::exports)
 }
 
+/// Whether a built-in module lacks an export. False if there is no such module.
+pub fn lacks_export(module: &str, name: &str) -> bool {
+    exports(module, false).is_some_and(|names| !names.contains(name))
+}
+
 /// The exports of the module that replaces this import for `api: v1`.
 pub(super) fn v1_exports(name: &str) -> Option<&'static BTreeSet<String>> {
     find(v1::import(name)?).map(compiled::exports)

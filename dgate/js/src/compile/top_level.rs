@@ -29,6 +29,7 @@ pub(super) fn collect(members: &[Arc<Prepared>]) -> Vec<TopLevel> {
                 member.env.clone()
             },
             is_script: member.transpiled.exports.is_empty(),
+            hides_webassembly: super::imports::has_fallback_for_webassembly(member),
             old: member
                 .is_v1()
                 .then(|| super::old::describe(member, members)),

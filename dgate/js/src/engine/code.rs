@@ -48,6 +48,8 @@ pub(crate) struct TopLevel {
     pub(crate) env: Arc<Env>,
     /// Whether it exports nothing. It may use `addEventListener`, and then expects its `env` in globals.
     pub(crate) is_script: bool,
+    /// Whether the global `WebAssembly` must not exist.
+    pub(crate) hides_webassembly: bool,
     /// Set for `api: v1`.
     pub(crate) old: Option<OldCode>,
     /// The missing locales of which one of its engines has warned.

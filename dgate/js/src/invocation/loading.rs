@@ -76,6 +76,9 @@ pub(super) fn load<'js>(
     if matches!(&*code.top_level, [module] if module.needs_globals()) {
         workers::expose_env(ctx)?;
     }
+    if code.top_level.iter().any(|module| module.hides_webassembly) {
+        ctx.globals().remove("WebAssembly")?;
+    }
     let mut hooks: Vec<HookFunctions> = Vec::with_capacity(code.names.len());
     for (name, top_level) in code.names.iter().zip(&*code.top_level) {
         let mut exports = exports_of(ctx, code, name)?;
@@ -153,7 +156,8 @@ fn method<'js>(
     let Some(function) = property(object, name)?.and_then(Value::into_function) else {
         return Ok(None);
     };
-    let bind: Function = function.get("bind")?;
+    // A `Proxy` around the function may hide its own `bind`.
+    let bind: Function = Function::prototype(object.ctx().clone()).get("bind")?;
     bind.call((rquickjs::function::This(function), object.clone()))
         .map(Some)
 }

@@ -149,12 +149,14 @@ declare function dispatchEvent(event: Event): boolean;
 /** Writes an error to the log. */
 declare function reportError(error: unknown): void;
 
-declare var process: {
+declare var process: import("node:events").EventEmitter & {
   /** The texts and secrets of the module's `env`. It has nothing from the gateway's own environment. */
   readonly env: Record<string, string | undefined>;
   /** Empty, because this is not Node. */
   readonly versions: Record<string, string>;
   nextTick<A extends unknown[]>(callback: (...args: A) => void, ...args: A): void;
+  /** Seconds and nanoseconds on the clock of `performance`, or since an earlier result. */
+  readonly hrtime: { (since?: [number, number]): [number, number]; bigint(): bigint };
 };
 declare module "process" {
   export const env: typeof process.env;

@@ -98,3 +98,20 @@ interface Response {
   /** The socket of a `fetch` with `Upgrade: websocket`, if the server has accepted it. */
   readonly webSocket: WebSocket | null;
 }
+
+/** One end of a `MessageChannel`. It cannot be transferred. */
+interface MessagePort extends EventTarget {
+  /** Setting it starts the port. */
+  onmessage: ((event: MessageEvent) => unknown) | null;
+  /** The other port gets a copy, as from `structuredClone`. */
+  postMessage(message: unknown, options?: ArrayBuffer[] | { transfer?: ArrayBuffer[] }): void;
+  start(): void;
+  close(): void;
+}
+declare var MessagePort: { prototype: MessagePort };
+
+interface MessageChannel {
+  readonly port1: MessagePort;
+  readonly port2: MessagePort;
+}
+declare var MessageChannel: { prototype: MessageChannel; new (): MessageChannel };

@@ -4,6 +4,7 @@
 mod codec;
 mod frames;
 mod modules;
+mod zlib;
 
 use super::builtin::Builtin;
 
@@ -26,6 +27,7 @@ pub(super) const PARTS: &[Builtin] = &[
     part!("node/layout"),
     part!("node/module").natives(&[modules::install]).node("module"),
     part!("node/numbers"),
+    part!("node/os").node("os"),
     part!("node/path").node("path"),
     part!("node/perf_hooks").node("perf_hooks"),
     part!("node/posix").node("path/posix"),
@@ -56,4 +58,8 @@ pub(super) const PARTS: &[Builtin] = &[
     part!("node/types").node("util/types"),
     part!("node/url").node("url"),
     part!("node/util").node("util"),
+    part!("node/zlib").node("zlib"),
+    part!("node/zlib_codec").natives(&[zlib::install]),
+    part!("node/zlib_constants"),
+    part!("node/zlib_stream"),
 ];

@@ -28,6 +28,7 @@ pub(super) const PARTS: &[Builtin] = &[
     part!("web/body").natives(&[multipart::install]).hints(&["blob(", "formData("]),
     part!("web/bytes").globals(&["ReadableStreamBYOBReader", "ReadableStreamBYOBRequest"])
         .hints(&["byob", "autoAllocateChunkSize"]),
+    part!("web/channel").globals(&["MessageChannel", "MessagePort"]),
     part!("web/compression").natives(&[deflate::install]).globals(&["CompressionStream", "DecompressionStream"]),
     part!("web/form").globals(&["FormData"]),
     part!("web/identity").globals(&["FixedLengthStream", "IdentityTransformStream"]),
@@ -36,6 +37,7 @@ pub(super) const PARTS: &[Builtin] = &[
     part!("web/pattern").natives(&[pattern::install]).globals(&["URLPattern"]),
     part!("web/performance").globals(&["Performance", "performance"]),
     part!("web/text").globals(&["TextDecoderStream", "TextEncoderStream"]),
+    part!("web/webassembly").globals(&["WebAssembly"]),
 ];
 
 /// Installs the native functions for URLs, encodings and the console on `native`.

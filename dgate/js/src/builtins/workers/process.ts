@@ -32,7 +32,23 @@ export const versions: Record<string, string> = {};
 export const version = "";
 export const argv: string[] = [];
 export const platform = "linux";
+export const arch = "x64";
+export const execArgv: string[] = [];
+export const pid = 1;
+export const title = "dgate";
 export const cwd = () => "/";
+export const uptime = () => performance.now() / 1000;
+
+/** Seconds and nanoseconds on the clock of `performance`, or since an earlier result. */
+export function hrtime([seconds, nanoseconds]: [number, number] = [0, 0]): [number, number] {
+  const elapsed = Math.round(performance.now() * 1e6) - seconds * 1e9 - nanoseconds;
+  return [Math.floor(elapsed / 1e9), elapsed % 1e9];
+}
+hrtime.bigint = () => BigInt(Math.round(performance.now() * 1e6));
+
+export function exit(code = 0): never {
+  throw new Error(`process.exit(${code}) cannot be used: a module has no process of its own`);
+}
 
 export function nextTick<A extends unknown[]>(callback: (...args: A) => void, ...args: A): void {
   if (typeof callback !== "function") throw new TypeError("process.nextTick needs a function");
@@ -54,11 +70,37 @@ export function getBuiltinModule(name: string): unknown {
   return modules.isBuiltin(name) ? modules.createRequire()(name) : undefined;
 }
 
-/** No event of a process ever reaches a module. */
-const ignore = (): object => process;
+type Method = (...args: unknown[]) => unknown;
 
-export const process = {
-  ...{ env, versions, version, argv, platform, cwd, nextTick, emitWarning, getBuiltinModule },
-  ...{ on: ignore, once: ignore, off: ignore, addListener: ignore, removeListener: ignore },
+/** A method of `EventEmitter`, which is loaded at the first call. Only the module's own code emits events. */
+function emitterMethod(name: string): Method {
+  return (...args) => {
+    const { EventEmitter } = load<typeof import("dgate:node/events")>("dgate:node/events");
+    return (Reflect.get(EventEmitter.prototype, name) as Method).apply(process, args);
+  };
+}
+
+export const addListener = emitterMethod("addListener");
+export const emit = emitterMethod("emit");
+export const eventNames = emitterMethod("eventNames");
+export const getMaxListeners = emitterMethod("getMaxListeners");
+export const listenerCount = emitterMethod("listenerCount");
+export const listeners = emitterMethod("listeners");
+export const off = emitterMethod("off");
+export const on = emitterMethod("on");
+export const once = emitterMethod("once");
+export const prependListener = emitterMethod("prependListener");
+export const prependOnceListener = emitterMethod("prependOnceListener");
+export const rawListeners = emitterMethod("rawListeners");
+export const removeAllListeners = emitterMethod("removeAllListeners");
+export const removeListener = emitterMethod("removeListener");
+export const setMaxListeners = emitterMethod("setMaxListeners");
+
+// biome-ignore format: a list
+export const process: object = {
+  arch, argv, cwd, emitWarning, env, execArgv, exit, getBuiltinModule, hrtime, nextTick, pid, platform, title, uptime,
+  version, versions,
+  _eventsCount: 0, addListener, emit, eventNames, getMaxListeners, listenerCount, listeners, off, on, once,
+  prependListener, prependOnceListener, rawListeners, removeAllListeners, removeListener, setMaxListeners,
 };
 export default process;
