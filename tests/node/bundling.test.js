@@ -75,32 +75,81 @@ test("CommonJS code can require the built-in Node modules", (t) => {
   assert.equal(app.run("hello.ts"), "function,6869,a/b");
 });
 
-test("optional imports of missing Node modules throw only when they run", (t) => {
+test("an optional import of a missing Node module fails, so that the package takes its other path", (t) => {
   const app = project(t, {
-    "hello.ts": responds('import a from "a"; import { b } from "b";', "[a.tried, await b()]"),
-    ...pack("a", {
-      "index.js": 'try { require("os"); } catch { exports.tried = 1; } exports.f = () => require("fs");',
-    }),
-    ...pack("b", {
-      "index.js": `export async function b() {
-        if (globalThis.Deno) await import("node:net");
-        return import("./node.js").catch((error) => error.message);
-      }`,
-      "node.js": 'export { readFile } from "node:fs/promises";',
-    }),
+    "hello.ts": responds('import a from "a";', "a.tried"),
+    ...pack("a", { "index.js": 'try { require("vm"); } catch { exports.tried = 1; }' }),
   });
-  assert.match(app.run("hello.ts"), /^1,the package `b` needs the Node module `node:fs\/promises`/);
+  assert.equal(app.run("hello.ts"), "1");
 });
 
-test("a package that needs a missing Node module is named", (t) => {
+test("a package loads with what DGate lacks, which dev lists and which throws when it is used", async (t) => {
+  const modern = `import { spawn } from "node:child_process";
+    import { readFile } from "node:fs/promises";
+    import {
+      parseArgs as parse,
+      format,
+    } from "node:util";
+    import draw from "./draw.wasm?module";
+    export const sample = \`\nimport { none } from "node:path";\`;
+    export const uses = [spawn, () => readFile("a").catch((error) => error.code), parse, () => format("%d", 1),
+      () => new WebAssembly.Instance(draw)];`;
+  const old = `const fs = require("fs"), http = require("http");
+    class Agent extends http.Agent {}
+    class Server extends http.Server {}
+    class Message extends http.IncomingMessage { _read() { this.push("body"); this.push(null); } }
+    module.exports = [() => fs.existsSync("a"), () => fs.writeFileSync("a"), () => new Server(),
+      () => new Agent({ keepAlive: true }).options.keepAlive, () => new Message().toArray(), () => http.STATUS_CODES[404]];`;
+  const imports = `import { sample, uses } from "@x/new"; import old from "old";
+    const outcome = async (use) => { try { return await use(); } catch (error) { return error.message.split(",")[0]; } };`;
+  const results = '[...(await Promise.all([...uses, ...old].map(outcome))), sample].join("|")';
   const app = project(t, {
-    "new.ts": responds('import { a } from "@x/new";', "a"),
-    "old.ts": responds('import a from "old";', "a"),
-    ...pack("@x/new", { "index.js": '\nexport { connect as a } from "node:net";' }),
-    ...pack("old", { "index.js": 'module.exports = require("fs");' }),
+    "hello.ts": responds(imports, results),
+    ...pack("@x/new", { "index.js": modern, "draw.wasm": "\0asm\x01\0\0\0" }),
+    ...pack("old", { "index.js": old }),
   });
-  assertInvalid(app.dgate("check", "new.ts"), /new\/index\.js:2:30: the package `@x\/new` needs .*`node:net`/);
-  assertInvalid(app.dgate("check", "old.ts"), /old\/index\.js:1:\d+: .*the package `old` needs .*`fs`/);
+  assert.deepEqual(app.run("hello.ts").split("|"), [
+    "child_process.spawn cannot be used: the package `@x/new` needs the Node module `node:child_process`",
+    "ENOENT",
+    "util.parseArgs cannot be used: DGate lacks this part of the Node module `node:util`",
+    "1",
+    "WebAssembly.Instance cannot be used: DGate has no WebAssembly; use code in JavaScript",
+    "false",
+    "fs.writeFileSync cannot be used: the package `old` needs the Node module `fs`",
+    "http.Server cannot be used: the package `old` needs the Node module `http`",
+    "true",
+    "body",
+    "Not Found",
+    '\nimport { none } from "node:path";',
+  ]);
+  const { logs } = await app.dev();
+  await logs(/hello\.ts: DGate lacks .*: child_process, fs, fs\/promises, http, util\.parseArgs$/);
+  await logs(/hello\.ts: DGate has no WebAssembly.*: draw\.wasm$/);
+});
+
+test("in the files of the module itself, an import of what DGate lacks is an error", (t) => {
+  const app = project(t, {
+    "hello.ts": responds('import a from "a"; import { b } from "./lib/b";', "[a, b]"),
+    ...pack("a", { "index.js": 'module.exports = require("node:fs");' }),
+  });
+  for (const [source, pattern] of [
+    ['\nexport { open as b } from "node:fs";', /^lib\/b\.ts:2:27: `lib\/b\.ts` needs .*`node:fs`/],
+    ['\nexport { parseArgs as b } from "node:util";', /^lib\/b\.ts:2:\d+: .*export `parseArgs`/],
+  ]) {
+    app.write({ "lib/b.ts": source });
+    assertInvalid(app.dgate("check", "hello.ts"), pattern);
+  }
+});
+
+test("a large file behind import() runs in order, once, and keeps its texts and positions", (t) => {
+  const steps = (count) => `if (seen.length < 0) seen.pop(); else seen.push("${"x".repeat(500)}");\n`.repeat(count);
+  const text = `${"a;\n    b;".repeat(40_000)}\n  }\n});\n`;
+  const large = `const seen = [];\n${steps(300)}const text = \`${text}\`;\nawait 0;\n${steps(1200)}
+    export const result = [seen.length, text.length, new Error().stack.match(/large.js:\\d+/)];`;
+  const imports = 'const load = async () => (await import("./lib/large.js")).result;';
+  const app = project(t, { "hello.ts": responds(imports, "await load() && await load()"), "lib/large.js": large });
+  assert.equal(app.run("hello.ts"), `1500,${text.length},large.js:${large.split("\n").length}`);
+  assert.match(app.dgate("module", "build", "hello.ts").stdout, /__dgate_part2/);
 });
 
 test("the tsconfig.json beside the entry sets paths and JSX", (t) => {
@@ -170,13 +219,16 @@ test("a bundle is the same in each folder, and contains no paths and no sources"
   assert.match(one.dgate("module", "build", "hello.ts", "--out", "lib/../hello.ts").text, /is an input/);
 });
 
-test("a bundle can have several MiB, and one above the limit names its largest inputs", (t) => {
+test("a bundle can have several MiB, loses its map if only the code fits, and one above the limit names its largest inputs", (t) => {
   const text = (mib) => `export default "${"x".repeat(mib << 20)}";`;
   const app = project(t, {
     "hello.ts": responds('import a from "big";', "a.length"),
     ...pack("big", { "index.js": text(3) }),
   });
   assert.equal(app.run("hello.ts"), String(3 << 20));
+  const withLargeMap = `export default "${"x".repeat(7.7 * 2 ** 20)}";\n${"globalThis.a = [1, 2, 3];\n".repeat(10_000)}`;
+  app.write(pack("big", { "index.js": withLargeMap }));
+  assert.match(app.dgate("module", "build", "hello.ts").stdout.slice(-40), /requestHandler\n};\n$/);
   app.write(pack("big", { "index.js": text(9) }));
   assertInvalid(app.dgate("check", "hello.ts"), /more than 8MiB.*largest inputs are big \(92\d\d KiB\), hello\.ts/);
 });

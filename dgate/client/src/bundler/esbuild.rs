@@ -41,6 +41,8 @@ const OPTIONS: &[&str] = &[
     "--loader:.md=text",
     "--loader:.sql=text",
     "--loader:.bin=binary",
+    // The import is an empty object, and the functions of `WebAssembly` fail.
+    "--loader:.wasm=empty",
     "--external:dgate",
     "--external:cloudflare:*",
     "--log-level=error",
@@ -61,17 +63,6 @@ const PROGRAM_FOLDERS: [&str; 3] = [
     "node_modules/wrangler/node_modules/.bin",
     "node_modules/.pnpm/node_modules/.bin",
 ];
-
-/// A module whose every export is a function that calls `fail`. esbuild keeps the prototype of `exports` for named imports.
-const FAILING_EXPORTS: &str = "module.exports = Object.create(new Proxy({}, { get: (plain, name) => \
-    typeof name === 'symbol' || name in plain || name === '__esModule' || name === 'then' ? plain[name] : fail }));";
-
-/// When the replacement of a missing module throws.
-#[derive(Clone, Copy)]
-pub(super) enum Failing {
-    AtLoad,
-    AtCall,
-}
 
 /// The esbuild of the nearest project, or else that of the `PATH`.
 pub(super) fn find(root: &Path) -> Option<PathBuf> {
@@ -180,27 +171,15 @@ impl Esbuild {
         self.arguments.extend_from_slice(arguments);
     }
 
-    /// Adds a module that throws this error. esbuild looks for it last, in `NODE_PATH`. An alias or an external would
+    /// Adds the code for an import that is missing. esbuild looks for it last, in `NODE_PATH`. An alias or an external would
     /// also override the field `browser` and the dependencies of other packages.
-    pub(super) fn replace(
-        &self,
-        import: &str,
-        error: &str,
-        failing: Failing,
-    ) -> Result<(), Vec<Message>> {
+    pub(super) fn add_module(&self, import: &str, code: &str) -> Result<(), Vec<Message>> {
         if import.split('/').any(|part| part == "..") {
             return Ok(());
         }
-        let error = serde_json::Value::from(error);
-        // The map hides the frame and the temporary path.
-        let map = comment("data:,", [vec![[0; 3]]]);
-        let code = match failing {
-            // `module.exports` allows imports of any name.
-            Failing::AtLoad => format!("module.exports = {{}}; throw new Error({error});\n{map}"),
-            Failing::AtCall => {
-                format!("function fail() {{ throw new Error({error}); }} {FAILING_EXPORTS}\n{map}")
-            }
-        };
+        // The map hides the frames and the temporary path.
+        let map = comment("data:,", code.lines().map(|_| vec![[0; 3]]));
+        let code = format!("{code}{map}");
         let folder = self.scratch.join(REPLACEMENTS_FOLDER).join(import);
         let written = std::fs::create_dir_all(&folder)
             .and_then(|()| std::fs::write(folder.join("package.json"), "{}"))

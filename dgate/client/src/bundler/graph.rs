@@ -49,6 +49,21 @@ impl Graph {
         all.filter(|input| Some(*input) != self.entry())
     }
 
+    pub(super) fn has_input(&self, file: &str) -> bool {
+        self.inputs.contains_key(file)
+    }
+
+    /// Whether a file imports this built-in module.
+    pub(super) fn has_import(&self, file: &str, module: &str) -> bool {
+        let mut imports = self.inputs.get(file).into_iter().flat_map(|i| &i.imports);
+        imports.any(|import| import.path == module)
+    }
+
+    /// The bytes of the largest input in the bundle.
+    pub(super) fn largest_share(&self) -> u64 {
+        self.shares().map(|(_, bytes)| bytes).max().unwrap_or(0)
+    }
+
     /// The bytes of each input in the bundle. Unused inputs have none.
     fn shares(&self) -> impl Iterator<Item = (&str, u64)> {
         let all = self.outputs.values().flat_map(|output| &output.inputs);

@@ -1,13 +1,16 @@
 //! Bundles a module that imports other files or npm packages into one source with an inline source map.
 //!
 //! All commands that read the files of modules come here, except `dgate serve`. `imports` decides whether a module needs
-//! a bundle, `esbuild` runs that program, `graph` reads its report about the inputs, `resources` handles the modules
-//! of a configuration, and `worker` with `embedded` the project of a Cloudflare Worker. Imports of modules, of `dgate` and of the built-in Node modules stay imports.
+//! a bundle, `esbuild` runs that program, and `graph` reads its report about the inputs. `missing` stands in for what DGate lacks,
+//! and `lazy_files` divides what is too large for the compiler. `resources` handles the modules of a configuration, and `worker`
+//! with `embedded` the project of a Cloudflare Worker. Imports of modules, of `dgate` and of the built-in Node modules stay imports.
 
 mod embedded;
 mod esbuild;
 mod graph;
 mod imports;
+mod lazy_files;
+mod missing;
 mod resources;
 mod worker;
 
@@ -20,9 +23,10 @@ use dgate_js::{LoadError, ModuleFile, file_name_problem, sibling_file};
 use dgate_model::config::{Diagnostic, Problem, Span};
 use dgate_model::input::source_map::{COMMENT, InlineMap};
 use dgate_model::resource::{Language, MAX_SOURCE, Module};
-use esbuild::{Esbuild, Failing, Message};
+use esbuild::{Esbuild, Message};
 use graph::Graph;
-use std::collections::{BTreeMap, BTreeSet};
+use missing::{Missing, Tolerated, unavailable};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// The source of a module and its file. The file need not exist; imports are relative to its folder.
@@ -39,6 +43,8 @@ pub struct Bundled {
     pub source: String,
     /// The files that it was made from, without the entry.
     pub inputs: Vec<PathBuf>,
+    /// The lines that list what it imports and DGate lacks.
+    pub remarks: Vec<String>,
 }
 
 /// Tells whether `./NAME` is a module, and so stays an import.
@@ -78,18 +84,35 @@ impl<'a> Entry<'a> {
         };
         let modules = reason.modules(self, &root, is_module);
         let esbuild = Esbuild::new(program, root, self, &modules).map_err(failed)?;
+        let bundled = self.build(&esbuild, &modules, Tolerated::InPackages, Ok)?;
+        Ok(Some(bundled))
+    }
+
+    /// Runs esbuild, and prepares its output for the engine. `adapt` may change that output first.
+    fn build(
+        &self,
+        esbuild: &Esbuild,
+        modules: &BTreeSet<String>,
+        tolerated: Tolerated,
+        adapt: impl FnOnce(String) -> Result<String, String>,
+    ) -> Result<Bundled, Vec<Problem>> {
+        let failed = |detail: String| vec![problem(self.file, None, detail)];
         let to_problems = |messages| self.problems_for(messages);
-        let graph = resolve_graph(&esbuild).map_err(to_problems)?;
-        let source = with_require(
-            &esbuild.code(&graph).map_err(to_problems)?,
-            &graph,
-            &modules,
-        );
-        if source.len() as u64 > MAX_SOURCE.bytes() {
-            return Err(failed(too_large(source.len(), &graph)));
+        let mut missing = Missing::new(tolerated);
+        let graph = missing.resolve_graph(esbuild).map_err(to_problems)?;
+        let mut code = adapt(esbuild.code(&graph).map_err(to_problems)?).map_err(failed)?;
+        code = missing.replace_exports(&code, &graph);
+        if graph.largest_share() > lazy_files::PART_BYTES as u64 {
+            code = lazy_files::divide(&code);
         }
-        let inputs = self.inputs(&esbuild, &graph);
-        Ok(Some(Bundled { source, inputs }))
+        code = with_require(&code, &graph, modules);
+        let source = within_limit(code).map_err(|size| failed(too_large(size, &graph)))?;
+        let with_file = |remark| format!("{}: {remark}", self.file.display());
+        Ok(Bundled {
+            source,
+            inputs: self.inputs(esbuild, &graph),
+            remarks: missing.remarks(&graph).into_iter().map(with_file).collect(),
+        })
     }
 
     /// The folder without links.
@@ -125,10 +148,6 @@ impl<'a> Entry<'a> {
             (None, Some(name)) => format!(
                 "cannot find the import `{name}`: check its name, or run `npm install` for its package"
             ),
-            (None, None) if message.text.contains("\".wasm\" files") => {
-                "WebAssembly is not supported: use a package that is written in JavaScript"
-                    .to_owned()
-            }
             (None, None) => message.text.clone(),
         };
         match message.position {
@@ -138,82 +157,22 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// The inputs of the bundle. A missing Node module is an error only if loading the bundle needs it.
-fn resolve_graph(esbuild: &Esbuild) -> Result<Graph, Vec<Message>> {
-    let errors = match esbuild.graph() {
-        Ok(graph) => return Ok(graph),
-        Err(errors) => errors,
-    };
-    let missing = only_missing_node_modules(errors)?;
-    // Many packages import a Node module only on a path that they do not take here.
-    replace_missing(esbuild, &missing, Failing::AtLoad)?;
-    let graph = esbuild.graph()?;
-    let unavoidable = needed_at_load(missing, &graph);
-    if !unavoidable.is_empty() {
-        return Err(unavoidable);
+/// Leaves out the source map if only the code fits. The error is the size of code that is still too large.
+fn within_limit(mut source: String) -> Result<String, usize> {
+    if source.len() as u64 > MAX_SOURCE.bytes() {
+        source.truncate(source.rfind(COMMENT).unwrap_or(source.len()));
     }
-    Ok(graph)
-}
-
-/// Fails with the other errors, if there are some.
-fn only_missing_node_modules(errors: Vec<Message>) -> Result<Vec<Message>, Vec<Message>> {
-    let (missing, other): (Vec<_>, _) = errors
-        .into_iter()
-        .partition(|error| error.node_module().is_some());
-    if !other.is_empty() {
-        return Err(other);
+    if source.len() as u64 > MAX_SOURCE.bytes() {
+        return Err(source.len());
     }
-    Ok(missing)
-}
-
-/// Replaces each missing Node module with one that throws.
-fn replace_missing(
-    esbuild: &Esbuild,
-    missing: &[Message],
-    failing: Failing,
-) -> Result<(), Vec<Message>> {
-    let mut users: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for message in missing {
-        if let Some(name) = message.node_module() {
-            users.entry(name).or_default().push(&message.file);
-        }
-    }
-    for (name, files) in users {
-        esbuild.replace(name, &unavailable(name, files), failing)?;
-    }
-    Ok(())
-}
-
-/// The imports of missing Node modules that would fail in any case, because they run when the bundle is loaded.
-fn needed_at_load(mut missing: Vec<Message>, graph: &Graph) -> Vec<Message> {
-    let imports = graph.static_imports();
-    missing.retain(|message| {
-        let name = message.node_module().unwrap_or_default();
-        imports.contains(&(message.file.as_str(), name))
-    });
-    missing
-}
-
-/// The error for a Node module that these files import.
-fn unavailable<'a>(name: &str, files: impl IntoIterator<Item = &'a str>) -> String {
-    let user = |file| match graph::package(file) {
-        Some(package) => format!("the package `{package}`"),
-        None => format!("`{file}`"),
-    };
-    let users: BTreeSet<_> = files.into_iter().map(user).collect();
-    let users = Vec::from_iter(users).join(" or ");
-    let available = Vec::from_iter(dgate_js::node_modules()).join(", ");
-    format!(
-        "{users} needs the Node module `{name}`, which is not available: use code for Workers or browsers; the \
-         available Node modules are {available}"
-    )
+    Ok(source)
 }
 
 fn too_large(size: usize, graph: &Graph) -> String {
     let part = |(name, bytes): (&str, u64)| format!("{name} ({} KiB)", bytes.div_ceil(1024));
     let largest: Vec<_> = graph.by_size().into_iter().take(5).map(part).collect();
     format!(
-        "the bundle has {size} bytes with its source map, more than {MAX_SOURCE}: import less; its largest inputs are {}",
+        "the bundle has {size} bytes, more than {MAX_SOURCE}: import less; its largest inputs are {}",
         largest.join(", ")
     )
 }

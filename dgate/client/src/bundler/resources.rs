@@ -20,7 +20,7 @@ fn modules(resources: &Node) -> Vec<(String, String)> {
 }
 
 /// Replaces the sources that need a bundle and the folders of assets, and adds their inputs to `files`. `is_module` gets a
-/// namespace and a name, and knows the modules that `resources` does not declare.
+/// namespace and a name, and knows the modules that `resources` does not declare. Returns the remarks of the bundles.
 ///
 /// # Errors
 /// The errors of all modules.
@@ -28,7 +28,8 @@ pub fn bundle_resources(
     resources: &mut Node,
     files: &mut Files,
     is_module: &dyn Fn(&str, &str) -> bool,
-) -> Result<(), Vec<Problem>> {
+) -> Result<Vec<String>, Vec<Problem>> {
+    let mut remarks = Vec::new();
     let declared = modules(resources);
     // A loaded file has no `directory` any more, but a tree that a command has made may.
     let unread = inline_assets(resources, &|_| std::path::PathBuf::new(), files);
@@ -66,6 +67,7 @@ pub fn bundle_resources(
             Ok(Some(bundled)) => {
                 *source = bundled.source;
                 add_inputs(files, bundled.inputs);
+                remarks.extend(bundled.remarks);
             }
             Err(found) => {
                 let new: Vec<_> = found
@@ -79,7 +81,7 @@ pub fn bundle_resources(
     if !problems.is_empty() {
         return Err(problems);
     }
-    Ok(())
+    Ok(remarks)
 }
 
 /// Adds files under keys that are no JSON pointers, because no field has their text.

@@ -40,7 +40,8 @@ impl<'a> StoredModules<'a> {
         files: &mut Files,
     ) -> Result<(), Failure> {
         let has = |namespace: &str, name: &str| self.has(namespace, name);
-        self.finish(bundle_resources(resources, files, &has))
+        self.finish(bundle_resources(resources, files, &has))?;
+        Ok(())
     }
 
     /// Bundles the `source` of a module, which was read from `file`.

@@ -71,15 +71,9 @@ impl Worker {
         let module = dgate_js::read_module(main).map_err(unreadable)?;
         let options = build::options(&self.file, main)?;
         let bundle = Entry::for_module(main, &module).bundle_worker(&options)?;
-        if !bundle.missing_modules.is_empty() {
-            let names = Vec::from_iter(bundle.missing_modules).join(", ");
-            self.remarks.push(format!(
-                "{}: DGate lacks these Node modules, which throw when they are called: {names}",
-                main.display()
-            ));
-        }
-        self.source = bundle.bundled.source;
-        self.inputs.extend(bundle.bundled.inputs);
+        self.source = bundle.source;
+        self.inputs.extend(bundle.inputs);
+        self.remarks.extend(bundle.remarks);
         Ok(())
     }
 

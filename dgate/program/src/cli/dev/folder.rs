@@ -25,7 +25,7 @@ const UPSTREAM: &str = "upstream";
 /// A loaded folder.
 pub(super) struct Folder {
     pub(super) loaded: Loaded,
-    /// A message for each source file or binding that is not served.
+    /// A message for each source file or binding that is not served, and for the imports that DGate lacks.
     pub(super) left_out: Vec<String>,
 }
 
@@ -51,11 +51,12 @@ pub(super) fn load(dir: &Path, upstream: Option<&str>) -> Result<Folder, StartEr
     match (config_file(dir), upstream) {
         (Some(file), None) => {
             let mut loaded = config::load_file(&file, &Environment::of_process())?;
+            let mut left_out = Vec::new();
             if let Some(resources) = &mut loaded.resources {
                 let bundled = bundle_resources(resources, &mut loaded.files, &|_, _| false);
-                bundled.map_err(|problems| ConfigError::from_problems(None, problems))?;
+                left_out =
+                    bundled.map_err(|problems| ConfigError::from_problems(None, problems))?;
             }
-            let left_out = Vec::new();
             Ok(Folder { loaded, left_out })
         }
         (Some(file), Some(url)) => {
@@ -87,7 +88,8 @@ pub(super) fn worker(projects: &LocalProjects<'_>) -> Result<Folder, StartError>
 /// Loads the modules of a folder without a configuration.
 fn modules(dir: &Path, upstream: Option<&str>) -> Result<Folder, StartError> {
     let (mut found, mut left_out) = find(dir)?;
-    let inputs = bundle(&mut found, &mut left_out)?;
+    let mut remarks = Vec::new();
+    let inputs = bundle(&mut found, &mut left_out, &mut remarks)?;
     let with_request_handler = with_request_handler(&found)?;
     let entries = found.values().map(|(path, module)| (Some(path), module));
     let (list, mut files) = listed(entries, |_| json!({}));
@@ -117,7 +119,7 @@ fn modules(dir: &Path, upstream: Option<&str>) -> Result<Folder, StartError> {
     };
     let line =
         |(path, reason): (PathBuf, String)| format!("{}: left out: {reason}", path.display());
-    let left_out = left_out.into_iter().map(line).collect();
+    let left_out = left_out.into_iter().map(line).chain(remarks).collect();
     Ok(Folder { loaded, left_out })
 }
 
@@ -208,7 +210,11 @@ pub(super) fn has_bundle(dir: &Path) -> bool {
 }
 
 /// Bundles the modules that need it, and removes the files that cannot be served. Returns further files to watch.
-fn bundle(found: &mut ModuleFiles, left_out: &mut LeftOut) -> Result<Vec<PathBuf>, ConfigError> {
+fn bundle(
+    found: &mut ModuleFiles,
+    left_out: &mut LeftOut,
+    remarks: &mut Vec<String>,
+) -> Result<Vec<PathBuf>, ConfigError> {
     let names: BTreeSet<_> = found.keys().cloned().collect();
     let mut inputs = BTreeMap::new();
     let mut failed = BTreeMap::new();
@@ -219,6 +225,7 @@ fn bundle(found: &mut ModuleFiles, left_out: &mut LeftOut) -> Result<Vec<PathBuf
             Ok(None) => {}
             Ok(Some(bundled)) => {
                 module.source = bundled.source;
+                remarks.extend(bundled.remarks);
                 inputs.extend(
                     bundled
                         .inputs

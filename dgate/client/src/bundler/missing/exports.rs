@@ -1,0 +1,91 @@
+//! Replaces the names that a bundle imports from a built-in module of Node, and that this module lacks. The engine would refuse
+//! the whole bundle for one of them.
+//!
+//! `import { format, parseArgs } from "util";` loses `parseArgs`, and a function of that name follows on the same line. Nothing
+//! else moves, so the source map stays valid.
+
+use crate::bundler::graph::Graph;
+use crate::bundler::imports::is_node;
+use serde_json::Value;
+use std::collections::BTreeSet;
+
+/// Changes the imports of the files that `is_tolerated` accepts, and adds names such as `util.parseArgs` to `found`.
+pub(super) fn replace(
+    code: &str,
+    graph: &Graph,
+    is_tolerated: &dyn Fn(&str) -> bool,
+    found: &mut BTreeSet<String>,
+) -> String {
+    let mut changed = String::with_capacity(code.len());
+    // esbuild starts the code of each input with a comment that has its path.
+    let mut file = "";
+    let mut rest = code;
+    while let Some(line) = rest.split_inclusive('\n').next() {
+        if let Some(path) = line.strip_prefix("// ").map(str::trim_end)
+            && graph.has_input(path)
+        {
+            file = path;
+        }
+        // Text in a template may look like a statement, so the graph must know the import too.
+        if let Some(import) = NamedImport::parse(rest)
+            && is_node(import.module)
+            && is_tolerated(file)
+            && graph.has_import(file, import.module)
+        {
+            changed.push_str(&import.without_missing_names(found));
+            rest = import.rest;
+            continue;
+        }
+        changed.push_str(line);
+        rest = &rest[line.len()..];
+    }
+    changed
+}
+
+/// A statement `import { … } from "…";` as esbuild prints it, on one line or on several.
+struct NamedImport<'a> {
+    /// The text between `import` and the brace, such as a default import.
+    before: &'a str,
+    names: &'a str,
+    module: &'a str,
+    /// The code after the statement.
+    rest: &'a str,
+}
+
+impl<'a> NamedImport<'a> {
+    fn parse(code: &'a str) -> Option<Self> {
+        let code = code.strip_prefix("import ")?;
+        let (before, code) = code.split_at(code.find(['{', '\n'])?);
+        let (names, code) = code.strip_prefix('{')?.split_once('}')?;
+        let (module, code) = code.strip_prefix(" from \"")?.split_once('"')?;
+        Some(Self {
+            before,
+            names,
+            module,
+            rest: code.strip_prefix(';')?,
+        })
+    }
+
+    fn without_missing_names(&self, found: &mut BTreeSet<String>) -> String {
+        let Self { before, module, .. } = self;
+        let mut names = String::new();
+        let mut functions = String::new();
+        for item in self.names.split_inclusive(',') {
+            let name = item.trim_end_matches(',').trim();
+            let (exported, local) = name.split_once(" as ").unwrap_or((name, name));
+            if name.is_empty() || !dgate_js::lacks_export(module, exported) {
+                names.push_str(item);
+                continue;
+            }
+            names.extend(item.chars().map(|c| if c == '\n' { c } else { ' ' }));
+            let path = format!("{}.{exported}", module.trim_start_matches("node:"));
+            let message = Value::from(format!(
+                "{path} cannot be used: DGate lacks this part of the Node module `{module}`"
+            ));
+            // A function is hoisted, as the import was.
+            functions += &format!(" function {local}() {{ throw new Error({message}); }}");
+            found.insert(path);
+        }
+        format!("import {before}{{{names}}} from \"{module}\";{functions}")
+    }
+}
