@@ -109,6 +109,11 @@ soak MINUTES="60":
         --outfile="${CARGO_TARGET_DIR:-target}/soak.mjs"
     DGATE_BIN=${DGATE_BIN:-${CARGO_TARGET_DIR:-target}/release/dgate} node "${CARGO_TARGET_DIR:-target}/soak.mjs" {{ quote(MINUTES) }}
 
+# Build the starters of five frameworks and a Worker with large packages, and serve them. It needs Node 24. NAME selects some
+frameworks NAME=".":
+    [ -n "${DGATE_BIN:-}" ] || cargo build --locked -p dgate --bin dgate
+    node --test --test-reporter=spec --test-name-pattern={{ quote(NAME) }} tests/frameworks/frameworks.test.ts
+
 # Compare CPU time and memory with nginx, HAProxy, Caddy, Traefik, njs, Lua and workerd; `just compare --help` lists the scenarios
 [positional-arguments]
 compare *ARGS:
@@ -304,11 +309,12 @@ node: binary
     tests/node/node_modules/.bin/biome ci --error-on-warnings --indent-style=space --line-width=120 \
         dgate/js/src/builtins/*/*.ts dgate/js/src/builtins/node/stream dgate/js/src/builtins/*.ts dgate/acme/src/dns/providers tests/modules \
         dgate/admin/src/dashboard/page examples/monitoring/*.json tests/compare tests/kubernetes tests/soak \
-        tests/node/*.ts tests/node/clients/*.ts
+        tests/node/*.ts tests/node/clients/*.ts tests/frameworks/*.ts dgate/client/src/bundler/missing
     tests/node/node_modules/.bin/tsc -p dgate/admin/src/dashboard/page
     tests/node/node_modules/.bin/tsc -p tests/node
     tests/node/node_modules/.bin/tsc -p tests/soak
     tests/node/node_modules/.bin/tsc -p tests/compare
+    tests/node/node_modules/.bin/tsc -p tests/frameworks
     tests/node/node_modules/.bin/tsc -p dgate/js/src/builtins
     tests/node/node_modules/.bin/tsc -p dgate/acme/src/dns/providers
     tests/node/node_modules/.bin/esbuild tests/compare/compare.test.ts --bundle --platform=node --format=esm --log-level=warning \

@@ -1,0 +1,3 @@
+<template>
+  <h1>Hello, {{ $route.query.name }}</h1>
+</template>

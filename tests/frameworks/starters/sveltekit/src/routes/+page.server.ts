@@ -1,0 +1,1 @@
+export const load = ({ url }: { url: URL }) => ({ name: url.searchParams.get("name") });
