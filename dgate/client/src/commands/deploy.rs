@@ -5,7 +5,7 @@ use super::failure::Failure;
 use super::output::note;
 use super::wait::Wait;
 use super::{Client, WriteOptions, apply, rollout};
-use crate::wrangler::{Deployment, Pattern, Target, Worker, read_variables};
+use crate::wrangler::{Deployment, Pattern, SecretFiles, Target, Worker};
 use crate::{Program, bundler};
 use clap::ValueHint;
 use dgate_api::messages::ApplyQuery;
@@ -29,7 +29,7 @@ pub struct Deploy {
     /// Host, or pattern such as `example.com/api/*`, in place of the file's `routes`; can be repeated
     #[arg(long = "route", value_name = "PATTERN")]
     routes: Vec<Pattern>,
-    /// File with lines NAME=VALUE, which become secrets in `env`
+    /// File with secrets for `env`: lines NAME=VALUE, or a JSON object
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     secrets_file: Option<PathBuf>,
     /// Wait at most this long, such as 60s, for a gateway that is starting and for all nodes of a cluster
@@ -100,9 +100,13 @@ impl Deploy {
         let secrets = self
             .secrets_file
             .as_deref()
-            .map(read_variables)
+            .map(SecretFiles::for_deploy)
             .transpose()
             .map_err(invalid)?;
+        let secrets = secrets.unwrap_or_default();
+        for remark in &secrets.remarks {
+            note(&format!("warning: {remark}"));
+        }
         let patterns = if self.routes.is_empty() {
             worker.patterns().map_err(invalid)?
         } else {
@@ -114,7 +118,7 @@ impl Deploy {
             patterns,
             stored: &|kind, name| gateway.stored(&Key::new(kind, namespace, name)),
         };
-        Deployment::new(worker, secrets.unwrap_or_default(), &target)
+        Deployment::new(worker, secrets.variables, &target)
     }
 
     fn check_secrets_stay_private(

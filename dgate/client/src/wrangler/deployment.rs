@@ -6,7 +6,7 @@ use super::local::bind_secrets;
 use super::names;
 use super::placement::{StoredRoutes, items};
 use super::routes::{self, Pattern};
-use super::variables::{self, Variables};
+use super::variables::{SecretFiles, Variables};
 use super::worker::Worker;
 use dgate_model::config::Problem;
 use dgate_model::resource::Kind;
@@ -70,9 +70,8 @@ impl Deployment {
         folder: &Path,
         environment: Option<&str>,
     ) -> Vec<String> {
-        let files = variables::local_files(folder, environment);
-        let local = files.iter().filter_map(|file| variables::read(file).ok());
-        let names = local.flat_map(Variables::into_keys);
+        let local = SecretFiles::for_local_work(folder, environment).unwrap_or_default();
+        let names = local.variables.into_keys();
         let env = &self.bundle["modules"][0]["env"];
         names.filter(|name| env.get(name).is_none()).collect()
     }

@@ -154,6 +154,11 @@ impl WranglerFile {
         })
     }
 
+    /// The names of its environments.
+    pub(super) fn environments(&self) -> Vec<String> {
+        environments(&self.tree)
+    }
+
     /// A path in a setting.
     pub(super) fn resolve(&self, path: &str) -> PathBuf {
         in_folder(self.path.parent().unwrap_or(Path::new("")), path)
@@ -254,11 +259,15 @@ fn select_environment(tree: &mut Node, name: &str) -> Result<(), Diagnostic> {
     Ok(())
 }
 
-fn unknown_environment(tree: &Node, name: &str) -> Diagnostic {
-    let known: Vec<_> = match tree.get("env").map(|all| &all.value) {
-        Some(Value::Map(entries)) => entries.iter().map(|(key, _)| &*key.text).collect(),
+fn environments(tree: &Node) -> Vec<String> {
+    match tree.get("env").map(|all| &all.value) {
+        Some(Value::Map(entries)) => entries.iter().map(|(key, _)| key.text.clone()).collect(),
         _ => Vec::new(),
-    };
+    }
+}
+
+fn unknown_environment(tree: &Node, name: &str) -> Diagnostic {
+    let known = environments(tree);
     let advice = if known.is_empty() {
         "leave out --env".to_owned()
     } else {

@@ -11,7 +11,7 @@ pub(super) fn to_json(text: &str) -> String {
             json.extend(
                 rest[..length]
                     .chars()
-                    .map(|c| if c == '\n' { c } else { ' ' }),
+                    .map(|c| if matches!(c, '\r' | '\n') { c } else { ' ' }),
             );
             rest = &rest[length..];
             continue;
@@ -36,7 +36,7 @@ pub(super) fn to_json(text: &str) -> String {
 /// The length of the comment at the start of a text. One without an end is left to the parser.
 fn comment_length(text: &str) -> Option<usize> {
     if text.starts_with("//") {
-        return Some(text.find('\n').unwrap_or(text.len()));
+        return Some(text.find(['\r', '\n']).unwrap_or(text.len()));
     }
     let end = text.strip_prefix("/*")?.find("*/")?;
     Some(end + "/**/".len())
@@ -66,6 +66,7 @@ mod tests {
                 r#"{"a//": "\\", "b": "/*,}\"",} // c"#,
                 r#"{"a//": "\\", "b": "/*,}\"" }     "#,
             ),
+            ("// a\r[1]", "    \r[1]"),
             ("[1,,]", "[1, ]"),
             ("/*/ \"é", "/*/ \"é"),
         ] {

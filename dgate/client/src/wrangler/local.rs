@@ -1,8 +1,8 @@
-//! The resources with which `dgate dev` serves a Worker at `/`.
+//! The resources with which `dgate dev` serves a Worker at `/`. `dgate module run` and `test` use them too.
 
 use super::bindings::bound_to;
 use super::names;
-use super::variables::{self, Variables};
+use super::variables::{SecretFiles, Variables};
 use super::worker::Worker;
 use crate::bundler::{add_inputs, bundle_resources};
 use dgate_model::config::{Files, Node, Problem};
@@ -36,15 +36,36 @@ impl LocalProjects<'_> {
     /// # Errors
     /// A project is invalid, or cannot be bundled.
     pub fn read(&self) -> Result<LocalResources, Vec<Problem>> {
-        let mut workers = Vec::new();
+        self.resources_around(Worker::read(self.folder, self.environment)?)
+    }
+
+    /// Like [`Self::read`], but the first Worker has no source, assets and schedule, so it needs no build.
+    ///
+    /// # Errors
+    /// A project is invalid, or one of the others cannot be bundled.
+    pub fn read_without_code(&self) -> Result<LocalResources, Vec<Problem>> {
+        self.resources_around(Worker::without_code(self.folder, self.environment)?)
+    }
+
+    /// Whether a file is `main` of the first Worker.
+    ///
+    /// # Errors
+    /// Its wrangler file is invalid.
+    pub fn is_main(&self, file: &Path) -> Result<bool, Vec<Problem>> {
+        Ok(Worker::without_code(self.folder, self.environment)?.has_main(file))
+    }
+
+    fn resources_around(&self, first: Worker) -> Result<LocalResources, Vec<Problem>> {
+        let mut workers = vec![first];
+        for folder in self.others {
+            workers.push(Worker::read(folder, self.environment)?);
+        }
         let mut secrets = Vec::new();
         let mut addresses = BTreeSet::new();
-        for folder in [self.folder]
-            .into_iter()
-            .chain(self.others.iter().map(PathBuf::as_path))
-        {
-            let mut worker = Worker::read(folder, self.environment)?;
-            let variables = local_variables(&mut worker, folder, self.environment)?;
+        let others = self.others.iter().map(PathBuf::as_path);
+        let folders = [self.folder].into_iter().chain(others);
+        for (worker, folder) in workers.iter_mut().zip(folders) {
+            let variables = local_variables(worker, folder, self.environment)?;
             let texts = worker.env.values().filter_map(Json::as_str);
             addresses.extend(
                 texts
@@ -52,7 +73,6 @@ impl LocalProjects<'_> {
                     .filter_map(loopback_address),
             );
             secrets.extend(bind_secrets(&worker.name, variables, &mut worker.env));
-            workers.push(worker);
         }
         mark_absent_services(&mut workers);
         let mut resources = Node::from_json(&self.resources(&workers, secrets, &addresses));
@@ -140,11 +160,10 @@ fn local_variables(
     folder: &Path,
     environment: Option<&str>,
 ) -> Result<Variables, Vec<Problem>> {
-    let mut all = Variables::new();
-    for file in variables::local_files(folder, environment) {
-        all.extend(variables::read(&file)?);
-        worker.inputs.push(file);
-    }
+    let secrets = SecretFiles::for_local_work(folder, environment)?;
+    worker.inputs.extend(secrets.files);
+    worker.remarks.extend(secrets.remarks);
+    let all = secrets.variables;
     for name in &worker.file.settings.secrets.required {
         if !all.contains_key(name) {
             let detail = format!("the secret `{name}` has no value: write it into .dev.vars");

@@ -1,119 +1,147 @@
-//! Reads `.dev.vars` and `.env` as wrangler does, with the rules of Node's package dotenv. The crates for this format
-//! replace `$NAME` and refuse spaces in values, which would change secrets.
+//! The files with secrets: that of `dgate deploy --secrets-file`, and `.dev.vars` or `.env` for local work. They are in JSON
+//! or in the format of `dotenv`. No message has a value of theirs.
 
+use super::dotenv::{self, Flaw};
+use super::{jsonc, references};
 use crate::bundler::problem;
-use dgate_model::config::{Problem, text};
+use dgate_model::config::{self, Diagnostic, Format, Problem, Span, Value, text};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 pub(crate) type Variables = BTreeMap<String, String>;
 
-/// The files with the variables for local work. Later ones win.
-pub(super) fn local_files(folder: &Path, environment: Option<&str>) -> Vec<PathBuf> {
-    let existing = |names: Vec<String>| -> Vec<PathBuf> {
-        let files = names.iter().map(|name| folder.join(name));
-        files.filter(|file| file.is_file()).collect()
-    };
-    let mut dev_vars = vec![".dev.vars".to_owned()];
-    let mut dot_env = vec![".env".to_owned(), ".env.local".to_owned()];
-    if let Some(name) = environment {
-        dev_vars.push(format!(".dev.vars.{name}"));
-        dot_env.extend([format!(".env.{name}"), format!(".env.{name}.local")]);
-    }
-    // These files replace each other, while those of `.env` add up.
-    match existing(dev_vars).pop() {
-        Some(file) => vec![file],
-        None => existing(dot_env),
-    }
+/// The secrets of some files.
+#[derive(Default)]
+pub(crate) struct SecretFiles {
+    pub(crate) variables: Variables,
+    /// What people should know about these files.
+    pub(crate) remarks: Vec<String>,
+    pub(super) files: Vec<PathBuf>,
 }
 
-pub(crate) fn read(file: &Path) -> Result<Variables, Vec<Problem>> {
-    let text = text::read(file).map_err(|error| vec![problem(file, None, error.to_string())])?;
-    Ok(parse(&text.replace("\r\n", "\n").replace('\r', "\n")))
+/// What the files are read for.
+#[derive(Clone, Copy, PartialEq)]
+enum Purpose {
+    Deploy,
+    /// Other tools share these files, so a line without any value is only a warning.
+    LocalWork,
 }
 
-/// Lines without a name and `=` are skipped.
-fn parse(text: &str) -> Variables {
-    let mut variables = Variables::new();
-    let mut rest = text;
-    while !rest.is_empty() {
-        if let Some((name, after_name)) = split_name(rest) {
-            let (value, after_value) = split_value(after_name);
-            variables.insert(name.to_owned(), value);
-            rest = after_value;
+impl SecretFiles {
+    pub(crate) fn for_deploy(file: &Path) -> Result<Self, Vec<Problem>> {
+        let mut secrets = Self::default();
+        secrets.variables = Variables::from_iter(secrets.read(file, Purpose::Deploy)?);
+        if secrets.variables.is_empty() {
+            let file = file.display();
+            let remark =
+                format!("{file}: the file has no secrets, so the Worker keeps those that it has");
+            secrets.remarks.push(remark);
         }
-        rest = rest
-            .split_once('\n')
-            .map_or("", |(_, next_lines)| next_lines);
+        Ok(secrets)
     }
-    variables
+
+    /// Reads `.dev.vars`, or else the files of `.env`.
+    pub(super) fn for_local_work(
+        folder: &Path,
+        environment: Option<&str>,
+    ) -> Result<Self, Vec<Problem>> {
+        let existing = |names: Vec<String>| -> Vec<PathBuf> {
+            let files = names.iter().map(|name| folder.join(name));
+            files.filter(|file| file.is_file()).collect()
+        };
+        let mut dev_vars = vec![".dev.vars".to_owned()];
+        let mut dot_env = vec![".env".to_owned(), ".env.local".to_owned()];
+        if let Some(name) = environment {
+            dev_vars.push(format!(".dev.vars.{name}"));
+            dot_env.extend([format!(".env.{name}"), format!(".env.{name}.local")]);
+        }
+        let mut secrets = Self::default();
+        // These files replace each other, while those of `.env` add up.
+        match existing(dev_vars).pop() {
+            Some(file) => {
+                secrets.variables = Variables::from_iter(secrets.read(&file, Purpose::LocalWork)?);
+            }
+            None => secrets.add_dot_env(&existing(dot_env))?,
+        }
+        Ok(secrets)
+    }
+
+    /// A name has its last value, but the place of its first one. So `.env.local` can change what `.env` refers to.
+    fn add_dot_env(&mut self, files: &[PathBuf]) -> Result<(), Vec<Problem>> {
+        let mut names = Vec::new();
+        let mut last = BTreeMap::new();
+        for file in files {
+            for (name, value) in self.read(file, Purpose::LocalWork)? {
+                if last.insert(name.clone(), (file, value)).is_none() {
+                    names.push(name);
+                }
+            }
+        }
+        for name in names {
+            let (file, value) = &last[&name];
+            let Some(value) = references::replace(value, &self.variables) else {
+                let detail =
+                    format!("the references in `{name}` make it longer than 1MiB: remove some");
+                return Err(vec![problem(file, None, detail)]);
+            };
+            self.variables.insert(name, value);
+        }
+        Ok(())
+    }
+
+    /// The names and values of a file, in their order.
+    fn read(
+        &mut self,
+        file: &Path,
+        purpose: Purpose,
+    ) -> Result<Vec<(String, String)>, Vec<Problem>> {
+        let text =
+            text::read(file).map_err(|error| vec![problem(file, None, error.to_string())])?;
+        let located = |span, detail| Problem {
+            diagnostic: Diagnostic::new("", span, detail),
+            variable: None,
+            file: Some(file.to_owned()),
+        };
+        self.files.push(file.to_owned());
+        let json = jsonc::to_json(&text);
+        if json.trim_start().starts_with('{') {
+            return parse_json(&json).map_err(|(span, detail)| vec![located(span, detail)]);
+        }
+        let parsed = dotenv::parse(&text);
+        for (line, flaw) in parsed.flaws {
+            let found = located(Span::new(line, 1), flaw.to_string());
+            let is_warning =
+                flaw == Flaw::CutValue || flaw == Flaw::NoValue && purpose == Purpose::LocalWork;
+            if !is_warning {
+                return Err(vec![found]);
+            }
+            self.remarks
+                .push(found.diagnostic.render(&file.display().to_string()));
+        }
+        Ok(parsed.assignments)
+    }
 }
 
-/// The name in the first line, and the text after its `=`.
-fn split_name(text: &str) -> Option<(&str, &str)> {
-    let line = text.lines().next()?;
-    let (before, _) = line.split_once('=')?;
-    let name = before.trim();
-    let name = name.strip_prefix("export ").unwrap_or(name).trim_start();
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "_.-".contains(c);
-    if name.is_empty() || !name.chars().all(is_allowed) {
-        return None;
-    }
-    Some((
-        name,
-        text[before.len() + 1..].trim_start_matches([' ', '\t']),
-    ))
-}
-
-/// The value at the start of a text, and the text after it.
-fn split_value(text: &str) -> (String, &str) {
-    if let Some(quoted) = split_quoted(text) {
-        return quoted;
-    }
-    let (value, rest) = text.split_at(text.find(['#', '\n']).unwrap_or(text.len()));
-    (value.trim_end().to_owned(), rest)
-}
-
-/// A value in quotes can have several lines. It ends at the first such quote that only a comment follows in its line.
-fn split_quoted(text: &str) -> Option<(String, &str)> {
-    let quote = text.chars().next().filter(|c| "\"'`".contains(*c))?;
-    let inside = &text[1..];
-    let ends_line = |at: &usize| {
-        let after = inside[at + 1..].trim_start_matches([' ', '\t']);
-        after.is_empty() || after.starts_with(['#', '\n'])
-    };
-    let end = inside
-        .match_indices(quote)
-        .map(|(at, _)| at)
-        .find(ends_line)?;
-    let mut value = inside[..end].to_owned();
-    if quote == '"' {
-        value = value.replace("\\n", "\n").replace("\\r", "\r");
-    }
-    Some((value, &inside[end + 1..]))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::parse;
-
-    #[test]
-    fn reads_values_as_dotenv_does() {
-        for (text, value) in [
-            ("A=two words # comment\nB=1", "two words"),
-            ("# A=0\n export A = c2VjcmV0==", "c2VjcmV0=="),
-            ("A=\"a # b\\nc\" # d", "a # b\nc"),
-            ("A='$HOME\\n'", "$HOME\\n"),
-            (
-                "A=\"-----BEGIN\nB=é\n-----END\"\n",
-                "-----BEGIN\nB=é\n-----END",
-            ),
-            ("A=\"{\"a\": 1}\"", "{\"a\": 1}"),
-            ("A=\"open", "\"open"),
-            ("no value\nA=\nB=1", ""),
-            ("A=1\nA=2", "2"),
-        ] {
-            assert_eq!(parse(text)["A"], value, "{text}");
+/// Reads an object of strings. The error has its position.
+fn parse_json(json: &str) -> Result<Vec<(String, String)>, (Span, String)> {
+    const INVALID_ENTRY: &str = "write each secret once, with a string in quotes as its value";
+    let tree = config::parse(json, Format::Json).map_err(|mut errors| {
+        let first = errors.swap_remove(0);
+        let span = first.span.unwrap_or(Span::NONE);
+        // Only errors of the syntax have no pointer. Others may repeat the value.
+        if first.pointer.is_empty() {
+            return (span, first.detail);
+        }
+        (span, INVALID_ENTRY.to_owned())
+    })?;
+    let mut assignments = Vec::new();
+    if let Value::Map(entries) = tree.value {
+        for (key, node) in entries {
+            let Value::String(value) = node.value else {
+                return Err((node.span, INVALID_ENTRY.to_owned()));
+            };
+            assignments.push((key.text, value));
         }
     }
+    Ok(assignments)
 }

@@ -41,23 +41,43 @@ pub(crate) struct Worker {
 
 impl Worker {
     pub(crate) fn read(folder: &Path, environment: Option<&str>) -> Result<Self, Vec<Problem>> {
+        let mut worker = Self::without_code(folder, environment)?;
+        worker.main = main(&worker.file)?;
+        worker.schedule = schedule(&worker.file)?;
+        worker.assets = assets(&worker.file)?;
+        worker.bundle()?;
+        worker.add_version();
+        Ok(worker)
+    }
+
+    /// The Worker with its bindings alone, which need no build.
+    pub(super) fn without_code(
+        folder: &Path,
+        environment: Option<&str>,
+    ) -> Result<Self, Vec<Problem>> {
         let file = WranglerFile::read(folder, environment)?;
         let name = names::module(file.settings.name.as_deref().unwrap_or("worker"));
         let Bindings { env, remarks } = Bindings::from_file(&file, &name)?;
         let mut worker = Self {
             name,
-            main: main(&file)?,
+            main: None,
             inputs: vec![file.path.clone()],
             env,
             remarks,
             source: String::new(),
-            schedule: schedule(&file)?,
-            assets: assets(&file)?,
+            schedule: Vec::new(),
+            assets: None,
             file,
         };
-        worker.bundle()?;
         worker.add_version();
         Ok(worker)
+    }
+
+    /// Whether `main` names this file.
+    pub(super) fn has_main(&self, path: &Path) -> bool {
+        let named = main(&self.file).ok().flatten();
+        let real = named.and_then(|named| named.canonicalize().ok());
+        real.is_some() && real == path.canonicalize().ok()
     }
 
     fn bundle(&mut self) -> Result<(), Vec<Problem>> {

@@ -1,0 +1,254 @@
+//! The format of `.dev.vars` and `.env`, with the values that wrangler gets from Node's package dotenv. Where that package
+//! skips a line or keeps a broken quote, this reader reports a [`Flaw`]. The crates for this format replace `$NAME` and
+//! refuse spaces in values, which would change secrets.
+
+use serde::de::IgnoredAny;
+
+const BYTE_ORDER_MARK: char = '\u{feff}';
+const QUOTES: [char; 3] = ['"', '\'', '`'];
+
+/// What is wrong with a line. The messages quote nothing, because any part of a line may be a secret.
+#[derive(Clone, Copy, Debug, PartialEq, thiserror::Error)]
+pub(super) enum Flaw {
+    #[error("the line has no value: write NAME=VALUE, or start a comment with `#`")]
+    NoValue,
+    #[error(
+        "`#` starts a comment within the value: if it is a part of the value, put that in quotes"
+    )]
+    CutValue,
+    #[error(
+        "the line cannot be read: write NAME=VALUE, with only letters, digits, `_`, `.` and `-` in the name"
+    )]
+    InvalidName,
+    #[error(
+        "the quote of the value is not closed, or more than a comment follows it: end the line with the closing quote"
+    )]
+    OpenQuote,
+    #[error("the line has more than one variable: start a new line for each")]
+    SeveralVariables,
+}
+
+#[derive(Default)]
+pub(super) struct Parsed {
+    /// Names and values, in the order of the text.
+    pub(super) assignments: Vec<(String, String)>,
+    /// Each with the number of its line. The reading ends at one that loses a value.
+    pub(super) flaws: Vec<(usize, Flaw)>,
+}
+
+pub(super) fn parse(text: &str) -> Parsed {
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
+    let mut parsed = Parsed::default();
+    let mut rest = text.as_str();
+    let mut number = 1;
+    while !rest.is_empty() {
+        match parsed.read_statement(rest, number) {
+            Ok(after) => {
+                let next = after.split_once('\n').map_or("", |(_, next)| next);
+                number += rest[..rest.len() - next.len()].matches('\n').count();
+                rest = next;
+            }
+            Err(flaw) => {
+                parsed.flaws.push((number, flaw));
+                break;
+            }
+        }
+    }
+    parsed
+}
+
+impl Parsed {
+    /// Reads the comment or the assignment that starts a text. Returns the text from a place in its last line.
+    fn read_statement<'a>(&mut self, text: &'a str, number: usize) -> Result<&'a str, Flaw> {
+        let text = text.trim_start_matches(is_blank);
+        let line = first_line(text);
+        // `cat` has joined a file without a last line break and one from Windows.
+        let mut after_marks = line.split(BYTE_ORDER_MARK).skip(1);
+        if after_marks.any(|part| split_name(part).is_some()) {
+            return Err(Flaw::SeveralVariables);
+        }
+        if line.is_empty() || line.starts_with(['#', ';']) || line.starts_with("//") {
+            return Ok(text);
+        }
+        let Some((name, after_name)) = split_name(text) else {
+            let (_, value) = line.split_once(['=', ':']).unwrap_or_default();
+            if value.contains(char::is_alphanumeric) {
+                return Err(Flaw::InvalidName);
+            }
+            self.flaws.push((number, Flaw::NoValue));
+            return Ok(text);
+        };
+        // A value in quotes may start in a later line.
+        let start = after_name.trim_start_matches(|c| c == '\n' || is_blank(c));
+        if start.starts_with(QUOTES) {
+            let (value, rest) = split_quoted(start)?;
+            self.assignments.push((name.to_owned(), value));
+            return Ok(rest);
+        }
+        let mut value = first_line(after_name);
+        if let Some((before, comment)) = value.split_once('#') {
+            if !before.ends_with(is_blank) && !comment.starts_with(is_blank) {
+                self.flaws.push((number, Flaw::CutValue));
+            }
+            value = before;
+        }
+        let value = value.trim_matches(is_blank);
+        self.assignments.push((name.to_owned(), value.to_owned()));
+        Ok(after_name)
+    }
+}
+
+/// White space within a line, as JavaScript defines it.
+fn is_blank(c: char) -> bool {
+    c == BYTE_ORDER_MARK || c.is_whitespace() && c != '\n'
+}
+
+fn first_line(text: &str) -> &str {
+    text.split_once('\n').map_or(text, |(line, _)| line)
+}
+
+/// The name in `NAME=`, `NAME: ` or `export NAME=` at the start of a text, and the text after that.
+fn split_name(text: &str) -> Option<(&str, &str)> {
+    let exported = text.strip_prefix("export");
+    let exported = exported.filter(|rest| rest.starts_with(is_blank));
+    exported
+        .and_then(|rest| split_bare_name(rest.trim_start_matches(is_blank)))
+        .or_else(|| split_bare_name(text))
+}
+
+fn split_bare_name(text: &str) -> Option<(&str, &str)> {
+    let rest = text.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || "_.-".contains(c));
+    let name = &text[..text.len() - rest.len()];
+    if name.is_empty() {
+        return None;
+    }
+    let after_name = match rest.strip_prefix(':') {
+        Some(after_colon) => after_colon.strip_prefix(is_blank)?,
+        None => rest.trim_start_matches(is_blank).strip_prefix('=')?,
+    };
+    Some((name, after_name))
+}
+
+/// The value of a text that starts with a quote, and the text after it.
+fn split_quoted(text: &str) -> Result<(String, &str), Flaw> {
+    let (quote, inside) = text.split_at(1);
+    let end = match closing_quote(inside, quote) {
+        Some(end) => end,
+        None => closing_quote_after_inner_ones(inside, quote)?,
+    };
+    let mut value = inside[..end].to_owned();
+    if quote == "\"" {
+        value = value.replace("\\n", "\n").replace("\\r", "\r");
+    }
+    Ok((value, &inside[end + 1..]))
+}
+
+/// Whether only a comment follows the quote at this position in its line.
+fn ends_line(inside: &str, at: usize) -> bool {
+    let after = inside[at + 1..].trim_start_matches(is_blank);
+    after.is_empty() || after.starts_with(['#', '\n'])
+}
+
+/// A value can have several lines, and quotes after a backslash. It can also end with a backslash.
+fn closing_quote(inside: &str, quote: &str) -> Option<usize> {
+    let mut end = None;
+    for (at, _) in inside.match_indices(quote) {
+        if ends_line(inside, at) {
+            end = Some(at);
+        }
+        if !inside[..at].ends_with('\\') {
+            break;
+        }
+    }
+    end
+}
+
+/// The end of a value such as `"{"a": 1}"`. Only JSON can go on in further lines, because those may be other variables.
+fn closing_quote_after_inner_ones(inside: &str, quote: &str) -> Result<usize, Flaw> {
+    let mut quotes = inside.match_indices(quote).map(|(at, _)| at);
+    let end = quotes.find(|at| ends_line(inside, *at));
+    let value = &inside[..end.ok_or(Flaw::OpenQuote)?];
+    if serde_json::from_str::<IgnoredAny>(value).is_ok() {
+        return Ok(value.len());
+    }
+    if value.contains('\n') {
+        return Err(Flaw::OpenQuote);
+    }
+    // `A="x"; B="y"`
+    let second = value.split(quote).nth(1).unwrap_or_default();
+    if split_name(second.trim_start_matches([';', ',', ' ', '\t'])).is_some() {
+        return Err(Flaw::SeveralVariables);
+    }
+    Ok(value.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Flaw, parse};
+
+    #[test]
+    fn reads_values_as_dotenv_does() {
+        for (text, value) in [
+            ("A=two words # comment", "two words"),
+            ("# A=0\n// A=1\n;A=2\n export\tA = c2VjcmV0==", "c2VjcmV0=="),
+            ("A: https://a.test/?b=c", "https://a.test/?b=c"),
+            ("A=\"a # b\\nc\" # d", "a # b\nc"),
+            ("A='$HOME\\n'", "$HOME\\n"),
+            ("A=`it's \"x\"`", "it's \"x\""),
+            ("A='it's'", "it's"),
+            ("A=\"--BEGIN\r\nB=é\r--END\"", "--BEGIN\nB=é\n--END"),
+            ("A=\"a\\\"\nb\"", "a\\\"\nb"),
+            ("A=\"C:\\dir\\\"", "C:\\dir\\"),
+            ("A=\"{\"a\": 1}\"", "{\"a\": 1}"),
+            ("A=\"{\n\"a\": 1\n}\"", "{\n\"a\": 1\n}"),
+            ("A=\n  'later'", "later"),
+            ("A=", ""),
+            ("\n\u{feff}A\u{a0}=\u{feff}1\r", "1"),
+        ] {
+            let parsed = parse(&format!("{text}\nZ=\"last\""));
+            let expected = [("A", value), ("Z", "last")].map(|(a, b)| (a.into(), b.into()));
+            assert_eq!(parsed.assignments, expected, "{text}");
+            assert_eq!(parsed.flaws, [], "{text}");
+        }
+    }
+
+    #[test]
+    fn reports_each_line_that_loses_something() {
+        for (text, flaw) in [
+            ("A=\"x\";", Flaw::OpenQuote),
+            ("A='x',", Flaw::OpenQuote),
+            ("A=\"x", Flaw::OpenQuote),
+            ("A=\"x\"; B=\"y\"", Flaw::SeveralVariables),
+            ("A=x\u{feff}B=y", Flaw::SeveralVariables),
+            ("# end\u{feff}B=y", Flaw::SeveralVariables),
+            ("set A=x", Flaw::InvalidName),
+            ("A:x", Flaw::InvalidName),
+            ("\"A\": \"x\"", Flaw::InvalidName),
+            ("A x", Flaw::NoValue),
+            ("A:", Flaw::NoValue),
+            ("A=x#y", Flaw::CutValue),
+        ] {
+            let parsed = parse(&format!("KEY='a\r\nb'\r\n{text}\nZ=\"last\""));
+            assert_eq!(parsed.flaws, [(3, flaw)], "{text}");
+        }
+    }
+
+    #[test]
+    fn any_text_is_read_or_has_flaws_in_its_lines() {
+        let mut random = fastrand::Rng::with_seed(7);
+        let parts = [
+            "A=", "export ", "B: ", "\"", "'", "\\", "#", "\n", " ", "é", "\u{feff}",
+        ];
+        for _ in 0..5000 {
+            let text: String = (0..10)
+                .map(|_| parts[random.usize(..parts.len())])
+                .collect();
+            let lines = 1..=text.lines().count();
+            let flaws = parse(&text).flaws;
+            assert!(
+                flaws.iter().all(|(line, _)| lines.contains(line)),
+                "{text:?}"
+            );
+        }
+    }
+}

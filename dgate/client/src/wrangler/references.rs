@@ -1,0 +1,94 @@
+//! Replaces `$NAME` and `${NAME}` in the values of `.env`, as wrangler does with Node's package dotenv-expand.
+
+use std::collections::BTreeMap;
+
+/// Maximum length of a value with its references replaced, because each line can double it.
+const MAX_LENGTH: usize = 1024 * 1024;
+
+/// Replaces the references to `earlier` variables. `None` if the value gets too long.
+///
+/// wrangler removes a reference to an unknown name. Here it stays, because it is usually a part of a password.
+pub(super) fn replace(value: &str, earlier: &BTreeMap<String, String>) -> Option<String> {
+    let mut replaced = String::new();
+    let mut rest = value;
+    while let Some((before, after)) = rest.split_once('$') {
+        let is_escaped = before.ends_with('\\');
+        replaced.push_str(before.strip_suffix('\\').unwrap_or(before));
+        let resolved = if is_escaped {
+            None
+        } else {
+            resolve(after, earlier)
+        };
+        let (text, after_reference) = resolved.unwrap_or_else(|| ("$".to_owned(), after));
+        replaced.push_str(&text);
+        rest = after_reference;
+        if replaced.len() > MAX_LENGTH {
+            return None;
+        }
+    }
+    Some(replaced + rest)
+}
+
+/// The value of the reference at the start of a text, whose `$` is already read, and the text after it.
+fn resolve<'a>(text: &'a str, earlier: &BTreeMap<String, String>) -> Option<(String, &'a str)> {
+    let Some(inside) = text.strip_prefix('{') else {
+        let (name, rest) = split_name(text);
+        return Some((earlier.get(name)?.clone(), rest));
+    };
+    let (expression, rest) = split_at_closing_brace(inside)?;
+    let (name, operation) = split_name(expression);
+    if operation.is_empty() {
+        return Some((earlier.get(name)?.clone(), rest));
+    }
+    let value = earlier.get(name).filter(|value| !value.is_empty());
+    let operation = operation.strip_prefix(':').unwrap_or(operation);
+    let value = match (operation.split_at_checked(1)?, value) {
+        (("-", _), Some(value)) => value.clone(),
+        (("-", other), None) | (("+", other), Some(_)) => replace(other, earlier)?,
+        (("+", _), None) => String::new(),
+        _ => return None,
+    };
+    Some((value, rest))
+}
+
+fn split_name(text: &str) -> (&str, &str) {
+    let end = text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    text.split_at(end.unwrap_or(text.len()))
+}
+
+/// A default can have references itself, up to a depth that limits the recursion.
+fn split_at_closing_brace(text: &str) -> Option<(&str, &str)> {
+    const MAX_DEPTH: usize = 8;
+    let mut depth = 0;
+    for (at, brace) in text.match_indices(['{', '}']) {
+        match (brace, depth) {
+            ("}", 0) => return Some((&text[..at], &text[at + 1..])),
+            ("}", _) => depth -= 1,
+            (_, MAX_DEPTH) => return None,
+            _ => depth += 1,
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::replace;
+
+    #[test]
+    fn replaces_known_names_and_defaults() {
+        let earlier = [("HOST", "a.test"), ("EMPTY", "")].map(|(a, b)| (a.into(), b.into()));
+        let earlier = earlier.into();
+        for (value, replaced) in [
+            ("https://$HOST/${HOST}_1$EMPTY", "https://a.test/a.test_1"),
+            ("${PORT:-80} ${EMPTY-x} ${HOST:-x}", "80 x a.test"),
+            ("${HOST:+yes}${PORT+no}", "yes"),
+            ("${URL:-https://${HOST}/}", "https://a.test/"),
+            ("\\$HOST", "$HOST"),
+            ("$2b$10$word ${é} ${ $", "$2b$10$word ${é} ${ $"),
+        ] {
+            assert_eq!(replace(value, &earlier).as_deref(), Some(replaced));
+        }
+        assert_eq!(replace(&"$HOST".repeat(200_000), &earlier), None);
+    }
+}

@@ -1,0 +1,82 @@
+//! The names in `env` of a Worker with their types in TypeScript, for `dgate module types`.
+
+use super::file::WranglerFile;
+use super::variables::SecretFiles;
+use super::worker::Worker;
+use dgate_model::config::Problem;
+use serde_json::Value as Json;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+/// The type of each name that the project has in any environment. No value is a part of a type.
+///
+/// # Errors
+/// The wrangler file or a file with secrets is invalid.
+pub fn env_types(folder: &Path) -> Result<BTreeMap<String, String>, Vec<Problem>> {
+    let environments = WranglerFile::read(folder, None)?.environments();
+    let named = environments.iter().map(|name| Some(name.as_str()));
+    let mut types: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    let mut add = |name: &str, kind: &str| {
+        types
+            .entry(name.to_owned())
+            .or_default()
+            .insert(kind.to_owned());
+    };
+    for environment in named.chain([None]) {
+        let worker = Worker::without_code(folder, environment)?;
+        let settings = &worker.file.settings;
+        for (name, binding) in &worker.env {
+            add(name, &type_of_binding(binding));
+        }
+        let secrets = SecretFiles::for_local_work(folder, environment)?.variables;
+        for name in secrets.keys().chain(&settings.secrets.required) {
+            add(name, "string");
+        }
+        let assets = settings.assets.as_ref();
+        if let Some(name) = assets.and_then(|assets| assets.get("binding")?.as_str()) {
+            add(name, "Fetcher");
+        }
+    }
+    let unions = types.into_iter().map(|(name, kinds)| (name, union(kinds)));
+    Ok(unions.collect())
+}
+
+fn type_of_binding(binding: &Json) -> String {
+    if let Some(value) = binding.get("json") {
+        return type_of_value(value);
+    }
+    let kind = match binding {
+        Json::String(_) => "string",
+        _ if binding.get("collection").is_some() => "KVNamespace",
+        _ if binding.get("module").is_some() => "Fetcher",
+        _ => "any",
+    };
+    kind.to_owned()
+}
+
+/// Null and an empty list or object say nothing about the values that they stand in for.
+fn type_of_value(value: &Json) -> String {
+    match value {
+        Json::Null => "any".to_owned(),
+        Json::Bool(_) => "boolean".to_owned(),
+        Json::Number(_) => "number".to_owned(),
+        Json::String(_) => "string".to_owned(),
+        Json::Array(items) if items.is_empty() => "any[]".to_owned(),
+        Json::Array(items) => format!(
+            "Array<{}>",
+            union(items.iter().map(type_of_value).collect())
+        ),
+        Json::Object(fields) if fields.is_empty() => "Record<string, any>".to_owned(),
+        Json::Object(fields) => {
+            let member = |(name, value): (&String, &Json)| {
+                format!("{}: {}", Json::from(name.as_str()), type_of_value(value))
+            };
+            let members: Vec<_> = fields.iter().map(member).collect();
+            format!("{{ {} }}", members.join("; "))
+        }
+    }
+}
+
+fn union(types: BTreeSet<String>) -> String {
+    Vec::from_iter(types).join(" | ")
+}
