@@ -235,6 +235,12 @@ test("a Cloudflare Worker runs, and serves what its job has stored", async (t) =
   assert.match(await run(block("status/run")), /\{"region":"eu","checked":"\d{4}-/);
 });
 
+test("a Cloudflare Worker is tested with its bindings", async (t) => {
+  const { block, folder, run } = workerProject(t);
+  folder.write({ "src/index.test.ts": block("dgate/test") });
+  assert.match(await run(block("dgate module test")), /1 passed/);
+});
+
 test("a Cloudflare Worker is deployed with its secret", async (t) => {
   const { block, run, serve } = workerProject(t);
   await serve("dgate serve");

@@ -43,3 +43,38 @@ test("a new module, the tests of dgate/test and the declarations themselves pass
   assert.equal(dgate("module", "new", "hello").status, 0);
   assertPasses(root, "--skipLibCheck", "false");
 });
+
+const WRANGLER = JSON.stringify({
+  main: "app.ts",
+  vars: { REGION: "eu", SIZE: { max: 3, tags: ["a"] }, "with-dash": true },
+  kv_namespaces: [{ binding: "CART" }],
+  assets: { directory: "not-built", binding: "ASSETS" },
+  d1_databases: [{ binding: "DB" }],
+  env: { staging: { services: [{ binding: "PRICES", service: "prices" }] } },
+});
+
+test("Env has the types of the wrangler file, and any other name", (t) => {
+  const source = `type Same<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false;
+    export const same: true = null as unknown as Same<
+      Env["REGION" | "KEY" | "with-dash" | "CART" | "ASSETS" | "PRICES"] | Env["SIZE"]["max"] | Env["SIZE"]["tags"],
+      string | boolean | KVNamespace | Fetcher | number | string[]
+    >;
+    export const rest = (env: Env) => [env.DB.prepare(), env.UNKNOWN.anything];`;
+  const { root, dgate } = project(t, { "wrangler.json": WRANGLER, ".dev.vars": "KEY=hunter2", "app.ts": source }, []);
+  for (const _run of ["first", "again"]) assert.equal(dgate("module", "types", "--out", ".").status, 0);
+  assertPasses(root);
+  assert.doesNotMatch(readFileSync(join(root, "dgate.d.ts"), "utf8"), /hunter2/);
+});
+
+test("a project keeps its own Env, and the `any` of its earlier types", (t) => {
+  const files = { "wrangler.json": WRANGLER, "src/env.ts": "declare global { interface Env { REGION?: number } }" };
+  const own = project(t, files, []);
+  assert.match(own.dgate("module", "types", "--out", ".").text, /kept the `Env` of src\/env\.ts/);
+  assertPasses(own.root, "--skipLibCheck", "false");
+
+  const earlier = project(t, { "app.ts": "export const env: Env = { REGION: 1 };" }, []);
+  earlier.dgate("module", "types", "--out", ".");
+  earlier.write({ "wrangler.json": WRANGLER });
+  assert.match(earlier.dgate("module", "types", "--out", ".").text, /kept `any`/);
+  assertPasses(earlier.root);
+});

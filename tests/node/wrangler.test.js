@@ -241,3 +241,120 @@ test("a rollout tries the code and the assets of a team's Worker together", asyn
   await gateway.restart();
   assert.deepEqual(await both({}), ['200 "new"', "200 new"]);
 });
+
+test("a file of secrets is read as wrangler reads it, or refused with its line", async (t) => {
+  const app = worker(t, {}, responding("env.KEY"));
+  const { gateway, open, run } = await target(t, app);
+  for (const [text, value] of [
+    ['{\n  // rotated\n  "KEY": "a\\"#1",\n}', 'a"#1'],
+    ["KEY: two words", "two words"],
+    ["A=1\n\ufeffexport KEY='$A'\r\n", "$A"],
+  ]) {
+    app.write({ secrets: text });
+    run("deploy", "--secrets-file", "secrets");
+    assert.equal(await open("shop.localhost"), `200 ${JSON.stringify(value)}`);
+  }
+  for (const text of [
+    'KEY="new"\nA="hidden";\nB="hidden"',
+    "KEY=new\nB hidden",
+    '{"KEY": "new",\n"B": ["hidden"]}',
+    '{"KEY": "new",\n"B": 777777777777777777777777}',
+    '{"KEY": "new"\n"B": "hidden"}',
+  ]) {
+    app.write({ secrets: text });
+    const refused = app.dgate("deploy", "--secrets-file", "secrets", "--admin", gateway.admin);
+    assert.equal(refused.status, 78);
+    assert.match(refused.text, /secrets:2:\d+: /);
+    assert.doesNotMatch(refused.text, /hidden|777/);
+  }
+  app.write({ secrets: "# KEY=new" });
+  assert.match(run("deploy", "--secrets-file", "secrets"), /warning: secrets: the file has no secrets/);
+  assert.equal(await open("shop.localhost"), '200 "$A"');
+});
+
+test("values of .env refer to each other, and a line that would lose a local secret is refused", (t) => {
+  const files = { ".env": "My settings\nHOST=a.test\nURL=https://$HOST/$pa", ".env.local": "HOST=b.test" };
+  const app = worker(t, {}, responding("env.URL"), files);
+  assert.match(app.dgate("module", "run", "src/index.ts").text, /"https:\/\/b\.test\/\$pa"warning: \.env:1:1: /);
+  app.write({ ".dev.vars": 'A=1\nURL="hidden";' });
+  const refused = app.dgate("module", "run", "src/index.ts");
+  assert.equal(refused.status, 78);
+  assert.match(refused.text, /\.dev\.vars:2:1: the quote/);
+  assert.doesNotMatch(refused.text, /hidden/);
+});
+
+/** A Worker with each kind of binding. */
+function boundWorker(t, files = {}) {
+  const settings = {
+    vars: { REGION: "eu", SIZE: { max: 3 } },
+    define: { RELEASE: '"1.4"' },
+    kv_namespaces: [{ binding: "CART" }],
+    assets: { directory: "public", binding: "ASSETS" },
+    services: [
+      { binding: "PRICES", service: "prices" },
+      { binding: "SELF", service: "shop" },
+    ],
+    env: { staging: { vars: { REGION: "staging" } } },
+  };
+  const source = `const text = async (fetcher, path) => (await fetcher.fetch("https://any" + path)).text();
+    const answers = {
+      "/vars": (env) => [env.REGION, env.SIZE?.max, env.KEY, RELEASE].join(),
+      "/cart": async (env) => { await env.CART.put("seen", "yes"); return await env.CART.get("item"); },
+      "/calls": async (env) =>
+        [await text(env.ASSETS, "/a.txt"), await text(env.PRICES, "/"), await text(env.SELF, "/vars")].join(" "),
+    };
+    export default { fetch: async (request, env) => new Response(await answers[new URL(request.url).pathname](env)) };`;
+  return worker(t, settings, source, {
+    ".dev.vars": "KEY=local",
+    "public/a.txt": "file",
+    "src/other.ts": responding("[env.REGION, await env.CART.get('item')]"),
+    "prices/wrangler.toml": 'name = "prices"\nmain = "index.js"\nvars = { PRICE = 7 }',
+    "prices/index.js": responding("env.PRICE"),
+    ...files,
+  });
+}
+
+test("`module run` has the bindings of `dgate dev`", (t) => {
+  const app = boundWorker(t);
+  const run = (path, ...options) => app.dgate("module", "run", "src/index.ts", "-r", path, ...options);
+  assert.match(run("/calls", "--with", "prices").stdout, /\n\nfile 7 eu,3,local,1\.4$/);
+  assert.match(run("/a.txt").stdout, /\n\nfile$/);
+  assert.match(run("/vars", "--env", "staging", "--env", "KEY=given").stdout, /\n\nstaging,,given,1\.4$/);
+  assert.match(run("/vars", "--env", "prod").text, /unknown environment `prod`/);
+  assert.equal(app.run("src/other.ts"), '["eu",null]');
+});
+
+test("`module test` has the bindings of `dgate dev`, and each gateway has its own KV", (t) => {
+  const tests = `import { expect, gateway, test } from "dgate/test";
+    import { env } from "cloudflare:workers";
+    import other from "../src/other";
+    test("the test's own code", async () => {
+      await env.CART.put("item", env.KEY);
+      expect(await (await other.fetch(new Request("https://any/"), env)).json()).toEqual(["eu", "local"]);
+    });
+    const modules = ["../src/index"];
+    const body = async (gw, path) => (await gw.fetch(path)).text();
+    test("bindings", async () => {
+      expect(await body(gateway({ modules, namespace: "team" }), "/calls")).toBe("file 7 eu,3,local,1.4");
+    });
+    test("own values win", async () => {
+      expect(await body(gateway({ modules, env: { KEY: "own" } }), "/vars")).toBe("eu,3,own,1.4");
+    });
+    test("KV", async () => {
+      const gw = gateway({ modules });
+      await gw.collection("CART").put("item", "tea");
+      expect(await body(gw, "/cart")).toBe("tea");
+      expect((await gw.collection("CART").get("seen")).data).toBe("yes");
+      expect(await body(gateway({ modules }), "/cart")).toBe("");
+    });`;
+  const done = boundWorker(t, { "test/shop.test.ts": tests }).dgate("module", "test", "--with", "prices");
+  assert.match(done.text, /\n4 passed\n/);
+});
+
+test("a module still runs in a project that is not built, or whose wrangler file is invalid", (t) => {
+  const app = worker(t, { assets: { directory: "dist" }, vars: { A: "a" } }, responding("[env.A]"));
+  const run = () => app.dgate("module", "run", "src/index.ts").text;
+  assert.match(run(), /\["a"\]warning: the Worker runs without its assets.*`dist` does not exist/);
+  app.write({ "wrangler.jsonc": "{" });
+  assert.match(run(), /\[null\]warning: the module runs without the wrangler file: wrangler\.jsonc:1/);
+});

@@ -1,8 +1,9 @@
 //! A gateway in a test. It is created at its first request, with in-memory stores for its collections and secrets.
 
-use super::{FileContext, GatewayPlan, Owner, Serve};
+use super::{FileContext, GatewayPlan, KvBinding, Owner, Serve};
 use crate::compile::Engine;
 use crate::engine::counters::CounterSeries;
+use crate::engine::env::{Binding, Env};
 use crate::engine::host_environment::{HostEnvironment, LogRecord};
 use crate::engine::store::{
     Document, MemorySecrets, MemoryState, Page, Query, SecretStore, StateStore, StoreError,
@@ -66,11 +67,13 @@ impl Gateway {
                 Some(self.state.clone()),
                 Some(Arc::new(secrets)),
             );
-            (file_context.make)(GatewayPlan {
+            let built = (file_context.make)(GatewayPlan {
                 options: self.options.clone(),
                 folder: file_context.folder.clone(),
                 engine,
-            })
+            })?;
+            self.state.bindings.get_or_init(|| built.bindings);
+            Ok(built.serve)
         };
         self.built.get_or_init(make).clone()
     }
@@ -100,7 +103,7 @@ impl Gateway {
     pub(super) async fn document(&self, request: Value) -> Result<Value, StoreError> {
         let text = |name: &str| request[name].as_str().unwrap_or_default().to_owned();
         let namespace = &self.namespace;
-        let collection = text("collection");
+        let collection = self.state.name_for(text("collection"));
         let id = text("id");
         let document_json = |d: Document| {
             let data: Value = serde_json::from_str(&d.data).unwrap_or_default();
@@ -221,6 +224,8 @@ impl HostEnvironment for TestEnvironment {
 pub(super) struct Collections {
     /// `None` for the test code itself, which has no gateway.
     known: Option<HashMap<String, CollectionSettings>>,
+    /// Known when the gateway is built.
+    bindings: OnceLock<Vec<KvBinding>>,
     documents: MemoryState,
 }
 
@@ -229,6 +234,11 @@ struct CollectionSettings {
     schema: Option<Value>,
     ttl: Option<Duration>,
 }
+
+static NO_SETTINGS: CollectionSettings = CollectionSettings {
+    schema: None,
+    ttl: None,
+};
 
 impl CollectionSettings {
     fn check(&self, data: &Value) -> Result<(), StoreError> {
@@ -258,13 +268,47 @@ impl Collections {
         let items = options.as_array().into_iter().flatten();
         Self {
             known: Some(items.filter_map(parse_collection).collect()),
-            documents: MemoryState::default(),
+            ..Self::default()
         }
     }
 
+    /// The store of the test's own code, which has only the collections in its `env`.
+    pub(super) fn bound_in(env: &Env) -> Self {
+        let bindings = env.values.iter().filter_map(|(name, value)| match value {
+            Binding::Collection(collection) => Some(KvBinding {
+                name: name.clone(),
+                collection: collection.clone(),
+            }),
+            _ => None,
+        });
+        Self {
+            bindings: Vec::from_iter(bindings).into(),
+            ..Self::default()
+        }
+    }
+
+    fn bindings(&self) -> impl Iterator<Item = &KvBinding> {
+        self.bindings.get().into_iter().flatten()
+    }
+
+    /// A test may call a collection by the name of its KV binding.
+    fn name_for(&self, name: String) -> String {
+        if self.find(&name).is_ok() {
+            return name;
+        }
+        let binding = self.bindings().find(|binding| binding.name == name);
+        binding.map_or(name, |binding| binding.collection.clone())
+    }
+
     fn find(&self, collection: &str) -> Result<&CollectionSettings, StoreError> {
-        let known = self.known.as_ref().ok_or_else(no_stores)?;
-        known.get(collection).ok_or_else(|| {
+        let is_bound = self
+            .bindings()
+            .any(|binding| binding.collection == collection);
+        let declared = self.known.as_ref().and_then(|known| known.get(collection));
+        declared.or(is_bound.then_some(&NO_SETTINGS)).ok_or_else(|| {
+            if self.known.is_none() {
+                return no_stores();
+            }
             let message = format!(
                 "collection `{collection}` does not exist: add it to `collections` of the gateway"
             );

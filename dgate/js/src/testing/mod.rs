@@ -28,7 +28,7 @@ use dgate_model::resource::{Module, OnError};
 use gateway::Gateway;
 use parking_lot::Mutex;
 use serde::Deserialize;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, Weak};
@@ -53,8 +53,21 @@ pub struct GatewayPlan {
 /// Answers a request from a client with this address.
 pub type Serve = Arc<dyn Fn(Request, IpAddr) -> BoxFuture<Response> + Send + Sync>;
 
+/// The gateway for a [`GatewayPlan`].
+pub struct BuiltGateway {
+    pub serve: Serve,
+    /// The KV bindings from wrangler files. The test has their collections without declaring them.
+    pub bindings: Vec<KvBinding>,
+}
+
+/// A name in `env` with its collection.
+pub struct KvBinding {
+    pub name: String,
+    pub collection: String,
+}
+
 /// Creates a gateway, or returns the errors in the plan.
-pub type MakeGateway = Arc<dyn Fn(GatewayPlan) -> Result<Serve, String> + Send + Sync>;
+pub type MakeGateway = Arc<dyn Fn(GatewayPlan) -> Result<BuiltGateway, String> + Send + Sync>;
 
 /// A loaded test file.
 pub struct TestFile {
@@ -118,9 +131,11 @@ impl TestFile {
         let mut code = compile::test(modules, MEMORY_LIMIT).map_err(TestLoadError::Invalid)?;
         code.natives = Some(natives::install);
         let name = modules.first().map(|m| m.name.clone()).unwrap_or_default();
+        let env = modules.first().map(|m| Env::resolve(&m.env, &|_| None));
+        let env = Env::new(env.unwrap_or_default());
         let entry = format!("./{name}");
         let folder = path.parent().unwrap_or(Path::new("")).to_owned();
-        let file_context = FileContext::new(&name, folder, code.maps.clone(), make, secrets);
+        let file_context = FileContext::new(&name, env, folder, code.maps.clone(), make, secrets);
         let load_error =
             |failure: &Failure| TestLoadError::Failed(file_context.failed(failure, TIMEOUT));
         let slot = Slot::new(&Arc::new(code)).map_err(|f| load_error(&f))?;
@@ -189,6 +204,8 @@ impl TestFile {
 /// The state that the tests of a file share.
 struct FileContext {
     name: Arc<str>,
+    /// That of the test's own code.
+    env: Arc<Env>,
     folder: PathBuf,
     maps: Arc<SourceMaps>,
     services: Arc<Services>,
@@ -234,6 +251,7 @@ impl Fixtures {
 impl FileContext {
     fn new(
         name: &str,
+        env: Arc<Env>,
         folder: PathBuf,
         maps: Arc<SourceMaps>,
         make: MakeGateway,
@@ -245,10 +263,11 @@ impl FileContext {
                 gateway::TestEnvironment::new(file_context.clone(), Arc::clone(&log));
             Self {
                 name: name.into(),
+                env: env.clone(),
                 folder,
                 maps,
                 services: Services::new(
-                    Some(Arc::new(gateway::Collections::default())),
+                    Some(Arc::new(gateway::Collections::bound_in(&env))),
                     Some(Arc::new(gateway::NoSecrets)),
                     Some(Arc::new(host_environment)),
                 ),
@@ -280,7 +299,7 @@ impl FileContext {
             },
             permissions: Permissions::default(),
             on_error: OnError::Fail,
-            env: Env::new(BTreeMap::new()),
+            env: self.env.clone(),
             links: Links::default(),
             mentions_cf: false,
             sockets: Arc::default(),

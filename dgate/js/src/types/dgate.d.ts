@@ -603,7 +603,7 @@ declare module "dgate/test" {
      * `http://localhost`. Redirects are not followed.
      */
     fetch(input: string | URL | Request, init?: FetchOptions): Promise<Response>;
-    /** A collection, to write and read documents. */
+    /** A collection, or a KV binding of the wrangler file, to write and read documents. */
     collection<T = unknown>(name: string): Collection<T>;
     /** Waits for the work that modules passed to `ctx.waitUntil`. */
     settled(): Promise<void>;

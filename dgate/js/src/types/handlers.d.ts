@@ -2,7 +2,7 @@
 // Handlers in the shape of Workers, and `env`
 
 /**
- * The values in `env` of the module. Declare yours to get their types:
+ * The values in `env` of the module. Their types come from a wrangler file, or from your own declaration:
  *
  *     declare global { interface Env { REGION: string; LINKS: KVNamespace } }
  */

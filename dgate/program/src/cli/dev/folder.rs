@@ -1,7 +1,7 @@
 //! Treats a folder as a configuration: its `dgate.yaml`, its wrangler file, or its modules. Each module that can respond gets a route, and
 //! the others run in front of `--upstream`.
 
-use crate::cli::module::{listed, problem};
+use crate::cli::module::{config_file, listed, problem};
 use dgate_client::bundler::{
     Entry, add_inputs, bundle_resources, extension, is_sibling_module, is_test, lines,
     original_position,
@@ -15,9 +15,6 @@ use dgate_model::resource::Module;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-
-/// The names of a configuration file in a folder.
-const CONFIG: [&str; 4] = ["dgate.yaml", "dgate.yml", "dgate.json", "dgate.toml"];
 
 /// The name of the service for `--upstream` and of its route.
 const UPSTREAM: &str = "upstream";
@@ -34,12 +31,6 @@ type ModuleFiles = BTreeMap<String, (PathBuf, Module)>;
 
 /// Why files are not served.
 type LeftOut = BTreeMap<PathBuf, String>;
-
-/// The configuration file of a folder, if it has one.
-pub(super) fn config_file(dir: &Path) -> Option<PathBuf> {
-    let mut files = CONFIG.iter().map(|name| dir.join(name));
-    files.find(|path| path.is_file())
-}
 
 /// The configuration of a folder without a file.
 pub(super) fn empty(dir: &Path) -> Result<Loaded, ConfigError> {

@@ -6,7 +6,7 @@
 mod folder;
 mod watch;
 
-use super::module::{Texts, report};
+use super::module::{Texts, config_file, report};
 use super::{print_error, refused};
 use crate::start::listeners::{default_certificate, listeners};
 use crate::start::reload::apply_loaded;
@@ -94,7 +94,7 @@ impl Dev {
     async fn start(self, program: Builder) -> Result<(), StartError> {
         let signals = Signals::new().map_err(StartError::io("signal handlers"))?;
         let mut watch = Watch::new(&self.dir).map_err(StartError::io("watch the folder"))?;
-        let loaded = match folder::config_file(&self.dir) {
+        let loaded = match config_file(&self.dir) {
             Some(_) => self.load_and_watch(&mut watch)?.loaded,
             None => self.with_options(folder::empty(&self.dir)?),
         };
@@ -107,12 +107,12 @@ impl Dev {
 
     /// Whether the folder is the project of a Cloudflare Worker. A configuration of DGate comes first.
     fn serves_worker(&self) -> bool {
-        folder::config_file(&self.dir).is_none() && wrangler::find(&self.dir).is_some()
+        config_file(&self.dir).is_none() && wrangler::find(&self.dir).is_some()
     }
 
     /// Whether the folder declares its collections and secrets.
     fn is_configured(&self) -> bool {
-        folder::config_file(&self.dir).is_some() || self.serves_worker()
+        config_file(&self.dir).is_some() || self.serves_worker()
     }
 
     /// Loads the folder.

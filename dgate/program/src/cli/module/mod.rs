@@ -1,7 +1,9 @@
 //! `dgate module`: tools for authors of modules.
 
 mod build;
+mod env_types;
 mod new;
+mod project;
 mod run;
 mod secrets;
 mod show;
@@ -9,6 +11,7 @@ mod sources;
 mod test;
 mod types;
 
+pub(super) use project::config_file;
 pub(super) use show::{Texts, problem, report};
 pub(super) use sources::listed;
 
@@ -31,7 +34,7 @@ pub(super) enum Module {
     /// Print dgate.d.ts, the types for modules
     ///
     /// With --out, they are written to a folder, together with a tsconfig.json if there is none. An editor or `tsc`
-    /// then checks the modules there.
+    /// then checks the modules there. In the project of a Worker, `Env` has the types of its wrangler file.
     Types(types::Types),
     /// Bundle a module with the files and npm packages that it imports
     ///
@@ -44,6 +47,7 @@ pub(super) enum Module {
     ///
     /// The gateway runs in this process without a listener, and has one route with this module. The module can import
     /// files and npm packages. Without --upstream, an echo answers the requests that the module does not answer.
+    /// In the project of a Worker, the module has the variables, secrets and bindings of `dgate dev`.
     ///
     /// The response goes to stdout, log lines and exceptions go to stderr. The exit code is 1 if the module failed, and
     /// 78 if it does not compile.
@@ -52,6 +56,7 @@ pub(super) enum Module {
     ///
     /// Tests import `test`, `expect`, `gateway`, `upstream` and `mockFetch` from `dgate/test`. They use real gateways
     /// and have no network access.
+    /// In the project of a Worker, modules have the variables, secrets and bindings of `dgate dev`.
     ///
     /// The exit code is 1 if a test failed or there is none, and 78 if a test file does not compile.
     Test(test::Test),

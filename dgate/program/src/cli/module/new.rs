@@ -1,7 +1,8 @@
 //! `dgate module new`: writes a function, its test and its types. It never overwrites a file.
 
+use super::env_types::declarations;
 use super::types::{create_file, write_settings};
-use dgate_js::{ModuleFile, TYPES};
+use dgate_js::ModuleFile;
 use dgate_model::config::{is_name, text};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -81,7 +82,7 @@ impl New {
         create_file(&function, FUNCTION).map_err(|error| not_written(&function, &error))?;
         create_file(&test, &TEST.replace("NAME", &self.name))
             .map_err(|error| not_written(&test, &error))?;
-        write_types(&folder.join("dgate.d.ts"))?;
+        write_types(&folder)?;
         write_settings(&folder).map_err(|(path, error)| not_written(&path, &error))?;
         self.print_next_steps(&folder);
         Ok(())
@@ -102,10 +103,13 @@ impl New {
     }
 }
 
-fn write_types(path: &Path) -> Result<(), String> {
-    match create_file(path, TYPES) {
+fn write_types(folder: &Path) -> Result<(), String> {
+    let path = &folder.join("dgate.d.ts");
+    let previous = text::read(path).ok();
+    let types = declarations(folder, previous.as_deref());
+    match create_file(path, &types) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-            if text::read(path).is_ok_and(|text| text != TYPES) {
+            if previous.is_some_and(|text| text != types) {
                 eprintln!(
                     "kept {}: it differs from the types of this version, which `dgate module types --out DIR` writes",
                     path.display()

@@ -1,6 +1,7 @@
 //! `dgate module run`: sends one request through a module, without a listener.
 
 use super::printed;
+use super::project::{self, Project, Projects};
 use super::secrets::{self, Secrets};
 use super::show::{Texts, report};
 use super::sources::{Sources, serving};
@@ -48,9 +49,8 @@ pub(in crate::cli) struct Run {
     /// Host or host:port that `fetch` can reach, as in permissions.net; repeatable. By default, every public address
     #[arg(long = "permit-net", value_name = "HOST")]
     permit_net: Vec<String>,
-    /// Text for `env`; repeatable
-    #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
-    env: Vec<(String, String)>,
+    #[command(flatten)]
+    project: project::Options,
     /// Run the function `scheduled` once, instead of sending a request
     #[arg(long, conflicts_with_all = ["request", "headers", "body", "upstream", "path"])]
     scheduled: bool,
@@ -84,13 +84,6 @@ fn parse_header(text: &str) -> Result<(HeaderName, HeaderValue), String> {
     Ok((name, value))
 }
 
-/// Parses `NAME=VALUE`.
-pub(super) fn variable(text: &str) -> Result<(String, String), String> {
-    let parts = text.split_once('=').filter(|(name, _)| !name.is_empty());
-    let (name, value) = parts.ok_or("a value is written `NAME=VALUE`")?;
-    Ok((name.to_owned(), value.to_owned()))
-}
-
 /// Prints the log output of modules, and stores their errors.
 struct LogPrinter {
     texts: Texts,
@@ -122,7 +115,15 @@ impl Run {
         };
         let secrets = self.secrets.read()?;
         let mut sources = Sources::default();
-        let name = sources.add(&self.file, None).map_err(|e| e.to_string())?;
+        self.project
+            .check_applies_to(std::slice::from_ref(&self.file))?;
+        let projects = Projects::new(self.project.clone());
+        if let Err(errors) = projects.around(&self.file) {
+            eprintln!("{errors}");
+            print_error(&format!("{} cannot run", self.file.display()), None);
+            return Ok(ExitCode::from(INVALID));
+        }
+        let name = sources.add_in_project(&projects, &self.file, None)?;
         let printer = Arc::new(LogPrinter {
             texts: sources.texts(),
             failed: Mutex::default(),
@@ -140,7 +141,10 @@ impl Run {
             Err(error) => return Err(error.to_string()),
         };
         let run_error = if self.scheduled {
-            run_scheduled(&gateway, &name).await.err()
+            let worker = sources.project(&name).map(Project::worker);
+            let cron = worker.and_then(|worker| worker["schedule"][0].as_str());
+            let cron = cron.unwrap_or_default().to_owned();
+            run_scheduled(&gateway, &name, cron).await.err()
         } else {
             let Ok(response) = gateway.call(self.request(body.into())).await;
             printed(print(response).await)?
@@ -177,8 +181,12 @@ impl Run {
         let mut permissions = json!({"secrets": names});
         if !self.permit_net.is_empty() {
             permissions["net"] = json!(self.permit_net);
+        } else if let Some(project) = sources.project(name)
+            && let Some(hosts) = project.worker()["permissions"].get("net")
+        {
+            permissions["net"] = hosts.clone();
         }
-        let env: BTreeMap<_, _> = self.env.iter().cloned().collect();
+        let env: BTreeMap<_, _> = self.project.variables().into_iter().collect();
         let fields = json!({"permissions": permissions, "env": env});
         let (modules, files) = sources.modules(|_| fields.clone());
         let mut bundle = json!({
@@ -190,6 +198,7 @@ impl Run {
         if self.scheduled {
             bundle["routes"] = json!([]);
         }
+        sources.add_projects_to(&mut bundle);
         let engine = Engine::with_host_environment(printer, None, Some(Arc::new(secret_store)));
         let gateway = serving(
             crate::start::Builder::default().engine(engine),
@@ -219,12 +228,12 @@ impl Run {
     }
 }
 
-async fn run_scheduled(gateway: &Gateway, name: &str) -> Result<(), String> {
+async fn run_scheduled(gateway: &Gateway, name: &str, cron: String) -> Result<(), String> {
     let key = Key::new(Kind::Module, "default", name);
     let module = gateway.control().snapshot().load().module(&key);
     let module = module.ok_or_else(|| format!("module `{name}` does not exist"))?;
     let now = time::OffsetDateTime::now_utc().unix_timestamp() * 1000;
-    let run = tokio::task::spawn_blocking(move || module.run_scheduled("", now));
+    let run = tokio::task::spawn_blocking(move || module.run_scheduled(&cron, now));
     run.await.map_err(|error| error.to_string())?
 }
 

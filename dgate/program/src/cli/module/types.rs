@@ -1,7 +1,8 @@
 //! `dgate module types`: writes `dgate.d.ts` and the matching settings for editors.
 
+use super::env_types::declarations;
 use super::printed;
-use dgate_js::TYPES;
+use dgate_model::config::text;
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
@@ -38,7 +39,8 @@ pub(in crate::cli) struct Types {
 impl Types {
     pub(super) fn run(self) -> Result<(), String> {
         let Some(folder) = self.out else {
-            return printed(std::io::stdout().write_all(TYPES.as_bytes()));
+            let types = declarations(Path::new("."), None);
+            return printed(std::io::stdout().write_all(types.as_bytes()));
         };
         write(&folder).map_err(|(path, error)| format!("write {}: {error}", path.display()))
     }
@@ -47,7 +49,9 @@ impl Types {
 fn write(folder: &Path) -> Result<(), (PathBuf, std::io::Error)> {
     std::fs::create_dir_all(folder).map_err(|e| (folder.to_owned(), e))?;
     let types = folder.join("dgate.d.ts");
-    std::fs::write(&types, TYPES).map_err(|e| (types.clone(), e))?;
+    let previous = text::read(&types).ok();
+    std::fs::write(&types, declarations(folder, previous.as_deref()))
+        .map_err(|e| (types.clone(), e))?;
     eprintln!("wrote {}", types.display());
     write_settings(folder)
 }
@@ -57,7 +61,7 @@ pub(super) fn write_settings(folder: &Path) -> Result<(), (PathBuf, std::io::Err
     let settings = folder.join("tsconfig.json");
     match create_file(&settings, TSCONFIG) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-            if dgate_model::config::text::read(&settings).is_ok_and(|text| text != TSCONFIG) {
+            if text::read(&settings).is_ok_and(|text| text != TSCONFIG) {
                 let kept = settings.display();
                 eprintln!(
                     "kept {kept}: modules need `\"lib\": [\"ES2023\"]` and `\"types\": []` in it, \

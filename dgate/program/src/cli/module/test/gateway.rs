@@ -1,5 +1,6 @@
 //! Creates the gateway that a test describes, from a bundle with the usual validation and compilation.
 
+use crate::cli::module::project::Projects;
 use crate::cli::module::show::report;
 use crate::cli::module::sources::{Sources, serving};
 use crate::start::Builder;
@@ -8,7 +9,7 @@ use dgate_core::exchange::Identity;
 use dgate_core::hook::{Flow, HookSet, Hooks};
 use dgate_core::{Exchange, ModuleLayer, Request};
 use dgate_js::ModuleFile;
-use dgate_js::testing::{GatewayPlan, Serve};
+use dgate_js::testing::{BuiltGateway, GatewayPlan, Serve};
 use dgate_model::config::Config;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -61,18 +62,19 @@ struct Consumer {
     metadata: Value,
 }
 
-/// Creates the gateway of a test. `env` has the values of `--env`.
+/// Creates the gateway of a test.
 pub(super) fn build_gateway(
     program: Builder,
     plan: GatewayPlan,
-    env: &[(String, String)],
-) -> Result<Serve, String> {
+    projects: &Projects,
+) -> Result<BuiltGateway, String> {
+    let env = projects.options.variables();
     let options: Options = serde_json::from_value(plan.options).map_err(|e| e.to_string())?;
     let mut sources = Sources::default();
     let mut declared: HashMap<String, Map<String, Value>> = HashMap::new();
     let mut names = Vec::new();
     for (at, module) in options.modules.into_iter().enumerate() {
-        let (name, fields) = add(&mut sources, &plan.folder, at, module)?;
+        let (name, fields) = add(&mut sources, projects, &plan.folder, at, module)?;
         declared.insert(name.clone(), fields);
         names.push(name);
     }
@@ -90,7 +92,7 @@ pub(super) fn build_gateway(
                 fields.insert(field.to_owned(), value.clone());
             }
         }
-        // Later values win: the command line, the gateway, the module.
+        // Later values win: the wrangler file, the command line, the gateway, the module.
         let given = env.iter().map(|(name, value)| (name.clone(), json!(value)));
         let shared: Map<_, _> = given.chain(options.env.clone()).collect();
         if !shared.is_empty()
@@ -143,6 +145,7 @@ pub(super) fn build_gateway(
         "services": services,
         "routes": [route],
     });
+    let bindings = sources.add_projects_to(&mut bundle);
     if let Some(namespace) = &options.namespace {
         for list in ["secrets", "collections", "modules", "services", "routes"] {
             for item in bundle[list].as_array_mut().into_iter().flatten() {
@@ -161,7 +164,7 @@ pub(super) fn build_gateway(
         builder = builder.layer(ModuleLayer::new(FixedIdentity(identity)));
     }
     let gateway = serving(builder, &bundle, &files).map_err(|e| report(&e))?;
-    Ok(Arc::new(move |mut request: Request, ip| {
+    let serve: Serve = Arc::new(move |mut request: Request, ip| {
         let peer = SocketAddr::new(ip, 40_000);
         request
             .extensions_mut()
@@ -171,12 +174,14 @@ pub(super) fn build_gateway(
             let Ok(response) = answer.await;
             response
         })
-    }))
+    });
+    Ok(BuiltGateway { serve, bindings })
 }
 
 /// Adds a module of the route. Returns its name and the fields of its resource.
 fn add(
     sources: &mut Sources,
+    projects: &Projects,
     folder: &Path,
     at: usize,
     module: Module,
@@ -196,11 +201,11 @@ fn add(
     let name = match (file, source) {
         (Some(file), None) => {
             let path = find_module_file(folder, &file)?;
-            sources.add(&path, name).map_err(|e| e.to_string())?
+            sources.add_in_project(projects, &path, name)?
         }
         (None, Some(source)) => {
             let name = name.unwrap_or_else(|| format!("module-{at}"));
-            sources.add_text(folder, &name, source)?;
+            sources.add_text(projects, folder, &name, source)?;
             name
         }
         _ => return Err(format!("modules[{at}] needs either `file` or `source`")),

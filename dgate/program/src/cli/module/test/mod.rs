@@ -2,7 +2,7 @@
 
 mod gateway;
 
-use super::run::variable;
+use super::project::{self, Projects};
 use super::secrets::{self, Secrets};
 use super::show::{Texts, fault, report};
 use super::{printed, runtime};
@@ -29,9 +29,8 @@ pub(in crate::cli) struct Test {
     /// Run only tests whose name or group name contains this text; case is ignored
     #[arg(short, long, value_name = "TEXT", allow_hyphen_values = true, value_parser = Words)]
     filter: Option<String>,
-    /// Text in `env` of all modules of the tests' gateways, unless a test sets another one; repeatable
-    #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
-    env: Vec<(String, String)>,
+    #[command(flatten)]
+    project: project::Options,
     #[command(flatten)]
     secrets: secrets::Options,
 }
@@ -61,15 +60,18 @@ impl Test {
         let runtime = runtime()?;
         let secrets = self.secrets.read()?;
         let filter = self.filter.as_deref().map(str::to_lowercase);
-        let env = self.env.clone();
+        self.project.check_applies_to(&files)?;
+        let projects = Arc::new(Projects::new(self.project.clone()));
+        let for_gateways = projects.clone();
         let make: MakeGateway =
-            Arc::new(move |plan| gateway::build_gateway(program.clone(), plan, &env));
+            Arc::new(move |plan| gateway::build_gateway(program.clone(), plan, &for_gateways));
         let mut totals = Totals::default();
         let mut out = std::io::stdout();
         let result = runtime.block_on(async {
             for file in &files {
                 run(
                     file,
+                    &projects,
                     make.clone(),
                     filter.as_deref(),
                     &secrets,
@@ -145,6 +147,7 @@ fn find(path: &Path, named: bool, files: &mut Vec<PathBuf>) -> Result<(), String
 
 async fn run(
     path: &Path,
+    projects: &Projects,
     make: MakeGateway,
     filter: Option<&str>,
     secrets: &Secrets,
@@ -152,7 +155,11 @@ async fn run(
     out: &mut impl Write,
 ) -> std::io::Result<()> {
     let texts = texts(path);
-    let family = match module_with_imports(path) {
+    let env = match projects.env_of_test(path) {
+        Ok(env) => env,
+        Err(errors) => return not_compiled(path, &errors, totals, out),
+    };
+    let mut family = match module_with_imports(path) {
         Ok(family) => family,
         Err(ModuleFilesError::Bundle(problems)) => {
             let errors = report(&ConfigError::from_problems(None, problems).into());
@@ -160,6 +167,9 @@ async fn run(
         }
         Err(error) => return not_compiled(path, &error.to_string(), totals, out),
     };
+    if let Some(test) = family.first_mut() {
+        test.module.env = env;
+    }
     let modules: Vec<_> = family.iter().map(|one| one.module.clone()).collect();
     let file = match TestFile::load(path, &modules, make, secrets.clone()).await {
         Ok(file) => file,
