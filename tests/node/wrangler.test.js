@@ -294,7 +294,7 @@ function boundWorker(t, files = {}) {
       { binding: "PRICES", service: "prices" },
       { binding: "SELF", service: "shop" },
     ],
-    env: { staging: { vars: { REGION: "staging" } } },
+    env: { staging: { vars: { REGION: "staging" }, define: { RELEASE: "1.4" } } },
   };
   const source = `const text = async (fetcher, path) => (await fetcher.fetch("https://any" + path)).text();
     const answers = {
