@@ -58,10 +58,7 @@ describe("a kept message", () => {
         export async function responseModifier() {
           return Response.json([kept.headers.get("x-from"), await kept.text().catch((error) => error.name)]);
         }`;
-      const [from, body] = (await (await withModules({ source }).fetch("/")).json()) as string[];
-      expect(from).toBe("service");
-      // The body of the service is still there while the modifier runs.
-      expect(["TypeError", "ok"]).toContain(body);
+      expect(await (await withModules({ source }).fetch("/")).json()).toEqual(["service", "TypeError"]);
     },
   );
 

@@ -13,7 +13,9 @@ use crate::engine::vm::Vm;
 use dgate_core::Exchange;
 use rquickjs::class::Trace;
 use rquickjs::object::Property;
-use rquickjs::{Atom, Ctx, Error, Exception, Filter, JsLifetime, Object, Result, Value};
+use rquickjs::{
+    Ctx, Error, Exception, Filter, JsLifetime, Object, Result, String as JsString, Value,
+};
 use serde_json::{Map, Value as Json};
 use std::sync::Arc;
 
@@ -112,6 +114,10 @@ impl<'js> HookState<'js> {
         if let Some(kept) = Self::kept(vm, call) {
             Holder::warn_about_copies(&exchange, kept.id);
             kept.refresh(ctx, vm, json)?;
+            if !kept.object.is_empty() {
+                // A callback may have stored a user, which the exchange does not have yet.
+                call.set_depends_on_client();
+            }
             return Ok(kept);
         }
         let object = if json == EMPTY {
@@ -251,31 +257,30 @@ fn to_shared_json<'js>(
     vm: &Vm<'js>,
     object: &Object<'js>,
 ) -> Result<(Vec<u8>, Vec<String>)> {
-    let mut symbols = object.own_keys::<Atom>(Filter::new().symbol());
-    if symbols.next().is_none()
+    let mut kept_names = Vec::new();
+    for description in object.own_keys::<JsString>(Filter::new().symbol()) {
+        kept_names.push(format!("Symbol({})", text(&description?)?));
+    }
+    if kept_names.is_empty()
         && let Some(json) = to_plain_json(ctx, object.as_value())?
     {
-        return Ok((json, Vec::new()));
+        return Ok((json, kept_names));
     }
-    let mut values = Map::new();
-    let mut kept_names = Vec::new();
-    for property in object.own_props::<Atom, Value>(Filter::new().string().symbol().enum_only()) {
-        let (key, value) = property?;
+    let symbols = kept_names.iter().map(|name| (name.clone(), Json::Null));
+    let mut values: Map<_, _> = symbols.collect();
+    for property in object.props::<JsString, Value>() {
+        let (name, value) = property?;
         if value.is_undefined() {
             continue;
         }
-        let mut name = text(&key.to_js_string()?)?;
-        let mut json = None;
-        if key.to_value()?.is_symbol() {
-            name = format!("Symbol({name})");
-            kept_names.push(name.clone());
-        } else if let Some(plain) = to_plain_json(ctx, &value)? {
-            json = Some(plain);
-        } else {
-            json = json_form(ctx, vm, &value)?;
-            kept_names.push(name.clone());
-        }
-        let mut json = json.unwrap_or_default();
+        let name = text(&name)?;
+        let mut json = match to_plain_json(ctx, &value)? {
+            Some(plain) => plain,
+            None => {
+                kept_names.push(name.clone());
+                json_form(ctx, vm, &value)?.unwrap_or_default()
+            }
+        };
         replace_lone_escapes(&mut json);
         values.insert(name, serde_json::from_slice(&json).unwrap_or(Json::Null));
     }
