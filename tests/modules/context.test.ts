@@ -52,6 +52,12 @@ describe("ctx.log of a module for 3.0.0", () => {
     expect(await answer(body)).toBe("own");
   });
 
+  test("leaves the rest of ctx as it is for console", async () => {
+    const gw = handler("ctx.log ??= []; console.log(ctx); return 'ok';");
+    await gw.fetch("/shown");
+    expect(gw.logs[0].message).toContain("/shown");
+  });
+
   test("works in a module that it imports", async () => {
     const lines = { name: "lines", source: "export const note = (ctx, line) => (ctx.log ??= []).push(line);" };
     const source = "import { note } from './lines'; export const requestHandler = (ctx) => note(ctx, 'a');";

@@ -1,4 +1,5 @@
 // Removes built-in names from the `ctx` of a module that uses them for values of its own (`compile/own_names.rs`).
+import { readLike } from "dgate:contents";
 
 /** The prototypes, by the names that they lack. */
 const prototypes = new Map<string, object>();
@@ -7,9 +8,11 @@ const prototypes = new Map<string, object>();
 export function hide(ctx: object, names: string): void {
   let prototype = prototypes.get(names);
   if (!prototype) {
-    const members = Object.getOwnPropertyDescriptors(Object.getPrototypeOf(ctx));
+    const original = Object.getPrototypeOf(ctx);
+    const members = Object.getOwnPropertyDescriptors(original);
     for (const name of names.split(",")) delete members[name];
     prototype = Object.defineProperties({}, members);
+    readLike(prototype, original);
     prototypes.set(names, prototype);
   }
   Object.setPrototypeOf(ctx, prototype);

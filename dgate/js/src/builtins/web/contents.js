@@ -31,6 +31,9 @@ const readers = new Map([
   })],
 ]);
 
+// For a copy of a prototype, which `own_names.ts` makes.
+export const readLike = (copy, original) => void readers.set(copy, readers.get(original));
+
 // The classes of optional modules, by name, so that this module does not load them.
 const blob = (names) => (object) => ({ fields: pick(object, names), body: () => load("dgate:web/blob").bytesIn(object) });
 const optional = new Map([
