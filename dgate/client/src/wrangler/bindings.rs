@@ -6,7 +6,7 @@ use dgate_model::config::{Node, Problem, Value, join, text};
 use serde_json::{Map, Value as Json, json};
 
 /// The bindings that DGate lacks: where a file has one or a list of them, and what they are.
-const UNSUPPORTED: [(&str, &str); 20] = [
+const UNSUPPORTED: [(&str, &str); 19] = [
     ("/ai", "Workers AI"),
     ("/ai_search", "AI Search"),
     ("/analytics_engine_datasets", "Analytics Engine"),
@@ -14,7 +14,6 @@ const UNSUPPORTED: [(&str, &str); 20] = [
     ("/d1_databases", "D1"),
     ("/dispatch_namespaces", "Workers for Platforms"),
     ("/durable_objects/bindings", "Durable Objects"),
-    ("/hyperdrive", "Hyperdrive"),
     ("/images", "Images"),
     ("/mtls_certificates", "mTLS certificates"),
     ("/pipelines", "Pipelines"),

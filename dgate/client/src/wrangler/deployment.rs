@@ -2,6 +2,7 @@
 //! gateway has of these stays.
 
 use super::bindings::bound_to;
+use super::hyperdrive;
 use super::local::bind_secrets;
 use super::names;
 use super::placement::{StoredRoutes, items};
@@ -51,10 +52,16 @@ impl Deployment {
         let stored = (target.stored)(Kind::Module, &worker.name)?.unwrap_or_default();
         let mut env = with_stored_secrets(worker, &stored);
         let secrets = bind_secrets(&worker.name, secrets, &mut env);
+        let without_url = hyperdrive::bind(&worker.file, &mut env);
         let collections = new_collections(&env, target)?;
         let module = with_stored_fields(worker, env, &stored);
         let mut summary = permissions(&module);
         summary.push(limits(&module));
+        for name in without_url {
+            summary.push(format!(
+                "warning: `env.{name}` throws, because it needs the URL of its database: put `{name}=URL` into the file of --secrets-file"
+            ));
+        }
         let routes = routes(worker, target, &mut summary)?;
         let mut bundle = json!({"secrets": secrets, "collections": collections, "modules": [module], "routes": routes});
         let lists = bundle.as_object_mut().into_iter().flat_map(Map::values_mut);
@@ -90,6 +97,11 @@ fn with_stored_secrets(worker: &Worker, stored: &Json) -> Map<String, Json> {
         for (name, secret) in bound_to(stored_env, "secret") {
             if worker.env.get(name).is_none_or(Json::is_string) {
                 env.insert(name.to_owned(), json!({"secret": secret}));
+            }
+        }
+        for database in &worker.file.settings.hyperdrive {
+            if let Some(stored) = stored_env.get(&database.binding) {
+                env.insert(database.binding.clone(), stored.clone());
             }
         }
     }
@@ -153,6 +165,10 @@ fn permissions(module: &Json) -> Vec<String> {
         ("may call the Workers", reachable("module", "")),
         ("may read and write the collections", collections),
         ("may read the secrets", reachable("secret", "secrets")),
+        (
+            "may read the URLs of databases",
+            reachable("hyperdrive", ""),
+        ),
     ];
     let lists = lists.into_iter().filter(|(_, names)| !names.is_empty());
     lists

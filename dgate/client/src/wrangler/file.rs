@@ -55,6 +55,7 @@ pub(super) struct Settings {
     pub(super) text_blobs: BTreeMap<String, String>,
     pub(super) secrets: Secrets,
     pub(super) kv_namespaces: Vec<KvNamespace>,
+    pub(super) hyperdrive: Vec<Hyperdrive>,
     pub(super) services: Vec<ServiceBinding>,
     pub(super) triggers: Triggers,
     pub(super) limits: Limits,
@@ -83,6 +84,13 @@ pub(super) struct Secrets {
 pub(super) struct KvNamespace {
     pub(super) binding: String,
     pub(super) id: Option<String>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Hyperdrive {
+    pub(super) binding: String,
+    pub(super) local_connection_string: Option<String>,
 }
 
 #[derive(Deserialize, JsonSchema)]

@@ -1,6 +1,7 @@
 //! The resources with which `dgate dev` serves a Worker at `/`. `dgate module run` and `test` use them too.
 
 use super::bindings::bound_to;
+use super::hyperdrive;
 use super::names;
 use super::variables::{SecretFiles, Variables};
 use super::worker::Worker;
@@ -65,7 +66,8 @@ impl LocalProjects<'_> {
         let others = self.others.iter().map(PathBuf::as_path);
         let folders = [self.folder].into_iter().chain(others);
         for (worker, folder) in workers.iter_mut().zip(folders) {
-            let variables = local_variables(worker, folder, self.environment)?;
+            let mut variables = local_variables(worker, folder, self.environment)?;
+            addresses.extend(hyperdrive::add_local_urls(worker, &mut variables));
             let texts = worker.env.values().filter_map(Json::as_str);
             addresses.extend(
                 texts
@@ -73,6 +75,7 @@ impl LocalProjects<'_> {
                     .filter_map(loopback_address),
             );
             secrets.extend(bind_secrets(&worker.name, variables, &mut worker.env));
+            hyperdrive::bind(&worker.file, &mut worker.env);
         }
         mark_absent_services(&mut workers);
         let mut resources = Node::from_json(&self.resources(&workers, secrets, &addresses));

@@ -2,7 +2,7 @@
 //! knows nothing of wrangler files.
 //!
 //! - `jsonc`, `dotenv`, `references`, `variables`, `scripts`, `file`: the formats, and the settings of one environment
-//! - `names`, `bindings`, `build`, `rules`, `cron`, `routes`: the translation of each subject
+//! - `names`, `bindings`, `hyperdrive`, `build`, `rules`, `cron`, `routes`: the translation of each subject
 //! - `worker`: a project with its bundle
 //! - `local`, `deployment`, `placement`: the resources for `dgate dev`, and those for `dgate deploy`
 //! - `types`: the types of `env`
@@ -13,6 +13,7 @@ mod cron;
 mod deployment;
 mod dotenv;
 mod file;
+mod hyperdrive;
 mod jsonc;
 mod local;
 mod names;
