@@ -9,7 +9,7 @@ import { createInterface } from "node:readline";
 
 const binary = process.env.DGATE_BIN ?? join(import.meta.dirname, "../../target/debug/dgate");
 
-export async function configured(config = {}) {
+export async function configured(config = {}, env = {}) {
   const cwd = mkdtempSync(join(tmpdir(), "dgate-"));
   const listen = { admin: "127.0.0.1:0", proxy: "127.0.0.1:0" };
   let child;
@@ -43,7 +43,7 @@ export async function configured(config = {}) {
 
   async function start() {
     write();
-    child = spawn(binary, ["serve", "-c", "dgate.json"], { cwd, env: {}, stdio: ["ignore", "ignore", "pipe"] });
+    child = spawn(binary, ["serve", "-c", "dgate.json"], { cwd, env, stdio: ["ignore", "ignore", "pipe"] });
     lines = createInterface(child.stderr);
     const log = await logged(/Admin API listens/);
     return (message) => JSON.parse(log.find((line) => line.includes(message))).address;

@@ -86,7 +86,7 @@ pub use compile::{Engine, Fault, Modules, Source};
 pub use engine::counters::CounterSeries;
 pub use engine::database::{DatabaseUrl, DatabaseUrlError};
 pub use engine::failure::Limit;
-pub use engine::host_environment::{HostEnvironment, LogRecord, quietly};
+pub use engine::host_environment::{HostEnvironment, LogRecord, SocketRule, quietly};
 pub use engine::metrics::ModuleMetrics;
 pub use engine::metrics::publish_metrics;
 pub use engine::raw::regexp::RegexpCall;
@@ -111,4 +111,5 @@ pub const TYPES: &str = concat!(
     include_str!("types/workers.d.ts"),
     include_str!("types/handlers.d.ts"),
     include_str!("types/cloudflare.d.ts"),
+    include_str!("types/tcp.d.ts"),
 );

@@ -31,6 +31,7 @@ mod regexps;
 mod sockets;
 mod streams;
 mod swaps;
+mod tcp;
 mod text;
 mod workers_api;
 

@@ -84,16 +84,14 @@ async fn an_entrypoint_class_gets_an_instance_for_each_event() {
 
 #[tokio::test]
 async fn missing_features_can_be_imported_and_throw_when_used() {
-    let source = "import { connect } from 'cloudflare:sockets';
-        import { EmailMessage } from 'cloudflare:email';
+    let source = "import { EmailMessage } from 'cloudflare:email';
         import { NonRetryableError } from 'cloudflare:workflows';
         import { exports, RpcStub } from 'cloudflare:workers';
-        const uses = [() => connect('db:5432'), () => new EmailMessage(), () => new RpcStub({}), () => exports.Room.get(),
+        const uses = [() => new EmailMessage(), () => new RpcStub({}), () => exports.Room.get(),
             () => { throw new NonRetryableError(String({} instanceof RpcStub)); }];
         export const requestHandler = () => uses.map((use) => { try { use(); } catch (error) { return String(error).split(' cannot')[0]; } });";
     let gateway = gateway(&[("m", source, json!({}))], None);
     let expected = json!([
-        "Error: connect of cloudflare:sockets",
         "Error: EmailMessage of cloudflare:email",
         "Error: RpcStub of cloudflare:workers",
         "Error: exports of cloudflare:workers",

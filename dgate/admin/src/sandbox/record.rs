@@ -4,7 +4,7 @@ use dgate_api::messages::{Position, TriedEvent};
 use dgate_core::pipeline::Answer;
 use dgate_core::upstream::{Resolve, Resolved};
 use dgate_core::{Body, BoxError, BoxFuture, Pipeline, Request, Response};
-use dgate_js::{HostEnvironment, LogRecord};
+use dgate_js::{HostEnvironment, LogRecord, SocketRule};
 use http::{HeaderMap, HeaderValue, header};
 use http_body_util::{BodyExt, Limited};
 use parking_lot::Mutex;
@@ -109,6 +109,13 @@ impl HostEnvironment for SandboxLog {
         Some(Box::pin(async move {
             answer.await.map_err(|error| format!("fetch: {error}"))
         }))
+    }
+
+    fn socket(&self, _: &str, _: Option<u16>) -> SocketRule {
+        if self.network {
+            return SocketRule::Permissions;
+        }
+        SocketRule::Refused("a try has no permission for sockets: turn on `network`".to_owned())
     }
 
     fn log(&self, record: LogRecord) {

@@ -29,8 +29,14 @@ pub fn env_types(folder: &Path) -> Result<BTreeMap<String, String>, Vec<Problem>
             add(name, &type_of_binding(binding));
         }
         let secrets = SecretFiles::for_local_work(folder, environment)?.variables;
+        let databases: Vec<_> = settings.hyperdrive.iter().map(|one| &one.binding).collect();
         for name in secrets.keys().chain(&settings.secrets.required) {
-            add(name, "string");
+            if !databases.contains(&name) {
+                add(name, "string");
+            }
+        }
+        for name in databases {
+            add(name, "Hyperdrive");
         }
         let assets = settings.assets.as_ref();
         if let Some(name) = assets.and_then(|assets| assets.get("binding")?.as_str()) {

@@ -23,6 +23,7 @@ pub(super) mod socket;
 mod stack;
 mod state;
 mod table;
+mod tcp;
 pub(super) mod v1;
 mod web;
 pub(super) mod workers;

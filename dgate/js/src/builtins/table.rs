@@ -4,7 +4,7 @@
 use super::builtin::Builtin;
 use super::{
     cache, caches, console, crypto, fetch, host, html, intl, language, metrics, node, secrets,
-    socket, stack, state, v1, web, workers,
+    socket, stack, state, tcp, v1, web, workers,
 };
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -72,6 +72,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static Builtin> {
         language::PARTS,
         node::PARTS,
         socket::PARTS,
+        tcp::PARTS,
         v1::PARTS,
         web::PARTS,
         workers::PARTS,

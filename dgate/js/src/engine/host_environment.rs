@@ -3,6 +3,7 @@
 
 use super::counters::CounterSeries;
 use dgate_core::{BoxFuture, Exchange, Request, Response};
+use dgate_model::resource::NetPermission;
 use std::cell::Cell;
 use url::Url;
 
@@ -12,6 +13,11 @@ pub trait HostEnvironment: Send + Sync + 'static {
     /// `TypeError`. `None` leaves the request to the network.
     fn fetch(&self, _: &Url, _: &mut Request) -> Option<BoxFuture<Result<Response, String>>> {
         None
+    }
+
+    /// Decides on a TCP connection, or on a lookup if there is no port.
+    fn socket(&self, _host: &str, _port: Option<u16>) -> SocketRule {
+        SocketRule::Permissions
     }
 
     /// Receives console output and exceptions of modules.
@@ -33,6 +39,16 @@ pub trait HostEnvironment: Send + Sync + 'static {
     fn is_isolated(&self) -> bool {
         false
     }
+}
+
+/// Whether a module may reach a host over TCP.
+pub enum SocketRule {
+    /// `permissions.net` decides, as in a gateway.
+    Permissions,
+    /// These entries allow it. They stand in for `permissions.net` of a module that has none.
+    Permitted(Vec<NetPermission>),
+    /// It may not. The text says what to do.
+    Refused(String),
 }
 
 /// A log entry of a module.

@@ -95,7 +95,6 @@ impl Lasting {
     }
 
     /// Discards all shadow copies in this engine from now on, because it could not connect for one of them.
-    #[allow(dead_code, reason = "for sockets")]
     pub(crate) fn discard_copies(&self) {
         self.discards_copies.store(true, Relaxed);
     }

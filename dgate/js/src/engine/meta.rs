@@ -46,25 +46,52 @@ pub(crate) struct Permissions {
 impl Permissions {
     /// The target with the address restrictions that apply to the module. `None` if the module may not access it.
     pub(crate) fn target(&self, target: Target) -> Option<Target> {
-        match &self.net {
-            None => Some(target.public_only()),
-            Some(hosts) => {
-                let host = target.host();
-                let port = target.port();
-                let allowing = hosts.iter().filter(|entry| entry.allows(host, port));
-                let widest =
-                    allowing.min_by_key(|entry| (entry.is_wildcard(), entry.is_only_public()))?;
-                if widest.is_only_public() {
-                    return Some(target.public_only());
-                }
-                // The owner of a domain can point names below it to any address, so wildcards never allow this machine.
-                if widest.is_wildcard() {
-                    return Some(target.elsewhere_only());
-                }
-                Some(target)
-            }
-        }
+        let port = Some(target.port());
+        restrict(self.net.as_deref(), target, port)
     }
+}
+
+/// The target with the address restrictions of a list such as `permissions.net`. `None` if the list does not allow it.
+pub(crate) fn restrict(
+    net: Option<&[NetPermission]>,
+    target: Target,
+    port: Option<u16>,
+) -> Option<Target> {
+    let Some(entries) = net else {
+        return Some(target.public_only());
+    };
+    let host = target.host();
+    let allowing = entries.iter().filter(|entry| is_allowed(entry, host, port));
+    let widest = allowing.min_by_key(|entry| (entry.is_wildcard(), entry.is_only_public()))?;
+    if widest.is_only_public() {
+        return Some(target.public_only());
+    }
+    // The owner of a domain can point names below it to any address, so wildcards never allow this machine.
+    if widest.is_wildcard() {
+        return Some(target.elsewhere_only());
+    }
+    Some(target)
+}
+
+/// Whether an entry allows a host. A lookup has no port, so an entry for any port allows it.
+pub(crate) fn is_allowed(entry: &NetPermission, host: &str, port: Option<u16>) -> bool {
+    match port {
+        Some(port) => entry.allows(host, port),
+        None => entry.allows_host(host),
+    }
+}
+
+/// The entry of `permissions.net` that allows this host, for messages.
+pub(crate) fn permission_for(host: &str, port: Option<u16>) -> String {
+    let mut entry = if host.contains(':') {
+        format!("[{host}]")
+    } else {
+        host.to_owned()
+    };
+    if let Some(port) = port {
+        entry.push_str(&format!(":{port}"));
+    }
+    entry
 }
 
 /// The data of a module that all its invocations share.

@@ -7,7 +7,7 @@ use super::store::{MemorySecrets, MemoryState, SecretStore, StateStore};
 use super::threads::Threads;
 use dgate_core::Upstream;
 use dgate_core::units::Limit;
-use dgate_core::upstream::TimeoutsConfig;
+use dgate_core::upstream::{Dialer, TimeoutsConfig};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -15,6 +15,8 @@ use std::sync::{Arc, Weak};
 /// The services described at the top of this file.
 pub(crate) struct Services {
     pub(crate) client: Upstream,
+    /// Opens the TCP sockets of modules.
+    pub(crate) dialer: Dialer,
     /// A cache is dropped with the last module that uses it.
     caches: Mutex<HashMap<CacheOwner, Weak<Values>>>,
     pub(crate) state: Arc<dyn StateStore>,
@@ -38,9 +40,11 @@ impl Services {
         let builder = Upstream::builder().timeouts(&timeouts);
         // A module may have signed `Via`, so loops are detected by `CDN-Loop`.
         let client = builder.hide_dgate_headers(true).build();
+        let client =
+            client.expect("a client without endpoints and TLS settings has nothing to refuse");
         Arc::new(Self {
-            client: client
-                .expect("a client without endpoints and TLS settings has nothing to refuse"),
+            dialer: client.dialer(),
+            client,
             caches: Mutex::default(),
             state: state.unwrap_or_else(|| Arc::new(MemoryState::default())),
             secrets: secrets.unwrap_or_else(|| Arc::new(MemorySecrets::default())),

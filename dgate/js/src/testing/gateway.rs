@@ -4,7 +4,8 @@ use super::{FileContext, GatewayPlan, KvBinding, Owner, Serve};
 use crate::compile::Engine;
 use crate::engine::counters::CounterSeries;
 use crate::engine::env::{Binding, Env};
-use crate::engine::host_environment::{HostEnvironment, LogRecord};
+use crate::engine::host_environment::{HostEnvironment, LogRecord, SocketRule};
+use crate::engine::meta::{is_allowed, permission_for};
 use crate::engine::store::{
     Document, MemorySecrets, MemoryState, Page, Query, SecretStore, StateStore, StoreError,
     read_increment,
@@ -192,6 +193,19 @@ impl HostEnvironment for TestEnvironment {
             let file_context = file_context.upgrade().ok_or("the test has ended")?;
             super::play::serve(&file_context, 0, url, request).await
         }))
+    }
+
+    fn socket(&self, host: &str, port: Option<u16>) -> SocketRule {
+        let file_context = self.file_context.upgrade();
+        let entries = file_context.map(|context| context.permit_net.clone());
+        let entries = entries.unwrap_or_default();
+        if entries.iter().any(|entry| is_allowed(entry, host, port)) {
+            return SocketRule::Permitted(entries);
+        }
+        let address = permission_for(host, port);
+        SocketRule::Refused(format!(
+            "tests have no permission for sockets: add `--permit-net {address}` to `dgate module test`"
+        ))
     }
 
     fn log(&self, record: LogRecord) {

@@ -24,7 +24,7 @@ use crate::invocation::Invocation;
 use crate::invocation::slot::Slot;
 use dgate_core::exchange::Client;
 use dgate_core::{BoxFuture, Exchange, Request, Response};
-use dgate_model::resource::{Module, OnError};
+use dgate_model::resource::{Module, NetPermission, OnError};
 use gateway::Gateway;
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -121,12 +121,13 @@ pub enum TestLoadError {
 
 impl TestFile {
     /// Loads a test, which is the first of `modules`, and runs the code outside its tests. `secrets` are available in
-    /// all its gateways, besides the secrets of each gateway.
+    /// all its gateways, besides the secrets of each gateway. Sockets reach only the hosts of `permit_net`.
     pub async fn load(
         path: &Path,
         modules: &[Module],
         make: MakeGateway,
         secrets: Vec<(String, String)>,
+        permit_net: Vec<NetPermission>,
     ) -> Result<Self, TestLoadError> {
         let mut code = compile::test(modules, MEMORY_LIMIT).map_err(TestLoadError::Invalid)?;
         code.natives = Some(natives::install);
@@ -135,7 +136,15 @@ impl TestFile {
         let env = Env::new(env.unwrap_or_default());
         let entry = format!("./{name}");
         let folder = path.parent().unwrap_or(Path::new("")).to_owned();
-        let file_context = FileContext::new(&name, env, folder, code.maps.clone(), make, secrets);
+        let file_context = FileContext::new(
+            &name,
+            env,
+            folder,
+            code.maps.clone(),
+            make,
+            secrets,
+            permit_net,
+        );
         let load_error =
             |failure: &Failure| TestLoadError::Failed(file_context.failed(failure, TIMEOUT));
         let slot = Slot::new(&Arc::new(code)).map_err(|f| load_error(&f))?;
@@ -211,6 +220,7 @@ struct FileContext {
     services: Arc<Services>,
     make: MakeGateway,
     secrets: Vec<(String, String)>,
+    permit_net: Vec<NetPermission>,
     slot: OnceLock<Weak<Slot>>,
     fixtures: Mutex<Fixtures>,
     log: Arc<Mutex<Vec<LogRecord>>>,
@@ -256,6 +266,7 @@ impl FileContext {
         maps: Arc<SourceMaps>,
         make: MakeGateway,
         secrets: Vec<(String, String)>,
+        permit_net: Vec<NetPermission>,
     ) -> Arc<Self> {
         Arc::new_cyclic(|file_context: &Weak<Self>| {
             let log = Arc::default();
@@ -273,6 +284,7 @@ impl FileContext {
                 ),
                 make,
                 secrets,
+                permit_net,
                 slot: OnceLock::new(),
                 fixtures: Mutex::default(),
                 log,

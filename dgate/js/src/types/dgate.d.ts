@@ -581,7 +581,10 @@ declare module "dgate/test" {
     on_error?: "fail" | "continue";
   }
 
-  export type EnvOptions = Record<string, string | { json: unknown } | { secret: string } | { collection: string }>;
+  export type EnvOptions = Record<
+    string,
+    string | { json: unknown } | { secret: string } | { hyperdrive: string } | { collection: string }
+  >;
 
   /** A service, with any field of the resource. */
   export interface ServiceOptions {

@@ -8,7 +8,7 @@ use std::time::Duration;
 const MEMORY_PER_CONNECTION: usize = 32 * 1024;
 
 impl Limits {
-    pub(super) fn max_sockets(&self) -> usize {
+    pub(in crate::builtins) fn max_sockets(&self) -> usize {
         self.memory / MEMORY_PER_CONNECTION
     }
 
@@ -29,7 +29,7 @@ impl Limits {
 
 impl ModuleInfo {
     /// Counts a connection. `None` at the limit.
-    pub(super) fn count_socket(&self) -> Option<Share> {
+    pub(in crate::builtins) fn count_socket(&self) -> Option<Share> {
         self.sockets.count_connection(self.limits.max_sockets())
     }
 

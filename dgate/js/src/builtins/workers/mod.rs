@@ -17,7 +17,7 @@ const EVENTS: &str = "dgate:workers/events";
 #[rustfmt::skip]
 pub(super) const PARTS: &[Builtin] = &[
     module!("cloudflare:email", "workers/email.ts").optional().public(),
-    module!("cloudflare:sockets", "workers/sockets.ts").optional().public(),
+    module!("cloudflare:sockets", "workers/sockets.ts").optional().public().hints(&["cloudflare:sockets"]),
     module!("cloudflare:workers", "workers/cloudflare.ts").optional().public(),
     module!("cloudflare:workflows", "workers/workflows.ts").optional().public(),
     part!("workers/bindings").natives(&[fetch::install_bound]).hints(&["env"]),

@@ -1,5 +1,232 @@
-// `cloudflare:sockets`. Packages import it also if they never connect.
+// `cloudflare:sockets`: a pair of web streams on a link.
+import { load, tag } from "dgate:idl";
+import { socketClosed, unreadPlainBytes } from "dgate:tcp/errors";
+import { Link, type LinkUser } from "dgate:tcp/link";
+import type { TlsOptions } from "dgate:tcp/tls_options";
 
-export function connect(): never {
-  throw new Error("connect of cloudflare:sockets cannot be used: DGate has no TCP sockets, only fetch");
+interface SocketOptions {
+  secureTransport?: string;
+  allowHalfOpen?: boolean;
+}
+
+interface SocketInfo {
+  remoteAddress: string;
+  localAddress: string;
+}
+
+/** From this many unsent bytes, a writer is not `ready`. */
+const WRITE_AHEAD = 64 * 1024;
+
+const toUpgrade = (options: TlsOptions, host: string) =>
+  load<typeof import("dgate:tcp/tls_options")>("dgate:tcp/tls_options").toUpgrade(options, host);
+
+const withPort = (host: string, port: number) => (host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`);
+
+/** A promise whose rejection nobody has to handle, because the streams report it too. */
+function quietResolvers<T>(): PromiseWithResolvers<T> {
+  const resolvers = Promise.withResolvers<T>();
+  resolvers.promise.catch(() => {});
+  return resolvers;
+}
+
+class Socket {
+  readonly readable: ReadableStream<Uint8Array>;
+  readonly writable: WritableStream<BufferSource>;
+  readonly secureTransport: string;
+  upgraded = false;
+  readonly #link: Link;
+  readonly #allowsHalfOpen: boolean;
+  readonly #opened = quietResolvers<SocketInfo>();
+  readonly #closed = quietResolvers<void>();
+  #input!: ReadableByteStreamController;
+  #output!: WritableStreamDefaultController;
+  #hasInputEnded = false;
+  #hasOutputEnded = false;
+  #isClosing = false;
+  /** Whether bytes wait for the network. */
+  #isBusy = false;
+  /** The writes whose promise is pending. */
+  #openWrites = 0;
+  /** Why no further writes are possible. */
+  #refusal?: Error;
+
+  constructor(secureTransport: string, allowsHalfOpen: boolean, linkFor: (user: LinkUser) => Link) {
+    this.secureTransport = secureTransport;
+    this.#allowsHalfOpen = allowsHalfOpen;
+    this.#link = linkFor({
+      connected: () => secureTransport === "on" || this.#onOpened(),
+      secured: () => this.#onOpened(),
+      received: (bytes) => this.#onBytes(bytes),
+      ended: () => this.#onInputEnded(),
+      closed: (error) => this.#onClosed(error),
+    });
+    const source: UnderlyingByteSource = {
+      type: "bytes",
+      start: (controller) => {
+        this.#input = controller;
+      },
+      pull: () => this.#link.read(),
+      cancel: () => this.#onInputCancelled(),
+    };
+    // It reads one chunk ahead, so that it notices the end of its input.
+    this.readable = new ReadableStream(source, { highWaterMark: 1 });
+    const sink: UnderlyingSink<BufferSource> = {
+      start: (controller) => {
+        this.#output = controller;
+      },
+      write: () => (this.#isBusy ? this.#drained().then(() => this.#onSent()) : this.#onSent()),
+      close: () => this.#endOutput(),
+      abort: () => (this.upgraded ? undefined : this.#link.close()),
+    };
+    // `size` sees a chunk as soon as it is written, so `close` and `startTls` find all earlier ones in the link.
+    this.writable = new WritableStream(sink, { highWaterMark: WRITE_AHEAD, size: (chunk) => this.#send(chunk) });
+  }
+
+  get opened(): Promise<SocketInfo> {
+    return this.#opened.promise;
+  }
+  get closed(): Promise<void> {
+    return this.#closed.promise;
+  }
+
+  /** Sends what was written, and closes both directions. */
+  close(): Promise<void> {
+    // An error is for those who wait for `closed`.
+    const done = this.closed.catch(() => {});
+    if (this.upgraded || this.#isClosing) return done;
+    this.#isClosing = true;
+    this.#refuseWrites("the socket is closed");
+    const link = this.#link;
+    // A connect is not worth waiting for if there is nothing to send.
+    if ((!link.addresses && !this.#isBusy) || link.end()) link.close();
+    else link.whenDrained(() => link.close());
+    return done;
+  }
+
+  startTls(given?: TlsOptions & { expectedServerHostname?: string }): Socket {
+    if (this.secureTransport !== "starttls")
+      throw new TypeError("startTls needs a plain socket that was opened with `secureTransport: 'starttls'`");
+    if (this.upgraded) throw new TypeError("startTls was already called on this socket");
+    const link = this.#link;
+    if (link.isClosed || this.#isClosing) throw new TypeError("startTls was called on a closed socket");
+    const options = given ?? {};
+    const upgrade = toUpgrade(options, options.expectedServerHostname ?? link.host);
+    const hasUnreadBytes = (this.#input.desiredSize ?? 0) < 1;
+    this.upgraded = true;
+    const secure = new Socket("on", this.#allowsHalfOpen, (user) => Object.assign(link, { user }));
+    if (hasUnreadBytes) link.close(unreadPlainBytes());
+    else link.secure(upgrade);
+    this.#endInput();
+    this.#refuseWrites("this socket was upgraded: use the one that startTls has returned");
+    // `postgres` waits for `closed`, and expects the new writer to be ready by then.
+    secure.opened.then(this.#opened.resolve, this.#opened.reject).then(() => this.#closed.resolve());
+    return secure;
+  }
+
+  #send(chunk: BufferSource): number {
+    if (this.#refusal) throw this.#refusal;
+    if (!ArrayBuffer.isView(chunk) && !(chunk instanceof ArrayBuffer))
+      throw new TypeError("a socket takes only bytes: encode a text with a TextEncoder");
+    this.#isBusy = !this.#link.write(chunk);
+    this.#openWrites++;
+    return chunk.byteLength;
+  }
+
+  #onSent(): void {
+    this.#openWrites--;
+    this.#failOutputIfIdle();
+  }
+
+  /** Earlier writes still succeed. */
+  #refuseWrites(reason: string): void {
+    this.#refusal ??= new TypeError(reason);
+    this.#failOutputIfIdle();
+  }
+
+  #failOutputIfIdle(): void {
+    if (this.#refusal && this.#openWrites === 0) this.#output.error(this.#refusal);
+  }
+
+  #drained(): Promise<void> {
+    return new Promise((resolve, reject) => {
+      this.#link.whenDrained((error) => {
+        this.#isBusy = false;
+        if (error) reject(error);
+        else resolve();
+      });
+    });
+  }
+
+  async #endOutput(): Promise<void> {
+    if (this.upgraded) return;
+    if (!this.#link.isClosed && !this.#link.end()) await this.#drained();
+    this.#hasOutputEnded = true;
+    if (this.#hasInputEnded) this.#link.close();
+  }
+
+  #endInput(): void {
+    if (this.#hasInputEnded) return;
+    this.#hasInputEnded = true;
+    this.#input.close();
+    this.#input.byobRequest?.respond(0);
+  }
+
+  #onOpened(): void {
+    const { addresses } = this.#link;
+    if (!addresses) return;
+    this.#opened.resolve({
+      remoteAddress: withPort(addresses.remoteAddress, addresses.remotePort),
+      localAddress: withPort(addresses.localAddress, addresses.localPort),
+    });
+  }
+
+  #onBytes(bytes: ArrayBuffer): boolean {
+    if (!this.#hasInputEnded) this.#input.enqueue(new Uint8Array(bytes));
+    return false;
+  }
+
+  #onInputEnded(): void {
+    this.#endInput();
+    if (this.#hasOutputEnded || !this.#allowsHalfOpen) this.close();
+  }
+
+  #onInputCancelled(): void {
+    this.#hasInputEnded = true;
+    this.#onInputEnded();
+  }
+
+  #onClosed(error: unknown): void {
+    this.#opened.reject(error ?? socketClosed());
+    if (error) {
+      this.#closed.reject(error);
+      this.#input.error(error);
+      this.#output.error(error);
+      return;
+    }
+    this.#endInput();
+    this.#closed.resolve();
+    this.#refuseWrites("the socket is closed");
+  }
+}
+tag(Socket);
+
+function toAddress(address: unknown): { host: string; port: number } {
+  const [, hostname, digits] = typeof address === "string" ? (/^(.+):(\d+)$/.exec(address) ?? []) : [];
+  const given = Object(typeof address === "string" ? { hostname, port: digits } : address);
+  const port = Number(given.port);
+  if (typeof given.hostname !== "string" || !Number.isInteger(port) || port < 1 || port > 65535)
+    throw new TypeError("connect needs `host:port` or `{ hostname, port }`, with a port from 1 to 65535");
+  return { host: given.hostname.replace(/^\[(.*)\]$/, "$1"), port };
+}
+
+export function connect(address: unknown, options?: SocketOptions): Socket {
+  const { host, port } = toAddress(address);
+  const secureTransport = options?.secureTransport ?? "off";
+  if (!["off", "on", "starttls"].includes(secureTransport))
+    throw new TypeError(`secureTransport must be "off", "on" or "starttls", and not "${secureTransport}"`);
+  return new Socket(secureTransport, Boolean(options?.allowHalfOpen), (user) => {
+    const link = new Link(host, port, 0, user);
+    if (secureTransport === "on") link.secure(toUpgrade({}, host));
+    return link;
+  });
 }

@@ -41,7 +41,6 @@ impl<'js> Vm<'js> {
     ///
     /// # Errors
     /// The engine has too many, or the code may open none.
-    #[allow(dead_code, reason = "for sockets")]
     pub(crate) fn add_socket(
         &self,
         ctx: &Ctx<'js>,
@@ -84,7 +83,6 @@ impl<'js> Vm<'js> {
     /// waits for that promise next belongs to whoever owns the socket.
     ///
     /// `create` gets the call whose code runs, or that of the engine for the top level.
-    #[allow(dead_code, reason = "for sockets")]
     pub(crate) fn start_lasting<F: Future<Output = Outcome> + Send + 'static>(
         &self,
         ctx: &Ctx<'js>,

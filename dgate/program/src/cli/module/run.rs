@@ -46,7 +46,7 @@ pub(in crate::cli) struct Run {
     /// Path pattern of the route, such as /users/{id}
     #[arg(short, long, value_name = "PATTERN", default_value = "/**")]
     path: String,
-    /// Host or host:port that `fetch` can reach, as in permissions.net; repeatable. By default, every public address
+    /// Host or host:port that `fetch` and sockets can reach, as in permissions.net; repeatable. By default, every public address
     #[arg(long = "permit-net", value_name = "HOST")]
     permit_net: Vec<String>,
     #[command(flatten)]

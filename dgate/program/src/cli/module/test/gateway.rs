@@ -129,10 +129,9 @@ pub(super) fn build_gateway(
     let services = Value::Array(services);
     let services_text = services.to_string();
     let in_services = |name: &str| services_text.contains(&format!("${{secret:{name}}}"));
-    let secrets = options
-        .secrets
-        .iter()
-        .filter(|(name, _)| in_env("secret", name) || in_services(name));
+    let secrets = options.secrets.iter().filter(|(name, _)| {
+        in_env("secret", name) || in_env("hyperdrive", name) || in_services(name)
+    });
     let secrets = secrets.map(|(name, data)| json!({"name": name, "data": data}));
     let collections = options.collections.as_array().into_iter().flatten();
     let collections = collections.filter_map(|one| one.as_str().or(one["name"].as_str()));

@@ -14,6 +14,7 @@ use dgate_client::words::Words;
 use dgate_js::testing::{MakeGateway, Mode, TestFailure, TestFile, TestLoadError};
 use dgate_js::{Fault, LogRecord, ModuleFile};
 use dgate_model::config::ConfigError;
+use dgate_model::resource::NetPermission;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -29,6 +30,9 @@ pub(in crate::cli) struct Test {
     /// Run only tests whose name or group name contains this text; case is ignored
     #[arg(short, long, value_name = "TEXT", allow_hyphen_values = true, value_parser = Words)]
     filter: Option<String>,
+    /// Host or host:port that sockets can reach, as in permissions.net; repeatable. By default, none
+    #[arg(long, value_name = "HOST")]
+    permit_net: Vec<NetPermission>,
     #[command(flatten)]
     project: project::Options,
     #[command(flatten)]
@@ -59,7 +63,6 @@ impl Test {
         // One thread makes the order of events in tests deterministic.
         let runtime = runtime()?;
         let secrets = self.secrets.read()?;
-        let filter = self.filter.as_deref().map(str::to_lowercase);
         self.project.check_applies_to(&files)?;
         let projects = Arc::new(Projects::new(self.project.clone()));
         let for_gateways = projects.clone();
@@ -73,7 +76,7 @@ impl Test {
                     file,
                     &projects,
                     make.clone(),
-                    filter.as_deref(),
+                    &self,
                     &secrets,
                     &mut totals,
                     &mut out,
@@ -149,7 +152,7 @@ async fn run(
     path: &Path,
     projects: &Projects,
     make: MakeGateway,
-    filter: Option<&str>,
+    options: &Test,
     secrets: &Secrets,
     totals: &mut Totals,
     out: &mut impl Write,
@@ -171,7 +174,9 @@ async fn run(
         test.module.env = env;
     }
     let modules: Vec<_> = family.iter().map(|one| one.module.clone()).collect();
-    let file = match TestFile::load(path, &modules, make, secrets.clone()).await {
+    let permit_net = options.permit_net.clone();
+    let loading = TestFile::load(path, &modules, make, secrets.clone(), permit_net);
+    let file = match loading.await {
         Ok(file) => file,
         Err(TestLoadError::Invalid(faults)) => {
             return not_compiled(path, &invalid(path, &family, &faults), totals, out);
@@ -182,6 +187,8 @@ async fn run(
             return print_failure(&failed, &texts, out);
         }
     };
+    let filter = options.filter.as_deref().map(str::to_lowercase);
+    let filter = filter.as_deref();
     let matches_filter = |name: &str| filter.is_none_or(|text| name.to_lowercase().contains(text));
     let tests = file.tests().iter().enumerate();
     let tests: Vec<_> = tests

@@ -1,0 +1,169 @@
+//! The native functions of `native.ts`: a connection as an object, and lookups.
+
+use super::connection::{Connection, Received};
+use super::reach::Destination;
+use super::{certificate, errors, handshake};
+use crate::engine::call::Call;
+use crate::engine::operation::Outcome;
+use crate::engine::raw;
+use crate::engine::text::{Text, text};
+use crate::engine::vm::vm;
+use rquickjs::class::Trace;
+use rquickjs::function::Func;
+use rquickjs::{Class, Ctx, Exception, JsLifetime, Object, Promise, Result, Value};
+use std::sync::Arc;
+
+pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
+    // The prototype must exist before the first instance.
+    Class::<TcpHandle>::define(&Object::new(ctx.clone())?)?;
+    native.set("socket", Func::from(socket))?;
+    native.set("lookup", Func::from(lookup))?;
+    native.set("describeCertificate", Func::from(describe_certificate))
+}
+
+/// A socket that counts among those of the engine, and is not connected yet.
+fn socket(ctx: Ctx<'_>) -> Result<TcpHandle> {
+    let connection = Connection::new();
+    let place = vm(&ctx)?.add_socket(&ctx, connection.for_engine())?;
+    connection.count_in_engine(place);
+    Ok(TcpHandle { connection })
+}
+
+/// A promise of the addresses of a host.
+fn lookup(ctx: Ctx<'_>, Text(host): Text, family: u8) -> Result<Promise<'_>> {
+    let destination = Destination {
+        host,
+        port: None,
+        family,
+    };
+    vm(&ctx)?.start_lasting(&ctx, None, move |call: Arc<Call>| async move {
+        match destination.resolve(&call).await {
+            Ok(addresses) => Outcome::Json(serde_json::json!(addresses).to_string().into()),
+            Err(error) => Outcome::Fail(error),
+        }
+    })
+}
+
+fn describe_certificate(der: Value<'_>) -> String {
+    certificate::describe(&raw::copy_bytes(&der).unwrap_or_default()).to_string()
+}
+
+/// The native part of a socket. `Handle` in `native.ts` describes its methods.
+#[derive(Trace, JsLifetime)]
+#[rquickjs::class]
+pub struct TcpHandle {
+    #[qjs(skip_trace)]
+    connection: Connection,
+}
+
+impl TcpHandle {
+    /// Starts an operation of this socket.
+    fn start<'js, F>(
+        &self,
+        ctx: &Ctx<'js>,
+        work: impl FnOnce(Connection, Arc<Call>) -> F + Send + 'static,
+    ) -> Result<Promise<'js>>
+    where
+        F: Future<Output = Outcome> + Send + 'static,
+    {
+        let connection = self.connection.clone();
+        let place = connection.place();
+        vm(ctx)?.start_lasting(ctx, place.as_deref(), move |call| work(connection, call))
+    }
+}
+
+#[rquickjs::methods(rename_all = "camelCase")]
+impl TcpHandle {
+    pub(crate) fn connect<'js>(
+        &self,
+        ctx: Ctx<'js>,
+        host: Text,
+        port: u16,
+        family: u8,
+    ) -> Result<Promise<'js>> {
+        let destination = Destination {
+            host: host.0,
+            port: Some(port),
+            family,
+        };
+        let lasting = vm(&ctx)?.lasting.clone();
+        self.start(&ctx, |connection, call| async move {
+            let connecting = destination.connect(&call, &lasting, &connection);
+            match connection.while_open(connecting).await {
+                Some(result) => result.unwrap_or_else(Outcome::Fail),
+                None => Outcome::Undefined,
+            }
+        })
+    }
+
+    pub(crate) fn keep<'js>(&self, ctx: Ctx<'js>) -> Result<Promise<'js>> {
+        let kept = self.connection.keep();
+        self.start(&ctx, |_, _| async move {
+            match kept.await {
+                Ok(()) => Outcome::Undefined,
+                Err(error) => Outcome::Fail(errors::from_io("write", &error)),
+            }
+        })
+    }
+
+    pub(crate) fn read<'js>(&self, ctx: Ctx<'js>) -> Result<Promise<'js>> {
+        self.start(&ctx, |connection, _| async move {
+            match connection.read().await {
+                Ok(Received::Bytes(bytes)) => Outcome::Buffer(bytes),
+                Ok(Received::End) => Outcome::Null,
+                Ok(Received::Cancelled) => Outcome::Undefined,
+                Err(error) => Outcome::Fail(errors::from_io("read", &error)),
+            }
+        })
+    }
+
+    pub(crate) fn write<'js>(&self, ctx: Ctx<'js>, chunk: Value<'js>) -> Result<bool> {
+        let bytes = match chunk.as_string() {
+            Some(string) => text(string)?.into_bytes(),
+            None => raw::copy_bytes(&chunk).ok_or_else(|| {
+                Exception::throw_type(&ctx, "the buffer that is written to a socket is detached")
+            })?,
+        };
+        let vm = vm(&ctx)?;
+        self.connection.write(bytes, |size| vm.charge(&ctx, size))?;
+        Ok(self.connection.is_drained())
+    }
+
+    pub(crate) fn end(&self) -> bool {
+        self.connection.end();
+        self.connection.is_drained()
+    }
+
+    pub(crate) fn bytes_written(&self) -> f64 {
+        self.connection.bytes_written() as f64
+    }
+
+    pub(crate) fn drained<'js>(&self, ctx: Ctx<'js>) -> Result<Promise<'js>> {
+        self.start(&ctx, |connection, _| async move {
+            Outcome::Bool(connection.drained().await)
+        })
+    }
+
+    pub(crate) fn secure<'js>(&self, ctx: Ctx<'js>, settings: Text) -> Result<Promise<'js>> {
+        let settings = serde_json::from_str(&settings.0);
+        let settings = settings
+            .map_err(|_| Exception::throw_type(&ctx, "an option for TLS is not valid text"))?;
+        self.connection.begin_upgrade();
+        self.start(&ctx, |connection, call| {
+            let services = call.module.services.clone();
+            async move {
+                let securing = handshake::secure(&services.dialer, &connection, settings);
+                let outcome = connection.while_open(securing).await;
+                outcome.unwrap_or(Outcome::Undefined)
+            }
+        })
+    }
+
+    pub(crate) fn accept_peer(&self) {
+        self.connection.accept_peer();
+    }
+
+    pub(crate) fn close(&self) {
+        self.connection.close();
+    }
+}

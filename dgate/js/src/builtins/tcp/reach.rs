@@ -1,0 +1,125 @@
+//! Finds the addresses of a host that a module may reach, with the rules of `fetch`, and connects to them.
+
+use super::connection::Connection;
+use super::errors::{self, DENIED, coded};
+use crate::engine::call::Call;
+use crate::engine::host_environment::SocketRule;
+use crate::engine::lasting::Lasting;
+use crate::engine::meta::{permission_for, restrict};
+use crate::engine::operation::{OperationError, Outcome};
+use dgate_core::Target;
+use dgate_core::upstream::DialError;
+use serde_json::json;
+use std::net::IpAddr;
+
+/// What a module wants to reach.
+pub(super) struct Destination {
+    /// A name, or an address without brackets.
+    pub(super) host: String,
+    /// `None` for a lookup.
+    pub(super) port: Option<u16>,
+    /// 4, 6, or 0 for both.
+    pub(super) family: u8,
+}
+
+impl Destination {
+    /// Connects a socket. The result has its addresses.
+    pub(super) async fn connect(
+        &self,
+        call: &Call,
+        lasting: &Lasting,
+        connection: &Connection,
+    ) -> Result<Outcome, OperationError> {
+        // The gateway cannot tell a query that reads from one that writes.
+        if let Err(message) = call.may_write("a TCP connection") {
+            lasting.discard_copies();
+            return Err(coded(DENIED, message));
+        }
+        let module = &call.module;
+        let Some(share) = module.count_socket() else {
+            let message = format!(
+                "module `{}` has reached its limit of {} sockets and WebSockets: close some, or raise `limits.memory`",
+                module.name,
+                module.limits.max_sockets()
+            );
+            return Err(refuse(call, "EMFILE", message));
+        };
+        connection.count_in_module(share);
+        let addresses = self.resolve(call).await?;
+        let port = self.port.unwrap_or_default();
+        let connected = module.services.dialer.connect(addresses, port).await;
+        let tcp = connected.map_err(|error| self.explain(error))?;
+        let failed = |error: std::io::Error| self.explain(error.into());
+        let remote = tcp.as_ref().peer_addr().map_err(failed)?;
+        let local = tcp.as_ref().local_addr().map_err(failed)?;
+        connection.set_connected(tcp);
+        let addresses = json!({
+            "remoteAddress": remote.ip(),
+            "remotePort": remote.port(),
+            "localAddress": local.ip(),
+            "localPort": local.port(),
+        });
+        Ok(Outcome::Json(addresses.to_string().into()))
+    }
+
+    /// The addresses that the module may use, at least one.
+    pub(super) async fn resolve(&self, call: &Call) -> Result<Vec<IpAddr>, OperationError> {
+        let target = self.permitted_target(call)?;
+        let mut addresses = match call.module.services.dialer.resolve(&target).await {
+            Ok(addresses) => addresses,
+            Err(DialError::Forbidden(reason)) => return Err(self.not_permitted(call, &reason)),
+            Err(error) => return Err(self.explain(error)),
+        };
+        // As in Node, the family of an address in place of a name is not checked.
+        if self.family != 0 && self.host.parse::<IpAddr>().is_err() {
+            addresses.retain(|address| address.is_ipv4() == (self.family == 4));
+        }
+        if addresses.is_empty() {
+            return Err(errors::not_found(&self.host));
+        }
+        Ok(addresses)
+    }
+
+    fn permitted_target(&self, call: &Call) -> Result<Target, OperationError> {
+        let module = &call.module;
+        let Some(target) = Target::root(false, &permission_for(&self.host, None), None) else {
+            return Err(errors::not_found(&self.host));
+        };
+        let own = module.permissions.net.as_deref();
+        let environment = module.services.host_environment.as_ref();
+        let rule = environment.map(|environment| environment.socket(&self.host, self.port));
+        let target = match rule.unwrap_or(SocketRule::Permissions) {
+            SocketRule::Permissions => restrict(own, target, self.port),
+            SocketRule::Permitted(entries) => restrict(Some(&entries), target, self.port)
+                .and_then(|target| restrict(own.or(Some(&entries)), target, self.port)),
+            SocketRule::Refused(reason) => {
+                let message = format!("cannot reach {}: {reason}", self.address());
+                return Err(refuse(call, DENIED, message));
+            }
+        };
+        target.ok_or_else(|| self.not_permitted(call, "it needs a permission"))
+    }
+
+    fn not_permitted(&self, call: &Call, reason: &str) -> OperationError {
+        let address = self.address();
+        let module = &call.module.name;
+        let message = format!(
+            "cannot reach {address}: {reason}: add `{address}` to `permissions.net` of module `{module}`"
+        );
+        refuse(call, DENIED, message)
+    }
+
+    fn address(&self) -> String {
+        permission_for(&self.host, self.port)
+    }
+
+    fn explain(&self, error: DialError) -> OperationError {
+        errors::from_dial(error, &self.host, &self.address())
+    }
+}
+
+/// Logs a refusal too, because drivers often hide it behind an error of their own.
+fn refuse(call: &Call, code: &'static str, message: String) -> OperationError {
+    call.module.log_uncaught(&call.exchange(), "warn", &message);
+    coded(code, message)
+}

@@ -1,0 +1,304 @@
+// `Socket` of `node:net`: a duplex stream on a link.
+import { copyOf } from "dgate:idl";
+import { Buffer } from "dgate:node/buffer";
+import { coded, needFunction, needNumber, needString, outOfRange } from "dgate:node/errors";
+import { destroyOnAbort } from "dgate:node/stream/base";
+import { Duplex } from "dgate:node/stream/duplex";
+import { ReadableState } from "dgate:node/stream/reading";
+import { type Any, type Callback, nextTick, type Options } from "dgate:node/stream/state";
+import { WritableState } from "dgate:node/stream/writing";
+import { isIP, toFamily, toPort } from "dgate:tcp/address";
+import { socketClosed, unsupported } from "dgate:tcp/errors";
+import { Link, type LinkUser } from "dgate:tcp/link";
+
+/** The bytes that a paused socket buffers. One read may come on top. */
+const READ_AHEAD = 16 * 1024;
+
+/** The arguments of `connect`: options, a port with a host, or a path, and then a listener. */
+export function toOptions(args: unknown[]): [Options, Callback | undefined] {
+  const [first, second] = args;
+  const last = args.at(-1);
+  const listener = typeof last === "function" ? (last as Callback) : undefined;
+  if (typeof first === "object" && first !== null) return [first, listener];
+  if (typeof first === "string" && Number.isNaN(Number(first))) return [{ path: first }, listener];
+  return [typeof second === "string" ? { port: first, host: second } : { port: first }, listener];
+}
+
+const streamOptions = (options: Options): Options => ({
+  allowHalfOpen: Boolean(options.allowHalfOpen),
+  highWaterMark: options.highWaterMark,
+  readableHighWaterMark: options.readableHighWaterMark ?? READ_AHEAD,
+  writableHighWaterMark: options.writableHighWaterMark,
+  decodeStrings: false,
+  // `close` has an argument, so the socket emits it.
+  emitClose: false,
+});
+
+export class Socket extends Duplex {
+  connecting = false;
+  bytesRead = 0;
+  timeout?: number;
+  _link?: Link;
+  /** The socket on the other side of an upgrade to TLS. They close together. */
+  _partner?: Socket;
+  #options: Options;
+  /** Writes that wait for the option `lookup`. */
+  #afterLookup?: () => void;
+  #timer?: ReturnType<typeof setTimeout>;
+  #lastActivity = 0;
+
+  constructor(given?: Options) {
+    const options = given ?? {};
+    super(streamOptions(options));
+    if (options.fd !== undefined) throw unsupported("a socket cannot be made from a file descriptor: call `connect`");
+    this.#options = options;
+    if (options.signal) nextTick(destroyOnAbort, options.signal, this);
+  }
+
+  connect(...args: unknown[]): this {
+    const [options, listener] = toOptions(args);
+    if (options.path) throw unsupported(`cannot connect to ${options.path}: DGate has no Unix sockets, only TCP`);
+    if (options.localAddress || options.localPort)
+      throw unsupported("`localAddress` and `localPort` are not supported");
+    if (options.port === undefined)
+      throw coded(TypeError, "ERR_MISSING_ARGS", 'The "options" or "port" or "path" argument must be specified');
+    const port = toPort(options.port);
+    const host = options.host || "localhost";
+    needString(host, "options.host");
+    if (listener) this.once("connect", listener);
+    if (this.destroyed) this.#revive();
+    else if (this.connecting || this._link) {
+      const code = this.connecting ? "EALREADY" : "EISCONN";
+      nextTick(() => this.destroy(coded(Error, code, `connect ${code} ${host}:${port}`)));
+      return this;
+    }
+    const family = toFamily(options.family);
+    if (options.lookup && !isIP(host)) this.#lookUp(options.lookup, host, port, family);
+    else this._open(host, port, family);
+    this.connecting = true;
+    return this;
+  }
+
+  _open(host: string, port: number, family: number): void {
+    this._link = new Link(host, port, family, this._user());
+    // As in Node, a socket notices the end of its input even if nobody reads.
+    if (this._readableState.reading) this._link.read();
+    else if (!this.isPaused()) this.read(0);
+  }
+
+  _user(): LinkUser {
+    return {
+      connected: () => this._onConnected(),
+      secured: () => {},
+      received: (bytes) => this.#onBytes(bytes),
+      ended: () => {
+        this.push(null);
+        this.read(0);
+      },
+      closed: (error) => this.destroy(error),
+    };
+  }
+
+  _onConnected(): void {
+    this.connecting = false;
+    this.#noteActivity();
+    this.emit("connect");
+    this.emit("ready");
+  }
+
+  #lookUp(lookup: Any, host: string, port: number, family: number): void {
+    needFunction(lookup, "options.lookup");
+    lookup(host, { family, all: false }, (error: unknown, found: string | { address: string }[]) => {
+      if (this.destroyed) return;
+      if (error) return void this.destroy(error);
+      this._open(Array.isArray(found) ? `${found[0]?.address}` : found, port, 0);
+      this.#afterLookup?.();
+      this.#afterLookup = undefined;
+    });
+  }
+
+  /** Makes a closed socket ready for another connection. */
+  #revive(): void {
+    const { encoding } = this._readableState;
+    const options = streamOptions(this.#options);
+    this._readableState = new ReadableState(options, "readable");
+    this._writableState = Object.assign(new WritableState(options, "writable"), { decodeStrings: false });
+    this._link = undefined;
+    if (encoding) this.setEncoding(encoding);
+    if (this.listenerCount("data") > 0) this.resume();
+  }
+
+  #onBytes(bytes: ArrayBuffer): boolean {
+    this.bytesRead += bytes.byteLength;
+    if (this.timeout) this.#noteActivity();
+    const chunk = Buffer.from(bytes);
+    if (this.#options.onread) return this.#fillBuffers(chunk);
+    const state = this._readableState;
+    if (!state.flowing || state.length > 0 || state.decoder) {
+      this.push(chunk);
+      return false;
+    }
+    // The usual case of a driver needs no buffer, and none of its ticks.
+    state.dataEmitted = true;
+    this.emit("data", chunk);
+    return true;
+  }
+
+  /** Passes bytes to the option `onread`. */
+  #fillBuffers(chunk: Uint8Array): boolean {
+    const { buffer, callback } = this.#options.onread;
+    for (let at = 0; at < chunk.length; ) {
+      const target = typeof buffer === "function" ? buffer() : buffer;
+      const part = chunk.subarray(at, at + target.length);
+      target.set(part);
+      at += part.length;
+      if (callback(part.length, target) === false) this.pause();
+    }
+    this._readableState.reading = !this.isPaused();
+    return this._readableState.reading;
+  }
+
+  _read(): void {
+    this._link?.read();
+  }
+
+  write(chunk: Any, encoding?: Any, callback?: Any): boolean {
+    const state = this._writableState;
+    if (state.ending && this._readableState.endEmitted && !this.allowHalfOpen) {
+      const error = coded(Error, "EPIPE", "This socket has been ended by the other party");
+      const listener = typeof encoding === "function" ? encoding : callback;
+      if (typeof listener === "function") nextTick(listener, error);
+      this.destroy(error);
+      return false;
+    }
+    // What waits for the network counts as memory, even if the same bytes are written many times.
+    if (state.writing && ArrayBuffer.isView(chunk)) return super.write(copyOf(chunk), encoding, callback);
+    return super.write(chunk, encoding, callback);
+  }
+
+  _write(chunk: Any, encoding: string, done: Callback): void {
+    const link = this._link;
+    if (!link) return void this.#withoutLink(() => this._write(chunk, encoding, done), done);
+    const isText = typeof chunk === "string";
+    const bytes = isText && encoding !== "utf8" ? Buffer.from(chunk, encoding as BufferEncoding) : chunk;
+    if (this.timeout) this.#noteActivity();
+    if (link.write(bytes)) done();
+    else link.whenDrained(done);
+  }
+
+  _final(done: Callback): void {
+    const link = this._link;
+    if (!link && this.connecting) this.#afterLookup = () => this._final(done);
+    else if (!link || link.end()) done();
+    else link.whenDrained(done);
+  }
+
+  #withoutLink(retry: () => void, done: Callback): void {
+    if (this.connecting && !this._partner) this.#afterLookup = retry;
+    else done(socketClosed());
+  }
+
+  _destroy(error: unknown, done: Callback): void {
+    this.connecting = false;
+    clearTimeout(this.#timer);
+    this._link?.close();
+    done(error);
+    nextTick(() => this.emit("close", Boolean(error)));
+    this._partner?.destroy();
+  }
+
+  destroySoon(): void {
+    if (this.writable) this.end();
+    if (this.writableFinished) this.destroy();
+    else this.once("finish", () => this.destroy());
+  }
+
+  resetAndDestroy(): this {
+    return this.destroy();
+  }
+
+  /** Emits `timeout` after this many milliseconds without reads and writes. */
+  setTimeout(timeout: number, listener?: Callback): this {
+    needNumber(timeout, "msecs");
+    if (!(timeout >= 0 && timeout < Number.POSITIVE_INFINITY))
+      throw outOfRange("msecs", "a non-negative finite number", timeout);
+    if (this.destroyed) return this;
+    this.timeout = timeout;
+    clearTimeout(this.#timer);
+    this.#timer = undefined;
+    this.#noteActivity();
+    if (listener && timeout > 0) this.once("timeout", listener);
+    else if (listener) this.removeListener("timeout", listener);
+    return this;
+  }
+
+  #noteActivity(): void {
+    if (!this.timeout) return;
+    this.#lastActivity = performance.now();
+    this.#timer ??= this.#checkIdleAfter(this.timeout);
+  }
+
+  /** Activity does not move the timer, which would cost each read an operation. The timer looks at it when it fires. */
+  #checkIdleAfter(delay: number): ReturnType<typeof setTimeout> {
+    const seen = this.#lastActivity;
+    return setTimeout(() => {
+      const left = this.#lastActivity + (this.timeout ?? 0) - performance.now();
+      const isIdle = this.#lastActivity === seen || left <= 0;
+      this.#timer = isIdle ? undefined : this.#checkIdleAfter(left);
+      if (isIdle) this.emit("timeout");
+    }, delay);
+  }
+
+  // Each socket sends without delay and has keep-alive, and none keeps its engine alive.
+  setNoDelay(): this {
+    return this;
+  }
+  setKeepAlive(): this {
+    return this;
+  }
+  ref(): this {
+    return this;
+  }
+  unref(): this {
+    return this;
+  }
+
+  get #addresses() {
+    return (this._link ?? this._partner?._link)?.addresses;
+  }
+  address(): object {
+    return this.#addresses ? { address: this.localAddress, family: this.localFamily, port: this.localPort } : {};
+  }
+  get remoteAddress(): string | undefined {
+    return this.#addresses?.remoteAddress;
+  }
+  get remotePort(): number | undefined {
+    return this.#addresses?.remotePort;
+  }
+  get remoteFamily(): string | undefined {
+    return this.#addresses && `IPv${isIP(this.remoteAddress)}`;
+  }
+  get localAddress(): string | undefined {
+    return this.#addresses?.localAddress;
+  }
+  get localPort(): number | undefined {
+    return this.#addresses?.localPort;
+  }
+  get localFamily(): string | undefined {
+    return this.remoteFamily;
+  }
+  get bytesWritten(): number {
+    return (this._link ?? this._partner?._link)?.bytesWritten ?? 0;
+  }
+  get pending(): boolean {
+    return this.connecting || this.destroyed || !this.#addresses;
+  }
+  get bufferSize(): number {
+    return this.writableLength;
+  }
+  get readyState(): string {
+    if (this.connecting) return "opening";
+    if (this.readable) return this.writable ? "open" : "readOnly";
+    return this.writable ? "writeOnly" : "closed";
+  }
+}

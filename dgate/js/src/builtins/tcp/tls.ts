@@ -1,0 +1,135 @@
+// `node:tls`, for clients.
+import { needString } from "dgate:node/errors";
+import type { Any, Options } from "dgate:node/stream/state";
+import { type Certificate, checkServerIdentity, peerCertificate } from "dgate:tcp/certificate";
+import { socketClosed, unreadPlainBytes, unsupported } from "dgate:tcp/errors";
+import type { LinkUser } from "dgate:tcp/link";
+import type { Handshake } from "dgate:tcp/native";
+import { createServer, Server } from "dgate:tcp/net";
+import { Socket, toOptions } from "dgate:tcp/socket";
+import { SecureContext, type TlsOptions, toUpgrade, type Upgrade } from "dgate:tcp/tls_options";
+
+export { checkServerIdentity, createServer, SecureContext, Server };
+
+export const DEFAULT_MIN_VERSION = "TLSv1.2";
+export const DEFAULT_MAX_VERSION = "TLSv1.3";
+
+export const createSecureContext = (options?: TlsOptions) => new SecureContext(options);
+
+/** Only `connect` makes these sockets. */
+const FROM_CONNECT = Symbol("from connect");
+
+export class TLSSocket extends Socket {
+  readonly encrypted = true;
+  authorized = false;
+  authorizationError: unknown = null;
+  secureConnecting = true;
+  alpnProtocol: string | false | null = null;
+  servername: string;
+  #upgrade: Upgrade;
+  #handshake?: Handshake;
+  /** A write or the end that waits until the plain socket has handed its link over. */
+  #afterHandover?: () => void;
+
+  constructor(token: unknown, options: Options, upgrade: Upgrade) {
+    if (token !== FROM_CONNECT) throw unsupported("`new TLSSocket` is not supported: call `tls.connect({ socket })`");
+    super(options);
+    this.#upgrade = upgrade;
+    this.servername = upgrade.settings.name;
+  }
+
+  override _open(host: string, port: number, family: number): void {
+    super._open(host, port, family);
+    this._link?.secure(this.#upgrade);
+    if (this._readableState.reading) this._read();
+  }
+
+  /** Continues the connection of a plain socket, after all that it has been given to write. */
+  _takeOver(plain: Socket): void {
+    this._partner = plain;
+    plain._partner = this;
+    this.connecting = plain.connecting;
+    while (plain.writableCorked > 0) plain.uncork();
+    if (plain.writableLength > 0) plain.write("", (error: unknown) => error || this.#takeLink(plain));
+    else this.#takeLink(plain);
+  }
+
+  #takeLink(plain: Socket): void {
+    const link = plain._link;
+    if (!link || link.isClosed) return void this.destroy(socketClosed());
+    if (plain.readableLength > 0) return void this.destroy(unreadPlainBytes());
+    plain._link = undefined;
+    this._link = link;
+    this.connecting = plain.connecting;
+    link.user = this._user();
+    link.secure(this.#upgrade);
+    if (this._readableState.reading) this._read();
+    else if (!this.isPaused()) this.read(0);
+    this.#afterHandover?.();
+  }
+
+  override _write(chunk: Any, encoding: string, done: Any): void {
+    if (!this._link && this._partner) this.#afterHandover = () => super._write(chunk, encoding, done);
+    else super._write(chunk, encoding, done);
+  }
+
+  override _final(done: Any): void {
+    if (!this._link && this._partner) this.#afterHandover = () => super._final(done);
+    else super._final(done);
+  }
+
+  override _user(): LinkUser {
+    return { ...super._user(), secured: (handshake, fault) => this.#onSecured(handshake, fault) };
+  }
+
+  override _onConnected(): void {
+    this._partner?._onConnected();
+    super._onConnected();
+  }
+
+  #onSecured(handshake: Handshake, fault: Any): void {
+    this.#handshake = handshake;
+    this.secureConnecting = false;
+    this.authorized = !fault;
+    this.authorizationError = fault ? fault.code || fault.message : null;
+    this.alpnProtocol = handshake.protocol ?? false;
+    this.emit("secure");
+    this.emit("secureConnect");
+  }
+
+  getPeerCertificate(hasIssuers = false): Certificate {
+    return peerCertificate(this.#handshake?.chain ?? [], hasIssuers);
+  }
+  getProtocol(): string | null {
+    return this.#handshake?.version ?? null;
+  }
+  // No session is resumed, so that each connection checks a certificate.
+  isSessionReused(): boolean {
+    return false;
+  }
+  getSession(): undefined {
+    return undefined;
+  }
+}
+
+export function connect(...args: unknown[]): TLSSocket {
+  const [address, listener] = toOptions(args);
+  // In `connect(port, host, options)`, further options follow the address.
+  const options: Options = Object.assign({}, address, ...args.slice(1).filter((one) => typeof one === "object"));
+  const plain = options.socket;
+  if (plain && (!(plain instanceof Socket) || plain instanceof TLSSocket))
+    throw unsupported("the option `socket` must be a plain socket of `node:net`");
+  const host = options.host || plain?._link?.host || "localhost";
+  needString(host, "options.host");
+  const socket = new TLSSocket(FROM_CONNECT, options, toUpgrade(options, host));
+  if (listener) socket.once("secureConnect", listener);
+  if (options.timeout) socket.setTimeout(options.timeout);
+  if (plain) socket._takeOver(plain);
+  else socket.connect(options);
+  return socket;
+}
+
+export default {
+  ...{ checkServerIdentity, connect, createSecureContext, createServer },
+  ...{ DEFAULT_MAX_VERSION, DEFAULT_MIN_VERSION, SecureContext, Server, TLSSocket },
+};

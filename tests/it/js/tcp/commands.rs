@@ -1,0 +1,44 @@
+//! Sockets in `dgate module test`, and in the log of a gateway.
+
+use super::*;
+use dgate_tests::process::{Place, Process};
+
+#[test]
+fn a_test_connects_only_where_it_is_permitted() {
+    let server = Server::echo();
+    let module = source(
+        &format!("const kept = net.connect({}, '127.0.0.1');", server.port),
+        "ask: () => ask(kept, 'hello')",
+    );
+    let test = "import { expect, gateway, test } from 'dgate/test';
+        const gw = gateway({ modules: ['./app'], limits: { cpu: '30s' } });
+        test('asks', async () => expect(await (await gw.fetch('/app/ask')).json()).toBe('hello'));";
+    let place = Place::new()
+        .file("app.js", &module)
+        .file("app.test.js", test);
+    let address = format!("127.0.0.1:{}", server.port);
+    for options in [&[][..], &["--permit-net", "127.0.0.1:1"]] {
+        let refused = place.run(&[&["module", "test"], options].concat());
+        assert_eq!(refused.code, Some(1));
+        let hint = format!("add `--permit-net {address}`");
+        assert!(refused.stdout.contains(&hint), "{}", refused.stdout);
+    }
+    assert_eq!(server.accepted(), 0);
+    let permitted = place.run(&["module", "test", "--permit-net", &address]);
+    assert_eq!(permitted.code, Some(0), "{}", permitted.stdout);
+}
+
+#[tokio::test]
+async fn the_log_has_a_swallowed_refusal_and_hides_the_password_of_a_binding() {
+    let actions = "swallow: () => (console.warn(`password ${env.DB.password}`), codeOf(connect(env.ADDRESS).opened))";
+    let address = format!("127.0.0.1:{}", Server::echo().port);
+    let env = json!({"DB": {"hyperdrive": "url"}, "ADDRESS": address});
+    let fields = json!({"env": env, "limits": {"cpu": "30s"}});
+    let mut resources = bundle(&[("app", &source("", actions), fields)], None);
+    resources["secrets"] = json!([{"name": "url", "data": "postgres://app:tea%2Ffor2@db/shop"}]);
+    let gateway = Process::start(json!({"resources": resources}));
+    let reply = get(gateway.addr(), "/app/swallow").await;
+    assert_eq!(reply.json(), "ERR_ACCESS_DENIED");
+    gateway.wait_for_line(&format!("add `{address}` to `permissions.net`"));
+    gateway.wait_for_line("password <hidden>");
+}

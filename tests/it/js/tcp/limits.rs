@@ -1,0 +1,135 @@
+//! Back-pressure in both directions, and the limits on sockets.
+
+use super::super::problem;
+use super::*;
+use std::sync::{Mutex, mpsc};
+use std::time::Duration;
+
+const MIB: usize = 1024 * 1024;
+
+fn with_limits(env: Value, limits: Value) -> Value {
+    let mut fields = fields(env);
+    for (name, value) in limits.as_object().unwrap() {
+        fields["limits"][name] = value.clone();
+    }
+    fields
+}
+
+#[tokio::test]
+async fn a_sender_waits_until_the_module_reads() {
+    let actions = "
+        open() { sockets = [net.connect(env.PORT, '127.0.0.1'), connect(`127.0.0.1:${env.PORT}`).readable]; },
+        buffered: () => sockets[0].readableLength <= 65536,
+        read: () => Promise.all(sockets.map(async (socket) => { let size = 0; for await (const chunk of socket) size += chunk.length; return size; })),";
+    let (stalled, has_stalled) = mpsc::channel();
+    let server = Server::start(move |mut stream| {
+        let chunk = vec![0; 64 * 1024];
+        let mut left = 32 * MIB;
+        stream.set_write_timeout(Some(Duration::from_millis(50)))?;
+        while left > 0 {
+            match stream.write(&chunk[..left.min(chunk.len())]) {
+                Ok(written) => left -= written,
+                Err(_) => {
+                    stream.set_write_timeout(None)?;
+                    stalled.send(()).unwrap();
+                }
+            }
+        }
+        Ok(())
+    });
+    let fields = with_limits(json!({"PORT": server.port}), json!({"memory": "16MiB"}));
+    let gateway = gateway(&[("app", &source("let sockets;", actions), fields)], None);
+    call(&gateway, "open").await;
+    for _ in 0..2 {
+        has_stalled.recv_timeout(DEADLINE).unwrap();
+    }
+    assert_eq!(call(&gateway, "buffered").await, true);
+    assert_eq!(call(&gateway, "read").await, json!([32 * MIB, 32 * MIB]));
+}
+
+#[tokio::test]
+async fn unsent_bytes_count_as_memory_unless_the_module_waits() {
+    let actions = "
+        async node() {
+            const socket = net.connect(env.STALLS, '127.0.0.1');
+            await once(socket, 'connect');
+            for (let i = 0; i < 64; i++) socket.write(chunk);
+        },
+        async workers() {
+            const socket = connect(`127.0.0.1:${env.STALLS}`);
+            await socket.opened;
+            const writer = socket.writable.getWriter();
+            await Promise.all(Array.from({ length: 64 }, () => writer.write(chunk)));
+        },
+        async patient() {
+            const socket = net.connect(env.COUNTS, '127.0.0.1');
+            for (let i = 0; i < 32; i++) if (!socket.write(chunk)) await once(socket, 'drain');
+            return Number(await text(socket.end()));
+        },";
+    let (_release, released) = mpsc::channel::<()>();
+    let released = Mutex::new(released);
+    let stalls = Server::start(move |_stream| {
+        let _ = released.lock().unwrap().recv();
+        Ok(())
+    });
+    let counts = Server::start(|mut stream| {
+        let size = std::io::copy(&mut stream, &mut std::io::sink())?;
+        write!(stream, "{size}")
+    });
+    let env = json!({"STALLS": stalls.port, "COUNTS": counts.port});
+    let source = source("const chunk = new Uint8Array(1024 * 1024);", actions);
+    let fields = with_limits(env, json!({"memory": "16MiB"}));
+    let gateway = gateway(&[("app", &source, fields)], None);
+    for path in ["/app/node", "/app/workers"] {
+        problem(&get(gateway.addr(), path).await, 500, "module_limit");
+    }
+    assert_eq!(call(&gateway, "patient").await, 32 * MIB);
+}
+
+#[tokio::test]
+async fn connects_count_as_fetches_and_queries_do_not() {
+    let actions = "
+        async queries() {
+            const socket = net.connect(env.PORT, '127.0.0.1');
+            for (let i = 0; i < 10; i++) await ask(socket, 'query');
+        },
+        connects: () => Promise.all([1, 2, 3].map(() => connect(`127.0.0.1:${env.PORT}`).opened)),";
+    let server = Server::echo();
+    let fields = with_limits(json!({"PORT": server.port}), json!({"fetches": 2}));
+    let gateway = serving(actions, fields);
+    call(&gateway, "queries").await;
+    let reply = get(gateway.addr(), "/app/connects").await;
+    problem(&reply, 500, "module_limit");
+}
+
+#[tokio::test]
+async fn an_engine_with_too_many_sockets_is_replaced_and_closes_them() {
+    let actions = "
+        async leak() {
+            let opened = 0;
+            const error = await failure((async () => { for (;; opened++) await connect(`127.0.0.1:${env.PORT}`).opened; })());
+            return [opened, error instanceof Error];
+        },
+        async tidy() {
+            for (let i = 0; i < 130; i++) await closing(net.connect(env.PORT, '127.0.0.1').end());
+        },";
+    let server = Server::echo();
+    let fields = with_limits(json!({"PORT": server.port}), json!({"fetches": 1000}));
+    let gateway = serving(actions, fields);
+    assert_eq!(call(&gateway, "leak").await, json!([128, true]));
+    server.wait_until_ended(128).await;
+    call(&gateway, "tidy").await;
+}
+
+#[tokio::test]
+async fn an_exception_in_a_listener_does_not_stop_the_socket() {
+    let actions = "
+        async twice() {
+            const socket = net.connect(env.PORT, '127.0.0.1');
+            await new Promise((resolve) => socket.once('data', () => { resolve(); throw new Error('oops'); }).write('first'));
+            return ask(socket, 'second');
+        },";
+    let server = Server::echo();
+    let gateway = serving(actions, fields(json!({"PORT": server.port})));
+    assert_eq!(call(&gateway, "twice").await, "second");
+}

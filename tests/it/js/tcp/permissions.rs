@@ -1,0 +1,96 @@
+//! What a socket may reach, and that shadow copies reach nothing.
+
+use super::*;
+
+#[tokio::test]
+async fn sockets_and_lookups_have_the_permissions_of_fetch() {
+    let actions = "
+        async reach({ url }) {
+            const host = url.searchParams.get('host');
+            const attempts = [once(net.connect(env.PORT, host), 'connect'), once(tls.connect(env.PORT, host), 'connect'), connect(`${host}:${env.PORT}`).opened];
+            return Promise.all(attempts.map(async (attempt) => (await failure(attempt)).message));
+        },
+        lookup: () => codeOf(dns.promises.lookup('localhost')),
+        allowed: () => ask(net.connect(env.PORT, 'localhost'), 'in'),";
+    let server = Server::echo();
+    let port = server.port;
+    let with = |permissions: Value| {
+        let mut fields = fields(json!({"PORT": port}));
+        fields["permissions"] = permissions;
+        bundle(&[("app", &source("", actions), fields)], None)
+    };
+    let gateway = TestGateway::start(with(json!({})));
+    for (permissions, lookup) in [
+        (json!({}), "ERR_ACCESS_DENIED"),
+        (json!({"net": []}), "ERR_ACCESS_DENIED"),
+        (json!({"net": ["*"]}), "ERR_ACCESS_DENIED"),
+        (json!({"net": ["127.0.0.1:1", "localhost:1"]}), "no failure"),
+    ] {
+        gateway.apply(with(permissions.clone())).await;
+        for host in ["127.0.0.1", "localhost"] {
+            let hint = format!("add `{host}:{port}` to `permissions.net` of module `app`");
+            let messages = call(&gateway, &format!("reach?host={host}")).await;
+            for message in messages.as_array().unwrap() {
+                let message = message.as_str().unwrap_or_default();
+                assert!(message.ends_with(&hint), "{permissions}: {messages}");
+            }
+        }
+        assert_eq!(call(&gateway, "lookup").await, lookup, "{permissions}");
+    }
+    assert_eq!(server.accepted(), 0);
+    let exact = json!({"net": [format!("localhost:{port}")]});
+    gateway.apply(with(exact)).await;
+    assert_eq!(call(&gateway, "allowed").await, "in");
+}
+
+#[tokio::test]
+async fn a_changed_permission_closes_a_kept_socket() {
+    let server = Server::echo();
+    let source = source(
+        "const kept = net.connect(env.PORT, '127.0.0.1').on('error', () => {});",
+        "ask: () => ask(kept, 'hello')",
+    );
+    let mut fields = fields(json!({"PORT": server.port}));
+    let gateway = gateway(&[("app", &source, fields.clone())], None);
+    assert_eq!(server.accepted(), 0);
+    for _ in 0..3 {
+        assert_eq!(call(&gateway, "ask").await, "hello");
+    }
+    assert_eq!(server.accepted(), 1);
+    fields["permissions"] = json!({"net": []});
+    gateway
+        .apply(bundle(&[("app", &source, fields)], None))
+        .await;
+    server.wait_until_ended(1).await;
+}
+
+#[tokio::test]
+async fn shadow_copies_are_discarded_and_never_connect() {
+    let live = Server::echo();
+    let candidate = Server::echo();
+    let source = source(
+        "const kept = net.connect(env.PORT, '127.0.0.1').on('error', () => {});",
+        "ask: () => ask(kept, 'hello')",
+    );
+    let using = |server: &Server| {
+        let fields = fields(json!({"PORT": server.port}));
+        bundle(&[("app", &source, fields)], None)
+    };
+    let gateway = TestGateway::configured(using(&live), json!({"proxy": {"workers": 1}}));
+    let start =
+        json!({"changes": {"modules": using(&candidate)["modules"]}, "steps": ["shadow", "hold"]});
+    let started = gateway.admin("POST", "/api/v1/rollout", Some(start)).await;
+    assert!(started.status.is_success(), "{}", started.text());
+    for _ in 0..5 {
+        assert_eq!(call(&gateway, "ask").await, "hello");
+    }
+    poll_until(DEADLINE, "five discarded copies", async || {
+        let diff = gateway
+            .admin("GET", "/api/v1/rollout/1/diff", None)
+            .await
+            .json();
+        diff["routes"][0]["discarded"] == 5
+    })
+    .await;
+    assert_eq!(candidate.accepted(), 0);
+}

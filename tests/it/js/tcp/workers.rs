@@ -1,0 +1,132 @@
+//! The streams and promises of `cloudflare:sockets`, and the binding `hyperdrive`.
+
+use super::*;
+use dgate_tests::upstream::ClosedPort;
+use std::net::Shutdown;
+use std::sync::mpsc;
+
+#[tokio::test]
+async fn closed_is_settled_however_a_socket_ends() {
+    let actions = "
+        async halfOpen() {
+            const socket = connect(`127.0.0.1:${env.SHOUT}`, { allowHalfOpen: true });
+            const writer = socket.writable.getWriter();
+            writer.write(bytes('tea'));
+            await writer.close();
+            const answer = await new Response(socket.readable).text();
+            await socket.closed;
+            return [answer, (await socket.opened).remoteAddress === `127.0.0.1:${env.SHOUT}`];
+        },
+        async serverLeaves() {
+            const socket = connect({ hostname: '127.0.0.1', port: env.SILENT });
+            await socket.closed;
+            await socket.close();
+            return (await failure(socket.writable.getWriter().write(bytes('late')))).message;
+        },
+        async refused() {
+            const socket = connect(`127.0.0.1:${env.CLOSED}`);
+            const written = socket.writable.getWriter().write(bytes('lost'));
+            return Promise.all([socket.opened, socket.closed, written, socket.readable.getReader().read(), socket.close()].map(codeOf));
+        },
+        async closedWhileConnecting() {
+            const socket = connect(`127.0.0.1:${env.CLOSED}`);
+            await socket.close();
+            return Promise.all([socket.opened, socket.closed].map(codeOf));
+        },
+        async ownBuffer() {
+            const socket = connect(`127.0.0.1:${env.SHOUT}`);
+            await new Blob(['abc']).stream().pipeTo(socket.writable);
+            const reader = socket.readable.getReader({ mode: 'byob' });
+            const reads = [];
+            for (let i = 0; i < 3; i++) reads.push(await reader.read(new Uint8Array(2)));
+            return reads.map(({ value, done }) => [value.length, done]);
+        },
+        invalid: () => Promise.all([
+            async () => connect('127.0.0.1'),
+            async () => connect(`127.0.0.1:${env.SHOUT}`, { secureTransport: 'yes' }),
+            async () => connect(`127.0.0.1:${env.SHOUT}`).startTls(),
+            () => connect(`127.0.0.1:${env.SHOUT}`).writable.getWriter().write('text'),
+        ].map(async (use) => (await failure(use())).name)),";
+    let closed = ClosedPort::new();
+    let shout = Server::start(shout);
+    let silent = Server::start(|_| Ok(()));
+    let env = json!({"CLOSED": closed.addr().port(), "SHOUT": shout.port, "SILENT": silent.port});
+    let refused = "ECONNREFUSED";
+    let results = json!({
+        "halfOpen": ["TEA", true],
+        "serverLeaves": "the socket is closed",
+        "refused": [refused, refused, refused, refused, "no failure"],
+        "closedWhileConnecting": ["ERR_SOCKET_CLOSED", "no failure"],
+        "ownBuffer": [[2, false], [1, false], [0, true]],
+        "invalid": ["TypeError", "TypeError", "TypeError", "TypeError"],
+    });
+    expect(&serving(actions, fields(env)), results).await;
+}
+
+#[tokio::test]
+async fn earlier_writes_arrive_after_a_close_and_after_the_end_of_the_server() {
+    let actions = "
+        async close() {
+            const socket = connect(`127.0.0.1:${env.PORT}`, { allowHalfOpen: true });
+            const writer = socket.writable.getWriter();
+            await Promise.all([writer.write(bytes('before ')), writer.write(bytes('close')), socket.close()]);
+        },
+        async halfOpen() {
+            const socket = connect(`127.0.0.1:${env.PORT}`, { allowHalfOpen: true });
+            await new Response(socket.readable).text();
+            await new Blob(['after the end']).stream().pipeTo(socket.writable);
+            await socket.closed;
+        },";
+    let (sender, received) = mpsc::channel();
+    let server = Server::start(move |stream| {
+        stream.shutdown(Shutdown::Write)?;
+        sender.send(std::io::read_to_string(stream)?).unwrap();
+        Ok(())
+    });
+    let gateway = serving(actions, fields(json!({"PORT": server.port})));
+    for (action, text) in [("close", "before close"), ("halfOpen", "after the end")] {
+        call(&gateway, action).await;
+        assert_eq!(received.recv_timeout(DEADLINE).unwrap(), text);
+    }
+}
+
+/// A module whose binding `DB` has this URL.
+fn with_database(url: &str) -> Value {
+    let actions = "
+        parts: () => ({ ...env.DB }),
+        use: async () => (await failure((async () => `${env.DB.connectionString}`)())).message,
+        query: () => ask(net.connect(env.DB.port, env.DB.host), 'select 1'),";
+    let mut fields = fields(json!({}));
+    fields["env"] = json!({"DB": {"hyperdrive": "url"}});
+    let mut bundle = bundle(&[("app", &source("", actions), fields)], None);
+    bundle["secrets"] = json!([{"name": "url", "data": url}]);
+    bundle
+}
+
+#[tokio::test]
+async fn hyperdrive_has_the_parts_of_its_secret_and_follows_it() {
+    let url = "postgres://ann%40eu:p%2Fw@[::1]/shop?sslmode=disable";
+    let gateway = TestGateway::start(with_database(url));
+    let parts = json!({"connectionString": url, "host": "::1", "port": 5432, "user": "ann@eu", "password": "p/w", "database": "shop"});
+    assert_eq!(call(&gateway, "parts").await, parts);
+
+    gateway.apply(with_database("mysql://app@db/shop\n")).await;
+    assert_eq!(call(&gateway, "parts").await["port"], 3306);
+    let deleted = gateway.admin("DELETE", "/api/v1/secret/default/url", None);
+    assert_eq!(deleted.await.status, 409);
+
+    gateway.apply(with_database("db:5432")).await;
+    let message = call(&gateway, "use").await.to_string();
+    assert!(message.contains("env.DB cannot be used: its secret is not the URL of a database"));
+}
+
+#[tokio::test]
+async fn with_hyperdrive_a_socket_ends_with_its_request() {
+    let server = Server::echo();
+    let url = format!("postgres://app@127.0.0.1:{}/shop", server.port);
+    let gateway = TestGateway::start(with_database(&url));
+    for connections in 1..=3 {
+        assert_eq!(call(&gateway, "query").await, "select 1");
+        server.wait_until_ended(connections).await;
+    }
+}
