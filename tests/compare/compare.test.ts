@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { type Counts, judge, renew, rustcVersion } from "./baseline.ts";
 import { parseH2load, parseWrk } from "./load.ts";
-import { isNoisy, median, type Result, type Row, ratio, tables } from "./report.ts";
+import { isNoisy, meanToWorkerd, median, type Result, type Row, ratio, tables } from "./report.ts";
 import { parsePeers } from "./scenarios.ts";
 
 const WRK = `Running 1s test @ http://127.0.0.1:40123/hello
@@ -77,6 +77,16 @@ Memory (PSS), in MiB:
 | start | 1,234.6 |
 `;
   assert.equal(tables(rows), expected);
+});
+
+test("the mean of the functions beside workerd is geometric", () => {
+  const row = (times: Record<string, number>) => {
+    const results = Object.entries(times).map(([gateway, cpu]) => [gateway, [{ figures: { cpu } }]] as const);
+    return { results: new Map(results) } as unknown as Row;
+  };
+  const rows = [row({ DGate: 5, workerd: 10 }), row({ DGate: 1, Lua: 9 }), row({ DGate: 80, workerd: 10 })];
+  assert.match(meanToWorkerd(rows), /of 2 functions: 2\.00\n$/);
+  assert.equal(meanToWorkerd(rows.slice(1)), "");
 });
 
 test("--peers takes known names in any case, or none", () => {

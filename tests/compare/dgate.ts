@@ -29,9 +29,12 @@ export const NUMBERED = {
 };
 
 function modules(site: Site, { fn, worker }: Setup, limits?: object): object[] {
-  if (worker) return [{ name: "fn", source_file: site.write("worker.js", bundle(worker)), limits }];
+  const permissions = fn === "fetch" || worker === "fanout" ? { net: ["127.0.0.1"] } : undefined;
+  if (worker) {
+    const env = { UPSTREAM: `http://${site.upstream}` };
+    return [{ name: "fn", source_file: site.write("worker.js", bundle(worker)), env, permissions, limits }];
+  }
   if (!fn) return [];
-  const permissions = fn === "fetch" ? { net: ["127.0.0.1"] } : undefined;
   return [{ name: "fn", source: functions(site.upstream)[fn], permissions, limits }];
 }
 

@@ -8,7 +8,7 @@ import { parseArgs } from "node:util";
 import { BASELINE_FILE, type Conditions, type Counts, judge, renew, rustcVersion, TOLERANCE } from "./baseline.ts";
 import { measure, type Options } from "./measure.ts";
 import { stopAll } from "./processes.ts";
-import { median, type Row, series, summary, tables } from "./report.ts";
+import { meanToWorkerd, median, type Row, series, summary, tables } from "./report.ts";
 import { type Gateway, PEER_NAMES, type Peer, parsePeers, range, SCENARIOS, type Scenario } from "./scenarios.ts";
 import { missingPrograms } from "./tools.ts";
 import { allowedCores } from "./usage.ts";
@@ -29,7 +29,7 @@ Options:
   --seconds N     Length of a run, after a warm-up of one second, or five beside workerd [default: 3]
   --peers LIST    Peers that take part, or none [default: ${PEER_NAMES.join(",")}]
   --instructions  Count DGate's instructions per request with callgrind, and save profiles in ${TARGET}/compare
-  --requests N    Requests that --instructions counts [default: ${DEFAULT_REQUESTS}; fn-markdown sends 1/32 of them]
+  --requests N    Requests that --instructions counts [default: ${DEFAULT_REQUESTS}; slow functions send 1/8 or 1/32 of them]
   -h, --help      Print help
 
 DGATE_BIN names the binary. Without it, the release build is made and measured. CADDY_BIN, TRAEFIK_BIN and WORKERD_BIN
@@ -190,7 +190,7 @@ for (const scenario of scenarios) {
 }
 process.exitCode = rows.length === scenarios.length ? 0 : 1;
 if (!baseline) {
-  process.stdout.write(tables(rows));
+  process.stdout.write(tables(rows) + meanToWorkerd(rows));
 } else if (rows.length > 0) {
   const now = counts(rows, { architecture: machine(), rustc: rustcVersion(readFileSync(binary)), requests });
   if (isBlessing) bless(baseline, now);

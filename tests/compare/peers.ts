@@ -119,10 +119,14 @@ function workerd(site: Site, { worker }: Setup): string[] {
     using Workerd = import "/workerd/workerd.capnp";
     const config :Workerd.Config = (
       sockets = [(name = "http", address = "${site.http}", http = (), service = "fn")],
-      services = [(
-        name = "fn",
-        worker = (compatibilityDate = "2025-01-01", modules = [(name = "worker.js", esModule = embed "worker.js")]),
-      )],
+      services = [
+        (name = "fn", worker = (
+          compatibilityDate = "2025-01-01",
+          modules = [(name = "worker.js", esModule = embed "worker.js")],
+          bindings = [(name = "UPSTREAM", text = "http://${site.upstream}")],
+        )),
+        (name = "internet", network = (allow = ["local"])),
+      ],
     );`;
   return [program("workerd"), "serve", site.write("workerd.capnp", configuration)];
 }

@@ -86,6 +86,15 @@ export function tables(rows: Row[]): string {
   return texts.join("\n");
 }
 
+/** A line with the geometric mean of the ratios to workerd. It is empty for fewer than two functions. */
+export function meanToWorkerd(rows: Row[]): string {
+  const functions = rows.filter(({ results }) => results.has("workerd"));
+  if (functions.length < 2) return "";
+  const ratios = functions.map((row) => ratio(series(row, "DGate", "cpu"), series(row, "workerd", "cpu")));
+  const mean = ratios.reduce((product, one) => product * one) ** (1 / ratios.length);
+  return `\nCPU to workerd, as the geometric mean of ${ratios.length} functions: ${format(mean, 2)}\n`;
+}
+
 /** The line of progress for one run. */
 export function summary({ figures, noisy }: Result): string {
   const parts = Object.entries(figures).map(([name, n]) => `${name} ${format(n, FIGURES[name as Figure].digits)}`);

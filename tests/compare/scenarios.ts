@@ -1,13 +1,14 @@
 // What is measured: the requests, the responses that they must get, and the peers that take part.
 
-import { ARTICLE, ORDER, TOKEN } from "./samples.ts";
+import { ARTICLE, BOOKINGS, FEED, ORDER, PUSH, QUERY, ROOMS, TOKEN, USER_AGENT } from "./samples.ts";
 
 export const PEER_NAMES = ["nginx", "HAProxy", "Caddy", "Traefik", "njs", "Lua", "workerd"] as const;
 export type Peer = (typeof PEER_NAMES)[number];
 export type Gateway = "DGate" | Peer;
 export type Fn = "hello" | "modify" | "compute" | "fetch";
 /** A function with npm packages, in the folder `workers`. */
-export type Worker = "hono" | "jose" | "markdown";
+export type Worker =
+  "hono" | "jose" | "webhook" | "fanout" | "agent" | "template" | "reshape" | "graphql" | "xml" | "markdown";
 
 /** What a gateway is configured to do. Without fields, it sends every path to the upstream. */
 export interface Setup {
@@ -45,6 +46,9 @@ export interface Scenario extends Setup {
 export const HELLO =
   '{"message":"hello from upstream","service":"hello","version":1,"tags":["a","b","c"],"padding":"xxxx"}';
 export const LARGE = "0123456789abcdef".repeat(6400);
+
+/** What the function `fanout` keeps of `HELLO`. */
+const STATUS = { version: 1, tags: ["a", "b", "c"] };
 
 const JSON_TYPE = { "Content-Type": "application/json" };
 
@@ -116,6 +120,44 @@ export const SCENARIOS: Scenario[] = [
   worker("jose", "a function checks a JWT (HS256) with jose", {
     headers: { Authorization: `Bearer ${TOKEN}` },
     response: { user: "ann", scope: "orders" },
+  }),
+  worker("webhook", "a function checks the signature of a webhook with Octokit", {
+    body: PUSH.body,
+    headers: { ...JSON_TYPE, "X-Hub-Signature-256": PUSH.signature },
+    response: { branch: "main", commits: 10, files: 11 },
+  }),
+  worker("fanout", "a function merges three responses that zod validates", {
+    response: { users: STATUS, orders: STATUS, stock: STATUS },
+    connections: 8,
+  }),
+  worker("agent", "a function reads a User-Agent with ua-parser-js and isbot", {
+    headers: { "User-Agent": USER_AGENT },
+    response: { browser: "Chrome", system: "Android", device: "mobile" },
+    connections: 8,
+  }),
+  worker("template", "a function renders 30 rows with Mustache", {
+    body: ROOMS.data,
+    headers: JSON_TYPE,
+    response: ROOMS.html,
+    connections: 8,
+  }),
+  worker("reshape", "a function reshapes 44 KiB of JSON with radash", {
+    body: BOOKINGS.internal,
+    headers: JSON_TYPE,
+    response: BOOKINGS.public,
+    connections: 2,
+  }),
+  worker("graphql", "a function validates a query with graphql", {
+    body: JSON.stringify({ query: QUERY }),
+    headers: JSON_TYPE,
+    response: { fields: 12 },
+    connections: 2,
+  }),
+  worker("xml", "a function converts 5 KiB of XML with fast-xml-parser", {
+    body: FEED.xml,
+    headers: { "Content-Type": "application/rss+xml" },
+    response: FEED.items,
+    connections: 2,
   }),
   worker("markdown", "a function converts 2 KiB of Markdown with marked", {
     body: ARTICLE.markdown,

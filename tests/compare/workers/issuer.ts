@@ -1,4 +1,4 @@
-// What the token of the load and its check in jose.ts agree on.
+// What the signatures of the load and their checks in jose.ts and webhook.ts agree on.
 
 export const SECRET = "a-secret-only-for-the-comparison";
 export const ISSUER = "https://login.example.com";
