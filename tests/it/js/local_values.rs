@@ -87,7 +87,7 @@ async fn a_missing_locale_gives_one_warning() {
     let source = "const early = new Intl.NumberFormat('fr-FR');
         export function requestHandler(ctx) {
             const date = new Date();
-            for (const locale of ['de-DE', 'en-AU', 'en', 'en-GB', 'sv-SE', ['ja', 'en-US'], []]) date.toLocaleDateString(locale);
+            for (const locale of ['de-DE', 'en-AU', 'en', 'en-GB', 'sv-SE', 'default', ['ja', 'en-US'], []]) date.toLocaleDateString(locale);
             date.toLocaleDateString('en-US-u-ca-hebrew');
             [1].toLocaleString('de-DE');
             'a'.localeCompare('b', 'it') + 'a'.localeCompare('b', 'da');

@@ -117,7 +117,7 @@ async fn an_exception_is_shown_once_with_its_source_line_in_short_lines() {
     for once in ["soldout", "[cause]: nostock", "2 |   throw new Error("] {
         assert_eq!(output.matches(once).count(), 1, "{once} in {output}");
     }
-    assert!(output.lines().all(|line| line.len() < 320), "{output}");
+    assert!(output.lines().all(|line| line.len() < 350), "{output}");
     let admin = format!("http://{}", process.admin_addr());
     let log = ends(process.place().run(&["logs", "--admin", &admin]), 0).stdout;
     assert!(log.contains("request failed"), "{log}");

@@ -8,8 +8,16 @@ use super::record::{FieldValue, Record};
 use std::borrow::Cow;
 use tracing::Level;
 
-/// Returns the lines of the source to which a stack trace points, ready for a terminal.
-pub type SourceLines = Box<dyn Fn(&str) -> Option<String> + Send + Sync>;
+/// Finds the source to which a stack trace points.
+pub type SourceLines = Box<dyn Fn(&str) -> Option<SourcePlace> + Send + Sync>;
+
+/// A place in a source file.
+pub struct SourcePlace {
+    /// Such as `shop.ts:2:9`.
+    pub position: String,
+    /// The lines around it, ready for a terminal.
+    pub lines: String,
+}
 
 const MODULE: &str = "dgate::module";
 const FAILURE: &str = "dgate_core::layer::trace";
@@ -49,19 +57,25 @@ pub(super) fn write(
         style.write(out, &record);
         return;
     }
+    let place = source_lines.and_then(|find| find(&message));
     // The fields follow the first line, so that the frames stand alone.
     let mut lines = message.lines().map(shortened);
+    let mut first = lines.next().unwrap_or_default().into_owned();
+    if let Some(place) = &place {
+        first = format!("{}: {first}", place.position);
+    }
     record.fields.retain(|(name, _)| *name != "message");
-    let first = FieldValue::Bare(lines.next().unwrap_or_default().into_owned().into());
-    record.fields.insert(0, ("message", first));
+    record
+        .fields
+        .insert(0, ("message", FieldValue::Bare(first.into())));
     style.write(out, &record);
+    if let Some(place) = &place {
+        out.extend_from_slice(place.lines.as_bytes());
+        out.push(b'\n');
+    }
     for line in lines.take(MAX_EXCEPTION_LINES) {
         out.extend_from_slice(b"    ");
         escape::text(out, &line, Notation::Bare, 8 * MAX_EXCEPTION_LINE_BYTES);
-        out.push(b'\n');
-    }
-    if let Some(lines) = source_lines.and_then(|find| find(&message)) {
-        out.extend_from_slice(lines.as_bytes());
         out.push(b'\n');
     }
 }

@@ -60,8 +60,8 @@ export function warnOnce(subject: string, text: string): void {
 const EXTENSIONS = /-[a-z\d]-.*/;
 const ADVICE = "format the value yourself, or with a package that has its own locale data";
 
-/** These write numbers, lists and relative times as `en-US` does, apart from details. */
-const LIKE_AMERICAN = ["en-GB", "en-CA"];
+/** The first two ask for the default. The others write numbers, lists and relative times almost as `en-US` does. */
+const LIKE_AMERICAN = ["default", "und", "en-GB", "en-CA"];
 
 /** The first of `locales` that is available, or its language, and the tag that asked for it. `available` lists a language before its regions. */
 export function choose(locales: unknown, available: string[]): [locale: string, tag: string] {

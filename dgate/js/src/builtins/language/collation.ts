@@ -21,7 +21,7 @@ interface Key {
 const DEFAULT_RULES: Rules = { accents: true, case: true, upperFirst: false, numeric: false, ignorePunctuation: false };
 
 /** Languages that have no order of their own. */
-const DEFAULT_ORDER = ["de", "en", "fr", "ga", "id", "it", "ms", "nl", "pt", "sw", "und"];
+const DEFAULT_ORDER = ["de", "default", "en", "fr", "ga", "id", "it", "ms", "nl", "pt", "sw", "und"];
 
 const PUNCTUATION = "\t\n\v\f\r _-‐–—,;:!¡?¿.·'‘’‚‹›\"“”„«»()[]{}§¶@*/\\&#%•";
 const SYMBOLS = "`´¨^¯°©®+±÷×<=>¬|¦~";

@@ -23,7 +23,7 @@ use dgate_model::StartError;
 use dgate_model::config::{ConfigError, Limit, ListenAddr, Loaded};
 use dgate_model::resource::{Key, Kind, Spec, State};
 use dgate_server::{Inherited, Server};
-use dgate_telemetry::logging::{self, SourceLines};
+use dgate_telemetry::logging::{self, SourceLines, SourcePlace};
 use dgate_telemetry::ring::LogRing;
 use folder::Folder;
 use std::path::PathBuf;
@@ -64,8 +64,8 @@ pub(super) struct Dev {
 /// Finds the lines of an exception in the files that are served now.
 fn source_lines(texts: Arc<ArcSwap<Texts>>) -> SourceLines {
     Box::new(move |trace| {
-        let (place, lines) = texts.load().place(trace)?;
-        Some(format!("{}\n{lines}", logging::printable(&place)))
+        let (position, lines) = texts.load().place(trace)?;
+        Some(SourcePlace { position, lines })
     })
 }
 
