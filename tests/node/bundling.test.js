@@ -219,16 +219,17 @@ test("a bundle is the same in each folder, and contains no paths and no sources"
   assert.match(one.dgate("module", "build", "hello.ts", "--out", "lib/../hello.ts").text, /is an input/);
 });
 
-test("a bundle can have several MiB, loses its map if only the code fits, and one above the limit names its largest inputs", (t) => {
+test("a bundle can have several MiB, shrinks if it must, and one above the limit names its largest inputs", (t) => {
   const text = (mib) => `export default "${"x".repeat(mib << 20)}";`;
   const app = project(t, {
     "hello.ts": responds('import a from "big";', "a.length"),
     ...pack("big", { "index.js": text(3) }),
   });
   assert.equal(app.run("hello.ts"), String(3 << 20));
-  const withLargeMap = `export default "${"x".repeat(7.7 * 2 ** 20)}";\n${"globalThis.a = [1, 2, 3];\n".repeat(10_000)}`;
-  app.write(pack("big", { "index.js": withLargeMap }));
-  assert.match(app.dgate("module", "build", "hello.ts").stdout.slice(-40), /requestHandler\n};\n$/);
+  // esbuild indents these lines, and their source map is large too.
+  const lines = `export function deep() { ${"if (globalThis.a) {".repeat(40)} ${"a();".repeat(20_000)} ${"}".repeat(40)} }`;
+  app.write(pack("big", { "index.js": `${text(7)} ${lines} globalThis.deep = deep;` }));
+  assert.equal(app.run("hello.ts"), String(7 << 20));
   app.write(pack("big", { "index.js": text(9) }));
   assertInvalid(app.dgate("check", "hello.ts"), /more than 8MiB.*largest inputs are big \(92\d\d KiB\), hello\.ts/);
 });

@@ -220,9 +220,29 @@ impl Esbuild {
         )
     }
 
+    /// A finished bundle without its whitespace and its comments. Names stay.
+    pub(super) fn compact(&self, code: &str) -> Result<String, Vec<Message>> {
+        let banner = format!("--banner:js={}", dgate_typescript::BUNDLE);
+        let arguments = [
+            "--minify-whitespace",
+            "--log-level=error",
+            "--color=false",
+            &banner,
+        ];
+        self.run_with(&arguments, Some(code))?;
+        std::fs::read_to_string(self.scratch.join("stdout")).map_err(|error| self.failed(error))
+    }
+
+    /// Bundles the entry.
     fn run(&self, extra_arguments: &[&str]) -> Result<(), Vec<Message>> {
+        let mut arguments: Vec<_> = self.arguments.iter().map(String::as_str).collect();
+        arguments.extend(extra_arguments);
+        self.run_with(&arguments, self.stdin.as_deref())
+    }
+
+    fn run_with(&self, arguments: &[&str], stdin: Option<&str>) -> Result<(), Vec<Message>> {
         let status = self
-            .wait_for(extra_arguments)
+            .wait_for(arguments, stdin)
             .map_err(|error| self.failed(error))?;
         if status.success() {
             return Ok(());
@@ -245,8 +265,8 @@ impl Esbuild {
     }
 
     /// Files take the output, because a full pipe would block the program.
-    fn wait_for(&self, extra_arguments: &[&str]) -> io::Result<ExitStatus> {
-        let stdin = match &self.stdin {
+    fn wait_for(&self, arguments: &[&str], stdin: Option<&str>) -> io::Result<ExitStatus> {
+        let stdin = match stdin {
             Some(source) => {
                 std::fs::write(self.scratch.join("stdin"), source)?;
                 File::open(self.scratch.join("stdin"))?.into()
@@ -254,8 +274,7 @@ impl Esbuild {
             None => Stdio::null(),
         };
         let mut child = Command::new(&self.program)
-            .args(&self.arguments)
-            .args(extra_arguments)
+            .args(arguments)
             .current_dir(&self.root)
             // The result must depend on the project only.
             .env("NODE_PATH", self.scratch.join(REPLACEMENTS_FOLDER))

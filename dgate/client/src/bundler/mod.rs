@@ -106,7 +106,10 @@ impl<'a> Entry<'a> {
             code = lazy_files::divide(&code);
         }
         code = with_require(&code, &graph, modules);
-        let source = within_limit(code).map_err(|size| failed(too_large(size, &graph)))?;
+        let source = shrink(code, esbuild).map_err(to_problems)?;
+        if is_too_large(&source) {
+            return Err(failed(too_large(source.len(), &graph)));
+        }
         let with_file = |remark| format!("{}: {remark}", self.file.display());
         Ok(Bundled {
             source,
@@ -157,13 +160,17 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// Leaves out the source map if only the code fits. The error is the size of code that is still too large.
-fn within_limit(mut source: String) -> Result<String, usize> {
-    if source.len() as u64 > MAX_SOURCE.bytes() {
+fn is_too_large(source: &str) -> bool {
+    source.len() as u64 > MAX_SOURCE.bytes()
+}
+
+/// A bundle that is too large loses its source map, and then its whitespace.
+fn shrink(mut source: String, esbuild: &Esbuild) -> Result<String, Vec<Message>> {
+    if is_too_large(&source) {
         source.truncate(source.rfind(COMMENT).unwrap_or(source.len()));
     }
-    if source.len() as u64 > MAX_SOURCE.bytes() {
-        return Err(source.len());
+    if is_too_large(&source) {
+        return esbuild.compact(&source);
     }
     Ok(source)
 }
