@@ -207,7 +207,9 @@ fn with_require(code: &str, graph: &Graph, modules: &BTreeSet<String>) -> String
         return code.to_owned();
     };
     let (code, map) = code.split_at(end);
-    let other = "  throw new Error(`cannot find module '${name}': it is not in the bundle`);";
+    // Code that looks for an optional file expects the `code` of Node.
+    let other = "  const error = new Error(`cannot find module '${name}': it is not in the bundle`);\n  \
+        throw Object.assign(error, { code: \"MODULE_NOT_FOUND\" });";
     format!("{code}{imports}function require(name) {{\n{cases}{other}\n}}\n{map}")
 }
 

@@ -1,7 +1,7 @@
 // The conversion behind the functions and the streams of `node:zlib`, with Node's options and error codes.
 import { natives } from "dgate:idl";
 import { Buffer } from "dgate:node/buffer";
-import { coded, invalidValue, needInteger } from "dgate:node/errors";
+import { coded, needInteger } from "dgate:node/errors";
 import { constants } from "dgate:node/zlib_constants";
 
 /** `unzip` decompresses gzip or deflate, whichever the data is. */
@@ -63,7 +63,7 @@ export class Codec {
 
   constructor(format: Format, direction: Direction, options: Options) {
     if (options.dictionary !== undefined) {
-      throw invalidValue("options.dictionary", options.dictionary, "is not supported by DGate");
+      throw coded(TypeError, "ERR_INVALID_ARG_VALUE", "The option dictionary of node:zlib is not supported by DGate");
     }
     this.#format = format;
     this.#level = direction === "compress" ? levelOf(format, options) : undefined;

@@ -60,8 +60,9 @@ export class ZlibStream extends Transform {
   _read(size: number): void {
     const resume = this.#resume;
     this.#resume = undefined;
-    if (resume) resume();
-    else super._read(size);
+    resume?.();
+    // The chunk may have ended without more output, and then no further read follows.
+    if (this.#resume === undefined) super._read(size);
   }
 
   _destroy(error: Any, done: Callback): void {

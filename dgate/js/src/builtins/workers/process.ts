@@ -46,6 +46,21 @@ export function hrtime([seconds, nanoseconds]: [number, number] = [0, 0]): [numb
 }
 hrtime.bigint = () => BigInt(Math.round(performance.now() * 1e6));
 
+/** Stands for a standard stream. Each write is one record in the log. */
+function output(fd: number, level: "log" | "error") {
+  function write(chunk: string | Uint8Array, ...rest: unknown[]): boolean {
+    const text = typeof chunk === "string" ? chunk : new TextDecoder().decode(chunk);
+    console[level](text.replace(/\n$/, ""));
+    const done = rest.at(-1);
+    if (typeof done === "function") nextTick(done as () => void);
+    return true;
+  }
+  return { fd, isTTY: false, write };
+}
+
+export const stdout = output(1, "log");
+export const stderr = output(2, "error");
+
 export function exit(code = 0): never {
   throw new Error(`process.exit(${code}) cannot be used: a module has no process of its own`);
 }
@@ -98,8 +113,8 @@ export const setMaxListeners = emitterMethod("setMaxListeners");
 
 // biome-ignore format: a list
 export const process: object = {
-  arch, argv, cwd, emitWarning, env, execArgv, exit, getBuiltinModule, hrtime, nextTick, pid, platform, title, uptime,
-  version, versions,
+  arch, argv, cwd, emitWarning, env, execArgv, exit, getBuiltinModule, hrtime, nextTick, pid, platform, stderr, stdout,
+  title, uptime, version, versions,
   _eventsCount: 0, addListener, emit, eventNames, getMaxListeners, listenerCount, listeners, off, on, once,
   prependListener, prependOnceListener, rawListeners, removeAllListeners, removeListener, setMaxListeners,
 };
