@@ -24,4 +24,11 @@ export function createRequire(): (name: string) => unknown {
   return Object.assign(require, { resolve, cache: {} });
 }
 
-export default { builtinModules, createRequire, isBuiltin };
+/** Frameworks wrap its `require` while they load. That has no effect, because the bundler has resolved their imports. */
+export class Module {
+  require(name: string): unknown {
+    return createRequire()(name);
+  }
+}
+
+export default Object.assign(Module, { builtinModules, createRequire, isBuiltin, Module });
