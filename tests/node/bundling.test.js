@@ -76,7 +76,8 @@ test("CommonJS code can require the built-in Node modules", (t) => {
 });
 
 test("a require of a computed path fails with the code of Node", (t) => {
-  const code = 'try { require(require("path").join("/", "config.json")); } catch (error) { module.exports = error.code; }';
+  const code =
+    'try { require(require("path").join("/", "config.json")); } catch (error) { module.exports = error.code; }';
   const app = project(t, { "hello.ts": responds('import a from "a";', "a"), ...pack("a", { "index.js": code }) });
   assert.equal(app.run("hello.ts"), "MODULE_NOT_FOUND");
 });
