@@ -20,6 +20,7 @@ mod language;
 mod lifetimes;
 mod limits;
 mod local_values;
+mod long_calls;
 mod messages;
 mod node_context;
 mod parity;

@@ -3,6 +3,7 @@
 //! The limits apply to CPU time. Reading it takes longer than a small hook, so a thread does it only if its last value
 //! is old, and after long entries.
 
+use super::turns::Turns;
 use rustix::time::{ClockId, clock_gettime};
 use std::cell::Cell;
 use std::sync::Arc;
@@ -33,6 +34,8 @@ thread_local! {
 /// The clock of an engine, as described at the top of this file. The engine's interrupt handler and the watchdog share
 /// it.
 pub(crate) struct Clock {
+    /// The queue of the engine, in which other entries wait during a pause.
+    pub(crate) turns: Arc<Turns>,
     /// The value of [`now`] at the start of the entry. 0 while no thread is in the engine.
     entered_at: AtomicU64,
     /// The value of [`now`] at the end of the last pause, which may belong to an earlier entry. `u64::MAX` during a pause.
@@ -45,6 +48,8 @@ pub(crate) struct Clock {
     budget: AtomicU64,
     /// The thread's CPU time at the start, in nanoseconds.
     cpu_at_start: AtomicU64,
+    /// The CPU time that other threads have spent for the entry, in nanoseconds.
+    cpu_elsewhere: AtomicU64,
     tripped: AtomicBool,
     /// Whether the watchdog checks this engine.
     watched: AtomicBool,
@@ -53,6 +58,7 @@ pub(crate) struct Clock {
 impl Clock {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
+            turns: Arc::default(),
             entered_at: AtomicU64::new(0),
             resumed_at: AtomicU64::new(0),
             armed_at: AtomicU64::new(0),
@@ -60,6 +66,7 @@ impl Clock {
             deadline: AtomicU64::new(0),
             budget: AtomicU64::new(0),
             cpu_at_start: AtomicU64::new(0),
+            cpu_elsewhere: AtomicU64::new(0),
             tripped: AtomicBool::new(false),
             watched: AtomicBool::new(false),
         })
@@ -86,6 +93,7 @@ impl Clock {
             _ => thread_cpu_time(now),
         };
         self.cpu_at_start.store(cpu_at_start, Relaxed);
+        self.cpu_elsewhere.store(0, Relaxed);
         self.tripped.store(false, Relaxed);
         self.budget.store(budget, Relaxed);
         self.deadline.store(now.saturating_add(budget), Relaxed);
@@ -113,7 +121,23 @@ impl Clock {
     pub(crate) fn is_slice_over(&self) -> bool {
         let first_end = self.entered_at.load(Relaxed) + nanos(FIRST_SLICE);
         let later_end = self.resumed_at.load(Relaxed).saturating_add(nanos(SLICE));
-        self.budget.load(Relaxed) > nanos(GRACE) && now() >= first_end.max(later_end)
+        self.allows_pauses() && now() >= first_end.max(later_end)
+    }
+
+    /// Whether the entry has more time than [`GRACE`].
+    pub(super) fn allows_pauses(&self) -> bool {
+        self.budget.load(Relaxed) > nanos(GRACE)
+    }
+
+    /// Counts the CPU time that another thread has spent during a pause.
+    pub(super) fn add_cpu_time(&self, spent: Duration) {
+        self.cpu_elsewhere.fetch_add(nanos(spent), Relaxed);
+    }
+
+    /// Ends the time of the entry now.
+    pub(super) fn use_up(&self) {
+        self.budget.store(0, Relaxed);
+        self.deadline.store(0, Relaxed);
     }
 
     /// Runs a pause. The CPU time that the thread spends in it does not count.
@@ -184,7 +208,8 @@ impl Clock {
     }
 
     fn cpu_since_start(&self) -> u64 {
-        thread_cpu_time(now()).saturating_sub(self.cpu_at_start.load(Relaxed))
+        let here = thread_cpu_time(now()).saturating_sub(self.cpu_at_start.load(Relaxed));
+        here + self.cpu_elsewhere.load(Relaxed)
     }
 
     /// Ends the entry.
@@ -204,6 +229,13 @@ impl Clock {
         let elapsed = Duration::from_nanos(now.saturating_sub(entered_at));
         (entered_at > 0).then(|| (elapsed, self.module_index.load(Relaxed)))
     }
+}
+
+/// Runs work, and returns its CPU time.
+pub(super) fn cpu_time_of(work: impl FnOnce()) -> Duration {
+    let before = thread_cpu_time(now());
+    work();
+    Duration::from_nanos(thread_cpu_time(now()).saturating_sub(before))
 }
 
 fn nanos(time: Duration) -> u64 {

@@ -5,6 +5,7 @@
 use super::clock::Clock;
 use super::json_reader::{JsonReader, Token};
 use super::keys::Keys;
+use super::pausable::may_continue;
 use super::raw;
 use super::raw::light::{FirstItems, LightValue};
 use super::shapes::{KeyList, Shapes};
@@ -108,7 +109,7 @@ fn build<'js>(ctx: &Ctx<'js>, parser: &Parser<'js>, json: &str) -> Built<Value<'
     }
 }
 
-/// Counts steps. The engine's interrupt handler does not run in native loops, so they check the time themselves.
+/// Counts steps. The engine's interrupt handler does not run in native loops, so they check the time and pause themselves.
 pub(crate) struct StepCounter<'a> {
     clock: &'a Clock,
     count: Cell<u32>,
@@ -130,7 +131,7 @@ impl<'a> StepCounter<'a> {
         self.count.set(self.count.get() + 1);
         if self.count.get() >= STEPS_PER_CHECK {
             self.count.set(0);
-            self.is_out_of_time.set(self.clock.is_time_up());
+            self.is_out_of_time.set(!may_continue(self.clock));
         }
         !self.is_out_of_time.get()
     }

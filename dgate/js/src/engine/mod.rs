@@ -3,6 +3,7 @@
 //! - Per gateway: `services`, with `cache`, `store`, `threads` and `host_environment`.
 //! - Per module: `code`, `env` with `database`, `links` and `redaction`, `imports`, `meta`, `counters`, `sockets`, and `trace` for source positions.
 //! - Per engine: `vm`, `glue` and `lasting`; `clock`, `watchdog`, `turns` and `pausable` for time; `raw` for all `unsafe` code.
+//! - Per engine: `vm` and `glue`; `clock`, `watchdog`, `turns`, `pausable` and `long_calls` for time; `raw` for all `unsafe` code.
 //! - Per run of a hook: `call`, `pass_on`, `operation`, `waits`, `channel` and `failure`.
 //! - Per engine: `vm` and `glue`; `clock`, `watchdog`, `turns` and `pausable` for time; `raw` for all `unsafe` code.
 //! - Per run of a hook: `call`, `pass_on`, `operation` with its `call_site`, `waits`, `channel`, `failure`, and `exception` with its `causes`.
@@ -30,6 +31,7 @@ pub(super) mod json_reader;
 pub(super) mod keys;
 pub(super) mod lasting;
 pub(super) mod links;
+pub(super) mod long_calls;
 pub(super) mod meta;
 pub(super) mod metrics;
 pub(super) mod operation;

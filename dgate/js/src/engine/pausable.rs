@@ -1,5 +1,6 @@
 //! Work that enters an engine. On a worker it runs as a fiber, so that a long computation pauses for other requests.
 
+use super::clock::Clock;
 use super::raw::fiber::{self, Paused, Progress};
 use super::turns::on_worker;
 use futures_util::future::BoxFuture;
@@ -13,6 +14,18 @@ pub(crate) fn run<R: Send + 'static>(work: impl FnOnce() -> R + 'static) -> Prog
     } else {
         Progress::Done(work())
     }
+}
+
+/// Pauses if the entry has run long enough for that. Returns false if its CPU time is over. The engine's interrupt handler
+/// calls it, and so do native loops.
+pub(crate) fn may_continue(clock: &Clock) -> bool {
+    if clock.is_time_up() {
+        return false;
+    }
+    if fiber::can_pause() && clock.is_slice_over() {
+        clock.without_counting(|| clock.turns.pause(None));
+    }
+    true
 }
 
 /// A future whose polls may pause. The fiber owns the inner future during a poll, so this one can be dropped at any time.

@@ -87,10 +87,10 @@ impl Turns {
     }
 
     /// Lets the other tasks of this worker run in the middle of an entry. They keep out of the slot.
-    pub(crate) fn pause(&self) {
+    pub(super) fn pause(&self, until: fiber::Until) {
         self.is_taken.store(true, Relaxed);
         self.is_paused.store(true, Relaxed);
-        fiber::pause();
+        fiber::pause(until);
         self.is_paused.store(false, Relaxed);
         self.is_taken.store(false, Relaxed);
         self.resumed.notify_waiters();

@@ -11,7 +11,7 @@ use crate::engine::pass_on::PassOn;
 use crate::engine::pausable::{self, Pausable};
 use crate::engine::raw::fiber::Progress;
 use crate::engine::vm::Vm;
-use crate::invocation::group::SlotChoice;
+use crate::invocation::group::{Group, SlotChoice};
 use crate::invocation::slot::Slot;
 use crate::invocation::{Convert, Invocation, Opening, exported};
 use dgate_core::exchange::Client;
@@ -51,24 +51,18 @@ pub(super) fn then<'a, T: Send + 'static>(
 }
 
 impl JsModule {
-    /// The slot for the hooks of this request.
-    fn slot(&self, ctx: &Exchange, hook: Hook) -> Result<SlotChoice, Failure> {
+    /// The slot for the hooks of this request. `None` if the request needs one of its own, and has none yet.
+    fn slot(&self, ctx: &Exchange, hook: Hook) -> Option<SlotChoice> {
         let group = self.0.group.for_request(ctx);
         if self.0.isolation != Isolation::Request {
             let is_slot_already_kept =
                 hook == Hook::ResponseModifier && self.has(Hook::RequestModifier);
-            return Ok(group.slot_for((!is_slot_already_kept).then_some(ctx)));
+            return Some(group.slot_for((!is_slot_already_kept).then_some(ctx)));
         }
         let key = Arc::as_ptr(group) as usize;
         let slots: RequestSlots = ctx.vars().get().cloned().unwrap_or_default();
-        if let Some((_, slot)) = slots.0.iter().find(|(k, _)| *k == key) {
-            return Ok(SlotChoice::Ready(slot.clone()));
-        }
-        let slot = group.new_slot()?;
-        let mut vars = ctx.vars();
-        let slots = vars.get_or_insert_default::<RequestSlots>();
-        slots.0.push((key, slot.clone()));
-        Ok(SlotChoice::Ready(slot))
+        let (_, slot) = slots.0.into_iter().find(|(k, _)| *k == key)?;
+        Some(SlotChoice::Ready(slot))
     }
 
     /// The thread for the hooks of this request. All shadow copies use one, so that they cannot occupy the others.
@@ -158,8 +152,8 @@ impl JsModule {
         let must_queue =
             |slot: &Slot| slot.turns.is_taken() || run.is_shadow && slot.turns.is_needed();
         let slot = match self.slot(ctx, hook) {
-            Ok(SlotChoice::Ready(slot)) if !must_queue(&slot) => slot,
-            Ok(choice) => {
+            Some(SlotChoice::Ready(slot)) if !must_queue(&slot) => slot,
+            Some(choice) => {
                 let begun = begun.unwrap_or_else(Instant::now);
                 let begin = as_begin_fn(move |ctx, vm| arguments.call(ctx, vm));
                 return Either::Right(Pausable::new(async move {
@@ -169,9 +163,22 @@ impl JsModule {
                     run.end(&call, result, begun.elapsed())
                 }));
             }
-            Err(failure) => {
-                let took = begun.map_or(Duration::ZERO, |begun| begun.elapsed());
-                return Either::Left(ready(run.end(&call, Err(failure), took)));
+            None => {
+                let group = self.0.group.for_request(ctx).clone();
+                let exchange = ctx.clone();
+                let begun = begun.unwrap_or_else(Instant::now);
+                let begin = as_begin_fn(move |ctx, vm| arguments.call(ctx, vm));
+                // The slot is created in the fiber, so that a slow top level pauses too.
+                return Either::Right(Pausable::new(async move {
+                    let result = match new_request_slot(&group, &exchange) {
+                        Ok(choice) => {
+                            run_when_ready(choice, Some(hook), call.clone(), begun, begin, convert)
+                                .await
+                        }
+                        Err(failure) => Err(failure),
+                    };
+                    run.end(&call, result, begun.elapsed())
+                }));
             }
         };
         // The time in which another thread is still in the slot counts too.
@@ -194,6 +201,15 @@ impl JsModule {
             Progress::Paused(paused) => Either::Right(Pausable::new(paused.flatten())),
         }
     }
+}
+
+/// Creates the slot of a request for `isolation: request`.
+fn new_request_slot(group: &Arc<Group>, ctx: &Exchange) -> Result<SlotChoice, Failure> {
+    let slot = group.new_slot()?;
+    let mut vars = ctx.vars();
+    let slots = vars.get_or_insert_default::<RequestSlots>();
+    slots.0.push((Arc::as_ptr(group) as usize, slot.clone()));
+    Ok(SlotChoice::Ready(slot))
 }
 
 /// What the metrics and the error message of a hook need to know about its run.

@@ -16,6 +16,7 @@ use crate::engine::exception::{failure, thrown_with};
 use crate::engine::failure::{Failure, Limit};
 use crate::engine::lasting::{Lasting, Lifetimes};
 use crate::engine::operation::StartedOperation;
+use crate::engine::pausable::may_continue;
 use crate::engine::raw::interrupts::InterruptHandler;
 use crate::engine::raw::promises::address;
 use crate::engine::raw::{self, Memory, fiber};
@@ -99,13 +100,9 @@ impl Slot {
         runtime.set_max_stack_size(fiber::JAVASCRIPT_BYTES);
         let watched = clock.clone();
         let heap = memory.clone();
-        let turns = Arc::<Turns>::default();
-        let paused_turns = turns.clone();
+        let turns = clock.turns.clone();
         let interrupts = InterruptHandler::install(&context, &memory, move || {
-            if !watched.is_time_up() {
-                if fiber::can_pause() && watched.is_slice_over() {
-                    watched.without_counting(|| paused_turns.pause());
-                }
+            if may_continue(&watched) {
                 return false;
             }
             heap.make_room_for_interrupt();

@@ -3,7 +3,8 @@
 use super::algorithm::CryptoError;
 use super::key::CryptoKey;
 use super::modes::Cipher;
-use super::{Bytes, Material, charge};
+use super::{Bytes, Material, charge, operate};
+use crate::engine::long_calls::{self, time_for};
 use crate::engine::raw::{self, MemoryCharge};
 use rquickjs::class::Trace;
 use rquickjs::{ArrayBuffer, Class, Ctx, JsLifetime, Result};
@@ -28,15 +29,32 @@ pub(super) fn start<'js>(
     encrypt: bool,
     iv: Bytes,
 ) -> Result<Class<'js, CipherHandle>> {
-    let cipher = match &key.try_borrow()?.key {
+    let key = key.try_borrow()?.key.clone();
+    let cipher = operate(&ctx, time_for(iv.0.len()), move || match &*key {
         CryptoKey::Aes(key) => key.start(encrypt, &iv.0, 128),
         _ => Err(CryptoError::Operation("this key cannot encrypt")),
-    };
+    })?;
     let handle = CipherHandle {
-        cipher: Some(cipher.map_err(|error| error.throw(&ctx))?),
+        cipher: Some(cipher),
         _charge: charge(&ctx, 0)?,
     };
     Class::instance(ctx, handle)
+}
+
+/// Runs a step over this many bytes. The cipher stays usable after an error of the step.
+fn run_step<'js, T: Send + 'static>(
+    ctx: &Ctx<'js>,
+    handle: &Class<'js, CipherHandle>,
+    bytes: usize,
+    step: impl FnOnce(&mut Cipher) -> std::result::Result<T, CryptoError> + Send + 'static,
+) -> Result<T> {
+    let mut handle = handle.try_borrow_mut()?;
+    let cipher = handle.cipher.take();
+    let mut cipher = cipher.ok_or_else(|| ALREADY_FINISHED.throw(ctx))?;
+    let (result, cipher) =
+        long_calls::run(ctx, time_for(bytes), move || (step(&mut cipher), cipher))?;
+    handle.cipher = Some(cipher);
+    result.map_err(|error| error.throw(ctx))
 }
 
 /// See [`Cipher::authenticate`].
@@ -45,10 +63,9 @@ pub(super) fn authenticate<'js>(
     handle: Class<'js, CipherHandle>,
     data: Bytes,
 ) -> Result<()> {
-    let mut handle = handle.try_borrow_mut()?;
-    let cipher = handle.cipher.as_mut().ok_or(ALREADY_FINISHED);
-    let result = cipher.and_then(|cipher| cipher.authenticate(&data.0));
-    result.map_err(|error| error.throw(&ctx))
+    run_step(&ctx, &handle, data.0.len(), move |cipher| {
+        cipher.authenticate(&data.0)
+    })
 }
 
 /// See [`Cipher::update`].
@@ -58,10 +75,10 @@ pub(super) fn update<'js>(
     text: Bytes,
     padded: bool,
 ) -> Result<ArrayBuffer<'js>> {
-    let mut handle = handle.try_borrow_mut()?;
-    let cipher = handle.cipher.as_mut().ok_or(ALREADY_FINISHED);
-    let text = cipher.and_then(|cipher| cipher.update(text.0, padded));
-    raw::buffer(&ctx, &text.map_err(|error| error.throw(&ctx))?)
+    let text = run_step(&ctx, &handle, text.0.len(), move |cipher| {
+        cipher.update(text.0, padded)
+    })?;
+    raw::buffer(&ctx, &text)
 }
 
 /// See [`Cipher::finish`].

@@ -3,6 +3,7 @@
 use super::algorithm::Hash;
 use super::text::{self, Encoding};
 use super::{charge, check_cpu_limit};
+use crate::engine::long_calls::{self, time_for};
 use crate::engine::raw::{self, MemoryCharge};
 use aws_lc_rs::{digest, hmac};
 use md5::{Digest, Md5};
@@ -65,6 +66,15 @@ impl HashState {
         let padded = |pad: u8| Md5::new_with_prefix(block.map(|byte| byte ^ pad));
         Self::Md5(Box::new((padded(0x36), Some(padded(0x5c)))))
     }
+
+    fn updated(mut self, data: &[u8]) -> Self {
+        match &mut self {
+            Self::Plain(context) => context.update(data),
+            Self::Keyed(context) => context.update(data),
+            Self::Md5(hashes) => hashes.0.update(data),
+        }
+        self
+    }
 }
 
 impl Hasher {
@@ -84,7 +94,10 @@ impl Hasher {
     ) -> Result<Option<Class<'js, Self>>> {
         let name = text::string(&ctx, &name)?;
         let key = key.0.map(|key| input_bytes(&ctx, &key, None)).transpose()?;
-        let state = HashState::for_node(&name, key.as_deref());
+        let estimate = time_for(key.as_ref().map_or(0, Vec::len));
+        let state = long_calls::run(&ctx, estimate, move || {
+            HashState::for_node(&name, key.as_deref())
+        })?;
         state.map(|state| Self::create(ctx, state)).transpose()
     }
 
@@ -105,7 +118,8 @@ impl Hasher {
     ) -> Result<Class<'js, Self>> {
         let hash = parse_hash(&ctx, &name)?;
         let key = input_bytes(&ctx, &key, None)?;
-        let state = HashState::keyed(hash.hmac(), &key);
+        let estimate = time_for(key.len());
+        let state = long_calls::run(&ctx, estimate, move || HashState::keyed(hash.hmac(), &key))?;
         Self::create(ctx, state)
     }
 }
@@ -122,15 +136,9 @@ impl Hasher {
         // Before the borrow, because reading a view can run JavaScript that calls this object.
         let data = input_bytes(&ctx, &data, encoding.0.as_ref())?;
         let mut hasher = this.0.try_borrow_mut()?;
-        match hasher
-            .state
-            .as_mut()
-            .ok_or_else(|| already_finished(&ctx))?
-        {
-            HashState::Plain(context) => context.update(&data),
-            HashState::Keyed(context) => context.update(&data),
-            HashState::Md5(hashes) => hashes.0.update(&data),
-        }
+        let state = hasher.state.take().ok_or_else(|| already_finished(&ctx))?;
+        let state = long_calls::run(&ctx, time_for(data.len()), move || state.updated(&data))?;
+        hasher.state = Some(state);
         drop(hasher);
         Ok(this.0)
     }
@@ -195,7 +203,8 @@ fn input_bytes<'js>(
     check_cpu_limit(ctx)?;
     if data.is_string() {
         let encoding = self::parse_encoding(ctx, encoding)?.unwrap_or(Encoding::Utf8);
-        let bytes = encoding.decode(text::string(ctx, data)?);
+        let text = text::string(ctx, data)?;
+        let bytes = long_calls::run(ctx, time_for(text.len()), move || encoding.decode(text))?;
         return bytes.ok_or_else(|| {
             Exception::throw_type(ctx, "the text is not valid in the given encoding")
         });

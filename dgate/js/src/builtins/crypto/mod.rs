@@ -4,15 +4,16 @@
 //! `crypto.js` implements the W3C interface: names, parameters, usages and formats. The functions here take a parsed
 //! key and bytes, and run one operation per call. Key material never becomes a JavaScript value, except by an export.
 //!
-//! Operations run synchronously in the engine. Most of them take microseconds. The others have a limit: imported RSA
-//! keys have at most 8192 bits and new ones 4096 (creating one takes seconds of the invocation's CPU time), and PBKDF2
-//! has at most 600 000 iterations. `scrypt.ts` limits scrypt. None starts after the CPU time of the invocation is over.
+//! Operations are synchronous for the engine. Most of them take microseconds. Those that `cost.rs` expects to be long leave
+//! the worker. They cannot be interrupted, so each has a limit: imported RSA keys have at most 8192 bits and new ones 4096,
+//! `secret.rs` limits PBKDF2 and HKDF, and `scrypt.ts` limits scrypt. None starts after the CPU time of the invocation is over.
 
 mod aes;
 mod algorithm;
 #[cfg(test)]
 pub(crate) mod cases;
 mod cipher;
+mod cost;
 mod curves;
 mod der;
 mod hasher;
@@ -33,6 +34,7 @@ use self::jwk::Jwk;
 use self::key::{Algorithm, CryptoKey, Data};
 use super::builtin::Builtin;
 use crate::engine::json::time_limit_error;
+use crate::engine::long_calls::{self, time_for};
 use crate::engine::raw::scrypt::ScryptCost;
 use crate::engine::raw::{self, MemoryCharge};
 use crate::engine::text::Text;
@@ -43,6 +45,8 @@ use rquickjs::{
     Array, ArrayBuffer, Class, Ctx, Exception, FromJs, Function, IntoJs, JsLifetime, Object,
     Result, TypedArray, Value,
 };
+use std::sync::Arc;
+use std::time::Duration;
 
 #[rustfmt::skip]
 pub(super) const PARTS: &[Builtin] = &[
@@ -69,7 +73,7 @@ const OBJECT_OVERHEAD_BYTES: usize = 1024;
 #[rquickjs::class(rename = "KeyMaterial")]
 pub(crate) struct Material {
     #[qjs(skip_trace)]
-    key: CryptoKey,
+    key: Arc<CryptoKey>,
     #[qjs(skip_trace)]
     _charge: Option<MemoryCharge>,
 }
@@ -146,6 +150,15 @@ fn check_cpu_limit(ctx: &Ctx<'_>) -> Result<()> {
     }
 }
 
+/// Runs an operation, on another thread if it is expected to be long, and throws its error.
+fn operate<T: Send + 'static>(
+    ctx: &Ctx<'_>,
+    estimate: Duration,
+    operation: impl FnOnce() -> std::result::Result<T, CryptoError> + Send + 'static,
+) -> Result<T> {
+    long_calls::run(ctx, estimate, operation)?.map_err(|error| error.throw(ctx))
+}
+
 /// Counts an object with a secret of this size towards the memory limit. `None` in an engine without limits.
 fn charge(ctx: &Ctx<'_>, size: usize) -> Result<Option<MemoryCharge>> {
     let vm = vm(ctx).ok();
@@ -205,12 +218,18 @@ fn timing_safe_equal(ctx: Ctx<'_>, a: Bytes, b: Bytes) -> Result<bool> {
             "the inputs must have the same length",
         ));
     }
-    Ok(constant_time::verify_slices_are_equal(&a.0, &b.0).is_ok())
+    long_calls::run(&ctx, time_for(a.0.len()), move || {
+        constant_time::verify_slices_are_equal(&a.0, &b.0).is_ok()
+    })
 }
 
 fn hash<'js>(ctx: Ctx<'js>, hash: u32, data: Bytes) -> Result<ArrayBuffer<'js>> {
     let hash = Hash::from_index(hash).map_err(|error| error.throw(&ctx))?;
-    raw::buffer(&ctx, digest::digest(hash.digest(), &data.0).as_ref())
+    let estimate = time_for(data.0.len());
+    let sum = long_calls::run(&ctx, estimate, move || {
+        digest::digest(hash.digest(), &data.0)
+    })?;
+    raw::buffer(&ctx, sum.as_ref())
 }
 
 fn import_key<'js>(
@@ -265,9 +284,9 @@ fn generate_key<'js>(
     bits: u32,
 ) -> Result<Vec<Class<'js, Material>>> {
     check_cpu_limit(&ctx)?;
-    let generated = Algorithm::new(&algorithm, parameter)
-        .and_then(|algorithm| CryptoKey::generate(algorithm, bits));
-    let (first, second) = generated.map_err(|error| error.throw(&ctx))?;
+    let algorithm = Algorithm::new(&algorithm, parameter).map_err(|error| error.throw(&ctx))?;
+    let estimate = cost::of_new_key(algorithm);
+    let (first, second) = operate(&ctx, estimate, move || CryptoKey::generate(algorithm, bits))?;
     let keys = std::iter::once(first).chain(second);
     keys.map(|key| material(&ctx, key)).collect()
 }
@@ -290,8 +309,10 @@ fn sign<'js>(
     data: Bytes,
     option: u32,
 ) -> Result<ArrayBuffer<'js>> {
-    let signature = key.try_borrow()?.key.sign(&data.0, option);
-    raw::buffer(&ctx, &signature.map_err(|error| error.throw(&ctx))?)
+    let key = key.try_borrow()?.key.clone();
+    let estimate = cost::of_operation(&key, data.0.len());
+    let signature = operate(&ctx, estimate, move || key.sign(&data.0, option))?;
+    raw::buffer(&ctx, &signature)
 }
 
 fn verify<'js>(
@@ -301,8 +322,11 @@ fn verify<'js>(
     data: Bytes,
     option: u32,
 ) -> Result<bool> {
-    let verified = key.try_borrow()?.key.verify(&signature.0, &data.0, option);
-    verified.map_err(|error| error.throw(&ctx))
+    let key = key.try_borrow()?.key.clone();
+    let estimate = cost::of_operation(&key, data.0.len());
+    operate(&ctx, estimate, move || {
+        key.verify(&signature.0, &data.0, option)
+    })
 }
 
 /// See [`Parameters`] for `iv`, `extra` and `bits`.
@@ -314,13 +338,17 @@ fn encrypt<'js>(
     Bytes(extra): Bytes,
     bits: u32,
 ) -> Result<ArrayBuffer<'js>> {
-    let parameters = Parameters {
-        iv: &iv,
-        extra: &extra,
-        bits,
-    };
-    let text = key.try_borrow()?.key.encrypt(parameters, text.0);
-    raw::buffer(&ctx, &text.map_err(|error| error.throw(&ctx))?)
+    let key = key.try_borrow()?.key.clone();
+    let estimate = cost::of_operation(&key, text.0.len() + iv.len() + extra.len());
+    let text = operate(&ctx, estimate, move || {
+        let parameters = Parameters {
+            iv: &iv,
+            extra: &extra,
+            bits,
+        };
+        key.encrypt(parameters, text.0)
+    })?;
+    raw::buffer(&ctx, &text)
 }
 
 /// See [`Parameters`] for `iv`, `extra` and `bits`.
@@ -332,13 +360,17 @@ fn decrypt<'js>(
     Bytes(extra): Bytes,
     bits: u32,
 ) -> Result<ArrayBuffer<'js>> {
-    let parameters = Parameters {
-        iv: &iv,
-        extra: &extra,
-        bits,
-    };
-    let text = key.try_borrow()?.key.decrypt(parameters, text.0);
-    raw::buffer(&ctx, &text.map_err(|error| error.throw(&ctx))?)
+    let key = key.try_borrow()?.key.clone();
+    let estimate = cost::of_operation(&key, text.0.len() + iv.len() + extra.len());
+    let text = operate(&ctx, estimate, move || {
+        let parameters = Parameters {
+            iv: &iv,
+            extra: &extra,
+            bits,
+        };
+        key.decrypt(parameters, text.0)
+    })?;
+    raw::buffer(&ctx, &text)
 }
 
 fn agree<'js>(
@@ -359,17 +391,20 @@ fn hkdf<'js>(
     info: Bytes,
     len: u32,
 ) -> Result<ArrayBuffer<'js>> {
-    let key = key.try_borrow()?;
-    let derived = Hash::from_index(hash).and_then(|hash| {
+    let key = key.try_borrow()?.key.clone();
+    let hash = Hash::from_index(hash).map_err(|error| error.throw(&ctx))?;
+    let estimate = cost::of_derivation(hash, len, 1, info.0.len());
+    let estimate = estimate + cost::of_operation(&key, salt.0.len());
+    let derived = operate(&ctx, estimate, move || {
         secret::hkdf(
-            derivation_secret(&key.key)?,
+            derivation_secret(&key)?,
             hash,
             &salt.0,
             &info.0,
             len as usize,
         )
-    });
-    raw::buffer(&ctx, derived.map_err(|error| error.throw(&ctx))?.bytes())
+    })?;
+    raw::buffer(&ctx, derived.bytes())
 }
 
 fn pbkdf2<'js>(
@@ -380,17 +415,19 @@ fn pbkdf2<'js>(
     iterations: u32,
     len: u32,
 ) -> Result<ArrayBuffer<'js>> {
-    let key = key.try_borrow()?;
-    let derived = Hash::from_index(hash).and_then(|hash| {
+    let key = key.try_borrow()?.key.clone();
+    let hash = Hash::from_index(hash).map_err(|error| error.throw(&ctx))?;
+    let estimate = cost::of_derivation(hash, len, iterations, salt.0.len());
+    let derived = operate(&ctx, estimate, move || {
         secret::pbkdf2(
-            derivation_secret(&key.key)?,
+            derivation_secret(&key)?,
             hash,
             &salt.0,
             iterations,
             len as usize,
         )
-    });
-    raw::buffer(&ctx, derived.map_err(|error| error.throw(&ctx))?.bytes())
+    })?;
+    raw::buffer(&ctx, derived.bytes())
 }
 
 /// Its working memory counts towards the memory limit while it runs.
@@ -409,13 +446,23 @@ fn scrypt(
         block_size,
         parallelization,
     };
+    let mixed = cost.mixed_bytes() as usize;
+    if secret::repeats_too_much(Hash::Sha256, mixed, salt.len())
+        || secret::repeats_too_much(Hash::Sha256, len as usize, mixed)
+    {
+        let message =
+            "scrypt would hash more than 256 MiB: use a shorter salt or key, or a lower r or p";
+        return Err(Exception::throw_range(&ctx, message));
+    }
     let working_memory = charge(&ctx, cost.memory())?;
-    let derived = raw::scrypt::scrypt(password.bytes(), &salt, cost, len as usize);
+    let estimate = cost::of_scrypt(cost, salt.len(), len) + time_for(password.bytes().len());
+    let derived = long_calls::run(&ctx, estimate, move || {
+        raw::scrypt::scrypt(password.bytes(), &salt, cost, len as usize).map(secret::Secret::new)
+    })?;
     drop(working_memory);
-    let Some(derived) = derived.map(secret::Secret::new) else {
+    let Some(derived) = derived else {
         return Err(Exception::throw_range(&ctx, "no memory for scrypt"));
     };
-    check_cpu_limit(&ctx)?;
     raw::buffer(&ctx, derived.bytes())
 }
 
@@ -434,6 +481,7 @@ fn material<'js>(ctx: &Ctx<'js>, key: CryptoKey) -> Result<Class<'js, Material>>
         _ => 1,
     };
     let _charge = charge(ctx, copies * (key.bits() / 8))?;
+    let key = Arc::new(key);
     Class::instance(ctx.clone(), Material { key, _charge })
 }
 

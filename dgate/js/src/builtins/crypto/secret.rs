@@ -8,6 +8,9 @@ use std::num::NonZeroU32;
 /// interrupted.
 const MAX_ITERATIONS: u64 = 600_000;
 
+/// Maximum number of bytes that a derivation hashes again for the further blocks of its result.
+const MAX_REPEATED_BYTES: usize = 256 * 1024 * 1024;
+
 /// Bytes that are overwritten when dropped.
 pub(super) struct Secret(Box<[u8]>);
 
@@ -63,6 +66,12 @@ impl Hmac {
     }
 }
 
+/// Whether a result of `len` bytes is too much work, because each of its blocks hashes the same long input.
+pub(super) fn repeats_too_much(hash: Hash, len: usize, input_len: usize) -> bool {
+    let further_blocks = len.div_ceil(hash.len()).saturating_sub(1);
+    further_blocks.saturating_mul(input_len) > MAX_REPEATED_BYTES
+}
+
 /// HKDF (RFC 5869).
 pub(super) fn hkdf(
     secret: &Secret,
@@ -80,6 +89,11 @@ pub(super) fn hkdf(
     let too_long = |_| {
         CryptoError::Operation("the output of HKDF is limited to 255 times the length of the hash")
     };
+    if repeats_too_much(hash, len, info.len()) {
+        return Err(CryptoError::Operation(
+            "HKDF would hash more than 256 MiB: use a shorter info or result",
+        ));
+    }
     let extracted = hkdf::Salt::new(hash.hkdf(), salt).extract(secret.bytes());
     let info = [info];
     let expanded = extracted.expand(&info, Len(len)).map_err(too_long)?;
@@ -105,6 +119,11 @@ pub(super) fn pbkdf2(
     if blocks.saturating_mul(iterations.into()) > MAX_ITERATIONS {
         return Err(CryptoError::Operation(
             "PBKDF2 is limited to 600000 iterations over all blocks",
+        ));
+    }
+    if repeats_too_much(hash, len, salt.len()) {
+        return Err(CryptoError::Operation(
+            "PBKDF2 would hash more than 256 MiB: use a shorter salt or result",
         ));
     }
     let mut out = vec![0; len];

@@ -4,6 +4,7 @@
 use super::memory::{ByteCounter, ENTRY_BYTES};
 use super::plan::{Handler, Plan};
 use crate::engine::clock::Clock;
+use crate::engine::pausable::may_continue;
 use lol_html::errors::RewritingError;
 use lol_html::html_content::{Comment, Doctype, DocumentEnd, EndTag, SourceLocation, TextChunk};
 use lol_html::send::{Element, ElementContentHandlers, HtmlRewriter};
@@ -17,7 +18,7 @@ use std::sync::Arc;
 /// Maximum size of the records for one piece of input.
 const MAX_RECORD_BYTES: usize = 16 * 1024 * 1024;
 
-/// Counts the calls of handlers, and ends the parser when the `cpu` limit is over.
+/// Counts the calls of handlers. It pauses the parser for other requests, and ends it when the `cpu` limit is over.
 pub(super) struct CallCounter {
     pub(super) calls: u64,
     clock: Arc<Clock>,
@@ -38,10 +39,10 @@ impl CallCounter {
     }
 
     pub(super) fn check(&self) -> Result<(), &'static str> {
-        if self.clock.is_time_up() {
-            Err("the module exceeded `limits.cpu`")
-        } else {
+        if may_continue(&self.clock) {
             Ok(())
+        } else {
+            Err("the module exceeded `limits.cpu`")
         }
     }
 }

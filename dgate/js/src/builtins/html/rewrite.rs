@@ -5,6 +5,7 @@ use super::plan::{Plan, Rule};
 use super::record::Recorder;
 use super::replay::Replayer;
 use super::selector;
+use crate::engine::long_calls::{self, time_for};
 use crate::engine::raw::{self, MemoryCharge};
 use crate::engine::text::{JsonText, Text};
 use crate::engine::vm::vm;
@@ -70,9 +71,14 @@ fn start(
     if plan.rules.iter().any(|(selector, _)| selector.is_some()) {
         plan.universal_selector = Some(selector::parse(&ctx, "*")?);
     }
+    let clock = vm.clock.clone();
+    let (recorder, replayer) = long_calls::run(&ctx, time_for(length.pow(2) / 16), move || {
+        let recorder = Recorder::new(&plan, clock.clone());
+        (recorder, Replayer::new(&plan, clock))
+    })?;
     let parsers = Some(Box::new(Parsers {
-        recorder: Recorder::new(&plan, vm.clock.clone()),
-        replayer: Replayer::new(&plan, vm.clock.clone()),
+        recorder,
+        replayer,
         incomplete: IncompleteToken::default(),
         _fixed_charge: fixed_charge,
         variable_charge: None,

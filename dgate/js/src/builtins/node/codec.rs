@@ -1,8 +1,10 @@
 //! Native functions of `codec.ts`: the encodings of `Buffer`, and comparing and searching bytes.
 //!
 //! Like Node, the decoders accept any text: `"6g"` as hex is empty, and base64 skips unknown characters. Each function
-//! takes linear time, and holds at most a few copies of a value that the engine has already counted.
+//! takes linear time, and holds at most a few copies of a value that the engine has already counted. Long conversions
+//! leave the worker.
 
+use crate::engine::long_calls::{self, time_for_text};
 use crate::engine::raw;
 use crate::engine::text::{self, Text};
 use memchr::memmem;
@@ -33,8 +35,10 @@ fn encode<'js>(
     if encoding == "utf8" {
         return raw::bytes_array(&ctx, text::text(&string)?.as_bytes());
     }
-    let bytes = raw::with_bytes(&string, |text| match encoding.as_str() {
-        "utf16le" => utf16_units(text).flat_map(u16::to_le_bytes).collect(),
+    let text = raw::with_bytes(&string, <[u8]>::to_vec)?;
+    let estimate = time_for_text(text.len());
+    let bytes = long_calls::run(&ctx, estimate, move || match encoding.as_str() {
+        "utf16le" => utf16_units(&text).flat_map(u16::to_le_bytes).collect(),
         "hex" => from_hex(&low_bytes(text)),
         "base64" | "base64url" => from_base64(&low_bytes(text)),
         _ => low_bytes(text),
@@ -64,11 +68,11 @@ fn utf16_units(text: &[u8]) -> impl Iterator<Item = u16> {
 }
 
 /// The low byte of each code unit.
-fn low_bytes(text: &[u8]) -> Vec<u8> {
+fn low_bytes(text: Vec<u8>) -> Vec<u8> {
     if text.is_ascii() {
-        return text.to_vec();
+        return text;
     }
-    utf16_units(text).map(|unit| unit as u8).collect()
+    utf16_units(&text).map(|unit| unit as u8).collect()
 }
 
 /// Decodes pairs of digits up to the first invalid one.
@@ -111,14 +115,22 @@ fn decode<'js>(
     Text(encoding): Text,
 ) -> Result<Option<JsString<'js>>> {
     let bytes = bytes(&view);
-    let text = match encoding.as_str() {
-        "latin1" => Some(encoding_rs::mem::decode_latin1(&bytes)),
-        "ascii" => Some(bytes.iter().map(|byte| char::from(byte & 0x7f)).collect()),
-        "utf16le" => encoding_rs::UTF_16LE
-            .decode_without_bom_handling_and_without_replacement(&bytes[..bytes.len() & !1]),
-        _ => Some(encoding_rs::UTF_8.decode_without_bom_handling(&bytes).0),
-    };
+    let estimate = time_for_text(bytes.len());
+    let text = long_calls::run(&ctx, estimate, move || text_of(bytes, &encoding))?;
     text.map(|text| JsString::from_str(ctx, &text)).transpose()
+}
+
+fn text_of(bytes: Vec<u8>, encoding: &str) -> Option<String> {
+    let text = match encoding {
+        "latin1" => encoding_rs::mem::decode_latin1(&bytes).into_owned(),
+        "ascii" => bytes.iter().map(|byte| char::from(byte & 0x7f)).collect(),
+        "utf16le" => encoding_rs::UTF_16LE
+            .decode_without_bom_handling_and_without_replacement(&bytes[..bytes.len() & !1])?
+            .into_owned(),
+        _ => String::from_utf8(bytes)
+            .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned()),
+    };
+    Some(text)
 }
 
 /// A lone surrogate has three bytes, like its replacement.

@@ -1,10 +1,12 @@
 //! Native functions of `encoding.js` for `TextEncoder` and `TextDecoder`, based on `encoding_rs`.
 
-use std::sync::{Mutex, PoisonError};
+use std::borrow::Cow;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use encoding_rs::{CoderResult, Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use rquickjs::{Array, Class, Ctx, Function, JsLifetime, Object, Result, TypedArray, class::Trace};
 
+use crate::engine::long_calls::{self, time_for_text};
 use crate::engine::raw;
 use crate::engine::text::Text;
 
@@ -50,7 +52,24 @@ fn decode_all<'js>(
 ) -> Result<Option<rquickjs::String<'js>>> {
     let encoding = encoding(&name);
     let bytes = raw::copy_bytes(bytes.as_value()).unwrap_or_default();
-    let mut rest = bytes.as_slice();
+    let estimate = time_for_text(bytes.len());
+    let text = if long_calls::is_long(estimate) {
+        let decode = move || decoded(encoding, &bytes, fatal, keep_bom).map(Cow::into_owned);
+        long_calls::run(&ctx, estimate, decode)?.map(Cow::Owned)
+    } else {
+        decoded(encoding, &bytes, fatal, keep_bom)
+    };
+    text.map(|text| rquickjs::String::from_str(ctx, &text))
+        .transpose()
+}
+
+fn decoded<'a>(
+    encoding: &'static Encoding,
+    bytes: &'a [u8],
+    fatal: bool,
+    keep_bom: bool,
+) -> Option<Cow<'a, str>> {
+    let mut rest = bytes;
     if !keep_bom {
         let bom: &[u8] = match encoding {
             e if e == UTF_8 => b"\xef\xbb\xbf",
@@ -60,13 +79,11 @@ fn decode_all<'js>(
         };
         rest = rest.strip_prefix(bom).unwrap_or(rest);
     }
-    let text = if fatal {
+    if fatal {
         encoding.decode_without_bom_handling_and_without_replacement(rest)
     } else {
         Some(encoding.decode_without_bom_handling(rest).0)
-    };
-    text.map(|text| rquickjs::String::from_str(ctx, &text))
-        .transpose()
+    }
 }
 
 /// Creates a decoder that keeps the bytes of an incomplete character, for `{ stream: true }`.
@@ -86,7 +103,7 @@ fn decoder(
         ctx,
         StreamDecoder {
             fatal,
-            inner: Mutex::new(inner),
+            inner: Arc::new(Mutex::new(inner)),
         },
     )
 }
@@ -97,37 +114,50 @@ fn decoder(
 pub(crate) struct StreamDecoder {
     fatal: bool,
     #[qjs(skip_trace)]
-    inner: Mutex<Decoder>,
+    inner: Arc<Mutex<Decoder>>,
 }
 
 #[rquickjs::methods]
 impl StreamDecoder {
     /// Decodes the next chunk. Returns nothing if it is malformed and `fatal` is set.
-    fn decode(&self, bytes: TypedArray<'_, u8>, last: bool) -> Option<String> {
+    fn decode<'js>(
+        &self,
+        ctx: Ctx<'js>,
+        bytes: TypedArray<'js, u8>,
+        last: bool,
+    ) -> Result<Option<String>> {
         let bytes = raw::copy_bytes(bytes.as_value()).unwrap_or_default();
-        let mut decoder = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut text = String::new();
-        let mut rest = bytes.as_slice();
-        loop {
-            let capacity = if self.fatal {
-                decoder.max_utf8_buffer_length_without_replacement(rest.len())
-            } else {
-                decoder.max_utf8_buffer_length(rest.len())
-            };
-            text.reserve(capacity?);
-            let read = if self.fatal {
-                match decoder.decode_to_string_without_replacement(rest, &mut text, last) {
-                    (DecoderResult::InputEmpty, _) => return Some(text),
-                    (DecoderResult::Malformed(..), _) => return None,
-                    (DecoderResult::OutputFull, read) => read,
-                }
-            } else {
-                match decoder.decode_to_string(rest, &mut text, last) {
-                    (CoderResult::InputEmpty, ..) => return Some(text),
-                    (CoderResult::OutputFull, read, _) => read,
-                }
-            };
-            rest = &rest[read..];
-        }
+        let decoder = self.inner.clone();
+        let fatal = self.fatal;
+        long_calls::run(&ctx, time_for_text(bytes.len()), move || {
+            let mut decoder = decoder.lock().unwrap_or_else(PoisonError::into_inner);
+            decode_chunk(&mut decoder, &bytes, fatal, last)
+        })
+    }
+}
+
+fn decode_chunk(decoder: &mut Decoder, bytes: &[u8], fatal: bool, last: bool) -> Option<String> {
+    let mut text = String::new();
+    let mut rest = bytes;
+    loop {
+        let capacity = if fatal {
+            decoder.max_utf8_buffer_length_without_replacement(rest.len())
+        } else {
+            decoder.max_utf8_buffer_length(rest.len())
+        };
+        text.reserve(capacity?);
+        let read = if fatal {
+            match decoder.decode_to_string_without_replacement(rest, &mut text, last) {
+                (DecoderResult::InputEmpty, _) => return Some(text),
+                (DecoderResult::Malformed(..), _) => return None,
+                (DecoderResult::OutputFull, read) => read,
+            }
+        } else {
+            match decoder.decode_to_string(rest, &mut text, last) {
+                (CoderResult::InputEmpty, ..) => return Some(text),
+                (CoderResult::OutputFull, read, _) => read,
+            }
+        };
+        rest = &rest[read..];
     }
 }

@@ -4,6 +4,7 @@
 //! for this format are asynchronous, copy each part, and read backslashes as escapes.
 
 use crate::engine::json::time_limit_error;
+use crate::engine::pausable::may_continue;
 use crate::engine::raw;
 use crate::engine::text::Text;
 use crate::engine::vm::vm;
@@ -37,7 +38,7 @@ fn parts<'js>(
     while parts.len() < max_parts
         && let Some(part) = reader.part().map_err(invalid)?
     {
-        if vm.clock.is_time_up() {
+        if !may_continue(&vm.clock) {
             return Err(time_limit_error(&ctx));
         }
         let object = Object::new(ctx.clone())?;

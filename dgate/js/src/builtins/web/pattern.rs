@@ -3,6 +3,7 @@
 //! The crate turns a pattern into regular expressions. The engine runs them, so that the limit `cpu` applies.
 
 use crate::engine::json::time_limit_error;
+use crate::engine::long_calls::{self, time_for, time_for_text};
 use crate::engine::text::JsonText;
 use crate::engine::vm::vm;
 use regex::RegexBuilder;
@@ -10,6 +11,7 @@ use rquickjs::function::Func;
 use rquickjs::{Ctx, Exception, Object, Result};
 use serde::Serialize;
 use std::panic::{UnwindSafe, catch_unwind};
+use std::time::Duration;
 use urlpattern::quirks::{self, StringOrInit, UrlPatternInit};
 use urlpattern::regexp::RegExp;
 use urlpattern::{Error, RegexSyntax, UrlPatternOptions};
@@ -61,7 +63,7 @@ fn compile(ctx: Ctx<'_>, JsonText(json): JsonText) -> Result<String> {
     }
     let (input, base): (StringOrInit, Option<String>) =
         serde_json::from_str(&json).map_err(|_| rquickjs::Error::Unknown)?;
-    run_catching_panics(&ctx, move || {
+    run_catching_panics(&ctx, time_for(json.len().pow(2) / 4), move || {
         let init = match input {
             // The function for both forms would check the protocol in the syntax of Rust.
             StringOrInit::String(text) => {
@@ -82,7 +84,7 @@ fn compile(ctx: Ctx<'_>, JsonText(json): JsonText) -> Result<String> {
 /// Normalises the components of a URL that is given as an object. The result is null if they are invalid.
 fn components(ctx: Ctx<'_>, JsonText(json): JsonText) -> Result<String> {
     let init: UrlPatternInit = serde_json::from_str(&json).map_err(|_| rquickjs::Error::Unknown)?;
-    run_catching_panics(&ctx, move || {
+    run_catching_panics(&ctx, time_for_text(json.len()), move || {
         let input = quirks::process_match_input(StringOrInit::Init(init), None)?;
         Ok(input.and_then(|(input, _)| quirks::parse_match_input(input)))
     })
@@ -91,18 +93,16 @@ fn components(ctx: Ctx<'_>, JsonText(json): JsonText) -> Result<String> {
 /// Runs a function of the crate, which has assertions about its input. A failed one must not end the engine.
 fn run_catching_panics<T: Serialize>(
     ctx: &Ctx<'_>,
-    run: impl FnOnce() -> std::result::Result<T, Error> + UnwindSafe,
+    estimate: Duration,
+    run: impl FnOnce() -> std::result::Result<T, Error> + UnwindSafe + Send + 'static,
 ) -> Result<String> {
     if vm(ctx)?.clock.is_time_up() {
         return Err(time_limit_error(ctx));
     }
-    let reason = match catch_unwind(run) {
-        Ok(Ok(value)) => {
-            return serde_json::to_string(&value).map_err(|_| rquickjs::Error::Unknown);
-        }
-        Ok(Err(error)) => error.to_string(),
-        Err(_) => "it cannot be parsed".to_owned(),
-    };
-    let message = format!("invalid URL pattern: {reason}");
-    Err(Exception::throw_type(ctx, &message))
+    let json = long_calls::run(ctx, estimate, move || match catch_unwind(run) {
+        Ok(Ok(value)) => serde_json::to_string(&value).map_err(|error| error.to_string()),
+        Ok(Err(error)) => Err(error.to_string()),
+        Err(_) => Err("it cannot be parsed".to_owned()),
+    })?;
+    json.map_err(|reason| Exception::throw_type(ctx, &format!("invalid URL pattern: {reason}")))
 }

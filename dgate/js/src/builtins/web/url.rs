@@ -3,7 +3,10 @@
 //! The classes are written in JavaScript. There, a URL is its href and the offsets of its parts, so that a getter only
 //! slices a string and needs no native call. Parsing, setters and form encoding are native.
 
+use crate::engine::json::{StepCounter, time_limit_error};
+use crate::engine::long_calls::{self, time_for_text};
 use crate::engine::text::Text;
+use crate::engine::vm::vm;
 use rquickjs::{Array, Ctx, Function, Object, Result, function::Opt};
 use url::{Position, Url, form_urlencoded, quirks};
 
@@ -21,10 +24,12 @@ fn parse<'js>(
     Text(input): Text,
     base: Opt<Option<Text>>,
 ) -> Result<Option<Array<'js>>> {
-    let url = match base.0.flatten() {
+    let base = base.0.flatten().map(|Text(base)| base);
+    let estimate = time_for_text(input.len() + base.as_ref().map_or(0, String::len));
+    let url = long_calls::run(&ctx, estimate, move || match base {
         None => Url::parse(&input),
-        Some(Text(base)) => Url::parse(&base).and_then(|base| base.join(&input)),
-    };
+        Some(base) => Url::parse(&base).and_then(|base| base.join(&input)),
+    })?;
     url.ok()
         .map(|url| href_with_offsets(&ctx, &url))
         .transpose()
@@ -70,31 +75,40 @@ fn set<'js>(
     part: u8,
     Text(value): Text,
 ) -> Result<Option<Array<'js>>> {
-    let Ok(mut url) = Url::parse(&href) else {
-        return Ok(None);
-    };
+    let estimate = time_for_text(href.len() + value.len());
+    let url = long_calls::run(&ctx, estimate, move || with_part(&href, part, &value))?;
+    url.map(|url| href_with_offsets(&ctx, &url)).transpose()
+}
+
+fn with_part(href: &str, part: u8, value: &str) -> Option<Url> {
+    let mut url = Url::parse(href).ok()?;
     let mut changed = Ok(());
     match part {
-        0 => changed = quirks::set_protocol(&mut url, &value),
-        1 => changed = quirks::set_username(&mut url, &value),
-        2 => changed = quirks::set_password(&mut url, &value),
-        3 => changed = quirks::set_host(&mut url, &value),
-        4 => changed = quirks::set_hostname(&mut url, &value),
-        5 => changed = quirks::set_port(&mut url, &value),
-        6 => quirks::set_pathname(&mut url, &value),
-        7 => quirks::set_search(&mut url, &value),
-        _ => quirks::set_hash(&mut url, &value),
+        0 => changed = quirks::set_protocol(&mut url, value),
+        1 => changed = quirks::set_username(&mut url, value),
+        2 => changed = quirks::set_password(&mut url, value),
+        3 => changed = quirks::set_host(&mut url, value),
+        4 => changed = quirks::set_hostname(&mut url, value),
+        5 => changed = quirks::set_port(&mut url, value),
+        6 => quirks::set_pathname(&mut url, value),
+        7 => quirks::set_search(&mut url, value),
+        _ => quirks::set_hash(&mut url, value),
     }
-    if changed.is_err() {
-        return Ok(None);
-    }
-    href_with_offsets(&ctx, &url).map(Some)
+    changed.ok().map(|()| url)
 }
 
 /// Decodes `application/x-www-form-urlencoded` to a list of alternating names and values.
 fn query_parse<'js>(ctx: Ctx<'js>, Text(text): Text) -> Result<Array<'js>> {
-    let list = Array::new(ctx)?;
+    let list = Array::new(ctx.clone())?;
+    let vm = vm(&ctx).ok();
+    let steps = vm.as_ref().map(|vm| StepCounter::new(&vm.clock));
     for (index, (name, value)) in form_urlencoded::parse(text.as_bytes()).enumerate() {
+        if steps
+            .as_ref()
+            .is_some_and(|steps| !steps.step_within_time())
+        {
+            return Err(time_limit_error(&ctx));
+        }
         list.set(2 * index, &*name)?;
         list.set(2 * index + 1, &*value)?;
     }
@@ -103,11 +117,13 @@ fn query_parse<'js>(ctx: Ctx<'js>, Text(text): Text) -> Result<Array<'js>> {
 
 /// The inverse of [`query_parse`].
 fn query_text(list: Array<'_>) -> Result<String> {
-    let mut text = form_urlencoded::Serializer::new(String::new());
-    for index in (0..list.len()).step_by(2) {
-        let Text(name) = list.get(index)?;
-        let Text(value) = list.get(index + 1)?;
-        text.append_pair(&name, &value);
-    }
-    Ok(text.finish())
+    let texts = list.iter::<Text>().collect::<Result<Vec<_>>>()?;
+    let bytes = texts.iter().map(|Text(text)| text.len() + 1).sum();
+    long_calls::run(list.ctx(), time_for_text(bytes), move || {
+        let mut query = form_urlencoded::Serializer::new(String::new());
+        for [Text(name), Text(value)] in texts.as_chunks().0 {
+            query.append_pair(name, value);
+        }
+        query.finish()
+    })
 }

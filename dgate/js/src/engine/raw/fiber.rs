@@ -6,6 +6,7 @@
 
 use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
+use futures_util::future::BoxFuture;
 use std::cell::{Cell, RefCell};
 use std::mem::ManuallyDrop;
 use std::pin::Pin;
@@ -24,7 +25,10 @@ const STACK_BYTES: usize = 2 * JAVASCRIPT_BYTES + 4 * 1024 * 1024;
 /// Maximum number of unused stacks that a thread keeps.
 const MAX_SPARE_STACKS: usize = 8;
 
-type Running = Option<NonNull<Yielder<(), ()>>>;
+/// What a paused fiber waits for. With `None`, it only lets the other tasks run once.
+pub(crate) type Until = Option<BoxFuture<'static, ()>>;
+
+type Running = Option<NonNull<Yielder<(), Until>>>;
 
 thread_local! {
     static SPARE_STACKS: RefCell<Vec<DefaultStack>> = const { RefCell::new(Vec::new()) };
@@ -77,11 +81,11 @@ pub(crate) fn on_large_stack<T>(work: impl FnOnce() -> T) -> Option<T> {
 }
 
 /// Lets the other tasks of this thread run, if this code runs in a fiber.
-pub(crate) fn pause() {
+pub(crate) fn pause(until: Until) {
     let Some(yielder) = RUNNING.get() else { return };
     let _restore = RestoreRunning(Some(yielder));
     // SAFETY: `RUNNING` names a fiber only while the thread is on its stack, where the yielder lives.
-    unsafe { yielder.as_ref() }.suspend(());
+    unsafe { yielder.as_ref() }.suspend(until);
 }
 
 /// How far work has come when [`run`] returns.
@@ -98,31 +102,30 @@ pub(crate) fn run<R: Send + 'static>(work: impl FnOnce() -> R + 'static) -> Prog
     // A coroutine can capture only small values.
     let mut work = Some(work);
     let place = &raw mut work;
-    let mut coroutine = Coroutine::with_stack(stack, move |yielder: &Yielder<(), ()>, ()| {
+    let mut coroutine = Coroutine::with_stack(stack, move |yielder: &Yielder<(), Until>, ()| {
         RUNNING.set(Some(NonNull::from(yielder)));
         // SAFETY: this line runs in the first `resume` below, while the variable exists and nothing else uses it.
         let work = unsafe { (*place).take() };
         work.expect("a coroutine starts once")()
     });
-    let Some(result) = resume(&mut coroutine) else {
-        return Progress::Paused(continue_in_task(coroutine));
-    };
-    return_stack(coroutine.into_stack());
-    Progress::Done(result)
+    match resume(&mut coroutine) {
+        CoroutineResult::Return(result) => {
+            return_stack(coroutine.into_stack());
+            Progress::Done(result)
+        }
+        CoroutineResult::Yield(until) => Progress::Paused(continue_in_task(coroutine, until)),
+    }
 }
 
 /// Runs a fiber up to its next pause, or to its result.
-fn resume<R: 'static>(coroutine: &mut Coroutine<(), (), R>) -> Option<R> {
+fn resume<R: 'static>(coroutine: &mut Coroutine<(), Until, R>) -> CoroutineResult<Until, R> {
     let _restore = RestoreRunning(RUNNING.get());
-    match coroutine.resume(()) {
-        CoroutineResult::Return(result) => Some(result),
-        CoroutineResult::Yield(()) => None,
-    }
+    coroutine.resume(())
 }
 
 /// A fiber that has paused. If its runtime ends first, it is leaked, because the frames of the engine cannot unwind.
 struct PausedFiber<R: 'static> {
-    coroutine: ManuallyDrop<Coroutine<(), (), R>>,
+    coroutine: ManuallyDrop<Coroutine<(), Until, R>>,
     thread: ThreadId,
 }
 
@@ -130,15 +133,21 @@ struct PausedFiber<R: 'static> {
 unsafe impl<R: Send + 'static> Send for PausedFiber<R> {}
 
 impl<R: Send + 'static> PausedFiber<R> {
-    async fn finish(mut self) -> Option<R> {
+    async fn finish(mut self, mut until: Until) -> Option<R> {
         loop {
-            tokio::task::yield_now().await;
+            match until {
+                Some(event) => event.await,
+                None => tokio::task::yield_now().await,
+            }
             if std::thread::current().id() != self.thread {
                 return None;
             }
-            if let Some(result) = resume(&mut self.coroutine) {
-                return_stack(ManuallyDrop::into_inner(self.coroutine).into_stack());
-                return Some(result);
+            match resume(&mut self.coroutine) {
+                CoroutineResult::Return(result) => {
+                    return_stack(ManuallyDrop::into_inner(self.coroutine).into_stack());
+                    return Some(result);
+                }
+                CoroutineResult::Yield(next) => until = next,
             }
         }
     }
@@ -146,7 +155,10 @@ impl<R: Send + 'static> PausedFiber<R> {
 
 /// Continues a fiber to its end, also if nobody waits for it any more. The `cpu` limit bounds that.
 #[cold]
-fn continue_in_task<R: Send + 'static>(coroutine: Coroutine<(), (), R>) -> Paused<R> {
+fn continue_in_task<R: Send + 'static>(
+    coroutine: Coroutine<(), Until, R>,
+    until: Until,
+) -> Paused<R> {
     let (sender, receiver) = oneshot::channel();
     let fiber = PausedFiber {
         coroutine: ManuallyDrop::new(coroutine),
@@ -154,7 +166,7 @@ fn continue_in_task<R: Send + 'static>(coroutine: Coroutine<(), (), R>) -> Pause
     };
     // Boxed, so that tokio compiles its task machinery once.
     let task: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(async move {
-        if let Some(result) = fiber.finish().await {
+        if let Some(result) = fiber.finish(until).await {
             let _ = sender.send(result);
         }
     });

@@ -14,6 +14,12 @@ impl ScryptCost {
         let blocks = u128::from(self.blocks) + u128::from(self.parallelization) + 1;
         usize::try_from(128 * u128::from(self.block_size) * blocks).unwrap_or(usize::MAX)
     }
+
+    /// The bytes that the first PBKDF2 derives, and that are the salt of the second.
+    pub(crate) fn mixed_bytes(self) -> u32 {
+        let blocks = self.block_size.saturating_mul(self.parallelization);
+        blocks.saturating_mul(128)
+    }
 }
 
 /// Derives a key. `None` if the cost is invalid, or the memory is not available.

@@ -1,0 +1,109 @@
+//! Long native calls that cannot pause, such as PBKDF2. They leave the worker, and their fiber pauses until they return.
+//!
+//! The call stays synchronous for the module, and its CPU time counts towards the limit. Nothing can stop it halfway, so
+//! each caller bounds the size of its work. An engine that is not on a worker makes the call on its own thread.
+//!
+//! ```text
+//! let sum = long_calls::run(&ctx, long_calls::time_for(data.len()), move || digest(&data))?;
+//! ```
+
+use super::clock::{self, Clock, GRACE};
+use super::json::time_limit_error;
+use super::raw::fiber;
+use super::turns::on_worker;
+use super::vm::vm;
+use rquickjs::{Ctx, Exception, Result};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Semaphore, oneshot};
+
+/// The estimate from which a call is long. Leaving the worker costs about a twentieth of this.
+const LONG_CALL: Duration = Duration::from_millis(1);
+
+/// Maximum number of calls of one worker that run at the same time.
+const THREADS_PER_WORKER: usize = 4;
+
+/// How long a call waits for a thread. A paused hook outlives its client, so this bounds the backlog.
+const MAX_WAIT: Duration = Duration::from_secs(30);
+
+thread_local! { static FREE_THREADS: Arc<Semaphore> = Arc::new(Semaphore::new(THREADS_PER_WORKER)); }
+
+/// The estimate for one pass over this many bytes.
+pub(crate) fn time_for(bytes: usize) -> Duration {
+    Duration::from_nanos(bytes as u64)
+}
+
+/// The estimate for parsing or converting a text of this many bytes.
+pub(crate) fn time_for_text(bytes: usize) -> Duration {
+    time_for(bytes.saturating_mul(2))
+}
+
+/// Whether a call with this estimate would leave a worker.
+pub(crate) fn is_long(estimate: Duration) -> bool {
+    estimate >= LONG_CALL
+}
+
+/// Runs a native call. `estimate` is its time on a fast machine.
+///
+/// # Errors
+/// The call is long, and the CPU time is over before or after it, or it has got no thread.
+#[inline]
+pub(crate) fn run<R: Send + 'static>(
+    ctx: &Ctx<'_>,
+    estimate: Duration,
+    work: impl FnOnce() -> R + Send + 'static,
+) -> Result<R> {
+    if !is_long(estimate) {
+        return Ok(work());
+    }
+    let (sender, mut receiver) = oneshot::channel();
+    run_long(ctx, estimate, Box::new(move || drop(sender.send(work()))))?;
+    let result = receiver.try_recv();
+    result.map_err(|_| Exception::throw_internal(ctx, "a native call has failed"))
+}
+
+type Work = Box<dyn FnOnce() + Send>;
+
+#[cold]
+fn run_long(ctx: &Ctx<'_>, estimate: Duration, work: Work) -> Result<()> {
+    let Ok(clock) = vm(ctx).map(|vm| vm.clock.clone()) else {
+        work();
+        return Ok(());
+    };
+    // The call could neither leave the worker nor end in time.
+    if on_worker() && !clock.allows_pauses() && estimate > GRACE {
+        clock.use_up();
+    }
+    if clock.is_time_up() {
+        return Err(time_limit_error(ctx));
+    }
+    if fiber::can_pause() && clock.allows_pauses() {
+        let spent = run_on_thread(&clock, work).ok_or_else(|| {
+            let message = "too many slow operations wait for a thread: try again later";
+            Exception::throw_message(ctx, message)
+        })?;
+        clock.add_cpu_time(spent);
+    } else {
+        work();
+    }
+    if clock.is_time_up() {
+        return Err(time_limit_error(ctx));
+    }
+    Ok(())
+}
+
+/// Pauses until another thread has done the work, and returns its CPU time. `None` if no thread became free.
+fn run_on_thread(clock: &Clock, work: Work) -> Option<Duration> {
+    let free_threads = FREE_THREADS.with(Arc::clone);
+    let (sender, mut receiver) = oneshot::channel();
+    let wait = Box::pin(async move {
+        let Ok(Ok(_thread)) = tokio::time::timeout(MAX_WAIT, free_threads.acquire()).await else {
+            return;
+        };
+        let spent = dgate_model::blocking::spawn_blocking(|| clock::cpu_time_of(work)).await;
+        // After a panic, the caller misses the result.
+        let _ = sender.send(spent.unwrap_or_default());
+    });
+    clock.without_counting(|| clock.turns.pause(Some(wait)));
+    receiver.try_recv().ok()
+}

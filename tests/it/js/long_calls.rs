@@ -1,0 +1,170 @@
+//! Tests that long native calls let the only worker serve other requests, and count towards the `cpu` limit.
+
+use super::{gateway, problem};
+use dgate_tests::client::{Conn, get};
+use dgate_tests::gateway::TestGateway;
+use serde_json::json;
+use std::time::Duration;
+
+/// Each entry prepares its data, and returns a function with one long native call.
+const CALLS: &str = "import * as cache from 'dgate/cache';
+    import * as node from 'node:crypto';
+    import { Buffer } from 'node:buffer';
+    const { subtle } = crypto;
+    const large = () => new Uint8Array(8 << 20);
+    const key = (algorithm, usage) => subtle.importKey('raw', new Uint8Array(16), algorithm, false, [usage]);
+    const rsa = { name: 'RSA-PSS', hash: 'SHA-256', modulusLength: 2048, publicExponent: new Uint8Array([1, 0, 1]) };
+    const pbkdf2 = { name: 'PBKDF2', hash: 'SHA-512', salt: new Uint8Array(8), iterations: 100_000 };
+    const cbc = { name: 'AES-CBC', iv: new Uint8Array(16) };
+    const calls = {
+        deriveBits: async (base) => (base = await key('PBKDF2', 'deriveBits'), () => subtle.deriveBits(pbkdf2, base, 256)),
+        generateKey: () => () => subtle.generateKey(rsa, false, ['sign']),
+        digest: (data = large()) => () => subtle.digest('SHA-512', data),
+        sign: async (data = large(), secret) => (secret = await key({ name: 'HMAC', hash: 'SHA-512' }, 'sign'), () => subtle.sign('HMAC', secret, data)),
+        encrypt: async (data = large(), secret) => (secret = await key('AES-CBC', 'encrypt'), () => subtle.encrypt(cbc, secret, data)),
+        pbkdf2Sync: () => () => node.pbkdf2Sync('password', 'salt', 100_000, 32, 'sha512'),
+        scryptSync: () => () => node.scryptSync('password', 'salt', 32),
+        generateKeyPairSync: () => () => node.generateKeyPairSync('rsa', { modulusLength: 2048 }),
+        hash: (data = large(), hash = node.createHash('sha3-512')) => () => hash.update(data),
+        cipher: (data = large(), cipher = node.createCipheriv('aes-128-cbc', cbc.iv, cbc.iv)) => () => cipher.update(data),
+        json: (text = `[${'1.5,'.repeat(100_000)}1]`) => () => JSON.parse(text),
+        base64: (text = 'A'.repeat(1 << 20)) => () => Buffer.from(text, 'base64'),
+        decode: (data = new Uint8Array(1 << 20).fill(0xb0)) => () => new TextDecoder('gbk').decode(data),
+        url: (text = `http://a/${'{'.repeat(1 << 20)}`) => () => URL.canParse(text),
+    };
+    const ticks = async () => (await cache.get('ticks')) ?? 0;";
+
+/// Repeats a call until five other requests were answered during a single one. Pauses between calls let through fewer.
+const DURING_ONE_CALL: &str = "export const requestHandler = async (ctx) => {
+        const call = await calls[ctx.query.get('call')]();
+        for (;;) {
+            const before = await ticks();
+            await call();
+            if ((await ticks()) - before >= 5) return 'done';
+        }
+    };";
+
+const TICK: &str = "import * as cache from 'dgate/cache';
+    export const requestHandler = async () => { await cache.set('ticks', ((await cache.get('ticks')) ?? 0) + 1); return ''; };";
+
+/// Sends requests to the module `tick`, one after the other, until this one is answered. Returns its text.
+async fn beside_ticks(gateway: &TestGateway, path: &str) -> String {
+    let mut busy = Conn::open(gateway.addr())
+        .await
+        .within(Duration::from_secs(120));
+    busy.send(format!("GET {path} HTTP/1.1\r\nHost: h\r\n\r\n"))
+        .await;
+    let mut other = Conn::open(gateway.addr()).await;
+    let tick = async {
+        loop {
+            other.send("GET /tick/ HTTP/1.1\r\nHost: h\r\n\r\n").await;
+            assert_eq!(other.read_response().await.status, 200);
+        }
+    };
+    tokio::select! {
+        reply = busy.read_response() => reply.text(),
+        () = tick => unreachable!("the loop has no end"),
+    }
+}
+
+#[tokio::test]
+async fn other_requests_are_answered_during_one_native_call() {
+    let source = format!("{CALLS}{DURING_ONE_CALL}");
+    let limits = json!({"cpu": "10s", "wall": "2m", "memory": "256MiB"});
+    // An engine that has computed for long would leave the worker before the call, so each request gets a new one.
+    let fresh = json!({"limits": limits, "isolation": "request"});
+    let modules = [
+        ("fresh", &*source, fresh),
+        ("shared", &*source, json!({"limits": limits})),
+        ("tick", TICK, json!({})),
+    ];
+    let gateway = gateway(&modules, None);
+    assert_eq!(
+        beside_ticks(&gateway, "/shared/?call=deriveBits").await,
+        "done"
+    );
+    let calls = "generateKey digest sign encrypt pbkdf2Sync scryptSync generateKeyPairSync hash cipher json base64 decode url";
+    for call in calls.split(' ') {
+        let path = format!("/fresh/?call={call}");
+        assert_eq!(beside_ticks(&gateway, &path).await, "done", "{call}");
+    }
+}
+
+#[tokio::test]
+async fn other_requests_are_answered_during_the_top_level_of_a_request() {
+    // The cache is not available at the top level, so the other module records the times of its requests.
+    let slow = "const begun = Date.now(); while (Date.now() - begun < 300); const ended = Date.now();
+        import * as cache from 'dgate/cache';
+        export const requestHandler = async () => ((await cache.get('times')) ?? []).some((at) => at > begun && at < ended);";
+    let tick = "import * as cache from 'dgate/cache'; const times = new Set();
+        export const requestHandler = async () => { await cache.set('times', [...times.add(Date.now())]); return ''; };";
+    let modules = [
+        ("slow", slow, json!({"isolation": "request"})),
+        ("tick", tick, json!({})),
+    ];
+    let gateway = gateway(&modules, None);
+    get(gateway.addr(), "/tick/").await;
+    assert_eq!(beside_ticks(&gateway, "/slow/").await, "true");
+}
+
+#[tokio::test]
+async fn the_time_on_another_thread_counts_towards_the_limit() {
+    let source = "import { pbkdf2Sync } from 'node:crypto';
+        export const requestHandler = (ctx) => {
+            try { pbkdf2Sync('password', 'salt', Number(ctx.query.get('n')), 32, 'sha512'); } catch {}
+            return 'done';
+        };";
+    let limited = |cpu: &str| json!({"limits": {"cpu": cpu}});
+    // With so little time, an entry cannot pause.
+    let modules = [
+        ("m", source, limited("50ms")),
+        ("tiny", source, limited("5ms")),
+    ];
+    let gateway = gateway(&modules, None);
+    for path in ["/m/?n=600000", "/tiny/?n=600000"] {
+        problem(&get(gateway.addr(), path).await, 500, "module_limit");
+    }
+    assert_eq!(get(gateway.addr(), "/m/?n=10").await.text(), "done");
+}
+
+#[tokio::test]
+async fn more_calls_than_threads_all_get_their_own_result() {
+    let source = "import { pbkdf2Sync } from 'node:crypto';
+        export const requestHandler = (ctx) => pbkdf2Sync(ctx.query.get('p'), 'salt', 20_000, 8, 'sha1').toString('hex');";
+    let modules = [
+        ("m", source, json!({"isolation": "request"})),
+        ("inline", source, json!({"isolation": "thread"})),
+    ];
+    let gateway = gateway(&modules, None);
+    let addr = gateway.addr();
+    let derive = async |module: &str, password: usize| {
+        get(addr, &format!("/{module}/?p={password}")).await.text()
+    };
+    let keys = futures_util::future::join_all((0..12).map(|password| derive("m", password))).await;
+    for (password, key) in keys.iter().enumerate() {
+        assert_eq!(key.len(), 16, "{key}");
+        assert_eq!(*key, derive("inline", password).await);
+    }
+}
+
+#[tokio::test]
+async fn derivations_that_hash_a_long_input_for_each_block_are_refused() {
+    let source = "import * as node from 'node:crypto';
+        const long = new Uint8Array(2 << 20);
+        const calls = [
+            () => node.pbkdf2Sync('password', long, 1, 1 << 20, 'sha256'),
+            () => node.hkdfSync('sha256', 'key', 'salt', long, 8000),
+            () => node.scryptSync('password', long, 32, { N: 2, r: 8, p: 1000 }),
+            () => node.scryptSync('password', 'salt', 1 << 20, { N: 2, r: 8, p: 1000 }),
+        ];
+        export const requestHandler = () => calls.map((call) => { try { call(); } catch (error) { return error.message; } });";
+    let gateway = gateway(&[("m", source, json!({}))], None);
+    let messages = get(gateway.addr(), "/m/").await.json();
+    for index in 0..4 {
+        let message = messages[index].as_str().unwrap_or_default();
+        assert!(
+            message.contains("would hash more than 256 MiB"),
+            "{messages}"
+        );
+    }
+}
