@@ -320,6 +320,25 @@ impl Cluster {
                 reason,
             };
         }
+        // Before the lock, because a top level may run for seconds. They are kept until this node has applied the entry.
+        let (entry, _modules) = if self.control.may_load_modules(&entry) {
+            let control = self.control.clone();
+            let preload = move || {
+                let modules = control.preload(&entry);
+                (entry, Some(modules))
+            };
+            match host::blocking(preload).await {
+                Ok(preloaded) => preloaded,
+                Err(error) => {
+                    return WriteOutcome::Refused {
+                        after: None,
+                        reason: error.to_string(),
+                    };
+                }
+            }
+        } else {
+            (entry, None)
+        };
         let can_lead =
             || self.is_leader() && self.has_quorum() && !self.is_giving_up_leadership.load(Relaxed);
         let Some(mut caught_up_term) = run_while(can_lead, self.proposal_lock.lock()).await else {

@@ -76,7 +76,8 @@ impl Control {
         };
         ledger.begin(dgate_ledger::clock::now());
         let entry = Entry::now(ChangeSet::bundle(resources), Options::default());
-        let writer = self.writer.lock();
+        // A copy, because other changes must not wait for the modules of the file.
+        let writer = self.writer.lock().clone();
         let compiled = ledger
             .plan(entry)
             .and_then(|mut planned| writer.compile(&mut planned, None, &ledger.committed(), None));

@@ -16,7 +16,10 @@ impl Control {
         let applied = if self.changes_nothing(&entry) {
             Applied::unchanged(self.committed())
         } else {
-            if self.may_open_admin(&entry) {
+            // This node then applies the entry without loading its modules again.
+            let modules = self.preload(&entry);
+            // The leader would need as long as this node to refuse a slow module.
+            if self.may_open_admin(&entry) || modules.is_out_of_time() {
                 log.catch_up()?;
                 self.check(entry.clone())?;
             }
@@ -86,6 +89,7 @@ impl Control {
     #[doc(hidden)]
     pub fn check(&self, entry: Entry) -> Result<(), Rejection> {
         let deletes = entry.change.single_deleted_key();
+        let _modules = self.preload_with_retries(&entry, &[]);
         let writer = self.writer.lock();
         let Ok(mut planned) = self.ledger.plan(entry) else {
             return Ok(());

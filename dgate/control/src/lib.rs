@@ -16,6 +16,7 @@
 //! - **Concurrent writers.** One writer at a time plans, compiles and commits. It then releases the lock and waits for
 //!   the disk, so several writers share one sync. An older snapshot never replaces a newer one. Document writes need no
 //!   compilation and skip this lock.
+//! - **Modules** (`preload.rs`). Their top levels run before the lock is taken, because they may take seconds.
 //! - **The start.** The stored state is read and compiled. If it does not compile, the gateway searches the last 50
 //!   revisions for the newest one that does. If there is none, it uses an empty state.
 //! - **The configuration file** (`file.rs`). The ledger stores a digest of each resource that the file declares. A
@@ -49,6 +50,7 @@ mod overlap;
 pub(crate) mod passwords;
 pub mod pipeline;
 mod plugins;
+mod preload;
 mod rollback;
 mod rollout;
 #[cfg(feature = "js")]
@@ -213,6 +215,7 @@ impl Control {
         }
 
         self.ledger.admit(&entry)?;
+        let _modules = self.preload(&entry);
         let mut writer = self.writer.lock();
         let mut planned = self.ledger.plan(entry)?;
         let outcome = writer.compile(&mut planned, globals, &self.committed(), deletes)?;

@@ -6,13 +6,14 @@ use dgate_ledger::{Planned, Rejection, references};
 use dgate_model::problem::Problem;
 use dgate_model::resource::PLUGIN_RECORDS;
 use dgate_model::resource::{Key, Kind, State};
-use dgate_snapshot::{Compiler, Globals, Snapshot};
+use dgate_snapshot::{Compiler, Globals, Preloaded, Snapshot};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 const LOG_TARGET: &str = "dgate::control::writer";
 
-/// The starting point of the next change.
+/// The starting point of the next change. A copy compiles without the lock, but cannot activate its results.
+#[derive(Clone)]
 pub(super) struct Writer {
     pub(super) compiler: Compiler,
     /// The last compiled snapshot. It serves requests once its changeset is durable.
@@ -78,9 +79,7 @@ impl Writer {
             None if globals.is_some() => current,
             None => return Ok(CompileOutcome::Unchanged),
         };
-        check_reserved_namespace(planned, current, next)?;
-        #[cfg(feature = "js")]
-        check_sizes_of_modules(planned, current, next)?;
+        check_before_compiling(planned, current, next)?;
 
         let deleted = deletes.clone();
         let new_compiler = globals.map(|globals| self.compiler.with_globals(globals));
@@ -104,6 +103,17 @@ impl Writer {
             Arc::new(snapshot),
             new_compiler.map(Box::new),
         ))
+    }
+
+    /// Loads the modules that [`Self::compile`] would load.
+    pub(super) fn preload(&self, planned: &Planned, current: &State, retried: &[Key]) -> Preloaded {
+        let Some(next) = planned.configuration() else {
+            return Preloaded::default();
+        };
+        if check_before_compiling(planned, current, next).is_err() {
+            return Preloaded::default();
+        }
+        self.compiler.preload(next, &self.compiled, retried)
     }
 
     /// Refuses a new write that gives a plugin an outdated value. Only admins can bring one back with an undo or a
@@ -262,6 +272,17 @@ fn compile_rejection(planned: &Planned, deleted: Option<Key>, problems: Vec<Prob
         return Rejection::Referenced { key, by };
     }
     located_rejection(planned, problems)
+}
+
+fn check_before_compiling(
+    planned: &Planned,
+    current: &State,
+    next: &State,
+) -> Result<(), Rejection> {
+    check_reserved_namespace(planned, current, next)?;
+    #[cfg(feature = "js")]
+    check_sizes_of_modules(planned, current, next)?;
+    Ok(())
 }
 
 fn check_reserved_namespace(

@@ -45,6 +45,7 @@
 //! Modules run on the workers, on stacks of their own. A long computation pauses for the other tasks of its worker
 //! (`engine/pausable.rs`). If one is expected, the engine moves to a blocking thread instead. In both cases, the other
 //! requests in that engine queue for it (`engine/turns.rs`). One thread watches the `cpu` limits, and one frees idle engines.
+//! A long native call that cannot pause runs on a blocking thread while its engine pauses (`engine/long_calls.rs`).
 //!
 //! - The memory limit is a counting allocator with a reserve. At its own limit, the engine throws `null` and loses
 //!   jobs, so requests would hang. All `unsafe` code is in `engine/raw`.
@@ -82,7 +83,7 @@ pub use compile::files::{
 pub use compile::limits::size_problem;
 pub use compile::private::{PrivateBinding, private_bindings};
 pub use compile::siblings;
-pub use compile::{Engine, Fault, Modules, Source};
+pub use compile::{Engine, Failed, Fault, Modules, Preloaded, Source};
 pub use engine::counters::CounterSeries;
 pub use engine::database::{DatabaseUrl, DatabaseUrlError};
 pub use engine::failure::Limit;

@@ -67,7 +67,7 @@ pub use access::Openings;
 pub use certificates::Session;
 #[cfg(feature = "js")]
 pub use compile::module_hooks;
-pub use compile::{AdminRoute, CandidateError, Matching};
+pub use compile::{AdminRoute, CandidateError, Matching, Preloaded};
 pub use compile::{Compiler, Globals};
 use dgate_pattern::path;
 

@@ -21,6 +21,7 @@ mod open_admin;
 mod recovery;
 mod shutdown;
 mod sticky;
+mod top_level;
 mod undo;
 
 use dgate_tests::client::{DEADLINE, Reply, get, poll_until};

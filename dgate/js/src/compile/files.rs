@@ -131,10 +131,11 @@ impl ModuleFile {
     pub fn faults(&self) -> Vec<Fault> {
         let module = &self.module;
         let revision = 0;
-        let prepared = match super::prepare(&super::Source { module, revision }, None, &|_| None) {
-            Ok(prepared) => prepared,
-            Err(faults) => return faults,
-        };
+        let prepared =
+            match super::prepare(&super::Source { module, revision }, None, &[], &|_| None) {
+                Ok(prepared) => prepared,
+                Err(faults) => return faults,
+            };
         let mut faults = Vec::new();
         super::check_imports(
             &prepared,

@@ -6,7 +6,7 @@ use std::time::Duration;
 /// Loading may take this many times the `cpu` limit, within [`MIN_LOAD_TIME`] and [`MAX_LOAD_TIME`].
 const LOAD_TIME_FACTOR: u32 = 10;
 const MIN_LOAD_TIME: Duration = Duration::from_secs(1);
-/// Other changes wait while a module is loaded, so only a higher `cpu` limit allows more.
+/// The start and each new engine wait while a module is loaded, so only a higher `cpu` limit allows more.
 const MAX_LOAD_TIME: Duration = Duration::from_secs(15);
 
 /// Compiling may take this many times the `memory` limit, and at least [`MIN_COMPILE_BYTES`].

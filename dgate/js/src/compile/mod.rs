@@ -12,6 +12,7 @@ mod imports;
 mod lifetimes;
 pub(crate) mod limits;
 mod links;
+mod loads;
 mod old;
 mod own_names;
 pub(crate) mod private;
@@ -21,6 +22,7 @@ mod top_level;
 use crate::engine::cache::CacheOwner;
 use crate::engine::code::{Code, HOOKS, Hook, sibling};
 use crate::engine::env::{Env, Secrets};
+use crate::engine::failure::{Failure, Limit};
 use crate::engine::links::Links;
 use crate::engine::meta::{Limits, ModuleInfo, Permissions};
 use crate::engine::metrics::ModuleMetrics;
@@ -35,15 +37,21 @@ use dgate_model::resource::{Isolation, Language, Module, ModuleApi};
 use dgate_typescript::{Diagnostic, Position, Transpiled, transpile_for_engine};
 use futures_util::FutureExt;
 use imports::{check_imports, groups, specifiers, warn_of_misspelt_hooks};
+pub use loads::Preloaded;
+use loads::{Load, LoadedGroup, Loads};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use time::OffsetDateTime;
 
-/// The parts that all modules of a gateway share: the client for `fetch`, caches and stores. Cloning it costs one
-/// reference count.
+/// The parts that all modules of a gateway share: the client for `fetch`, caches and stores. Cloning it is cheap.
 #[derive(Clone)]
-pub struct Engine(Arc<Services>);
+pub struct Engine {
+    services: Arc<Services>,
+    loads: Arc<Loads>,
+    /// Set while it loads modules ahead of a change.
+    preloaded: Option<Preloaded>,
+}
 
 /// A stored module.
 #[derive(Clone, Copy)]
@@ -101,6 +109,24 @@ impl fmt::Display for Fault {
     }
 }
 
+/// Why modules do not compile.
+#[derive(Clone)]
+pub struct Failed {
+    pub faults: Vec<Fault>,
+    /// Whether a top level has exceeded its CPU time. The remaining modules are not loaded then, because each could take
+    /// as long.
+    pub is_out_of_time: bool,
+}
+
+impl From<Vec<Fault>> for Failed {
+    fn from(faults: Vec<Fault>) -> Self {
+        Self {
+            faults,
+            is_out_of_time: false,
+        }
+    }
+}
+
 /// A transpiled source.
 struct Prepared {
     module: Module,
@@ -133,7 +159,15 @@ impl Engine {
         state: Option<Arc<dyn StateStore>>,
         secrets: Option<Arc<dyn SecretStore>>,
     ) -> Self {
-        Self(Services::new(state, secrets, None))
+        Self::from_services(Services::new(state, secrets, None))
+    }
+
+    fn from_services(services: Arc<Services>) -> Self {
+        Self {
+            services,
+            loads: Arc::default(),
+            preloaded: None,
+        }
     }
 
     /// Creates an engine whose network and time are simulated.
@@ -143,7 +177,7 @@ impl Engine {
         state: Option<Arc<dyn StateStore>>,
         secrets: Option<Arc<dyn SecretStore>>,
     ) -> Self {
-        Self(Services::new(state, secrets, Some(host_environment)))
+        Self::from_services(Services::new(state, secrets, Some(host_environment)))
     }
 
     /// Compiles all modules of a namespace, and reuses unchanged ones of `previous`.
@@ -166,7 +200,13 @@ impl Engine {
                 .map(private::PrivateBinding::into_fault);
             return Err(faults.collect());
         }
-        let secrets = |name: &str| self.0.secrets.get(namespace, name).now_or_never()?.ok()?;
+        let secrets = |name: &str| {
+            self.services
+                .secrets
+                .get(namespace, name)
+                .now_or_never()?
+                .ok()?
+        };
         self.compile_since(
             namespace,
             &|_| OffsetDateTime::UNIX_EPOCH,
@@ -174,6 +214,7 @@ impl Engine {
             previous,
             &secrets,
         )
+        .map_err(|failed| failed.faults)
     }
 
     /// Like [`Self::compile`], with these creation times and secrets. The caller reports
@@ -186,8 +227,14 @@ impl Engine {
         sources: &[Source<'_>],
         previous: Option<&Modules>,
         secrets: Secrets<'_>,
-    ) -> Result<Modules, Vec<Fault>> {
-        let prepared = prepare_all(sources, previous, None, secrets)?;
+    ) -> Result<Modules, Failed> {
+        let loads = self.loads.of_namespace(namespace);
+        let transpiling = self
+            .preloaded
+            .as_ref()
+            .map(|_| self.loads.transpiling.lock());
+        let prepared = prepare_all(sources, previous, &loads, None, secrets)?;
+        drop(transpiling);
         let mut faults = Vec::new();
         let mut modules = BTreeMap::<String, Arc<JsModule>>::new();
         let mut warnings = Vec::new();
@@ -200,9 +247,18 @@ impl Engine {
                 modules.extend(reused);
                 continue;
             }
-            match self.compile_group(namespace, since, &members, previous) {
-                Ok(compiled) => modules.extend(compiled),
-                Err(found) => faults.extend(found),
+            let load = self.find_or_load(namespace, &members, previous, &loads);
+            match &load.result {
+                Ok(loaded) => match self.modules_of_group(namespace, since, &members, loaded) {
+                    Ok(compiled) => modules.extend(compiled),
+                    Err(found) => faults.extend(found),
+                },
+                Err(failed) => {
+                    faults.extend(failed.faults.iter().cloned());
+                    if failed.is_out_of_time {
+                        return Err(Failed { faults, ..*failed });
+                    }
+                }
             }
         }
         for member in prepared.values() {
@@ -217,7 +273,7 @@ impl Engine {
             }
         }
         if !faults.is_empty() {
-            return Err(faults);
+            return Err(faults.into());
         }
         let leases = modules.values().map(|module| module.0.meta.sockets.lease());
         Ok(Modules(Arc::new(Compiled {
@@ -229,14 +285,38 @@ impl Engine {
         })))
     }
 
-    /// Compiles and evaluates modules that import each other.
-    fn compile_group(
+    /// Loads a group, unless it is among `loads`.
+    fn find_or_load(
         &self,
         namespace: &str,
-        since: CacheSince<'_>,
         members: &[Arc<Prepared>],
         previous: Option<&Modules>,
-    ) -> Result<Vec<(String, Arc<JsModule>)>, Vec<Fault>> {
+        loads: &[Arc<Load>],
+    ) -> Arc<Load> {
+        let known = loads.iter().find(|load| load.is_of(members));
+        let load = known.cloned().unwrap_or_else(|| {
+            let _place = self.preloaded.as_ref().map(|_| self.loads.take_place());
+            let load = Arc::new(Load {
+                namespace: namespace.to_owned(),
+                members: members.to_vec(),
+                result: self.load_group(namespace, members, previous),
+            });
+            self.loads.add(&load);
+            load
+        });
+        if let Some(preloaded) = &self.preloaded {
+            preloaded.keep(load.clone());
+        }
+        load
+    }
+
+    /// Compiles and evaluates modules that import each other.
+    fn load_group(
+        &self,
+        namespace: &str,
+        members: &[Arc<Prepared>],
+        previous: Option<&Modules>,
+    ) -> Result<LoadedGroup, Failed> {
         let maps = maps(members);
         let script = script(members, &maps)?;
         let code = match script {
@@ -262,26 +342,51 @@ impl Engine {
             memory: memory.unwrap_or(usize::MAX),
             test: None,
             natives: None,
-            isolated: self.0.host_environment.clone().filter(|o| o.is_isolated()),
+            isolated: self
+                .services
+                .host_environment
+                .clone()
+                .filter(|o| o.is_isolated()),
         });
         let older = members.iter().find_map(|m| previous?.get(&m.module.name));
-        let group = Group::new(code, self.0.clone(), older.as_ref().map(|o| &*o.0.group))
-            .map_err(|failure| vec![loading_failed(members, &maps, &failure)])?;
+        let older = older.as_ref().map(|older| &*older.0.group);
+        let group = Group::new(code, self.services.clone(), older).map_err(|failure| Failed {
+            faults: vec![loading_failed(members, &maps, &failure)],
+            is_out_of_time: matches!(failure, Failure::Limit(Limit::Cpu)),
+        })?;
+        let mentions_socket = members
+            .iter()
+            .any(|m| m.transpiled.code.contains("webSocket"));
+        let sockets = members
+            .iter()
+            .map(|_| Sockets::new(mentions_socket).lease());
+        Ok(LoadedGroup {
+            group,
+            sockets: sockets.collect(),
+        })
+    }
+
+    /// Makes the modules of a loaded group.
+    fn modules_of_group(
+        &self,
+        namespace: &str,
+        since: CacheSince<'_>,
+        members: &[Arc<Prepared>],
+        loaded: &LoadedGroup,
+    ) -> Result<Vec<(String, Arc<JsModule>)>, Vec<Fault>> {
+        let group = &loaded.group;
         let isolation = members
             .iter()
             .map(|m| m.module.isolation)
             .max_by_key(|i| strictness(*i))
             .unwrap_or_default();
-        let mentions_socket = members
-            .iter()
-            .any(|m| m.transpiled.code.contains("webSocket"));
         let mentions_cf = members.iter().any(|m| m.transpiled.code.contains("cf"));
         let compiled = members.iter().zip(group.exports()).enumerate();
         let compiled = compiled.map(|(index, (member, exports))| {
             let module = &member.module;
             let (hooks, handler) =
                 handlers::choose(module, *exports).map_err(|fault| vec![fault])?;
-            let metrics = if self.0.is_isolated() {
+            let metrics = if self.services.is_isolated() {
                 Arc::default()
             } else {
                 ModuleMetrics::for_module(namespace, &module.name)
@@ -302,10 +407,10 @@ impl Engine {
                 env: member.env.clone(),
                 links: Links::default(),
                 mentions_cf,
-                sockets: Sockets::new(mentions_socket),
-                services: self.0.clone(),
-                cache: self.0.cache(cache_owner),
-                maps: maps.clone(),
+                sockets: loaded.sockets[index].sockets().clone(),
+                services: self.services.clone(),
+                cache: self.services.cache(cache_owner),
+                maps: group.maps().clone(),
                 metrics,
                 failures: ModuleInfo::rate_of_failures(),
                 warnings: Arc::default(),
@@ -326,7 +431,10 @@ impl Engine {
             Ok((module.name.clone(), Arc::new(JsModule(Arc::new(inner)))))
         });
         let compiled = compiled.collect::<Result<Vec<_>, Vec<Fault>>>()?;
-        group.set_own_modules(lifetimes::own_modules(&compiled));
+        // The revision is not known ahead of a change.
+        if self.preloaded.is_none() {
+            group.set_own_modules(lifetimes::own_modules(&compiled));
+        }
         Ok(compiled)
     }
 }
@@ -431,7 +539,7 @@ pub fn compile_alone<'a>(
 #[cfg(feature = "testing")]
 pub(super) fn test(modules: &[Module], memory: usize) -> Result<Code, Vec<Fault>> {
     let test = modules.first().map(|module| &*module.name);
-    let prepared = prepare_all(&unstored(modules), None, test, &|_| None)?;
+    let prepared = prepare_all(&unstored(modules), None, &[], test, &|_| None)?;
     let members: Vec<_> = prepared.into_values().collect();
     let maps = maps(&members);
     Ok(Code {
@@ -480,13 +588,14 @@ fn transpile(module: &Module) -> Result<Transpiled, Vec<Diagnostic>> {
 fn prepare_all(
     sources: &[Source<'_>],
     previous: Option<&Modules>,
+    loads: &[Arc<Load>],
     test: Option<&str>,
     secrets: Secrets<'_>,
 ) -> Result<BTreeMap<String, Arc<Prepared>>, Vec<Fault>> {
     let mut faults = Vec::new();
     let mut prepared = BTreeMap::new();
     for source in sources {
-        match prepare(source, previous, secrets) {
+        match prepare(source, previous, loads, secrets) {
             Ok(member) => drop(prepared.insert(source.module.name.clone(), member)),
             Err(found) => faults.extend(found),
         }
@@ -502,22 +611,38 @@ fn prepare_all(
     Ok(prepared)
 }
 
-/// Transpiles a source unless `previous` contains it.
+/// Transpiles a source unless `previous` or one of the `loads` contains it.
 fn prepare(
     source: &Source<'_>,
     previous: Option<&Modules>,
+    loads: &[Arc<Load>],
     secrets: Secrets<'_>,
 ) -> Result<Arc<Prepared>, Vec<Fault>> {
     let module = source.module;
     let mut values = Env::resolve(&module.env, secrets);
     let cached = previous.and_then(|p| p.0.prepared.get(&module.name));
-    let site = assets::prepare(module, cached, &mut values);
+    let mut loaded = loads.iter().flat_map(|load| &load.members);
+    let loaded = loaded.find(|member| member.module == *module);
+    let unchanged = cached.filter(|cached| cached.module.assets == module.assets);
+    let site = assets::prepare(module, unchanged.or(loaded), &mut values);
     if let Some(cached) = cached
         && cached.revision == source.revision
         && cached.module == *module
         && cached.env.values == values
     {
         return Ok(cached.clone());
+    }
+    if let Some(loaded) = loaded
+        && loaded.env.values == values
+    {
+        // Another change may have taken the revision for which it was loaded.
+        return Ok(Arc::new(Prepared {
+            module: module.clone(),
+            revision: source.revision,
+            transpiled: loaded.transpiled.clone(),
+            env: loaded.env.clone(),
+            site,
+        }));
     }
     let mut transpiled = transpile(module).map_err(|found| {
         let fault = |d: Diagnostic| Fault::new(&module.name, Some((d.line, d.column)), d.message);

@@ -63,6 +63,12 @@ impl Sockets {
 /// Keeps the sockets of a module open. Requests hold no lease, so the sockets close with the last configuration.
 pub(crate) struct Lease(Arc<Sockets>);
 
+impl Lease {
+    pub(crate) fn sockets(&self) -> &Arc<Sockets> {
+        &self.0
+    }
+}
+
 impl Drop for Lease {
     fn drop(&mut self) {
         self.0.is_retired.store(true, Relaxed);

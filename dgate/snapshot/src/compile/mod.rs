@@ -21,6 +21,7 @@ mod overruled;
 mod path_rules;
 mod plugin_paths;
 mod plugins;
+mod preload;
 mod program_routes;
 mod references;
 mod rollouts;
@@ -55,6 +56,7 @@ use modules::ModuleArtifacts;
 pub(super) use modules::ModuleWithoutHooks;
 pub(super) use plugins::ListedPlugin;
 use plugins::PluginArtifacts;
+pub use preload::Preloaded;
 pub use rollouts::CandidateError;
 use routes::Routes;
 use services::ServiceArtifact;
@@ -234,12 +236,33 @@ impl Compiler {
         old: Option<&Artifacts>,
         live: Option<&Artifacts>,
     ) -> Result<Snapshot, Vec<Problem>> {
+        self.with_compilation(state, old, live, |mut run| {
+            let snapshot = run.snapshot();
+            run.hide_secrets_in_messages();
+            match (snapshot, run.problems) {
+                (Some(snapshot), problems) if problems.is_empty() => Ok(Snapshot {
+                    artifacts: run.artifacts,
+                    ..snapshot
+                }),
+                (_, problems) => Err(problems),
+            }
+        })
+    }
+
+    /// Passes a new compilation of the changes since `old` to `work`.
+    fn with_compilation<T>(
+        &self,
+        state: &State,
+        old: Option<&Artifacts>,
+        live: Option<&Artifacts>,
+        work: impl FnOnce(Compilation<'_>) -> T,
+    ) -> T {
         let empty = Artifacts::default();
         // A candidate has only a part of the state.
         let base = old.filter(|old| live.is_none() && old.is_base_for(state, self));
         let base = base.unwrap_or(&empty);
         let changes = &Changes::since(base, state);
-        let mut run = Compilation {
+        work(Compilation {
             compiler: self,
             state,
             changes,
@@ -253,16 +276,8 @@ impl Compiler {
             },
             problems: Vec::new(),
             failed: HashSet::new(),
-        };
-        let snapshot = run.snapshot();
-        run.hide_secrets_in_messages();
-        match (snapshot, run.problems) {
-            (Some(snapshot), problems) if problems.is_empty() => Ok(Snapshot {
-                artifacts: run.artifacts,
-                ..snapshot
-            }),
-            (_, problems) => Err(problems),
-        }
+            has_slow_module: false,
+        })
     }
 }
 
@@ -301,6 +316,8 @@ struct Compilation<'a> {
     problems: Vec<Problem>,
     /// Plugins that cannot be created, by the owner and index of their use.
     failed: HashSet<(Option<Key>, usize)>,
+    /// Whether the top level of a module has exceeded its CPU time. No further module is loaded then.
+    has_slow_module: bool,
 }
 
 impl<'a> Compilation<'a> {

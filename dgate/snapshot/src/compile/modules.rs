@@ -160,6 +160,7 @@ impl Compilation<'_> {
                 {
                     Some(known.clone())
                 }
+                _ if self.has_slow_module => None,
                 known => self
                     .compile_modules(namespace, stored, secrets, known.map(|k| &**k))
                     .map(Arc::new),
@@ -217,8 +218,9 @@ impl Compilation<'_> {
         let key = |fault: &Fault| Key::new(Kind::Module, namespace, &*fault.module);
         let compiled = match compiled {
             Ok(compiled) => compiled,
-            Err(faults) => {
-                for fault in faults {
+            Err(failed) => {
+                self.has_slow_module = failed.is_out_of_time;
+                for fault in failed.faults {
                     let mut problem =
                         super::Problem::invalid(&key(&fault), "/source", place(&fault));
                     problem.within = fault.position.map(|(line, column)| Within {

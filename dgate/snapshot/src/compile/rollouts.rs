@@ -45,14 +45,8 @@ impl Compiler {
         rollout: &Arc<Rollout>,
         previous: Option<&Snapshot>,
     ) -> Result<(Split, Artifacts), CandidateError> {
-        let older = previous.and_then(|p| p.splits.iter().find(|s| s.rollout.id == rollout.id));
-        let older = older.map(|split| &**split);
-        let mut reusable = Cow::Borrowed(live);
-        if let Some(previous) = previous
-            && let Some(older) = older
-        {
-            reusable = Cow::Owned(live.with_candidate(older, previous));
-        }
+        let older = previous.and_then(|previous| previous.split_with_id(rollout.id));
+        let reusable = live.reusable_for_candidate(rollout.id, previous);
         let compiled =
             self.compile_resources(&state.candidate(rollout), Some(&reusable), Some(live));
         let artifacts = compiled.map_err(CandidateError::Invalid)?.artifacts;
@@ -71,6 +65,11 @@ impl Compiler {
 }
 
 impl Snapshot {
+    fn split_with_id(&self, id: u64) -> Option<&Split> {
+        let found = self.splits.iter().find(|split| split.rollout.id == id);
+        found.map(|split| &**split)
+    }
+
     /// The parts that the next state can reuse, including those of the candidates that it completes.
     pub(super) fn reusable_for(&self, next: &State) -> Cow<'_, Artifacts> {
         let status = |split: &Split| Some(next.rollouts().get(&split.rollout.id)?.status);
@@ -89,6 +88,20 @@ impl Artifacts {
     pub(crate) fn has_completed(&self, id: u64) -> bool {
         let rollout = self.state.rollouts().get(&id);
         rollout.is_some_and(|rollout| rollout.status == Status::Completed)
+    }
+
+    /// The parts that the candidate of a rollout can reuse: these of the live version, and its own in `previous`.
+    pub(super) fn reusable_for_candidate(
+        &self,
+        id: u64,
+        previous: Option<&Snapshot>,
+    ) -> Cow<'_, Self> {
+        if let Some(previous) = previous
+            && let Some(older) = previous.split_with_id(id)
+        {
+            return Cow::Owned(self.with_candidate(older, previous));
+        }
+        Cow::Borrowed(self)
     }
 
     /// A copy in which the resources of a rollout have the parts of its candidate.

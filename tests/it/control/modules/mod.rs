@@ -3,6 +3,7 @@
 mod env;
 mod files;
 mod schedule;
+mod top_level;
 
 use dgate::hook::RequestModifierLayer;
 use dgate::snapshot::Routed;

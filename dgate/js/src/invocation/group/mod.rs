@@ -14,6 +14,7 @@ use crate::engine::lasting::Lifetimes;
 use crate::engine::meta::ModuleInfo;
 use crate::engine::services::Services;
 use crate::engine::threads::{THREADS, Threads};
+use crate::engine::trace::SourceMaps;
 use crate::engine::turns::{Turn, on_worker};
 use dgate_core::Exchange;
 use dgate_core::exchange::WeakExchange;
@@ -247,6 +248,10 @@ impl Group {
             sweeper::add(&group);
             group
         })
+    }
+
+    pub(crate) fn maps(&self) -> &Arc<SourceMaps> {
+        &self.code.maps
     }
 
     /// The number of modules.

@@ -1,0 +1,68 @@
+//! Loads the modules of a change before it takes the writer's lock, so that a slow top level delays only its own change.
+//!
+//! The change is planned twice. The first plan only finds the modules, and checks that the author may write them. If another
+//! change alters the same group of modules in between, the compilation loads that group itself.
+
+use super::{ChangeSet, Control, Op};
+use dgate_ledger::Entry;
+use dgate_model::resource::{Key, Kind};
+use dgate_snapshot::Preloaded;
+
+impl Control {
+    /// Whether an entry writes a module, or a secret that a module may have in its `env`.
+    #[doc(hidden)]
+    pub fn may_load_modules(&self, entry: &Entry) -> bool {
+        let state = self.committed();
+        let has_modules = |namespace: &str| {
+            let mut rollouts = state.active_rollouts();
+            state.of_kind_in(Kind::Module, namespace).next().is_some()
+                || rollouts.any(|rollout| rollout.settings.namespace == namespace)
+        };
+        let mut keys = entry.change.ops.iter().map(Op::key);
+        keys.any(|key| {
+            key.kind == Kind::Module || key.kind == Kind::Secret && has_modules(&key.namespace)
+        })
+    }
+
+    /// Loads the modules of an entry, and blocks meanwhile. Keep the result until the entry is applied or rejected.
+    ///
+    /// The modules that it writes run even if they have recently exceeded their time, because the cause may be gone.
+    #[doc(hidden)]
+    pub fn preload(&self, entry: &Entry) -> Preloaded {
+        let keys = entry.change.ops.iter().map(Op::key);
+        let written: Vec<_> = keys.filter(|key| key.kind == Kind::Module).collect();
+        self.preload_with_retries(entry, &written)
+    }
+
+    /// Like [`Self::preload`]. Of the modules that have exceeded their time, it runs only those in `retried`.
+    pub(super) fn preload_with_retries(&self, entry: &Entry, retried: &[Key]) -> Preloaded {
+        if !self.may_load_modules(entry) {
+            return Preloaded::default();
+        }
+        let writer = self.writer.lock().clone();
+        let current = self.committed();
+        // The second plan reports the rejection.
+        match self.ledger.plan_on(&current, without_documents(entry)) {
+            Ok(planned) => writer.preload(&planned, &current, retried),
+            Err(_) => Preloaded::default(),
+        }
+    }
+}
+
+/// A copy of an entry without its documents, which may be most of a backup.
+fn without_documents(entry: &Entry) -> Entry {
+    let ops = entry.change.ops.iter();
+    let resources = ops.filter(|op| op.key().kind != Kind::Document);
+    Entry {
+        index: entry.index,
+        at: entry.at,
+        command: entry.command.clone(),
+        change: ChangeSet {
+            ops: resources.cloned().collect(),
+            author: entry.change.author.clone(),
+            message: String::new(),
+        },
+        options: entry.options.clone(),
+        position: None,
+    }
+}

@@ -1,0 +1,75 @@
+//! Loads the modules of a state ahead of its compilation. The code at their top level may run for seconds, and the
+//! compilation holds the lock for which all other changes wait.
+
+use super::{Compiler, Snapshot};
+use dgate_model::resource::{Key, State};
+
+/// The modules that were loaded ahead. Compilations run none of them again until this is dropped.
+#[derive(Default)]
+#[must_use]
+pub struct Preloaded {
+    #[cfg(feature = "js")]
+    groups: dgate_js::Preloaded,
+}
+
+#[cfg(feature = "js")]
+impl Preloaded {
+    /// Whether the top level of a module has exceeded its CPU time.
+    pub fn is_out_of_time(&self) -> bool {
+        self.groups.is_out_of_time()
+    }
+}
+
+#[cfg(feature = "js")]
+impl Compiler {
+    /// Loads the modules that [`Self::compile`] would load, also those of rollouts. That compilation reports the errors.
+    /// The modules in `retried` run even if they have recently exceeded their time.
+    #[doc(hidden)]
+    pub fn preload(&self, state: &State, previous: &Snapshot, retried: &[Key]) -> Preloaded {
+        for key in retried {
+            self.engine.forget_timeout(&key.namespace, &key.name);
+        }
+        let preloaded = Preloaded::default();
+        let compiler = self
+            .clone()
+            .with_engine(self.engine.preloading(&preloaded.groups));
+        let Some(live) = compiler.modules_of(state, &previous.reusable_for(state), None) else {
+            return preloaded;
+        };
+        for rollout in state.active_rollouts() {
+            let reusable = live.reusable_for_candidate(rollout.id, Some(previous));
+            compiler.modules_of(&state.candidate(rollout), &reusable, Some(&live));
+        }
+        preloaded
+    }
+
+    /// Compiles only the modules. `None` if they have errors.
+    fn modules_of(
+        &self,
+        state: &State,
+        old: &super::Artifacts,
+        live: Option<&super::Artifacts>,
+    ) -> Option<super::Artifacts> {
+        self.with_compilation(state, Some(old), live, |mut run| {
+            run.modules();
+            run.problems.is_empty().then_some(run.artifacts)
+        })
+    }
+}
+
+#[cfg(not(feature = "js"))]
+impl Preloaded {
+    /// This build runs no modules.
+    pub fn is_out_of_time(&self) -> bool {
+        false
+    }
+}
+
+#[cfg(not(feature = "js"))]
+impl Compiler {
+    /// This build runs no modules.
+    #[doc(hidden)]
+    pub fn preload(&self, _: &State, _: &Snapshot, _: &[Key]) -> Preloaded {
+        Preloaded::default()
+    }
+}

@@ -1,0 +1,34 @@
+//! Tests that the code at the top level of a module delays only its own change, on the leader and on other nodes.
+
+use super::{ask, change, free_address, learner, node};
+use dgate_tests::client::Conn;
+use serde_json::json;
+
+// The thread of the test waits for the processes.
+#[tokio::test(flavor = "multi_thread")]
+async fn all_nodes_take_changes_while_top_levels_run() {
+    let first = node(1, &free_address(), json!({"bootstrap": true}));
+    change(&first, "service/default/a", json!({"urls": ["http://a"]})).await;
+    let second = learner(&first, &free_address()).await;
+
+    let short = json!({"source": "for (;;);", "limits": {"cpu": "50ms"}});
+    let refused = ask(&second, "PUT", "module/default/short", Some(short)).await;
+    assert_eq!(refused.status, 422, "{}", refused.text());
+    assert_eq!(refused.json()["errors"][0]["pointer"], "/source");
+
+    let body = json!({"source": "console.log('it has begun'); for (;;);", "limits": {"cpu": "1m"}})
+        .to_string();
+    let head = "PUT /api/v1/module/default/endless HTTP/1.1\r\nHost: localhost\r\nContent-Length";
+    let mut pending = Vec::new();
+    for process in [&first, &second] {
+        let mut conn = Conn::open(process.admin_addr()).await;
+        conn.send(format!("{head}: {}\r\n\r\n{body}", body.len()))
+            .await;
+        process.wait_for_line("it has begun");
+        pending.push(conn);
+    }
+    for (name, process) in [("b", &first), ("c", &second)] {
+        let module = json!({"source": "export const requestHandler = () => 'new';"});
+        change(process, &format!("module/default/{name}"), module).await;
+    }
+}

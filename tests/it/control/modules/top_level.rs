@@ -1,0 +1,168 @@
+//! Tests that the code at the top level of a module delays only its own change.
+
+use super::{HANDLER, apply, bundle, errors};
+use dgate::config::Node;
+use dgate::control::{ChangeSet, Control, Ledger, Options};
+use dgate::resource::read_bundle;
+use dgate::snapshot::{Compiler, Globals};
+use dgate_tests::client::{Conn, get};
+use dgate_tests::gateway::{TestGateway, call};
+use dgate_tests::process::Process;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use tracing_subscriber::util::SubscriberInitExt;
+
+/// A module that logs a mark, and then computes for a minute.
+fn endless(name: &str, mark: &str) -> Value {
+    let source = format!("console.log('{mark} has begun'); for (;;); {HANDLER}");
+    json!({"name": name, "source": source, "limits": {"cpu": "1m"}})
+}
+
+/// Sends a request to the Admin API without waiting for its response.
+async fn begin(process: &Process, method: &str, path: &str, body: Value) -> Conn {
+    let body = body.to_string();
+    let length = body.len();
+    let mut conn = Conn::open(process.admin_addr()).await;
+    let head =
+        format!("{method} /api/v1/{path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {length}");
+    conn.send(format!("{head}\r\n\r\n{body}")).await;
+    conn
+}
+
+// The thread of the test waits for the process.
+#[tokio::test(flavor = "multi_thread")]
+async fn other_changes_are_applied_while_top_levels_run() {
+    let mut resources = bundle();
+    let reads_secret = "import { env } from 'cloudflare:workers';
+        if (env.MODE === 'endless') { console.log('the secret has begun'); for (;;); }";
+    let reader = json!({"name": "reader", "source": reads_secret, "env": {"MODE": {"secret": "mode"}}, "limits": {"cpu": "1m"}});
+    resources["modules"].as_array_mut().unwrap().push(reader);
+    resources["secrets"] = json!([{"name": "mode", "data": "quick"}]);
+    let process = Process::start(json!({"resources": resources}));
+
+    let candidate = json!({"changes": {"modules": [endless("fn", "the rollout")]}});
+    let _pending = [
+        begin(
+            &process,
+            "PUT",
+            "module/default/a",
+            endless("a", "the write"),
+        )
+        .await,
+        begin(
+            &process,
+            "PUT",
+            "module/default/b?dry_run=true",
+            endless("b", "the dry run"),
+        )
+        .await,
+        begin(
+            &process,
+            "PUT",
+            "secret/default/mode",
+            json!({"data": "endless"}),
+        )
+        .await,
+        begin(&process, "POST", "rollout", candidate).await,
+    ];
+    resources["modules"]
+        .as_array_mut()
+        .unwrap()
+        .push(endless("c", "the reload"));
+    process.reload(json!({"resources": resources}));
+    for mark in ["write", "dry run", "secret", "rollout", "reload"] {
+        process.wait_for_line(&format!("the {mark} has begun"));
+    }
+
+    let source = "export const requestHandler = () => 'new';";
+    let change = json!({
+        "modules": [{"name": "new", "source": source}],
+        "routes": [{"name": "new", "paths": ["/new"], "modules": ["new"]}],
+    });
+    let applied = call(
+        process.admin_addr(),
+        "POST",
+        "/api/v1/apply",
+        &[],
+        Some(change),
+    )
+    .await;
+    assert_eq!(applied.status, 200, "{}", applied.text());
+    assert_eq!(get(process.addr(), "/new").await.text(), "new");
+}
+
+#[tokio::test]
+async fn a_change_ends_at_its_first_endless_module() {
+    let gateway = TestGateway::start(bundle());
+    let module = |namespace: &str, name: &str| json!({"namespace": namespace, "name": name, "source": "for (;;) await 0;", "limits": {"cpu": "50ms"}});
+    let modules = [
+        module("default", "a"),
+        module("default", "b"),
+        module("other", "c"),
+    ];
+    let change = json!({"namespaces": [{"name": "other"}], "modules": modules});
+    let found = errors(&apply(&gateway, change).await);
+    assert_eq!(found.len(), 1, "{found:?}");
+    assert_eq!(found[0].0, "/modules/0/source");
+    assert!(
+        found[0]
+            .1
+            .contains("exceeded the limit `cpu` while loading"),
+        "{found:?}"
+    );
+
+    let waits = json!({"modules": [{"name": "a", "source": "await new Promise(() => {});"}]});
+    let found = errors(&apply(&gateway, waits).await);
+    assert!(found[0].1.contains("top-level await"), "{found:?}");
+}
+
+#[tokio::test]
+async fn a_stored_endless_module_runs_only_once() {
+    let change =
+        |resources: Value| ChangeSet::bundle(read_bundle(&Node::from_json(&resources)).unwrap());
+    let mut module = endless("a", "it");
+    module["limits"]["cpu"] = "50ms".into();
+    let service = |name: &str| json!({"services": [{"name": name, "urls": ["http://a"]}]});
+    // A ledger compiles nothing, so it stores what a faster machine could load.
+    let ledger = Ledger::in_memory().unwrap();
+    let options = Options::default();
+    for resources in [
+        bundle(),
+        json!({"modules": [module]}),
+        service("one"),
+        service("two"),
+    ] {
+        let index = ledger.last_applied() + 1;
+        ledger
+            .apply(
+                index,
+                dgate_ledger::clock::now(),
+                change(resources),
+                &options,
+            )
+            .unwrap();
+    }
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let subscriber = tracing_subscriber::fmt().with_writer(Arc::new(log.reopen().unwrap()));
+    let _logging = subscriber.finish().set_default();
+    let runs = || {
+        std::fs::read_to_string(log.path())
+            .unwrap()
+            .matches("it has begun")
+            .count()
+    };
+
+    let compiler = Compiler::new(Arc::default(), Globals::default());
+    let control = Control::open(compiler, Arc::new(ledger)).unwrap();
+    assert_eq!(control.stale().unwrap().serving, 1);
+    assert!(control.apply(change(service("three")), &options).is_err());
+    assert_eq!(runs(), 1);
+
+    module["source"] = format!("console.log('it has begun'); {HANDLER}").into();
+    control
+        .apply(change(json!({"modules": [module]})), &options)
+        .unwrap();
+    assert!(control.stale().is_none());
+    // The compilation has used the result of loading it ahead.
+    assert_eq!(runs(), 2);
+}
