@@ -80,7 +80,7 @@ async fn shadow_copies_are_discarded_and_never_connect() {
     let start =
         json!({"changes": {"modules": using(&candidate)["modules"]}, "steps": ["shadow", "hold"]});
     let started = gateway.admin("POST", "/api/v1/rollout", Some(start)).await;
-    assert!(started.status.is_success(), "{}", started.text());
+    assert_eq!(started.status, 201, "{}", started.text());
     for _ in 0..5 {
         assert_eq!(call(&gateway, "ask").await, "hello");
     }
