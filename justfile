@@ -28,7 +28,7 @@ verify:
     trap wait EXIT
     (renice -n 19 -p $BASHPID >/dev/null && stages build-tests clippy check-fuzz api check-minimal program) >"$logs/builds" &
     builds=$!
-    stages node install image python kubernetes programs
+    stages node memcheck install image python kubernetes programs
     wait $builds || { cat "$logs/builds"; exit 1; }
     cat "$logs/builds"
     stages rust
@@ -213,7 +213,7 @@ check-docs:
 check-scripts:
     #!/usr/bin/env bash
     set -euo pipefail
-    git grep -lIzE '^#!.*(/| )(ba)?sh$' -- .ci dgate/dist tests/run | xargs -0 shellcheck
+    git grep -lIzE '^#!.*(/| )(ba)?sh$' -- .ci dgate/dist tests/memcheck tests/run | xargs -0 shellcheck
     if command -v actionlint >/dev/null; then actionlint; else echo "SKIPPED: the workflows are not checked: actionlint is missing"; fi
     for stage in $(just --dump --dump-format json | jq -r '.recipes[] | select(any(.attributes[]; . == {group: "verify"})).name'); do
         grep --quiet -E "^ +- (.* )?$stage( |$)" .github/workflows/ci.yml || { echo "ci.yml lacks the stage $stage" >&2; exit 1; }
@@ -321,6 +321,11 @@ node: binary
         | node --input-type=module --test-reporter=spec
     "${CARGO_TARGET_DIR:-target}/debug/dgate" module test tests/modules
     DGATE_BIN=$(realpath "${CARGO_TARGET_DIR:-target}/debug/dgate") npm --prefix tests/node test
+
+# Run a sample of the tests of modules under valgrind's memcheck. `just memcheck all` runs all, in about two hours
+[group('verify')]
+memcheck TESTS="sample": binary
+    tests/memcheck/run "${CARGO_TARGET_DIR:-target}/debug/dgate" {{ TESTS }}
 
 # Check the Python, and test the protocols with HAProxy, grpcio and aioquic. .ci/run installs them
 [group('verify')]

@@ -29,7 +29,7 @@ jobs:
         stages:
           - check-fmt check-docs check-scripts deny clippy api
           - check-minimal check-fuzz python kubernetes
-          - install image program
+          - install image memcheck program
           - node
           - programs rust
     steps:
