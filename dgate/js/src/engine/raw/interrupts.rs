@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicPtr, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
 /// The most steps between two looks at the alarm.
-const MAX_STEPS: i32 = 32;
+const MAX_STEPS: i32 = 16;
 
 /// After this number of steps, the engine asks also without an alarm.
 const STEPS_WITHOUT_ALARM: i32 = 10_000;
