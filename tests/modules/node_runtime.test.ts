@@ -63,7 +63,7 @@ test("channels publish messages, and trace actions with a store", async () => {
 test("require finds the modules of Node, and nothing else", () => {
   const require = createRequire("/");
   expect(require("node:stream")).toBe(Stream);
-  const Module = require("module") as { prototype: { require: typeof require } };
+  const Module = require("node:module") as { prototype: { require: typeof require } };
   expect(Module.prototype.require("stream")).toBe(Stream);
   expect(["stream", "fs", "dgate:native"].map(isBuiltin)).toEqual([true, false, false]);
   for (const name of ["fs", "dgate:native", "./other"]) expect(() => require(name)).toThrow("Cannot find module");
