@@ -2,8 +2,9 @@
 //!
 //! The crate turns a pattern into regular expressions. The engine runs them, so that the limit `cpu` applies.
 
+use super::url::time_to_parse;
 use crate::engine::json::time_limit_error;
-use crate::engine::long_calls::{self, time_for, time_for_text};
+use crate::engine::long_calls::{self, time_for};
 use crate::engine::text::JsonText;
 use crate::engine::vm::vm;
 use regex::RegexBuilder;
@@ -84,7 +85,7 @@ fn compile(ctx: Ctx<'_>, JsonText(json): JsonText) -> Result<String> {
 /// Normalises the components of a URL that is given as an object. The result is null if they are invalid.
 fn components(ctx: Ctx<'_>, JsonText(json): JsonText) -> Result<String> {
     let init: UrlPatternInit = serde_json::from_str(&json).map_err(|_| rquickjs::Error::Unknown)?;
-    run_catching_panics(&ctx, time_for_text(json.len()), move || {
+    run_catching_panics(&ctx, time_to_parse(&json), move || {
         let input = quirks::process_match_input(StringOrInit::Init(init), None)?;
         Ok(input.and_then(|(input, _)| quirks::parse_match_input(input)))
     })

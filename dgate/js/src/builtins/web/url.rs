@@ -8,6 +8,7 @@ use crate::engine::long_calls::{self, time_for_text};
 use crate::engine::text::Text;
 use crate::engine::vm::vm;
 use rquickjs::{Array, Ctx, Function, Object, Result, function::Opt};
+use std::time::Duration;
 use url::{Position, Url, form_urlencoded, quirks};
 
 /// Installs `urlParse`, `urlSet`, `queryParse` and `queryText` on `native`.
@@ -18,6 +19,12 @@ pub(crate) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("queryText", Function::new(ctx.clone(), query_text)?)
 }
 
+/// The estimate for parsing a URL or a part of one. Punycode makes a host in another script a hundred times slower.
+pub(super) fn time_to_parse(text: &str) -> Duration {
+    let factor = if text.is_ascii() { 1 } else { 100 };
+    time_for_text(text.len().saturating_mul(factor))
+}
+
 /// Parses a URL, relative to a base if there is one. Returns nothing if it is invalid.
 fn parse<'js>(
     ctx: Ctx<'js>,
@@ -25,7 +32,7 @@ fn parse<'js>(
     base: Opt<Option<Text>>,
 ) -> Result<Option<Array<'js>>> {
     let base = base.0.flatten().map(|Text(base)| base);
-    let estimate = time_for_text(input.len() + base.as_ref().map_or(0, String::len));
+    let estimate = time_to_parse(&input) + time_to_parse(base.as_deref().unwrap_or_default());
     let url = long_calls::run(&ctx, estimate, move || match base {
         None => Url::parse(&input),
         Some(base) => Url::parse(&base).and_then(|base| base.join(&input)),
@@ -75,7 +82,7 @@ fn set<'js>(
     part: u8,
     Text(value): Text,
 ) -> Result<Option<Array<'js>>> {
-    let estimate = time_for_text(href.len() + value.len());
+    let estimate = time_to_parse(&href) + time_to_parse(&value);
     let url = long_calls::run(&ctx, estimate, move || with_part(&href, part, &value))?;
     url.map(|url| href_with_offsets(&ctx, &url)).transpose()
 }
