@@ -26,7 +26,8 @@ declare module "node:zlib" {
   }
   interface WithCallback {
     (input: Input, done: Done): void;
-    (input: Input, options: ZlibOptions, done: Done): void;
+    // `promisify` takes the last signature.
+    (...args: [input: Input, ...options: ZlibOptions[], done: Done]): void;
   }
   type Sync = (input: Input, options?: ZlibOptions) => Buffer;
   type Create = (options?: ZlibOptions) => Zlib;
