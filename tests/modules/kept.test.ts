@@ -173,6 +173,13 @@ describe("ctx.state", () => {
     expect(gw.logs.map((entry) => entry.message)).toEqual([expect.stringContaining("`map`, `run`, `changed`")]);
   });
 
+  test("of an ended request leaves its memory to the next one", async () => {
+    const first = "const bytes = new ArrayBuffer(20 << 20); ctx.state.bytes = bytes";
+    const module = { ...hooks(first, "ctx.state.bytes.byteLength"), limits: { ...limits, memory: "32MiB" as const } };
+    const gw = withModules(module);
+    for (const path of ["/a", "/b", "/c"]) expect(await (await gw.fetch(path)).json()).toBe(20 << 20);
+  });
+
   test("warns once if only others can read a value", async () => {
     const gw = withModules({ source: "export function requestModifier(ctx) { ctx.state.roles = new Set(); }" });
     for (const path of ["/a", "/b"]) await gw.fetch(path);

@@ -1,7 +1,7 @@
 //! The objects `ctx.state` that an engine keeps between the hooks of a request. `bridge/state.rs` fills them.
 //!
-//! Only the engine can free its objects, and the end of a request does not enter it. So each new state checks a few older
-//! ones.
+//! Only the engine can free its objects, and the end of a request does not enter it. So each hook checks some states before
+//! its code runs, which may need their memory.
 
 use super::raw::ids::ById;
 use dgate_core::Exchange;
@@ -11,8 +11,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The number of older states that a new one checks. More than one, so that the table shrinks after a peak.
-const CHECKS: usize = 4;
+/// The number of states that a hook checks. Checking all would slow down an engine with many running requests.
+const CHECKS: usize = 16;
 
 /// The age at which a request counts as ended, if its stack does not report that. A state that refers to `ctx` would
 /// keep it forever.
@@ -78,11 +78,16 @@ impl<'js> States<'js> {
     }
 
     pub(crate) fn insert(&mut self, id: u64, state: KeptState<'js>) {
+        self.table.insert(id, state);
+        self.unchecked.push_back(id);
+    }
+
+    /// Frees states that no hook can get any more.
+    #[inline]
+    pub(crate) fn free_unused(&mut self) {
         for _ in 0..CHECKS.min(self.unchecked.len()) {
             self.check_oldest();
         }
-        self.table.insert(id, state);
-        self.unchecked.push_back(id);
     }
 
     fn check_oldest(&mut self) {

@@ -47,6 +47,7 @@ impl Arguments {
         let Some(call) = vm.current.borrow().clone() else {
             return Err(rquickjs::Error::Unknown);
         };
+        vm.states.borrow_mut().free_unused();
         let (response, error) = match std::mem::replace(&mut self.extra, ExtraArgument::Nothing) {
             ExtraArgument::Nothing => (None, None),
             ExtraArgument::Response(given) => {
