@@ -222,7 +222,7 @@ impl Esbuild {
 
     /// A finished bundle without its whitespace and its comments. Names stay.
     pub(super) fn compact(&self, code: &str) -> Result<String, Vec<Message>> {
-        let banner = format!("--banner:js={}", dgate_typescript::BUNDLE);
+        let banner = format!("--banner={}", dgate_typescript::BUNDLE);
         let arguments = [
             "--minify-whitespace",
             "--log-level=error",
