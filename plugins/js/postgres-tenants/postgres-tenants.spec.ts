@@ -5,17 +5,28 @@ import { expect, gateway, test, upstream } from "dgate/test";
 const up = upstream();
 const gw = gateway({ modules: ["./postgres-tenants"], service: up, limits: { cpu: "5s" } });
 
-test("the upstream gets the plan of the host, and not that of the client", async () => {
-  for (const [host, plan] of [
-    ["acme.example.com", "gold"],
-    ["tiny.example.com", "free"],
-  ]) {
-    const response = await gw.fetch(`http://${host}/`, { headers: { "x-plan": "unlimited" } });
-    expect(response.status).toBe(200);
-    expect(up.requests.at(-1)?.headers.get("x-plan")).toBe(plan);
-  }
-});
+// The first request bundles and compiles the driver.
+const SLOW = { timeout: "2m" };
 
-test("an unknown host is refused", async () => {
-  expect((await gw.fetch("http://other.example.com/")).status).toBe(404);
-});
+test(
+  "the upstream gets the plan of the host, and not that of the client",
+  async () => {
+    for (const [host, plan] of [
+      ["acme.example.com", "gold"],
+      ["tiny.example.com", "free"],
+    ]) {
+      const response = await gw.fetch(`http://${host}/`, { headers: { "x-plan": "unlimited" } });
+      expect(response.status).toBe(200);
+      expect(up.requests.at(-1)?.headers.get("x-plan")).toBe(plan);
+    }
+  },
+  SLOW,
+);
+
+test(
+  "an unknown host is refused",
+  async () => {
+    expect((await gw.fetch("http://other.example.com/")).status).toBe(404);
+  },
+  SLOW,
+);

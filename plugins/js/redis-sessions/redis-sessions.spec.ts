@@ -11,21 +11,32 @@ const up = upstream();
 const gw = gateway({ modules: ["./redis-sessions"], service: up, limits: { cpu: "5s" } });
 const application = gateway({ modules: [{ source: APPLICATION }], limits: { cpu: "5s" } });
 
+// The first request bundles and compiles the driver.
+const SLOW = { timeout: "2m" };
+
 /** Sends a command to Redis, as the application would. */
 async function command(...words: string[]): Promise<unknown> {
   return (await application.fetch("/", { method: "POST", body: JSON.stringify(words) })).json();
 }
 
-test("a session names its user, and is extended", async () => {
-  await command("SET", "session:of-the-test", "ann", "EX", "60");
-  const response = await gw.fetch("/", { headers: { cookie: "theme=dark; session=of-the-test", "x-user": "root" } });
-  expect(response.status).toBe(200);
-  expect(up.requests.at(-1)?.headers.get("x-user")).toBe("ann");
-  expect(await command("TTL", "session:of-the-test")).toBeGreaterThan(60);
-  await command("DEL", "session:of-the-test");
-});
+test(
+  "a session names its user, and is extended",
+  async () => {
+    await command("SET", "session:of-the-test", "ann", "EX", "60");
+    const response = await gw.fetch("/", { headers: { cookie: "theme=dark; session=of-the-test", "x-user": "root" } });
+    expect(response.status).toBe(200);
+    expect(up.requests.at(-1)?.headers.get("x-user")).toBe("ann");
+    expect(await command("TTL", "session:of-the-test")).toBeGreaterThan(60);
+    await command("DEL", "session:of-the-test");
+  },
+  SLOW,
+);
 
-test("requests without a known session are refused", async () => {
-  for (const cookie of ["", "session=unknown", "old-session=of-the-test"])
-    expect((await gw.fetch("/", { headers: { cookie } })).status).toBe(401);
-});
+test(
+  "requests without a known session are refused",
+  async () => {
+    for (const cookie of ["", "session=unknown", "old-session=of-the-test"])
+      expect((await gw.fetch("/", { headers: { cookie } })).status).toBe(401);
+  },
+  SLOW,
+);

@@ -14,6 +14,9 @@ import { Link, type LinkUser } from "dgate:tcp/link";
 /** The bytes that a paused socket buffers. One read may come on top. */
 const READ_AHEAD = 16 * 1024;
 
+/** Longer writes count in `writableLength` until the network has taken them. */
+const MAX_DIRECT_WRITE = 4096;
+
 /** The arguments of `connect`: options, a port with a host, or a path, and then a listener. */
 export function toOptions(args: unknown[]): [Options, Callback | undefined] {
   const [first, second] = args;
@@ -33,6 +36,13 @@ const streamOptions = (options: Options): Options => ({
   // `close` has an argument, so the socket emits it.
   emitClose: false,
 });
+
+/** Whether a write can skip the queue of the stream with its ticks, as the usual command of a driver does. */
+function needsNoQueue(state: WritableState, chunk: unknown): boolean {
+  if (state.writing || state.corked > 0 || state.ending || state.destroyed || state.length > 0) return false;
+  const isPlain = typeof chunk === "string" ? state.defaultEncoding === "utf8" : chunk instanceof Uint8Array;
+  return isPlain && (chunk as Uint8Array).length < Math.min(MAX_DIRECT_WRITE, state.highWaterMark);
+}
 
 export class Socket extends Duplex {
   connecting = false;
@@ -164,6 +174,12 @@ export class Socket extends Duplex {
 
   write(chunk: Any, encoding?: Any, callback?: Any): boolean {
     const state = this._writableState;
+    const link = this._link;
+    if (link && encoding === undefined && callback === undefined && !this.connecting && needsNoQueue(state, chunk)) {
+      if (this.timeout) this.#noteActivity();
+      // If the network is busy, an empty write makes the next ones wait.
+      return link.write(chunk) || super.write("");
+    }
     if (state.ending && this._readableState.endEmitted && !this.allowHalfOpen) {
       const error = coded(Error, "EPIPE", "This socket has been ended by the other party");
       const listener = typeof encoding === "function" ? encoding : callback;

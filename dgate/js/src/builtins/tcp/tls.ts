@@ -50,7 +50,7 @@ export class TLSSocket extends Socket {
     plain._partner = this;
     this.connecting = plain.connecting;
     while (plain.writableCorked > 0) plain.uncork();
-    if (plain.writableLength > 0) plain.write("", (error: unknown) => error || this.#takeLink(plain));
+    if (plain._writableState.writing) plain.write("", (error: unknown) => error || this.#takeLink(plain));
     else this.#takeLink(plain);
   }
 
