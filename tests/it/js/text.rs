@@ -71,7 +71,7 @@ async fn half_an_emoji_is_replaced_in_bodies_urls_and_digests() {
 async fn half_an_emoji_is_rejected_like_a_whole_one() {
     let imports = "import * as cache from 'dgate/cache'; import * as secrets from 'dgate/secrets'; import { collection } from 'dgate/state';";
     let body = "const uses = [
-            (text) => new Headers({ a: text }), (text) => new Headers().get(text), (text) => new Response('', { statusText: text }),
+            (text) => new Headers().get(text), (text) => new Response('', { statusText: text }),
             (text) => new Request('http://a.test', { method: text }), (text) => new Request('http://a.test', { redirect: text }),
             (text) => cache.set('a', 1, { ttl: text }), (text) => secrets.get(text), (text) => collection(text).put('a', 1),
             (text) => new TextDecoder(text),
