@@ -311,6 +311,11 @@ async fn a_bound_module_must_exist() {
             "module `absent` does not exist",
         ),
         ("route", on_route, "a route cannot bind a module"),
+        (
+            "route",
+            json!({"paths": ["/r"], "modules": [{"name": "a", "env": {"DB": {"hyperdrive": "url"}}}]}),
+            "a route cannot bind `hyperdrive`",
+        ),
     ];
     for (kind, fields, reason) in rows {
         let answer = gateway

@@ -9,6 +9,8 @@ use url::Url;
 pub(crate) struct Database {
     pub(crate) url: String,
     pub(crate) parts: Result<DatabaseUrl, DatabaseUrlError>,
+    /// The password as a `URL` shows it, with special characters percent-encoded.
+    encoded_password: Option<String>,
 }
 
 /// The URL of a PostgreSQL or MySQL database. Its fields are those of the binding.
@@ -35,12 +37,19 @@ pub struct DatabaseUrlError;
 impl Database {
     pub(crate) fn from_url(url: String) -> Self {
         let parts = url.parse();
-        Self { url, parts }
+        let parsed = Url::parse(url.trim()).ok();
+        let encoded_password = parsed.as_ref().and_then(Url::password).map(str::to_owned);
+        Self {
+            url,
+            parts,
+            encoded_password,
+        }
     }
 
-    pub(crate) fn password(&self) -> Option<&str> {
-        let parts = self.parts.as_ref().ok()?;
-        Some(&parts.password)
+    /// The texts that must not reach the log: the URL, and both spellings of its password.
+    pub(crate) fn secrets(&self) -> [Option<&str>; 3] {
+        let password = self.parts.as_ref().ok().map(|parts| &*parts.password);
+        [Some(&self.url), self.encoded_password.as_deref(), password]
     }
 }
 
@@ -76,5 +85,17 @@ impl std::str::FromStr for DatabaseUrl {
             password: decode(url.password().unwrap_or_default()),
             database: decode(url.path().trim_start_matches('/')),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_spellings_of_the_password_are_secret() {
+        let url = "postgres://ann:s3cr%40t@db/shop";
+        let database = Database::from_url(url.to_owned());
+        assert_eq!(database.secrets(), [url, "s3cr%40t", "s3cr@t"].map(Some));
     }
 }

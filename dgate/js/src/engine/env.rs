@@ -71,9 +71,9 @@ impl Env {
     /// The texts of its secrets.
     pub(crate) fn secrets(&self) -> impl Iterator<Item = &str> {
         let texts = self.values.values().flat_map(|value| match value {
-            Binding::Secret(text) => [Some(text.as_str()), None],
-            Binding::Hyperdrive(database) => [Some(database.url.as_str()), database.password()],
-            _ => [None, None],
+            Binding::Secret(text) => [Some(text.as_str()), None, None],
+            Binding::Hyperdrive(database) => database.secrets(),
+            _ => [None; 3],
         });
         texts.flatten()
     }

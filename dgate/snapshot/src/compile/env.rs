@@ -17,6 +17,12 @@ impl Compilation<'_> {
                 self.invalid(key, join(pointer, name), detail);
                 continue;
             }
+            // The binding decides how long the sockets of an engine live, and routes share engines.
+            if key.kind == Kind::Route && matches!(value, EnvValue::Hyperdrive(_)) {
+                let detail = "a route cannot bind `hyperdrive`: move this value to `env` of the module, or use `secret`";
+                self.invalid(key, join(pointer, name), detail);
+                continue;
+            }
             let needed = value.needs(&key.namespace);
             let Some(needed) = needed.filter(|needed| self.state.get(needed).is_none()) else {
                 continue;
