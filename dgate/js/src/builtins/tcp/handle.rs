@@ -134,6 +134,10 @@ impl TcpHandle {
         self.connection.is_drained()
     }
 
+    pub(crate) fn is_drained(&self) -> bool {
+        self.connection.is_drained()
+    }
+
     pub(crate) fn bytes_written(&self) -> f64 {
         self.connection.bytes_written() as f64
     }

@@ -68,11 +68,7 @@ export class Link {
 
   whenDrained(callback: Drained): void {
     if (this.isClosed) return void callback(socketClosed());
-    if (this.#waitingForDrain.push(callback) > 1) return;
-    this.#then(this.#handle.drained(), (isDrained) => {
-      // Otherwise they get the error, from `close`.
-      if (isDrained) for (const waiting of this.#waitingForDrain.splice(0)) waiting();
-    });
+    if (this.#waitingForDrain.push(callback) === 1) this.#then(this.#handle.drained(), this.#onDrained);
   }
 
   /** Starts TLS after the bytes that are written so far. */
@@ -100,6 +96,14 @@ export class Link {
 
   #onError = (error: Error): void => {
     this.close(withDetails(error, this.host, this.port));
+  };
+
+  #onDrained = (wasDrained: boolean): void => {
+    // Otherwise the callbacks get the error, from `close`.
+    if (!wasDrained || this.isClosed) return;
+    // Other code may have written before this callback has got its turn.
+    if (!this.#handle.isDrained()) this.#then(this.#handle.drained(), this.#onDrained);
+    else for (const waiting of this.#waitingForDrain.splice(0)) waiting();
   };
 
   #onConnected = (addresses?: Addresses): void => {

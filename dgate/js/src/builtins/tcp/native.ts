@@ -44,6 +44,7 @@ export interface Handle {
   bytesWritten(): number;
   /** Gives `false` if the socket is closed first. */
   drained(): Promise<boolean>;
+  isDrained(): boolean;
   /** Later writes wait for `acceptPeer`. `settings` is JSON. */
   secure(settings: string): Promise<Handshake | undefined>;
   acceptPeer(): void;
