@@ -22,10 +22,17 @@ pub(super) fn send(
     let own = &call.module;
     // Modules that import each other can pass their bindings around.
     let is_bound = own.env.modules().any(|name| name == module);
-    let Some(callees) = own.links.callees.clone().filter(|_| is_bound) else {
+    if !is_bound {
         return Err(format!(
             "fetch: module `{module}` is not in `env` of module `{}`",
             own.name
+        ));
+    }
+    // The engine outlives the snapshot that connects its module with others.
+    let Some(callees) = own.links.callees.clone() else {
+        return Err(format!(
+            "fetch: only the code of a request can call module `{module}`. A callback of a socket or timer belongs to no \
+             request: await it in a hook, and call the module there"
         ));
     };
     let exchange = call.exchange().into_owned();
