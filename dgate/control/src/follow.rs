@@ -110,6 +110,9 @@ impl Control {
         let position = entry.position.clone();
         let author = entry.change.author.clone();
         let mut writer = self.writer.lock();
+        // Other nodes run the modules of the cluster. While this one has failed to load one, it serves an older revision,
+        // also with credentials that were revoked since. So it tries again with each change.
+        writer.compiler.forget_timeouts();
         let committed = self.ledger.plan(entry).and_then(|mut planned| {
             let outcome = writer.compile(&mut planned, None, &self.committed(), None);
             if let Ok(outcome) = &outcome {

@@ -2,8 +2,7 @@
 //!
 //! A change first loads its modules without holding a lock, with an engine from [`Engine::preloading`]. As long as it keeps
 //! the [`Preloaded`], every compilation finds these groups and runs no code. A group that has exceeded its CPU time is
-//! remembered for longer, because stored modules are compiled again and again: by the search for a revision that works, and
-//! by each change on a node that cannot load them.
+//! remembered for longer, because stored modules are compiled again and again by the search for a revision that works.
 
 use super::{Engine, Failed, Prepared};
 use crate::engine::sockets::Lease;
@@ -131,6 +130,12 @@ impl Engine {
             preloaded: Some(preloaded.clone()),
             ..self.clone()
         }
+    }
+
+    /// Lets all modules run again that have exceeded their time.
+    #[doc(hidden)]
+    pub fn forget_timeouts(&self) {
+        self.loads.timeouts.lock().clear();
     }
 
     /// Lets a module run again although it has exceeded its time.

@@ -43,6 +43,12 @@ impl Compiler {
         preloaded
     }
 
+    /// Lets the next compilation run the modules again that have recently exceeded their time.
+    #[doc(hidden)]
+    pub fn forget_timeouts(&self) {
+        self.engine.forget_timeouts();
+    }
+
     /// Compiles only the modules. `None` if they have errors.
     fn modules_of(
         &self,
@@ -72,4 +78,8 @@ impl Compiler {
     pub fn preload(&self, _: &State, _: &Snapshot, _: &[Key]) -> Preloaded {
         Preloaded::default()
     }
+
+    /// This build runs no modules.
+    #[doc(hidden)]
+    pub fn forget_timeouts(&self) {}
 }
