@@ -61,6 +61,14 @@ impl Control {
         Some(self.writer.try_lock()?.compiler.plugin_host.clone())
     }
 
+    /// Whether modules may still work after their hooks, as for `waitUntil`. It does not wait for a change.
+    #[cfg(feature = "js")]
+    #[doc(hidden)]
+    pub fn has_background_work(&self) -> bool {
+        let writer = self.writer.try_lock();
+        writer.is_none_or(|writer| writer.compiler.engine().has_background_work())
+    }
+
     /// The token buckets of the plugins.
     #[doc(hidden)]
     pub fn quota(&self) -> dgate_core::quota::Quota {

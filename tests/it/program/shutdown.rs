@@ -272,3 +272,21 @@ async fn does_not_start_without_its_status_port() {
         assert!(TcpStream::connect(free.addr()).await.is_err());
     }
 }
+
+#[tokio::test]
+async fn waits_for_the_work_of_wait_until() {
+    let upstream = TestUpstream::echo();
+    let source = "export function requestHandler(ctx) {
+        ctx.waitUntil(scheduler.wait(700).then(() => fetch(ctx.env.AUDIT)));
+        return 'ok';
+    }";
+    let module = json!({"name": "audit", "source": source, "env": {"AUDIT": upstream.url()},
+        "permissions": {"net": [upstream.addr()]}});
+    let route = json!({"name": "all", "paths": ["/**"], "modules": ["audit"]});
+    let mut process =
+        Process::start(json!({"resources": {"modules": [module], "routes": [route]}}));
+    assert_eq!(get(process.addr(), "/").await.status, 200);
+    process.signal("TERM");
+    assert_eq!(process.wait(PATIENCE), Some(0));
+    assert_eq!(upstream.requests().len(), 1);
+}

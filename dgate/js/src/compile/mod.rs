@@ -285,6 +285,12 @@ impl Engine {
         })))
     }
 
+    /// Whether modules still work after their hooks, as for `waitUntil`.
+    #[doc(hidden)]
+    pub fn has_background_work(&self) -> bool {
+        Arc::strong_count(&self.services.background_tasks) > 1
+    }
+
     /// Loads a group, unless it is among `loads`.
     fn find_or_load(
         &self,

@@ -22,6 +22,8 @@ pub(crate) struct Services {
     pub(crate) state: Arc<dyn StateStore>,
     pub(crate) secrets: Arc<dyn SecretStore>,
     pub(crate) threads: Threads,
+    /// Each task that continues after its hook holds a copy, so that a shutdown can wait for it.
+    pub(crate) background_tasks: Arc<()>,
     /// Set only by the command line, and for a try.
     pub(crate) host_environment: Option<Arc<dyn HostEnvironment>>,
 }
@@ -49,6 +51,7 @@ impl Services {
             state: state.unwrap_or_else(|| Arc::new(MemoryState::default())),
             secrets: secrets.unwrap_or_else(|| Arc::new(MemorySecrets::default())),
             threads: Threads::default(),
+            background_tasks: Arc::default(),
             host_environment,
         })
     }

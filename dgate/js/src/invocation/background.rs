@@ -138,9 +138,13 @@ impl Invocation {
     }
 
     /// The task of the remaining operations.
-    async fn run_in_background(mut self) {
-        let ended = self.run_rest().await;
-        self.report_background(ended);
+    fn run_in_background(mut self) -> impl Future<Output = ()> {
+        let counted = self.call.module.services.background_tasks.clone();
+        async move {
+            let ended = self.run_rest().await;
+            self.report_background(ended);
+            drop(counted);
+        }
     }
 
     pub(super) fn report_background(&self, ended: Result<(), Failure>) {

@@ -2,7 +2,7 @@
 //!
 //! 1. `/readyz` returns 503, and the proxy still accepts connections until load balancers know that.
 //! 2. A node of a cluster hands over its tasks.
-//! 3. The listeners close, and requests in flight and scheduled runs finish.
+//! 3. The listeners close, and requests in flight, their `waitUntil` and scheduled runs finish.
 //! 4. The Admin API, the cluster and the storage close. They close earlier if the next process waits for the storage.
 //!
 //! SIGINT ends all waiting.
@@ -142,9 +142,13 @@ impl Shutdown {
                 tracing::warn!(target: LOG_TARGET, "scheduled runs are cut off by the shutdown");
             }
         };
+        #[cfg(feature = "js")]
+        let modules = wait_for_modules(&self.server, self.gateway.control(), limit, &interrupt);
+        #[cfg(not(feature = "js"))]
+        let modules = async {};
         let connections = close(self.server, limit, &interrupt);
         let mut drained = pin!(async {
-            tokio::join!(connections, scheduled_runs);
+            tokio::join!(modules, connections, scheduled_runs);
         });
         let has_successor = tokio::select! {
             () = &mut drained => false,
@@ -245,6 +249,31 @@ async fn close(server: Server, limit: Duration, interrupt: &Interrupt) {
             // The workers still write the access records.
             let _ = timeout(WORKER_EXIT_TIMEOUT, closed).await;
         }
+    }
+}
+
+/// Keeps the workers alive until modules have finished the work that they do after their responses, for at most `limit`.
+#[cfg(feature = "js")]
+fn wait_for_modules<'a>(
+    server: &Server,
+    control: &'a dgate_control::Control,
+    limit: Duration,
+    interrupt: &'a Interrupt,
+) -> impl Future<Output = ()> + use<'a> {
+    let drain = server.drain();
+    let workers = drain.hold();
+    async move {
+        let finished = async {
+            // An open connection may start more of that work.
+            while drain.open() > 0 || control.has_background_work() {
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        let has_finished = matches!(interrupt.race(timeout(limit, finished)).await, Some(Ok(())));
+        if !has_finished && drain.open() == 0 && control.has_background_work() {
+            tracing::warn!(target: LOG_TARGET, "the work of `waitUntil` is cut off by the shutdown");
+        }
+        drop(workers);
     }
 }
 

@@ -188,6 +188,13 @@ impl Compiler {
         self
     }
 
+    /// The engine for modules.
+    #[cfg(feature = "js")]
+    #[doc(hidden)]
+    pub fn engine(&self) -> &dgate_js::Engine {
+        &self.engine
+    }
+
     /// Sets the engine for modules.
     #[cfg(feature = "js")]
     pub fn with_engine(mut self, engine: dgate_js::Engine) -> Self {
