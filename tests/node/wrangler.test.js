@@ -98,6 +98,12 @@ test("without `main`, the scripts of package.json name the source", async (t) =>
   await (await app.dev()).says("/", '["function",null]');
 });
 
+test("a project for wrangler 1 has its source in `main` of package.json", async (t) => {
+  const files = { "package.json": JSON.stringify({ main: "src/index.ts" }) };
+  const app = worker(t, { main: undefined, type: "webpack" }, responding("1"), files);
+  await (await app.dev()).says("/", "1");
+});
+
 test("a Worker under development reaches the local servers that its variables name, and no others", async (t) => {
   const servers = [await application(), await application()];
   t.after(() => servers.map((server) => server.close()));

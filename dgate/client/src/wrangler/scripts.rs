@@ -1,5 +1,5 @@
 //! Finds the source of a Worker whose wrangler file has no `main`. Its package.json then has a script such as
-//! `wrangler dev src/index.ts`.
+//! `wrangler dev src/index.ts`, or the project is for wrangler 1, which takes `main` of package.json.
 
 use super::file::WranglerFile;
 use crate::bundler::extension;
@@ -8,10 +8,24 @@ use dgate_model::config::text;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 
-/// The file that the scripts pass to wrangler, unless they name several.
+/// The source that package.json names.
 pub(super) fn main(file: &WranglerFile) -> Option<PathBuf> {
     let package = text::read(&file.resolve("package.json")).ok()?;
     let package: Value = serde_json::from_str(&package).ok()?;
+    main_of_wrangler_1(file, &package).or_else(|| source_of_scripts(file, &package))
+}
+
+/// Only wrangler 1 has the setting `type`. A project with `site` has its Worker in another package.
+fn main_of_wrangler_1(file: &WranglerFile, package: &Value) -> Option<PathBuf> {
+    if file.tree.get("type").is_none() || file.tree.get("site").is_some() {
+        return None;
+    }
+    let main = file.resolve(package["main"].as_str()?);
+    main.is_file().then_some(main)
+}
+
+/// The file that the scripts pass to wrangler, unless they name several.
+fn source_of_scripts(file: &WranglerFile, package: &Value) -> Option<PathBuf> {
     let scripts = package["scripts"]
         .as_object()?
         .values()
