@@ -126,7 +126,7 @@ fn fill(
         }
         listing.inputs.push(file);
     }
-    listing.add_folder(&root, "")?;
+    listing.add_folder(&root, &root, "")?;
     let found = listing.read()?;
     assets.set(&["files"], Node::from_json(&json!(found.files)));
     assets.set(&["contents"], Node::from_json(&found.contents.to_json()));
@@ -184,8 +184,11 @@ struct ListedFile {
 
 impl Listing {
     /// Adds a folder whose files are served below `prefix`. Links are followed, as wrangler does.
-    fn add_folder(&mut self, folder: &Path, prefix: &str) -> Result<(), String> {
-        let real = folder
+    ///
+    /// `folder` is the path that people know. `direct` leads there without the links before it, which are slow to follow
+    /// again for each entry.
+    fn add_folder(&mut self, folder: &Path, direct: &Path, prefix: &str) -> Result<(), String> {
+        let real = direct
             .canonicalize()
             .map_err(|error| failed(folder, error))?;
         if self.ancestors.contains(&real) {
@@ -195,9 +198,10 @@ impl Listing {
             ));
         }
         let is_repeated = !self.listed_folders.insert(real.clone());
+        let entries = real.read_dir().map_err(|error| failed(folder, error))?;
         self.ancestors.push(real);
         self.inputs.push(folder.join(IGNORE_FILE));
-        for entry in folder.read_dir().map_err(|error| failed(folder, error))? {
+        for entry in entries {
             let entry = entry.map_err(|error| failed(folder, error))?;
             self.repeated_entries += usize::from(is_repeated);
             if self.repeated_entries > MAX_REPEATED_ENTRIES {
@@ -207,27 +211,27 @@ impl Listing {
                 return Err(failed(folder, detail));
             }
             let path = format!("{prefix}/{}", entry.file_name().to_string_lossy());
-            self.add_entry(entry.path(), path)?;
+            self.add_entry(folder.join(entry.file_name()), &entry.path(), path)?;
         }
         self.ancestors.pop();
         Ok(())
     }
 
-    fn add_entry(&mut self, file: PathBuf, path: String) -> Result<(), String> {
-        if self.ignored.ignores(&path, file.is_dir()) {
+    fn add_entry(&mut self, file: PathBuf, direct: &Path, path: String) -> Result<(), String> {
+        if self.ignored.ignores(&path, direct.is_dir()) {
             return Ok(());
         }
-        let metadata = match file.metadata() {
+        let metadata = match direct.metadata() {
             Ok(metadata) => metadata,
             // A link without a target, such as the lock of an editor.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             Err(error) => return Err(failed(&file, error)),
         };
-        if file.is_symlink() {
-            self.note_link(&file, &path)?;
+        if direct.is_symlink() {
+            self.note_link(&file, direct, &path)?;
         }
         if metadata.is_dir() {
-            return self.add_folder(&file, &path);
+            return self.add_folder(&file, direct, &path);
         }
         if !metadata.is_file() {
             return Ok(());
@@ -244,8 +248,8 @@ impl Listing {
         Ok(())
     }
 
-    fn note_link(&mut self, link: &Path, path: &str) -> Result<(), String> {
-        let target = link.canonicalize().map_err(|error| failed(link, error))?;
+    fn note_link(&mut self, link: &Path, direct: &Path, path: &str) -> Result<(), String> {
+        let target = direct.canonicalize().map_err(|error| failed(link, error))?;
         if self
             .ancestors
             .first()
