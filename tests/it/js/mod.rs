@@ -17,6 +17,7 @@ mod fetches;
 mod globals;
 mod headers;
 mod language;
+mod lasting;
 mod lifetimes;
 mod limits;
 mod local_values;

@@ -1,0 +1,193 @@
+//! Tests of the timers and sockets that belong to an engine, and of how such an engine ends. `tcp` tests the sockets themselves.
+
+use super::lifetimes::{one_worker, regions, says, send};
+use super::{metric, problem};
+use dgate_tests::client::{get, poll_until};
+use dgate_tests::gateway::TestGateway;
+use serde_json::{Value, json};
+use std::time::Duration;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::timeout;
+
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// A module that has connected to the test at its top level.
+struct Connected {
+    gateway: TestGateway,
+    bundle: Value,
+    peer: BufReader<TcpStream>,
+}
+
+impl Connected {
+    /// `/north/?NAME` responds with `actions.NAME()`. `line()` waits for the next data of `socket`.
+    async fn start(code: &str, limits: Value) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let source = format!(
+            "import net from 'node:net';
+            const socket = net.connect({port}, '127.0.0.1').on('error', () => {{}});
+            const line = () => new Promise((resolve) => socket.once('data', resolve));
+            {code}
+            export const requestHandler = async (ctx) => `${{await actions[[...ctx.query.keys()][0]]?.()}}`;"
+        );
+        let module = json!({"permissions": {"net": ["127.0.0.1"]}, "limits": limits});
+        let bundle = regions(&source, module);
+        let gateway = one_worker(bundle.clone());
+        assert_eq!(get(gateway.addr(), "/north/").await.status, 200);
+        let (peer, _) = timeout(PATIENCE, listener.accept()).await.unwrap().unwrap();
+        Self {
+            gateway,
+            bundle,
+            peer: BufReader::new(peer),
+        }
+    }
+
+    async fn expect(&mut self, wanted: &str) {
+        let mut line = String::new();
+        let read = timeout(PATIENCE, self.peer.read_line(&mut line)).await;
+        read.expect(wanted).unwrap();
+        assert_eq!(line.trim_end(), wanted);
+    }
+
+    async fn answer(&mut self) {
+        self.peer.write_all(b"go").await.unwrap();
+    }
+
+    async fn expect_end(&mut self) {
+        let mut rest = Vec::new();
+        let read = timeout(PATIENCE, self.peer.read_to_end(&mut rest)).await;
+        drop(read.expect("the socket stays open"));
+        assert_eq!(String::from_utf8_lossy(&rest), "");
+    }
+}
+
+const TRANSACTION: &str = "const actions = {
+    async commit() { socket.write('begin\\n'); await line(); socket.write(`commit ${process.env.REGION}\\n`); return 'done'; },
+    async spin() { socket.write('begin\\n'); await line(); for (;;); },
+};";
+
+#[tokio::test]
+async fn callbacks_run_between_requests_as_the_module() {
+    let code = "const actions = {
+        listen() { socket.on('data', () => setTimeout(() => socket.write(`${process.env.REGION}\\n`), 1).unref()); },
+    };";
+    let mut module = Connected::start(code, json!({})).await;
+    get(module.gateway.addr(), "/north/?listen").await;
+    module.answer().await;
+    module.expect("module").await;
+    let name = "dgate_module_duration_seconds_count";
+    poll_until(PATIENCE, name, async || {
+        metric(&module.gateway, name, &["hook=\"callback\""]).await > 0.0
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_hook_whose_client_leaves_runs_to_its_end() {
+    let code = "let signal;
+        export const requestModifier = (ctx) => { if (ctx.query.has('commit')) signal = ctx.request.signal; };";
+    let code = format!("{code} {TRANSACTION} actions.left = () => signal.aborted;");
+    let mut module = Connected::start(&code, json!({})).await;
+    let addr = module.gateway.addr();
+    let client = send(addr, "/north/?commit").await;
+    module.expect("begin").await;
+    client.reset();
+    says(addr, "/north/?left", "true").await;
+    module.answer().await;
+    module.expect("commit north").await;
+}
+
+#[tokio::test]
+async fn an_exceeded_limit_closes_the_sockets() {
+    for (action, limits) in [
+        ("spin", json!({"cpu": "100ms"})),
+        ("commit", json!({"wall": "300ms"})),
+    ] {
+        let mut module = Connected::start(TRANSACTION, limits).await;
+        let mut client = send(module.gateway.addr(), &format!("/north/?{action}")).await;
+        module.expect("begin").await;
+        if action == "spin" {
+            module.answer().await;
+        }
+        problem(&client.read_response().await, 500, "module_limit");
+        module.expect_end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_change_closes_the_sockets_after_the_last_request() {
+    // The exchange of such a module refers to the module, and so to the engine.
+    let keeps = "export const requestModifier = (ctx) => { globalThis.kept = ctx; }, errorHandler = () => {};";
+    let mut module = Connected::start(&format!("{TRANSACTION} {keeps}"), json!({})).await;
+    let mut client = send(module.gateway.addr(), "/south/?commit").await;
+    module.expect("begin").await;
+    let mut changed = module.bundle.clone();
+    changed["modules"][0]["source"] = "export const requestHandler = () => 'new';".into();
+    module.gateway.apply(changed).await;
+    says(module.gateway.addr(), "/north/", "new").await;
+    module.answer().await;
+    module.expect("commit south").await;
+    assert_eq!(client.read_response().await.text(), "done");
+    module.expect_end().await;
+}
+
+#[tokio::test]
+async fn an_interrupted_callback_closes_its_socket_while_a_request_runs() {
+    let code = "let waiting = 0;
+        socket.on('data', () => { for (;;); });
+        const actions = { wait: () => new Promise(() => waiting++), waiting: () => waiting };";
+    let mut module = Connected::start(code, json!({"cpu": "100ms"})).await;
+    let _client = send(module.gateway.addr(), "/north/?wait").await;
+    says(module.gateway.addr(), "/north/?waiting", "1").await;
+    module.answer().await;
+    module.expect_end().await;
+}
+
+#[tokio::test]
+async fn callbacks_share_one_limit_between_requests() {
+    let code = "const actions = {};
+        socket.on('data', function again() { for (let i = 0; i < 10_000; i++); setImmediate(again); });";
+    let mut module = Connected::start(code, json!({"cpu": "100ms"})).await;
+    module.answer().await;
+    module.expect_end().await;
+}
+
+#[tokio::test]
+async fn timers_are_objects_and_outlive_their_request() {
+    let code = "const fired = [];
+        const deadline = setTimeout(() => fired.push('top level'), 1);
+        const actions = {
+            start() {
+                const cleared = setTimeout(() => fired.push('cleared'), 1);
+                clearTimeout(cleared);
+                cleared.refresh();
+                setTimeout(() => deadline.refresh(), 20).unref();
+            },
+            fired: () => fired,
+        };";
+    let module = Connected::start(code, json!({})).await;
+    let addr = module.gateway.addr();
+    says(addr, "/north/?fired", "top level").await;
+    get(addr, "/north/?start").await;
+    says(addr, "/north/?fired", "top level,top level").await;
+}
+
+#[tokio::test]
+async fn the_top_level_cannot_await_a_connection() {
+    let gateway = one_worker(regions(
+        "export const requestHandler = () => '';",
+        json!({}),
+    ));
+    let source = "import net from 'node:net';
+        await new Promise((resolve) => net.connect(1, '127.0.0.1', resolve));";
+    let module = json!({"name": "early", "source": source});
+    let refused = gateway
+        .admin("PUT", "/api/v1/module/default/early", Some(module))
+        .await;
+    assert!(
+        refused.text().contains("await `ready` in the handler"),
+        "{}",
+        refused.text()
+    );
+}
