@@ -88,6 +88,7 @@ async fn code_continues_as_the_request_that_waited() {
         ("caught", "return failure().then(() => 'no').catch(region);"),
         ("cleanup", "let seen; await later().finally(() => { seen = region(); }); return seen;"),
         ("all", "await Promise.all([later(), 1]); return region();"),
+        ("constructor", "const p = later(); p.constructor = Promise; await p; return region();"),
         ("nested", "await (async () => later())(); return region();"),
         ("microtask", "await later(); return new Promise((go) => queueMicrotask(() => go(region())));"),
         ("timer", "await later(); return new Promise((go) => setTimeout(() => go(region()), 1));"),
@@ -157,6 +158,78 @@ async fn an_endless_loop_fails_only_the_request_that_waited() {
         says(gateway.addr(), "/south/", "released").await;
         problem(&north.read_response().await, 500, "module_limit");
     }
+}
+
+#[tokio::test]
+async fn a_waiter_continues_after_the_endless_loops_of_another() {
+    let source = "const gate = Promise.withResolvers(); let waiting = 0;
+        const spin = async () => { await gate.promise; for (;;); };
+        export async function requestHandler(ctx) {
+            if (ctx.query.has('waiting')) return String(waiting);
+            if (ctx.query.has('open')) { gate.resolve(); return 'opened'; }
+            waiting++;
+            await (ctx.query.has('spin') ? Promise.all([spin(), spin(), spin()]) : gate.promise);
+            return process.env.REGION;
+        }";
+    let gateway = one_worker(regions(source, json!({"limits": {"cpu": "100ms"}})));
+    let addr = gateway.addr();
+    let mut spinning = send(addr, "/south/?spin").await;
+    says(addr, "/south/?waiting", "1").await;
+    let mut waiting = send(addr, "/north/").await;
+    says(addr, "/south/?waiting", "2").await;
+    assert_eq!(get(addr, "/south/?open").await.text(), "opened");
+    problem(&spinning.read_response().await, 500, "module_limit");
+    assert_eq!(waiting.read_response().await.text(), "north");
+}
+
+#[tokio::test]
+async fn a_finished_hook_keeps_its_callback_while_the_request_runs() {
+    let source = "let release, seen;
+        export function requestModifier() {
+            if (process.env.REGION === 'north') seen = new Promise((resolve) => { release = resolve; }).then(() => process.env.REGION);
+        }
+        export function requestHandler() {
+            if (process.env.REGION === 'north') return seen;
+            release?.();
+            return typeof release;
+        }";
+    for extra in ["", "export const query = { then() {} };"] {
+        let gateway = one_worker(regions(&format!("{source} {extra}"), json!({})));
+        let mut north = send(gateway.addr(), "/north/").await;
+        says(gateway.addr(), "/south/", "function").await;
+        assert_eq!(north.read_response().await.text(), "north", "{extra}");
+    }
+}
+
+#[tokio::test]
+async fn a_listener_gets_exactly_the_lost_rejections_as_their_request() {
+    let after = "const seen = [];
+        addEventListener('unhandledrejection', (event) => seen.push(`${event.reason} ${process.env.REGION}`));
+        // Later promises get the addresses of the lost ones.
+        for (const reason of ['first', 'second']) {
+            let reject;
+            Promise.resolve(new Promise((_, given) => { reject = given; }));
+            reject(reason);
+            reject = undefined;
+            await null;
+            await null;
+            for (let i = 0; i < 5; i++) await Promise.reject(i).catch(() => {});
+        }
+        const refused = fetch('http://127.0.0.1:1/');
+        const caught = refused.catch(() => {});
+        const pause = scheduler.wait(1);
+        Promise.resolve(refused);
+        await Promise.all([caught, pause]);
+        await scheduler.wait(1);
+        return seen.join();";
+    let module = json!({"permissions": {"net": []}});
+    let gateway = one_worker(regions(&released(after), module));
+    let mut north = send(gateway.addr(), "/north/").await;
+    says(gateway.addr(), "/south/", "released").await;
+    assert_eq!(
+        north.read_response().await.text(),
+        "first north,second north"
+    );
 }
 
 #[tokio::test]

@@ -596,7 +596,7 @@ impl<'js> Context<'js> {
         let later = self.later_call(&vm);
         let call = later.as_ref().unwrap_or(self.call());
         if call.closed.load(Relaxed) {
-            return Err(throw_dom(&ctx, "AbortError", "the request has ended"));
+            return Err(throw_dom(&ctx, "AbortError", &call.describe_end("")));
         }
         vm.background_begins(call);
         glue.until.call((work, call.id as f64))

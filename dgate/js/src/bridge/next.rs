@@ -63,7 +63,7 @@ fn pass_on<'a>(ctx: &Ctx<'_>, call: &'a Call, what: &str) -> Result<MappedMutexG
     let found = parking_lot::MutexGuard::try_map(call.pass_on.lock(), Option::as_mut).ok();
     found.ok_or_else(|| {
         if call.closed.load(Relaxed) {
-            throw_dom(ctx, "AbortError", "the request has ended")
+            throw_dom(ctx, "AbortError", &call.describe_end(""))
         } else if call.module.links.caller.is_some() {
             Exception::throw_type(
                 ctx,
@@ -157,7 +157,7 @@ pub(crate) fn handler_of<'js>(
         throw_dom(
             ctx,
             "AbortError",
-            "the request has ended: pass this work to `ctx.waitUntil`",
+            "the handler has ended: pass this work to `ctx.waitUntil`",
         )
     };
     context.map(Some).ok_or_else(ended)

@@ -46,6 +46,9 @@ globalThis.queueMicrotask = function queueMicrotask(callback) {
 Object.defineProperty(Promise.prototype, "constructor", {
   get: native.promiseClass,
   set(value) {
+    if (value === Promise.prototype.constructor) return;
+    // `await` treats a promise with another constructor like an object with its own `then`.
+    native.labelAll();
     if (this === Promise.prototype) native.setPromiseClass(value);
     else Reflect.defineProperty(this, "constructor", { value, writable: true, enumerable: true, configurable: true });
   },

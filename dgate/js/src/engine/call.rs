@@ -2,8 +2,8 @@
 //! `invocation` drives it.
 
 use super::channel::Channel;
-use super::code::Hook;
 use super::failure::{Failure, Limit};
+use super::hook::Hook;
 use super::meta::ModuleInfo;
 use super::metrics::CALLBACK;
 use super::operation::StartedOperation;

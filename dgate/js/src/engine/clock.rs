@@ -51,6 +51,8 @@ pub(crate) struct Clock {
     /// The CPU time that other threads have spent for the entry, in nanoseconds.
     cpu_elsewhere: AtomicU64,
     tripped: AtomicBool,
+    /// Whether the next interrupt comes one step later.
+    spares_step: AtomicBool,
     /// Whether the watchdog checks this engine.
     watched: AtomicBool,
 }
@@ -68,6 +70,7 @@ impl Clock {
             cpu_at_start: AtomicU64::new(0),
             cpu_elsewhere: AtomicU64::new(0),
             tripped: AtomicBool::new(false),
+            spares_step: AtomicBool::new(false),
             watched: AtomicBool::new(false),
         })
     }
@@ -115,6 +118,19 @@ impl Clock {
         }
         self.tripped.store(true, Relaxed);
         true
+    }
+
+    /// Runs a job whose first step is never interrupted, because that step may hand the clock over to another call.
+    pub(super) fn sparing_first_step<T>(&self, job: impl FnOnce() -> T) -> T {
+        self.spares_step.store(true, Relaxed);
+        let result = job();
+        self.spares_step.store(false, Relaxed);
+        result
+    }
+
+    /// Whether an interrupt that is due must wait for the next step.
+    pub(crate) fn take_spared_step(&self) -> bool {
+        self.spares_step.swap(false, Relaxed)
     }
 
     /// Whether the entry has run long enough for a pause.

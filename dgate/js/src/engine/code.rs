@@ -1,6 +1,7 @@
-//! The code that a slot loads, and the names of its modules and hooks.
+//! The code that a slot loads, and the names of its modules.
 
 use super::env::Env;
+pub(crate) use super::hook::{HOOKS, Hook};
 use super::host_environment::HostEnvironment;
 use super::lasting::{Lifetimes, OwnModules};
 use super::raw::{Bytecode, Script};
@@ -89,15 +90,6 @@ pub(crate) fn sibling(specifier: &str, exists: impl Fn(&str) -> bool) -> Option<
     exists(name).then(|| name.to_owned())
 }
 
-/// The export names of the hooks. Messages use the first name of each.
-pub(crate) const HOOKS: [&[&str]; 5] = [
-    &["requestModifier"],
-    &["fetchUpstream", "fetchUpstreamUrl"],
-    &["requestHandler"],
-    &["responseModifier"],
-    &["errorHandler"],
-];
-
 /// What a module offers.
 #[derive(Clone, Copy)]
 pub(crate) struct Exports {
@@ -105,37 +97,4 @@ pub(crate) struct Exports {
     /// Whether it has `fetch` and `scheduled`, as methods or as listeners.
     pub(crate) fetch: bool,
     pub(crate) scheduled: bool,
-}
-
-/// The indexes of the hooks in [`HOOKS`], followed by the handlers in the shape of Workers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Hook {
-    RequestModifier,
-    FetchUpstream,
-    RequestHandler,
-    ResponseModifier,
-    ErrorHandler,
-    Fetch,
-    Scheduled,
-}
-
-impl Hook {
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Fetch => "fetch",
-            Self::Scheduled => "scheduled",
-            _ => HOOKS[self as usize][0],
-        }
-    }
-
-    /// The set that contains only this hook.
-    pub(crate) fn set(at: usize) -> HookSet {
-        [
-            HookSet::REQUEST_MODIFIER,
-            HookSet::FETCH_UPSTREAM,
-            HookSet::REQUEST_HANDLER,
-            HookSet::RESPONSE_MODIFIER,
-            HookSet::ERROR_HANDLER,
-        ][at]
-    }
 }

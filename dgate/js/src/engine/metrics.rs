@@ -1,8 +1,8 @@
 //! The metrics of a module. All its versions share them, and they end with the last one.
 
-use super::code::{HOOKS, Hook};
 use super::counters::{CounterSeries, Counters, TooManySeries};
 use super::failure::Limit;
+use super::hook::{HOOKS, Hook};
 use dgate_core::hook::HookSet;
 use dgate_core::metrics::{Family, Names, Subject, Tally, tally};
 use metrics::{Counter, Histogram, Label, counter, histogram};

@@ -1,7 +1,7 @@
 //! The base of a JavaScript engine. It knows no class of the web and no built-in module.
 //!
 //! - Per gateway: `services`, with `cache`, `store`, `threads` and `host_environment`.
-//! - Per module: `code`, `env` with `database`, `links` and `redaction`, `imports`, `meta`, `counters`, `sockets`, and `trace` for source positions.
+//! - Per module: `code`, `hook`, `env` with `database`, `links` and `redaction`, `imports`, `meta`, `counters`, `sockets`, and `trace` for source positions.
 //! - Per engine: `vm`, `glue` and `lasting`; `clock`, `watchdog`, `turns` and `pausable` for time; `raw` for all `unsafe` code.
 //! - Per engine: `vm` and `glue`; `clock`, `watchdog`, `turns`, `pausable` and `long_calls` for time; `raw` for all `unsafe` code.
 //! - Per run of a hook: `call`, `pass_on`, `operation`, `waits`, `channel` and `failure`.
@@ -24,6 +24,7 @@ pub(super) mod exception;
 pub(super) mod failure;
 pub(super) mod glue;
 pub(super) mod header_strings;
+pub(super) mod hook;
 pub(super) mod host_environment;
 pub(super) mod imports;
 pub(super) mod json;

@@ -405,11 +405,12 @@ fn settled_or_watch<'js>(
     match promise.state() {
         PromiseState::Resolved => Ok(Some(promise.result().ok_or(rquickjs::Error::Unknown)??)),
         PromiseState::Rejected => {
-            let reason: rquickjs::Result<Value> =
-                promise.result().ok_or(rquickjs::Error::Unknown)?;
+            // Reading the result throws the reason.
+            drop(promise.result::<Value>());
+            let reason = promise.ctx().catch();
             // The gateway reports the rejection, so it is handled.
-            vm.remove_unhandled(promise.as_value());
-            reason.map(Some)
+            vm.remove_unhandled(promise.as_value(), &reason);
+            Err(promise.ctx().throw(reason))
         }
         PromiseState::Pending => {
             if let Some(call) = &*vm.current.borrow() {

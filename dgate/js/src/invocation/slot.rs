@@ -105,6 +105,10 @@ impl Slot {
             if may_continue(&watched) {
                 return false;
             }
+            if watched.take_spared_step() {
+                heap.ring_alarm();
+                return false;
+            }
             heap.make_room_for_interrupt();
             true
         });
@@ -113,7 +117,7 @@ impl Slot {
             |ctx, promise, reason, handled| {
                 let Ok(vm) = vm(&ctx) else { return };
                 if handled {
-                    vm.remove_unhandled(&promise);
+                    vm.remove_unhandled(&promise, &reason);
                 } else {
                     let address = address(&promise);
                     vm.add_unhandled(Some(promise), address, reason);

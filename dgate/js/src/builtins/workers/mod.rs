@@ -132,10 +132,12 @@ pub(crate) fn announce_rejections<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>) {
     let mut rejections = vm.unhandled.take();
     rejections.retain(|rejection| {
         let arguments = (rejection.promise.clone(), rejection.reason.clone());
-        let is_unhandled = announce.call(arguments);
-        is_unhandled
-            .inspect_err(|_| drop(ctx.catch()))
-            .unwrap_or(true)
+        vm.run_as(ctx, rejection.call.as_ref(), || {
+            let is_unhandled = announce.call(arguments);
+            is_unhandled
+                .inspect_err(|_| drop(ctx.catch()))
+                .unwrap_or(true)
+        })
     });
     vm.unhandled.borrow_mut().append(&mut rejections);
 }

@@ -196,6 +196,11 @@ impl Memory {
         self.exceeded.load(Relaxed) && self.exceeded.swap(false, Relaxed)
     }
 
+    /// Makes the engine ask soon whether it must stop.
+    pub(crate) fn ring_alarm(&self) {
+        self.alarm.ring();
+    }
+
     /// Call it before the engine is interrupted. Without memory for the error it would throw `null`, which can be caught.
     /// If that happens at the end of an async function, the engine aborts the process.
     pub(crate) fn make_room_for_interrupt(&self) {

@@ -138,6 +138,7 @@ impl<'js> Vm<'js> {
         self.labels.promise_class.replace(Some(class));
         natives.set("promiseClass", native::function(ctx, 0, promise_class)?)?;
         natives.set("setPromiseClass", Func::from(set_promise_class))?;
+        natives.set("labelAll", Func::from(label_all))?;
         natives.set("labelJob", native::function(ctx, 0, label_job)?)
     }
 
@@ -173,7 +174,7 @@ impl<'js> Vm<'js> {
         let labels = &self.labels;
         let announced = labels.announced.take();
         labels.is_reaction.set(true);
-        let has_run = ctx.execute_pending_job();
+        let has_run = self.clock.sparing_first_step(|| ctx.execute_pending_job());
         if has_run && labels.is_reaction.get() {
             if let Some(rejected) = announced {
                 let mut unhandled = self.unhandled.borrow_mut();
@@ -225,15 +226,34 @@ impl<'js> Vm<'js> {
         self.labels.covered.take();
     }
 
-    /// Lets the jobs that are queued next run as this owner.
-    pub(super) fn label_jobs_of(&self, ctx: &Ctx<'js>, owner: Owner) -> Result<()> {
+    /// Labels the reaction to an operation that other code is about to reject.
+    pub(super) fn label_rejection(
+        &self,
+        promise: &Value<'js>,
+        owner: Owner,
+        reason: &Value<'js>,
+    ) -> Result<()> {
+        let rejection = RejectionOf {
+            address: address(promise),
+            cause: Cause::LateHandler,
+        };
         let label = Label {
             owner,
             frame: None,
-            rejection: None,
+            rejection: Some(rejection),
         };
-        let label = Class::instance(ctx.clone(), label)?;
-        promises::enqueue(&label, &label)
+        let label = Class::instance(promise.ctx().clone(), label)?;
+        promises::enqueue(&label, reason)
+    }
+
+    /// Lets the next job count as the handler of an operation that has just failed. Its first reaction has no label.
+    pub(super) fn announce_if_rejected(&self, promise: &Promise<'js>) {
+        if promise.state() == PromiseState::Rejected {
+            self.labels.announced.replace(Some(Rejected {
+                address: address(promise),
+                reason: reason_of(promise),
+            }));
+        }
     }
 
     fn unlabelled<T>(&self, create: impl FnOnce() -> T) -> T {
@@ -321,9 +341,7 @@ impl<'js> Vm<'js> {
                 self.add_label(value, &self.current_label(ctx)?, Cause::Waiting)
             }
             PromiseState::Rejected => {
-                // Reading the result throws the reason.
-                drop(promise.result::<Value>());
-                let reason = ctx.catch();
+                let reason = reason_of(promise);
                 let cause = Cause::LateHandler;
                 let rejection = Some(RejectionOf { address, cause });
                 let label = self.new_label(ctx, self.owner(), rejection)?;
@@ -363,6 +381,13 @@ impl<'js> Rejected<'js> {
     }
 }
 
+/// The reason of a rejected promise.
+fn reason_of<'js>(promise: &Promise<'js>) -> Value<'js> {
+    // Reading the result throws it.
+    drop(promise.result::<Value>());
+    promise.ctx().catch()
+}
+
 /// The getter of `Promise.prototype.constructor`.
 fn promise_class<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
     let vm = vm(call.ctx())?;
@@ -374,10 +399,12 @@ fn promise_class<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
 }
 
 fn set_promise_class<'js>(ctx: Ctx<'js>, class: Value<'js>) -> Result<()> {
-    let vm = vm(&ctx)?;
-    vm.labels.promise_class.replace(Some(class));
-    // `await` now treats each promise as an object with its own `then`.
-    vm.label_all(&ctx)
+    vm(&ctx)?.labels.promise_class.replace(Some(class));
+    Ok(())
+}
+
+fn label_all(ctx: Ctx<'_>) -> Result<()> {
+    vm(&ctx)?.label_all(&ctx)
 }
 
 fn label_job<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
@@ -409,10 +436,13 @@ impl PromiseObserver for Observer {
             }
             return vm.label_reaction(parent);
         }
-        match key {
-            Some(_) => vm.add_label(promise, &vm.current_label(ctx)?, Cause::Creation),
-            None => vm.label_job(ctx),
+        if key.is_none() {
+            return vm.label_job(ctx);
         }
+        vm.add_label(promise, &vm.current_label(ctx)?, Cause::Creation)?;
+        // Code that waits for it must still count in `Call::reactions`.
+        vm.uncover();
+        Ok(())
     }
 
     fn adopts(promise: &Object<'_>) -> Result<()> {

@@ -45,6 +45,7 @@ const MAX_CACHED_URL: usize = 1024;
 /// A promise that an operation will settle.
 #[derive(JsLifetime)]
 struct Pending<'js> {
+    promise: Promise<'js>,
     resolvers: Resolvers<'js>,
     owner: Owner,
     abort: Option<AbortHandle>,
@@ -375,6 +376,7 @@ impl<'js> Vm<'js> {
         let (promise, resolvers) = self.operation_promise(ctx, &owner)?;
         let id = id.unwrap_or_else(|| self.next_id());
         let pending = Pending {
+            promise: promise.clone(),
             resolvers,
             owner,
             abort,
@@ -406,7 +408,7 @@ impl<'js> Vm<'js> {
         if let Some(abort) = pending.abort {
             abort.abort();
         }
-        self.label_jobs_of(reason.ctx(), pending.owner)?;
+        self.label_rejection(&pending.promise, pending.owner, &reason)?;
         pending.resolvers.reject(reason)
     }
 
@@ -430,7 +432,9 @@ impl<'js> Vm<'js> {
         };
         self.owners.socket.set(pending.socket);
         let value = outcome.value(ctx, &self.parser);
-        pending.resolvers.settle(ctx, value)
+        pending.resolvers.settle(ctx, value)?;
+        self.announce_if_rejected(&pending.promise);
+        Ok(())
     }
 
     /// Removes the operations of an ended invocation. The promises of timers are dropped. [`Self::settle_orphans`]
@@ -471,7 +475,7 @@ impl<'js> Vm<'js> {
     pub(crate) fn settle_orphans(&self, ctx: &Ctx<'js>) -> Result<()> {
         for Orphan { pending, reason } in self.orphans.take() {
             let error = dom_exception(ctx, "AbortError", &reason)?;
-            self.label_jobs_of(ctx, pending.owner)?;
+            self.label_rejection(&pending.promise, pending.owner, &error)?;
             pending.resolvers.reject(error)?;
         }
         Ok(())
@@ -496,10 +500,10 @@ impl<'js> Vm<'js> {
     }
 
     /// Records that the rejection of a promise is handled.
-    pub(crate) fn remove_unhandled(&self, promise: &Value<'js>) {
+    pub(crate) fn remove_unhandled(&self, promise: &Value<'js>, reason: &Value<'js>) {
         let address = address(promise);
         let mut unhandled = self.unhandled.borrow_mut();
-        unhandled.retain(|known| known.address != address);
+        unhandled.retain(|known| known.address != address || known.reason != *reason);
     }
 
     /// Makes all waiting invocations enter the engine.

@@ -151,6 +151,7 @@ impl<'js> Vm<'js> {
         let (promise, resolvers) = self.operation_promise(ctx, &owner)?;
         let id = traits.id.unwrap_or_else(|| self.next_id());
         let pending = Pending {
+            promise: promise.clone(),
             resolvers,
             owner,
             timer: traits.abort.is_some() || traits.socket.is_some(),

@@ -131,10 +131,29 @@ impl<'js> Vm<'js> {
 
     /// Lets the following code run as this owner, or as the engine if the owner has ended.
     pub(super) fn switch_to_owner(&self, owner: &Owner) {
+        if self.clock.has_interrupted() {
+            // The time of the previous code was over when this job began.
+            self.after_interrupt();
+        }
         let call = owner.call.upgrade().filter(|call| self.may_run(call));
         if let Some(call) = call.or_else(|| self.engine_call(owner.module)) {
             self.switch_to(call);
         }
+    }
+
+    /// Runs a listener and its jobs as this call, and returns to the host.
+    pub(crate) fn run_as<T>(
+        &self,
+        ctx: &Ctx<'js>,
+        call: Option<&Arc<Call>>,
+        listener: impl FnOnce() -> T,
+    ) -> T {
+        if let Some(call) = call {
+            self.switch_to_owner(&call.into());
+        }
+        let result = listener();
+        self.run_pending_jobs(ctx);
+        result
     }
 
     fn may_run(&self, call: &Call) -> bool {
@@ -235,7 +254,7 @@ impl<'js> Vm<'js> {
         };
         let is_of_engine = call.role != Role::Hook;
         if is_of_engine && owners.grace.get().is_some() {
-            // That time is over too. The clock stays so, and interrupts each job at its first step.
+            // That time is over too. The clock stays so, and interrupts each job of the engine at its second step.
             return;
         }
         self.lasting.retire();
