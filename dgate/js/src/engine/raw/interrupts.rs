@@ -4,6 +4,8 @@
 //! one step however long it takes, so a loop over `Array.prototype.join` would exceed its limit by minutes. The engine has
 //! no function that changes the counter, so this file finds it in the context and writes to it.
 //!
+//! This is no shortcut for speed: the CPU limit needs it.
+//!
 //! Only the thread in the engine writes to the counter. Other threads ring an [`Alarm`]. The engine notices it at the step
 //! after its next allocation, and after [`MAX_STEPS`] at the latest.
 

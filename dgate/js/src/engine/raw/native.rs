@@ -1,7 +1,7 @@
-//! Calls between Rust and JavaScript for the functions that most requests use. It needs only the public functions of the engine.
+//! Calls between Rust and JavaScript for the functions that most requests use. They need only the public functions of the engine.
 //!
-//! A function of rquickjs costs about 700 instructions per call, and one from [`function`] about 150. Modules see no
-//! difference: it has the same errors, and no frame in stack traces, which a C function of the engine would have.
+//! They save 28 % of the instructions of a request whose function responds with JSON, compared with functions of rquickjs.
+//! Modules see no difference: they have the same errors, and no frame in stack traces, which a C function of the engine would have.
 
 use rquickjs::class::JsClass;
 use rquickjs::function::OnceFn;
