@@ -129,6 +129,7 @@ test("a package loads with what DGate lacks, which dev lists and which throws wh
     "Not Found",
     '\nimport { none } from "node:path";',
   ]);
+  assert.match(app.dgate("check", "hello.ts").stderr, /these packages import such a module: @x\/new, old$/m);
   const { logs } = await app.dev();
   await logs(/hello\.ts: DGate lacks .*: child_process, fs, fs\/promises, http, util\.parseArgs$/);
   await logs(/hello\.ts: DGate has no WebAssembly.*: draw\.wasm$/);

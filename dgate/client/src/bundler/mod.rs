@@ -298,17 +298,18 @@ pub fn is_sibling_module(folder: &Path, name: &str) -> bool {
     sibling_file(folder, name).is_some_and(|file| file_name_problem(&file).is_none())
 }
 
-/// Bundles a module if it needs that, for commands that take a file.
-pub fn bundle_module(file: &Path, module: &mut Module) -> Result<(), ModuleFilesError> {
+/// Bundles a module if it needs that, for commands that take a file. Returns the remarks of the bundle.
+pub fn bundle_module(file: &Path, module: &mut Module) -> Result<Vec<String>, ModuleFilesError> {
     let entry = Entry::for_module(file, module);
     let bundled = entry.bundle(&|name| is_sibling_module(entry.folder(), name));
-    if let Some(bundled) = bundled.map_err(ModuleFilesError::Bundle)? {
-        module.source = bundled.source;
-    }
-    Ok(())
+    let Some(bundled) = bundled.map_err(ModuleFilesError::Bundle)? else {
+        return Ok(Vec::new());
+    };
+    module.source = bundled.source;
+    Ok(bundled.remarks)
 }
 
 /// A module, followed by the modules beside it that it imports. Each one is bundled if it needs that.
 pub fn module_with_imports(file: &Path) -> Result<Vec<ModuleFile>, ModuleFilesError> {
-    dgate_js::module_with_imports(file, bundle_module)
+    dgate_js::module_with_imports(file, |file, module| bundle_module(file, module).map(drop))
 }

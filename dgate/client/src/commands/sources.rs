@@ -3,6 +3,7 @@
 
 use super::failure::Failure;
 use super::http::{Api, Connection};
+use super::output::note;
 use crate::bundler::{self, Entry, bundle_resources};
 use dgate_api::endpoints::GET_RESOURCE;
 use dgate_model::config::{Files, Node, is_name};
@@ -40,7 +41,7 @@ impl<'a> StoredModules<'a> {
         files: &mut Files,
     ) -> Result<(), Failure> {
         let has = |namespace: &str, name: &str| self.has(namespace, name);
-        self.finish(bundle_resources(resources, files, &has))?;
+        warn_of(&self.finish(bundle_resources(resources, files, &has))?);
         Ok(())
     }
 
@@ -64,6 +65,7 @@ impl<'a> StoredModules<'a> {
             language,
         };
         if let Some(bundled) = self.finish(entry.bundle(&|name| self.has(namespace, name)))? {
+            warn_of(&bundled.remarks);
             module["source"] = bundled.source.into();
         }
         Ok(())
@@ -107,5 +109,12 @@ impl<'a> StoredModules<'a> {
         }
         let found = answer.or_fail(self.what, "nothing was changed");
         found.map(|_| true)
+    }
+}
+
+/// Lists what a bundle imports and DGate lacks.
+fn warn_of(remarks: &[String]) {
+    for remark in remarks {
+        note(&format!("warning: {remark}"));
     }
 }

@@ -30,12 +30,17 @@ pub(super) struct Missing {
     tolerated: Tolerated,
     /// Modules such as `fs`, and exports such as `util.parseArgs`.
     of_node: BTreeSet<String>,
+    /// The packages that import missing modules.
+    packages: BTreeSet<String>,
 }
 
 impl Missing {
     pub(super) fn new(tolerated: Tolerated) -> Self {
-        let of_node = BTreeSet::new();
-        Self { tolerated, of_node }
+        Self {
+            tolerated,
+            of_node: BTreeSet::new(),
+            packages: BTreeSet::new(),
+        }
     }
 
     /// The inputs of the bundle, with stand-ins for the missing modules.
@@ -77,6 +82,8 @@ impl Missing {
         for (import, files) in users {
             let name = import.trim_start_matches("node:");
             let is_tolerated = files.iter().any(|file| self.tolerated.includes(file));
+            let packages = files.iter().filter_map(|file| package(file));
+            self.packages.extend(packages.map(str::to_owned));
             let reason = Value::from(unavailable(import, files));
             let code = if is_tolerated {
                 stand_in(name, &reason)
@@ -104,6 +111,10 @@ impl Missing {
             remarks.push(format!(
                 "DGate lacks these Node modules and functions, which throw when they are called: {names}"
             ));
+        }
+        if !self.packages.is_empty() {
+            let names = Vec::from_iter(self.packages.iter().map(String::as_str)).join(", ");
+            remarks.push(format!("these packages import such a module: {names}"));
         }
         let files: BTreeSet<_> = graph.inputs().filter_map(webassembly_file).collect();
         if !files.is_empty() {

@@ -32,7 +32,10 @@ fn check_joined(
     configured: Option<Gateway>,
 ) -> Result<Findings, StartError> {
     #[cfg(feature = "js")]
-    dgate_client::bundler::bundle_resources(&mut joined.bundle, &mut joined.files, &|_, _| false)
+    let remarks =
+        dgate_client::bundler::bundle_resources(&mut joined.bundle, &mut joined.files, &|_, _| {
+            false
+        })
         .map_err(|problems| ConfigError::from_problems(None, problems))?;
     let gateway = program.build_now()?;
     let plugins = gateway.control().registry();
@@ -57,6 +60,8 @@ fn check_joined(
         &AdminConfig::default(),
     ));
     let mut lines = joined.warning_lines();
+    #[cfg(feature = "js")]
+    lines.extend(remarks.iter().map(|remark| format!("warning: {remark}")));
     let links = asset_link_warnings(&joined.files);
     lines.extend(links.iter().map(|link| format!("warning: {link}")));
     lines.extend(warnings.iter().map(|warning| joined.format_error(warning)));

@@ -2,14 +2,19 @@
 
 use super::Warnings;
 use crate::cli::module::problem;
-use dgate_client::bundler::{ModuleFilesError, module_with_imports, original_position};
-use dgate_js::{Fault, LoadError, compile_alone, file_name_problem};
+use dgate_client::bundler::{ModuleFilesError, bundle_module, original_position};
+use dgate_js::{Fault, LoadError, compile_alone, file_name_problem, module_with_imports};
 use dgate_model::StartError;
 use dgate_model::config::ConfigError;
+use std::cell::RefCell;
 use std::path::Path;
 
 pub(super) fn check(file: &Path) -> Result<Warnings, StartError> {
-    let found = module_with_imports(file).map_err(|error| match error {
+    let remarks = RefCell::new(Vec::new());
+    let found = module_with_imports(file, |file, module| {
+        bundle_module(file, module).map(|new| remarks.borrow_mut().extend(new))
+    });
+    let found = found.map_err(|error| match error {
         ModuleFilesError::Bundle(problems) => ConfigError::from_problems(Some(file), problems),
         ModuleFilesError::Load(LoadError::Read { path, source }) => {
             ConfigError::Read { path, source }
@@ -46,7 +51,11 @@ pub(super) fn check(file: &Path) -> Result<Warnings, StartError> {
                 let warning = problem(None, position, format!("warning: {}", fault.detail));
                 warning.diagnostic.render(&path.display().to_string())
             };
-            Ok(compiled.warnings().iter().map(line).collect())
+            let lacking = remarks.take().into_iter();
+            let lacking = lacking.map(|remark| format!("warning: {remark}"));
+            Ok(lacking
+                .chain(compiled.warnings().iter().map(line))
+                .collect())
         }
         Err(faults) => {
             let placed = |fault: Fault| {
