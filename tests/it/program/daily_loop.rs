@@ -77,7 +77,7 @@ export default { fetch() { console.log(text); inner(); } };
 "#;
     let process = Place::new().file("boom.ts", source).dev(&[]);
     assert_eq!(get(process.addr(), "/boom").await.status, 500);
-    process.wait_for_line("request failed");
+    process.wait_for_line("answered");
     let frame = process.wait_for_line("at inner (boom.ts:2:");
     assert!(frame.starts_with("        at inner"), "{frame}");
     let at_the_top = source.replace("export default", "inner();\nexport default");
