@@ -322,7 +322,7 @@ node: binary
     "${CARGO_TARGET_DIR:-target}/debug/dgate" module test tests/modules
     DGATE_BIN=$(realpath "${CARGO_TARGET_DIR:-target}/debug/dgate") npm --prefix tests/node test
 
-# Run a sample of the tests of modules under valgrind's memcheck. `just memcheck all` runs all, in about two hours
+# Run a sample of the tests of modules under valgrind's memcheck. `just memcheck all` runs all
 [group('verify')]
 memcheck TESTS="sample": binary
     tests/memcheck/run "${CARGO_TARGET_DIR:-target}/debug/dgate" {{ TESTS }}
