@@ -112,8 +112,8 @@ test("the log is live, keeps its filters in the URL, and searches beyond its fir
   await page.mouse.move(0, 0);
   await page.reload();
   await shows(page, "/shop/needle");
-  await visit(gateway, "/shop/needle2");
-  await shows(page, "/shop/needle2");
+  await visit(gateway, "/shop/needle-new");
+  await shows(page, "/shop/needle-new");
   assert.equal(await page.locator("tbody tr").count(), 2);
 
   await goTo(page, "#/logs?status=teapot");
