@@ -97,7 +97,7 @@ impl RuleReader {
             layout.has_indented_headers = true;
             return added;
         }
-        // A line such as `admin` is no header, and stands where a pattern would.
+        // A line such as `admin` is not a header, and stands where a pattern would.
         let is_one_word = !line.text.contains([' ', '\t', ':', '=', '!']);
         if added.is_err() && (layout.has_indented_headers || is_one_word) {
             self.open = None;

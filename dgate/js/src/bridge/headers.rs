@@ -261,12 +261,12 @@ fn decode(value: &HeaderValue) -> String {
     value.as_bytes().iter().map(|b| char::from(*b)).collect()
 }
 
-/// Whether a text is no byte string.
+/// Whether a text is not a byte string.
 fn needs_utf8(text: &str) -> bool {
     text.chars().any(|c| c > '\u{ff}')
 }
 
-/// The value for a text that is no byte string. Modules must read it as the same text, so it has a mark. The only one
+/// The value for a text that is not a byte string. Modules must read it as the same text, so it has a mark. The only one
 /// that a value has is `is_sensitive`, which changes nothing but the compression of HTTP/2 and HTTP/3.
 fn utf8_value(text: &str) -> Option<HeaderValue> {
     let mut value = HeaderValue::from_bytes(text.as_bytes()).ok()?;

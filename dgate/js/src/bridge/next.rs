@@ -117,7 +117,7 @@ pub(super) fn chosen_service<'js>(
     Err(Exception::throw_type(ctx, &message))
 }
 
-/// An unknown option is no error, because modules for 3.0.0 may pass some.
+/// An unknown option is not an error, because modules for 3.0.0 may pass some.
 fn check_option_names<'js>(call: &Call, options: &Object<'js>) -> Result<()> {
     // Frameworks add properties of their own to requests.
     if options.instance_of::<Request<'js>>() {

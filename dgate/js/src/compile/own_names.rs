@@ -23,7 +23,7 @@ const LATER_NAMES: [(&str, Kind); 5] = [
     ("setPersonal", Kind::OptionalMethod),
 ];
 
-/// Objects that have some of these names, and are no context.
+/// Objects that have some of these names, but are not a context.
 const OTHER_OBJECTS: [&str; 5] = ["console", "globalThis", "Math", "process", "this"];
 
 /// Stands for all objects with a name like `ctx`.

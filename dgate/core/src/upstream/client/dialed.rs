@@ -4,7 +4,7 @@ use crate::upstream::config::{TimeoutsConfig, TlsConfig};
 use std::io;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// Why there is no connection.
+/// Why a connection could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum DialError {
     /// The target may use none of the addresses of its host.
