@@ -1,5 +1,6 @@
 //! `/metrics` of the binary.
 
+use dgate_core::metrics::RouteMetrics;
 use dgate_tests::client::{DEADLINE, ask, exchange, get, poll_until};
 use dgate_tests::gateway::{call, proxy_to};
 use dgate_tests::process::{Place, Process};
@@ -8,6 +9,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::Read;
 use std::time::{Duration, SystemTime};
+use tracing_subscriber::util::SubscriberInitExt;
 
 async fn scrape(process: &Process) -> String {
     get(process.admin_addr(), "/metrics").await.text()
@@ -429,4 +431,85 @@ fn the_manual_lists_each_metric() {
         .filter(|name| !manual.contains(&format!("`{name}`")))
         .collect();
     assert!(missing.is_empty(), "{missing:?}");
+}
+
+/// The routes `r0`, `r1` and so on, each with its name as its path.
+fn numbered_routes(count: usize, fields: &Value) -> Vec<Value> {
+    let routes = (0..count).map(|number| {
+        let mut route = fields.clone();
+        route["name"] = json!(format!("r{number}"));
+        route["paths"] = json!([format!("/r{number}")]);
+        route
+    });
+    routes.collect()
+}
+
+#[tokio::test]
+async fn routes_beyond_the_limit_are_summed_and_the_sum_never_falls() {
+    const OTHER: &str = r#"namespace="(other)""#;
+    const SUMMED: [&str; 3] = [
+        "dgate_requests_total",
+        "dgate_request_duration_seconds_count",
+        "dgate_cache_requests_total",
+    ];
+    let upstream = TestUpstream::echo();
+    let process = Process::start(json!({"metrics": {"max_routes": 2}}));
+    let bundle = json!({
+        "namespaces": [{"name": "default"}],
+        "services": [{"name": "s", "urls": [upstream.url()]}],
+        "routes": numbered_routes(7, &json!({"service": "s", "plugins": [{"name": "cache"}]})),
+    });
+    change(&process, "POST", "apply", Some(bundle)).await;
+    // Neither a scrape nor a request without a route takes the room of a route.
+    scrape(&process).await;
+    assert_eq!(get(process.addr(), "/nothing").await.status, 404);
+    for (earlier, path) in ["/r5", "/r4", "/r3", "/r2", "/r1"].into_iter().enumerate() {
+        assert_eq!(get(process.addr(), path).await.status, 200);
+        reaches(
+            &process,
+            "dgate_requests_total",
+            &["2xx"],
+            Some(earlier as f64 + 1.0),
+        )
+        .await;
+    }
+    for name in SUMMED {
+        reaches(&process, name, &["r5\""], Some(1.0)).await;
+        reaches(&process, name, &["r4\""], Some(1.0)).await;
+        reaches(&process, name, &[OTHER], Some(3.0)).await;
+    }
+    assert!(!scrape(&process).await.contains("r3\""));
+    let stats = get(process.admin_addr(), "/api/v1/stats").await.json();
+    let routes = stats["routes"].as_array().unwrap();
+    let summed_route = routes.iter().find(|route| route["name"] == "r3").unwrap();
+    assert_eq!(summed_route["requests"], 1, "{stats}");
+
+    change(&process, "DELETE", "route/default/r3", None).await;
+    change(&process, "DELETE", "route/default/r5", None).await;
+    reaches(&process, "dgate_requests_total", &["r5\""], None).await;
+    for path in ["/r2", "/r0"] {
+        assert_eq!(get(process.addr(), path).await.status, 200);
+    }
+    for name in SUMMED {
+        reaches(&process, "dgate_requests_total", &["r0\""], Some(1.0)).await;
+        reaches(&process, name, &[OTHER], Some(4.0)).await;
+    }
+}
+
+#[test]
+fn very_many_series_make_the_log_name_the_limit_once() {
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let subscriber = tracing_subscriber::fmt().with_writer(log.reopen().unwrap());
+    let _logging = subscriber.finish().set_default();
+    let mut routes = Vec::new();
+    for (count, warnings) in [(2000, 0), (2001, 1), (2002, 1)] {
+        for number in routes.len()..count {
+            let route = RouteMetrics::new("shop".into(), format!("r{number}").into());
+            route.answered(http::StatusCode::OK, 0, Duration::ZERO);
+            routes.push(route);
+        }
+        dgate_core::metrics::publish();
+        let text = std::fs::read_to_string(log.path()).unwrap();
+        assert_eq!(text.matches("metrics.max_routes").count(), warnings);
+    }
 }

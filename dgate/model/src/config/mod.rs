@@ -259,6 +259,10 @@ impl Default for NodeConfig {
 pub struct MetricsConfig {
     /// Counts the requests of each consumer, in `dgate_consumer_requests_total`.
     pub consumers: bool,
+    /// Maximum number of routes that have their own series. Further routes are summed under the label `(other)`. Without it,
+    /// all routes have their own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_routes: Option<u32>,
 }
 
 /// When the gateway reads its configuration file again.

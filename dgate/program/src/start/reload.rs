@@ -124,6 +124,10 @@ fn changes_that_need_restart(started: &Config, new: &Config) -> impl Iterator<It
             started.admin.status_listen != new.admin.status_listen,
         ),
         ("admin.tls", started.admin.tls != new.admin.tls),
+        (
+            "metrics.max_routes",
+            started.metrics.max_routes != new.metrics.max_routes,
+        ),
     ];
     all.into_iter()
         .filter_map(|(setting, changed)| changed.then_some(setting))

@@ -83,6 +83,9 @@ impl StartPlan {
             Some(admin) => Some(BoundAdmin::new(admin, self.log_ring.clone(), inherited)?),
             None => None,
         };
+        if let Some(max) = config.metrics.max_routes {
+            dgate_core::metrics::set_max_routes(max as usize);
+        }
         // A route registers its metrics at its first request. Without a recorder by then, they would count nothing.
         if admin.is_some() || self.status_endpoints.is_some() {
             dgate_telemetry::metrics::Metrics::install();

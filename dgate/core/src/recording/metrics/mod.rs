@@ -10,12 +10,14 @@ mod fault;
 mod latencies;
 mod plugins;
 mod recent;
+mod route_limit;
 mod routes;
 mod tally;
 mod tokens;
 mod watch;
 
 pub use plugins::{Counter, Gauge};
+pub use route_limit::set_max_routes;
 pub use routes::RouteMetrics;
 pub use tally::{Counts, Subject, Tally, since, tallies, tally};
 #[doc(hidden)]
@@ -106,9 +108,10 @@ pub(crate) fn closed_connections_counter(reason: &'static str) -> metrics::Count
 /// `dgate_upstream_waiting_requests`. Objects that have gone are reported as healthy, closed and idle. It also updates
 /// the metrics of plugins, and lets the counters of errors start at 0.
 pub fn publish() {
+    // Before the plugins, because it can give routes their own series.
+    routes::publish();
     plugins::publish();
     watch::publish();
-    routes::publish();
     endpoints::publish();
     closed_connections_counter(UPLOAD_STALLED).increment(0);
 }

@@ -3,6 +3,7 @@
 
 use super::CURRENT;
 use super::family::Pruning;
+use super::route_limit::NamedRoutes;
 use metrics::{counter, gauge};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -65,17 +66,29 @@ fn is_used<T>(value: &mut Arc<T>) -> bool {
     Arc::strong_count(value) > 1
 }
 
-fn for_each_used<T>(series: &Series<T>, visit: impl Fn(&SeriesKey, &T)) {
+fn for_each_used<T>(series: &Series<T>, mut visit: impl FnMut(&SeriesKey, &T)) {
     let (series, _) = &mut *series.lock();
     series.retain(|_, value| is_used(value));
     series.iter().for_each(|(key, value)| visit(key, value));
 }
 
 pub(super) fn publish() {
+    let named_routes = NamedRoutes::read();
+    let summed_labels = |labels: &[(String, String)]| named_routes.as_ref()?.summed_labels(labels);
     for_each_used(&COUNTERS, |(name, labels), value| {
-        counter!(target: CURRENT, name.clone(), labels).absolute(value.load(Relaxed));
+        if let Some(labels) = summed_labels(labels) {
+            // The count moves into the sum, which therefore does not fall when a route is deleted.
+            counter!(target: CURRENT, name.clone(), &labels).increment(value.swap(0, Relaxed));
+        } else {
+            counter!(target: CURRENT, name.clone(), labels).absolute(value.load(Relaxed));
+        }
     });
+    let mut gauges: BTreeMap<SeriesKey, f64> = BTreeMap::new();
     for_each_used(&GAUGES, |(name, labels), value| {
-        gauge!(target: CURRENT, name.clone(), labels).set(value.load(Relaxed) as f64);
+        let labels = summed_labels(labels).unwrap_or_else(|| labels.clone());
+        *gauges.entry((name.clone(), labels)).or_default() += value.load(Relaxed) as f64;
     });
+    for ((name, labels), value) in gauges {
+        gauge!(target: CURRENT, name, &labels).set(value);
+    }
 }

@@ -4,6 +4,7 @@ use super::exemplars::{Exemplar, Exemplars};
 use super::exported::{ExportedDurations, RequestAttributes};
 use super::family::{Family, labels};
 use super::recent::{self, Timing};
+use super::route_limit::{self, Decision, OTHER};
 use super::tokens::{ConsumerUsage, RouteTokens, TokenUsage};
 use super::{CLASSES, Names, Subject, Tally, class_of, tally};
 use crate::error::ErrorKind;
@@ -22,6 +23,9 @@ const _: () = assert!(KINDS <= u64::BITS as usize);
 
 /// By namespace, route and rollout.
 static ROUTES: Family<Route> = Family::new();
+
+/// The tokens of all routes beyond `metrics.max_routes`. They stay when such a route is deleted, so the sum never falls.
+static SUMMED_TOKENS: LazyLock<Mutex<RouteTokens>> = LazyLock::new(Mutex::default);
 
 static UNROUTED: LazyLock<RouteMetrics> = LazyLock::new(|| {
     use ErrorKind::*;
@@ -51,6 +55,8 @@ struct Route {
 /// Created at the first use, so that a route without requests takes little memory.
 #[derive(Default)]
 struct Handles {
+    /// Only with `metrics.max_routes`.
+    decision: Option<Arc<Decision>>,
     requests: [OnceLock<Counter>; CLASSES.len()],
     duration: OnceLock<Histogram>,
     exemplars: Exemplars,
@@ -167,6 +173,9 @@ impl RouteMetrics {
     pub fn add_tokens(&self, consumer: Option<&str>, model: Option<&str>, usage: TokenUsage) {
         let tokens = self.0.route.handles().tokens.get_or_init(Box::default);
         tokens.lock().add(consumer, model, usage);
+        if self.0.route.is_summed() {
+            SUMMED_TOKENS.lock().add(None, model, usage);
+        }
     }
 
     /// Records an attempt at the upstream after the first one.
@@ -207,7 +216,18 @@ impl Route {
 
     #[inline]
     fn handles(&self) -> &Handles {
-        self.handles.get_or_init(Box::default)
+        self.handles.get_or_init(|| {
+            Box::new(Handles {
+                decision: route_limit::decide(&self.names),
+                ..Handles::default()
+            })
+        })
+    }
+
+    /// Whether the route shares its series with the others beyond `metrics.max_routes`.
+    fn is_summed(&self) -> bool {
+        let decision = self.handles().decision.as_ref();
+        decision.is_some_and(|decision| !decision.is_named)
     }
 
     fn tokens(&self) -> Option<&Mutex<RouteTokens>> {
@@ -221,6 +241,9 @@ impl Route {
     }
 
     fn labels(&self, extra: impl IntoIterator<Item = Label>) -> Vec<Label> {
+        if self.is_summed() {
+            return summed_labels().into_iter().chain(extra).collect();
+        }
         let mut all = labels(&["namespace", "route"], &self.names);
         all.extend(extra);
         let [_, _, rollout] = &self.names;
@@ -315,13 +338,21 @@ impl RouteWithService {
             .errors
             .get_or_init(|| Box::new([const { OnceLock::new() }; KINDS]));
         all[kind as usize].get_or_init(|| {
-            let labels = self.route.labels([
-                Label::new("service", self.service.clone()),
-                Label::new("kind", kind.code()),
-            ]);
+            let service = if self.route.is_summed() {
+                Label::new("service", OTHER)
+            } else {
+                Label::new("service", self.service.clone())
+            };
+            let labels = self
+                .route
+                .labels([service, Label::new("kind", kind.code())]);
             counter!("dgate_errors_total", labels)
         })
     }
+}
+
+fn summed_labels() -> [Label; 2] {
+    [Label::new("namespace", OTHER), Label::new("route", OTHER)]
 }
 
 /// Lets the counters of errors start at 0.
@@ -332,7 +363,14 @@ pub(super) fn publish() {
     for route in ROUTES.live_values() {
         all.extend(route.services.lock().iter().filter_map(Weak::upgrade));
     }
-    let has_few_routes = all.len() <= MANY_ROUTES;
+    route_limit::suggest_limit(
+        all.iter()
+            .filter(|entry| entry.route.has_answered())
+            .count(),
+    );
+    // Routes without requests must not take the room of busy ones. One entry is for the requests without a route.
+    let has_room = route_limit::max_routes().is_none_or(|max| all.len() <= max + 1);
+    let has_few_routes = all.len() <= MANY_ROUTES && has_room;
     for entry in &all {
         let route = &entry.route;
         if !has_few_routes && !route.has_answered() {
@@ -384,10 +422,13 @@ impl std::fmt::Debug for RouteMetrics {
 
 fn publish_tokens() {
     for route in ROUTES.live_values() {
-        if let Some(tokens) = route.tokens() {
+        if let Some(tokens) = route.tokens()
+            && !route.is_summed()
+        {
             tokens.lock().publish(&route.labels([]));
         }
     }
+    SUMMED_TOKENS.lock().publish(&summed_labels());
 }
 
 /// The tokens that the routes of this process have counted. A consumer and a model have one row for each route.
