@@ -94,8 +94,7 @@ async fn issue(
         return authority.acme.issue_local(name).await;
     }
     let renewal = authority.acme.records.renewals.get(name);
-    let mut certificate =
-        order::obtain(authority, name, wanted, plan.certificate.as_deref()).await?;
+    let mut certificate = order::obtain(authority, name, wanted, plan).await?;
     certificate.was_suggested = matches!(renewal.as_deref(), Some(Renewal::Suggested { .. }));
     Ok(certificate)
 }

@@ -81,11 +81,31 @@ impl Authority {
         Ok(account)
     }
 
-    /// The id of the record. Each authority has its own account, and so has each external one.
+    /// The id of the record for the configuration. Each authority has its own account, and so has each external one.
     fn id(&self) -> String {
-        let config = &self.acme.settings.config;
-        let kid = config.eab.as_ref().map_or("", |eab| &eab.kid);
-        HEXLOWER.encode(&Sha256::digest(format!("{} {kid}", config.url()))[..16])
+        let eab = self.acme.settings.config.eab.as_ref();
+        self.id_for(eab.map_or("", |eab| &eab.kid))
+    }
+
+    fn id_for(&self, kid: &str) -> String {
+        let url = self.acme.settings.config.url();
+        HEXLOWER.encode(&Sha256::digest(format!("{url} {kid}"))[..16])
+    }
+
+    /// The id of the account that was used last at this authority. Among those of releases without a `sequence`, the one
+    /// without a binding comes first.
+    fn last_used_id(&self) -> Option<String> {
+        let accounts = &self.acme.records.accounts;
+        let unbound = self.id_for("");
+        let mut candidates = Vec::new();
+        for id in accounts.ids() {
+            if let Some(account) = accounts.get(&id)
+                && account.credentials["directory"] == self.acme.settings.config.url()
+            {
+                candidates.push((account.sequence, id == unbound, id));
+            }
+        }
+        candidates.into_iter().max().map(|(.., id)| id)
     }
 
     fn builder(&self) -> instant_acme::AccountBuilder {
@@ -102,24 +122,35 @@ impl Authority {
     }
 
     async fn connect(&self) -> Result<Account, Failure> {
-        let Some(stored) = self.acme.records.accounts.get(&self.id()) else {
+        // A binding is needed only to register (RFC 8555 §7.3.4), so an account outlives its `eab`.
+        let last_used = self.last_used_id();
+        let id = match &last_used {
+            Some(id) if self.acme.settings.config.eab.is_none() => id.clone(),
+            _ => self.id(),
+        };
+        let Some(stored) = self.acme.records.accounts.get(&id) else {
             return self.register("").await;
         };
         let Ok(credentials) = serde_json::from_value(stored.credentials.clone()) else {
             return self.register("").await;
         };
         let account = self.builder().from_credentials(credentials).await?;
+        let mut email = &stored.email;
         if stored.email != self.acme.settings.config.email {
             // Certificates matter more than notices, so orders go on.
             match account
                 .update_contacts(self.contact().as_deref().as_slice())
                 .await
             {
-                Ok(()) => self.store(stored.credentials.clone()).await?,
+                Ok(()) => email = &self.acme.settings.config.email,
                 Err(error) => {
                     tracing::warn!(target: LOG_TARGET, error = %Failure::from(error), "cannot change the e-mail address of the account")
                 }
             }
+        }
+        if *email != stored.email || last_used.is_some_and(|last| last != id) {
+            self.store(&id, email.clone(), stored.credentials.clone())
+                .await?;
         }
         Ok(account)
     }
@@ -145,6 +176,7 @@ impl Authority {
             let record = records::Account {
                 email: None,
                 credentials: json!(key),
+                sequence: 0,
             };
             let written = accounts.put(&key_id, &record, None).await;
             written.map_err(Failure::from_storage_error)?;
@@ -155,7 +187,8 @@ impl Authority {
             None => registration.create(self.contact()).await?,
         };
         let credentials = json!({"id": url, "key_pkcs8": key, "directory": settings.config.url()});
-        self.store(credentials.clone()).await?;
+        let email = settings.config.email.clone();
+        self.store(&self.id(), email, credentials.clone()).await?;
         // If it stays, nothing reads it again.
         let _ = accounts.delete(&key_id).await;
         let credentials = serde_json::from_value(credentials).map_err(Error::Json)?;
@@ -168,13 +201,23 @@ impl Authority {
         Ok(account)
     }
 
-    async fn store(&self, credentials: serde_json::Value) -> Result<(), Failure> {
-        let email = self.acme.settings.config.email.clone();
-        let account = records::Account { email, credentials };
-        self.acme
-            .records
-            .accounts
-            .put(&self.id(), &account, None)
+    /// Stores an account as the one that was used last.
+    async fn store(
+        &self,
+        id: &str,
+        email: Option<String>,
+        credentials: serde_json::Value,
+    ) -> Result<(), Failure> {
+        let accounts = &self.acme.records.accounts;
+        let last_used = self.last_used_id().and_then(|id| accounts.get(&id));
+        let sequence = last_used.map_or(0, |last| last.sequence).saturating_add(1);
+        let account = records::Account {
+            email,
+            credentials,
+            sequence,
+        };
+        accounts
+            .put(id, &account, None)
             .await
             .map_err(Failure::from_storage_error)
     }

@@ -13,6 +13,8 @@ pub(super) struct Failure {
     pub(super) kind: FailureKind,
     /// The time in `Retry-After`.
     pub(super) retry_after: Option<OffsetDateTime>,
+    /// Whether an outage has ended DNS-01. That challenge can be repeated soon, also if others have failed.
+    pub(super) is_dns_interrupted: bool,
 }
 
 /// The kinds of failures.
@@ -20,14 +22,24 @@ pub(super) struct Failure {
 pub(super) enum FailureKind {
     /// No useful response has arrived, or the storage has failed. Another attempt does not count against limits.
     Outage,
+    /// The hook has failed, and may work again soon.
+    HookOutage,
     /// A limit of the authority is reached.
     RateLimited,
     /// The authority does not know the account.
     UnknownAccount,
     /// The authority has not accepted the proof of control. It allows only a few such failures in an hour.
     Unproven,
-    /// The authority or the hook has refused for another reason.
+    /// Like `Unproven`, but its resolver may have had the value of the previous proof.
+    StaleRecord,
+    /// The authority or a DNS provider has refused for another reason.
     Refused,
+}
+
+impl FailureKind {
+    pub(super) fn is_outage(self) -> bool {
+        matches!(self, Self::Outage | Self::HookOutage)
+    }
 }
 
 impl Failure {
@@ -36,6 +48,7 @@ impl Failure {
             text: shortened(text),
             kind,
             retry_after: None,
+            is_dns_interrupted: false,
         }
     }
 

@@ -2,19 +2,21 @@
 
 use super::Acme;
 use super::children;
-use super::failure::Failure;
+use super::dns::Provider;
+use super::failure::{Failure, FailureKind};
 use super::settings::DnsRecordHook;
+use super::turns::{self, Proof, Turn};
 use dgate_model::resource::Key;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::path::Path;
 use std::process::Stdio;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::Command;
 use tokio::runtime::Handle;
-use tokio::sync::{Mutex, MutexGuard};
-use tokio::time::timeout;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep_until, timeout};
 
 const LOG_TARGET: &str = "dgate::acme::hook";
 
@@ -31,73 +33,126 @@ pub(super) fn is_needed(name: &str) -> bool {
     name.starts_with("*.")
 }
 
-/// There is one record at a time, also across a reload, because hooks may rewrite a whole zone.
-static RECORD_LOCK: Mutex<()> = Mutex::const_new(());
+/// Calls of a program or a module do not overlap, also across a reload, because they may rewrite a whole zone.
+static OWN_HOOK_CALLS: Semaphore = Semaphore::const_new(1);
+/// Each call of a built-in provider has a JavaScript engine, and the APIs limit their requests.
+static PROVIDER_CALLS: Semaphore = Semaphore::const_new(4);
 
 /// The DNS record of a challenge. It is removed even if its order is cancelled.
 pub(super) struct Record(Option<ActiveRecord>);
 
 struct ActiveRecord {
     acme: Arc<Acme>,
+    /// The name of the certificate.
     name: String,
+    /// The name that the hook is called with.
+    record_name: String,
     value: String,
-    /// The name that the hook has been called with. An alias may change before the record is removed.
-    record_name: OnceLock<String>,
-    _lock: MutexGuard<'static, ()>,
+    /// Set once the authority may look the record up. See [`Proof::ttl`].
+    ttl: Option<Duration>,
+    was_accepted: bool,
+    _turn: Turn,
+}
+
+fn provider(acme: &Acme) -> Option<&Provider> {
+    match &acme.settings.hook {
+        Some(DnsRecordHook::Provider(provider)) => Some(provider),
+        _ => None,
+    }
+}
+
+/// The last two labels of a name.
+fn second_level_domain(name: &str) -> &str {
+    match name.rmatch_indices('.').nth(1) {
+        Some((dot, _)) => &name[dot + 1..],
+        None => name,
+    }
 }
 
 impl Record {
-    /// Waits until the previous record is removed.
-    pub(super) async fn new(acme: &Arc<Acme>, name: &str, value: String) -> Self {
-        Self(Some(ActiveRecord {
-            _lock: RECORD_LOCK.lock().await,
+    /// Waits until the previous record under the same DNS name is removed.
+    pub(super) async fn new(acme: &Arc<Acme>, name: &str, value: String) -> Result<Self, Failure> {
+        let domain = name.trim_start_matches("*.");
+        let mut record_name = format!("_acme-challenge.{domain}.");
+        let turn = if let Some(provider) = provider(acme) {
+            let target = provider.record_name(&record_name).await;
+            record_name = target.map_err(Failure::refused)?;
+            turns::take(&record_name).await
+        } else {
+            // Some services for dynamic DNS have one value for a domain and all names below it.
+            turns::take(second_level_domain(domain)).await
+        };
+        Ok(Self(Some(ActiveRecord {
             acme: acme.clone(),
             name: name.to_owned(),
+            record_name,
             value,
-            record_name: OnceLock::new(),
-        }))
+            ttl: None,
+            was_accepted: false,
+            _turn: turn,
+        })))
     }
 
-    pub(super) async fn present(&self) -> Result<(), Failure> {
-        match &self.0 {
+    /// Returns when the authority can see the record.
+    pub(super) async fn present(&mut self) -> Result<(), Failure> {
+        match &mut self.0 {
             Some(record) => record.present().await,
             None => Ok(()),
         }
     }
 
-    pub(super) async fn remove(mut self) {
-        if let Some(record) = self.0.take() {
+    /// Whether the authority has just accepted another value under this DNS name.
+    pub(super) fn follows_accepted_proof(&self) -> bool {
+        let Some(record) = &self.0 else {
+            return false;
+        };
+        turns::recent_proof(&record.record_name).is_some_and(|proof| proof.was_accepted)
+    }
+
+    pub(super) async fn remove(mut self, was_accepted: bool) {
+        if let Some(mut record) = self.0.take() {
+            record.was_accepted = was_accepted;
             let _ = tokio::spawn(record.remove()).await;
         }
     }
 }
 
 impl ActiveRecord {
-    async fn present(&self) -> Result<(), Failure> {
-        let provider = match &self.acme.settings.hook {
-            Some(DnsRecordHook::Provider(provider)) => Some(provider),
-            _ => None,
+    async fn present(&mut self) -> Result<(), Failure> {
+        call(&self.acme, "present", &self.record_name, &self.value).await?;
+        let ttl = match provider(&self.acme) {
+            Some(provider) => {
+                provider
+                    .wait_for_record(&self.record_name, &self.value)
+                    .await
+            }
+            None => Duration::ZERO,
         };
-        let mut name = format!("_acme-challenge.{}.", self.name.trim_start_matches("*."));
-        if let Some(provider) = provider {
-            name = provider
-                .record_name(&name)
-                .await
-                .map_err(Failure::refused)?;
+        if let Some(previous) = turns::recent_proof(&self.record_name)
+            && let Some(wait) = previous
+                .cached_until()
+                .checked_duration_since(Instant::now())
+        {
+            tracing::info!(
+                target: LOG_TARGET, name = self.name, seconds = wait.as_secs(),
+                "waiting until the previous value of the DNS record has left the cache of the authority"
+            );
+            sleep_until(previous.cached_until()).await;
         }
-        let name = self.record_name.get_or_init(|| name);
-        call(&self.acme, "present", name, &self.value).await?;
-        if let Some(provider) = provider {
-            provider.wait_for_record(name, &self.value).await;
-        }
+        self.ttl = Some(ttl);
         Ok(())
     }
 
     async fn remove(self) {
-        let Some(record_name) = self.record_name.get() else {
-            return;
-        };
-        if let Err(error) = call(&self.acme, "cleanup", record_name, &self.value).await {
+        if let Some(ttl) = self.ttl {
+            let proof = Proof {
+                ended: Instant::now(),
+                ttl,
+                was_accepted: self.was_accepted,
+            };
+            turns::remember(&self.record_name, proof);
+        }
+        if let Err(error) = call(&self.acme, "cleanup", &self.record_name, &self.value).await {
             tracing::warn!(target: LOG_TARGET, name = self.name, %error, "cannot remove the response to a challenge");
         }
     }
@@ -126,22 +181,36 @@ impl Drop for ProcessGroup {
 
 /// `action` is `present` or `cleanup`.
 async fn call(acme: &Acme, action: &'static str, record: &str, value: &str) -> Result<(), Failure> {
+    let calls = match provider(acme) {
+        Some(_) => &PROVIDER_CALLS,
+        None => &OWN_HOOK_CALLS,
+    };
+    let _permit = calls.acquire().await;
+    // Programs and modules do not tell an outage from a refusal, and another try costs no validation.
+    let outage = |reason: String| Failure::new(FailureKind::HookOutage, reason);
     let work = async {
         match &acme.settings.hook {
-            Some(DnsRecordHook::Program(path)) => {
-                run_hook_program(path, [action, record, value]).await
-            }
+            Some(DnsRecordHook::Program(path)) => run_hook_program(path, [action, record, value])
+                .await
+                .map_err(outage),
             Some(DnsRecordHook::Module(key)) => {
-                call_module(acme, key, action, (record.to_owned(), value.to_owned())).await
+                call_module(acme, key, action, (record.to_owned(), value.to_owned()))
+                    .await
+                    .map_err(outage)
             }
             Some(DnsRecordHook::Provider(provider)) => provider.call(action, record, value).await,
-            None => Err(MISSING.to_owned()),
+            None => Err(Failure::refused(MISSING)),
         }
     };
     let result = timeout(TIMEOUT, work).await;
-    let result = result.unwrap_or_else(|_| Err(format!("it has not ended within {TIMEOUT:?}")));
-    result.map_err(|reason| {
-        Failure::refused(format!("`dns_hook` has failed in `{action}`: {reason}"))
+    let result =
+        result.unwrap_or_else(|_| Err(outage(format!("it has not ended within {TIMEOUT:?}"))));
+    result.map_err(|failure| Failure {
+        retry_after: failure.retry_after,
+        ..Failure::new(
+            failure.kind,
+            format!("`dns_hook` has failed in `{action}`: {failure}"),
+        )
     })
 }
 

@@ -4,8 +4,8 @@
 //! history of the domain has it.
 
 use super::Acme;
-use super::names::{self, Names};
-use dgate_model::resource::{Key, Kind, Spec, State};
+use super::names::{self, Names, WantedName};
+use dgate_model::resource::{Kind, Spec, State};
 use dgate_model::tls::Served;
 use std::collections::HashMap;
 
@@ -35,11 +35,8 @@ pub(super) fn collect(
     let mut all = names.own.clone();
     let mut removed_by_revision = HashMap::new();
     for (name, wanted) in &names.wanted {
-        if let Some(served) = old.0.get(name) {
-            if !acme
-                .certificate(name, wanted)
-                .is_some_and(|stored| stored.is_current())
-            {
+        if let Some(served) = old.find(name) {
+            if is_waiting(acme, name, wanted) {
                 all.insert(name.clone(), served.clone());
             }
             continue;
@@ -50,37 +47,50 @@ pub(super) fn collect(
         let Some(domain) = state.get(&wanted.owner) else {
             continue;
         };
-        let is_new = domain.created_at == domain.updated_at;
-        if is_new
-            || acme
-                .certificate(name, wanted)
-                .is_some_and(|stored| stored.is_current())
-        {
+        if !is_waiting(acme, name, wanted) {
             continue;
         }
         let removed = removed_by_revision
             .entry(domain.revision)
             .or_insert_with(|| certificates_before(acme, domain.revision));
-        if let Some(served) = removed.get(&wanted.owner)
-            && served.is_for(&names::example_host(name))
+        let host = names::example_host(name);
+        let mut of_namespace = removed.get(&wanted.owner.namespace).into_iter().flatten();
+        if let Some(served) =
+            of_namespace.find(|served| served.is_current() && served.is_for(&host))
         {
             all.insert(name.clone(), served.clone());
+        }
+    }
+    for (host, served) in &old.0 {
+        if let Some(wildcard) = names::wildcard_of(host)
+            && let Some(wanted) = names.wanted.get(&wildcard)
+            && is_waiting(acme, &wildcard, wanted)
+        {
+            all.entry(host.clone()).or_insert_with(|| served.clone());
         }
     }
     InterimCertificates(all)
 }
 
-/// The certificates that the domains of a revision had before it. The history may have dropped it.
-fn certificates_before(acme: &Acme, revision: u64) -> HashMap<Key, Served> {
+/// Whether a name has no automatic certificate that clients accept.
+fn is_waiting(acme: &Acme, name: &str, wanted: &WantedName) -> bool {
+    let stored = acme.certificate(name, wanted);
+    !stored.is_some_and(|stored| stored.is_current())
+}
+
+/// The certificates that the domains of a revision had before it, by namespace. The history may have dropped it.
+fn certificates_before(acme: &Acme, revision: u64) -> HashMap<String, Vec<Served>> {
     let changes = acme.control.ledger().changes(revision, revision);
-    let mut all = HashMap::new();
+    let mut all: HashMap<_, Vec<_>> = HashMap::new();
     for changed in changes.unwrap_or_default() {
         if let Some(Spec::Domain(domain)) = &changed.before
             && let Some(cert) = &domain.cert
             && let Some(key) = &domain.key
             && let Ok(served) = Served::from_pem(cert.as_bytes(), key.as_bytes())
         {
-            all.insert(changed.change.key, served);
+            all.entry(domain.namespace.clone())
+                .or_default()
+                .push(served);
         }
     }
     all

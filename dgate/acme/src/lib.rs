@@ -7,7 +7,7 @@
 //! - `records`, `stored`, `schedule`: what is stored, and when a name is due
 //! - `view`, `interim`: the certificate for each name
 //! - `authority`, `registration`, `transport`, `order`, `hook`, `local`: the ways to a certificate
-//! - `dns`: the built-in DNS providers
+//! - `dns`, `turns`: the built-in DNS providers, and proofs that share a DNS name
 //! - `restore`: which certificates of a backup are outdated
 //! - `demand`, `admission`, `permission`: certificates on demand
 //! - `supervisor`, `attempt`: the task that starts orders, and the work on one name
@@ -43,6 +43,7 @@ mod status;
 mod stored;
 mod supervisor;
 mod transport;
+mod turns;
 mod view;
 
 pub use challenges::{ALPN, PATH};

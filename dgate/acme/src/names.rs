@@ -133,7 +133,7 @@ impl Names {
     }
 
     /// Whether a namespace may cause an order for a host. It must get the requests, so a team cannot order for others.
-    fn may_order(&self, namespace: &str, host: &str) -> bool {
+    pub(super) fn may_order(&self, namespace: &str, host: &str) -> bool {
         match self.sites.find(host) {
             Some(site) => site.allows_orders && site.namespace == namespace,
             None => namespace == "default",

@@ -2,10 +2,12 @@
 
 use super::authority::{Authority, identifier};
 use super::failure::{Failure, FailureKind};
-use super::hook;
 use super::names::{WantedName, example_host};
 use super::records::{Certificate, Challenge};
+use super::schedule::RenewalPlan;
 use super::transport::requested_pause;
+use super::turns::MAX_CACHE_TIME;
+use super::{Acme, hook};
 use instant_acme::{
     Account, AuthorizationStatus, ChallengeHandle, ChallengeType, Identifier, NewOrder, Order,
     OrderStatus,
@@ -24,6 +26,10 @@ const ANNOUNCED_SIGNING_TIMEOUT: Duration = Duration::from_hours(1);
 /// The first and the longest pause between two questions about an order, unless the authority asks for more.
 const FIRST_POLL: Duration = Duration::from_millis(250);
 const LONGEST_POLL: Duration = Duration::from_secs(10);
+/// The pauses before DNS-01 is repeated after a [`FailureKind::StaleRecord`]. They outlast a TTL of one minute, and
+/// together one of [`MAX_CACHE_TIME`].
+const STALE_RECORD_PAUSES: [Duration; 2] = [Duration::from_secs(61), Duration::from_mins(4)];
+const DNS_01: &str = "DNS-01";
 
 /// A type of challenge, with its name in messages and records.
 struct Method {
@@ -32,7 +38,7 @@ struct Method {
 }
 
 /// The types of challenges for a name. The one that has proved it before comes first.
-fn methods(name: &str, may_use_hook: bool, old: Option<&Certificate>) -> Vec<Method> {
+fn methods(name: &str, may_use_hook: bool, plan: &RenewalPlan) -> Vec<Method> {
     // A name that port 80 cannot prove is usually not public, so the hook comes before port 443.
     let mut all = vec![
         Method {
@@ -41,68 +47,122 @@ fn methods(name: &str, may_use_hook: bool, old: Option<&Certificate>) -> Vec<Met
         },
         Method {
             kind: ChallengeType::Dns01,
-            label: "DNS-01",
+            label: DNS_01,
         },
         Method {
             kind: ChallengeType::TlsAlpn01,
             label: "TLS-ALPN-01",
         },
     ];
+    let needs_dns = hook::is_needed(name) || plan.repeats_only_dns(dgate_control::clock::now());
     all.retain(|method| match method.kind {
         ChallengeType::Dns01 => may_use_hook,
-        _ => !hook::is_needed(name),
+        _ => !needs_dns,
     });
+    let old = plan.certificate.as_deref();
     let proven_by = old.and_then(|old| old.proven_by.as_deref());
     all.sort_by_key(|method| Some(method.label) != proven_by);
     all
 }
 
-/// Gets a certificate for a name. It replaces `old`.
+/// Gets a certificate for a name. It replaces that of the plan.
 pub(super) async fn obtain(
     authority: &Authority,
     name: &str,
     wanted: &WantedName,
-    old: Option<&Certificate>,
+    plan: &RenewalPlan,
 ) -> Result<Certificate, Failure> {
     // The hook has no access to the zones of customers.
     let may_use_hook = authority.acme.settings.hook.is_some() && !wanted.is_on_demand();
-    let mut reasons = Vec::new();
-    let mut worst = FailureKind::Refused;
-    let mut retry_after = None;
-    for Method { kind, label } in methods(name, may_use_hook, old) {
-        // A failed challenge ends its order.
-        let placed = place_order(authority, name, old).await;
-        let is_placed = placed.is_ok();
-        let failure = match placed {
-            Ok(mut order) => match validate(authority, &mut order, name, &kind).await {
-                Ok(()) => {
-                    let mut certificate = finalize(authority, order, name).await?;
-                    certificate.proven_by = Some(label.to_owned());
-                    return Ok(certificate);
+    let mut failures = Vec::new();
+    for Method { kind, label } in methods(name, may_use_hook, plan) {
+        match prove(authority, name, &kind, plan.certificate.as_deref()).await {
+            Ok(order) => {
+                let mut certificate = finalize(authority, order, name).await?;
+                certificate.proven_by = Some(label.to_owned());
+                return Ok(certificate);
+            }
+            Err(Setback::OfMethod(failure)) => failures.push((label, failure)),
+            Err(Setback::OfAttempt(failure)) => {
+                if failures.is_empty() || failure.kind == FailureKind::RateLimited {
+                    return Err(failure);
                 }
-                Err(failure) => failure,
-            },
-            Err(failure) => failure,
-        };
-        let may_try_next =
-            is_placed && matches!(failure.kind, FailureKind::Refused | FailureKind::Unproven);
-        if !may_try_next && (reasons.is_empty() || failure.kind == FailureKind::RateLimited) {
-            return Err(failure);
-        }
-        // A failed validation counts against the limits, whatever happens after it.
-        if failure.kind == FailureKind::Unproven {
-            worst = failure.kind;
-        }
-        retry_after = retry_after.max(failure.retry_after);
-        reasons.push(format!("{label}: {failure}"));
-        if !may_try_next {
-            break;
+                failures.push((label, failure));
+                break;
+            }
         }
     }
-    Err(Failure {
+    Err(combined(&failures))
+}
+
+/// A failure, by what it ends.
+enum Setback {
+    /// Another type of challenge may succeed.
+    OfMethod(Failure),
+    OfAttempt(Failure),
+}
+
+/// The failure of an attempt, from those of its methods.
+fn combined(failures: &[(&str, Failure)]) -> Failure {
+    let mut kind = FailureKind::Outage;
+    let mut reasons = Vec::new();
+    let mut retry_after = None;
+    let mut is_dns_interrupted = false;
+    for (label, failure) in failures {
+        // A failed validation counts against the limits, whatever happens after it.
+        if matches!(
+            failure.kind,
+            FailureKind::Unproven | FailureKind::StaleRecord
+        ) {
+            kind = FailureKind::Unproven;
+        } else if kind.is_outage() && !failure.kind.is_outage() {
+            kind = FailureKind::Refused;
+        }
+        is_dns_interrupted |= *label == DNS_01 && failure.kind.is_outage();
+        retry_after = retry_after.max(failure.retry_after);
+        reasons.push(format!("{label}: {failure}"));
+    }
+    Failure {
         retry_after,
-        ..Failure::new(worst, reasons.join("; "))
-    })
+        is_dns_interrupted,
+        ..Failure::new(kind, reasons.join("; "))
+    }
+}
+
+/// Returns an order that is ready to be signed. A failed challenge ends its order, so each try has a new one.
+async fn prove(
+    authority: &Authority,
+    name: &str,
+    kind: &ChallengeType,
+    old: Option<&Certificate>,
+) -> Result<Order, Setback> {
+    let mut pauses = STALE_RECORD_PAUSES.into_iter();
+    let mut suspects_cache = false;
+    loop {
+        let placed = place_order(authority, name, old).await;
+        let mut order = placed.map_err(Setback::OfAttempt)?;
+        let Err(failure) = validate(authority, &mut order, name, kind).await else {
+            return Ok(order);
+        };
+        match failure.kind {
+            FailureKind::StaleRecord => suspects_cache = true,
+            FailureKind::Unproven if suspects_cache => {}
+            FailureKind::Unproven | FailureKind::Refused | FailureKind::HookOutage => {
+                return Err(Setback::OfMethod(failure));
+            }
+            FailureKind::Outage | FailureKind::RateLimited | FailureKind::UnknownAccount => {
+                return Err(Setback::OfAttempt(failure));
+            }
+        }
+        let Some(pause) = pauses.next() else {
+            return Err(Setback::OfMethod(failure));
+        };
+        tracing::warn!(
+            target: LOG_TARGET, name, error = %failure, seconds = pause.as_secs(),
+            "the authority may have cached the previous value of the DNS record: trying again after a pause"
+        );
+        sleep(pause).await;
+    }
 }
 
 /// Places an order, with a new account if the authority has lost or closed the stored one.
@@ -195,11 +255,11 @@ async fn validate(
     let proof = challenge.key_authorization();
     let text = proof.as_str().to_owned();
     let value = proof.dns_value();
-    let record = match kind {
-        ChallengeType::Dns01 => Some(hook::Record::new(acme, name, value).await),
+    let mut record = match kind {
+        ChallengeType::Dns01 => Some(hook::Record::new(acme, name, value).await?),
         _ => None,
     };
-    let mut result = match &record {
+    let mut result = match &mut record {
         Some(record) => record.present().await,
         None => publish(authority, name, text).await,
     };
@@ -210,7 +270,15 @@ async fn validate(
         };
     }
     match record {
-        Some(record) => record.remove().await,
+        Some(record) => {
+            if let Err(failure) = &mut result
+                && failure.kind == FailureKind::Unproven
+                && (record.follows_accepted_proof() || has_recent_certificate_by_dns(acme, name))
+            {
+                failure.kind = FailureKind::StaleRecord;
+            }
+            record.remove(result.is_ok()).await;
+        }
         None => {
             if let Err(error) = acme.records.challenges.delete(name).await {
                 tracing::warn!(target: LOG_TARGET, name, %error, "cannot remove the response to a challenge");
@@ -218,6 +286,16 @@ async fn validate(
         }
     }
     result
+}
+
+/// Whether DNS-01 has just proved the domain or its wildcard. Certificates tell that also after a restart, and to a new leader.
+fn has_recent_certificate_by_dns(acme: &Acme, name: &str) -> bool {
+    let domain = name.trim_start_matches("*.");
+    let since = dgate_control::clock::now() - MAX_CACHE_TIME;
+    [domain.to_owned(), format!("*.{domain}")]
+        .iter()
+        .filter_map(|name| acme.records.certificates.get(name))
+        .any(|stored| stored.obtained > since && stored.proven_by.as_deref() == Some(DNS_01))
 }
 
 /// Asks for the validation, and returns `Retry-After`. After a lost response the authority may be checking already, so
@@ -278,9 +356,13 @@ async fn wait_while(
             limit = ANNOUNCED_SIGNING_TIMEOUT;
         }
         if start.elapsed() > limit {
-            return Err(Failure::refused(format!(
-                "the authority has not finished within {limit:?}"
-            )));
+            let mut text = format!("the authority has not finished within {limit:?}");
+            if status == OrderStatus::Pending
+                && let Some(error) = last_error(order).await
+            {
+                text = format!("{text}: {error}");
+            }
+            return Err(Failure::refused(text));
         }
         // A time beyond the limit would only lose the order.
         let usable = requested.take().filter(|requested| *requested <= limit);
@@ -292,7 +374,13 @@ async fn wait_while(
         }
     }
     match order.state().status {
-        OrderStatus::Invalid => Err(reason(order).await),
+        OrderStatus::Invalid => {
+            let error = last_error(order).await;
+            let text = error
+                .as_deref()
+                .unwrap_or("the authority has rejected the order without a reason");
+            Err(Failure::new(FailureKind::Unproven, text))
+        }
         _ => Ok(()),
     }
 }
@@ -315,8 +403,8 @@ async fn wait_out(failure: Failure, deadline: Instant) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Why an order is invalid. Let's Encrypt says it only in the challenge.
-async fn reason(order: &mut Order) -> Failure {
+/// Why an order is invalid or still pending. Let's Encrypt says it only in the challenge.
+async fn last_error(order: &mut Order) -> Option<String> {
     let mut problem = order.state().error.clone();
     if let Some(Ok(mut authorization)) = order.authorizations().next().await
         && let Ok(state) = authorization.refresh().await
@@ -327,12 +415,7 @@ async fn reason(order: &mut Order) -> Failure {
             .find_map(|challenge| challenge.error.clone())
             .or(problem);
     }
-    let text = problem.map(|problem| Failure::from(&problem).text);
-    Failure::new(
-        FailureKind::Unproven,
-        text.as_deref()
-            .unwrap_or("the authority has rejected the order without a reason"),
-    )
+    problem.map(|problem| Failure::from(&problem).text)
 }
 
 /// Has a new key signed.

@@ -40,6 +40,9 @@ pub(super) struct Account {
     pub(super) email: Option<String>,
     /// The address of the account with its private key, as instant-acme writes them.
     pub(super) credentials: serde_json::Value,
+    /// Of the accounts at one authority, the one that was used last has the highest number.
+    #[serde(default)]
+    pub(super) sequence: u64,
 }
 
 /// A certificate with its key.
@@ -97,6 +100,13 @@ pub(super) struct FailedOrder {
     pub(super) error: String,
     #[serde(with = "rfc3339")]
     pub(super) next_try: OffsetDateTime,
+    /// Tries before this time repeat only DNS-01, which an outage has ended. The other challenges have failed.
+    #[serde(
+        default,
+        with = "rfc3339::option",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub(super) only_dns_until: Option<OffsetDateTime>,
     /// An authority, and the time in its `Retry-After` in seconds since 1970.
     pub(super) asked: Option<(String, i64)>,
     /// The times of the last two attempts with a failed validation, in the same form. The older one is first.

@@ -11,7 +11,7 @@ use time::{Duration, OffsetDateTime};
 /// The first and the longest pause after a refusal. An attempt has up to three validations. Let's Encrypt allows five
 /// failed ones at once, and then one every 12 minutes.
 const AFTER_REFUSAL: (Duration, Duration) = (Duration::minutes(20), Duration::DAY);
-/// The same for an authority that does not respond.
+/// The same for an authority that does not respond, and for a hook that fails.
 const AFTER_OUTAGE: (Duration, Duration) = (Duration::seconds(5), Duration::HOUR);
 /// The longest pause for a name on demand, whose owner corrects DNS without telling an operator.
 const LONGEST_ON_DEMAND: Duration = Duration::HOUR;
@@ -31,6 +31,8 @@ pub(super) struct RenewalPlan {
     pub(super) failed: Option<Arc<FailedOrder>>,
     /// Whether an operator has asked for a renewal that has not succeeded yet.
     requested: bool,
+    /// [`FailedOrder::only_dns_until`], unless an operator has changed something or asks for an attempt.
+    only_dns_until: Option<OffsetDateTime>,
     /// The time of the next attempt. `None` for a wildcard without a hook.
     pub(super) due: Option<OffsetDateTime>,
 }
@@ -67,7 +69,14 @@ impl Acme {
             retry_at.max(renew_at)
         };
         let is_possible = wanted.local || !hook::is_needed(name) || self.settings.hook.is_some();
+        let only_dns_until = match &failed {
+            Some(failed) if !is_requested_now && failed.inputs == wanted.settings_digest => {
+                failed.only_dns_until
+            }
+            _ => None,
+        };
         RenewalPlan {
+            only_dns_until,
             due: is_possible.then_some(due.unwrap_or(OffsetDateTime::UNIX_EPOCH)),
             certificate,
             renew_at,
@@ -115,6 +124,22 @@ impl RenewalPlan {
         self.certificate.as_ref()?.facts()
     }
 
+    /// Whether an attempt at `now` leaves out the challenges on ports, whose failures count against the limits.
+    pub(super) fn repeats_only_dns(&self, now: OffsetDateTime) -> bool {
+        self.only_dns_until.is_some_and(|until| now < until)
+    }
+
+    /// Cuts a pause for a name on demand, and for a certificate that expires soon.
+    fn limited(&self, mut pause: Duration, wanted: &WantedName, now: OffsetDateTime) -> Duration {
+        if wanted.is_on_demand() {
+            pause = pause.min(LONGEST_ON_DEMAND);
+        }
+        match self.facts() {
+            Some(facts) => before_expiry(pause, facts.not_after - now),
+            None => pause,
+        }
+    }
+
     /// The record of a failure at `now`, at the authority `directory`.
     pub(super) fn failure_record(
         &self,
@@ -131,27 +156,37 @@ impl RenewalPlan {
         let mut outages = before.map_or(0, |failed| failed.outages);
         // A limit that names its end needs no longer pause than that.
         let has_end = failure.kind == FailureKind::RateLimited && failure.retry_after.is_some();
-        let mut pause;
-        if failure.kind == FailureKind::Outage || has_end {
-            pause = backoff(AFTER_OUTAGE, outages);
+        let after_outage = now + self.limited(backoff(AFTER_OUTAGE, outages), wanted, now);
+        let after_refusal = now + self.limited(backoff(AFTER_REFUSAL, refusals), wanted, now);
+        let mut only_dns_until = None;
+        let scheduled = if failure.kind.is_outage() || has_end {
             outages = outages.saturating_add(1);
-        } else {
-            pause = backoff(AFTER_REFUSAL, refusals);
+            only_dns_until = self.only_dns_until.filter(|until| now < *until);
+            after_outage.min(only_dns_until.unwrap_or(after_outage))
+        } else if failure.is_dns_interrupted {
+            outages = outages.saturating_add(1);
             refusals = refusals.saturating_add(1);
+            only_dns_until = Some(after_refusal);
+            after_outage.min(after_refusal)
+        } else {
             outages = 0;
-        }
-        if wanted.is_on_demand() {
-            pause = pause.min(LONGEST_ON_DEMAND);
-        }
-        if let Some(facts) = self.facts() {
-            pause = before_expiry(pause, facts.not_after - now);
-        }
+            refusals = refusals.saturating_add(1);
+            after_refusal
+        };
+        let error = match before {
+            // The earlier text also says why the other challenges have failed.
+            Some(before) if failure.is_dns_interrupted && self.repeats_only_dns(now) => {
+                before.error.clone()
+            }
+            _ => failure.text,
+        };
         let retry_at = failure.retry_after.map(|at| at.min(now + LONGEST_WAIT));
         let seconds_rounded_up =
             |at: OffsetDateTime| at.unix_timestamp() + i64::from(at.nanosecond() > 0);
         FailedOrder {
-            error: failure.text,
-            next_try: retry_at.unwrap_or(now).max(now + pause),
+            error,
+            next_try: retry_at.unwrap_or(now).max(scheduled),
+            only_dns_until,
             asked: retry_at.map(|at| (directory.to_owned(), seconds_rounded_up(at))),
             unproven: if is_unproven {
                 [unproven[1], now.unix_timestamp()]
@@ -209,6 +244,7 @@ mod tests {
             renew_at: None,
             failed: None,
             requested: false,
+            only_dns_until: None,
             due: None,
         }
     }
@@ -259,6 +295,31 @@ mod tests {
                 .unix_timestamp()
         };
         failures.into_iter().map(pause).collect()
+    }
+
+    #[test]
+    fn a_hook_that_stays_down_causes_no_further_failed_validations() {
+        let mut plan = plan();
+        let mut now = START;
+        let mut full_attempts = Vec::new();
+        let mut repetitions = Vec::new();
+        while now < START + Duration::hours(3) {
+            let mut failure = if plan.repeats_only_dns(now) {
+                repetitions.push((now - START).whole_seconds());
+                Failure::new(FailureKind::Outage, "hook")
+            } else {
+                full_attempts.push((now - START).whole_minutes());
+                Failure::new(FailureKind::Unproven, "ports and hook")
+            };
+            failure.is_dns_interrupted = true;
+            let failed = plan.failure_record(failure, &wanted(""), AUTHORITY, now);
+            assert_eq!(failed.error, "ports and hook");
+            now = failed.next_try;
+            plan.only_dns_until = failed.only_dns_until;
+            plan.failed = Some(Arc::new(failed));
+        }
+        assert_eq!(full_attempts, [0, 20, 60, 140]);
+        assert_eq!(repetitions, [5, 15, 35, 75, 155, 315, 635, 2480, 7200]);
     }
 
     #[test]

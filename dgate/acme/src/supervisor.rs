@@ -17,7 +17,7 @@ const LOG_TARGET: &str = "dgate::acme::supervisor";
 
 /// How often the state and the clock are checked. A timer would be late after the machine has slept.
 const TICK: Duration = Duration::from_millis(250);
-/// The number of concurrent orders. One wildcard comes on top, because calls of the hook do not overlap.
+/// The number of concurrent orders. As many for wildcards come on top, so a slow hook does not delay other names.
 const MAX_ORDERS: usize = 16;
 /// The number of concurrent questions about renewals.
 const MAX_RENEWAL_CHECKS: usize = 4;
@@ -217,9 +217,8 @@ impl Leader {
     /// Starts work on a name, unless its limit is reached.
     fn begin(&mut self, work: Work, name: &str, wanted: &WantedName) {
         let limit = match work {
-            Work::Order => MAX_ORDERS,
+            Work::Order | Work::Wildcard => MAX_ORDERS,
             Work::OnDemand => MAX_ORDERS_ON_DEMAND,
-            Work::Wildcard => 1,
             Work::RenewalCheck => MAX_RENEWAL_CHECKS,
         };
         let running = self.busy.values().filter(|(other, _)| *other == work);

@@ -101,7 +101,32 @@ pub(super) async fn send(
         order.insert("replaces".to_owned(), replaces);
         *response.body_mut() = Json::Object(order).to_string().into();
     }
+    interpret_error_field(&mut response)?;
     Ok(response)
+}
+
+/// instant-acme gives up a challenge or an order that has an `error`. While the authority goes on, that field only
+/// describes an earlier try (RFC 8555 §8.2).
+fn interpret_error_field(response: &mut Response<Bytes>) -> Result<(), Failure> {
+    let Ok(Json::Object(mut object)) = serde_json::from_slice(response.body()) else {
+        return Ok(());
+    };
+    let Some(error) = object.remove("error") else {
+        return Ok(());
+    };
+    let status = object.get("status").and_then(Json::as_str);
+    let is_challenge = object.contains_key("token");
+    if matches!(status, Some("processing" | "valid")) {
+        *response.body_mut() = Json::Object(object).to_string().into();
+    } else if is_challenge && let Ok(problem) = serde_json::from_value::<Problem>(error) {
+        // This authority validates before it responds.
+        let mut failure = Failure::from(&problem);
+        if failure.kind == FailureKind::Refused {
+            failure.kind = FailureKind::Unproven;
+        }
+        return Err(failure);
+    }
+    Ok(())
 }
 
 /// `None` for a bad nonce, after which instant-acme repeats the request.

@@ -24,6 +24,8 @@ pub(super) struct View {
     covered: HashSet<String>,
     /// By name. The empty name is for clients that connect to an IP address.
     pub(super) served: HashMap<String, Arc<Certificate>>,
+    /// By host: the certificate of a removed name, which serves until the name that replaces it has one.
+    predecessors: HashMap<String, Arc<Certificate>>,
     interim: Arc<InterimCertificates>,
 }
 
@@ -36,6 +38,11 @@ impl View {
 
     pub(super) fn has_name(&self, name: &str) -> bool {
         self.names.wanted.contains_key(name) || self.demanded.contains_key(name)
+    }
+
+    fn has_current_certificate(&self, name: &str) -> bool {
+        self.certificate_for(name)
+            .is_some_and(|certificate| certificate.is_current())
     }
 
     /// The certificate of the name or else of its wildcard, unless only the second one is current.
@@ -52,19 +59,25 @@ impl View {
 }
 
 impl Acme {
-    /// The certificate for the server name of a handshake. A local one gives way to a `default` that fits.
+    /// The certificate for the server name of a handshake. A local one and a predecessor give way to a `default` that fits.
     pub fn find(&self, name: &str, default: Option<&Served>) -> Option<Served> {
         let view = self.view.load();
         let name = name.trim_end_matches('.');
         let found = view.certificate_for(name);
-        if !found.is_some_and(|certificate| certificate.is_current())
-            && let Some(interim) = view.interim.find(name)
-        {
-            return Some(interim.clone());
-        }
-        let found = found?;
         let fits =
             |default: &Served| default.is_current() && (name.is_empty() || default.is_for(name));
+        if !found.is_some_and(|certificate| certificate.is_current()) {
+            if let Some(interim) = view.interim.find(name) {
+                return Some(interim.clone());
+            }
+            if let Some(predecessor) = view.predecessors.get(name)
+                && predecessor.is_current()
+                && !default.is_some_and(fits)
+            {
+                return predecessor.served().cloned();
+            }
+        }
+        let found = found?;
         if found.is_local() && default.is_some_and(fits) {
             return None;
         }
@@ -123,6 +136,7 @@ impl Acme {
         }
         view.served = self.certificates_of(&view);
         self.apply_wildcards(&mut view);
+        view.predecessors = self.predecessors_of(&view);
         let mut address_names = view
             .names
             .wanted
@@ -151,6 +165,37 @@ impl Acme {
             }
         }
         served
+    }
+
+    /// The stored wildcards of the wanted hosts, and the stored hosts of the wildcards that have no certificate yet.
+    fn predecessors_of(&self, view: &View) -> HashMap<String, Arc<Certificate>> {
+        let mut predecessors = HashMap::new();
+        let mut waiting_wildcards = HashMap::new();
+        for (name, wanted) in view.wanted() {
+            if name.starts_with("*.") {
+                if !view.has_current_certificate(name) {
+                    waiting_wildcards.insert(name, wanted);
+                }
+            } else if let Some(wildcard) = names::wildcard_of(name)
+                && self.records.certificates.get(&wildcard).is_some()
+                && let Some(certificate) = self.certificate(&wildcard, wanted)
+            {
+                predecessors.insert(name.clone(), certificate);
+            }
+        }
+        if waiting_wildcards.is_empty() {
+            return predecessors;
+        }
+        for host in self.records.certificates.ids() {
+            if let Some(wildcard) = names::wildcard_of(&host)
+                && let Some(wanted) = waiting_wildcards.get(&wildcard)
+                && view.names.may_order(&wanted.owner.namespace, &host)
+                && let Some(certificate) = self.certificate(&host, wanted)
+            {
+                predecessors.insert(host, certificate);
+            }
+        }
+        predecessors
     }
 
     fn apply_wildcards(&self, view: &mut View) {

@@ -118,3 +118,43 @@ async fn a_removed_cert_serves_until_the_order_is_done() {
         world.served(name).await;
     }
 }
+
+#[tokio::test]
+async fn a_host_and_its_wildcard_stand_in_when_one_replaces_the_other() {
+    for (old, new) in [
+        ("*.shop.test", "a.shop.test"),
+        ("a.shop.test", "*.shop.test"),
+    ] {
+        let mut world = World::new(json!([new])).await;
+        stop_authority(&world.pebble);
+        let own = Authority::new("own");
+        world.start();
+        world
+            .plant(old, &own.issue(&[old]), &world.pebble.directory)
+            .await;
+        world.start();
+        world.handshake(&own.pem(), "a.shop.test").await.expect(new);
+        assert!(world.handshake(&own.pem(), "b.shop.test").await.is_err());
+        if new == "a.shop.test" {
+            world.pebble.before(|_, _| None);
+            world.renew(new).await;
+            world.served(new).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_cert_of_a_removed_domain_serves_the_domain_that_replaces_it() {
+    let mut world = World::new(json!([])).await;
+    stop_authority(&world.pebble);
+    let own = Authority::new("own");
+    let wildcard = own.issue(&["*.shop.test"]);
+    world.config["resources"]["domains"] = json!([domain("all", "*.shop.test", &wildcard)]);
+    world.start();
+    world.config["resources"]["domains"] = json!([{"name": "a", "patterns": ["a.shop.test"]}]);
+    world.process().reload(world.config.clone());
+    world.failure("a.shop.test").await;
+    world.handshake(&own.pem(), "a.shop.test").await.unwrap();
+    world.start();
+    world.handshake(&own.pem(), "a.shop.test").await.unwrap();
+}

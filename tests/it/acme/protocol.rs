@@ -173,3 +173,40 @@ async fn new_terms_name_their_page() {
         "{status}"
     );
 }
+
+#[tokio::test]
+async fn an_account_outlives_its_binding_in_the_configuration() {
+    let settings = json!({"externalAccountBindingRequired": true});
+    let mut world = World::with(json!(["shop.test"]), true, settings).await;
+    world.acme()["eab"] = json!({"kid": ACCOUNT.0, "hmac_key": ACCOUNT.1});
+    world.start();
+    let first = world.served("shop.test").await;
+    world.acme().as_object_mut().unwrap().remove("eab");
+    world.acme()["email"] = "ops@shop.test".into();
+    world.start();
+    world.renew("shop.test").await;
+    let second = world.replaced("shop.test", &first).await;
+    assert_eq!(world.pebble.seen("/sign-me-up").len(), 1);
+
+    world.move_by_backup();
+    world.start();
+    world.renew("shop.test").await;
+    world.replaced("shop.test", &second).await;
+}
+
+#[tokio::test]
+async fn the_error_of_an_earlier_try_ends_neither_a_challenge_nor_an_order() {
+    let mut world = World::new(json!(["shop.test"])).await;
+    world.pebble.after(|path, json| {
+        let error = json!({"type": "urn:ietf:params:acme:error:dns", "detail": "timeout"});
+        if path.starts_with("/chalZ") {
+            json["status"] = "processing".into();
+            json["error"] = error;
+        } else if path.starts_with("/my-order") {
+            json["error"] = error;
+        }
+    });
+    world.start();
+    world.served("shop.test").await;
+    assert_eq!(world.pebble.ordered(), ["shop.test"]);
+}

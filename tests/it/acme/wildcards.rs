@@ -168,3 +168,44 @@ async fn a_corrected_module_is_tried_at_once() {
         .process()
         .wait_for_line("removed _acme-challenge.shop.test.");
 }
+
+#[tokio::test]
+async fn a_hook_that_fails_once_is_called_again_soon_without_the_other_challenges() {
+    let mut world = World::new(json!(["nas.test", "*.shop.test"])).await;
+    let api = world.pebble.names;
+    let elsewhere = json!({"host": "nas.test", "addresses": ["127.0.0.2"]});
+    call(api, "POST", "/add-a", &[], Some(elsewhere)).await;
+    let body = format!(
+        r#"mkdir "$0.$2" && exit 1; curl -s -d "{{\"host\":\"$2\",\"value\":\"$3\"}}" http://{api}/set-txt"#
+    );
+    let _hook = program(&mut world, &body);
+    world.start();
+    world.served("nas.test").await;
+    world.served("a.shop.test").await;
+    // Each port once, and one record for each name.
+    assert_eq!(world.pebble.seen("/chalZ").len(), 4);
+}
+
+#[tokio::test]
+async fn the_value_of_the_previous_proof_does_not_end_an_attempt() {
+    let mut world = World::new(json!(["*.shop.test"])).await;
+    let api = world.pebble.names;
+    // The authority keeps seeing the first value.
+    let body = format!(
+        r#"mkdir "$0.once" || exit 0; curl -s -d "{{\"host\":\"$2\",\"value\":\"$3\"}}" http://{api}/set-txt"#
+    );
+    let _hook = program(&mut world, &body);
+    world.start();
+    world.served("a.shop.test").await;
+    world.start();
+    world.renew("*.shop.test").await;
+    poll_until(DEADLINE, "the pause", async || {
+        world
+            .process()
+            .output()
+            .contains("may have cached the previous value")
+    })
+    .await;
+    let status = world.admin("GET", "certificate/*.shop.test", None).await;
+    assert!(status.json()["error"].is_null(), "{}", status.text());
+}

@@ -14,6 +14,7 @@ mod variables;
 
 pub(crate) use catalog::provider_named;
 
+use crate::failure::{Failure, FailureKind};
 use catalog::Entry;
 use dgate_model::config::DnsProviderConfig;
 use name_servers::PublicDns;
@@ -25,6 +26,10 @@ const LOG_TARGET: &str = "dgate::acme::dns";
 
 const DEFAULT_WAIT: Duration = Duration::from_secs(120);
 const MAX_WAIT: Duration = Duration::from_secs(30 * 60);
+/// `TTL` in `providers/hook.ts`.
+const USUAL_TTL: Duration = Duration::from_secs(60);
+/// The longest `Retry-After` of a provider that counts.
+const MAX_RETRY_AFTER: Duration = Duration::from_hours(1);
 /// The longest error, in characters. It quotes the provider.
 const MAX_ERROR: usize = 800;
 
@@ -71,13 +76,22 @@ impl Provider {
         action: &'static str,
         name: &str,
         value: &str,
-    ) -> Result<(), String> {
+    ) -> Result<(), Failure> {
         self.run(action, name, value).await.map_err(|error| {
             let error = self.variables.hide_in(error);
             let first_line = error.lines().next().unwrap_or_default();
             let message = first_line.trim_start_matches("Error: ");
+            let (pause, message) = split_transient(message);
             let message: String = message.chars().take(MAX_ERROR).collect();
-            format!("{}: {message}", self.entry.name)
+            let text = format!("{}: {message}", self.entry.name);
+            match pause {
+                Some(Duration::ZERO) => Failure::new(FailureKind::HookOutage, text),
+                Some(pause) => Failure {
+                    retry_after: Some(dgate_control::clock::now() + pause.min(MAX_RETRY_AFTER)),
+                    ..Failure::new(FailureKind::HookOutage, text)
+                },
+                None => Failure::refused(text),
+            }
         })
     }
 
@@ -94,19 +108,29 @@ impl Provider {
         Err("this build has no module runtime: build with feature `js`".to_owned())
     }
 
-    /// Waits until the name servers have the record. After `wait`, the order goes on, because the network of the gateway
-    /// may hide what the authority sees.
-    pub(crate) async fn wait_for_record(&self, name: &str, value: &str) {
+    /// Waits until the name servers have the record, and returns its TTL. After `wait`, the order goes on, because the
+    /// network of the gateway may hide what the authority sees.
+    pub(crate) async fn wait_for_record(&self, name: &str, value: &str) -> Duration {
         let dns = PublicDns::new(&self.resolvers);
-        if tokio::time::timeout(self.wait, dns.wait_for(name, value))
-            .await
-            .is_err()
-        {
+        let Ok(ttl) = tokio::time::timeout(self.wait, dns.wait_for(name, value)).await else {
             tracing::warn!(
                 target: LOG_TARGET, name, wait = ?self.wait,
                 "the name servers do not show the record, and the authority is asked anyway: check that the provider \
                  serves the zone, or set `resolvers` or `wait` of `dns_hook`"
             );
-        }
+            return USUAL_TTL;
+        };
+        ttl.unwrap_or(USUAL_TTL)
     }
+}
+
+/// Splits off the pause that `providers/hook.ts` puts in front of a transient error. Only text leaves a module.
+fn split_transient(message: &str) -> (Option<Duration>, &str) {
+    if let Some(rest) = message.strip_prefix("retry after ")
+        && let Some((seconds, reason)) = rest.split_once(": ")
+    {
+        let pause = Duration::from_secs(seconds.parse().unwrap_or(0));
+        return (Some(pause), reason);
+    }
+    (None, message)
 }

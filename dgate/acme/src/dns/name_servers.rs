@@ -8,6 +8,7 @@ use super::query::ask;
 use futures_util::future::join_all;
 use hickory_resolver::proto::rr::{Name, RData, RecordType};
 use hickory_resolver::system_conf::read_system_conf;
+use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -19,6 +20,9 @@ const MAX_ADDRESSES: usize = 4;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A label that no zone has, so only a wildcard answers for it.
 const UNUSED_LABEL: &str = "_dgate-unused-name";
+
+/// The servers that answer, each with the TTL of a value if it has that value.
+type Answers = HashMap<SocketAddr, Option<Duration>>;
 
 /// The DNS as some resolvers show it.
 pub(super) struct PublicDns {
@@ -80,35 +84,33 @@ impl PublicDns {
         })
     }
 
-    /// Returns when all servers that answer have the value. The caller limits the time.
-    pub(super) async fn wait_for(&self, name: &str, value: &str) {
-        let Ok(name) = Name::from_ascii(name) else {
-            return;
-        };
-        let mut lacking = loop {
-            if let Some(lacking) = self.servers_without(&name, value).await {
-                break lacking;
+    /// Returns the longest TTL, when all servers that answer have the value. The caller limits the time.
+    pub(super) async fn wait_for(&self, name: &str, value: &str) -> Option<Duration> {
+        let name = Name::from_ascii(name).ok()?;
+        let mut answers = self.first_answers(&name, value).await;
+        loop {
+            let lacking = answers.iter().filter(|(_, ttl)| ttl.is_none());
+            let lacking: Vec<_> = lacking.map(|(server, _)| *server).collect();
+            if lacking.is_empty() {
+                return answers.into_values().flatten().max();
             }
             tokio::time::sleep(POLL_INTERVAL).await;
-        };
-        while !lacking.is_empty() {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            let answers = ask_for_value(&lacking, &name, value).await;
-            lacking.retain(|server| !answers.contains(&(*server, true)));
+            answers.extend(ask_for_value(&lacking, &name, value).await);
         }
     }
 
-    /// The servers that answer without the value. `None` if none answers.
-    async fn servers_without(&self, name: &Name, value: &str) -> Option<Vec<SocketAddr>> {
-        let mut answers = ask_for_value(&self.name_servers(name).await, name, value).await;
-        if answers.is_empty() {
-            answers = ask_for_value(&self.resolvers, name, value).await;
+    /// Asks until at least one server answers.
+    async fn first_answers(&self, name: &Name, value: &str) -> Answers {
+        loop {
+            let mut answers = ask_for_value(&self.name_servers(name).await, name, value).await;
+            if answers.is_empty() {
+                answers = ask_for_value(&self.resolvers, name, value).await;
+            }
+            if !answers.is_empty() {
+                return answers;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        if answers.is_empty() {
-            return None;
-        }
-        let lacking = answers.into_iter().filter(|(_, has_value)| !has_value);
-        Some(lacking.map(|(server, _)| server).collect())
     }
 
     /// The addresses of the name servers of the closest zone. A top-level domain has no records of challenges.
@@ -147,23 +149,20 @@ impl PublicDns {
     async fn resolve(&self, name: &Name, kind: RecordType) -> Option<Vec<RData>> {
         for &resolver in &self.resolvers {
             if let Some(records) = ask(resolver, name, kind).await {
-                return Some(records);
+                return Some(records.into_iter().map(|record| record.data).collect());
             }
         }
         None
     }
 }
 
-/// The servers that answer, and whether each has the value.
-async fn ask_for_value(
-    servers: &[SocketAddr],
-    name: &Name,
-    value: &str,
-) -> Vec<(SocketAddr, bool)> {
+async fn ask_for_value(servers: &[SocketAddr], name: &Name, value: &str) -> Answers {
     let is_value = |data: &RData| matches!(data, RData::TXT(text) if text.txt_data.concat() == value.as_bytes());
     let answers = servers.iter().map(|&server| async move {
         let records = ask(server, name, RecordType::TXT).await?;
-        Some((server, records.iter().any(is_value)))
+        let found = records.iter().find(|record| is_value(&record.data));
+        let ttl = found.map(|record| Duration::from_secs(record.ttl.into()));
+        Some((server, ttl))
     });
     join_all(answers).await.into_iter().flatten().collect()
 }

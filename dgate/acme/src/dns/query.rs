@@ -1,7 +1,7 @@
 //! One question to one DNS server. A resolver would cache the absence of a record, and follow aliases by itself.
 
 use hickory_resolver::proto::op::{Message, MessageType, Query, ResponseCode};
-use hickory_resolver::proto::rr::{Name, RData, RecordType};
+use hickory_resolver::proto::rr::{Name, Record, RecordType};
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
@@ -16,9 +16,9 @@ const MAX_DATAGRAM: usize = 4096;
 /// The flag in the third byte of a truncated response.
 const TRUNCATED: u8 = 0x02;
 
-/// The data of the records in the response, also of those behind an alias if `kind` is an address. `None` if the server is
+/// The records in the response, also those behind an alias if `kind` is an address. `None` if the server is
 /// silent, refuses or fails.
-pub(super) async fn ask(server: SocketAddr, name: &Name, kind: RecordType) -> Option<Vec<RData>> {
+pub(super) async fn ask(server: SocketAddr, name: &Name, kind: RecordType) -> Option<Vec<Record>> {
     let mut query = Message::query();
     query.metadata.recursion_desired = true;
     query.add_query(Query::query(name.clone(), kind));
@@ -35,7 +35,7 @@ pub(super) async fn ask(server: SocketAddr, name: &Name, kind: RecordType) -> Op
     }
     let records = response.answers.into_iter();
     let own = records.filter(|record| kind.is_ip_addr() || record.name == *name);
-    Some(own.map(|record| record.data).collect())
+    Some(own.collect())
 }
 
 /// TCP is the second try after a lost datagram too.

@@ -5,6 +5,7 @@ mod credentials;
 mod lookups;
 mod name_server;
 mod records;
+mod turns;
 
 use super::World;
 use apis::{Account, KEY_ID, SESSION, TOKEN};

@@ -22,6 +22,8 @@ pub(super) struct Zone {
     pub(super) delegation: Option<(&'static str, Vec<Ipv4Addr>)>,
     /// How many more TXT queries get no records.
     pub(super) lag: usize,
+    /// In seconds.
+    pub(super) ttl: u32,
     pub(super) has_shown_records: bool,
 }
 
@@ -119,7 +121,13 @@ impl Zone {
                 .concat(),
         );
         response.extend(&query[12..at + 5]);
-        response.extend(answers.iter().flat_map(|data| record(&name, kind, data)));
+        for data in answers {
+            let mut bytes = record(&name, kind, &data);
+            // The TTL follows the name, the type and the class.
+            let ttl_at = encoded(&name).len() + 4;
+            bytes[ttl_at..ttl_at + 4].copy_from_slice(&self.ttl.to_be_bytes());
+            response.extend(bytes);
+        }
         response
     }
 

@@ -55,9 +55,12 @@ async function withRetries<Result>(operation: () => Promise<Result>): Promise<Re
     try {
       return await operation();
     } catch (error) {
-      if (!(error instanceof TransientError) || attempt === MAX_ATTEMPTS) throw error;
+      if (!(error instanceof TransientError)) throw error;
       const pause = Math.max(2 ** (attempt - 1), error.retryAfterSeconds);
-      if (pause > MAX_PAUSE_SECONDS) throw error;
+      if (attempt === MAX_ATTEMPTS || pause > MAX_PAUSE_SECONDS) {
+        // The gateway reads this prefix, and repeats the order soon.
+        throw new Error(`retry after ${Math.ceil(error.retryAfterSeconds)}: ${error.message}`);
+      }
       await sleep(pause);
     }
   }
