@@ -59,6 +59,28 @@ impl ProviderError {
     pub(crate) fn is_outage(&self) -> bool {
         matches!(&*self.code, "server_error" | "temporarily_unavailable")
     }
+
+    /// Whether an error in the callback is about the gateway's request or its registration, which a person cannot change.
+    pub(crate) fn is_about_settings(&self) -> bool {
+        matches!(
+            &*self.code,
+            "invalid_client"
+                | "invalid_request"
+                | "invalid_resource"
+                | "invalid_scope"
+                | "invalid_target"
+                | "unauthorized_client"
+                | "unsupported_response_type"
+        )
+    }
+
+    /// Whether an error of the token endpoint is about this one login.
+    pub(crate) fn is_about_login(&self) -> bool {
+        matches!(
+            &*self.code,
+            "invalid_grant" | "consent_required" | "interaction_required" | "login_required"
+        )
+    }
 }
 
 impl fmt::Display for ProviderError {

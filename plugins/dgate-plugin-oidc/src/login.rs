@@ -322,6 +322,11 @@ async fn finish(
                 "the provider reports {error}"
             )));
         }
+        if error.is_about_settings() {
+            return Err(Failure::Unavailable(format!(
+                "the provider reports {error}: check `scopes`, `parameters` and the registration of `client_id`"
+            )));
+        }
         return Err(Failure::Refused(error));
     }
     if issuer.is_none() && client.discovered().await?.document.names_issuer() {
@@ -337,8 +342,16 @@ async fn finish(
         redirect_uri: &client.callback_url(site),
         began: attempt.ends_at.saturating_sub(ATTEMPT_SECONDS * 1000),
     };
-    let content = tokens::redeem(client, &grant).await?;
-    client.new_session(site.scope(), content)
+    match tokens::redeem(client, &grant).await {
+        Ok(content) => client.new_session(site.scope(), content),
+        // With the code, the provider has admitted the person. It refuses the gateway now.
+        Err(Failure::Refused(error)) if !error.is_about_login() => {
+            Err(Failure::Unavailable(format!(
+                "the token endpoint reports {error}: check `client_secret` and the registration of `client_id`"
+            )))
+        }
+        Err(failure) => Err(failure),
+    }
 }
 
 /// The error for the client. The operator finds the reason in the log.

@@ -118,6 +118,10 @@ async fn ask_provider(client: &Client, session: &Session) -> Outcome {
             );
             Outcome::Postponed
         }
+        Err(reason @ Failure::UnknownClient(_)) => {
+            tracing::warn!(namespace, issuer, %reason, "a session ends, because its refresh was refused");
+            Outcome::Refused
+        }
         Err(reason) => {
             tracing::info!(namespace, issuer, %reason, "a session ends, because its refresh was refused");
             Outcome::Refused

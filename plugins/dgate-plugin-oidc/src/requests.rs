@@ -106,8 +106,9 @@ fn is_temporary(status: StatusCode) -> bool {
 
 fn rejects_client(status: StatusCode, body: &Value) -> bool {
     match body["error"].as_str() {
+        // Auth0 answers a wrong secret with `access_denied`.
+        None | Some("access_denied") => status == StatusCode::UNAUTHORIZED,
         Some(error) => matches!(error, "invalid_client" | "unauthorized_client"),
-        None => status == StatusCode::UNAUTHORIZED,
     }
 }
 

@@ -91,3 +91,21 @@ async fn own_error_pages_replace_those_of_the_plugin() {
         "ask the help desk"
     );
 }
+
+#[tokio::test]
+async fn a_refusal_of_the_gateway_is_not_blamed_on_the_person() {
+    let shop = Shop::start(json!({}));
+    for (refusal, expected) in [
+        ((401, "access_denied"), 503),
+        ((403, "access_denied"), 503),
+        ((400, "invalid_request"), 503),
+        ((400, "unsupported_grant_type"), 503),
+        ((200, "incorrect_client_credentials"), 503),
+        ((400, "invalid_grant"), 403),
+        ((400, "interaction_required"), 403),
+    ] {
+        shop.provider.behaviour().fails = Some(refusal);
+        let reply = shop.browser().log_in(&shop.provider, "/").await;
+        assert_eq!(reply.status, expected, "{refusal:?}");
+    }
+}

@@ -179,6 +179,8 @@ async fn nobody_gets_in_with_an_invalid_token_or_a_refusal() {
     shop.provider.behaviour().claims = json!({});
     for (more, status) in [
         ("&error=access_denied", 403),
+        ("&error=invalid_scope", 503),
+        ("&error=unauthorized_client", 503),
         ("&error=temporarily_unavailable", 503),
         ("&iss=https://other.test", 401),
     ] {
