@@ -3,7 +3,7 @@
 use crate::conditions;
 use crate::config::CacheConfig;
 use crate::consumers::{self, UrlGenerations};
-use crate::custom_headers;
+use crate::custom_headers::{self, ADDED_CREDENTIALS, CUSTOM};
 use crate::entry::Entry;
 use crate::flights::Flights;
 use crate::policy::{Policy, SenderKind};
@@ -13,7 +13,7 @@ use crate::store::Store;
 use crate::vary::{CacheKey, Seed};
 use dgate_core::consumer::{ConsumerStamp, Consumers};
 use dgate_core::content::{Encodings, FromFiles};
-use dgate_core::exchange::CacheResult;
+use dgate_core::exchange::{CacheResult, DerivedCredential};
 use dgate_core::pipeline::HandlerCourse;
 use dgate_core::placeholder::replaced_uri;
 use dgate_core::{Body, BoxError, Exchange, Request, Response, Setup};
@@ -124,6 +124,8 @@ pub(crate) struct CacheableRequest {
     /// See [`Entry::origin`].
     pub(crate) origin: CacheKey,
     pub(crate) sender: SenderKind,
+    /// The sender without the credentials that the gateway has added. It decides whether a response is stored.
+    pub(crate) client: SenderKind,
     pub(crate) is_head: bool,
     /// Whether the response is compressed on its way out.
     pub(crate) is_compressed: bool,
@@ -184,12 +186,23 @@ impl CacheableRequest {
             original_target,
             target,
             sender,
+            client: sender,
             is_head: req.method() == http::Method::HEAD,
             is_compressed: Encodings::is_announced(ctx),
             withheld_encodings: None,
             course: None,
             review: None,
             caller: None,
+        }
+    }
+
+    /// Sets [`Self::client`] to the sender before all plugins, unless they have found a credential of that client.
+    pub(crate) fn discount_added_credentials(&mut self, before_plugins: SenderKind) {
+        if before_plugins == self.sender || self.ctx.is_personal() {
+            return;
+        }
+        if self.ctx.vars().get::<DerivedCredential>().is_none() {
+            self.client = before_plugins;
         }
     }
 
@@ -205,6 +218,7 @@ impl CacheableRequest {
                 .seed
                 .key((self.url, generation, credentials, consumer));
             self.sender = SenderKind::Owner;
+            self.client = SenderKind::Owner;
         }
     }
 
@@ -259,11 +273,19 @@ impl CacheableRequest {
             return self.origin;
         };
         let seed = &self.shared.seed;
-        let key = seed.variant(self.origin, vary, &self.ctx, headers);
+        let mut key = seed.variant(self.origin, vary, &self.ctx, headers);
         let ignored = &self.shared.policy.ignore_headers;
         let Some(custom) = custom_headers::represented_by(last, ignored, &self.ctx, headers) else {
             return key;
         };
+        if last == ADDED_CREDENTIALS {
+            let added = consumers::credentials(seed, &self.shared.policy, &self.ctx, headers);
+            key = seed.key((key, added));
+        }
+        if last != CUSTOM {
+            // The gateway's credential may have replaced that of a client.
+            key = seed.key((key, self.client));
+        }
         let consumer = self.ctx.identity().map(|identity| &identity.name);
         seed.key((key, custom, consumer, self.ctx.identity_key()))
     }

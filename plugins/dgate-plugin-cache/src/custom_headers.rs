@@ -11,9 +11,11 @@ use http::{HeaderMap, HeaderName, HeaderValue, header};
 pub(crate) const CUSTOM: HeaderName = HeaderName::from_static("dgate-custom-headers");
 /// Stands for the custom headers, the cookies and `Authorization`.
 pub(crate) const CREDENTIALS: HeaderName = HeaderName::from_static("dgate-credentials");
+/// Stands for the custom headers. The key also has the credentials that the gateway has added.
+pub(crate) const ADDED_CREDENTIALS: HeaderName = HeaderName::from_static("dgate-added-credentials");
 
 pub(crate) fn is_stand_in(name: &HeaderName) -> bool {
-    name == CUSTOM || name == CREDENTIALS
+    name == CUSTOM || name == CREDENTIALS || name == ADDED_CREDENTIALS
 }
 
 /// The headers of a request for which `name` stands, sorted by name. `None` if it is the name of a real header.

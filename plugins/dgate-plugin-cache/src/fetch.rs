@@ -2,6 +2,7 @@
 
 use crate::cacheable::CacheableRequest;
 use crate::conditions::{PARTIAL_HEADERS, is_same_tag, whole_length};
+use crate::custom_headers::ADDED_CREDENTIALS;
 use crate::directives::Directives;
 use crate::entry::{Draft, Entry, Head};
 use crate::fill::{Fill, FillStop, MAX_FILL_TIME};
@@ -296,7 +297,7 @@ impl Fetch {
             return None;
         }
         let delay = arrived - self.started;
-        let reuse = policy.reuse_policy(status, headers, self.cacheable.sender, delay)?;
+        let reuse = policy.reuse_policy(status, headers, self.cacheable.client, delay)?;
         let may_get_lifetime = self.cacheable.caller.is_some() && status == StatusCode::OK;
         if reuse.source == LifetimeSource::Missing && !may_get_lifetime {
             return None;
@@ -368,7 +369,7 @@ impl Fetch {
         let policy = &self.cacheable.shared.policy;
         let sent = self.request_head.headers();
         for verdict in verdicts {
-            draft = verdict.amend(draft, policy, self.cacheable.sender, sent)?;
+            draft = verdict.amend(draft, policy, self.cacheable.client, sent)?;
         }
         (draft.reuse.source != LifetimeSource::Missing).then_some(draft)
     }
@@ -380,7 +381,7 @@ impl Fetch {
             mut headers,
             tags,
             mut vary,
-            reuse,
+            mut reuse,
             arrived,
         } = draft;
         let cacheable = &self.cacheable;
@@ -390,6 +391,8 @@ impl Fetch {
             }
         }
         vary.extend(cacheable.stand_in(reuse.audience, &self.next));
+        // This widens it only for credentials of the gateway, which the stand-in puts into the key.
+        reuse.audience = reuse.audience.max(cacheable.sender);
         if status != StatusCode::NO_CONTENT {
             headers.insert(header::CONTENT_LENGTH, body.len().into());
         }
@@ -435,7 +438,10 @@ impl Fetch {
             if old.vary == entry.vary {
                 return old.variant == entry.variant;
             }
-            cacheable.selects(old, self.request_head.headers())
+            // A response to added credentials leaves that for requests without them.
+            let is_for_others = entry.vary.last() == Some(&ADDED_CREDENTIALS)
+                && old.reuse.audience < cacheable.sender;
+            !is_for_others && cacheable.selects(old, self.request_head.headers())
         };
         let replaces = |old: &Entry| is_orphan(old) || is_same_variant(old);
         let is_stored = shared

@@ -2,7 +2,7 @@
 
 use crate::cacheable::CacheableRequest;
 use crate::conditions::PARTIAL_HEADERS;
-use crate::custom_headers::{CREDENTIALS, CUSTOM, is_stand_in};
+use crate::custom_headers::{ADDED_CREDENTIALS, CREDENTIALS, CUSTOM, is_stand_in};
 use crate::entry::{Entry, read_tags, remove_tags};
 use crate::policy::SenderKind;
 use crate::vary::CacheKey;
@@ -30,7 +30,7 @@ impl CacheableRequest {
 
     /// Whether what has happened since the lookup still allows to store the response.
     pub(crate) fn may_store(&self, status: StatusCode) -> bool {
-        let has_become_personal = match self.sender {
+        let has_become_personal = match self.client {
             SenderKind::Anonymous | SenderKind::WithCookies => self.ctx.is_personal(),
             SenderKind::Authenticated => false,
             SenderKind::Owner => self.ctx.consumer_key().is_none(),
@@ -83,6 +83,10 @@ impl CacheableRequest {
         // A hit skips the handler, so even a `public` response is only for those whom it has admitted.
         if self.has_reached_handler() {
             return Some(CREDENTIALS);
+        }
+        // The gateway's credential may be that of one user, or stand beside a header that names one.
+        if audience < self.sender {
+            return Some(ADDED_CREDENTIALS);
         }
         // A consumer may be an application that names its users in a header.
         if audience == SenderKind::Owner {

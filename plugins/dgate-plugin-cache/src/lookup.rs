@@ -8,7 +8,6 @@ use crate::entry::{Entry, remove_tags};
 use crate::fetch::Fetch;
 use crate::flights::{FailedRequest, Failure, FlightRole, FlightWaiter};
 use crate::outage::StaleFallback;
-use crate::policy::SenderKind;
 use crate::vary::CacheKey;
 use dgate_core::exchange::{CacheResult, MissEnd};
 use dgate_core::upstream::HoldCookies;
@@ -82,7 +81,8 @@ pub(crate) async fn answer(
         ))
         .await;
     }
-    let Some(sender) = stricter_sender(sender, shared.policy.sender(ctx, &req)) else {
+    let (Some(before_plugins), Some(after_plugins)) = (sender, shared.policy.sender(ctx, &req))
+    else {
         return Box::pin(bypass(
             shared,
             ctx,
@@ -94,7 +94,10 @@ pub(crate) async fn answer(
         ))
         .await;
     };
+    // Plugins may add or remove credentials, so the request counts both before and after them.
+    let sender = before_plugins.max(after_plugins);
     let mut cacheable = CacheableRequest::new(shared, ctx, original_target, target, &req, sender);
+    cacheable.discount_added_credentials(before_plugins);
     cacheable.separate_by_consumer(credentials, &req);
     surroundings.attach(&mut cacheable, &mut next);
     if cacheable.is_compressed {
@@ -125,15 +128,6 @@ pub(crate) async fn answer(
         HoldCookies::release(ctx, response.headers_mut());
     }
     Ok(response)
-}
-
-/// Plugins may add or remove credentials, so the request counts both before and after them. `None` if either form
-/// bypasses the cache.
-fn stricter_sender(
-    before_plugins: Option<SenderKind>,
-    after_plugins: Option<SenderKind>,
-) -> Option<SenderKind> {
-    Some(SenderKind::max(before_plugins?, after_plugins?))
 }
 
 /// Like [`find`]. If the plain response is not stored, the request gets its `Accept-Encoding` back: the upstream's own
@@ -226,9 +220,13 @@ fn flight_key(cacheable: &CacheableRequest, headers: &HeaderMap) -> CacheKey {
     } else {
         None
     };
-    shared
-        .seed
-        .key((cacheable.url, variant, cacheable.sender, encodings))
+    shared.seed.key((
+        cacheable.url,
+        variant,
+        cacheable.sender,
+        cacheable.client,
+        encodings,
+    ))
 }
 
 /// Without a fresh entry: serves a stale one, waits for a running request, or asks the upstream.

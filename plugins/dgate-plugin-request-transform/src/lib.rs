@@ -34,6 +34,7 @@ pub use keep::Kept;
 pub use method::NewMethod;
 
 use dgate_core::body::patient;
+use dgate_core::exchange::DerivedCredential;
 use dgate_core::layer::body_limit;
 use dgate_core::plugin::{CacheRole, Fact};
 use dgate_core::transform::{BodyTransform, HeaderOperations, JsonOperations};
@@ -159,6 +160,7 @@ pub struct RequestTransform {
     offers_websocket: bool,
     /// Whether the value is the operator's. The upstream does not get that of a client.
     sets_proxy_authorization: bool,
+    derives_credential: bool,
     body: BodyTransform,
 }
 
@@ -200,6 +202,7 @@ impl Plugin for RequestTransform {
         Ok(Self {
             sets_proxy_authorization: set_names
                 .any(|name| name.eq_ignore_ascii_case("proxy-authorization")),
+            derives_credential: role::derives_credential(&config),
             method: config.method,
             filter,
             other_spellings,
@@ -238,6 +241,9 @@ impl Plugin for RequestTransform {
         self.headers.apply_for(ctx, &mut head.headers, false);
         if self.sets_proxy_authorization {
             ctx.vars().insert(PassProxyAuthorization);
+        }
+        if self.derives_credential {
+            ctx.vars().insert(DerivedCredential);
         }
         if self.offers_websocket && !ctx.wants_upgrade() {
             offer_websocket(ctx, &mut head.headers);

@@ -105,6 +105,31 @@ fn declare_part(
     }
 }
 
+/// Whether a header with credentials gets its value from the request, by `rename` or by a placeholder.
+pub(crate) fn derives_credential(config: &RequestTransformConfig) -> bool {
+    if config
+        .rename
+        .headers
+        .values()
+        .any(|name| is_credential(name))
+    {
+        return true;
+    }
+    if !config.placeholders {
+        return false;
+    }
+    [&config.replace, &config.set, &config.add, &config.append]
+        .into_iter()
+        .flat_map(|values| &values.headers)
+        .any(|(name, text)| is_credential(name) && effect_of_placeholders(text).is_some())
+}
+
+fn is_credential(header: &str) -> bool {
+    ["authorization", "proxy-authorization", "cookie"]
+        .iter()
+        .any(|name| header.eq_ignore_ascii_case(name))
+}
+
 /// `None` if a text has no placeholders.
 fn effect_of_placeholders(text: &str) -> Option<Effect> {
     let template = Template::parse(text, Escape::None).ok()?;

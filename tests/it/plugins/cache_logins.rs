@@ -557,3 +557,79 @@ async fn neither_handler_nor_service_allows_an_expired_page_that_the_other_forbi
         assert_eq!(reply.status, status, "`{of_service}` and `{of_handler}`");
     }
 }
+
+fn transform(config: Value) -> Value {
+    json!({"name": "request-transform", "config": config})
+}
+
+#[tokio::test]
+async fn a_fixed_credential_of_the_gateway_makes_no_request_personal() {
+    for (operation, name) in [
+        ("add", "Authorization"),
+        ("set", "Authorization"),
+        ("set", "Proxy-Authorization"),
+        ("append", "Cookie"),
+    ] {
+        let fixed = transform(json!({operation: {"headers": {name: "of=gateway"}}}));
+        for plugins in [json!([fixed, cache()]), json!([cache(), fixed])] {
+            site(plugins, &[])
+                .responds(json!([
+                    ["GET /", 200, {"cache-status": STORED}],
+                    ["GET /\nUser-Agent: another", 200, {"cache-status": HIT}],
+                    ["GET /\nAuthorization: Bearer ann", 200, {"cache-status": MISS}],
+                    ["GET /\nCookie: id=ann", 200, {"cache-status": MISS}],
+                    ["GET /\nX-Key: ann", 200, {"body": "ann"}],
+                    ["GET /\nX-Key: bob", 200, {"body": "bob"}],
+                    ["GET /", 200, {"n": "1"}],
+                    ["GET /public", 200, {"cache-status": STORED}],
+                    ["GET /public\nAuthorization: Bearer ann", 200, {"cache-status": HIT}],
+                ]))
+                .await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn cookies_that_do_not_matter_share_the_response_to_a_fixed_credential() {
+    let fixed = transform(json!({"set": {"headers": {"Authorization": "Bearer gateway"}}}));
+    let mut cache = cache();
+    cache["config"]["bypass"] = json!({"cookies": ["id"]});
+    site(json!([fixed, cache]), &[])
+        .responds(json!([
+            ["GET /\nCookie: theme=dark", 200, {"cache-status": STORED}],
+            ["GET /\nCookie: theme=light", 200, {"cache-status": HIT}],
+        ]))
+        .await;
+}
+
+#[tokio::test]
+async fn a_credential_that_a_transform_takes_from_the_request_is_that_of_the_client() {
+    for config in [
+        json!({"rename": {"headers": {"X-Key": "Authorization"}}}),
+        json!({"placeholders": true, "set": {"headers": {"Authorization": "Bearer {request.query.key}"}}}),
+    ] {
+        let row = json!(["GET /?key=ann\nX-Key: ann", 200, {"cache-status": MISS}]);
+        site(json!([transform(config), cache()]), &[])
+            .responds(json!([row, row]))
+            .await;
+    }
+}
+
+#[tokio::test]
+async fn each_credential_that_a_module_adds_has_responses_of_its_own() {
+    let source = "export default { fetch(request, env, ctx) {
+        if (request.headers.has('x-personal')) ctx.setPersonal();
+        const user = request.headers.get('x-key');
+        return ctx.next(new Request(request.url, { headers: user ? { authorization: user } : {} }));
+    } }";
+    site(json!([cache()]), &[source])
+        .responds(json!([
+            ["GET /", 200, {"n": "1"}],
+            ["GET /\nX-Key: ann", 200, {"n": "2"}],
+            ["GET /\nX-Key: bob", 200, {"n": "3"}],
+            ["GET /\nX-Key: ann", 200, {"n": "2"}],
+            ["GET /\nX-Key: ann\nX-Personal: 1", 200, {"n": "4"}],
+            ["GET /", 200, {"n": "1"}],
+        ]))
+        .await;
+}

@@ -65,6 +65,10 @@ pub struct ResponseDeadline {
 #[derive(Clone, Debug, Default)]
 pub struct DroppedParameters(pub BTreeSet<String>);
 
+/// In [`Exchange::vars`]: a plugin makes a credential for the upstream from the request, so it counts as the client's own.
+#[derive(Clone, Copy, Debug)]
+pub struct DerivedCredential;
+
 impl Exchange {
     /// Tells a cache further out that a query parameter has no effect on the response, so that its key can leave it out.
     /// `name` is decoded. The plugin must [declare](crate::Setup::overwrites) that it removes the parameter, and have a
