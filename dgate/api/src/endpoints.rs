@@ -66,6 +66,8 @@ endpoints! {
     REFERENCES = GET "/api/v1/references/{kind}", ReferencesQuery;
     /// List who can use each route and stream, with the side doors
     LIST_ACCESS = GET "/api/v1/access", AccessQuery;
+    /// List what is left of each budget
+    LIST_BUDGETS = GET "/api/v1/budgets", BudgetQuery;
 
     /// List the credentials of a consumer, without secrets
     LIST_CREDENTIALS = GET "/api/v1/consumer/{namespace}/{name}/credential", NoQuery;

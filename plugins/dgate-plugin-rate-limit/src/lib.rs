@@ -29,7 +29,7 @@ mod zones;
 
 pub use config::{Count, RateLimitConfig, Scope};
 
-use budget::{Budget, Budgeted};
+use budget::{Budget, Budgeted, View};
 use counter::Counter;
 use dgate_core::pipeline::{Answer, Inner};
 use dgate_core::plugin::{CacheRole, Fact};
@@ -103,7 +103,9 @@ impl RateLimitLayer {
         }
         let budget = Budget::new(config, status, setup)
             .map_err(|error| FieldError::new("", format!("cannot load the budgets: {error}")))?;
-        Ok(Self(Policy::Budget(Arc::new(budget))))
+        let budget = Arc::new(budget);
+        setup.show_budget(Arc::new(View::new(budget.clone(), setup)));
+        Ok(Self(Policy::Budget(budget)))
     }
 }
 

@@ -35,5 +35,10 @@ async fn nodes_add_up_their_costs_and_remember_them() {
     let second = second.kill().serve(&[]);
     let refuses = async || chat(&second, "POST", "0").await.status == 429;
     poll_until(3 * DEADLINE, "the sum after a crash", refuses).await;
+    for node in [&first, &second] {
+        let listed = insist(node, "GET", "budgets", None).await.json();
+        let spent = listed["items"][0]["spent"].as_f64().unwrap();
+        assert!((0.0011..0.0013).contains(&spent), "{listed}");
+    }
     assert_eq!(chat(&second, "GET", "0").await.status, 200);
 }

@@ -59,6 +59,7 @@ pub(super) const FILES: &[(&str, &str)] = files![
     "rollouts/view.ts",
     "router.ts",
     "state/access.ts",
+    "state/budgets.ts",
     "state/certificates.ts",
     "state/credentials.ts",
     "state/endpoints.ts",

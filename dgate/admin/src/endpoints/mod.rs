@@ -11,6 +11,7 @@
 mod access;
 mod apply;
 mod backup;
+mod budgets;
 mod cache;
 mod catalog;
 #[cfg(feature = "tls")]
@@ -87,6 +88,7 @@ operations! {
     SEARCH = Read(Filtered), search::search() -> SearchResults;
     REFERENCES = Read(Filtered), search::references() -> References;
     LIST_ACCESS = Read(Filtered), access::list() { .with_response(200, message::<Page<AccessItem>>()) };
+    LIST_BUDGETS = Read(Filtered), budgets::list() { .with_response(200, message::<Page<BudgetItem>>()) };
 
     LIST_CREDENTIALS = Read(InPath), credentials::list() -> Page<StoredCredential> { .with_aliases(CONSUMERS) };
     ADD_CREDENTIAL = Write(InPath), credentials::add() {

@@ -8,6 +8,7 @@
 
 mod access;
 mod bodies;
+mod budgets;
 mod changes;
 mod cluster;
 mod debug_token;
@@ -23,6 +24,7 @@ mod status;
 
 pub use access::*;
 pub use bodies::*;
+pub use budgets::*;
 pub use changes::*;
 pub use cluster::*;
 pub use debug_token::*;

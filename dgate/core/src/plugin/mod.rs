@@ -29,6 +29,7 @@
 //! ```
 
 mod behavior;
+mod budget;
 mod cache_role;
 mod file;
 mod records;
@@ -40,6 +41,8 @@ mod timed;
 mod url;
 
 pub use behavior::Behavior;
+#[doc(hidden)]
+pub use budget::{BudgetAccount, BudgetBalance, BudgetHolder, BudgetTerms, BudgetView};
 pub use cache_role::CacheRole;
 pub use file::WatchedFile;
 pub use records::{Record, RecordEvent, Records, Subscription};

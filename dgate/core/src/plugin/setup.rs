@@ -3,6 +3,7 @@
 
 use super::FieldError;
 use super::behavior::Behavior;
+use super::budget::BudgetView;
 use super::file::WatchedFile;
 use super::records::{RecordStore, Records};
 use super::role::{
@@ -371,6 +372,12 @@ impl Setup {
         self.link.declared.lock().admin = Some(Arc::new(boxed));
     }
 
+    /// Lists a budget at `/api/v1/budgets`, where each team sees its own accounts.
+    #[doc(hidden)]
+    pub fn show_budget(&self, view: Arc<dyn BudgetView>) {
+        self.link.declared.lock().budget = Some(view);
+    }
+
     /// A counter at `/metrics`. The same name and labels give the same counter, in all instances and after a reload.
     /// Keep it in the plugin: the series ends with its last handle.
     pub fn counter(&self, name: &str, labels: &[(&str, &str)]) -> Counter {
@@ -593,6 +600,8 @@ pub struct Declarations {
     pub consumers: Vec<Reference>,
     /// Its part of the Admin API.
     pub admin: Option<AdminHandler>,
+    /// From [`Setup::show_budget`].
+    pub budget: Option<Arc<dyn BudgetView>>,
     /// Its warnings.
     pub notices: Vec<Notice>,
     /// The errors for new writes, from [`Setup::warn_outdated`].

@@ -7,7 +7,9 @@ use super::{Compilation, Snapshot};
 use dgate_core::Registry;
 use dgate_core::consumer::Consumers;
 use dgate_core::handover::Handover;
-use dgate_core::plugin::{AdminHandler, Declarations, Fact, FieldError, Plugged, Setup};
+use dgate_core::plugin::{
+    AdminHandler, BudgetView, Declarations, Fact, FieldError, Plugged, Setup,
+};
 use dgate_core::secrets::{self, Registration, Scope};
 use dgate_model::config::{Node, PluginUse, join, validate_hiding};
 use dgate_model::resource::masks::{self, MASK};
@@ -158,6 +160,33 @@ impl Snapshot {
             if let Some(secrets) = &plugin.secrets {
                 secrets.retain(&plugin.plugged.hooks);
             }
+        }
+    }
+
+    /// The budgets of the live version with their namespaces. That of a global plugin has none.
+    #[doc(hidden)]
+    pub fn budgets(&self) -> impl Iterator<Item = (Option<&str>, &Arc<dyn BudgetView>)> {
+        self.artifacts
+            .plugins
+            .all
+            .iter()
+            .filter_map(|((owner, _), plugin)| {
+                let namespace = owner.as_ref().map(|key| &*key.namespace);
+                Some((namespace, plugin.declared.budget.as_ref()?))
+            })
+    }
+
+    /// The resources of a kind in one namespace, or in all.
+    #[doc(hidden)]
+    pub fn keys_of<'a>(
+        &'a self,
+        kind: Kind,
+        namespace: Option<&'a str>,
+    ) -> Box<dyn Iterator<Item = &'a Key> + 'a> {
+        let state = &self.artifacts.state;
+        match namespace {
+            Some(namespace) => Box::new(state.of_kind_in(kind, namespace).map(|(key, _)| key)),
+            None => Box::new(state.of_kind(kind).map(|(key, _)| key)),
         }
     }
 

@@ -15,6 +15,8 @@ const MAX_WAIT: f64 = 10.0 * 366.0 * 86_400.0;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Allowance {
     pub(super) limit: f64,
+    /// The number of the consumer, if that is the limit.
+    pub(super) own_limit: Option<f64>,
     pub(super) burst: f64,
     /// The refill in a second.
     pub(super) rate: f64,
@@ -28,6 +30,10 @@ impl Allowance {
             .limit_from
             .as_ref()
             .and_then(|name| number(ctx, name));
+        Self::with_own_limit(config, own_limit)
+    }
+
+    pub(super) fn with_own_limit(config: &RateLimitConfig, own_limit: Option<f64>) -> Self {
         let mut limit = own_limit.unwrap_or(config.exact_limit());
         if config.count != Count::Cost {
             limit = limit.floor();
@@ -42,6 +48,7 @@ impl Allowance {
         }
         Self {
             limit,
+            own_limit,
             burst,
             rate: limit / config.window.as_secs_f64(),
             needed,

@@ -5,8 +5,12 @@
 
 mod accounts;
 mod allowance;
+mod holders;
 mod journal;
 mod plans;
+mod view;
+
+pub(crate) use view::View;
 
 use crate::config::{Count, MAX_AMOUNT, RateLimitConfig, Scope};
 use crate::gcra::Verdict;
@@ -20,9 +24,11 @@ use dgate_core::pipeline::Answer;
 use dgate_core::{
     BoxError, BoxFuture, Error, ErrorKind, Exchange, Pipeline, Request, Response, Setup,
 };
-use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
+use holders::RecentHolders;
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use journal::Journal;
 use plans::Plans;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,6 +46,9 @@ pub(crate) struct Budget {
     status: StatusCode,
     /// Identifies the accounts. It is part of their stored keys, so it must not change between releases.
     name: String,
+    /// Stands for the name and the scope in `holders`.
+    id: u64,
+    holders: Arc<RecentHolders>,
     /// Set if a service lists it. It then pays only for that service, although a module may call others.
     service: Option<String>,
     keys: Keys,
@@ -69,8 +78,11 @@ impl Budget {
         let count = config.count.word();
         let window = config.window.as_nanos();
         let has_plans = config.count == Count::Requests && config.scope == Scope::Cluster;
+        let name = format!("{namespace} {place} {count} {} {window}", config.by);
         Ok(Self {
-            name: format!("{namespace} {place} {count} {} {window}", config.by),
+            id: id_from((&name, config.scope == Scope::Cluster)),
+            holders: setup.shared(|| Ok(RecentHolders::new()))?,
+            name,
             service,
             keys: Keys::new(config.by.clone()),
             journal: Journal::from_setup(&setup)?,
@@ -197,6 +209,13 @@ impl Budget {
     }
 }
 
+/// A hash that is the same on all nodes of a release.
+fn id_from(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
 /// The account of one request in a budget of tokens or cost.
 struct Payer {
     budget: Arc<Budget>,
@@ -249,6 +268,10 @@ impl Answer for Budgeted {
         let budget = &self.budget;
         let allowance = Allowance::new(&budget.config, &ctx);
         let account = budget.account(allowance, &ctx, req.headers());
+        let by = &budget.config.by;
+        budget
+            .holders
+            .note(budget.id, by, account.key, allowance, &ctx, req.headers());
         let plans = budget.plans.as_ref();
         if let Some(leases) = plans.and_then(|plans| plans.leases(&budget.config, allowance)) {
             let lease_key = budget.keys.shared(&leases.name, &ctx, req.headers());
@@ -280,7 +303,7 @@ impl Budgeted {
     ) -> BoxFuture<Result<Response, BoxError>> {
         let budget = self.budget.clone();
         let counts_usage = budget.config.count != Count::Requests;
-        let is_free = counts_usage && req.method() != Method::POST;
+        let is_free = counts_usage && !ctx.may_use_tokens(&req);
         if !verdict.allowed() && !is_free {
             let error = budget.refusal(allowance, verdict);
             return Box::pin(std::future::ready(Err(error.into())));

@@ -54,6 +54,7 @@ fn case(id: &str, path: &str) -> (Expected, &'static str, Value) {
         | "plugin_endpoints" => (Refused, "", Value::Null),
         "search"
         | "list_access"
+        | "list_budgets"
         | "export"
         | "list_revisions"
         | "get_revision"

@@ -14,6 +14,12 @@ export function count(value: Maybe): string {
   return value == null ? NONE : String(Math.round(value)).replace(/\B(?=(\d{3})+$)/g, ",");
 }
 
+/** A single request often costs less than a cent. */
+export function cost(value: number): string {
+  const digits = value > 0 && value < 1 ? { maximumSignificantDigits: 3 } : { maximumFractionDigits: 2 };
+  return value.toLocaleString("en-US", digits);
+}
+
 export function plural(value: number, noun: string): string {
   return `${count(value)} ${noun}${value === 1 ? "" : "s"}`;
 }

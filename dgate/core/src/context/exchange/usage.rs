@@ -4,8 +4,10 @@
 
 use super::Exchange;
 use super::log_fields;
+use crate::body::Request;
 use crate::error::Error;
 pub use crate::metrics::TokenUsage;
+use http::{Method, header};
 use std::sync::{Arc, Weak};
 
 /// Reads the usage from a response while that is sent.
@@ -34,6 +36,15 @@ pub(super) struct Usage {
 }
 
 impl Exchange {
+    /// Whether a request can make a model work: a `POST`, or the handshake of a WebSocket.
+    #[doc(hidden)]
+    pub fn may_use_tokens(&self, req: &Request) -> bool {
+        // Java's client offers `h2c` with ordinary requests.
+        let protocol = req.headers().get(header::UPGRADE);
+        req.method() == Method::POST
+            || self.wants_upgrade() && protocol.is_none_or(|name| name != "h2c")
+    }
+
     /// Adds a budget. A request can pass one twice, or two with the same account, and still pays once.
     #[doc(hidden)]
     pub fn add_usage_payer(&self, payer: Arc<dyn UsagePayer>) {

@@ -1,7 +1,7 @@
 // The panel with the tokens of language models, by consumer and model.
 
 import { h } from "../dom.ts";
-import { count } from "../format.ts";
+import { cost, count } from "../format.ts";
 import { href } from "../router.ts";
 import { empty, panel, table } from "../ui.ts";
 import { type Bounded, named } from "./status.ts";
@@ -14,12 +14,6 @@ export interface TokenFigures {
   cached: number;
   output: number;
   cost: number;
-}
-
-/** A single request often costs less than a cent. */
-function cost(value: number): string {
-  const digits = value > 0 && value < 1 ? { maximumSignificantDigits: 3 } : { maximumFractionDigits: 2 };
-  return value.toLocaleString("en-US", digits);
 }
 
 function consumerLink({ namespace, consumer }: TokenFigures) {

@@ -4,6 +4,7 @@ import { adopt, get, mayWrite, poll, session } from "../api.ts";
 import { type Child, fill, h, update } from "../dom.ts";
 import { count, milliseconds, percent, rate } from "../format.ts";
 import { href, type View } from "../router.ts";
+import { budgetPanel } from "../state/budgets.ts";
 import { empty, heading, panel, table } from "../ui.ts";
 import { chart, type Series } from "./chart.ts";
 import { attention, type Bounded, gateway, health, named, type Status } from "./status.ts";
@@ -152,5 +153,6 @@ export async function show({ root, signal }: View): Promise<void> {
     update(about, gateway(status));
     for (const plot of plots) plot.draw(traffic.history, traffic.step_seconds);
   });
-  root.append(heading("Overview", period, add), state, start, numbers, drawn, troubled, lists, spent, about);
+  const budgets = budgetPanel(signal);
+  root.append(heading("Overview", period, add), state, start, numbers, drawn, troubled, lists, budgets, spent, about);
 }

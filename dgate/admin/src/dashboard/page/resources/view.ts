@@ -9,6 +9,7 @@ import * as stored from "../editor/stored.ts";
 import { pluginsPanel } from "../forms/order.ts";
 import { href, resourceHref, type View } from "../router.ts";
 import { accessPanel } from "../state/access.ts";
+import { budgetPanel } from "../state/budgets.ts";
 import { certificatePanel } from "../state/certificates.ts";
 import { credentialPanel } from "../state/credentials.ts";
 import { endpointPanel } from "../state/endpoints.ts";
@@ -61,6 +62,7 @@ export async function show(view: View): Promise<void> {
         kind === "service" && endpointPanel(key, found.resource, view.signal),
         kind === "domain" && certificatePanel(key, found.resource.patterns as string[], view.signal),
         kind === "consumer" && (await credentialPanel(key, view.signal)),
+        kind === "consumer" && budgetPanel(view.signal, { namespace, consumer: name }),
         listing(stored.yamlOf(found.resource), references?.uses ?? []),
         hidden && h("p", { class: "muted" }, prose(`\`${hidden}\` is set, and is never shown.`)),
         kind === "route" && pluginsPanel(view, found.resource),

@@ -1,5 +1,7 @@
 //! `rate-limit` with `count` and `limit_from`, in a whole gateway.
 
+mod view;
+
 use dgate_tests::client::Reply;
 use dgate_tests::gateway::{TestGateway, call, proxy_to};
 use dgate_tests::upstream::{RecordedRequest, TestUpstream};

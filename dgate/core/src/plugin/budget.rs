@@ -1,0 +1,75 @@
+//! How the Admin API reads what is left of a budget. The plugin has the amounts by hashed keys, and the gateway has the
+//! names of the consumers and routes.
+
+use crate::body::BoxFuture;
+use crate::exchange::Identity;
+use crate::units::Duration;
+use std::sync::Arc;
+
+/// A budget, as its plugin shows it.
+pub trait BudgetView: Send + Sync {
+    /// Its settings.
+    fn terms(&self) -> BudgetTerms;
+    /// Those who have lately used it on this node, with the keys of their accounts.
+    fn recent_holders(&self) -> Vec<(BudgetHolder, u128)>;
+    /// The state of an account, as its next request would find it.
+    fn balance(self: Arc<Self>, account: BudgetAccount) -> BoxFuture<BudgetBalance>;
+}
+
+/// The settings of a budget, without secrets.
+#[derive(Clone, Debug)]
+pub struct BudgetTerms {
+    /// The same for the entries of a zone that have the same limits.
+    pub id: u64,
+    /// Such as `route/chat` or `zone/models`. Empty for a plugin of a namespace, and for a global one.
+    pub place: String,
+    /// `requests`, `tokens` or `cost`.
+    pub count: &'static str,
+    /// A [`Key::word`](crate::Key::word).
+    pub by: &'static str,
+    /// The time in which the limit is refilled.
+    pub window: Duration,
+    /// `node` or `cluster`.
+    pub scope: &'static str,
+}
+
+/// Whose an account is.
+#[derive(Clone, Debug)]
+pub struct BudgetHolder {
+    /// A [`Key::word`](crate::Key::word). It is `client_ip` for a request without the consumer or the header.
+    pub by: &'static str,
+    /// That of a consumer or a route.
+    pub namespace: Option<Arc<str>>,
+    /// `None` stands for everybody.
+    pub name: Option<String>,
+}
+
+/// Selects an account of a budget.
+#[derive(Clone, Debug)]
+pub enum BudgetAccount {
+    /// That of a consumer in a namespace.
+    Consumer(Arc<str>, Arc<Identity>),
+    /// That of a route, by its namespace and its name.
+    Route(Arc<str>, Arc<str>),
+    /// The only one, with `by: global`.
+    Global,
+    /// One of [`BudgetView::recent_holders`].
+    Recent(u128),
+    /// That of anybody who has spent nothing.
+    Unused,
+}
+
+/// The amounts of an account, in the unit of the budget.
+#[derive(Clone, Copy, Debug)]
+pub struct BudgetBalance {
+    /// What is refilled in a window.
+    pub limit: f64,
+    /// What a full account has.
+    pub burst: f64,
+    /// What has not been refilled yet.
+    pub spent: f64,
+    /// Whether requests are refused.
+    pub is_exhausted: bool,
+    /// The seconds until they pass again. `None` if they pass now, or never.
+    pub wait_seconds: Option<u64>,
+}

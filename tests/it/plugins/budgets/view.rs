@@ -1,0 +1,162 @@
+//! What is left of each budget, in the Admin API and on the command line.
+
+use super::{provider, token_usage};
+use dgate_tests::client::{Reply, ask};
+use dgate_tests::gateway::call;
+use dgate_tests::process::Process;
+use dgate_tests::upstream::TestUpstream;
+use serde_json::{Value, json};
+
+const ROOT: &str = "the-key-of-the-operator-0123456789";
+const TEAM: &str = "the-key-of-the-red-team-0123456789";
+
+/// So slow that no token is refilled during a test.
+fn budget(by: &str) -> Value {
+    json!({"name": "rate-limit", "config": {"count": "tokens", "limit": 1000, "window": "300d", "by": by}})
+}
+
+fn plans_in_a_zone() -> Value {
+    let mut plugin = budget("consumer");
+    plugin["config"]["limit_from"] = json!("plan");
+    plugin["config"]["zone"] = json!("models");
+    plugin
+}
+
+/// The namespaces `red` and `blue`. Each has two routes, and the consumers Ann, Bob with 50, and Eve with 0.
+struct Teams {
+    process: Process,
+    _provider: TestUpstream,
+}
+
+impl Teams {
+    fn start(of_routes: &[Value], global: &[Value]) -> Self {
+        let provider = provider();
+        let plugins = [&[json!("key-auth"), token_usage()][..], of_routes].concat();
+        let mut consumers = Vec::new();
+        let mut routes = Vec::new();
+        let names = ["red", "blue"];
+        for namespace in names {
+            for (name, plan) in [("ann", None), ("bob", Some(50)), ("eve", Some(0))] {
+                let credentials = json!([{"key": format!("{name}-0123456789abcdef")}]);
+                consumers.push(json!({"namespace": namespace, "name": name, "credentials": credentials, "metadata": {"plan": plan}}));
+            }
+            for name in ["chat", "idle"] {
+                routes.push(json!({"namespace": namespace, "name": name, "paths": [format!("/{name}")], "service": "provider", "plugins": plugins}));
+            }
+        }
+        let process = Process::start(json!({
+            "admin": {"auth": {"type": "key", "keys": [
+                {"name": "root", "key": ROOT, "role": "admin"},
+                {"name": "team", "key": TEAM, "role": "viewer", "namespaces": ["red"]},
+            ]}},
+            "proxy": {"plugins": global},
+            "resources": {
+                "namespaces": names.map(|name| json!({"name": name})),
+                "domains": names.map(|name| json!({"namespace": name, "name": name, "patterns": [format!("{name}.test")]})),
+                "services": names.map(|name| json!({"namespace": name, "name": "provider", "urls": [provider.url()]})),
+                "consumers": consumers,
+                "routes": routes,
+            },
+        }));
+        Self {
+            process,
+            _provider: provider,
+        }
+    }
+
+    async fn chat(&self, namespace: &str, consumer: &str, tokens: u64) {
+        let request = format!(
+            "POST /chat HTTP/1.1\r\nHost: {namespace}.test\r\napikey: {consumer}-0123456789abcdef\r\nx-key: confidential\r\ntokens: {tokens}\r\nContent-Length: 0\r\n\r\n"
+        );
+        assert_eq!(ask(self.process.addr(), request).await.status, 200);
+    }
+
+    async fn get(&self, key: &str, query: &str) -> Reply {
+        let path = format!("/api/v1/budgets?{query}");
+        call(
+            self.process.admin_addr(),
+            "GET",
+            &path,
+            &[("x-dgate-key", key)],
+            None,
+        )
+        .await
+    }
+
+    /// The sorted accounts of all pages, which have two each.
+    async fn accounts(&self, key: &str, filter: &str) -> Vec<String> {
+        let mut lines = Vec::new();
+        let mut query = format!("limit=2&{filter}");
+        loop {
+            let page = self.get(key, &query).await.json();
+            for item in page["items"].as_array().unwrap() {
+                let fields = ["namespace", "budget", "by", "name", "remaining"];
+                lines.push(
+                    fields
+                        .map(|name| item[name].to_string())
+                        .join(" ")
+                        .replace('"', ""),
+                );
+            }
+            let Some(cursor) = page["next"].as_str() else {
+                lines.sort();
+                return lines;
+            };
+            query = format!("limit=2&{filter}&cursor={cursor}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn each_consumer_has_one_account_in_a_zone_and_a_team_sees_its_own() {
+    let teams = Teams::start(&[plans_in_a_zone()], &[]);
+    teams.chat("red", "ann", 300).await;
+    teams.chat("red", "bob", 80).await;
+    let red = [
+        "red zone/models consumer ann 700.0",
+        "red zone/models consumer bob 0.0",
+        "red zone/models consumer eve 0.0",
+    ];
+    assert_eq!(teams.accounts(TEAM, "").await, red);
+    assert_eq!(teams.accounts(ROOT, "namespace=red").await, red);
+    assert_eq!(
+        teams.accounts(ROOT, "consumer=ann").await,
+        ["blue zone/models consumer ann 1000.0", red[0]]
+    );
+    assert!(teams.accounts(ROOT, "consumer=nobody").await.is_empty());
+    let bob = teams.get(TEAM, "consumer=bob").await.json()["items"][0].take();
+    assert_eq!(
+        json!([bob["limit"], bob["spent"], bob["exhausted"]]),
+        json!([50.0, 80.0, true])
+    );
+    assert_eq!(teams.get(TEAM, "namespace=blue").await.status, 403);
+    assert_eq!(teams.get(ROOT, "cursor=x").await.status, 400);
+}
+
+#[tokio::test]
+async fn only_the_operator_sees_accounts_that_namespaces_share() {
+    let teams = Teams::start(&[], &["global", "client_ip", "route"].map(budget));
+    teams.chat("red", "ann", 300).await;
+    teams.chat("blue", "ann", 100).await;
+    let all = [
+        "blue global route chat 900.0",
+        "null global client_ip 127.0.0.1 600.0",
+        "null global client_ip null 1000.0",
+        "null global global null 600.0",
+        "null global route null 1000.0",
+        "red global route chat 700.0",
+    ];
+    assert_eq!(teams.accounts(ROOT, "").await, all);
+    assert_eq!(teams.accounts(TEAM, "").await, all[5..]);
+}
+
+#[tokio::test]
+async fn the_value_of_a_header_is_not_shown() {
+    let teams = Teams::start(&[budget("header:x-key")], &[]);
+    teams.chat("red", "ann", 300).await;
+    let text = teams.accounts(TEAM, "").await.join("\n");
+    assert!(
+        text.contains("700.0") && !text.contains("confidential"),
+        "{text}"
+    );
+}
