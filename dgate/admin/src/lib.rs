@@ -213,6 +213,8 @@ impl Admin {
         if policy.auth.is_none() {
             gateway.control().set_open_admin(Some(address));
         }
+        #[cfg(feature = "cluster")]
+        status.share_admin_access(policy.auth.is_none());
         #[cfg(feature = "js")]
         dashboard::announce(&policy.config, address);
         // Starts the metrics with the gateway, not with its first request.

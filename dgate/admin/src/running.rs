@@ -90,6 +90,8 @@ impl Running {
         if policy.config != self.policy.load().config {
             warn_of_unsafe_settings(&policy.config, self.address);
         }
+        #[cfg(feature = "cluster")]
+        self.status.share_admin_access(policy.auth.is_none());
         self.policy.store(Arc::new(policy));
     }
 

@@ -10,7 +10,7 @@ use dgate_api::messages::{
     StatusProblem,
 };
 #[cfg(feature = "cluster")]
-use dgate_cluster::{Cluster, Node};
+use dgate_cluster::{AdminAccess, Cluster, Node};
 use dgate_model::config::Signal;
 use dgate_server::Server;
 use http::StatusCode;
@@ -129,6 +129,19 @@ impl Status {
     #[cfg(feature = "cluster")]
     pub fn set_node(&self, node: Arc<Node>) {
         let _ = self.node.set(node);
+    }
+
+    /// Tells the other nodes whether the Admin API lacks authentication.
+    #[cfg(feature = "cluster")]
+    pub(super) fn share_admin_access(&self, is_open: bool) {
+        let Some(node) = self.node.get() else {
+            return;
+        };
+        node.set_admin_access(if is_open {
+            AdminAccess::Open
+        } else {
+            AdminAccess::Authenticated
+        });
     }
 
     /// The cluster that the process is part of.

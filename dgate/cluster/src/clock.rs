@@ -1,9 +1,11 @@
-//! The time of the cluster: the median of the clocks of its nodes. Each node reads the clocks of the others with their
-//! status, and corrects [its own time](dgate_core::clock). Elections use no wall clock.
+//! The time of the cluster: the median of the clocks of its nodes. Each voter reads the clocks of the others with their
+//! status, and corrects [its own time](dgate_core::clock). Learners take the corrected time of the voters. Elections use no
+//! wall clock.
 //!
 //! Only the leader's time reaches the log, as the time of an entry. Nodes of all releases therefore apply it alike.
 
 use super::Cluster;
+use super::wire::NodeStatus;
 use dgate_core::clock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -28,17 +30,29 @@ fn millis(time: SystemTime) -> i64 {
 pub(super) struct PeerClock {
     /// Milliseconds since 1970.
     time: i64,
+    /// The milliseconds that the node adds to `time`.
+    correction: i64,
     asked_at: Instant,
     round_trip: Duration,
 }
 
 impl PeerClock {
     /// For an answer that has just arrived.
-    pub(super) fn new(time: i64, asked_at: Instant) -> Self {
+    pub(super) fn new(status: &NodeStatus, asked_at: Instant) -> Self {
         Self {
-            time,
+            time: status.time,
+            correction: status.time_correction,
             asked_at,
             round_trip: asked_at.elapsed(),
+        }
+    }
+
+    /// The time of the cluster according to that node.
+    fn corrected(self) -> Self {
+        Self {
+            time: self.time.saturating_add(self.correction),
+            correction: 0,
+            ..self
         }
     }
 
@@ -56,9 +70,14 @@ impl PeerClock {
 /// for a majority of the clocks.
 pub(super) fn correction(mut others: Vec<i64>, previous: Option<i64>) -> i64 {
     others.push(0);
-    others.sort_unstable();
-    let earlier = others[(others.len() - 1) / 2];
-    let later = others[others.len() / 2];
+    median(others, previous)
+}
+
+/// `offsets` must not be empty.
+fn median(mut offsets: Vec<i64>, previous: Option<i64>) -> i64 {
+    offsets.sort_unstable();
+    let earlier = offsets[(offsets.len() - 1) / 2];
+    let later = offsets[offsets.len() / 2];
     // Nobody knows which of two middle clocks is right. A running node keeps its time, so that one slow node revives no expired
     // key. A node that has just started takes the earlier one, which deletes nothing too early.
     let median = previous.map_or(earlier, |previous| previous.clamp(earlier, later));
@@ -75,23 +94,30 @@ fn is_majority(voters: &[u64], has_clock: impl Fn(u64) -> bool) -> bool {
     2 * clock_count > voters.len()
 }
 
-impl Cluster {
-    /// How many milliseconds the clock of each other node is ahead of `own`.
-    fn clock_offsets(&self, own: SystemTime) -> Vec<i64> {
-        let own = millis(own);
-        let read_at = Instant::now();
-        let views = self.peer_views.lock();
-        let clocks = views.values().filter_map(|view| view.clock);
-        clocks.map(|clock| clock.offset(own, read_at)).collect()
-    }
+/// How many milliseconds each clock is ahead of `own`.
+fn offsets(clocks: &[PeerClock], own: SystemTime) -> Vec<i64> {
+    let own = millis(own);
+    let read_at = Instant::now();
+    clocks
+        .iter()
+        .map(|clock| clock.offset(own, read_at))
+        .collect()
+}
 
+impl Cluster {
     /// Sets the time of this node to that of the majority.
     pub(super) fn correct_clock(&self) {
         let has_read_clocks = self.has_read_clocks();
+        let members = self.members();
         clock::correct(|own| {
-            let offsets = self.clock_offsets(own);
+            let voters = members.voter_ids().filter_map(|id| self.statuses.clock(id));
+            let voters: Vec<_> = voters.map(PeerClock::corrected).collect();
             let mut previous = self.clock_correction.lock();
-            let millis = correction(offsets, *previous);
+            let millis = if members.has_voter(self.id) || !has_read_clocks || voters.is_empty() {
+                correction(offsets(&self.statuses.clocks(), own), *previous)
+            } else {
+                median(offsets(&voters, own), *previous)
+            };
             if has_read_clocks {
                 *previous = Some(millis);
             }
@@ -102,15 +128,14 @@ impl Cluster {
     /// Whether this node has read enough clocks to notice that its own one is wrong.
     pub(super) fn has_read_clocks(&self) -> bool {
         let voters: Vec<_> = self.members().voter_ids().collect();
-        let views = self.peer_views.lock();
-        let has_clock =
-            |id: u64| id == self.id || views.get(&id).is_some_and(|view| view.clock.is_some());
-        is_majority(&voters, has_clock)
+        is_majority(&voters, |id| {
+            id == self.id || self.statuses.clock(id).is_some()
+        })
     }
 
     /// A message if the system clock of this node differs from most others.
     pub(super) fn clock_problem(&self) -> Option<String> {
-        let offsets = self.clock_offsets(SystemTime::now());
+        let offsets = offsets(&self.statuses.clocks(), SystemTime::now());
         let differing = offsets
             .iter()
             .filter(|offset| offset.unsigned_abs() > TOLERANCE_MILLIS)
@@ -145,6 +170,7 @@ mod tests {
         let offset = |time| {
             let clock = PeerClock {
                 time,
+                correction: 0,
                 asked_at,
                 round_trip,
             };

@@ -171,7 +171,7 @@ impl Cluster {
         let Some(conflict) = *self.defect.conflict.lock() else {
             return false;
         };
-        let has_lasted = conflict.last_seen - conflict.first_seen > self.grace_period();
+        let has_lasted = conflict.last_seen - conflict.first_seen > self.timeouts.grace_period();
         has_lasted && self.raft.metrics().borrow().vote == conflict.leader
     }
 
@@ -187,7 +187,7 @@ impl Cluster {
         }
         // Without a majority, no new node can join, and the operator may need this storage for a recovery.
         loop {
-            sleep(self.grace_period()).await;
+            sleep(self.timeouts.grace_period()).await;
             if self.has_leader() && !self.lacks_majority() {
                 return self.leave_signal.notify_one();
             }

@@ -92,7 +92,7 @@ impl Cluster {
         while let Some(lease) = self.lease().await {
             if lease.has_expired()
                 && !self.is_leader()
-                && !self.is_removed()
+                && !self.membership.is_removed()
                 && self.is_best_candidate().await
                 && self.lease().await.is_some_and(|lease| lease.has_expired())
             {

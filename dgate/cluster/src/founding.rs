@@ -7,9 +7,10 @@
 //! The cluster has all its voters from its first entry on, so it accepts no write before a majority of them has the state.
 
 use super::discovery::{Contact, ProbeResult};
+use super::membership::voters;
 use super::peers::Recipient;
 use super::types::{AppliedState, ClusterOrigin, LogPosition, Member, Members, Roster};
-use super::{Cluster, host, snapshot, start, voters, wire};
+use super::{Cluster, host, snapshot, start, wire};
 use bytes::BytesMut;
 use dgate_store::Batch;
 use futures_util::future::join_all;
@@ -146,11 +147,15 @@ impl Cluster {
                 ));
             }
         }
-        if nodes.len() as u64 >= expect {
-            Ok(FoundingProposal { nodes })
-        } else {
-            Err(format!("{} of {expect} expected nodes answer", nodes.len()))
+        let count = nodes.iter().filter(|(_, node)| !node.never_votes).count();
+        if count as u64 >= expect {
+            return Ok(FoundingProposal { nodes });
         }
+        let mut reason = format!("{count} of {expect} expected nodes answer");
+        if count < nodes.len() {
+            reason += ", apart from those with `voter: false`";
+        }
+        Err(reason)
     }
 
     async fn ask_to_agree(

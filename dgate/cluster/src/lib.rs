@@ -10,8 +10,8 @@
 //! - `wire`, `peers`, `listen`, `snapshot`, `spool`, `tls`, `times`: messages between nodes
 //! - `write`: changes and consistent reads, on any node
 //! - `start`, `address`, `discovery`: the identity of this node, and finding the others
-//! - `founding`, `join`, `rivals`, `recovery`: how exactly one cluster comes about
-//! - `members`, `voters`, `elections`: members, votes and leadership
+//! - `founding`, `rivals`, `recovery`: how exactly one cluster comes about
+//! - `membership`, `elections`: joining, members, votes and leadership
 //! - `known_commit`, `disk_reset`: nodes that run with an older copy of their disk
 //! - `peer_status`, `status`, `readiness`, `clock`, `releases`: what a node knows about the others and itself
 //! - `quota`: rate limits of the whole cluster
@@ -52,12 +52,11 @@ mod founding;
 #[cfg(any(test, dgate_fuzz))]
 pub mod fuzz;
 mod host;
-mod join;
 mod known_commit;
 mod listen;
 mod log;
 mod machine;
-mod members;
+mod membership;
 mod node;
 mod peer_status;
 mod peers;
@@ -81,12 +80,12 @@ mod tests;
 mod times;
 mod tls;
 mod types;
-mod voters;
 mod wire;
 mod write;
 
-pub use members::MembersError;
+pub use membership::changes::MembersError;
 pub use node::Node;
+pub use peer_status::AdminAccess;
 pub use recovery::{MemberCondition, Recovery};
 pub use running::Running;
 pub use wire::MembershipChange;
@@ -95,9 +94,11 @@ use dgate_control::Control;
 use dgate_model::config::ClusterConfig;
 use log::LogStore;
 use machine::StateMachine;
+use membership::{ChangeQueue, MemberList, Membership};
 use parking_lot::Mutex;
+use peer_status::PeerStatuses;
 use peers::Peers;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -106,7 +107,7 @@ use std::time::Duration;
 use times::Timeouts;
 use tls::PeerCredentials;
 use tokio::runtime::Handle;
-use types::{ClusterOrigin, Member, Members, Raft};
+use types::{ClusterOrigin, Member, Raft};
 
 /// This node's part of the cluster.
 pub struct Cluster {
@@ -126,32 +127,20 @@ pub struct Cluster {
     proposal_lock: tokio::sync::Mutex<u64>,
     /// Set while this node gives up leadership.
     is_giving_up_leadership: AtomicBool,
-    /// Why the cluster does not accept this node.
-    join_refusal: Mutex<Option<String>>,
-    /// Why the cluster has not formed yet.
-    founding_blocker: Mutex<Option<String>>,
+    membership: Membership,
+    member_changes: ChangeQueue,
+    statuses: PeerStatuses,
+    admin_access: Arc<Mutex<AdminAccess>>,
     founding: tokio::sync::Mutex<founding::Founding>,
-    /// Another cluster that takes precedence.
-    rival: Mutex<Option<rivals::RivalCluster>>,
     defect: disk_reset::DefectState,
     /// Tells the [`Node`] to leave this cluster.
     leave_signal: tokio::sync::Notify,
     contact_addresses: Mutex<discovery::ContactAddresses>,
     progress: readiness::StartupProgress,
-    /// The last answer of each node.
-    peer_views: Mutex<HashMap<u64, peer_status::PeerView>>,
     /// In milliseconds. `None` until this node has read a majority of the clocks.
     clock_correction: Mutex<Option<i64>>,
-    /// Since when the leader says that it cannot reach this node, and why.
-    unreached_since: Mutex<Option<(tokio::time::Instant, String)>>,
-    /// Members change one at a time.
-    membership_lock: tokio::sync::Mutex<()>,
     /// Held while a snapshot arrives.
     snapshot_lock: tokio::sync::Mutex<()>,
-    /// What the most advanced other node says about this one.
-    membership_view: Mutex<Option<peer_status::MembershipView>>,
-    /// The last committed entry that another node has reported.
-    reported_commit_index: AtomicU64,
     leader_changes: AtomicU64,
     /// Set from the signal that ends the process.
     stopping: AtomicBool,
@@ -177,6 +166,7 @@ impl Cluster {
             folder,
             control,
             entries_to_keep: kept,
+            admin_access,
         } = setup;
         let machine = StateMachine::new(control.clone(), &folder)?;
         let ledger = control.ledger();
@@ -187,11 +177,14 @@ impl Cluster {
             storage_id: storage,
             commands: types::known_command_kinds(),
             host,
+            never_votes: !config.voter,
+            stopped: false,
         };
         let runtime = Handle::current();
         let timeouts = Timeouts::from_config(&config);
         let peers = Peers::new(
             trust,
+            id,
             me.clone(),
             machine.clone(),
             runtime.clone(),
@@ -200,6 +193,14 @@ impl Cluster {
         let log = LogStore::new(id, ledger.clone(), machine.clone());
         let creates_cluster = start::check(id, &config, ledger, &machine, &peers).await?;
         let is_new = !machine.has_state() || start::replaceable(ledger)?.is_some();
+        let may_rejoin = config.expect.is_some();
+        let membership = Membership::new(
+            id,
+            me.storage_id.clone(),
+            machine.clone(),
+            may_rejoin,
+            is_new,
+        );
         let founding = founding::Founding::load(ledger)?;
         let defect = disk_reset::DefectState::load(ledger)?;
         let settings = Arc::new(retention::settings(&config, kept)?);
@@ -223,21 +224,17 @@ impl Cluster {
             runtime,
             proposal_lock: tokio::sync::Mutex::default(),
             is_giving_up_leadership: AtomicBool::new(false),
-            join_refusal: Mutex::default(),
-            founding_blocker: Mutex::default(),
+            membership,
+            member_changes: ChangeQueue::default(),
+            statuses: PeerStatuses::new(timeouts),
+            admin_access,
             founding: founding.into(),
-            rival: Mutex::default(),
             defect,
             leave_signal: tokio::sync::Notify::new(),
             contact_addresses: Mutex::default(),
-            progress: readiness::StartupProgress::new(is_new),
-            peer_views: Mutex::default(),
+            progress: readiness::StartupProgress::default(),
             clock_correction: Mutex::default(),
-            unreached_since: Mutex::default(),
-            membership_lock: tokio::sync::Mutex::default(),
             snapshot_lock: tokio::sync::Mutex::default(),
-            membership_view: Mutex::default(),
-            reported_commit_index: AtomicU64::new(0),
             leader_changes: AtomicU64::new(0),
             stopping: AtomicBool::new(false),
             stopped: AtomicBool::new(false),
@@ -345,13 +342,8 @@ impl Cluster {
     }
 
     /// The members in the newest entry of the log, committed or not.
-    fn members(&self) -> Members {
-        self.raft
-            .metrics()
-            .borrow()
-            .membership_config
-            .membership()
-            .clone()
+    fn members(&self) -> MemberList {
+        MemberList::from_raft(&self.raft)
     }
 
     /// The leader with its address, as far as this node knows.

@@ -18,7 +18,6 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 const LOG_TARGET: &str = "dgate::cluster::listen";
@@ -36,8 +35,9 @@ const PING_TIMEOUT: Duration = Duration::from_secs(20);
 /// delay the votes and reads behind it.
 const MAX_STREAMS: u32 = 4096;
 
-/// Connections that are accepted at the same time.
-const MAX_CONNECTIONS: usize = 256;
+/// Connections that are accepted at the same time. A voter has one from each node, and those of lost nodes stay until a
+/// ping fails.
+const MAX_CONNECTIONS: usize = 2048;
 
 /// Why a message is rejected.
 type Refused = (StatusCode, String);
@@ -128,7 +128,7 @@ fn authorize(cluster: &Cluster, request: &Request<Body>) -> Result<(), Refused> 
         && storage != cluster.me.storage_id
     {
         let detail = if id == cluster.id.to_string() {
-            super::members::lost_storage_message(cluster.id, &cluster.me.address)
+            super::membership::changes::lost_storage_message(cluster.id, &cluster.me.address)
         } else {
             format!("this is node {}, not node {id}", cluster.id)
         };
@@ -191,8 +191,8 @@ pub(super) async fn answer(
             let checked = cluster.check_leader(&request).await;
             checked.map_err(|reason| failed(&reason))?;
             cluster
-                .reported_commit_index
-                .fetch_max(request.leader_commit.map_or(0, |id| id.index), Relaxed);
+                .statuses
+                .note_commit_index(request.leader_commit.map_or(0, |id| id.index));
             let leader = request.vote;
             let expected = request.prev_log_id;
             let response = cluster.raft.append_entries(request).await;
@@ -224,7 +224,10 @@ pub(super) async fn answer(
             if let Ok(Some(sender)) = wire::parse_head::<Option<String>>(&frames) {
                 cluster.contact_addresses.lock().add(&sender);
             }
-            wire::message(&cluster.own_status())
+            match wire::parse_head(frames.get(1..).unwrap_or_default()) {
+                Ok(asker) => wire::message(&cluster.status_for(&asker)),
+                Err(_) => wire::message(&cluster.full_status()),
+            }
         }
         "found" => {
             let proposal = wire::parse_head(&frames).map_err(malformed)?;

@@ -2,10 +2,11 @@
 //! one, or if its storage has lost entries.
 
 use super::tls::PeerCredentials;
-use super::{Cluster, host, start};
+use super::{AdminAccess, Cluster, host, start};
 use arc_swap::ArcSwap;
 use dgate_control::Control;
 use dgate_model::config::ClusterConfig;
+use parking_lot::Mutex;
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -24,6 +25,7 @@ pub(super) struct Setup {
     pub(super) control: Arc<Control>,
     /// The number of entries that stay in the log behind a snapshot.
     pub(super) entries_to_keep: u64,
+    pub(super) admin_access: Arc<Mutex<AdminAccess>>,
 }
 
 pub struct Node {
@@ -48,6 +50,11 @@ impl Node {
     /// The cluster to which this node belongs now.
     pub fn cluster(&self) -> Arc<Cluster> {
         self.cluster.load_full()
+    }
+
+    /// Sets what this node tells the others about its Admin API.
+    pub fn set_admin_access(&self, access: AdminAccess) {
+        *self.setup.admin_access.lock() = access;
     }
 
     /// Sets what happens when this node has left its cluster for another one.

@@ -162,7 +162,7 @@ impl Node {
 
 impl Cluster {
     fn size(&self) -> u64 {
-        self.members().nodes().count().max(1) as u64
+        self.node_count().max(1) as u64
     }
 
     /// Grants tokens, if this node is the leader.
@@ -216,9 +216,8 @@ impl Cluster {
             }
             let message = wire::message(&changes);
             let time_limit = self.leader_timeout();
-            for (id, node) in self.members().nodes().filter(|(id, _)| **id != self.id) {
+            for (_, to) in self.other_active_members() {
                 let peers = self.peers.clone();
-                let to = Recipient::member(*id, node);
                 let message = message.clone();
                 host::spawn(async move {
                     let _ = peers.call_to(&to, "buckets", message, time_limit).await;

@@ -14,20 +14,10 @@ use std::time::Duration;
 /// The steps of this node since its start.
 #[derive(Default)]
 pub(super) struct StartupProgress {
-    is_new: AtomicBool,
     /// Whether the last search among the members and the seeds has found a leader. `None` before the first one.
     found_leader: Mutex<Option<bool>>,
     file_is_done: AtomicBool,
     is_current: AtomicBool,
-}
-
-impl StartupProgress {
-    pub(super) fn new(is_new: bool) -> Self {
-        Self {
-            is_new: is_new.into(),
-            ..Self::default()
-        }
-    }
 }
 
 impl Cluster {
@@ -41,11 +31,6 @@ impl Cluster {
         *self.progress.found_leader.lock() = Some(found_leader);
     }
 
-    /// Whether this node has never been ready with this storage.
-    pub(super) fn is_new(&self) -> bool {
-        self.progress.is_new.load(Relaxed)
-    }
-
     pub(super) fn is_current(&self) -> bool {
         self.progress.is_current.load(Relaxed)
     }
@@ -57,13 +42,13 @@ impl Cluster {
 
     /// Whether a route that this node does not know may exist nevertheless. Takes no lock.
     pub fn lacks_routes(&self) -> bool {
-        self.is_new() || self.control.stale().is_some_and(|stale| stale.serving == 0)
+        self.membership.is_new() || self.control.stale().is_some_and(|stale| stale.serving == 0)
     }
 
     /// Why this node should get no traffic.
     pub fn why_not_ready(&self) -> Option<String> {
         let waiting_reason = if !self.machine.has_state() {
-            match &*self.founding_blocker.lock() {
+            match self.membership.founding_blocker() {
                 Some(reason) => format!("waiting for the cluster to form: {reason}"),
                 None => "waiting for the state of the cluster".to_owned(),
             }
@@ -83,8 +68,8 @@ impl Cluster {
         let receives_no_entries = self.failure().is_some()
             || refusal.is_some_and(|refusal| refusal.is_read_only)
             || self.is_stuck_behind_leader()
-            || self.why_unreached().is_some();
-        if !self.is_valid_member() || self.defect.get().is_some() {
+            || self.statuses.why_unreached().is_some();
+        if !self.membership.is_valid() || self.defect.get().is_some() {
             return true;
         }
         receives_no_entries && self.lag(self.applied_index().unwrap_or(0)) > 0
@@ -94,22 +79,22 @@ impl Cluster {
     pub(super) async fn become_current(self: Arc<Self>) {
         let progress = &self.progress;
         loop {
-            let is_current =
-                !self.is_removed() && (self.is_current() || self.try_become_current().await);
+            let is_current = !self.membership.is_removed()
+                && (self.is_current() || self.try_become_current().await);
             if is_current && !self.is_current() {
                 self.agree_on_time().await;
             }
-            if is_current && self.is_new() {
+            if is_current && self.membership.is_new() {
                 let store = self.control.ledger().storage().0.clone();
                 let mut batch = Batch::new();
                 batch.delete(start::NEW_NODE_KEY);
                 // If this fails, the node needs a leader after its next start too.
                 let _ =
                     host::blocking(move || store.write(batch).and_then(|()| store.sync())).await;
-                progress.is_new.store(false, Relaxed);
+                self.membership.note_ready();
             }
             progress.is_current.store(is_current, Relaxed);
-            let settled = is_current || self.is_removed();
+            let settled = is_current || self.membership.is_removed();
             tokio::time::sleep(Duration::from_millis(if settled { 1000 } else { 50 })).await;
         }
     }
@@ -122,7 +107,7 @@ impl Cluster {
         if !self.machine.has_state() {
             return false;
         }
-        if self.is_new() {
+        if self.membership.is_new() {
             return self.progress.file_is_done.load(Relaxed)
                 && self.catch_up().await.is_ok()
                 && self.machine.read_applied_state(|position| {
@@ -133,6 +118,11 @@ impl Cluster {
             return true;
         }
         let leader_exists = found_leader || self.has_leader();
-        !leader_exists || self.catch_up().await.is_ok()
+        if !leader_exists {
+            return true;
+        }
+        // No deployment waits for a node that counts as stopped. A leader of an earlier release cannot remove that mark.
+        let has_joined = self.membership.has_joined();
+        self.catch_up().await.is_ok() && (has_joined || !self.members().is_stopped(self.id))
     }
 }

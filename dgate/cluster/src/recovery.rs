@@ -80,6 +80,8 @@ impl Recovery {
             storage_id: storage,
             commands: types::known_command_kinds(),
             host: address::host_name(),
+            never_votes: !config.voter,
+            stopped: false,
         };
         let mut log = LogStore::new(id, ledger.clone(), machine.clone());
         let state = log.get_log_state().await.map_err(io::Error::other)?;
@@ -95,6 +97,7 @@ impl Recovery {
         let runtime = tokio::runtime::Handle::current();
         let peers = Peers::new(
             trust,
+            id,
             me.clone(),
             machine.clone(),
             runtime,

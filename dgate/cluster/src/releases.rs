@@ -59,7 +59,7 @@ impl Cluster {
     pub(super) async fn check_members_can_read(&self, command: &Command) -> Result<(), String> {
         let members = self.members();
         for (id, member) in members.nodes() {
-            let has_other_release = self.peer_views.lock().get(id).is_some_and(|seen| {
+            let has_other_release = self.statuses.get(*id).is_some_and(|seen| {
                 seen.last_status().is_some_and(|status| {
                     status.release != RELEASE || status.member.commands != self.me.commands
                 })

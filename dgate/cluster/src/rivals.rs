@@ -80,18 +80,15 @@ impl<'a> Precedence<'a> {
 impl Cluster {
     /// The address at which this node has met a rival.
     pub(super) fn rival_address(&self) -> Option<String> {
-        Some(self.rival.lock().as_ref()?.address().to_owned())
+        Some(self.membership.rival()?.address().to_owned())
     }
 
     /// The addresses at which this node or another member has met a rival. They count like seeds, so that all members
     /// draw the same conclusion.
     pub(super) fn reported_rival_addresses(&self) -> BTreeSet<String> {
-        let own = self.rival_address();
-        let seen = self.peer_views.lock();
-        let others = seen
-            .values()
-            .filter_map(|seen| seen.last_status()?.rival.clone());
-        others.chain(own).collect()
+        let mut addresses = self.statuses.rival_addresses();
+        addresses.extend(self.rival_address());
+        addresses
     }
 
     /// Judges the other clusters among the contacts.
@@ -99,7 +96,7 @@ impl Cluster {
         if !self.machine.has_state() {
             return;
         }
-        let own = self.own_status();
+        let own = self.full_status();
         let suspects = self.reported_rival_addresses();
         let found = contacts.iter().find_map(|contact| match &contact.answer {
             ProbeResult::Foreign(other) => {
@@ -116,10 +113,8 @@ impl Cluster {
                 .find(|contact| contact.address == known.address());
             contact.is_none_or(|contact| matches!(contact.answer, ProbeResult::Silent(_)))
         };
-        {
-            let mut known = self.rival.lock();
-            *known = found.or(known.take().filter(is_silent));
-        }
+        let known = self.membership.rival().filter(is_silent);
+        self.membership.set_rival(found.or(known));
         if is_older && self.has_only_files().await {
             self.leave_signal.notify_one();
         }
@@ -140,7 +135,7 @@ impl Cluster {
             let has_left = own
                 .members
                 .contains(&(other.id, other.member.storage_id.clone()))
-                && self.is_unreachable(other.id);
+                && self.statuses.is_unreachable(other.id);
             return (has_left || !self.has_leader())
                 .then(|| RivalCluster::Recovered(address.to_owned()));
         }

@@ -55,6 +55,7 @@ impl Running {
             folder: storage.to_owned(),
             control: control.clone(),
             entries_to_keep: retention::ENTRIES_TO_KEEP,
+            admin_access: Arc::default(),
         };
         let started = handle.spawn(async move {
             let node = Node::start(setup, trust).await?;
@@ -73,6 +74,11 @@ impl Running {
 
     pub fn node(&self) -> &Arc<Node> {
         &self.node
+    }
+
+    /// Keeps this node from getting a vote or the leadership from nodes that stop at the same time.
+    pub fn announce_stop(&self) {
+        self.node.cluster().announce_stop();
     }
 
     /// Prepares the cluster for the end of this node.

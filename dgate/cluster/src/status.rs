@@ -1,19 +1,61 @@
 //! The status and the problems of this node and of its cluster: for other nodes, the Admin API and the metrics.
 
 use super::known_commit::Commit;
-use super::peer_status::PeerView;
 use super::releases::RELEASE;
-use super::wire::NodeStatus;
+use super::types::{AppliedState, Member};
+use super::wire::{Asker, NodeStatus};
 use super::{Cluster, clock};
 use serde_json::{Value as Json, json};
 use std::sync::atomic::Ordering::Relaxed;
 
 impl Cluster {
+    /// The status with all lists, for earlier releases and other clusters.
+    pub(super) fn full_status(&self) -> NodeStatus {
+        let mut status = self.status_with(|status, position| {
+            status.removed = position.removed();
+            status.members = position.roster.identities();
+        });
+        status.contacts = self.contact_addresses.lock().answering();
+        if self.is_leader() {
+            status.unreached = self.statuses.unreachable_members(..);
+        }
+        status
+    }
+
+    /// The status with what concerns one other node. While there is a leader, its size does not depend on the cluster.
+    pub(super) fn status_for(&self, asker: &Asker) -> NodeStatus {
+        let mut status = self.status_with(|status, position| {
+            let is_member = position.roster.contains(asker.id, &asker.storage);
+            status.has_asker = Some(is_member);
+            if !is_member && position.retired.contains(&asker.id) {
+                status.removed.push(asker.id);
+            }
+        });
+        if self.is_leader() {
+            status.unreached = self.statuses.unreachable_members(asker.id..=asker.id);
+            status.admin_warning = self.statuses.admin_warning();
+        }
+        if asker.searches {
+            match self.leader() {
+                Some((_, address)) if self.has_leader() && self.membership.is_valid() => {
+                    status.leader = Some(address)
+                }
+                _ => status.contacts = self.contact_addresses.lock().answering(),
+            }
+        }
+        status
+    }
+
+    /// The status without anything about other nodes.
     pub(super) fn own_status(&self) -> NodeStatus {
-        let position = self.machine.current_applied_state();
-        let role = if position.applied.is_none() {
+        self.status_with(|_, _| {})
+    }
+
+    /// `add_members` gets the state that `applied` names. Another node would draw wrong conclusions from an earlier one.
+    fn status_with(&self, add_members: impl FnOnce(&mut NodeStatus, &AppliedState)) -> NodeStatus {
+        let role = if self.applied_index().is_none() {
             "new"
-        } else if self.is_removed() {
+        } else if self.membership.is_removed() {
             "removed"
         } else if self.is_leader() {
             "leader"
@@ -25,9 +67,10 @@ impl Cluster {
         let stale = || self.control.stale().map(|stale| stale.to_string());
         let term = self.raft.metrics().borrow().current_term;
         let rival = self.rival_address();
-        let contacts = self.contact_addresses.lock().answering();
+        let time_correction = self.clock_correction.lock().unwrap_or(0);
+        let admin = *self.admin_access.lock();
         let state = self.control.ledger().committed();
-        NodeStatus {
+        let mut status = NodeStatus {
             id: self.id,
             member: self.me.clone(),
             release: RELEASE.to_owned(),
@@ -35,27 +78,26 @@ impl Cluster {
             term,
             applied_revision: state.revision(),
             state_hash: state.hash(),
-            applied: position.applied.map_or(0, |place| place.index),
-            removed: position.removed(),
             time: clock::now(),
+            time_correction,
             problem: self.problem().or_else(stale),
-            members: position.roster.identities(),
-            cluster: position.cluster,
-            origin: position.origin,
-            contacts,
             expect: self.config.expect,
-            applied_term: position.applied.map_or(0, |place| place.term),
             rival,
-            unreached: if role == "leader" {
-                self.unreachable_members()
-            } else {
-                Vec::new()
-            },
+            admin,
             halted: self.is_halted(),
             stale: self.control.stale().is_some(),
             stopping: self.is_stopping(),
             no_majority: self.lacks_majority(),
-        }
+            ..NodeStatus::default()
+        };
+        self.machine.read_applied_state(|position| {
+            status.applied = position.applied.map_or(0, |place| place.index);
+            status.applied_term = position.applied.map_or(0, |place| place.term);
+            status.cluster = position.cluster.clone();
+            status.origin = position.origin.clone();
+            add_members(&mut status, position);
+        });
+        status
     }
 
     pub(super) fn is_stopping(&self) -> bool {
@@ -81,20 +123,8 @@ impl Cluster {
 
     /// What keeps this node from working normally in the cluster.
     pub(super) fn problem(&self) -> Option<String> {
-        if let Some(rival) = self.rival.lock().clone() {
-            return Some(rival.problem());
-        }
-        let refused = self.join_refusal.lock().clone();
-        if self.is_dropped() {
-            return refused.or_else(|| {
-                Some(
-                    "the cluster has dropped this node while it was unreachable: it joins again"
-                        .to_owned(),
-                )
-            });
-        }
-        if self.is_removed() {
-            return Some("this node was removed from the cluster: stop it, or start it with an empty storage.path".to_owned());
+        if let Some(problem) = self.membership.why_invalid() {
+            return Some(problem);
         }
         if let Some(problem) = self.defect_problem() {
             return Some(problem);
@@ -110,10 +140,10 @@ impl Cluster {
             }
             return Some(format!("the disk is full: {}", refusal.error));
         }
-        if refused.is_some() {
-            return refused;
+        if let Some(refusal) = self.membership.join_refusal() {
+            return Some(refusal);
         }
-        if let Some(reason) = self.why_unreached() {
+        if let Some(reason) = self.statuses.why_unreached() {
             return Some(format!("the leader cannot reach this node: {reason}"));
         }
         if self.is_stuck_behind_leader() {
@@ -122,6 +152,10 @@ impl Cluster {
                     .to_owned(),
             );
         }
+        if self.me.never_votes && self.is_voter(self.id) {
+            let problem = "this node has `cluster.voter: false`, but the cluster still needs its vote: start a node that can vote";
+            return Some(problem.to_owned());
+        }
         self.clock_problem()
     }
 
@@ -129,13 +163,11 @@ impl Cluster {
     pub fn voter_counts(&self) -> (usize, usize) {
         let voters: Vec<u64> = self.members().voter_ids().collect();
         let is_halted = self.is_halted();
-        let seen = self.peer_views.lock();
         let works = |id: &&u64| {
             if **id == self.id {
                 !is_halted
             } else {
-                seen.get(*id)
-                    .is_none_or(|seen| seen.failing_since.is_none())
+                !self.statuses.is_failing(**id)
             }
         };
         (voters.iter().filter(works).count(), voters.len())
@@ -156,11 +188,7 @@ impl Cluster {
             status.leads_majority()
                 || status.role == "leader" && status.cluster.is_empty() && !lacks_majority
         };
-        self.peer_views
-            .lock()
-            .values()
-            .filter_map(PeerView::last_status)
-            .any(leads)
+        self.statuses.find(leads).is_some()
     }
 
     /// Set if this node reaches neither a majority of the voters nor a leader that does.
@@ -183,8 +211,8 @@ impl Cluster {
     /// The number of committed entries after `applied`, as far as this node knows.
     pub(super) fn lag(&self, applied: u64) -> u64 {
         let own = self.applied_index().unwrap_or(0);
-        self.reported_commit_index
-            .load(Relaxed)
+        self.statuses
+            .commit_index()
             .max(own)
             .saturating_sub(applied)
     }
@@ -194,9 +222,14 @@ impl Cluster {
         self.own_status().role
     }
 
-    /// The number of nodes.
+    /// Set if some nodes have no `admin.auth`, although others have it.
+    pub fn admin_warning(&self) -> Option<String> {
+        self.statuses.admin_warning()
+    }
+
+    /// The number of nodes, without stopped learners.
     pub fn node_count(&self) -> usize {
-        self.members().nodes().count()
+        self.members().active().len()
     }
 
     /// The id of the leader, if it has a majority.
@@ -256,10 +289,10 @@ impl Cluster {
         }
     }
 
-    /// All nodes: `{nodes: […], leader, problem}`.
+    /// All nodes: `{nodes: […], stopped: […], leader, problem, warning}`. Clients wait for all of `nodes`.
     pub async fn status(&self) -> Json {
-        let mut known = self.poll_members(self.timeouts.interactive_timeout).await;
-        known.entry(self.id).or_default().status = Some(self.own_status());
+        let mut known = self.poll_active_members().await;
+        known.entry(self.id).or_default().status = Some(self.own_status().into());
         let members = self.members();
         let nodes = known.iter().filter_map(|(id, seen)| {
             let member = if *id == self.id {
@@ -267,7 +300,7 @@ impl Cluster {
             } else {
                 members.get_node(id)?
             };
-            let status = seen.status.as_ref();
+            let status = seen.status.as_deref();
             let role = match seen.last_status() {
                 Some(status) if status.has_state() => status.role.as_str(),
                 _ if self.is_voter(*id) => "follower",
@@ -285,18 +318,32 @@ impl Cluster {
                 "reachable": seen.error.is_none(),
                 "lag": self.lag(status.map_or(0, |s| s.applied)),
                 "address": member.address,
+                "never_votes": status.map_or(member, |s| &s.member).never_votes,
                 "host": (!host.is_empty()).then_some(host),
                 "release": status.map(|s| &s.release),
                 "problem": seen.error.as_ref().or_else(|| status?.problem.as_ref()),
             }))
         });
-        let leader = self.working_leader();
-        json!({"nodes": nodes.collect::<Vec<_>>(), "leader": leader, "problem": self.why_no_changes()})
+        let mut stopped = Vec::new();
+        for (id, Member { address, host, .. }) in members.nodes() {
+            if members.is_stopped(*id) && !known.contains_key(id) {
+                let host = (!host.is_empty()).then_some(host);
+                stopped
+                    .push(json!({"id": id, "role": "stopped", "address": address, "host": host}));
+            }
+        }
+        json!({
+            "nodes": nodes.collect::<Vec<_>>(),
+            "stopped": stopped,
+            "leader": self.working_leader(),
+            "problem": self.why_no_changes(),
+            "warning": self.admin_warning(),
+        })
     }
 
     /// Why the cluster accepts no changes, as far as this node can tell.
     pub fn why_no_changes(&self) -> Option<String> {
-        if !self.machine.has_state() || !self.is_valid_member() {
+        if !self.machine.has_state() || !self.membership.is_valid() {
             return self.why_not_ready();
         }
         if let Some(problem) = self.quorum_problem() {
@@ -316,7 +363,7 @@ impl Cluster {
             index: place.index,
         });
         match self.peers.known_commit().node_ahead_of(own) {
-            Some(id) if !self.is_voter(id) || self.is_unreachable(id) => format!(
+            Some(id) if !self.is_voter(id) || self.statuses.is_unreachable(id) => format!(
                 "the cluster has no leader, and node {id} has newer changes than this node: if that lasts, start node \
                  {id}, or stop all nodes and run `dgate cluster recover` on it"
             ),

@@ -1,8 +1,8 @@
 //! The shutdown of a node. It hands over its roles, and waits for no majority that is gone: the last nodes of a cluster
 //! stop as fast as the first one.
 
-use super::Cluster;
 use super::wire::MembershipChange;
+use super::{Cluster, MembersError};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -12,21 +12,44 @@ const LOG_TARGET: &str = "dgate::cluster::stopping";
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Cluster {
+    pub(super) fn announce_stop(&self) {
+        self.stopping.store(true, Relaxed);
+    }
+
     /// Starts the shutdown.
     pub(super) async fn hand_over_roles(&self) {
-        self.stopping.store(true, Relaxed);
+        self.announce_stop();
         self.unless_stopping_alone(self.give_up_roles()).await;
     }
 
-    /// Gives up the leadership, and also the vote if the majority depends on it and a learner can take it.
+    /// Tells the leader that this node stops. A voter that nobody can replace has nothing to tell.
+    async fn report_stop(&self) {
+        let has_learners = self.members().learner_ids().next().is_some();
+        let keeps_vote = self.config.expect.is_none() && self.is_voter(self.id);
+        if !has_learners || keeps_vote || !self.membership.is_valid() {
+            return;
+        }
+        // The leader may be stopping too.
+        while let Err(MembersError::NoQuorum | MembersError::Unconfirmed) = self
+            .change_members(MembershipChange::Stop { id: self.id })
+            .await
+        {
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Gives up the vote if a learner can take it, and the leadership.
     async fn give_up_roles(&self) {
         let within = self.leader_timeout() + Duration::from_secs(1);
-        let has_learners = self.members().learner_ids().next().is_some();
-        if self.config.expect.is_some() && self.is_voter(self.id) && has_learners {
-            let change = MembershipChange::Stop { id: self.id };
-            let _ = timeout(within, self.change_members(change)).await;
+        if timeout(within, self.report_stop()).await.is_err() {
+            tracing::warn!(target: LOG_TARGET, "no leader has confirmed that this node stops, so it may count as unreachable");
         }
-        if timeout(within, self.give_up_leadership()).await.is_err() {
+        let handover = async {
+            // A change of the members would break the silence that lets the others elect a leader.
+            let _turn = self.member_changes.turn().await;
+            self.give_up_leadership().await;
+        };
+        if timeout(within, handover).await.is_err() {
             tracing::debug!(target: LOG_TARGET, "no other node took over leadership in time");
         }
     }

@@ -4,10 +4,13 @@
 use dgate_model::config::ClusterConfig;
 use std::time::Duration;
 
+/// The pause between two rounds of status requests.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
 #[derive(Clone, Copy)]
 pub(super) struct Timeouts {
     pub(super) heartbeat: Duration,
-    /// For a report that a person waits for.
+    /// For a report that a person waits for, in addition to the time on the line.
     pub(super) interactive_timeout: Duration,
     /// For the regular requests, and for the heartbeats of a consistent read.
     pub(super) poll_timeout: Duration,
@@ -26,5 +29,10 @@ impl Timeouts {
             poll_timeout: poll,
             answer_timeout: poll.saturating_mul(2),
         }
+    }
+
+    /// The time in which a node that has returned is asked again, with some room.
+    pub(super) fn grace_period(&self) -> Duration {
+        2 * (POLL_INTERVAL + self.poll_timeout)
     }
 }

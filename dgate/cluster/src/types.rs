@@ -39,6 +39,12 @@ pub struct Member {
     /// The name of its machine or container.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) host: String,
+    /// It has `cluster.voter: false`. Earlier releases forget this field and the next one.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) never_votes: bool,
+    /// It was stopped on purpose, and has not joined since.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) stopped: bool,
 }
 
 /// The kinds of commands that this release knows, one letter each. A command needs a new letter if the previous release

@@ -1,6 +1,7 @@
 //! Messages between nodes: an HTTP/2 request with frames, each with its length in four bytes. The first frame is a head in
 //! JSON, and the others are texts as they are stored, such as commands.
 
+use super::AdminAccess;
 use super::types::{
     Ballot, ClusterOrigin, EntryHead, LogEntry, LogPosition, Member, Types, is_default,
 };
@@ -292,8 +293,18 @@ pub(super) enum ReadIndexAnswer {
     NoQuorum,
 }
 
+/// The second frame of a status request. With it, the lists of the answer leave out all other members. Earlier releases
+/// neither send nor read it.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Asker {
+    pub(super) id: u64,
+    pub(super) storage: String,
+    /// It looks for other nodes, and wants addresses.
+    pub(super) searches: bool,
+}
+
 /// What a node says about itself.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct NodeStatus {
     pub(crate) id: u64,
     pub(crate) role: String,
@@ -345,6 +356,20 @@ pub(crate) struct NodeStatus {
     /// It cannot compile its state, and serves an older revision.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) stale: bool,
+    /// Whether the [`Asker`] is a member at `applied`. It replaces `members`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) has_asker: Option<bool>,
+    /// The address of a leader with a majority. It replaces `contacts`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) leader: Option<String>,
+    /// The milliseconds from `time` to the time of the cluster.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) time_correction: i64,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) admin: AdminAccess,
+    /// The warning about open Admin APIs. Only a leader sends it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) admin_warning: Option<String>,
 }
 
 impl NodeStatus {
@@ -385,14 +410,14 @@ pub enum MembershipChange {
     Transfer {
         id: u64,
     },
-    /// A voter stops, in a cluster with `expect`.
+    /// A node is being stopped on purpose.
     Stop {
         id: u64,
     },
 }
 
 /// The answer to a change of the members.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum MembershipOutcome {
     Done { voter: bool },

@@ -78,7 +78,7 @@ impl Log for ClusterLog {
         if cluster.has_lost_entries() {
             return cluster.defect_problem();
         }
-        if cluster.is_valid_member() {
+        if cluster.membership.is_valid() {
             return None;
         }
         cluster.problem()
@@ -150,7 +150,7 @@ impl Cluster {
 
     /// Whether this node applies new entries of the log.
     fn follows(&self) -> bool {
-        self.is_valid_member() && !self.is_halted()
+        self.membership.is_valid() && !self.is_halted()
     }
 
     #[cfg(test)]
@@ -271,7 +271,7 @@ impl Cluster {
             let leader = self.leader().filter(|(id, _)| *id != self.id);
             return WriteOutcome::NotLeader { leader };
         }
-        if !self.has_quorum() || self.rival.lock().is_some() {
+        if !self.has_quorum() || self.membership.rival().is_some() {
             return WriteOutcome::NoQuorum;
         }
         if let Err(reason) = releases::check_members_know_kind(&self.members(), &command) {

@@ -112,6 +112,10 @@ async fn nodes_share_a_certificate_for_the_name_of_their_seeds() {
 fn expect_needs_seeds_and_excludes_bootstrap() {
     for (cluster, message) in [
         (json!({"expect": 3}), "`expect` needs `seeds`"),
+        (
+            json!({"voter": false, "bootstrap": true}),
+            "cannot create a cluster",
+        ),
         (json!({"expect": 0, "seeds": ["a:1"]}), "expect"),
         (
             json!({"expect": 3, "seeds": ["a:1"], "bootstrap": true}),

@@ -1,4 +1,4 @@
-//! The shutdown of a node that has no majority.
+//! The shutdown of a learner, and of a node that has no majority.
 
 use super::*;
 
@@ -41,4 +41,26 @@ async fn the_last_node_finishes_its_runs_without_waiting_for_a_majority() {
     let log = last.output();
     assert!(log.contains("scheduled run ended"), "{log}");
     assert!(!log.contains("cut off by the shutdown"), "{log}");
+}
+
+#[tokio::test]
+async fn a_deployment_does_not_wait_for_a_stopped_learner() {
+    let first = node(1, &free_address(), json!({"bootstrap": true}));
+    let mut second = learner(&first, &free_address()).await;
+    second.signal("TERM");
+    assert_eq!(second.wait(3 * DEADLINE), Some(0));
+    let admin = format!("--admin=http://{}", first.admin_addr());
+    let pipeline = Place::new().file("shop.yaml", "namespaces: [{name: shop}]");
+    let applied = pipeline.run(&["apply", "-f", "shop.yaml", "--wait", "20s", &admin]);
+    assert_eq!(applied.code, Some(0), "{applied:?}");
+    let listed = pipeline.run(&["cluster", "status", &admin]);
+    assert!(listed.stdout.contains("2   stopped"), "{listed:?}");
+
+    let second = second.kill().serve(&[]);
+    ready(&second).await;
+    assert_eq!(with_role(&first, "learner").await, [2]);
+    assert_eq!(
+        ask(&second, "GET", "namespace/shop", None).await.status,
+        200
+    );
 }

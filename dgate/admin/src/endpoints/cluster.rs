@@ -23,6 +23,9 @@ pub(super) async fn status(call: Call) -> ApiResult {
     for node in nodes.filter(|node| !caller.sees_all_namespaces() && node["problem"].is_string()) {
         node["problem"] = "the node does not work normally: ask an admin".into();
     }
+    if !caller.sees_all_namespaces() && status["warning"].is_string() {
+        status["warning"] = "a node has unsafe settings: ask an admin".into();
+    }
     Ok(Json(status).into_response())
 }
 

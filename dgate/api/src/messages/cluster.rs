@@ -7,6 +7,10 @@ use serde::Deserialize;
 #[serde(default)]
 pub struct ClusterStatus {
     pub nodes: Vec<NodeStatus>,
+    /// The learners that were stopped on purpose. They have only an id, a role, an address and a host.
+    pub stopped: Vec<NodeStatus>,
+    /// What is unsafe, although the cluster works.
+    pub warning: Option<String>,
     /// The id of the leader, if it has a majority.
     pub leader: Option<u64>,
     /// `None` for an older gateway, which only lists the nodes.

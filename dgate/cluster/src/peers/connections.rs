@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// How much of one message may be on its way, in both directions. Enough for 80 MB/s at a round trip of 50 ms.
 pub(crate) const STREAM_WINDOW: u32 = 4 << 20;
@@ -26,19 +26,28 @@ pub(crate) const CONNECTION_WINDOW: u32 = 4 * STREAM_WINDOW;
 /// and a connection lives for months, so it is above h2's own 1,024.
 pub(crate) const BROKEN_STREAMS: usize = 16 * 1024;
 
+/// An unused connection is closed after this time, such as one between two learners after a report.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
+
 /// A connection, or the attempt to open it. All messages to an address wait for the same attempt.
 type Attempt = Shared<BoxFuture<'static, Result<SendRequest<Body>, Arc<io::Error>>>>;
 
+struct Connection {
+    attempt: Attempt,
+    used_at: Instant,
+}
+
 pub(super) struct Connections {
-    open: Mutex<HashMap<String, Attempt>>,
+    open: Mutex<HashMap<String, Connection>>,
     /// The runtime of all connections.
     runtime: Handle,
     /// The longest time for a connection with its handshake, without the time for DNS.
     connect_timeout: Duration,
 }
 
-fn is_usable(attempt: &Attempt) -> bool {
-    attempt
+fn is_usable(connection: &Connection) -> bool {
+    connection
+        .attempt
         .peek()
         .is_none_or(|result| result.as_ref().is_ok_and(|open| !open.is_closed()))
 }
@@ -57,10 +66,20 @@ impl Connections {
         self.open.lock().clear();
     }
 
+    /// A message that is still on its way keeps its connection.
+    pub(super) fn close_idle(&self) {
+        self.open
+            .lock()
+            .retain(|_, open| open.used_at.elapsed() < IDLE_TIMEOUT);
+    }
+
     /// Uses a new connection for the next message to an address.
     pub(super) fn close(&self, address: &str) {
         let mut open = self.open.lock();
-        if open.get(address).is_some_and(|open| open.peek().is_some()) {
+        if open
+            .get(address)
+            .is_some_and(|open| open.attempt.peek().is_some())
+        {
             open.remove(address);
         }
     }
@@ -73,8 +92,11 @@ impl Connections {
     ) -> io::Result<SendRequest<Body>> {
         let attempt = {
             let mut open = self.open.lock();
-            match open.get(address).filter(|existing| is_usable(existing)) {
-                Some(existing) => existing.clone(),
+            match open.get_mut(address).filter(|existing| is_usable(existing)) {
+                Some(existing) => {
+                    existing.used_at = Instant::now();
+                    existing.attempt.clone()
+                }
                 None => {
                     open.retain(|_, existing| is_usable(existing));
                     let connecting = connect(address.to_owned(), trust, self.connect_timeout);
@@ -83,7 +105,11 @@ impl Connections {
                         async { task.await? }.map(|result: io::Result<_>| result.map_err(Arc::new));
                     let new = result.boxed().shared();
                     self.runtime.spawn(new.clone());
-                    open.insert(address.to_owned(), new.clone());
+                    let connection = Connection {
+                        attempt: new.clone(),
+                        used_at: Instant::now(),
+                    };
+                    open.insert(address.to_owned(), connection);
                     new
                 }
             }

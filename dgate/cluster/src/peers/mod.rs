@@ -10,7 +10,7 @@ use super::machine::StateMachine;
 use super::times::Timeouts;
 use super::tls::PeerCredentials;
 use super::types::{Ballot, Member, Members};
-use super::wire::{self, Body, NodeStatus, PATH_PREFIX};
+use super::wire::{self, Asker, Body, NodeStatus, PATH_PREFIX};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use connections::Connections;
@@ -18,7 +18,7 @@ use http::{Request, StatusCode, header};
 use openraft::{Vote, raft::AppendEntriesRequest};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -105,6 +105,7 @@ struct Relocation {
 struct Inner {
     trust: ArcSwap<PeerCredentials>,
     machine: StateMachine,
+    id: u64,
     me: Member,
     connections: Connections,
     /// The members that do not answer at their address in the log, by identity.
@@ -126,6 +127,7 @@ struct Acknowledged {
 impl Peers {
     pub(super) fn new(
         trust: PeerCredentials,
+        id: u64,
         me: Member,
         machine: StateMachine,
         runtime: tokio::runtime::Handle,
@@ -134,6 +136,7 @@ impl Peers {
         Self(Arc::new(Inner {
             trust: ArcSwap::from_pointee(trust),
             machine,
+            id,
             me,
             connections: Connections::new(runtime, timeouts.answer_timeout),
             moved: Mutex::default(),
@@ -207,22 +210,21 @@ impl Peers {
         is_new
     }
 
-    /// Forgets the nodes that are no longer members.
+    /// Forgets the nodes that are no longer members, and the connections that are no longer used.
     pub(super) fn keep_only(&self, members: &Members) {
-        let is_member = |identity: &String| {
-            let mut all = members
-                .nodes()
-                .map(|(id, node)| Recipient::member(*id, node));
-            all.any(|member| member.identity == *identity)
-        };
+        let recipients = members
+            .nodes()
+            .map(|(id, node)| Recipient::member(*id, node));
+        let identities: HashSet<_> = recipients.map(|member| member.identity).collect();
         self.0
             .moved
             .lock()
-            .retain(|identity, _| is_member(identity));
+            .retain(|identity, _| identities.contains(identity));
         self.0
             .acknowledged
             .lock()
-            .retain(|identity, _| is_member(identity));
+            .retain(|identity, _| identities.contains(identity));
+        self.0.connections.close_idle();
     }
 
     /// Asks a node about itself, and tells it the address of this one.
@@ -231,9 +233,23 @@ impl Peers {
         to: &Recipient,
         within: Duration,
     ) -> Result<NodeStatus, CallError> {
-        let own_address = (!to.is_foreign).then_some(&self.0.me.address);
-        self.ask(to, "status", wire::message(&own_address), within)
+        self.ask(to, "status", self.status_request(to), within)
             .await
+    }
+
+    fn status_request(&self, to: &Recipient) -> Bytes {
+        // The comparison of two clusters needs the whole answer.
+        if to.is_foreign {
+            return wire::message(&None::<String>);
+        }
+        let asker = Asker {
+            id: self.0.id,
+            storage: self.0.me.storage_id.clone(),
+            searches: to.identity.is_empty(),
+        };
+        [wire::message(&self.0.me.address), wire::message(&asker)]
+            .concat()
+            .into()
     }
 
     /// Sends a message and reads the head of the answer. An unreadable answer counts as lost.
@@ -340,8 +356,9 @@ impl Peers {
             leader_commit: None,
             entries: Vec::new(),
         });
-        let within = 2 * self.0.timeouts.heartbeat;
-        let _ = self.call_to(to, "append", message, within).await;
+        // The timeout of the call would close the connection, although the node may only be far away.
+        let call = self.call_to(to, "append", message, self.0.timeouts.answer_timeout);
+        let _ = timeout(2 * self.0.timeouts.heartbeat, call).await;
     }
 
     /// Sends heartbeats until a long message is answered, because the node would start an election without them.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tower::{Layer, ServiceExt};
 
 /// Sends far more than 100 requests in 10 seconds to each of these nodes, and returns how many have passed.
-async fn flood(ids: &[u64], seconds: u64) -> usize {
+pub(super) async fn flood(ids: &[u64], seconds: u64) -> usize {
     let end = now() + Duration::from_secs(seconds);
     let client = async |id: u64| {
         let mut setup = Setup::default();

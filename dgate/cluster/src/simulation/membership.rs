@@ -269,12 +269,10 @@ fn scaling_down_keeps_the_majority_whichever_nodes_stop() {
         stopping.remove(&(1 + random_below(3)));
         let mut ends = Vec::new();
         for id in stopping {
-            let node = network::node(id).unwrap();
             let world = world.clone();
             ends.push(async move {
                 delay(if random_below(2) == 0 { 5 } else { 3000 }).await;
-                let _ = scheduler::spawn_on(id, async move { node.hand_over_roles().await }).await;
-                world.crash(id);
+                world.stop(id).await;
             });
         }
         futures_util::future::join_all(ends).await;

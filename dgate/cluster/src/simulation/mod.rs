@@ -10,6 +10,7 @@
 mod clients;
 mod disk;
 mod disk_resets;
+mod fleets;
 mod history;
 mod limits;
 mod membership;

@@ -9,7 +9,7 @@ use http::{Request, StatusCode};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
+use std::net::{SocketAddr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,6 +29,10 @@ pub(super) struct Network {
     pub(super) cut: BTreeSet<(u64, u64)>,
     /// This percentage of messages is lost, and as many are up to three seconds late.
     pub(super) loss: u64,
+    /// This node has a round trip of 280 ms to all others.
+    pub(super) distant: Option<u64>,
+    /// The bytes in the bodies of messages and of their answers, by caller and receiver.
+    pub(super) traffic: BTreeMap<(u64, u64), usize>,
 }
 
 thread_local! {
@@ -54,6 +58,12 @@ pub(super) fn address(id: u64) -> String {
     format!("127.0.{}.{}:9090", ip(id) / 100, ip(id) % 100)
 }
 
+fn machine_at(address: &str) -> Option<u64> {
+    let [_, _, high, low] = address.parse::<SocketAddrV4>().ok()?.ip().octets();
+    let ip = 100 * u64::from(high) + u64::from(low);
+    with(|network| Some(*network.ips.iter().find(|(_, own)| **own == ip)?.0))
+}
+
 pub(crate) fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
     if name != ALL {
         return Ok(vec![name.parse().unwrap()]);
@@ -74,6 +84,9 @@ pub(crate) fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
 /// A lost message ends its connection after a while.
 async fn travel(from: u64, to: u64) -> io::Result<()> {
     let (cut, loss) = with(|network| (network.cut.contains(&(from, to)), network.loss));
+    if with(|network| network.distant == Some(from) || network.distant == Some(to)) {
+        tokio::time::sleep(Duration::from_millis(140)).await;
+    }
     let lot = random_below(100);
     delay(if cut || lot < 2 * loss { 3000 } else { 5 }).await;
     if cut || lot < loss {
@@ -88,19 +101,14 @@ pub(crate) async fn exchange(
     request: Request<Body>,
     within: Duration,
 ) -> Result<(StatusCode, Bytes), CallError> {
-    let machines: Vec<u64> = with(|network| network.ips.keys().copied().collect());
-    let to = machines
-        .into_iter()
-        .find(|id| self::address(*id) == address);
+    let to = machine_at(address);
     let to = to.filter(|id| with(|network| network.deaf != Some(*id)));
     let name = request.uri().path().strip_prefix(wire::PATH_PREFIX);
     let to = to.filter(|_| with(|network| network.unknown_message != name));
     let lost = |error: io::Error| CallError::Lost(address.to_owned(), error);
     let (head, body) = request.into_parts();
     let body = wire::collect(body).await.map_err(lost)?;
-    let Some(answer) =
-        to.and_then(|to| deliver(to, Request::from_parts(head, wire::full_body(body))))
-    else {
+    let Some(answer) = to.and_then(|to| deliver(to, Request::from_parts(head, body))) else {
         delay(5).await;
         return Err(CallError::Unreachable(
             address.to_owned(),
@@ -116,15 +124,17 @@ pub(crate) async fn exchange(
 type Answer = tokio::sync::oneshot::Receiver<io::Result<(StatusCode, Bytes)>>;
 
 /// The message arrives even if its sender gives up or crashes.
-fn deliver(to: u64, request: Request<Body>) -> Option<Answer> {
+fn deliver(to: u64, request: Request<Bytes>) -> Option<Answer> {
     let from = scheduler::node();
     let receiver = node(to)?;
     Some(scheduler::spawn_on(to, async move {
         travel(from, to).await?;
-        let answer = match listen::answer(&receiver, request).await {
+        let size = request.body().len();
+        let answer = match listen::answer(&receiver, request.map(wire::full_body)).await {
             Ok(body) => (StatusCode::OK, body),
             Err((status, text)) => (status, Bytes::from(text)),
         };
+        with(|network| *network.traffic.entry((from, to)).or_default() += size + answer.1.len());
         travel(to, from).await.map(|()| answer)
     }))
 }

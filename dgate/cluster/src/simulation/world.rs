@@ -38,6 +38,8 @@ pub(super) struct World {
     /// The vote of each node at its last crash.
     votes: RefCell<BTreeMap<u64, LeaderId<u64>>>,
     has_reset_disk: Cell<bool>,
+    /// The machines whose files have `voter: false`.
+    pub(super) never_voting: RefCell<BTreeSet<u64>>,
     /// For the files of snapshots, which no node reads after a restart.
     folder: TempDir,
 }
@@ -99,6 +101,7 @@ impl World {
             started: RefCell::default(),
             votes: RefCell::default(),
             has_reset_disk: Cell::new(false),
+            never_voting: RefCell::default(),
             folder,
         })
     }
@@ -154,6 +157,7 @@ impl World {
             Files::Shared => json!({"expect": 3, "seeds": [network::ALL]}),
         };
         config["listen"] = network::address(id).into();
+        config["voter"] = (!self.never_voting.borrow().contains(&id)).into();
         config["snapshot_after"] = 10.into();
         let config = serde_json::from_value(config).unwrap();
         let folder = self.folder.path().join(id.to_string());
@@ -175,6 +179,7 @@ impl World {
                     folder,
                     control,
                     entries_to_keep: kept,
+                    admin_access: Arc::default(),
                 },
                 trust,
             )
@@ -219,6 +224,13 @@ impl World {
         scheduler::kill(id);
         self.started.borrow_mut().remove(&id);
         self.disks.borrow_mut().insert(id, Arc::new(disk.crash()));
+    }
+
+    /// Ends a node as SIGTERM does.
+    pub(super) async fn stop(&self, id: u64) {
+        let node = network::node(id).unwrap();
+        let _ = scheduler::spawn_on(id, async move { node.hand_over_roles().await }).await;
+        self.crash(id);
     }
 
     pub(super) fn lose_volume(&self, id: u64) {

@@ -36,6 +36,9 @@ pub struct ClusterConfig {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 9))]
     pub expect: Option<u64>,
+    /// Whether this node may get a vote. With `false` it stays a learner, which suits nodes in other regions.
+    #[serde(default = "voter")]
+    pub voter: bool,
     /// Certificates for mutual TLS between the nodes.
     #[serde(default)]
     pub tls: Option<ClusterTlsConfig>,
@@ -74,6 +77,10 @@ pub struct ClusterTlsConfig {
 
 fn listen() -> ListenAddr {
     ListenAddr::loopback(9090)
+}
+
+fn voter() -> bool {
+    true
 }
 
 fn heartbeat() -> Duration {
@@ -193,6 +200,12 @@ impl ClusterConfig {
             wrong(
                 "/heartbeat",
                 "heartbeat must be at most half of the shorter election_timeout",
+            );
+        }
+        if !self.voter && (self.bootstrap || self.expect.is_some() && self.seeds.is_empty()) {
+            wrong(
+                "/voter",
+                "a node with `voter: false` cannot create a cluster: give it `seeds` and no `bootstrap`",
             );
         }
         match self.expect {

@@ -211,7 +211,7 @@ fn table(status: &ClusterStatus) -> String {
         "id", "role", "address", "revision", "lag", "state", "host",
     ]);
     let mut problems = String::new();
-    for node in &status.nodes {
+    for node in status.nodes.iter().chain(&status.stopped) {
         let mut role = node.role.clone();
         if node.is_unreachable() {
             role += ", unreachable";
@@ -232,6 +232,9 @@ fn table(status: &ClusterStatus) -> String {
     }
     if let Some(problem) = status.problem() {
         problems += &format!("{problem}\n");
+    }
+    if let Some(warning) = &status.warning {
+        problems += &format!("warning: {warning}\n");
     }
     table.text() + &problems
 }

@@ -87,7 +87,6 @@ impl Peer {
     async fn append(
         &mut self,
         request: AppendEntriesRequest<Types>,
-        option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, Failure> {
         let last = request
             .entries
@@ -100,7 +99,9 @@ impl Peer {
                 .flushed(request.prev_log_id.map_or(0, |id| id.index));
             flushed.await.map_err(unreachable)?;
             let message = wire::encode_append(&request);
-            let answer = self.link.call("append", message, option.hard_ttl());
+            // openraft gives up after one heartbeat. That must not close the connection to a distant node.
+            let time_limit = self.link.peers.timeouts().answer_timeout;
+            let answer = self.link.call("append", message, time_limit);
             let frames = answer.await.map_err(unreachable)?;
             return to_raft_response(wire::parse_head(&frames));
         };
@@ -171,7 +172,7 @@ impl RaftNetwork<Types> for Peer {
             .or(previous);
         let acknowledged = self.acknowledged(vote);
         let time_limit = option.hard_ttl();
-        let answer = self.append(request, option).await?;
+        let answer = self.append(request).await?;
         match &answer {
             AppendEntriesResponse::Success => self.acknowledge(vote, last),
             AppendEntriesResponse::PartialSuccess(last) => {

@@ -1,9 +1,9 @@
 //! How a node joins by its seeds, tells the cluster its address and its kinds of commands at each start, and keeps
 //! looking for members and other clusters.
 
-use super::Cluster;
-use super::discovery::{Contact, ProbeResult};
-use super::wire::{MembershipChange, MembershipOutcome};
+use crate::Cluster;
+use crate::discovery::{Contact, ProbeResult};
+use crate::wire::{MembershipChange, MembershipOutcome};
 use dgate_store::Batch;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,35 +18,47 @@ const JOINING: &[u8] = b"raft/joining";
 /// How often a node asks its seeds while all is well.
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
 
+/// Slows the search down when many nodes ask each other, as before a large cluster has formed.
+const PAUSE_PER_CONTACT: Duration = Duration::from_millis(10);
+
+/// Maximum number of nodes that one attempt to join asks for the leader.
+const MAX_ASKED: usize = 9;
+
 impl Cluster {
     /// Runs as long as the node.
-    pub(super) async fn maintain_membership(self: Arc<Self>) {
-        let mut has_joined = self.prepare_joining();
+    pub(crate) async fn maintain_membership(self: Arc<Self>) {
+        let membership = &self.membership;
+        membership.set_joined(self.prepare_joining());
         let mut last_discovery = None::<Instant>;
         let mut logged_rejections = BTreeSet::new();
         self.poll_members(self.timeouts.poll_timeout).await;
+        if !self.watches_all_members() && !self.has_leader() {
+            // This node may have a vote that its disk has forgotten.
+            self.poll_active_members().await;
+        }
         self.peers.known_commit().members_were_asked();
         loop {
-            if self.is_dropped() {
-                has_joined = false;
+            let is_due = last_discovery.is_none_or(|at| at.elapsed() >= DISCOVERY_INTERVAL);
+            if membership.is_dropped() || is_due && self.members().is_stopped(self.id) {
+                membership.set_joined(false);
             }
-            if !has_joined
-                || self.is_unsettled()
-                || last_discovery.is_none_or(|at| at.elapsed() >= DISCOVERY_INTERVAL)
-            {
+            let mut min_pause = Duration::ZERO;
+            if !membership.has_joined() || self.is_unsettled() || is_due {
                 let contacts = self.discover().await;
                 last_discovery = Some(Instant::now());
                 self.compare_clusters(&contacts).await;
                 self.log_rejecting_seeds(&contacts, &mut logged_rejections);
                 self.note_discovery(contacts.iter().any(Contact::leads_majority));
-                if !has_joined {
-                    has_joined = self.try_join(&contacts).await;
+                if !membership.has_joined() && !self.is_stopping() {
+                    membership.set_joined(self.try_join(&contacts).await);
                 }
+                min_pause = PAUSE_PER_CONTACT * contacts.len() as u32;
             }
-            let is_joining = !has_joined && !self.machine.has_state() || self.wants_vote();
-            let is_refused = self.join_refusal.lock().is_some();
+            let is_joining =
+                !membership.has_joined() && !self.machine.has_state() || self.wants_vote();
+            let is_refused = self.membership.join_refusal.lock().is_some();
             let pause_millis = if is_joining && !is_refused { 200 } else { 1000 };
-            sleep(Duration::from_millis(pause_millis)).await;
+            sleep(Duration::from_millis(pause_millis).max(min_pause)).await;
         }
     }
 
@@ -73,16 +85,20 @@ impl Cluster {
     }
 
     fn wants_vote(&self) -> bool {
-        matches!(self.control.ledger().storage().0.get(JOINING), Ok(Some(_)))
+        !self.me.never_votes
+            && matches!(self.control.ledger().storage().0.get(JOINING), Ok(Some(_)))
     }
 
     /// Whether a member is missing, this cluster may be a second one, or this node still looks for its leader.
     fn is_unsettled(&self) -> bool {
         let members = self.members();
         members.nodes().count() == 1
-            || members.nodes().any(|(id, _)| self.is_unreachable(*id))
+            || members
+                .active()
+                .iter()
+                .any(|(id, _)| self.statuses.is_unreachable(*id))
             || !self.reported_rival_addresses().is_empty()
-            || !self.is_current() && !self.is_removed()
+            || !self.is_current() && !self.membership.is_removed()
     }
 
     /// Logs the seeds that do not accept this node. The operator must see that mistake even if the cluster works.
@@ -92,7 +108,7 @@ impl Cluster {
                 "{} and this node have the data of different clusters",
                 contact.address
             )),
-            ProbeResult::Silent(error @ super::peers::CallError::Rejected(..)) => {
+            ProbeResult::Silent(error @ crate::peers::CallError::Rejected(..)) => {
                 Some(error.to_string())
             }
             _ => None,
@@ -109,7 +125,7 @@ impl Cluster {
 
     /// Takes the next step into the cluster. Returns true when nothing is left to ask for.
     async fn try_join(&self, contacts: &[Contact]) -> bool {
-        if self.is_removed() && !self.is_dropped() {
+        if self.membership.is_removed() && !self.membership.is_dropped() {
             return true;
         }
         let has_state = self.machine.has_state();
@@ -122,7 +138,7 @@ impl Cluster {
             return false;
         }
         self.stop_founding().await;
-        *self.founding_blocker.lock() = None;
+        *self.membership.founding_blocker.lock() = None;
         let wants_vote = self.wants_vote();
         let change = MembershipChange::Join {
             id: self.id,
@@ -130,7 +146,7 @@ impl Cluster {
             vote: wants_vote && has_state,
         };
         let answer = self.ask_anybody(contacts, &change).await;
-        *self.join_refusal.lock() = match &answer {
+        *self.membership.join_refusal.lock() = match &answer {
             Some(MembershipOutcome::Refused(reason)) => {
                 Some(format!("the cluster does not accept this node: {reason}"))
             }
@@ -153,13 +169,23 @@ impl Cluster {
         {
             return false;
         }
+        // With `expect`, the leader moves the vote by itself.
+        if self.me.never_votes
+            && self.config.expect.is_none()
+            && matches!(answer, Some(MembershipOutcome::Done { voter: true }))
+        {
+            let _ = self
+                .change_members(MembershipChange::Demote { id: self.id })
+                .await;
+            return false;
+        }
         if wants_vote {
             let mut batch = Batch::new();
             batch.delete(JOINING);
             let _ = self.control.ledger().storage().0.write(batch);
         }
         // Until it is ready, a new node would not notice that it was dropped or removed.
-        if self.is_new() {
+        if self.membership.is_new() {
             return false;
         }
         tracing::info!(target: LOG_TARGET, id = self.id, "this node is a member of the cluster");
@@ -169,17 +195,18 @@ impl Cluster {
     /// No node has a state, so this one forms a cluster with the others, or waits for one.
     async fn wait_for_a_cluster(&self, contacts: &[Contact]) {
         let Some(expect) = self.config.expect else {
-            *self.join_refusal.lock() = contacts.iter().find_map(|contact| match &contact.answer {
-                ProbeResult::Silent(error) if contact.is_seed => {
-                    Some(format!("this node cannot join the cluster: {error}"))
-                }
-                _ => None,
-            });
+            *self.membership.join_refusal.lock() =
+                contacts.iter().find_map(|contact| match &contact.answer {
+                    ProbeResult::Silent(error) if contact.is_seed => {
+                        Some(format!("this node cannot join the cluster: {error}"))
+                    }
+                    _ => None,
+                });
             return;
         };
-        *self.join_refusal.lock() = None;
+        *self.membership.join_refusal.lock() = None;
         let new_reason = self.advance_founding(expect, contacts).await.err();
-        let mut waiting = self.founding_blocker.lock();
+        let mut waiting = self.membership.founding_blocker.lock();
         if new_reason != *waiting
             && let Some(reason) = &new_reason
         {
@@ -203,6 +230,7 @@ impl Cluster {
             .filter_map(|contact| Some((contact.status_if_in_cluster()?, &contact.address)))
             .collect();
         nodes.sort_by_key(|(status, _)| (status.origin.created, status.role != "leader"));
+        nodes.truncate(MAX_ASKED);
         let mut result = None;
         for (_, address) in nodes {
             let mut answer = self.request_membership_change(address, change).await;

@@ -1,15 +1,22 @@
-//! Who belongs to the cluster: nodes join as learners, get a vote when they have caught up, and are removed.
+//! Changes of the members: nodes join as learners, get a vote when they have caught up, and are removed.
 
-use super::peers::{CallError, Recipient};
-use super::types::{Command, IdChange, Member};
-use super::wire::{self, MembershipChange, MembershipOutcome, NodeStatus};
-use super::{Cluster, random_id, releases};
+use super::queue::MemberUpdate;
+use crate::peers::{CallError, Recipient};
+use crate::types::{Command, IdChange, Member};
+use crate::wire::{self, MembershipChange, MembershipOutcome, NodeStatus};
+use crate::{Cluster, random_id, releases};
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::{ChangeMembers, ServerState};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep, timeout};
+
+const LOG_TARGET: &str = "dgate::cluster::members";
+
+/// An update of a member waits this long for others, for each node that has to receive the entry.
+const BATCH_TIME_PER_NODE: Duration = Duration::from_millis(1);
 
 /// A learner gets its vote when it lacks at most this many entries.
 const MAX_LAG: u64 = 50;
@@ -30,7 +37,7 @@ pub enum MembersError {
     Unconfirmed,
 }
 
-pub(super) fn lost_storage_message(id: u64, address: &str) -> String {
+pub(crate) fn lost_storage_message(id: u64, address: &str) -> String {
     format!(
         "node {id} has lost its storage: run `dgate cluster remove {id}`, and then `dgate cluster add {id} {address}`"
     )
@@ -94,7 +101,7 @@ impl Cluster {
         Err(MembersError::NoQuorum)
     }
 
-    pub(super) async fn request_membership_change(
+    pub(crate) async fn request_membership_change(
         &self,
         address: &str,
         change: &MembershipChange,
@@ -113,12 +120,12 @@ impl Cluster {
     }
 
     /// Changes the members as the leader.
-    pub(super) async fn change_as_leader(&self, change: MembershipChange) -> MembershipOutcome {
+    pub(crate) async fn change_as_leader(&self, change: MembershipChange) -> MembershipOutcome {
         if !self.is_leader() {
             let leader = self.leader().filter(|(id, _)| *id != self.id);
             return MembershipOutcome::NotLeader { leader };
         }
-        if !self.has_quorum() || self.rival.lock().is_some() {
+        if !self.has_quorum() || self.membership.rival().is_some() {
             return MembershipOutcome::NoQuorum;
         }
         match timeout(
@@ -133,12 +140,22 @@ impl Cluster {
         }
     }
 
-    /// Makes a change, and says whether the node then has a vote.
-    async fn execute_change(&self, change: MembershipChange) -> Result<bool, MembershipOutcome> {
-        let _guard = self.membership_lock.lock().await;
+    /// Waits for earlier changes, and checks that this node still leads.
+    async fn turn_as_leader(&self) -> Result<MutexGuard<'_, ()>, MembershipOutcome> {
+        let turn = self.member_changes.turn().await;
         if !self.is_leader() {
             return Err(MembershipOutcome::NotLeader { leader: None });
         }
+        Ok(turn)
+    }
+
+    /// Makes a change, and says whether the node then has a vote.
+    async fn execute_change(&self, change: MembershipChange) -> Result<bool, MembershipOutcome> {
+        let _turn = match change {
+            // Many of these arrive at once, and take their turn together.
+            MembershipChange::Join { .. } | MembershipChange::Stop { .. } => None,
+            _ => Some(self.turn_as_leader().await?),
+        };
         let members = self.members();
         let find_member = |id: u64| {
             members.get_node(&id).ok_or_else(|| {
@@ -153,6 +170,8 @@ impl Cluster {
                     return Ok(true);
                 }
                 if vote && !self.is_voter(id) && self.has_caught_up(id) {
+                    let _turn = self.turn_as_leader().await?;
+                    self.check_not_retired(id)?;
                     return self.promote(id).await;
                 }
                 Ok(self.is_voter(id))
@@ -166,13 +185,15 @@ impl Cluster {
                 if self.check_not_retired(id).is_err() {
                     self.renew(id, &address).await?;
                 }
-                self.add(id, &address).await.map(|()| false)
+                let member = self.check_new_member(id, &address).await?;
+                let added = self.raft.add_learner(id, member, false).await;
+                added.map(|_| false).map_err(write_failure)
             }
             MembershipChange::Promote { .. } | MembershipChange::Demote { .. } if self.config.expect.is_some() => refuse(
                 "with cluster.expect, the cluster chooses its voters: change `expect` on all nodes for another number"
                     .to_owned(),
             ),
-            MembershipChange::Stop { id } => self.release_vote(id).await.map(|()| self.is_voter(id)),
+            MembershipChange::Stop { id } => self.accept_stop(id).await.map(|()| self.is_voter(id)),
             MembershipChange::Promote { id } if self.is_voter(id) => Ok(true),
             MembershipChange::Promote { id } => {
                 self.check_not_retired(id)?;
@@ -212,15 +233,22 @@ impl Cluster {
         }
     }
 
-    pub(super) fn is_voter(&self, id: u64) -> bool {
-        self.members().voter_ids().any(|voter| voter == id)
+    pub(crate) fn is_voter(&self, id: u64) -> bool {
+        self.members().has_voter(id)
     }
 
-    /// Adds a node that asks for it, or notes its new address or release.
+    /// Adds a node that asks for it, or notes its return, its new address or its release.
     async fn accept_join(&self, id: u64, member: Member) -> Result<(), MembershipOutcome> {
         self.check_not_retired(id)?;
         let Some(existing) = self.members().get_node(&id).cloned() else {
-            return self.add(id, &member.address).await;
+            let after = self.check_new_member(id, &member.address).await?;
+            return self
+                .update_member(MemberUpdate {
+                    id,
+                    before: None,
+                    after,
+                })
+                .await;
         };
         if existing == member {
             return Ok(());
@@ -236,18 +264,69 @@ impl Cluster {
             }
             return refuse(lost_storage_message(id, &member.address));
         }
-        if has_moved {
+        if has_moved && !existing.stopped {
             let before = self.status_of(id, &Recipient::member(id, &existing)).await;
             if before.is_ok_and(|status| status.member != member) {
                 return refuse(in_use);
             }
+        }
+        if has_moved {
             self.verify_address(id, &member.address).await?;
         }
-        self.commit_membership(
-            ChangeMembers::SetNodes(BTreeMap::from([(id, member)])),
-            true,
-        )
+        self.update_member(MemberUpdate {
+            id,
+            before: Some(existing),
+            after: member,
+        })
         .await
+    }
+
+    /// Moves the vote of a node that stops, and marks it as stopped unless it has to keep the vote. It stays a member, so
+    /// that it goes on with its log after a restart, and is ready even if there is no leader by then.
+    async fn accept_stop(&self, id: u64) -> Result<(), MembershipOutcome> {
+        if self.config.expect.is_some() && self.is_voter(id) {
+            self.poll_active_members().await;
+            let _turn = self.turn_as_leader().await?;
+            self.release_vote(id).await?;
+        }
+        let members = self.members();
+        let Some(member) = members.get_node(&id) else {
+            return Ok(());
+        };
+        if member.stopped || members.has_voter(id) {
+            return Ok(());
+        }
+        let before = Some(member.clone());
+        let after = Member {
+            stopped: true,
+            ..member.clone()
+        };
+        self.update_member(MemberUpdate { id, before, after })
+            .await?;
+        tracing::info!(target: LOG_TARGET, node = id, "a node of the cluster was stopped");
+        Ok(())
+    }
+
+    /// Commits an update, together with all others that wait.
+    async fn update_member(&self, update: MemberUpdate) -> Result<(), MembershipOutcome> {
+        let mut outcome = self.member_changes.push(update);
+        let _turn = tokio::select! {
+            biased;
+            outcome = &mut outcome => return outcome.unwrap_or(Err(MembershipOutcome::Unconfirmed)),
+            turn = self.turn_as_leader() => turn?,
+        };
+        sleep(BATCH_TIME_PER_NODE * self.node_count() as u32).await;
+        let retired = self.machine.read_applied_state(|at| at.retired.clone());
+        let batch = self.member_changes.take(&self.members(), &retired);
+        if !batch.members.is_empty() {
+            let committed = self
+                .commit_membership(ChangeMembers::SetNodes(batch.members), true)
+                .await;
+            for caller in batch.callers {
+                let _ = caller.send(committed.clone());
+            }
+        }
+        outcome.await.unwrap_or(Err(MembershipOutcome::Unconfirmed))
     }
 
     /// Whether a node with this id may take part.
@@ -301,14 +380,19 @@ impl Cluster {
         status.or_else(|error| refuse(format!("node {id} does not answer: {error}")))
     }
 
-    /// Checks that a member runs and has caught up.
+    /// Checks that a member runs, may vote and has caught up.
     async fn check_current(&self, id: u64, member: &Member) -> Result<(), MembershipOutcome> {
         // After a restart of the node, the leader learns its progress only with the next attempt to reach it.
         let deadline = Instant::now() + self.timeouts.answer_timeout;
         while !self.has_caught_up(id) && Instant::now() < deadline {
             sleep(Duration::from_millis(50)).await;
         }
-        self.status_of(id, &Recipient::member(id, member)).await?;
+        let status = self.status_of(id, &Recipient::member(id, member)).await?;
+        if status.member.never_votes {
+            return refuse(format!(
+                "node {id} has `cluster.voter: false`: remove that setting, and restart the node"
+            ));
+        }
         if self.has_caught_up(id) {
             Ok(())
         } else {
@@ -347,7 +431,8 @@ impl Cluster {
         Ok(())
     }
 
-    async fn add(&self, id: u64, address: &str) -> Result<(), MembershipOutcome> {
+    /// Checks that the node at an address can be added, and returns what it says about itself.
+    async fn check_new_member(&self, id: u64, address: &str) -> Result<Member, MembershipOutcome> {
         let member = Member {
             address: address.to_owned(),
             ..self.verify_address(id, address).await?.member
@@ -361,11 +446,7 @@ impl Cluster {
         }
         releases::check_knows_fields(id, &member, &self.control.state())
             .map_err(MembershipOutcome::Refused)?;
-        self.raft
-            .add_learner(id, member, false)
-            .await
-            .map(drop)
-            .map_err(write_failure)
+        Ok(member)
     }
 
     async fn promote(&self, id: u64) -> Result<bool, MembershipOutcome> {
@@ -374,7 +455,7 @@ impl Cluster {
             .map(|()| true)
     }
 
-    pub(super) async fn remove(&self, id: u64) -> Result<(), MembershipOutcome> {
+    async fn remove(&self, id: u64) -> Result<(), MembershipOutcome> {
         let ids = BTreeSet::from([id]);
         if self.is_voter(id) {
             self.commit_membership(ChangeMembers::RemoveVoters(ids), false)
@@ -385,7 +466,7 @@ impl Cluster {
         }
     }
 
-    pub(super) async fn commit_membership(
+    pub(crate) async fn commit_membership(
         &self,
         change: ChangeMembers<u64, Member>,
         retain: bool,
@@ -399,8 +480,8 @@ impl Cluster {
 
     /// The regular work of a leader. It gives way if its disk refuses writes, finishes interrupted changes of the members,
     /// and keeps the expected number of voters.
-    pub(super) async fn maintain_as_leader(&self) {
-        let Ok(_guard) = self.membership_lock.try_lock() else {
+    pub(crate) async fn maintain_as_leader(&self) {
+        let Some(_turn) = self.member_changes.try_turn() else {
             return;
         };
         if self.machine.disk().refusal().is_some() || !self.is_voter(self.id) {
@@ -431,7 +512,7 @@ impl Cluster {
         }
     }
 
-    pub(super) fn has_caught_up(&self, id: u64) -> bool {
+    pub(crate) fn has_caught_up(&self, id: u64) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
         let member = metrics.membership_config.membership().get_node(&id);
@@ -469,7 +550,7 @@ impl Cluster {
     }
 
     /// Gives up leadership, to the running voter that lacks the least.
-    pub(super) async fn give_up_leadership(&self) {
+    pub(crate) async fn give_up_leadership(&self) {
         let metrics = self.raft.metrics().borrow().clone();
         if metrics.state != ServerState::Leader {
             return;
@@ -477,7 +558,7 @@ impl Cluster {
         let members = metrics.membership_config.membership();
         let replication = metrics.replication.unwrap_or_default();
         let is_running = |id: &u64| {
-            self.peer_views.lock().get(id).is_none_or(|seen| {
+            self.statuses.get(*id).is_none_or(|seen| {
                 seen.last_status()
                     .is_some_and(|node| !node.halted && !node.stopping)
             })

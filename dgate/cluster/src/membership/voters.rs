@@ -1,36 +1,43 @@
-//! With `expect`, the leader chooses the voters. Learners take the votes of dead nodes, and dead learners are dropped.
+//! With `expect`, the leader chooses the voters. Learners take the votes of stopped and dead nodes, and dead learners
+//! are dropped.
 //!
 //! A dropped node keeps its id, unlike a removed one. If it returns with its storage, it joins again as a learner.
 
-use super::Cluster;
-use super::peer_status::PeerView;
-use super::types::{Member, Members};
-use super::wire::MembershipOutcome;
+use crate::Cluster;
+use crate::peer_status::PeerView;
+use crate::types::{Member, Members};
+use crate::wire::MembershipOutcome;
 use openraft::ChangeMembers;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 const LOG_TARGET: &str = "dgate::cluster::voters";
 
-/// A voter loses its vote after this time. A restart is shorter.
+/// A voter loses its vote after this time without a word. A restart after a crash is shorter.
 const VOTER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// An unreachable learner is dropped after this time.
+/// A stopped or unreachable learner is dropped after this time.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The order in which nodes get votes. A StatefulSet removes the highest numbers first, so `dgate-9` precedes `dgate-10`.
-pub(super) fn order(member: &Member) -> (usize, &str, usize, &str) {
+pub(crate) fn order(member: &Member) -> (bool, usize, &str, usize, &str) {
     let Member { host, address, .. } = member;
-    (host.len(), host, address.len(), address)
+    (member.never_votes, host.len(), host, address.len(), address)
 }
 
 /// The condition of a member, from good to bad.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Health {
     Current,
+    /// It is current, but its answers take longer than a heartbeat.
+    Distant,
     Behind,
     /// It stops, or has not worked for a short time.
     Away,
+    /// It was stopped on purpose, when no learner could take its vote.
+    Stopped,
+    /// It runs with `cluster.voter: false`.
+    Unwilling,
     /// It has not worked for [`VOTER_TIMEOUT`].
     Dead,
     /// It has not answered for [`MEMBER_TIMEOUT`], or a new node has taken its place.
@@ -47,58 +54,64 @@ struct MemberState {
 #[derive(Debug, PartialEq, Eq)]
 enum Step {
     Voters(BTreeSet<u64>),
-    Drop(u64),
+    Drop(BTreeSet<u64>),
 }
 
-fn ready_learners(member_states: &[MemberState]) -> impl Iterator<Item = u64> {
-    let ready = |state: &&MemberState| !state.votes && state.health == Health::Current;
-    member_states.iter().filter(ready).map(|state| state.id)
+impl MemberState {
+    /// The lowest ranks vote. `None` for a learner that cannot take a vote.
+    fn rank(&self) -> Option<u8> {
+        match (self.votes, self.health) {
+            (true, health) if health <= Health::Away => Some(0),
+            (false, Health::Current) => Some(1),
+            // A restart must not move a vote to another region.
+            (true, Health::Stopped) => Some(2),
+            (false, Health::Distant) => Some(3),
+            // Without a successor, a dead voter stays. It may return, and fewer voters would tolerate no more failures.
+            (true, _) => Some(4),
+            (false, _) => None,
+        }
+    }
 }
 
 /// The next change towards `expect` working voters. `member_states` are in their [`order`].
 fn plan(expect: usize, leader: u64, member_states: &[MemberState]) -> Option<Step> {
-    let mut voters: Vec<&MemberState> = member_states.iter().filter(|state| state.votes).collect();
-    let before: BTreeSet<u64> = voters.iter().map(|state| state.id).collect();
-    voters.sort_by_key(|state| (state.id != leader, state.health));
-    voters.truncate(expect);
-    let working = voters
+    let voters = member_states.iter().filter(|state| state.votes);
+    let before: BTreeSet<u64> = voters.map(|state| state.id).collect();
+    let mut ranked: Vec<_> = member_states
         .iter()
-        .take_while(|state| state.health < Health::Dead)
-        .count();
-    let (working, dead) = voters.split_at(working);
-    let ids = |member_states: &[&MemberState]| {
-        member_states
-            .iter()
-            .map(|state| state.id)
-            .collect::<Vec<_>>()
-    };
-    // Without a successor, a dead voter stays. It may return, and fewer voters would tolerate no more failures.
-    let ranked = ids(working)
-        .into_iter()
-        .chain(ready_learners(member_states))
-        .chain(ids(dead));
-    let after: BTreeSet<u64> = ranked.take(expect).collect();
+        .filter(|state| state.rank().is_some())
+        .collect();
+    ranked.sort_by_key(|state| (state.rank(), state.id != leader, state.health));
+    let after: BTreeSet<u64> = ranked.iter().take(expect).map(|state| state.id).collect();
     if after != before {
         return Some(Step::Voters(after));
     }
     let gone = member_states
         .iter()
-        .find(|state| !state.votes && state.health == Health::Gone);
-    gone.map(|state| Step::Drop(state.id))
+        .filter(|state| !state.votes && state.health == Health::Gone);
+    let gone: BTreeSet<u64> = gone.map(|state| state.id).collect();
+    (!gone.is_empty()).then_some(Step::Drop(gone))
 }
 
-/// The voters after `id` has stopped, if the majority depends on it and a learner can take its vote.
+/// The voters after `id` has stopped, if a learner can take its vote. A distant one does so only to keep the majority.
 fn plan_without(id: u64, member_states: &[MemberState]) -> Option<Step> {
-    let voters = || member_states.iter().filter(|state| state.votes);
-    let others = || voters().filter(|state| state.id != id);
-    let remaining = others().filter(|state| state.health < Health::Away).count();
-    if others().count() == voters().count() || 2 * remaining > voters().count() {
+    let (mut voters, learners): (Vec<&MemberState>, Vec<_>) =
+        member_states.iter().partition(|state| state.votes);
+    let position = voters.iter().position(|state| state.id == id)?;
+    let working = voters
+        .iter()
+        .filter(|state| state.id != id && state.health < Health::Away);
+    let worst_accepted = if 2 * working.count() > voters.len() {
+        Health::Current
+    } else {
+        Health::Distant
+    };
+    let successor = learners.into_iter().min_by_key(|state| state.health)?;
+    if successor.health > worst_accepted {
         return None;
     }
-    let successor = ready_learners(member_states).next()?;
-    Some(Step::Voters(
-        others().map(|state| state.id).chain([successor]).collect(),
-    ))
+    voters[position] = successor;
+    Some(Step::Voters(voters.iter().map(|state| state.id).collect()))
 }
 
 /// Whether a new node has taken the place of a member: at its address, or as the only one with its host name and port.
@@ -120,9 +133,19 @@ fn is_successor(new: &Member, old: &Member, members: &Members) -> bool {
 }
 
 impl Cluster {
+    fn own_health(&self) -> Health {
+        if self.is_stopping() {
+            Health::Away
+        } else if self.me.never_votes {
+            Health::Unwilling
+        } else {
+            Health::Current
+        }
+    }
+
     fn member_states(&self) -> Vec<MemberState> {
         let members = self.members();
-        let seen = self.peer_views.lock().clone();
+        let seen = self.statuses.all();
         let answers = |id: u64| {
             id == self.id
                 || seen
@@ -138,15 +161,23 @@ impl Cluster {
             let failing = known
                 .and_then(|seen| seen.failing_since)
                 .map(|since| since.elapsed());
+            let was_stopping = known
+                .and_then(|seen| seen.status.as_ref())
+                .is_some_and(|status| status.stopping);
             match (failing, known.and_then(PeerView::last_status)) {
-                _ if id == self.id => Health::Current,
+                _ if id == self.id => self.own_health(),
                 (Some(time), None) if time >= MEMBER_TIMEOUT || is_replaced() => Health::Gone,
                 (Some(time), _) if time >= VOTER_TIMEOUT => Health::Dead,
-                (None, Some(status)) if !status.stopping => {
-                    if self.has_caught_up(id) {
-                        Health::Current
-                    } else {
+                (Some(_), None) if was_stopping => Health::Stopped,
+                (None, Some(status)) if status.member.never_votes => Health::Unwilling,
+                (None, Some(_)) if !was_stopping && !members.is_stopped(id) => {
+                    if !self.has_caught_up(id) {
                         Health::Behind
+                    } else if known.and_then(|seen| seen.round_trip) > Some(self.timeouts.heartbeat)
+                    {
+                        Health::Distant
+                    } else {
+                        Health::Current
                     }
                 }
                 _ => Health::Away,
@@ -156,27 +187,22 @@ impl Cluster {
         nodes.sort_by_key(|(_, member)| order(member));
         let state = |(id, member): (&u64, &Member)| MemberState {
             id: *id,
-            votes: members.voter_ids().any(|voter| voter == *id),
+            votes: members.has_voter(*id),
             health: health(*id, member),
         };
         nodes.into_iter().map(state).collect()
     }
 
     /// Makes the next change towards `expect` working voters, as the leader.
-    pub(super) async fn adjust_voters(&self, expect: u64) -> Result<(), MembershipOutcome> {
+    pub(crate) async fn adjust_voters(&self, expect: u64) -> Result<(), MembershipOutcome> {
         self.execute_step(plan(expect as usize, self.id, &self.member_states()))
             .await
     }
 
-    /// Moves the vote of a node that stops, as the leader, if the majority would otherwise be lost.
-    pub(super) async fn release_vote(&self, id: u64) -> Result<(), MembershipOutcome> {
-        self.poll_members(self.timeouts.interactive_timeout).await;
-        let mut member_states = self.member_states();
-        if self.is_stopping() {
-            let own = member_states.iter_mut().filter(|state| state.id == self.id);
-            own.for_each(|state| state.health = Health::Away);
-        }
-        self.execute_step(plan_without(id, &member_states)).await
+    /// Moves the vote of a node that stops, as the leader.
+    pub(crate) async fn release_vote(&self, id: u64) -> Result<(), MembershipOutcome> {
+        self.execute_step(plan_without(id, &self.member_states()))
+            .await
     }
 
     async fn execute_step(&self, step: Option<Step>) -> Result<(), MembershipOutcome> {
@@ -187,9 +213,12 @@ impl Cluster {
                     .await?;
                 tracing::info!(target: LOG_TARGET, ?voters, "the cluster has other voters");
             }
-            Some(Step::Drop(node)) => {
-                self.remove(node).await?;
-                tracing::info!(target: LOG_TARGET, node, "a dead node was dropped from the cluster");
+            Some(Step::Drop(nodes)) => {
+                self.commit_membership(ChangeMembers::RemoveNodes(nodes.clone()), false)
+                    .await?;
+                for node in nodes {
+                    tracing::info!(target: LOG_TARGET, node, "a dead node was dropped from the cluster");
+                }
             }
         }
         Ok(())
@@ -200,7 +229,7 @@ impl Cluster {
 mod tests {
     use super::*;
 
-    /// One letter for each node from id 1 on: the initial of its health, in upper case for a voter.
+    /// One letter for each node from id 1 on: the initial of its health, in upper case for a voter. `f` is far away.
     fn member_states(text: &str) -> Vec<MemberState> {
         let state = |(id, letter): (u64, char)| MemberState {
             id,
@@ -208,6 +237,9 @@ mod tests {
             health: match letter.to_ascii_lowercase() {
                 'c' => Health::Current,
                 'b' => Health::Behind,
+                'f' => Health::Distant,
+                's' => Health::Stopped,
+                'u' => Health::Unwilling,
                 'a' => Health::Away,
                 'd' => Health::Dead,
                 _ => Health::Gone,
@@ -232,7 +264,15 @@ mod tests {
             ("CCGc", voters([1, 2, 4])),
             ("Cccc", voters([1, 2, 3])),
             ("CACCC", voters([1, 3, 4])),
-            ("CCCdg", Some(Step::Drop(5))),
+            ("CCCdgg", Some(Step::Drop([5, 6].into()))),
+            ("CCSc", voters([1, 2, 4])),
+            ("CCSf", None),
+            ("CCDf", voters([1, 2, 4])),
+            ("CCDfc", voters([1, 2, 5])),
+            ("CCDu", None),
+            ("CCU", None),
+            ("UCCc", voters([2, 3, 4])),
+            ("CUDc", voters([1, 2, 4])),
         ] {
             assert_eq!(plan(3, 1, &member_states(nodes)), step, "{nodes}");
         }
@@ -240,8 +280,10 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_stops_keeps_its_vote_unless_the_majority_depends_on_it() {
-        assert_eq!(plan_without(3, &member_states("CCAc")), None);
+    fn a_node_that_stops_gives_its_vote_to_a_ready_learner() {
+        assert_eq!(plan_without(3, &member_states("CCAfc")), voters([1, 2, 5]));
+        assert_eq!(plan_without(3, &member_states("CCAfub")), None);
+        assert_eq!(plan_without(3, &member_states("CAAf")), voters([1, 2, 4]));
         assert_eq!(plan_without(3, &member_states("CAAac")), voters([1, 2, 5]));
         assert_eq!(plan_without(3, &member_states("CAAab")), None);
         assert_eq!(plan_without(4, &member_states("CAAac")), None);

@@ -1,0 +1,75 @@
+//! The warning about nodes without `admin.auth` in a cluster whose other nodes have it. Every node can change everything,
+//! so the weakest Admin API decides.
+
+use super::{PeerStatuses, PeerView};
+use crate::wire::NodeStatus;
+use serde::{Deserialize, Serialize};
+
+const LOG_TARGET: &str = "dgate::cluster::admin_access";
+
+/// Maximum number of nodes that the warning names.
+const MAX_NAMED: usize = 3;
+
+/// Who can use the Admin API of a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum AdminAccess {
+    Open,
+    Authenticated,
+    /// The node has no Admin API, or its release does not say.
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
+fn warning(nodes: &[&NodeStatus]) -> Option<String> {
+    let mut open: Vec<_> = nodes
+        .iter()
+        .filter(|node| node.admin == AdminAccess::Open)
+        .collect();
+    if open.is_empty()
+        || !nodes
+            .iter()
+            .any(|node| node.admin == AdminAccess::Authenticated)
+    {
+        return None;
+    }
+    open.sort_by_key(|node| node.id);
+    let mut names = Vec::new();
+    for node in open.iter().take(MAX_NAMED) {
+        names.push(format!("node {} at {}", node.id, node.member.address));
+    }
+    if open.len() > MAX_NAMED {
+        names.push(format!("and {} more", open.len() - MAX_NAMED));
+    }
+    Some(format!(
+        "the Admin API has no authentication on {}, although other nodes require it. Whoever reaches it controls the whole \
+         cluster and its secrets: set admin.auth there, or `admin.listen: none`",
+        names.join(", ")
+    ))
+}
+
+impl PeerStatuses {
+    pub(crate) fn admin_warning(&self) -> Option<String> {
+        self.admin_warning.lock().clone()
+    }
+
+    /// Renews the warning, and logs a new one. A learner does not watch other learners, so it repeats what the leader says.
+    pub(super) fn compare_admin_access(&self, own: &NodeStatus) {
+        let views = self.all();
+        let others = views.values().filter_map(PeerView::last_status);
+        let nodes: Vec<_> = others.chain([own]).collect();
+        let reported = if own.role == "learner" {
+            nodes.iter().find_map(|node| node.admin_warning.clone())
+        } else {
+            None
+        };
+        let current = reported.or_else(|| warning(&nodes));
+        let before = std::mem::replace(&mut *self.admin_warning.lock(), current.clone());
+        if current != before
+            && let Some(warning) = current
+        {
+            tracing::warn!(target: LOG_TARGET, "{warning}");
+        }
+    }
+}
