@@ -95,6 +95,8 @@ fn with_database(url: &str) -> Value {
     let actions = "
         parts: () => ({ ...env.DB }),
         use: async () => (await failure((async () => `${env.DB.connectionString}`)())).message,
+        kept: () => ask(globalThis.kept = net.connect(env.DB.port, env.DB.host), 'select 1'),
+        keptAgain: () => new Promise((resolve) => kept.on('error', (error) => resolve(error.message)).write('select 2')),
         query: () => ask(net.connect(env.DB.port, env.DB.host), 'select 1'),";
     let mut fields = fields(json!({}));
     fields["env"] = json!({"DB": {"hyperdrive": "url"}});
@@ -129,4 +131,18 @@ async fn with_hyperdrive_a_socket_ends_with_its_request() {
         assert_eq!(call(&gateway, "query").await, "select 1");
         server.wait_until_ended(connections).await;
     }
+}
+
+#[tokio::test]
+async fn with_hyperdrive_a_kept_socket_fails_with_the_reason() {
+    let server = Server::echo();
+    let url = format!("postgres://app@127.0.0.1:{}/shop", server.port);
+    let gateway = TestGateway::configured(with_database(&url), json!({"proxy": {"workers": 1}}));
+    assert_eq!(call(&gateway, "kept").await, "select 1");
+    server.wait_until_ended(1).await;
+    let message = call(&gateway, "keptAgain").await.to_string();
+    assert!(
+        message.contains("create a client for each request"),
+        "{message}"
+    );
 }

@@ -297,7 +297,8 @@ impl Connection {
 
 impl lasting::Connection for Mutex<Shared> {
     fn close(&self) {
-        let reason = "the gateway has closed this socket, because its request or its engine has ended, or a limit is exceeded";
+        let reason = "the gateway has closed this socket, because its request or its engine has ended, or a limit is exceeded; \
+            with a binding `hyperdrive`, create a client for each request";
         let error = io::Error::new(io::ErrorKind::ConnectionAborted, reason);
         self.lock().fail(error);
     }

@@ -99,8 +99,12 @@ export class Link {
   };
 
   #onDrained = (wasDrained: boolean): void => {
-    // Otherwise the callbacks get the error, from `close`.
-    if (!wasDrained || this.isClosed) return;
+    if (this.isClosed) return;
+    if (!wasDrained) {
+      // The callbacks get the error from `close`. The first `keep` cannot report it if it has ended with its request.
+      this.#handle.keep().catch(this.#onError);
+      return;
+    }
     // Other code may have written before this callback has got its turn.
     if (!this.#handle.isDrained()) this.#then(this.#handle.drained(), this.#onDrained);
     else for (const waiting of this.#waitingForDrain.splice(0)) waiting();
