@@ -364,3 +364,9 @@ test("a module still runs in a project that is not built, or whose wrangler file
   app.write({ "wrangler.jsonc": "{" });
   assert.match(run(), /\[null\]warning: the module runs without the wrangler file: wrangler\.jsonc:1/);
 });
+
+test("a project with Workers Sites is led to assets", (t) => {
+  const source = `import manifest from "__STATIC_CONTENT_MANIFEST"; ${responding("manifest")}`;
+  const app = worker(t, { site: { bucket: "public" } }, source);
+  assert.match(app.dgate("module", "run", "src/index.ts").text, /DGate has no Workers Sites/);
+});

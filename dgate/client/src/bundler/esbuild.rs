@@ -71,8 +71,11 @@ pub(super) fn find(root: &Path) -> Option<PathBuf> {
         .ancestors()
         .flat_map(|dir| PROGRAM_FOLDERS.map(|folder| dir.join(folder)));
     let folders = project_folders.chain(std::env::split_paths(&path));
-    let mut files = folders.map(|folder| folder.join("esbuild"));
-    std::path::absolute(files.find(|file| file.is_file())?).ok()
+    // The scripts of pnpm find their program by a relative path, which is wrong behind a link.
+    folders
+        .filter_map(|folder| folder.canonicalize().ok())
+        .map(|folder| folder.join("esbuild"))
+        .find(|file| file.is_file())
 }
 
 /// An error of esbuild.
@@ -360,6 +363,18 @@ fn messages(stderr: &str) -> Vec<Message> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn finds_the_script_of_pnpm_by_its_real_path() {
+        let project = tempfile::tempdir().unwrap();
+        let root = project.path().canonicalize().unwrap();
+        let wrangler = root.join("node_modules/.pnpm/wrangler@4/node_modules/wrangler");
+        let script = wrangler.join("node_modules/.bin/esbuild");
+        std::fs::create_dir_all(script.parent().unwrap()).unwrap();
+        std::fs::write(&script, "").unwrap();
+        std::os::unix::fs::symlink(wrangler, root.join("node_modules/wrangler")).unwrap();
+        assert_eq!(find(&root), Some(script));
+    }
 
     #[test]
     fn reads_errors_with_and_without_a_position() {

@@ -142,6 +142,9 @@ impl<'a> Entry<'a> {
     fn problem_for(&self, message: &Message) -> Problem {
         let detail = match (message.node_module(), message.unresolved()) {
             (Some(name), _) => unavailable(name, [message.file.as_str()]),
+            (None, Some("__STATIC_CONTENT_MANIFEST")) => {
+                "DGate has no Workers Sites: replace `site` with `assets` in the wrangler file, and `getAssetFromKV` with `env.ASSETS.fetch`".to_owned()
+            }
             (None, Some(path)) if path.starts_with(['.', '/']) => {
                 format!("cannot find the file `{path}`")
             }
