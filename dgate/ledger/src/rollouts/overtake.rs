@@ -2,6 +2,7 @@
 
 use crate::plan::{self, Deletions, HasDocuments};
 use crate::{Change, Entry, Planned, Rejection};
+use dgate_model::problem::Warning;
 use dgate_model::resource::rollout::{Rollout, Status};
 use dgate_model::resource::{Key, State};
 use std::collections::BTreeSet;
@@ -40,6 +41,13 @@ pub(super) fn plan(
         } else {
             ended.status = Status::RolledBack;
             ended.reason = Some(format!("revision {revision} has {op}d {key}"));
+            planned.warnings.push(Warning {
+                key: key.clone(),
+                detail: format!(
+                    "this change ends rollout {}, which has another version of it: start that rollout again if it is still wanted",
+                    rollout.id
+                ),
+            });
         }
         ended.updated_at = planned.entry.at;
         ended.close(current, None);
