@@ -49,7 +49,7 @@ mod view;
 pub use challenges::{ALPN, PATH};
 pub use children::reap_child;
 pub use names::is_loopback;
-pub use restore::has_newer_certificate;
+pub use restore::RestoreTarget;
 pub use settings::Settings;
 pub use status::Status;
 

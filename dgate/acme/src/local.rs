@@ -17,7 +17,7 @@ use tokio::sync::Mutex;
 const LIFETIME: Duration = Duration::days(820);
 const ROOT_LIFETIME: Duration = Duration::days(20 * 365);
 /// The id of the root among the certificates. It has a space, so it cannot be a host name.
-const ROOT_ID: &str = "local authority";
+pub(super) const ROOT_ID: &str = "local authority";
 
 /// Makes concurrent names wait for the first one, also across a reload, so that there is one root.
 static ROOT_LOCK: Mutex<()> = Mutex::const_new(());

@@ -21,6 +21,7 @@ pub(super) const LOCAL: &str = "local";
 
 /// The collection of the certificates.
 pub(super) const CERTIFICATES: &str = "acme.certificates.sealed";
+pub(super) const ACCOUNTS: &str = "acme.accounts.sealed";
 
 /// All tables. Their ids are the names, except for accounts, spare certificates and the local authority.
 pub(super) struct Records {
@@ -141,7 +142,7 @@ impl Records {
     pub(super) fn open(ledger: &Arc<Ledger>) -> Result<Self, BoxError> {
         let changed = Arc::new(Notify::new());
         Ok(Self {
-            accounts: Table::open("acme.accounts.sealed", ledger, &changed)?,
+            accounts: Table::open(ACCOUNTS, ledger, &changed)?,
             certificates: Table::open(CERTIFICATES, ledger, &changed)?,
             challenges: Table::open("acme.challenges", ledger, &changed)?,
             demands: Table::open("acme.demands", ledger, &changed)?,

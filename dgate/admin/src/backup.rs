@@ -3,9 +3,9 @@
 //! A backup in one piece contains a bundle. A streamed one contains lines of JSON: first the bundle without documents,
 //! then one line for each document. [`Identity`](dgate_model::resource::Identity) describes where the rest is.
 
-use crate::bundle_json::{document_json, resources_json};
+use crate::bundle_json::document_json;
 use dgate_ledger::{BackupError, HeldDocument, Ledger, Moment};
-use dgate_model::resource::{Ownership, Spec};
+use dgate_model::resource::Ownership;
 use dgate_store::seal::seal_with_passphrase;
 use dgate_store::seal::stream::{MAX_UNSTREAMED_BYTES, Writer};
 use serde_json::json;
@@ -96,9 +96,9 @@ fn whole(moment: &Moment, pages: VecDeque<Vec<HeldDocument>>, passphrase: &str) 
     let mut identity = moment.identity();
     for held in pages.iter().flatten() {
         identity.set_holder(&held.stored.key, held.holder.clone());
+        identity.set_authorship(&held.stored.key, held.authorship());
     }
-    let resources = resources_json(moment.state().all(), Spec::to_json_with_sensitive);
-    let mut plain = Zeroizing::new(identity.backup_head(&resources));
+    let mut plain = Zeroizing::new(identity.backup_head(moment.state()));
     for (at, held) in pages.into_iter().flatten().enumerate() {
         if at > 0 {
             plain.push(',');
@@ -119,8 +119,7 @@ fn in_chunks(
     turn: SemaphorePermit<'static>,
 ) -> Pieces {
     let (mut writer, mut head) = Writer::new(passphrase.as_bytes());
-    let resources = resources_json(moment.state().all(), Spec::to_json_with_sensitive);
-    let bundle = Zeroizing::new(moment.identity().backup_head(&resources) + "]}\n");
+    let bundle = Zeroizing::new(moment.identity().backup_head(moment.state()) + "]}\n");
     head.extend(writer.seal(bundle.as_bytes()));
     let mut running = Some((moment, writer, turn));
     let chunks = from_fn(move || {
@@ -141,9 +140,12 @@ fn in_chunks(
 
 /// The line of a document in a streamed backup.
 fn line(held: &HeldDocument) -> String {
-    let mut text = document_json(&held.stored);
+    let mut read_only = json!(held.authorship());
     if held.holder != Ownership::Nobody {
-        text.insert_str(1, &format!(r#""owner":{},"#, json!(held.holder)));
+        read_only["owner"] = json!(held.holder);
     }
-    text + "\n"
+    // Joins the two objects.
+    let mut text = read_only.to_string();
+    text.pop();
+    format!("{text},{}\n", &document_json(&held.stored)[1..])
 }

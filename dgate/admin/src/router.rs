@@ -2,21 +2,29 @@
 //! authentication, the rule for roles and [`guard`], in this order, also if its path or its method is unknown. The files of the
 //! dashboard have no data, so they need no authentication.
 
+use super::auth::caller;
 use super::blocking::catch_up_if_consistent;
 use super::endpoint::{Access, EndpointRules, Handler, Operation, RoleRule};
 use super::problem::ApiError;
 use super::query::Flags;
 use super::{Shared, access, audit, endpoints};
 use axum::Router;
+use axum::extract::DefaultBodyLimit;
 use axum::extract::{ConnectInfo, Request, State};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, MethodRouter, any};
 use dgate_api::API;
+use dgate_api::endpoints::APPLY;
+use dgate_api::messages::ApplyQuery;
+use dgate_core::units::Size;
 use dgate_model::config::AdminConfig;
 use dgate_model::resource::Kind;
 use http::{HeaderValue, StatusCode, header};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+
+/// Maximum size of the resources of a backup. They have arrived in many requests, so `admin.max_body` says nothing about it.
+const MAX_RESTORE: Size = Size::mib(16 * 1024);
 
 /// What `{key}` stands for.
 const KEY_PATTERNS: [&str; 3] = [
@@ -175,7 +183,15 @@ async fn dashboard(
 }
 
 /// Rejects invalid writes and large bodies, and adds the revision to all responses.
-async fn guard(shared: Shared, rules: EndpointRules, handler: Handler, req: Request) -> Response {
+async fn guard(
+    shared: Shared,
+    rules: EndpointRules,
+    handler: Handler,
+    mut req: Request,
+) -> Response {
+    if is_oversized_restore(&req) {
+        DefaultBodyLimit::max(MAX_RESTORE.as_usize()).apply(&mut req);
+    }
     let answer = match admit(&shared, rules, &req) {
         Ok(flags) => call_handler(&shared, rules, handler, flags, req).await,
         Err(refusal) => Err(refusal),
@@ -187,6 +203,13 @@ async fn guard(shared: Shared, rules: EndpointRules, handler: Handler, req: Requ
         .entry("x-dgate-revision")
         .or_insert_with(|| HeaderValue::from(revision));
     response
+}
+
+/// Whether an admin asks for [`MAX_RESTORE`] as the limit of the body.
+fn is_oversized_restore(req: &Request) -> bool {
+    req.uri().path() == APPLY.path
+        && super::query::read::<ApplyQuery>(req.uri()).is_ok_and(|query| query.oversized)
+        && caller().require_admin("a restore").is_ok()
 }
 
 /// Returns the flags of a request that may reach its handler.
@@ -237,7 +260,7 @@ fn early_refusal(
     let length = req.headers().get(header::CONTENT_LENGTH);
     let length = length.and_then(|v| v.to_str().ok()?.parse::<u64>().ok())?;
     let limit = config.max_body.as_usize() as u64;
-    if length <= limit {
+    if length <= limit || is_oversized_restore(req) && length <= MAX_RESTORE.as_usize() as u64 {
         return None;
     }
     let detail = format!("the body has {length} bytes, more than admin.max_body: {limit}");

@@ -3,7 +3,7 @@
 
 use super::{Control, Op, Options, Rejection};
 use dgate_core::Registry;
-use dgate_ledger::{BackupError, Entry, HeldDocument, Ownership, Part};
+use dgate_ledger::{BackupError, Entry, HeldDocument, Ledger, Ownership, Part};
 use dgate_model::config::{Node, PluginUse};
 use dgate_model::resource::{Key, Kind, Spec, State, is_plugin_record};
 
@@ -39,28 +39,8 @@ impl Control {
 
     /// Notes for a restore whether this gateway has documents that its configuration file has not written.
     pub(super) fn find_own_documents(&self, entry: &mut Entry) {
-        // With any other revision, the documents make no difference.
-        if entry.options.identity.is_some() && self.committed().revision() == 1 {
-            // In doubt, the gateway is in use, and keeps its key.
-            entry.options.findings.has_own_documents = self.has_own_documents().unwrap_or(true);
-        }
-    }
-
-    fn has_own_documents(&self) -> Result<bool, BackupError> {
-        let is_own = |held: &HeldDocument| {
-            let is_as_declared =
-                matches!(held.holder, Ownership::File(_)) && held.stored.version == 1;
-            !is_as_declared && !is_plugin_record(&held.stored.key)
-        };
-        let mut moment = self.ledger.moment()?;
-        loop {
-            let page = moment.next_documents()?;
-            if page.is_empty() {
-                return Ok(false);
-            }
-            if page.iter().any(is_own) {
-                return Ok(true);
-            }
+        if entry.options.identity.is_some() {
+            entry.options.findings.has_own_documents = has_own_writes(&self.ledger);
         }
     }
 
@@ -156,6 +136,36 @@ impl Control {
                 .insert(key.to_string(), earlier_holder);
         }
         owner_changes
+    }
+}
+
+/// Whether a gateway at its first revision has something that its configuration file has not written. With any other
+/// revision, that makes no difference to a restore. Blocks.
+pub fn has_own_writes(ledger: &Ledger) -> bool {
+    if ledger.committed().revision() != 1 {
+        return false;
+    }
+    // The authors of the resources do not tell, because a restore brings them along.
+    let is_from_file =
+        matches!(ledger.revision(1), Ok(Some(first)) if first.author == Ownership::FILE);
+    // In doubt, the gateway is in use, and keeps its key.
+    !is_from_file || has_own_documents(ledger).unwrap_or(true)
+}
+
+fn has_own_documents(ledger: &Ledger) -> Result<bool, BackupError> {
+    let is_own = |held: &HeldDocument| {
+        let is_as_declared = matches!(held.holder, Ownership::File(_)) && held.stored.version == 1;
+        !is_as_declared && !is_plugin_record(&held.stored.key)
+    };
+    let mut moment = ledger.moment()?;
+    loop {
+        let page = moment.next_documents()?;
+        if page.is_empty() {
+            return Ok(false);
+        }
+        if page.iter().any(is_own) {
+            return Ok(true);
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::writer::CompileOutcome;
 use super::{Applied, Control, Globals, Rejection, log, openings};
-use dgate_ledger::{Command, Entry, Log};
+use dgate_ledger::{Command, Entry, Log, pieces};
 use std::sync::Arc;
 
 impl Control {
@@ -24,7 +24,11 @@ impl Control {
                 self.check(entry.clone())?;
             }
             self.ledger.admit(&entry)?;
-            super::assets::propose(&**log, entry, &self.committed())?
+            if may_go_in_pieces(&**log, &entry) {
+                pieces::propose(&self.ledger, &**log, entry)?
+            } else {
+                super::assets::propose(&**log, entry, &self.committed())?
+            }
         };
         if let Some(globals) = globals {
             self.compile_with(globals)?;
@@ -96,6 +100,7 @@ impl Control {
     /// when it applies the entry.
     #[doc(hidden)]
     pub fn check(&self, entry: Entry) -> Result<(), Rejection> {
+        let entry = pieces::assemble(&self.ledger, entry)?;
         let deletes = entry.change.single_deleted_key();
         let _modules = self.preload_with_retries(&entry, &[]);
         let writer = self.writer.lock();
@@ -121,7 +126,9 @@ impl Control {
         // Other nodes run the modules of the cluster. While this one has failed to load one, it serves an older revision,
         // also with credentials that were revoked since. So it tries again with each change.
         writer.compiler.forget_timeouts();
-        let committed = self.ledger.plan(entry).and_then(|mut planned| {
+        let planned =
+            pieces::assemble(&self.ledger, entry).and_then(|entry| self.ledger.plan(entry));
+        let committed = planned.and_then(|mut planned| {
             let outcome = writer.compile(&mut planned, None, &self.committed(), None);
             if let Ok(outcome) = &outcome {
                 self.warn_of_admin_routes(&writer, &mut planned, outcome);
@@ -160,4 +167,12 @@ impl Control {
         let mut writer = self.writer.lock();
         self.activate(writer.advance(self.committed(), error.into()));
     }
+}
+
+/// Whether an admin restores a backup, and all members can put it together.
+fn may_go_in_pieces(log: &dyn Log, entry: &Entry) -> bool {
+    entry.options.bypass_document_validation
+        && entry.options.scope.is_none()
+        && log.all_know(Entry::FULL_RESTORE)
+        && log.all_know(entry.kind())
 }

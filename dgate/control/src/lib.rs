@@ -69,6 +69,7 @@ pub use dgate_ledger::{
     Revision, Unreadable,
 };
 pub use dgate_ledger::{DocumentPage, DocumentQuery, PAGE_BYTES, StoredDocument};
+pub use findings::has_own_writes;
 #[cfg(feature = "js")]
 pub use modules::ModuleStores;
 pub use plugins::PluginRecords;

@@ -59,11 +59,12 @@ impl Control {
         items.retain(|item| !keys.contains(&item.key));
         // The previous declaration stays, so that the resource still belongs to the file.
         items.extend(keys.into_iter().filter_map(|key| {
+            let stored = current.get(key)?;
             Some(FileResource {
                 key: key.clone(),
-                spec: current.get(key)?.spec.clone(),
+                spec: stored.spec.clone(),
                 pointer: String::new(),
-                digest: listed.get(key)?.clone(),
+                digest: listed.get(key).or(stored.file.as_ref())?.clone(),
             })
         }));
         Ok(withheld)
@@ -96,7 +97,12 @@ impl Control {
         for (key, item) in edits {
             match item {
                 Some(item) => {
-                    let found = versions.get(&current.version(&item.complete(current)));
+                    // A restored rollout has its versions under the key of its backup.
+                    let spec = item.complete(current);
+                    let found = current
+                        .keys()
+                        .versions(&spec)
+                        .find_map(|version| versions.get(&version));
                     declared.extend(found.map(|rollout| (*item, *rollout)));
                 }
                 None => dropped.extend(deletions.get(*key).map(|rollout| (*key, *rollout))),

@@ -23,7 +23,7 @@ impl Entry {
     pub fn is_urgent(&self) -> bool {
         match &self.command {
             Command::Change { .. } => self.change.ops.iter().all(|op| matches!(op, Op::Delete(_))),
-            Command::Increment(_) => false,
+            Command::Increment(_) | Command::Assemble(_) => false,
             Command::Rollout(command) => matches!(
                 **command,
                 RolloutCommand::Settle(_)
@@ -71,6 +71,10 @@ impl Ledger {
         let deadline = Instant::now() + MAX_SWEEP_TIME;
         self.delete_expired_separately(entry.at, deadline);
         while let Some(refusal) = self.refusal(&documents) {
+            // The same data takes more or less room in another storage, and its backup must fit the same quota.
+            if entry.options.identity.is_some() && matches!(refusal, StoreError::Quota { .. }) {
+                return self.refusal(&[]).map_or(Ok(()), |full| Err(full.into()));
+            }
             let remaining = deadline.saturating_duration_since(Instant::now());
             let made_room = !remaining.is_zero()
                 && (self.delete_expired(entry.at, remaining) || self.store.reclaim());

@@ -162,7 +162,7 @@ pub struct Options {
     /// The changeset restores a backup with this identity.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[doc(hidden)]
-    pub identity: Option<Box<Identity>>,
+    pub identity: Option<Arc<Identity>>,
     /// What the proposing node has found out for the options above.
     #[serde(skip_serializing_if = "Findings::is_empty")]
     #[doc(hidden)]
@@ -194,7 +194,8 @@ pub struct Findings {
     pub holders: BTreeMap<String, Ownership>,
     /// Whether the configuration of a plugin has `null` for a field that is left out. Earlier releases cannot compile that.
     pub has_nulls: bool,
-    /// With `identity`: whether somebody other than the configuration file has written a document.
+    /// With `identity`: whether somebody other than the configuration file has written a document, or the first
+    /// revision.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_own_documents: bool,
 }
@@ -327,6 +328,17 @@ impl Applied {
     /// [`Self::to_json`] as text, which takes a tenth of the memory.
     #[doc(hidden)]
     pub fn to_text(&self) -> String {
+        self.to_text_with(Vec::new())
+    }
+
+    /// Like [`Self::to_text`], with further warnings before its own.
+    #[doc(hidden)]
+    pub fn to_text_with(&self, mut warnings: Vec<Json>) -> String {
+        let mut summary = json!({"revision": self.revision});
+        warnings.extend(self.warnings.iter().map(|one| self.show_warning(one)));
+        if !warnings.is_empty() {
+            summary["warnings"] = warnings.into();
+        }
         let mut text = String::from(r#"{"changes":["#);
         for (index, change) in self.changes.iter().enumerate() {
             if index > 0 {
@@ -334,7 +346,7 @@ impl Applied {
             }
             text += &self.show(change).to_string();
         }
-        text + "]," + &self.summary().to_string()[1..]
+        text + "]," + &summary.to_string()[1..]
     }
 
     fn summary(&self) -> Json {

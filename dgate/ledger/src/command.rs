@@ -21,6 +21,8 @@ pub enum Command {
     Increment(Box<(Key, Increment)>),
     /// Starts or steers a rollout.
     Rollout(Box<RolloutCommand>),
+    /// Stands for the large entry whose [pieces](super::pieces) have these ids.
+    Assemble(Vec<String>),
 }
 
 impl Command {
@@ -34,7 +36,7 @@ impl Command {
     pub fn file(&self) -> Option<&FileDeclarations> {
         match self {
             Self::Change { file, .. } => file.as_ref(),
-            Self::Increment(_) | Self::Rollout(_) => None,
+            Self::Increment(_) | Self::Rollout(_) | Self::Assemble(_) => None,
         }
     }
 }

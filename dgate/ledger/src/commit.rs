@@ -50,6 +50,9 @@ impl Ledger {
         let is_replicated = entry.position.is_some();
         let file = match entry.command.file() {
             Some(declaration) if !is_replicated => Some(declaration.declares.clone()),
+            _ if after.keys().current() != before.keys().current() => {
+                entry.with_deleted_declarations(&inner.file)
+            }
             _ => None,
         };
         let writes = Writes::new(self, &mut inner.validators, &after, &entry, index);
@@ -171,8 +174,11 @@ impl Ledger {
         if let Some(file) = file {
             inner.file = file;
         }
+        let has_events = self.queue_record_events(&applied.changes);
         drop(inner);
-        self.announce_records(&applied.changes);
+        if has_events {
+            self.send_record_events();
+        }
         Ok(applied)
     }
 

@@ -49,6 +49,8 @@ struct Written {
     file: Option<WrittenFile>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     increment: Option<(String, Increment)>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pieces: Vec<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -61,7 +63,7 @@ struct WrittenOptions {
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum WrittenOp {
+pub(super) enum WrittenOp {
     Put {
         kind: String,
         spec: Json,
@@ -84,10 +86,13 @@ struct WrittenFile {
 
 impl Entry {
     /// The letters of all kinds of entries. Commands of the cluster itself use `r` and `n`.
-    pub const KINDS: &str = "ciopuhwgfkbs";
+    pub const KINDS: &str = "ciopuhwgfkbsa";
 
     /// The letter of a restore with the identity of a backup.
     pub const RESTORE: char = 'b';
+
+    /// The letter of a restore with authors and rollouts, or in pieces.
+    pub const FULL_RESTORE: char = 'a';
 
     /// Whether its resources are new input of the Admin API, and not those of a file, a backup or the history.
     pub fn is_new_write(&self) -> bool {
@@ -122,9 +127,15 @@ impl Entry {
     /// | `k` | a gRPC health check (`newest_field`) |
     /// | `b` | the identity of a backup |
     /// | `s` | `set` of a transform, sockets and later built-in modules (`newest_field`) |
+    /// | `a` | an identity that is not basic, or the ids of pieces |
     pub fn kind(&self) -> char {
         // A release that knows a letter knows those that are tested after it too.
-        let of_restore = self.options.identity.is_some().then_some(Self::RESTORE);
+        let of_restore = match (&self.command, &self.options.identity) {
+            (Command::Assemble(_), _) => Some(Self::FULL_RESTORE),
+            (_, Some(identity)) if identity.is_basic() => Some(Self::RESTORE),
+            (_, Some(_)) => Some(Self::FULL_RESTORE),
+            (_, None) => None,
+        };
         let of_field = self.newest_field().map(|field| field.kind);
         let kinds = [of_restore, of_field].into_iter().flatten();
         if let Some(kind) = kinds.max_by_key(|kind| Self::KINDS.find(*kind)) {
@@ -218,6 +229,21 @@ impl Entry {
         matches!(self.command, Command::Change { completes_rollouts, .. } if completes_rollouts)
     }
 
+    /// Adds to the list of a node's file what the restored gateway has deleted. It then stays deleted if the file arrives
+    /// after the restore.
+    pub(super) fn with_deleted_declarations(
+        &self,
+        listed: &BTreeMap<Key, FileDigest>,
+    ) -> Option<Arc<BTreeMap<Key, FileDigest>>> {
+        let identity = self.options.identity.as_ref()?;
+        let mut all = listed.clone();
+        for (text, digest) in &identity.past.deleted_declarations {
+            all.entry(decode_key(text).ok()?)
+                .or_insert_with(|| digest.clone());
+        }
+        Some(Arc::new(all))
+    }
+
     /// Sets the current time.
     pub fn stamp(&mut self) {
         self.at = now();
@@ -235,20 +261,7 @@ impl Entry {
 
     /// The written form, with sensitive fields. The number and the position are not part of it.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let kind = |spec: &Spec| spec.key().kind.singular().to_owned();
-        let ops = self.change.ops.iter().map(|op| match op {
-            Op::Put(spec, pointer) => WrittenOp::Put {
-                kind: kind(spec),
-                spec: spec.to_whole_json(),
-                pointer: pointer.clone(),
-            },
-            Op::Restore(spec) => WrittenOp::Restore {
-                kind: kind(spec),
-                spec: spec.to_whole_json(),
-            },
-            Op::Write(document) => WrittenOp::Write(Spec::Document(document.clone()).to_json()),
-            Op::Delete(key) => WrittenOp::Delete(encode_key(key)),
-        });
+        let ops = self.change.ops.iter().map(WrittenOp::encode);
         let file = self.command.file().map(|file| WrittenFile {
             declares: file
                 .declares
@@ -264,7 +277,7 @@ impl Entry {
         };
         let increment = match &self.command {
             Command::Increment(increment) => Some(&**increment),
-            Command::Change { .. } | Command::Rollout(_) => None,
+            Command::Change { .. } | Command::Rollout(_) | Command::Assemble(_) => None,
         };
         let mut options = self.options.clone();
         if options.part == Some(Part::Changes) && !self.deletes_for_owner() {
@@ -280,6 +293,10 @@ impl Entry {
             options: WrittenOptions { options, rollout },
             file,
             increment: increment.map(|(key, increment)| (encode_key(key), increment.clone())),
+            pieces: match &self.command {
+                Command::Assemble(ids) => ids.clone(),
+                _ => Vec::new(),
+            },
         })
     }
 
@@ -295,6 +312,7 @@ impl Entry {
         }
         let WrittenOptions { options, rollout } = written.options;
         let command = match (written.increment, rollout) {
+            _ if !written.pieces.is_empty() => Command::Assemble(written.pieces),
             (Some((text, increment)), _) => {
                 Command::Increment(Box::new((decode_key(&text)?, increment)))
             }
@@ -326,7 +344,24 @@ impl Entry {
 }
 
 impl WrittenOp {
-    fn decode(self) -> Result<Op, Unreadable> {
+    pub(super) fn encode(op: &Op) -> Self {
+        let kind = |spec: &Spec| spec.key().kind.singular().to_owned();
+        match op {
+            Op::Put(spec, pointer) => Self::Put {
+                kind: kind(spec),
+                spec: spec.to_whole_json(),
+                pointer: pointer.clone(),
+            },
+            Op::Restore(spec) => Self::Restore {
+                kind: kind(spec),
+                spec: spec.to_whole_json(),
+            },
+            Op::Write(document) => Self::Write(Spec::Document(document.clone()).to_json()),
+            Op::Delete(key) => Self::Delete(encode_key(key)),
+        }
+    }
+
+    pub(super) fn decode(self) -> Result<Op, Unreadable> {
         match self {
             Self::Put {
                 kind,

@@ -46,10 +46,8 @@ pub const INVENTORY: &[(Item, Fate)] = &[
     (Keys("owned/"), Rebuilt),
     (Keys("revision/"), HISTORY),
     (Keys("change/"), HISTORY),
-    (
-        Keys("rollout/"),
-        Throwaway("the live version is restored, and a candidate must prove itself again"),
-    ),
+    // One in progress comes back as aborted, because its candidate must prove itself again.
+    (Keys("rollout/"), BackedUp),
     // A backup has the keys in this list that are deleted, so that they stay deleted.
     (Keys("file/"), OWN_FILE),
     (Keys("file_mark"), OWN_FILE),
@@ -72,9 +70,10 @@ pub const INVENTORY: &[(Item, Fate)] = &[
     (Field("file"), BackedUp),
     (Field("revision"), HISTORY),
     (Field("version"), HISTORY),
-    (Field("created_at"), HISTORY),
-    (Field("updated_at"), HISTORY),
-    (Field("updated_by"), HISTORY),
+    (Field("created_at"), BackedUp),
+    (Field("updated_at"), BackedUp),
+    (Field("updated_by"), BackedUp),
+    (Field("manual_changes"), BackedUp),
     (Records("acme.accounts.sealed"), BackedUp),
     (Records("acme.certificates.sealed"), BackedUp),
     (Records("acme.demands"), BackedUp),
@@ -91,6 +90,10 @@ pub const INVENTORY: &[(Item, Fate)] = &[
     (
         Records("dgate.runs"),
         Throwaway("the claim of a scheduled run concerns the nodes of one cluster"),
+    ),
+    (
+        Records("dgate.pieces.sealed"),
+        Throwaway("they end with their restore"),
     ),
     (Records("rate-limit"), BackedUp),
     // A restored gateway has the key of the cookies, so they must stay logged out.

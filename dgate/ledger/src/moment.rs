@@ -6,7 +6,9 @@ use super::record::DocumentRecord;
 use super::removal::DeletionMarks;
 use super::view::ViewableStore;
 use super::{BackupError, CLUSTER_INSTALLING, Ledger, LedgerError, StoredDocument, layout};
-use dgate_model::resource::{Identity, Key, Kind, Ownership, State};
+use dgate_model::resource::rollout::Rollout;
+use dgate_model::resource::{Authorship, FileDigest, Identity, Key, Kind, Ownership, State};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use time::OffsetDateTime;
 
@@ -14,7 +16,7 @@ use time::OffsetDateTime;
 pub struct Moment {
     state: Arc<State>,
     /// What the configuration file declares and somebody has deleted.
-    deleted: Vec<String>,
+    deleted: BTreeMap<String, FileDigest>,
     at: OffsetDateTime,
     marks: DeletionMarks,
     store: Arc<ViewableStore>,
@@ -25,6 +27,17 @@ pub struct Moment {
 pub struct HeldDocument {
     pub stored: StoredDocument,
     pub holder: Ownership,
+}
+
+impl HeldDocument {
+    pub fn authorship(&self) -> Authorship {
+        Authorship {
+            created_at: self.stored.created_at,
+            updated_at: self.stored.updated_at,
+            updated_by: self.stored.updated_by.clone(),
+            manual_changes: Vec::new(),
+        }
+    }
 }
 
 impl Ledger {
@@ -42,10 +55,10 @@ impl Ledger {
         }
         let state = self.committed();
         let at = super::clock::now();
-        let mut deleted = Vec::new();
-        for key in inner.file.keys() {
+        let mut deleted = BTreeMap::new();
+        for (key, digest) in inner.file.iter() {
             if !self.exists(&state, key, at)? {
-                deleted.push(encode_key(key));
+                deleted.insert(encode_key(key), digest.clone());
             }
         }
         let marks = self.removal.marks().clone();
@@ -73,14 +86,25 @@ impl Moment {
         &self.state
     }
 
-    /// The identity, without the holders of documents.
+    /// The identity, without the holders and the authors of documents.
     pub fn identity(&self) -> Identity {
         let mut identity = Identity::new(self.state.keys().clone());
         for (key, stored) in self.state.all() {
             identity.set_holder(key, stored.holder());
             identity.note_creation_times(&stored.spec);
+            identity.set_authorship(key, Authorship::from(&**stored));
         }
-        identity.deleted.clone_from(&self.deleted);
+        identity.deleted.extend(self.deleted.keys().cloned());
+        identity.past.deleted_declarations.clone_from(&self.deleted);
+        for rollout in self.state.rollouts().values() {
+            // A gateway that starts with the rolled-out file creates what this one has withheld.
+            let missing = rollout.keys().filter(|key| self.state.get(key).is_none());
+            identity.deleted.extend(missing.map(|key| encode_key(&key)));
+            let mut closed = Rollout::clone(rollout);
+            closed.close(&self.state, rollout.figures.clone());
+            closed.outbox = None;
+            identity.past.rollouts.push(closed);
+        }
         identity
     }
 

@@ -12,9 +12,13 @@ use std::sync::Weak;
 
 const LOG_TARGET: &str = "dgate::ledger::plugin_records";
 
-/// The watchers with the names of their plugins. Records are read under this lock, so the last event has the last value.
 #[derive(Default)]
-pub(super) struct Watchers(Mutex<Vec<(&'static str, Weak<RecordWatcher>)>>);
+pub(super) struct Watchers {
+    /// With the names of their plugins. Events are sent under this lock, so the last one has the last value.
+    all: Mutex<Vec<(&'static str, Weak<RecordWatcher>)>>,
+    /// The events with the names of their plugins, in the order of their commits.
+    unsent: Mutex<Vec<(String, RecordEvent)>>,
+}
 
 impl Ledger {
     #[doc(hidden)]
@@ -30,18 +34,23 @@ impl Ledger {
         plugin: &'static str,
         watcher: Weak<RecordWatcher>,
     ) -> Result<(), LedgerError> {
-        let mut watchers = self.watchers.0.lock();
+        let mut watchers = self.watchers.all.lock();
         watchers.retain(|(_, watcher)| watcher.strong_count() > 0);
         send(plugin, &watcher, &self.all_records(plugin)?);
         watchers.push((plugin, watcher));
         Ok(())
     }
 
-    /// Sends the events for a commit.
-    pub(super) fn announce_records(&self, changes: &[Change]) {
+    /// Reads the events of a commit, and returns whether it has any. No other commit may come first: a plugin would
+    /// never learn of a restored record that it has replaced since.
+    pub(super) fn queue_record_events(&self, changes: &[Change]) -> bool {
+        let mut has_events = false;
         for Change { key, .. } in changes.iter().filter(|c| is_plugin_record(&c.key)) {
             let (plugin, id) = key.place();
-            let watchers = self.watchers.0.lock();
+            // Nobody watches them, and they are large.
+            if plugin == super::pieces::COLLECTION {
+                continue;
+            }
             let event = match self.plugin_record(plugin, id) {
                 Ok(Some(record)) => RecordEvent::Put(record),
                 Ok(None) => RecordEvent::Deleted(id.to_owned()),
@@ -50,8 +59,19 @@ impl Ledger {
                     continue;
                 }
             };
+            self.watchers.unsent.lock().push((plugin.to_owned(), event));
+            has_events = true;
+        }
+        has_events
+    }
+
+    /// Returns when the watchers have all queued events.
+    pub(super) fn send_record_events(&self) {
+        let watchers = self.watchers.all.lock();
+        let events = std::mem::take(&mut *self.watchers.unsent.lock());
+        for (plugin, event) in events {
             for (_, watcher) in watchers.iter().filter(|(name, _)| *name == plugin) {
-                send(plugin, watcher, &event);
+                send(&plugin, watcher, &event);
             }
         }
     }
@@ -59,7 +79,7 @@ impl Ledger {
     /// Sends all records again, after the whole state was replaced.
     #[doc(hidden)]
     pub fn announce_all_records(&self) -> Result<(), LedgerError> {
-        for (plugin, watcher) in self.watchers.0.lock().iter() {
+        for (plugin, watcher) in self.watchers.all.lock().iter() {
             send(plugin, watcher, &self.all_records(plugin)?);
         }
         Ok(())
@@ -107,5 +127,50 @@ fn send(plugin: &str, watcher: &Weak<RecordWatcher>, event: &RecordEvent) {
             error.source = cause,
             "a plugin failed at an event of its records"
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{ChangeSet, Entry, Op, Options};
+    use dgate_model::resource::Document;
+    use std::sync::Arc;
+
+    fn write(ledger: &Ledger, ids: &[&str], data: u8) {
+        let mut change = ChangeSet::default();
+        for id in ids {
+            let document = Document::new(PLUGIN_RECORDS, "budget", *id, data.into());
+            change.ops.push(Op::Write(Box::new(document)));
+        }
+        let planned = ledger.plan(Entry::now(change, Options::default())).unwrap();
+        ledger.commit(planned).unwrap();
+    }
+
+    #[test]
+    fn a_watcher_gets_a_record_that_is_replaced_before_its_event() {
+        let ledger = &Ledger::in_memory().unwrap();
+        let (sender, seen) = std::sync::mpsc::channel();
+        let watcher: Arc<RecordWatcher> = Arc::new(move |event: &RecordEvent| {
+            if let RecordEvent::Put(record) = event {
+                sender
+                    .send(format!("{}={}", record.id, record.data))
+                    .unwrap();
+            }
+        });
+        ledger
+            .watch_plugin_records("budget", Arc::downgrade(&watcher))
+            .unwrap();
+        std::thread::scope(|scope| {
+            let _busy = ledger.watchers.all.lock();
+            for (ids, data) in [(&["a", "b"][..], 1), (&["b"], 2)] {
+                let before = ledger.last_applied();
+                scope.spawn(move || write(ledger, ids, data));
+                while ledger.last_applied() == before {
+                    std::thread::yield_now();
+                }
+            }
+        });
+        assert_eq!(Vec::from_iter(seen.try_iter()), ["a=1", "b=1", "b=2"]);
     }
 }

@@ -58,3 +58,34 @@ async fn a_restore_in_parts_has_the_certificates_before_their_domains() {
     }
     assert_eq!(world.pebble.ordered(), orders);
 }
+
+#[tokio::test]
+async fn a_gateway_in_use_keeps_its_local_root_and_signs_the_restored_names() {
+    let root = |world: &World| {
+        world.process().wait_for_line("made a local certificate");
+        dgate(world.process(), &["certificate", "root"]).stdout
+    };
+    let mut world = World::new(json!(["lab.localhost"])).await;
+    world.start();
+    let of_lab = root(&world);
+    with_passphrase(&world, &["backup", "backup"]);
+    world.config["storage"]["path"] = "office".into();
+    world.config["resources"] =
+        json!({"domains": [{"name": "office", "patterns": ["office.localhost"]}]});
+    world.start();
+    let trusted = root(&world);
+    let restored = with_passphrase(&world, &["restore", "backup"]);
+    assert!(
+        restored.stderr.contains("local root: not restored"),
+        "{restored:?}"
+    );
+    for name in ["lab.localhost", "office.localhost"] {
+        served(world.ports[1].addr(), &trusted, name, None).await;
+    }
+
+    // The manual has these steps for taking the other root.
+    let record = "plugins.dgate.internal/acme.certificates.sealed/local authority";
+    dgate(world.process(), &["delete", "document", record]);
+    with_passphrase(&world, &["restore", "backup"]);
+    served(world.ports[1].addr(), &of_lab, "office.localhost", None).await;
+}

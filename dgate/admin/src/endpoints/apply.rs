@@ -1,6 +1,7 @@
 //! Applies a bundle as one change, or shows what it or a reload would change.
 
-use super::{deletions, restore};
+use super::deletions;
+use super::restore::{self, Restore};
 use crate::auth::caller;
 use crate::blocking::{commit, run_blocking, run_change};
 use crate::call::{ApiResult, Call, raw_json};
@@ -11,6 +12,7 @@ use dgate_control::{Applied, ChangeSet, Options};
 use dgate_ledger::{self as ledger};
 use dgate_model::config::Format;
 use dgate_model::resource::{Bundle, Identity, Key, read_bundle, read_json_bundle};
+use std::sync::Arc;
 
 /// Maximum length of the name of an owner.
 const MAX_OWNER: usize = 128;
@@ -18,36 +20,30 @@ const MAX_OWNER: usize = 128;
 pub(super) async fn apply(call: Call<ApplyQuery>) -> ApiResult {
     check(&call.query).map_err(ApiError::malformed)?;
     if call.query.reload {
-        return respond(try_reload(call).await?, None).await;
+        return respond(try_reload(call).await?, Vec::new()).await;
     }
-    let (mut bundle, mut deleted) = read(&call)?;
-    let mut identity = read_identity(&call)?;
+    // Commands of earlier releases mark a backup only with the second parameter.
+    let is_backup = call.query.restore || call.query.bypass_document_validation;
     let ledger = call.control().ledger().clone();
     let shared = call.shared.clone();
     let query = call.query.clone();
+    let (mut bundle, mut deleted) = match restore::read_by_item(&call, is_backup).await? {
+        Some(bundle) => (bundle, Vec::new()),
+        None => read(&call)?,
+    };
+    let identity = read_identity(&call)?;
     drop(call);
-    let mut backed_up_keys = identity.as_ref().map(|identity| identity.keys.clone());
-    let mut warning = None;
-    // Commands of earlier releases mark a backup only with the second parameter.
-    if query.restore || query.bypass_document_validation {
-        if query.restore {
-            warning = restore::why_without_identity(&ledger);
-        }
+    let mut restore = Restore::default();
+    if is_backup {
         // `prune` deletes them already.
         if !query.prune {
             deleted = restore::replaced_site(&ledger.committed(), &bundle);
         }
-        let keys = backed_up_keys.clone();
-        let filter = move || restore::without_outdated_records(&ledger, bundle, keys.as_ref());
-        bundle = run_blocking(filter).await?;
+        let is_admin = caller().require_admin("a restore").is_ok();
+        let prepare = move || Restore::prepare(&ledger, bundle, identity, is_admin);
+        (restore, bundle) = run_blocking(prepare).await?;
     } else if query.prune {
         deleted = restore::give_way_to_pruning_site(&ledger.committed(), &mut bundle);
-    }
-    if warning.is_some() {
-        identity = None;
-    }
-    if query.dry_run {
-        backed_up_keys = None;
     }
     let options = Options {
         dry_run: query.dry_run,
@@ -57,7 +53,7 @@ pub(super) async fn apply(call: Call<ApplyQuery>) -> ApiResult {
         unchanged_since: query.unchanged_since,
         owner: query.owner,
         take: query.take,
-        identity: identity.map(Box::new),
+        identity: restore.identity.map(Arc::new),
         part: query.part.map(|part| match part {
             Part::Resources => ledger::Part::Resources,
             Part::Documents => ledger::Part::Documents,
@@ -76,9 +72,7 @@ pub(super) async fn apply(call: Call<ApplyQuery>) -> ApiResult {
     if query.part != Some(Part::Changes) {
         applied = applied.map_err(ApiError::without_errors_of_owners);
     }
-    let applied = applied?;
-    let warning = warning.or_else(|| restore::why_without_key(&applied, &backed_up_keys?));
-    respond(applied, warning).await
+    respond(applied?, restore.warnings).await
 }
 
 /// The identity of the backup that a request restores.
@@ -129,18 +123,9 @@ async fn try_reload(call: Call<ApplyQuery>) -> ApiResult<Applied> {
 }
 
 /// The response to a large dry run takes time.
-async fn respond(applied: Applied, warning: Option<ChangeWarning>) -> ApiResult {
-    let to_text = move || {
-        let Some(warning) = warning else {
-            return applied.to_text();
-        };
-        let mut answer = applied.to_json();
-        let mut warnings = vec![serde_json::json!(warning)];
-        warnings.extend(answer["warnings"].as_array().into_iter().flatten().cloned());
-        answer["warnings"] = warnings.into();
-        answer.to_string()
-    };
-    let text = run_blocking(move || Ok::<_, ApiError>(to_text())).await?;
+async fn respond(applied: Applied, warnings: Vec<ChangeWarning>) -> ApiResult {
+    let warnings = warnings.iter().map(|one| serde_json::json!(one)).collect();
+    let text = run_blocking(move || Ok::<_, ApiError>(applied.to_text_with(warnings))).await?;
     Ok(raw_json(text))
 }
 

@@ -1,16 +1,52 @@
 //! What [`apply`](super::apply) does differently for a backup.
 
-use crate::auth::caller;
-use crate::call::ApiResult;
+use crate::blocking::run_blocking;
+use crate::call::{ApiResult, Call};
 use crate::problem::ApiError;
-use dgate_api::messages::ChangeWarning;
-use dgate_control::{Applied, Ledger, LedgerError};
-use dgate_ledger::Entry;
+use dgate_api::messages::{ApplyQuery, ChangeWarning};
+use dgate_control::{Ledger, LedgerError, has_own_writes};
 use dgate_ledger::inventory::is_throwaway;
-use dgate_model::config::Node;
-use dgate_model::resource::{Bundle, Identity, Key, KeyRing, Kind, Spec, State, is_sealed_record};
+use dgate_ledger::{Entry, is_in_use};
+use dgate_model::config::{Format, Node, parse};
+use dgate_model::resource::{Bundle, Identity, Key, Kind, Spec, State, is_sealed_record};
 use dgate_model::site;
 use serde::Deserialize;
+use serde_json::value::RawValue;
+use std::collections::{BTreeMap, HashSet};
+
+/// Reads the bundle of a backup without a tree of the whole body, which would be larger than the running gateway. `None`
+/// for anything but a valid backup: the usual reader then reports the errors with their places.
+pub(super) async fn read_by_item(
+    call: &Call<ApplyQuery>,
+    is_backup: bool,
+) -> ApiResult<Option<Bundle>> {
+    if !is_backup {
+        return Ok(None);
+    }
+    let body = call.bytes.clone();
+    run_blocking(move || Ok::<_, ApiError>(read_valid_bundle(&body))).await
+}
+
+fn read_valid_bundle(body: &[u8]) -> Option<Bundle> {
+    let mut lists: BTreeMap<&str, &RawValue> = serde_json::from_slice(body).ok()?;
+    lists.remove(Identity::FIELD);
+    let mut bundle = Bundle::new();
+    for kind in Kind::all() {
+        let Some(list) = lists.remove(kind.plural()) else {
+            continue;
+        };
+        let items: Vec<&RawValue> = serde_json::from_str(list.get()).ok()?;
+        let mut seen = HashSet::new();
+        for (index, item) in items.iter().enumerate() {
+            let spec = Spec::read(kind, &parse(item.get(), Format::Json).ok()?, "").ok()?;
+            if !seen.insert(spec.key().path()) {
+                return None;
+            }
+            bundle.push((spec, format!("/{}/{index}", kind.plural())));
+        }
+    }
+    lists.is_empty().then_some(bundle)
+}
 
 /// Reads the identity in the body of a request.
 pub(super) fn read_identity(body: &[u8]) -> ApiResult<Identity> {
@@ -28,37 +64,98 @@ pub(super) fn read_identity(body: &[u8]) -> ApiResult<Identity> {
     Ok(body.identity)
 }
 
-/// The warning if the identity cannot be restored. The resources and documents are restored without it.
-pub(super) fn why_without_identity(ledger: &Ledger) -> Option<ChangeWarning> {
-    let is_upgraded = ledger.log().is_none_or(|log| log.all_know(Entry::RESTORE));
-    // Who sets the key can forge the logins of all namespaces.
-    let reason = if caller().require_admin("a restore").is_err() {
-        "that needs the role `admin`: to get the owners, restore the backup as an admin"
-    } else if !is_upgraded {
-        "a node has an earlier release: to get the owners, upgrade all nodes and restore the backup again"
-    } else {
-        return None;
-    };
-    let detail = format!("not restored, because {reason} before a pipeline runs");
-    Some(warning("key and owners", detail))
+/// What a request restores beside its bundle.
+#[derive(Default)]
+pub(super) struct Restore {
+    pub(super) identity: Option<Identity>,
+    /// They say what is left out.
+    pub(super) warnings: Vec<ChangeWarning>,
 }
 
-/// The warning if a gateway has kept its own key.
-pub(super) fn why_without_key(applied: &Applied, backed_up: &KeyRing) -> Option<ChangeWarning> {
-    if applied.state.keys().current() == backed_up.current() {
-        return None;
+impl Restore {
+    /// Takes out of a backup what this gateway must not get. Blocks.
+    pub(super) fn prepare(
+        ledger: &Ledger,
+        mut bundle: Bundle,
+        identity: Option<Identity>,
+        is_admin: bool,
+    ) -> Result<(Self, Bundle), LedgerError> {
+        // Backups of earlier releases have such records.
+        bundle.retain(|(spec, _)| !is_throwaway(&spec.key()));
+        let has_resources = bundle
+            .iter()
+            .any(|(spec, _)| !matches!(spec, Spec::Document(_)));
+        let has_certificates = bundle.iter().any(|(spec, _)| is_sealed_record(&spec.key()));
+        let mut restore = Self::default();
+        let mut keeps_own = false;
+        if has_resources || has_certificates {
+            if let Some(log) = ledger.log() {
+                // This node may lack a renewal. Without a majority, the restore itself fails.
+                let _ = log.catch_up();
+            }
+            let state = ledger.committed();
+            let key = identity.as_ref().map(|identity| identity.keys.current());
+            let is_own_backup = key == Some(state.keys().current());
+            keeps_own =
+                !is_own_backup && is_in_use(&state, has_own_writes(ledger), identity.as_ref());
+            #[cfg(feature = "run")]
+            {
+                use dgate_acme::RestoreTarget;
+                let target = match (is_own_backup, keeps_own) {
+                    (true, _) => RestoreTarget::Same,
+                    (false, true) => RestoreTarget::InUse,
+                    (false, false) => RestoreTarget::New,
+                };
+                if let Some(detail) = target.root_warning(ledger, &bundle)? {
+                    restore.warn("local root", detail);
+                }
+                bundle = target.without_kept_records(ledger, bundle)?;
+            }
+        }
+        if let Some(identity) = identity {
+            restore.accept_identity(ledger, identity, is_admin);
+        }
+        if keeps_own && restore.identity.is_some() {
+            let detail = "not restored, because this gateway is in use and keeps its own: logins and sticky cookies of the \
+                 backed-up gateway are not valid here";
+            restore.warn("key", detail);
+        }
+        Ok((restore, bundle))
     }
-    let detail = "not restored, because this gateway is in use and keeps its own: logins and sticky cookies of the \
-         backed-up gateway are not valid here";
-    Some(warning("key", detail.to_owned()))
-}
 
-fn warning(part: &str, detail: String) -> ChangeWarning {
-    ChangeWarning {
-        kind: "backup".to_owned(),
-        key: part.to_owned(),
-        detail,
-        ..ChangeWarning::default()
+    /// Takes as much of an identity as the caller may set, and as all nodes know.
+    fn accept_identity(&mut self, ledger: &Ledger, mut identity: Identity, is_admin: bool) {
+        let all_know = |kind| ledger.log().is_none_or(|log| log.all_know(kind));
+        // Who sets the key can forge the logins of all namespaces.
+        if !is_admin || !all_know(Entry::RESTORE) {
+            let reason = if is_admin {
+                "a node has an earlier release: to get the owners, upgrade all nodes and restore the backup again"
+            } else {
+                "that needs the role `admin`: to get the owners, restore the backup as an admin"
+            };
+            self.warn(
+                "key and owners",
+                &format!("not restored, because {reason} before a pipeline runs"),
+            );
+            return;
+        }
+        if !identity.is_basic() && !all_know(Entry::FULL_RESTORE) {
+            identity.make_basic();
+            self.warn(
+                "authors and rollouts",
+                "not restored, because a node has an earlier release",
+            );
+        }
+        self.identity = Some(identity);
+    }
+
+    fn warn(&mut self, part: &str, detail: &str) {
+        self.warnings.push(ChangeWarning {
+            kind: "backup".to_owned(),
+            key: part.to_owned(),
+            detail: detail.to_owned(),
+            ..ChangeWarning::default()
+        });
     }
 }
 
@@ -109,44 +206,4 @@ pub(super) fn give_way_to_pruning_site(state: &State, bundle: &mut Bundle) -> Ve
         return Vec::new();
     }
     replaced
-}
-
-/// Removes the records that must not be restored: outdated certificates, and the throwaway ones that backups of earlier
-/// releases have. Blocks.
-pub(super) fn without_outdated_records(
-    ledger: &Ledger,
-    bundle: Bundle,
-    backed_up: Option<&KeyRing>,
-) -> Result<Bundle, LedgerError> {
-    if let Some(log) = ledger.log()
-        && bundle.iter().any(|(spec, _)| is_sealed_record(&spec.key()))
-    {
-        // This node may lack a renewal. Without a majority, the restore itself fails.
-        let _ = log.catch_up();
-    }
-    let state = ledger.committed();
-    let is_own_backup = backed_up.is_some_and(|keys| keys.current() == state.keys().current());
-    let mut kept = Bundle::with_capacity(bundle.len());
-    for (spec, pointer) in bundle {
-        if !is_throwaway(&spec.key()) && !is_outdated(ledger, &spec, is_own_backup)? {
-            kept.push((spec, pointer));
-        }
-    }
-    Ok(kept)
-}
-
-#[cfg(feature = "run")]
-fn is_outdated(ledger: &Ledger, spec: &Spec, is_own_backup: bool) -> Result<bool, LedgerError> {
-    match spec {
-        Spec::Document(document) => {
-            dgate_acme::has_newer_certificate(ledger, document, is_own_backup)
-        }
-        _ => Ok(false),
-    }
-}
-
-/// Without automatic certificates, nothing is renewed.
-#[cfg(not(feature = "run"))]
-fn is_outdated(_: &Ledger, _: &Spec, _: bool) -> Result<bool, LedgerError> {
-    Ok(false)
 }

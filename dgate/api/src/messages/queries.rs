@@ -132,6 +132,9 @@ pub struct ApplyQuery {
     /// The bundle is from a backup, and has its key and its owners in `x-identity`. `dgate apply` sets this.
     #[serde(default, deserialize_with = "flag")]
     pub restore: bool,
+    /// For admins: accept a body of up to 16 GiB, whatever `admin.max_body` is. `dgate restore` sets this where needed.
+    #[serde(default, deserialize_with = "flag")]
+    pub oversized: bool,
 }
 
 /// A part of the files of an owner.

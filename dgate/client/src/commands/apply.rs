@@ -1,8 +1,11 @@
 //! `dgate apply` sends files as one changeset. [`super::diff`] sends them in the same way, as a dry run.
+//! `dgate restore` is the same for one backup.
 
 use crate::Program;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
+use clap::ValueHint;
 use serde_json::Value;
 
 use super::backup::Passphrase;
@@ -24,6 +27,9 @@ use dgate_api::messages::{Applied, ApplyQuery};
 use dgate_model::config::Duration;
 
 const WHAT: &str = "apply";
+
+/// Time limit for one request of a restore, which may have all resources of a gateway.
+const RESTORE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3600);
 
 /// The files, and what else they stand for.
 #[derive(clap::Args)]
@@ -127,7 +133,8 @@ pub(super) fn send(
                 return Ok(Accepted::Whole(answer));
             }
             let problem = answer.problem();
-            if !(problem.is_too_large() && parts::can_split(merged, query)) {
+            let has_other_way = merged.is_restore() || parts::can_split(merged, query);
+            if !(problem.is_too_large() && has_other_way) {
                 let hint = parts::hint(&problem);
                 return Err(problem.into_failure(what, hint, |error| merged.format_error(error)));
             }
@@ -144,7 +151,12 @@ pub(super) fn send_and_report(
     query: &ApplyQuery,
     wait: Option<Wait>,
 ) -> Result<ExitCode, Failure> {
-    let accepted = send(&client.connection.open()?, what, &merged, query)?;
+    let api = if merged.is_restore() {
+        client.connection.open_within(RESTORE_TIMEOUT)?
+    } else {
+        client.connection.open()?
+    };
+    let accepted = send(&api, what, &merged, query)?;
     drop(merged);
     let applied = Received::<Applied>::new(accepted.json())?;
     warn(&applied.json);
@@ -249,5 +261,50 @@ impl Apply {
             return Err(Failure::usage(WHAT, cause, "nothing was changed"));
         }
         Ok(())
+    }
+}
+
+/// Arguments of `dgate restore`.
+#[derive(clap::Args)]
+pub struct Restore {
+    /// The file from `dgate backup`, or a scheduled backup; `-` for stdin
+    #[arg(value_hint = ValueHint::FilePath)]
+    file: PathBuf,
+    /// Also delete resources that are missing from the backup, in its namespaces, except documents and secrets
+    #[arg(long)]
+    prune: bool,
+    /// Wait at most this long, such as 60s, for a gateway that is starting and for all nodes of a cluster
+    #[arg(long, value_name = "DURATION")]
+    wait: Option<Duration>,
+    #[command(flatten)]
+    passphrase: Passphrase,
+    #[command(flatten)]
+    options: WriteOptions,
+    #[command(flatten)]
+    client: Client,
+}
+
+impl Restore {
+    pub(super) fn run(&self, program: &Program) -> Result<ExitCode, Failure> {
+        let what = "restore";
+        let connection = &self.client.connection;
+        let wait = self.wait.map(|limit| Wait::for_gateway(connection, limit));
+        let wait = wait.transpose()?;
+        let sources = Sources::from_file(self.file.clone());
+        let merged = sources.read(
+            &self.passphrase,
+            program,
+            connection,
+            what,
+            Purpose::Restore,
+        )?;
+        let query = ApplyQuery {
+            dry_run: self.options.dry_run,
+            message: self.options.message.clone(),
+            prune: self.prune,
+            bypass_document_validation: true,
+            ..ApplyQuery::default()
+        };
+        send_and_report(&self.client, what, merged, &query, wait)
     }
 }

@@ -1,4 +1,4 @@
-//! Backups with sensitive fields: `dgate export --with-secrets` creates them, and `apply` and `diff` read them. The
+//! Backups with sensitive fields: `dgate backup` creates them, and `restore`, `apply` and `diff` read them. The
 //! gateway encrypts them, so sensitive data is never sent or stored in clear text. `apply` decrypts them here.
 //! A large backup is a [`stream`], which is never in memory as a whole.
 
@@ -11,6 +11,7 @@ use clap::ValueHint;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
+use super::Client;
 use super::failure::Failure;
 use super::http::{Api, option_or_variable};
 use super::output::print;
@@ -26,8 +27,28 @@ const PASSPHRASE_VARIABLE: &str = "DGATE_BACKUP_PASSPHRASE";
 
 const PASSPHRASE_HINT: &str = "set it with DGATE_BACKUP_PASSPHRASE or --passphrase-file FILE";
 
-const WRONG_PASSPHRASE_HINT: &str =
-    "use the passphrase of the `dgate export --with-secrets` command";
+const WRONG_PASSPHRASE_HINT: &str = "use the passphrase with which the backup was made";
+
+/// Arguments of `dgate backup`.
+#[derive(clap::Args)]
+pub struct Backup {
+    /// The file to write; `-` for stdout
+    #[arg(value_hint = ValueHint::FilePath)]
+    file: PathBuf,
+    #[command(flatten)]
+    passphrase: Passphrase,
+    #[command(flatten)]
+    client: Client,
+}
+
+impl Backup {
+    pub(super) fn run(&self) -> Result<(), Failure> {
+        let api = self.client.connection.open()?;
+        let output = &self.client.output;
+        let quiet = output.quiet || !output.is_for_people();
+        save(&api, "backup", &self.file, &self.passphrase, quiet)
+    }
+}
 
 /// What a backup is sealed with.
 #[derive(Default, clap::Args)]
@@ -129,11 +150,11 @@ fn prompt_for_passphrase(action: &str, prompt: &str) -> Result<Zeroizing<String>
 /// Lets the gateway create an encrypted backup, and writes it to a file. `-` is stdout.
 pub(super) fn save(
     api: &Api,
+    action: &str,
     path: &Path,
     passphrase: &Passphrase,
     quiet: bool,
 ) -> Result<(), Failure> {
-    let action = "export --with-secrets";
     let to_stdout = path == Path::new("-");
     if to_stdout && io::stdout().is_terminal() {
         let cause = "a backup cannot be printed to a terminal";

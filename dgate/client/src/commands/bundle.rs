@@ -46,6 +46,8 @@ pub(super) struct Sources {
 pub(super) enum Purpose {
     /// A change, or its dry run.
     Apply,
+    /// The same for files that must be backups.
+    Restore,
     /// A comparison, which leaves out sensitive fields whose variables are not set.
     Diff { hide_variables: bool },
 }
@@ -112,11 +114,11 @@ fn refuse_module(path: &Path) -> Result<(), ConfigError> {
 /// Converts errors of files into a failure of `what`. The exit code is 1 for unreadable files and 78 for invalid ones.
 pub(super) fn read_failure(what: &str, errors: &[ConfigError]) -> Failure {
     if let [ConfigError::Read { .. }] = errors {
-        return Failure::new(
-            what,
-            &errors[0],
-            "-f names a file or a folder, or `-` for stdin",
-        );
+        let hint = match what {
+            "restore" => "name the file of a backup, or `-` for stdin",
+            _ => "-f names a file or a folder, or `-` for stdin",
+        };
+        return Failure::new(what, &errors[0], hint);
     }
     let lines = errors
         .iter()
@@ -125,6 +127,13 @@ pub(super) fn read_failure(what: &str, errors: &[ConfigError]) -> Failure {
 }
 
 impl Sources {
+    pub(super) fn from_file(path: PathBuf) -> Self {
+        Self {
+            files: vec![path],
+            overlays: Vec::new(),
+        }
+    }
+
     /// Reads and merges bundles, the `resources` of configuration files, and backups. Modules that import files or
     /// packages are bundled. Prints the warnings.
     pub(super) fn read(
@@ -156,6 +165,13 @@ impl Sources {
         let mut is_restore = false;
         for path in &paths {
             match Input::read(path) {
+                Ok(Input::Bytes(bytes))
+                    if matches!(purpose, Purpose::Restore) && !is_backup(&bytes) =>
+                {
+                    let cause = format!("{} is not a backup", name(path));
+                    let hint = "name a file from `dgate backup`; `dgate apply -f FILE` takes bundles and exports";
+                    return Err(Failure::new(what, cause, hint));
+                }
                 Ok(Input::Bytes(bytes)) if !is_backup(&bytes) => match refuse_module(path) {
                     Ok(()) => reader.file(&source(path), &bytes),
                     Err(error) => reader.fail(error),
@@ -174,7 +190,7 @@ impl Sources {
             }
         }
         let (unset, hides) = match purpose {
-            Purpose::Apply => (OnUnsetVariable::Refuse, false),
+            Purpose::Apply | Purpose::Restore => (OnUnsetVariable::Refuse, false),
             Purpose::Diff { hide_variables } => (OnUnsetVariable::Omit, hide_variables),
         };
         let gateway = Gateway::new(program, connection, what);

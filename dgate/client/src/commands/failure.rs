@@ -359,7 +359,7 @@ impl Problem {
                 "this Admin API rejects the request: see admin.allow and admin.watch_only in the gateway's configuration"
             }
             StatusCode::PAYLOAD_TOO_LARGE => {
-                "increase admin.max_body in the gateway's configuration, or start it with DGATE_ADMIN__MAX_BODY=64MiB"
+                "set admin.max_body (DGATE_ADMIN__MAX_BODY) of the gateway above the size of this request, and check the limit of a proxy before it"
             }
             StatusCode::SERVICE_UNAVAILABLE if self.code == "no_quorum" => {
                 "`dgate cluster status` shows the nodes and their problems"

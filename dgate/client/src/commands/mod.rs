@@ -113,7 +113,7 @@ pub enum Command {
     ///
     /// For example: dgate apply -f gateway --overlay production.yaml --owner shop-orders --wait 60s
     ///
-    /// A file can also be a backup from `dgate export --with-secrets`.
+    /// A file can also be a backup from `dgate backup`.
     ///
     /// The exception are documents that are too large for one change: they follow the resources in batches. If that is
     /// interrupted, repeat the command.
@@ -143,9 +143,19 @@ pub enum Command {
     Undo(history::Undo),
     /// Print all resources as a bundle, in YAML or JSON
     ///
-    /// Sensitive fields are left out, and `dgate apply` keeps the stored ones. --with-secrets FILE writes everything to
-    /// an encrypted backup, which `dgate apply -f FILE` restores.
+    /// Sensitive fields are left out, and `dgate apply` keeps the stored ones. --with-secrets FILE is the same as
+    /// `dgate backup FILE`.
     Export(history::Export),
+    /// Write everything to one encrypted file, while the gateway runs
+    ///
+    /// For example: dgate backup gate.backup
+    Backup(backup::Backup),
+    /// Bring a backup into this gateway or a new one
+    ///
+    /// For example: dgate restore gate.backup
+    ///
+    /// All routes change at once. If the command is interrupted, repeat it.
+    Restore(Box<apply::Restore>),
     /// Remove responses from the cache
     Cache {
         #[command(subcommand)]
@@ -199,6 +209,8 @@ impl Command {
             Self::Rollback(rollback) => rollback.run().map(done),
             Self::Undo(undo) => undo.run().map(done),
             Self::Export(export) => export.run().map(done),
+            Self::Backup(backup) => backup.run().map(done),
+            Self::Restore(restore) => restore.run(program),
             Self::Cache { command } => command.run().map(done),
             Self::Certificate { command } => command.run().map(done),
             #[cfg(feature = "cluster")]

@@ -1,8 +1,9 @@
 //! Applies a bundle whose documents are too large for one change: first all resources as one change, then the documents
 //! in batches. A part that was applied already changes nothing, so each part and the whole command can be repeated.
 //!
-//! The records of a backup come before its resources. The gateway would otherwise order the certificates of its domains
-//! again, and plugins would serve without their records.
+//! A backup goes the other way round: its records, its namespaces and collections, its documents, and then all resources
+//! as one change. The gateway would otherwise order the certificates of its domains again, and routes would serve without
+//! their data, such as a list of blocked users.
 //!
 //! Dry runs check the documents of files before the first write. Those of a backup come from a gateway, and need none.
 //!
@@ -25,7 +26,7 @@ use dgate_api::endpoints::APPLY;
 use dgate_api::messages::{Applied, ApplyQuery, Change, Part};
 use dgate_model::config::joined::PackedDocument;
 use dgate_model::config::{Diagnostic, Span};
-use dgate_model::resource::Identity;
+use dgate_model::resource::{Identity, RestoreStage};
 
 /// Maximum size of a batch in bytes, unless one document is larger. Other writes and the heartbeats of a cluster wait
 /// for a batch.
@@ -34,7 +35,7 @@ const MAX_BATCH_BYTES: usize = 1 << 20;
 /// Maximum number of documents in a batch.
 const MAX_BATCH_DOCUMENTS: usize = 1000;
 
-/// Maximum number of documents of files that are sent as one change. The gateway needs about 6 KiB of memory for each.
+/// Maximum number of documents that are sent as one change. The gateway needs about 6 KiB of memory for each.
 const MAX_UNSPLIT_DOCUMENTS: usize = 20_000;
 
 /// Maximum number of changed documents that the result lists.
@@ -69,7 +70,8 @@ fn body<'a>(
 ) -> String {
     let mut body = String::from("{");
     if let Some(identity) = identity {
-        body += &format!("{}:{},", json!(Identity::FIELD), json!(identity));
+        let identity = serde_json::to_string(identity).expect("its maps have texts as keys");
+        body += &format!("{}:{identity},", json!(Identity::FIELD));
     }
     for (kind, items) in lists {
         body += &format!("{}:{items},", json!(kind));
@@ -92,7 +94,7 @@ pub(super) fn can_split(merged: &MergedBundle, query: &ApplyQuery) -> bool {
 
 /// Whether a bundle is sent in parts without trying one change first.
 pub(super) fn must_split(merged: &MergedBundle, query: &ApplyQuery) -> bool {
-    let has_many = merged.documents().len() > MAX_UNSPLIT_DOCUMENTS && !merged.is_restore();
+    let has_many = merged.documents().len() > MAX_UNSPLIT_DOCUMENTS;
     !merged.streamed_documents.is_empty() || has_many && can_split(merged, query)
 }
 
@@ -108,12 +110,19 @@ pub(super) fn send(
     if query.dry_run {
         return parts.run(true);
     }
-    if !merged.is_restore() {
-        parts.run(true)?;
-        note(
-            "the files are too large for one change: applying the resources first, then the documents in batches",
-        );
+    if merged.is_restore() {
+        return parts.restore().map_err(|failure| match parts.written {
+            None => failure,
+            Some(count) => failure.with_second_hint(&format!(
+                "{count} documents are applied, and the routes change in the last step: run the same command again to \
+                 complete it"
+            )),
+        });
     }
+    parts.run(true)?;
+    note(
+        "the files are too large for one change: applying the resources first, then the documents in batches",
+    );
     parts.run(false).map_err(|failure| match parts.written {
         None => failure,
         Some(count) => failure.with_second_hint(&format!(
@@ -148,8 +157,19 @@ struct PartSender<'a> {
     first: Vec<usize>,
     /// The size of a batch. It shrinks if `admin.max_body` is lower.
     batch_bytes: usize,
-    /// The number of applied documents, once the resources are applied.
+    /// The number of applied documents, once something is applied.
     written: Option<usize>,
+    /// The condition for the resources.
+    unchanged_since: Option<u64>,
+}
+
+/// What a request has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Step {
+    /// The namespaces and collections of a backup.
+    Containers,
+    Documents,
+    Resources,
 }
 
 /// The progress of one pass over all parts.
@@ -178,8 +198,9 @@ impl<'a> PartSender<'a> {
         let mut first = Vec::new();
         let mut seen = HashMap::new();
         for (at, document) in merged.documents().iter().enumerate() {
+            let goes_ahead = merged.is_restore() && restore::is_record(document.json());
             let document = &serde_json::from_str(document.json()).unwrap_or(Value::Null);
-            if known.insert(key_path(document, &["collection"])) {
+            if !goes_ahead && known.insert(key_path(document, &["collection"])) {
                 first.push(at);
             }
             // The gateway finds a duplicate only within one batch.
@@ -202,55 +223,69 @@ impl<'a> PartSender<'a> {
             first,
             batch_bytes: MAX_BATCH_BYTES,
             written: None,
+            unchanged_since: query.unchanged_since,
         })
     }
 
     fn run(&mut self, dry_run: bool) -> Result<Value, Failure> {
-        let merged = self.merged;
-        let mut pass = Pass {
-            dry_run,
-            pending: Map::new(),
-            result: json!({"changes": []}),
-            changed: 0,
-            sent: 0,
-        };
-        let is_early = |json: &str| merged.is_restore() && restore::is_record(json);
-        if merged.is_restore() {
-            let mut records = self.documents(is_early)?.peekable();
-            // Nothing is written for a backup whose resources are rejected.
-            if !dry_run && records.peek().is_some() {
-                self.send_resources(true)?;
-            }
-            self.send_in_batches(&mut pass, records)?;
-        }
-        let mut result = self.send_resources(dry_run)?;
-        pass.sent += self.first.len();
+        let mut pass = Pass::new(dry_run, self.send_resources(dry_run)?);
+        pass.sent = self.first.len();
         if dry_run {
-            pass.pending = containers_of_dry_run(merged, &parse(&result)?);
+            pass.pending = containers_of_dry_run(self.merged, &parse(&pass.result)?);
         } else {
             self.written = Some(pass.sent);
         }
-        if let Some(changes) = result["changes"].as_array_mut() {
-            changes.extend_from_slice(table::array_items(&pass.result["changes"]));
-        }
-        pass.result = result;
-        let documents = self.documents(|json| !is_early(json));
+        let documents = self.documents(|_| true);
         let sent = documents.and_then(|documents| self.send_in_batches(&mut pass, documents));
         // The resources are applied, and a second run would not repeat their warnings.
         if sent.is_err() && !dry_run {
             warn(&pass.result);
         }
         sent?;
-        pass.result["unlisted"] = pass.changed.saturating_sub(MAX_LISTED).into();
-        Ok(pass.result)
+        Ok(pass.finish())
+    }
+
+    fn restore(&mut self) -> Result<Value, Failure> {
+        let mut pass = Pass::new(false, json!({"changes": []}));
+        if self.documents(|_| true)?.next().is_some() {
+            // Nothing is written for a backup whose resources are rejected.
+            let tried: Applied = parse(&self.send_resources(true)?)?;
+            self.written = Some(0);
+            // Before the containers, after which a new gateway would take its own local root for the newer one.
+            self.send_in_batches(&mut pass, self.documents(restore::is_record)?)?;
+            let mut documents = self.documents(|json| !restore::is_record(json))?.peekable();
+            if documents.peek().is_some() {
+                pass.add_resources(self.send_containers(&tried)?);
+                self.send_in_batches(&mut pass, documents)?;
+            }
+        }
+        progress::report(&self.merged.progress_text(self.api.base_url()));
+        pass.add_resources(self.send_resources(false)?);
+        Ok(pass.finish())
+    }
+
+    /// Creates what the documents of a backup need. `tried` is the dry run of its resources.
+    fn send_containers(&mut self, tried: &Applied) -> Result<Value, Failure> {
+        let mut containers = containers_of_dry_run(self.merged, tried);
+        // Also the unchanged ones, because a new gateway must take the key before documents make it one in use.
+        containers["collections"] = self.merged.json["collections"].clone();
+        let answer = self.post(&containers, &[], false, Step::Containers)?;
+        let answer = answer.map_err(|problem| self.failure(*problem, &[]))?;
+        // The dry run has checked the condition, and this change must not count against it.
+        let applied: Applied = parse(&answer)?;
+        if !applied.changes.is_empty() && applied.revision == tried.revision + 1 {
+            self.unchanged_since = self.unchanged_since.and(Some(applied.revision));
+        }
+        Ok(answer)
     }
 
     /// Sends the part with the resources, and returns the response.
     fn send_resources(&self, dry_run: bool) -> Result<Value, Failure> {
-        let resources = self.merged.json.as_object().cloned().unwrap_or_default();
+        let none = Map::new();
+        let resources = self.merged.json.as_object().unwrap_or(&none);
         let item = |at: &usize| UnsentDocument::at(self.merged, *at);
         let first: Vec<_> = self.first.iter().map(item).collect();
-        let result = self.post(&resources, &first, dry_run, Part::Resources)?;
+        let result = self.post(resources, &first, dry_run, Step::Resources)?;
         result.map_err(|problem| self.failure(*problem, &first))
     }
 
@@ -303,7 +338,7 @@ impl<'a> PartSender<'a> {
         if items.is_empty() {
             return Ok(());
         }
-        let answer = match self.post(&pass.pending, items, pass.dry_run, Part::Documents)? {
+        let answer = match self.post(&pass.pending, items, pass.dry_run, Step::Documents)? {
             Ok(answer) => answer,
             Err(problem) if problem.is_too_large() && items.len() > 1 => {
                 self.batch_bytes = items.iter().map(|item| item.json.len()).sum::<usize>() / 2;
@@ -340,45 +375,67 @@ impl<'a> PartSender<'a> {
         );
     }
 
-    /// Sends one part, and repeats it while the gateway is unavailable.
+    /// Sends one part. If it is from a backup and cannot be split, it may exceed `admin.max_body`.
     fn post(
         &self,
         resources: &Map<String, Value>,
         items: &[UnsentDocument],
         dry_run: bool,
-        part: Part,
+        step: Step,
     ) -> Result<Result<Value, Box<Problem>>, Failure> {
-        let is_first = matches!(part, Part::Resources);
-        let line = APPLY.line_with_query(&ApplyQuery {
+        let (part, stage) = match step {
+            Step::Containers => (Part::Documents, Some(RestoreStage::Containers)),
+            Step::Documents => (Part::Documents, None),
+            Step::Resources => (Part::Resources, Some(RestoreStage::Resources)),
+        };
+        let mut query = ApplyQuery {
             dry_run,
-            prune: self.query.prune && is_first,
-            // Documents have no revisions, and the first part has changed the resources.
-            unchanged_since: if is_first {
-                self.query.unchanged_since
-            } else {
-                None
-            },
+            prune: self.query.prune && step == Step::Resources,
+            // Documents have no revisions.
+            unchanged_since: self.unchanged_since.filter(|_| step != Step::Documents),
             part: self.query.owner.is_some().then_some(part),
             ..self.query.clone()
-        });
+        };
         let documents = items.iter().map(|item| item.json.as_str());
         let identity = self.merged.identity.as_ref().filter(|_| self.query.restore);
         let identity =
-            identity.map(|all| restore::identity_of_part(all, is_first, documents.clone()));
+            identity.map(|all| restore::identity_of_part(all, stage, resources, documents.clone()));
         let body = body(identity.as_ref(), resources, documents);
-        let deadline = Instant::now() + RETRY_PERIOD;
+        let has_answered = step != Step::Resources || self.written.is_some();
+        let result = self.call_until_available(&query, &body, has_answered)?;
+        let is_too_large = result.as_ref().is_err_and(|problem| problem.is_too_large());
+        let can_split = step == Step::Documents && items.len() > 1;
+        if !is_too_large || can_split || !self.merged.is_restore() {
+            return Ok(result);
+        }
+        // An earlier release refuses the size again, before it reads the parameters.
+        query.oversized = true;
+        self.call_until_available(&query, &body, true)
+    }
+
+    /// Repeats a request while the gateway is unavailable.
+    fn call_until_available(
+        &self,
+        query: &ApplyQuery,
+        body: &str,
+        has_answered: bool,
+    ) -> Result<Result<Value, Box<Problem>>, Failure> {
+        let line = APPLY.line_with_query(query);
+        let mut first_failure = None;
         loop {
             let result = self
                 .api
-                .call_text(&line, Some(body.clone()), None)
+                .call_text(&line, Some(body.to_owned()), None)
                 .map(|answer| answer.json());
             let should_retry = match &result {
                 Ok(Ok(_)) => false,
                 Ok(Err(problem)) => problem.is_temporary(),
                 // A gateway that has answered before may be restarting. Otherwise the address may be wrong.
-                Err(_) => !is_first,
+                Err(_) => has_answered,
             };
-            if !should_retry || Instant::now() > deadline {
+            if !should_retry
+                || first_failure.get_or_insert_with(Instant::now).elapsed() > RETRY_PERIOD
+            {
                 return result;
             }
             progress::report(&format!("{} is unavailable, retrying", self.api.base_url()));
@@ -390,7 +447,7 @@ impl<'a> PartSender<'a> {
     fn failure(&self, problem: Problem, items: &[UnsentDocument]) -> Failure {
         let hint = match self.written {
             None => hint(&problem),
-            Some(_) => "the gateway has rejected a batch of documents",
+            Some(_) => "the gateway has rejected a part",
         };
         problem.into_failure(self.what, hint, |error| {
             let Some(rest) = error.pointer.strip_prefix("/documents/") else {
@@ -427,10 +484,56 @@ impl UnsentDocument {
 }
 
 impl Pass {
+    fn new(dry_run: bool, result: Value) -> Self {
+        Self {
+            dry_run,
+            pending: Map::new(),
+            result,
+            changed: 0,
+            sent: 0,
+        }
+    }
+
+    fn finish(mut self) -> Value {
+        self.result["unlisted"] = self.changed.saturating_sub(MAX_LISTED).into();
+        self.result
+    }
+
+    /// Adds the response to a change of resources. A namespace that an earlier one has created is listed once.
+    fn add_resources(&mut self, mut answer: Value) {
+        self.result["revision"] = answer["revision"].take();
+        self.add_warnings(table::array_items(&answer["warnings"]).iter());
+        if let Some(changes) = self.result["changes"].as_array_mut()
+            && let Value::Array(mut added) = answer["changes"].take()
+        {
+            let namespaces = changes
+                .iter()
+                .filter(|change| change["kind"] == "namespace");
+            let listed: HashSet<_> = namespaces.map(|change| &change["key"]).collect();
+            added
+                .retain(|change| change["kind"] != "namespace" || !listed.contains(&change["key"]));
+            changes.append(&mut added);
+        }
+    }
+
+    /// Adds the warnings that earlier parts have not had.
+    fn add_warnings<'a>(&mut self, warnings: impl Iterator<Item = &'a Value>) {
+        let known = table::array_items(&self.result["warnings"]);
+        let added: Vec<_> = warnings
+            .filter(|one| !known.contains(one))
+            .cloned()
+            .collect();
+        if !added.is_empty() {
+            self.result["warnings"] = [known, &added].concat().into();
+        }
+    }
+
     /// Adds the response to a batch to the result.
     fn add_response(&mut self, answer: &Value, items: &[UnsentDocument]) -> Result<(), Failure> {
         self.result["revision"] = answer["revision"].clone();
         self.sent += items.len();
+        let warnings = table::array_items(&answer["warnings"]).iter();
+        self.add_warnings(warnings.filter(|one| one["kind"] == "backup"));
         // An older gateway does not return the new documents, and a diff cannot find them in a large backup.
         let mut sent: Option<HashMap<_, _>> = None;
         for json in table::array_items(&answer["changes"]) {

@@ -1,15 +1,19 @@
-//! What [`apply`](super::apply) sends for a backup beside its resources and documents: the key and the owners.
+//! What [`apply`](super::apply) sends for a backup beside its resources and documents: its identity.
 
 use http::StatusCode;
 use serde::Deserialize;
+use serde_json::{Map, Value};
 
 use super::bundle::MergedBundle;
 use super::failure::Failure;
 use super::http::Api;
 use super::output::note;
+use super::table::array_items;
 use dgate_api::endpoints::APPLY;
 use dgate_api::messages::ApplyQuery;
-use dgate_model::resource::{Identity, Key, Ownership, PLUGIN_RECORDS};
+use dgate_model::resource::{
+    Authorship, Identity, Key, Kind, Ownership, PLUGIN_RECORDS, RestoreStage,
+};
 
 /// The fields of a document in a backup, without its data.
 #[derive(Deserialize)]
@@ -50,22 +54,54 @@ pub(super) fn sends_identity(
     Ok(is_known)
 }
 
-/// The part of an identity that a request with these documents needs.
+/// The part of an identity that a request with these resources and documents needs. One with only documents has no `stage`.
 pub(super) fn identity_of_part<'a>(
     identity: &Identity,
-    has_resources: bool,
+    stage: Option<RestoreStage>,
+    resources: &Map<String, Value>,
     documents: impl Iterator<Item = &'a str>,
 ) -> Identity {
     let mut part = Identity::new(identity.keys.clone());
-    if has_resources {
+    part.stage = stage;
+    if stage.is_some() {
         part.resources.clone_from(&identity.resources);
         part.deleted.clone_from(&identity.deleted);
-        part.credentials.clone_from(&identity.credentials);
+        part.past
+            .deleted_declarations
+            .clone_from(&identity.past.deleted_declarations);
     }
-    for head in documents.filter_map(read_head) {
+    if stage == Some(RestoreStage::Resources) {
+        part.credentials.clone_from(&identity.credentials);
+        part.past.rollouts.clone_from(&identity.past.rollouts);
+    }
+    for kind in Kind::all() {
+        for item in resources
+            .get(kind.plural())
+            .into_iter()
+            .flat_map(array_items)
+        {
+            let namespace = item["namespace"].as_str().unwrap_or("default");
+            let name = item["name"].as_str().unwrap_or_default();
+            let key = match kind {
+                Kind::Namespace => Key::namespace(name),
+                _ => Key::new(kind, namespace, name),
+            };
+            if let Some(authorship) = identity.authorship(&key) {
+                part.set_authorship(&key, authorship.clone());
+            }
+        }
+    }
+    for json in documents {
+        let Some(head) = read_head(json) else {
+            continue;
+        };
         let key = Key::document(&head.namespace, &head.collection, &head.id);
         let holder = head.owner.or_else(|| identity.holder(&key).cloned());
         part.set_holder(&key, holder.unwrap_or_default());
+        let listed = identity.authorship(&key).cloned();
+        if let Some(authorship) = listed.or_else(|| serde_json::from_str::<Authorship>(json).ok()) {
+            part.set_authorship(&key, authorship);
+        }
     }
     part
 }

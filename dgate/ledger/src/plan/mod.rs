@@ -8,6 +8,7 @@ mod restore;
 mod undeclared;
 
 pub use owners::is_reference;
+pub use restore::is_in_use;
 
 use super::change::{Change, Op, Options, Part};
 use super::referrers::referrers;
@@ -185,7 +186,8 @@ pub(super) fn plan(
         plan.reconcile_file(declaration)?;
     }
     plan.reconcile_owner(withdrawn)?;
-    if may_change_keys && let Some(identity) = &options.identity {
+    let identity = options.identity.as_ref().filter(|_| may_change_keys);
+    if let Some(identity) = identity {
         plan.restore_identity(identity)?;
     }
     plan.check_changes()?;
@@ -199,9 +201,14 @@ pub(super) fn plan(
     if !plan.changes.is_empty() {
         plan.seal(entry.change.updated_by());
     }
-    let warnings = plan.credential_warnings();
+    let mut warnings = plan.credential_warnings();
+    if let Some(identity) = identity {
+        plan.restore_authors(identity);
+        warnings.extend(plan.restore_rollouts(identity));
+    }
     let differs = !plan.changes.is_empty()
         || !plan.redeclared.is_empty()
+        || plan.next.rollouts().len() != current.rollouts().len()
         || plan.next.keys() != current.keys();
     Ok(Planned {
         is_urgent: false,

@@ -7,14 +7,44 @@ use crate::change::Change;
 use crate::entry::decode_key;
 use crate::{Rejection, inventory};
 use dgate_model::problem::Warning;
-use dgate_model::resource::{Identity, Key, Kind, Ownership, PLUGIN_RECORDS};
+use dgate_model::resource::rollout::Status;
+use dgate_model::resource::{Identity, Key, Kind, Ownership, PLUGIN_RECORDS, RestoreStage, State};
 use std::collections::BTreeSet;
+
+/// Whether a gateway has more than it got at its first start, from a file like that of the backed-up gateway. Documents
+/// do not raise the revision, so the caller finds out about them.
+pub fn is_in_use(state: &State, has_own_documents: bool, identity: Option<&Identity>) -> bool {
+    if state.revision() == 0 {
+        return false;
+    }
+    if has_own_documents || state.revision() > 1 || !state.rollouts().is_empty() {
+        return true;
+    }
+    let is_from_file = state
+        .all()
+        .all(|(_, stored)| stored.updated_by.as_deref() == Some(Ownership::FILE));
+    if !is_from_file {
+        return true;
+    }
+    let Some(identity) = identity else {
+        return false;
+    };
+    let keys = state.all().map(|(key, _)| key);
+    let mut declared = keys.filter(|key| key.kind != Kind::Namespace).peekable();
+    let was_in_file = |key| matches!(identity.holder(key), Some(Ownership::File(_)));
+    declared.peek().is_some() && !declared.any(was_in_file)
+}
 
 impl Plan<'_> {
     /// Takes the keys of a backup. This comes after the operations.
     pub(super) fn restore_identity(&mut self, identity: &Identity) -> Result<(), Rejection> {
         let own = self.current.keys();
-        if own.current() == identity.keys.current() || self.is_in_use(identity) {
+        let has_the_key = own.current() == identity.keys.current();
+        if has_the_key && identity.stage == Some(RestoreStage::Resources) {
+            self.delete_resources_again(identity)?;
+        }
+        let has_own_documents = self.options.findings.has_own_documents;
+        if has_the_key || is_in_use(self.current, has_own_documents, Some(identity)) {
             self.next.set_keys(own.with(&identity.keys));
             return Ok(());
         }
@@ -23,7 +53,11 @@ impl Plan<'_> {
         } else {
             self.next.set_keys(identity.keys.clone());
         }
-        self.delete_again(&identity.deleted)?;
+        let documents = deleted_keys(identity).filter(|key| key.kind == Kind::Document);
+        self.documents.extend(documents.map(DocumentOp::Delete));
+        if identity.stage != Some(RestoreStage::Containers) {
+            self.delete_resources_again(identity)?;
+        }
         // The key is part of the state hash and of the snapshot, so it needs a revision.
         if self.changes.is_empty() {
             let key = Key::namespace("default");
@@ -32,26 +66,57 @@ impl Plan<'_> {
         Ok(())
     }
 
-    /// Whether the gateway has more than it got at its first start, from a file like that of the backed-up gateway.
-    fn is_in_use(&self, identity: &Identity) -> bool {
-        let state = self.current;
-        if state.revision() == 0 {
-            return false;
+    /// Gives the written resources their authors and times. This comes after the revision is sealed.
+    pub(super) fn restore_authors(&mut self, identity: &Identity) {
+        let keeps_key = self.next.keys().current() == self.current.keys().current();
+        for Change { key, .. } in &self.changes {
+            let Some(mut authorship) = identity.authorship(key).cloned() else {
+                continue;
+            };
+            // With another time of creation, a namespace would lose its caches and the memory of its modules.
+            if keeps_key
+                && key.kind == Kind::Namespace
+                && let Some(stored) = self.current.get(key)
+            {
+                authorship.created_at = stored.created_at;
+            }
+            for change in &mut authorship.manual_changes {
+                change.revision = self.next.revision();
+            }
+            authorship.assign(&mut self.next, key);
         }
-        // Documents do not raise the revision.
-        if self.options.findings.has_own_documents {
-            return true;
+    }
+
+    /// Takes the rollouts of a backup, unless the gateway has its own with these ids. Warns of those that do not go on.
+    pub(super) fn restore_rollouts(&mut self, identity: &Identity) -> Vec<Warning> {
+        let own = self.current.rollouts();
+        let revision = self.next.revision();
+        let mut warnings = Vec::new();
+        for mut rollout in identity.past.rollouts.iter().cloned() {
+            let id = rollout.id;
+            let is_known = own
+                .get(&id)
+                .is_some_and(|known| known.created_at == rollout.created_at);
+            if rollout.is_active() && !is_known {
+                rollout.status = Status::Aborted;
+                rollout.reason =
+                    Some("it was in progress at the time of a restored backup".to_owned());
+                rollout.updated_at = self.now;
+                warnings.push(Warning {
+                    key: Key::namespace(&rollout.settings.namespace),
+                    detail: format!(
+                        "rollout {id} was in progress at the time of the backup, which has only the live version: start the rollout again"
+                    ),
+                });
+            }
+            if own.is_empty() {
+                // The revisions of the backed-up gateway mean nothing in this history.
+                rollout.base_revision = revision;
+                rollout.revision = rollout.revision.and(Some(revision));
+                self.next.put_rollout(rollout);
+            }
         }
-        let is_from_file = state
-            .all()
-            .all(|(_, stored)| stored.updated_by.as_deref() == Some(Ownership::FILE));
-        if state.revision() > 1 || !is_from_file || !state.rollouts().is_empty() {
-            return true;
-        }
-        let keys = state.all().map(|(key, _)| key);
-        let mut declared = keys.filter(|key| key.kind != Kind::Namespace).peekable();
-        let was_in_file = |key| matches!(identity.holder(key), Some(Ownership::File(_)));
-        declared.peek().is_some() && !declared.any(was_in_file)
+        warnings
     }
 
     /// Whether stored digests or encrypted records may need the present key.
@@ -68,12 +133,14 @@ impl Plan<'_> {
     }
 
     /// Deletes what the configuration file has created at the first start, and the backed-up gateway had deleted.
-    fn delete_again(&mut self, deleted: &[String]) -> Result<(), Rejection> {
+    fn delete_resources_again(&mut self, identity: &Identity) -> Result<(), Rejection> {
         let mut resources = BTreeSet::new();
-        for key in deleted.iter().filter_map(|text| decode_key(text).ok()) {
-            if key.kind == Kind::Document {
-                self.documents.push(DocumentOp::Delete(key));
-            } else if self.next.get(&key).is_some() && !self.located.contains_key(&key) {
+        for key in deleted_keys(identity) {
+            let is_from_start = self
+                .next
+                .get(&key)
+                .is_some_and(|stored| stored.revision <= 1);
+            if is_from_start && !self.located.contains_key(&key) {
                 resources.insert(key);
             }
         }
@@ -94,4 +161,11 @@ impl Plan<'_> {
         let present = self.current.get(key).map(|stored| stored.holder());
         identity.restored_holder(key, &present.unwrap_or_default())
     }
+}
+
+fn deleted_keys(identity: &Identity) -> impl Iterator<Item = Key> {
+    identity
+        .deleted
+        .iter()
+        .filter_map(|text| decode_key(text).ok())
 }

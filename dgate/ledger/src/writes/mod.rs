@@ -13,7 +13,7 @@ use dgate_core::json_schema::can_explain;
 use dgate_model::config::{Diagnostic, Span, join, shortened};
 use dgate_model::problem::Warning;
 use dgate_model::resource::PLUGIN_RECORDS;
-use dgate_model::resource::{Document, Increment, Key, Kind, Spec, State, Stored};
+use dgate_model::resource::{Authorship, Document, Increment, Key, Kind, Spec, State, Stored};
 use dgate_store::Batch;
 use jsonschema::Validator;
 use std::collections::{BTreeMap, HashMap};
@@ -174,6 +174,8 @@ impl<'a> Writes<'a> {
         let Some(ttl) = self.validate(&document, &data, pointer) else {
             return Ok(());
         };
+        // A restored document may be older than the `ttl` of its collection.
+        let ttl = ttl.filter(|_| self.restored_authorship(&key).is_none());
         let expires_at = document.expires_at.or_else(|| self.expiry_after(ttl?));
         let head = self.store(key, versions, data, expires_at);
         if let Some(claim) = claim {
@@ -208,6 +210,10 @@ impl<'a> Writes<'a> {
         Ok(())
     }
 
+    fn restored_authorship(&self, key: &Key) -> Option<&Authorship> {
+        self.entry.options.identity.as_ref()?.authorship(key)
+    }
+
     fn expiry_after(&self, ttl: Duration) -> Option<OffsetDateTime> {
         self.entry.at.checked_add(ttl.try_into().ok()?)
     }
@@ -224,7 +230,7 @@ impl<'a> Writes<'a> {
         let file = declared
             .or_else(|| current.as_ref()?.head.file.as_ref())
             .cloned();
-        let head = DocumentHead {
+        let mut head = DocumentHead {
             version: current.as_ref().map_or(0, |existing| existing.head.version) + 1,
             revision: self.index,
             owner: current
@@ -236,6 +242,11 @@ impl<'a> Writes<'a> {
             expires_at,
             file,
         };
+        if let Some(authorship) = self.restored_authorship(&key) {
+            head.created_at = authorship.created_at;
+            head.updated_at = authorship.updated_at;
+            head.updated_by.clone_from(&authorship.updated_by);
+        }
         let versions = self.written.documents.entry(key).or_default();
         versions.stored = stored;
         let record = Box::new(DocumentRecord { head, data });

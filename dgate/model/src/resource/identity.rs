@@ -2,10 +2,11 @@
 //!
 //! The plain text of a backup starts with a bundle in JSON, whose first member is `"documents": IDENTITY`. The list of
 //! documents follows as a second member with the same name. Earlier releases reject unknown names, and take the last of
-//! two equal ones, so they read the bundle alone. In a streamed backup, each document has its holder in the field `owner`,
-//! which they ignore too.
+//! two equal ones, so they read the bundle alone. In a streamed backup, each document has its holder and its authorship in
+//! read-only fields, which they ignore too.
 
-use super::{Key, KeyRing, Kind, Ownership, Spec};
+use super::rollout::Rollout;
+use super::{Authorship, FileDigest, Key, KeyRing, Kind, Ownership, Spec, State};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -31,6 +32,39 @@ pub struct Identity {
     /// When the credentials of consumers were added, in their order. Earlier releases reject that in a bundle.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub credentials: BTreeMap<String, Vec<CreationTime>>,
+    #[serde(default, skip_serializing_if = "Past::is_empty")]
+    pub past: Past,
+    /// Set in the requests of a restore whose documents go between two changes of resources.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stage: Option<RestoreStage>,
+}
+
+/// What a gateway remembers of earlier changes, apart from its revisions. Earlier releases ignore it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Past {
+    /// For resources and documents.
+    pub authors: BTreeMap<String, Authorship>,
+    /// Without candidates and webhooks. Their versions keep a rejected change of the configuration file away.
+    pub rollouts: Vec<Rollout>,
+    /// What the configuration file declares for the keys in [`Identity::deleted`].
+    pub deleted_declarations: BTreeMap<String, FileDigest>,
+}
+
+impl Past {
+    fn is_empty(&self) -> bool {
+        self.authors.is_empty() && self.rollouts.is_empty() && self.deleted_declarations.is_empty()
+    }
+}
+
+/// One of the two changes of resources in a restore with many documents.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RestoreStage {
+    /// The namespaces and collections for the documents. No route may change yet.
+    Containers,
+    /// All resources.
+    Resources,
 }
 
 /// When a credential was added. `None` if it is as old as its consumer.
@@ -49,7 +83,30 @@ impl Identity {
             documents: BTreeMap::new(),
             deleted: Vec::new(),
             credentials: BTreeMap::new(),
+            past: Past::default(),
+            stage: None,
         }
+    }
+
+    /// Whether it has only what all releases with identities know.
+    pub fn is_basic(&self) -> bool {
+        self.past.is_empty() && self.stage.is_none()
+    }
+
+    /// Removes what is not [basic](Self::is_basic).
+    pub fn make_basic(&mut self) {
+        self.past = Past::default();
+        self.stage = None;
+    }
+
+    /// Notes who has written a resource or a document.
+    pub fn set_authorship(&mut self, key: &Key, authorship: Authorship) {
+        self.past.authors.insert(key.to_string(), authorship);
+    }
+
+    /// Who had written a resource or a document.
+    pub fn authorship(&self, key: &Key) -> Option<&Authorship> {
+        self.past.authors.get(&key.to_string())
     }
 
     /// Adds the identity of a second backup. The current key stays.
@@ -59,6 +116,7 @@ impl Identity {
         self.resources.extend(other.resources);
         self.documents.extend(other.documents);
         self.credentials.extend(other.credentials);
+        self.past.authors.extend(other.past.authors);
         self
     }
 
@@ -120,12 +178,24 @@ impl Identity {
         (wins && holder != present).then(|| holder.clone())
     }
 
-    /// The plain text of a backup up to its first document. `resources` is a bundle without documents. The caller adds
-    /// the documents and `]}`.
-    pub fn backup_head(&self, resources: &serde_json::Map<String, serde_json::Value>) -> String {
-        let mut head = format!(r#"{{"documents":{},"#, json!(self));
-        for (kind, items) in resources {
-            head += &format!("{}:{items},", json!(kind));
+    /// The plain text of a backup up to its first document. The caller adds the documents and `]}`.
+    pub fn backup_head(&self, state: &State) -> String {
+        let identity = serde_json::to_string(self).expect("its maps have texts as keys");
+        let mut head = format!(r#"{{"documents":{identity},"#);
+        for kind in Kind::all() {
+            // One at a time, because a tree of all resources is many times larger than their text.
+            let mut resources = state.of_kind(kind).peekable();
+            if resources.peek().is_some() {
+                head += &format!("{}:[", json!(kind.plural()));
+            }
+            while let Some((_, stored)) = resources.next() {
+                head += &stored.spec.to_json_with_sensitive().to_string();
+                head += if resources.peek().is_some() {
+                    ","
+                } else {
+                    "],"
+                };
+            }
         }
         head + r#""documents":["#
     }

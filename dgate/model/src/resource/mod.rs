@@ -51,7 +51,7 @@ pub use document::{Document, MAX_ID};
 pub use domain::{Domain, Mtls};
 pub use env::Env;
 pub use env::EnvValue;
-pub use identity::Identity;
+pub use identity::{Identity, RestoreStage};
 pub use increment::Increment;
 pub(crate) use module::SourceTooLarge;
 pub use module::{
@@ -64,8 +64,8 @@ pub use route::{Route, TrailingSlash};
 pub use secret::{MAX_SECRET, Secret};
 pub use service::{Balancing, Endpoint, LoadBalancer, Service};
 pub use shared_map::SharedMap;
+pub use state::{Authorship, FileDigest, KeyRing, ManualChange, Owner, Ownership, StateKey};
 pub use state::{DigestKey, State, Stored};
-pub use state::{FileDigest, KeyRing, ManualChange, Owner, Ownership, StateKey};
 pub use stream::{Stream, StreamTls};
 pub use timestamp::rfc3339;
 

@@ -162,6 +162,9 @@ impl Journal {
         // A node repeats a page if it does not know whether that has arrived. So does a restore.
         let is_repeated = !self.advance(&page);
         if page.position.process == self.process {
+            if self.is_from_earlier_round(&page) && self.accounts.record_again() {
+                self.note_change();
+            }
             return;
         }
         let now = now();
@@ -177,6 +180,13 @@ impl Journal {
         if page.node == self.node().unwrap_or_default() && self.accounts.record_again() {
             self.note_change();
         }
+    }
+
+    /// Whether a newer page has had the place of this one in the ring, so that only a restore can have written it.
+    fn is_from_earlier_round(&self, page: &Page) -> bool {
+        let positions = self.positions.lock();
+        let last = positions.get(&page.node).map_or(0, |last| last.number);
+        last.saturating_sub(page.position.number) >= SHARDS as u64
     }
 
     /// Notes the position of a page. Returns false if it is not the newest one of its node.

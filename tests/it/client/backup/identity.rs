@@ -118,8 +118,14 @@ async fn a_configuration_file_goes_on_after_a_restore() {
     send(&old, "DELETE", "route/default/old", Value::Null).await;
     send(&old, "DELETE", "document/default/notes/sample", Value::Null).await;
     let backup = back_up(&old);
-    for (case, first_file) in [("file first", file.clone()), ("backup first", json!({}))] {
-        let new = Process::start(config(first_file));
+    let mut in_parts = config(file.clone());
+    in_parts["admin"] = json!({"max_body": "1KiB"});
+    for (case, first) in [
+        ("file first", config(file.clone())),
+        ("in parts", in_parts),
+        ("backup first", config(json!({}))),
+    ] {
+        let new = Process::start(first);
         assert!(
             !restore(&new, &backup).contains("warning: backup"),
             "{case}"
@@ -131,11 +137,9 @@ async fn a_configuration_file_goes_on_after_a_restore() {
         let ann = send(&new, "GET", "consumer/default/ann", Value::Null).await;
         assert_eq!(ann["groups"], json!(["gold"]), "{case}");
         assert_rotated(&new, case).await;
-        if case == "file first" {
-            assert_eq!(status(&new, "/old").await, 404);
-            let notes = send(&new, "GET", "document?namespace=default", Value::Null).await;
-            assert_eq!(notes["items"].as_array().unwrap().len(), 1);
-        }
+        assert_eq!(status(&new, "/old").await, 404, "{case}");
+        let notes = send(&new, "GET", "document?namespace=default", Value::Null).await;
+        assert_eq!(notes["items"].as_array().unwrap().len(), 1, "{case}");
     }
 }
 
@@ -309,4 +313,13 @@ async fn earlier_releases_find_only_a_bundle_in_a_backup() {
     )
     .await;
     assert_eq!(records["items"], json!([]));
+}
+
+#[tokio::test]
+async fn a_restored_gateway_is_in_use_although_a_file_is_the_author_of_all_that_it_has() {
+    let [first, second] =
+        [(); 2].map(|()| back_up(&Process::start(json!({"resources": shop(true)}))));
+    let new = Process::start(json!({}));
+    restore(&new, &first);
+    assert!(restore(&new, &second).contains("keeps its own"));
 }

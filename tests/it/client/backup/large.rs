@@ -91,6 +91,8 @@ async fn large_backups_are_streamed_verified_and_restored_in_parts() {
     assert_eq!(restored["documents"].as_array().unwrap().len(), 21);
     let owned = send(&to, "GET", "document/default/links/owned", Value::Null).await;
     assert_eq!(owned["owner"], "shop");
+    let before = send(&from, "GET", "document/default/links/owned", Value::Null).await;
+    assert_eq!(owned["updated_at"], before["updated_at"]);
     assert!(restored == export(&from).await);
 
     // A download that ends early without an error does not replace the last backup.
@@ -183,6 +185,7 @@ fn repeats_a_part_after_a_leader_change_and_says_how_to_go_on_after_a_failure() 
     let (server, place) = scripted(vec![
         bad(413, "body_too_large"),
         good(),
+        good(),
         bad(503, "unconfirmed"),
         bad(503, "no_quorum"),
         good(),
@@ -195,5 +198,63 @@ fn repeats_a_part_after_a_leader_change_and_says_how_to_go_on_after_a_failure() 
         "run the same command again",
     ];
     fails(&place, &["apply", "-f", "b"], 1, &says);
-    assert_eq!(server.received(2), server.received(4));
+    assert_eq!(server.received(3), server.received(5));
+}
+
+#[tokio::test]
+async fn routes_above_max_body_arrive_together_and_after_their_documents() {
+    let from = limited("1KiB");
+    apply(
+        &from,
+        json!({"collections": [{"name": "big"}], "documents": documents(3, 10)}),
+    )
+    .await;
+    // Alone, this route would serve the paths of the others without a login.
+    send(
+        &from,
+        "PUT",
+        "route/default/all",
+        json!({"paths": ["/**"], "plugins": ["mock"]}),
+    )
+    .await;
+    for id in 0..20 {
+        let route = json!({"paths": [format!("/{id}")], "plugins": ["key-auth", "mock"]});
+        send(&from, "PUT", &format!("route/default/r{id}"), route).await;
+    }
+    let to = limited("1KiB");
+    let place = operator(&to).file("b", &back_up(&from));
+    assert!(does(&place, &["diff", "-f", "b"]).contains("+ route default/r19"));
+    let listed = does(&place, &["apply", "-f", "b", "--expect", "0"]);
+    assert!(
+        listed.rfind("+ document").unwrap() < listed.find("+ route").unwrap(),
+        "{listed}"
+    );
+    let last = send(&to, "GET", "revision/2", Value::Null).await;
+    assert_eq!(last["change_count"], 21);
+}
+
+#[tokio::test]
+async fn only_an_admin_can_exceed_max_body() {
+    let keys = json!([{"name": "ops", "key": "the-key-of-the-admin"}, {"name": "dev", "key": "the-key-of-the-editor", "role": "editor"}]);
+    let gateway = Process::start(
+        json!({"admin": {"max_body": "1KiB", "auth": {"type": "key", "keys": keys}}}),
+    );
+    for (key, path, status) in [
+        ("the-key-of-the-editor", "apply?oversized=true", 413),
+        ("the-key-of-the-admin", "apply", 413),
+        ("the-key-of-the-admin", "rollout?oversized=true", 413),
+        ("the-key-of-the-admin", "apply?oversized=true", 200),
+    ] {
+        let body = json!({"secrets": [{"name": "long", "data": "x".repeat(2000)}]});
+        let path = format!("/api/v1/{path}");
+        let answer = call(
+            gateway.admin_addr(),
+            "POST",
+            &path,
+            &[("x-dgate-key", key)],
+            Some(body),
+        )
+        .await;
+        assert_eq!(answer.status, status, "{key}, {path}");
+    }
 }

@@ -4,6 +4,7 @@ mod identity;
 mod large;
 mod moment;
 mod reports;
+mod rollouts;
 
 use super::*;
 use dgate_tests::gateway::call;
@@ -240,7 +241,7 @@ async fn read_only_clients_get_no_backup() {
 }
 
 #[tokio::test]
-async fn reports_documents_above_max_body() {
+async fn documents_above_max_body_come_only_from_a_backup() {
     let from = Process::start(json!({"admin": {"max_body": "16MiB"}}));
     apply(
         &from,
@@ -257,7 +258,13 @@ async fn reports_documents_above_max_body() {
         .variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE)
         .file("b.dgate", &sealed);
     let says = ["more than admin.max_body: 524288", "DGATE_ADMIN__MAX_BODY"];
-    fails(&other, &["apply", "-f", "b.dgate"], 1, &says);
+    let export = does(&place, &["export", "-o", "json"]);
+    other.write("export.json", &export);
+    fails(&other, &["apply", "-f", "export.json"], 1, &says);
+    fails(&other, &["restore", "export.json"], 1, &["is not a backup"]);
+    // A module can write such documents, whatever the limit of the Admin API is.
+    does(&other, &["restore", "b.dgate"]);
+    assert!(does(&other, &["export", "-o", "json"]) == export);
 }
 
 #[tokio::test]

@@ -104,6 +104,13 @@ async fn all_that_is_stored_is_backed_up_or_declared_throwaway() {
         "documents": [{"collection": "c", "id": "owned", "data": 2, "expires_at": "2099-01-01T00:00:00Z"}],
     });
     succeeds(&old, "POST", "apply?owner=shop", Some(files)).await;
+    succeeds(
+        &old,
+        "PATCH",
+        "module/default/m",
+        Some(json!({"tags": ["by-hand"]})),
+    )
+    .await;
     let rollout =
         json!({"changes": {"routes": [route("new")]}, "steps": ["50%"], "sticky": "none"});
     succeeds(&old, "POST", "rollout", Some(rollout)).await;
@@ -129,6 +136,10 @@ async fn all_that_is_stored_is_backed_up_or_declared_throwaway() {
         match (found.item, found.fate) {
             (Item::Records(_), Fate::Throwaway(_)) => assert_eq!(restored, None, "{place:?}"),
             (_, Fate::Throwaway(_)) => {}
+            // They have the numbers of revisions, so `history.rs` compares them.
+            (Item::Keys("rollout/") | Item::Field("manual_changes"), _) => {
+                assert!(restored.is_some(), "{place:?}")
+            }
             _ if SEALED.contains(&&*place.1) => assert!(restored.is_some(), "{place:?}"),
             _ => assert_eq!(restored, Some(&found.value), "{place:?}"),
         }
@@ -163,6 +174,7 @@ fn all_keys_and_collections_in_the_sources_are_listed() {
     }
     let collections = [
         strings("acme/src/records.rs", "\"acme."),
+        strings("ledger/src/pieces.rs", "const COLLECTION"),
         strings("control/src/schedule.rs", "const CLAIM_COLLECTION"),
     ];
     for name in collections.concat() {

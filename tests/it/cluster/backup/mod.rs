@@ -1,5 +1,6 @@
 //! Backups of a cluster, and restores into one.
 
+mod history;
 mod inventory;
 mod seeded;
 
@@ -99,4 +100,39 @@ async fn all_nodes_get_a_restore_through_a_follower_and_so_does_a_later_member()
     assert!(String::from_utf8_lossy(&plain).contains(r#""data":"private""#));
     let shown = does(&operator(&third), &["get", "secret", "token"]);
     assert!(shown.contains("shop"), "{shown}");
+}
+
+#[tokio::test]
+async fn a_large_restore_reaches_all_nodes_as_one_change_or_not_at_all() {
+    let old = Process::start(json!({}));
+    // Escapes and characters of several bytes lie at the ends of the pieces.
+    let text = "\"\\\n€".repeat(40_000);
+    for name in ["a", "b", "c", "d", "e"] {
+        let route = json!({"paths": [format!("/{name}")], "plugins": [{"name": "mock", "config": {"body": text}}]});
+        change(&old, &format!("route/default/{name}"), route).await;
+    }
+    let backup = back_up(&old).await;
+    let [first, second] = voters().await;
+    change(
+        &first,
+        "route/default/rival",
+        json!({"paths": ["/e"], "plugins": ["mock"]}),
+    )
+    .await;
+    let place = operator(&second).file("backup", &backup);
+    let refused = place.run(&["restore", "backup"]);
+    assert!(refused.stderr.contains("rival"), "{refused:?}");
+    assert_eq!(get(first.addr(), "/a").await.status, 404);
+
+    let restored = does(&place, &["restore", "backup", "--prune", "--wait", "60s"]);
+    assert!(restored.contains("revision 2"), "{restored}");
+    let pieces = "document?namespace=plugins.dgate.internal&consistent=true";
+    for node in [&first, &second] {
+        assert_eq!(state_hash(node).await, state_hash(&old).await);
+        assert!(get(node.addr(), "/e").await.text() == text);
+        assert_eq!(
+            insist(node, "GET", pieces, None).await.json()["items"],
+            json!([])
+        );
+    }
 }

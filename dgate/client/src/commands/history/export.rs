@@ -30,7 +30,13 @@ impl Export {
     pub(in crate::commands) fn run(&self) -> Result<(), Failure> {
         if let Some(path) = &self.with_secrets {
             let api = self.client.connection.open()?;
-            return backup::save(&api, path, &self.passphrase, self.client.output.quiet);
+            return backup::save(
+                &api,
+                "export --with-secrets",
+                path,
+                &self.passphrase,
+                self.client.output.quiet,
+            );
         }
         let line = EXPORT.line_with_query(&ExportQuery {
             namespace: self.namespace.clone(),

@@ -1,6 +1,7 @@
 //! The keys of a state. A new gateway makes one, and a restore can bring others.
 
 use super::{DigestKey, State};
+use crate::resource::Spec;
 use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use hmac::{Hmac, KeyInit, Mac};
 use serde::{Deserialize, Serialize};
@@ -61,6 +62,12 @@ impl KeyRing {
     /// All keys, beginning with the current one.
     pub fn all(&self) -> impl Iterator<Item = &StateKey> {
         once(&self.current).chain(self.others.iter())
+    }
+
+    /// The [version](State::version) of a resource under each key.
+    pub fn versions<'a>(&'a self, spec: &'a Spec) -> impl Iterator<Item = String> + 'a {
+        self.all()
+            .map(|key| State::new(DigestKey(key.0)).version(spec))
     }
 
     /// Whether it has more than the current key.

@@ -1,10 +1,12 @@
 //! The configuration resources of one revision. Only `control` changes it.
 
+mod authorship;
 mod hash;
 mod keys;
 mod owner;
 mod rollouts;
 
+pub use authorship::Authorship;
 pub use keys::{KeyRing, StateKey};
 pub use owner::{ManualChange, Owner, Ownership};
 

@@ -1,0 +1,193 @@
+//! Takes a change of any size through the log of a cluster, as a restore needs it.
+//!
+//! The written form of the entry is cut into pieces, which reach all nodes as encrypted records. A small last entry
+//! names them, and each node puts them together. So the change stays atomic. Several changes would not do: between them,
+//! an open route could get the requests of a protected one that is still missing.
+//!
+//! The text has a line for the entry without its operations, and then one for each operation.
+
+use super::entry::WrittenOp;
+use super::{
+    Applied, ChangeSet, Command, Entry, Ledger, LedgerError, Log, MAX_DATA, Op, Options, Rejection,
+    StoredDocument, Unreadable, clock, to_bytes,
+};
+use data_encoding::HEXLOWER;
+use dgate_model::resource::{Document, Key, PLUGIN_RECORDS};
+use sha2::{Digest, Sha256};
+use std::iter::once;
+use time::{Duration, OffsetDateTime};
+
+pub(super) const COLLECTION: &str = "dgate.pieces.sealed";
+
+/// Escapes can double the text of a piece, and the encryption adds a third.
+const PIECE_BYTES: usize = MAX_DATA / 3;
+
+const PIECES_PER_ENTRY: usize = 4;
+
+/// A smaller change needs no pieces.
+const ENTRY_BYTES: usize = PIECES_PER_ENTRY * PIECE_BYTES;
+
+/// How long the pieces of an interrupted change stay.
+const LIFETIME: Duration = Duration::hours(2);
+
+/// Proposes an entry, in pieces if it is large. All members must know its kind and [`Entry::FULL_RESTORE`]. Blocks.
+///
+/// # Errors
+/// As for [`Log::propose`].
+pub fn propose(ledger: &Ledger, log: &dyn Log, mut entry: Entry) -> Result<Applied, Rejection> {
+    let ops = std::mem::take(&mut entry.change.ops);
+    let mut upload = Upload {
+        ledger,
+        log,
+        started_at: clock::now(),
+        ids: Vec::new(),
+    };
+    let lines = ops.iter().map(|op| to_bytes(&WrittenOp::encode(op)));
+    let sent = upload.send_if_large(once(entry.to_bytes()).chain(lines));
+    if sent.is_ok() && upload.ids.is_empty() {
+        entry.change.ops = ops;
+        return log.propose(entry);
+    }
+    drop(ops);
+    let command = Command::Assemble(upload.ids.clone());
+    let last = Entry::with_command(command, entry.change, Options::default());
+    let outcome = sent.and_then(|()| log.propose(last));
+    // An unconfirmed entry may still need its pieces.
+    if !matches!(outcome, Err(Rejection::Unconfirmed)) {
+        upload.delete_pieces();
+    }
+    outcome
+}
+
+struct Upload<'a> {
+    ledger: &'a Ledger,
+    log: &'a dyn Log,
+    started_at: OffsetDateTime,
+    /// The pieces so far. An id ends with the hash of its text, because editors can write records too.
+    ids: Vec<String>,
+}
+
+impl Upload<'_> {
+    fn send_if_large(&mut self, lines: impl Iterator<Item = Vec<u8>>) -> Result<(), Rejection> {
+        let mut unsent = String::new();
+        for line in lines {
+            unsent += &String::from_utf8_lossy(&line);
+            unsent.push('\n');
+            let mut rest = unsent.as_str();
+            while rest.len() > ENTRY_BYTES {
+                rest = self.send_start(rest)?;
+            }
+            let sent = unsent.len() - rest.len();
+            unsent.drain(..sent);
+        }
+        let mut rest = unsent.as_str();
+        while !self.ids.is_empty() && !rest.is_empty() {
+            rest = self.send_start(rest)?;
+        }
+        Ok(())
+    }
+
+    /// Sends one entry with pieces from the start of a text, and returns the rest.
+    fn send_start<'t>(&mut self, mut text: &'t str) -> Result<&'t str, Rejection> {
+        let upload = self.started_at.unix_timestamp_nanos();
+        let mut change = ChangeSet::default();
+        while !text.is_empty() && change.ops.len() < PIECES_PER_ENTRY {
+            let (piece, rest) = text.split_at(text.floor_char_boundary(PIECE_BYTES));
+            let id = format!("{upload}-{}-{}", self.ids.len(), hash(piece));
+            // A bare text could look as if it were encrypted already.
+            let data = serde_json::json!([piece]);
+            let mut document = Document::new(PLUGIN_RECORDS, COLLECTION, id.as_str(), data);
+            document.expires_at = Some(self.started_at + LIFETIME);
+            change.ops.push(Op::Write(Box::new(document)));
+            self.ids.push(id);
+            text = rest;
+        }
+        let entry = Entry::now(change, Options::default());
+        self.ledger.admit(&entry)?;
+        self.log.propose(entry)?;
+        Ok(text)
+    }
+
+    fn delete_pieces(&self) {
+        for ids in self.ids.chunks(PIECES_PER_ENTRY) {
+            let change = ChangeSet {
+                ops: ids.iter().map(|id| Op::Delete(key(id))).collect(),
+                ..ChangeSet::default()
+            };
+            // The others expire.
+            if self
+                .log
+                .propose(Entry::now(change, Options::default()))
+                .is_err()
+            {
+                return;
+            }
+        }
+    }
+}
+
+/// The entry that a [`Command::Assemble`] stands for. Any other entry is returned as it is.
+///
+/// # Errors
+/// A piece is missing or changed, which all nodes find alike, or the store cannot be read.
+pub fn assemble(ledger: &Ledger, last: Entry) -> Result<Entry, Rejection> {
+    let Command::Assemble(ids) = &last.command else {
+        return Ok(last);
+    };
+    let mut whole: Option<Entry> = None;
+    let mut line = String::new();
+    for id in ids {
+        for part in read_piece(ledger, id, last.at)?.split_inclusive('\n') {
+            line += part;
+            if !line.ends_with('\n') {
+                continue;
+            }
+            match &mut whole {
+                None => {
+                    whole = Some(Entry::from_bytes(line.as_bytes()).map_err(LedgerError::from)?)
+                }
+                Some(entry) => entry.change.ops.push(read_operation(&line)?),
+            }
+            line.clear();
+        }
+    }
+    Ok(Entry {
+        index: last.index,
+        at: last.at,
+        position: last.position,
+        ..whole.ok_or_else(incomplete)?
+    })
+}
+
+fn read_operation(line: &str) -> Result<Op, LedgerError> {
+    let written: WrittenOp =
+        serde_json::from_str(line).map_err(|error| Unreadable::new("entry", error))?;
+    Ok(written.decode()?)
+}
+
+fn read_piece(ledger: &Ledger, id: &str, now: OffsetDateTime) -> Result<String, Rejection> {
+    let Some((record, true)) = ledger.document_record(&key(id), now)? else {
+        return Err(incomplete());
+    };
+    #[cfg_attr(not(feature = "seal"), expect(unused_mut))]
+    let mut stored = StoredDocument::from_record(key(id), record);
+    #[cfg(feature = "seal")]
+    ledger.reveal(&mut stored);
+    match serde_json::from_str::<[String; 1]>(&stored.data) {
+        Ok([piece]) if id.ends_with(&hash(&piece)) => Ok(piece),
+        _ => Err(incomplete()),
+    }
+}
+
+fn incomplete() -> Rejection {
+    let detail = "a piece of this large change has expired or was changed, so nothing was applied: send it again";
+    Rejection::invalid("", detail)
+}
+
+fn key(id: &str) -> Key {
+    Key::document(PLUGIN_RECORDS, COLLECTION, id)
+}
+
+fn hash(piece: &str) -> String {
+    HEXLOWER.encode(&Sha256::digest(piece))
+}

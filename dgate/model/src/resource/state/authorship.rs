@@ -1,0 +1,45 @@
+//! Who has written a resource or a document, and when. A backup has this, so that a restore is not taken for the author.
+
+use super::{ManualChange, State, Stored};
+use crate::resource::Key;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use time::OffsetDateTime;
+
+/// The fields have the names of the read-only fields in the Admin API.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Authorship {
+    #[serde(with = "time::serde::rfc3339")]
+    pub created_at: OffsetDateTime,
+    #[serde(with = "time::serde::rfc3339")]
+    pub updated_at: OffsetDateTime,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub updated_by: Option<Arc<str>>,
+    /// A document has none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub manual_changes: Vec<ManualChange>,
+}
+
+impl From<&Stored> for Authorship {
+    fn from(stored: &Stored) -> Self {
+        Self {
+            created_at: stored.created_at,
+            updated_at: stored.updated_at,
+            updated_by: stored.updated_by.clone(),
+            manual_changes: stored.manual_changes.to_vec(),
+        }
+    }
+}
+
+impl Authorship {
+    /// Gives it to a resource, if the state has that.
+    pub fn assign(self, state: &mut State, key: &Key) {
+        let Some(stored) = state.resources.get_mut(key).map(Arc::make_mut) else {
+            return;
+        };
+        stored.created_at = self.created_at;
+        stored.updated_at = self.updated_at;
+        stored.updated_by = self.updated_by;
+        stored.manual_changes = self.manual_changes.into();
+    }
+}

@@ -1,0 +1,79 @@
+//! What a restore does to rollouts: those of the gateway, and those in the backup.
+
+use super::*;
+use dgate_tests::client::poll_until;
+
+fn route(name: &str, text: &str) -> Value {
+    json!({"name": name, "paths": [format!("/{name}")], "plugins": [{"name": "mock", "config": {"body": text}}]})
+}
+
+fn says(text: &str) -> Value {
+    json!({"routes": [route("a", text)]})
+}
+
+async fn roll_out(gateway: &Process, changes: &Value) {
+    let rollout = json!({"changes": changes, "steps": ["50%", "hold"]});
+    send(gateway, "POST", "rollout", rollout).await;
+}
+
+#[tokio::test]
+async fn each_change_that_ends_a_rollout_says_so() {
+    let gateway = Process::start(json!({}));
+    apply(&gateway, says("yesterday")).await;
+    let place = operator(&gateway).file("backup", &back_up(&gateway));
+    let commands = [
+        "restore backup",
+        "put route a paths=/b plugins.mock.body=b",
+        "delete route a",
+        "rollback 1",
+        "diff -f backup",
+    ];
+    for (id, command) in (1..).zip(commands) {
+        apply(&gateway, says("today")).await;
+        roll_out(&gateway, &says("candidate")).await;
+        let done = ends(place.run(&Vec::from_iter(command.split(' '))), 0);
+        assert!(
+            done.stderr.contains(&format!("ends rollout {id}")),
+            "{command}: {done:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_change_of_the_file_that_has_not_passed_its_rollout_stays_away() {
+    let config = |resources: &Value| json!({"storage": {"path": "data"}, "resources": resources});
+    let file = json!({"routes": [route("a", "bad"), route("added", "bad")]});
+    let old = Process::start(config(&says("good")));
+    roll_out(&old, &file).await;
+    let running = back_up(&old);
+    send(&old, "POST", "rollout/1/abort", Value::Null).await;
+    let aborted = back_up(&old);
+    for (case, backup, first_file) in [
+        ("running", &running, json!({})),
+        ("backup first", &aborted, json!({})),
+        ("file first", &aborted, file.clone()),
+        (
+            "in use",
+            &aborted,
+            json!({"collections": [{"name": "other"}]}),
+        ),
+    ] {
+        let new = Process::start(config(&first_file));
+        let warnings = restore(&new, backup);
+        assert_eq!(
+            warnings.contains("rollout 1 was in progress"),
+            case == "running",
+            "{warnings}"
+        );
+        new.reload(config(&file));
+        let new = new.kill().serve(&[]);
+        let get = async |path| call(new.addr(), "GET", path, &[], None).await;
+        assert_eq!(get("/a").await.text(), "good", "{case}");
+        assert_eq!(get("/added").await.status, 404, "{case}");
+        new.reload(config(&says("corrected")));
+        poll_until(PATIENCE, case, async || {
+            get("/a").await.text() == "corrected"
+        })
+        .await;
+    }
+}

@@ -1,0 +1,248 @@
+//! Several people make a random history with every kind of stored thing. After a restore, the Admin API must show the same.
+
+use super::*;
+use data_encoding::{BASE64, HEXLOWER};
+use dgate::resource::Kind;
+use fastrand::Rng;
+use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
+
+const AUTHORS: [&str; 3] = ["ann", "bob", "eve"];
+const RESTORER: &str = "ops";
+const ROUNDS: usize = 3;
+
+/// A restore is a new change in the history of its gateway, so these numbers start again.
+const NUMBERS: [&str; 3] = ["revision", "base_revision", "version"];
+
+fn key_of(user: &str) -> String {
+    format!("the-admin-key-of-{user}")
+}
+
+async fn gateway(max_body: &str, is_cluster: bool) -> Process {
+    let users = AUTHORS.into_iter().chain([RESTORER]);
+    let keys: Vec<_> = users
+        .map(|name| json!({"name": name, "key": key_of(name)}))
+        .collect();
+    let mut config = json!({"storage": {"path": "data"}, "admin": {"max_body": max_body, "auth": {"type": "key", "keys": keys}}});
+    if is_cluster {
+        config["node"] = json!({"id": 1});
+        config["cluster"] = json!({"listen": free_address(), "secret": SECRET, "bootstrap": true});
+    }
+    let process = Process::start(config);
+    ready(&process).await;
+    process
+}
+
+/// `line` has the method and the path.
+async fn request(process: &Process, user: &str, line: &str, body: Value) -> Reply {
+    let (method, path) = line.split_once(' ').unwrap();
+    let body = Some(body).filter(|body| !body.is_null());
+    let path = format!("/api/v1/{path}");
+    call(
+        process.admin_addr(),
+        method,
+        &path,
+        &[("x-dgate-key", &key_of(user))],
+        body,
+    )
+    .await
+}
+
+fn route(name: &str, body: u32) -> Value {
+    json!({"name": name, "paths": [format!("/{name}")], "plugins": [{"name": "mock", "config": {"body": body.to_string()}}]})
+}
+
+fn pipeline_files() -> Value {
+    json!({
+        "namespaces": [{"name": "default"}, {"name": "shop"}],
+        "collections": [{"name": "c"}, {"namespace": "shop", "name": "c"}],
+        "documents": [{"collection": "c", "id": "hits", "data": 0}],
+        "secrets": [{"name": "token", "data": "first"}],
+        "consumers": [{"name": "app", "credentials": [{"key": "the-first-key-of-the-app"}]}],
+        "services": [{"name": "db", "urls": ["tcp://127.0.0.1:9"]}],
+        "routes": [route("owned", 0), route("rolled", 0)],
+    })
+}
+
+/// One request for each kind of write. Some are rejected in some states.
+fn writes(random: &mut Rng, round: usize) -> Vec<(String, Value)> {
+    let n = random.u32(..);
+    let id = random.u8(..3);
+    let text = format!("${{HOME}} \"ü\"\n{n}");
+    let hash = HEXLOWER.encode(&Sha256::digest(&text));
+    let assets =
+        json!({"files": {"/a.txt": hash}, "contents": {&hash: BASE64.encode(text.as_bytes())}});
+    let source = format!("export const requestHandler = () => new Response('{n}');");
+    let ending = if random.bool() { "promote" } else { "abort" };
+    vec![
+        (
+            "PUT namespace/shop".into(),
+            json!({"tags": [n.to_string()], "plugins": ["key-auth"]}),
+        ),
+        (
+            format!("PUT domain/shop/d{id}"),
+            json!({"patterns": [format!("h{n}.test")]}),
+        ),
+        (
+            format!("PUT service/shop/s{id}"),
+            json!({"urls": [format!("http://127.0.0.1:9/{n}")]}),
+        ),
+        (
+            format!("PUT stream/default/t{id}"),
+            json!({"ports": [5000 + u16::from(id)], "service": "db"}),
+        ),
+        (
+            format!("PUT module/shop/m{id}"),
+            json!({"source": source, "assets": assets}),
+        ),
+        (format!("PUT route/shop/r{id}"), route(&format!("r{id}"), n)),
+        (
+            format!("DELETE route/shop/r{}", random.u8(..3)),
+            Value::Null,
+        ),
+        ("PUT route/default/owned".into(), route("owned", n)),
+        ("PUT secret/default/token".into(), json!({"data": text})),
+        (
+            "POST consumer/default/app/credential".into(),
+            json!({"key": format!("another-key-of-the-app-{n}")}),
+        ),
+        (
+            "PUT collection/shop/c".into(),
+            json!({"ttl": (round > 0).then_some("30d")}),
+        ),
+        (format!("PUT document/shop/c/{n}"), json!({"data": text})),
+        (
+            format!("PUT document/default/c/{id}"),
+            json!({"data": n, "expires_at": "2099-01-01T00:00:00Z"}),
+        ),
+        (
+            format!("DELETE document/default/c/{}", random.u8(..3)),
+            Value::Null,
+        ),
+        (
+            "POST document/default/c/hits/increment".into(),
+            json!({"by": n}),
+        ),
+        (
+            format!("PUT document/plugins.dgate.internal/oidc/{id}"),
+            json!({"data": n}),
+        ),
+        (
+            format!("PUT document/plugins.dgate.internal/acme.certificates.sealed/{id}"),
+            json!({"data": n}),
+        ),
+        (
+            "POST rollout".into(),
+            json!({"changes": {"routes": [route("rolled", n)]}, "steps": ["50%", "hold"], "sticky": "none"}),
+        ),
+        (
+            format!("POST rollout/{}/{ending}", round.max(1)),
+            Value::Null,
+        ),
+    ]
+}
+
+async fn make_history(process: &Process, seed: u64) {
+    let mut random = Rng::with_seed(seed);
+    let first = request(process, "ann", "POST apply?owner=shop", pipeline_files()).await;
+    assert_eq!(first.status, 200, "{}", first.text());
+    for round in 0..ROUNDS {
+        let mut all = writes(&mut random, round);
+        if round == 1 {
+            all.push(("POST rollback".into(), json!({"to": random.u8(1..8)})));
+        }
+        random.shuffle(&mut all);
+        for (line, body) in all {
+            let answer = request(process, random.choice(AUTHORS).unwrap(), &line, body).await;
+            let is_expected = answer.status < 300 || [404, 409].contains(&answer.status);
+            assert!(is_expected, "seed {seed}: {line}: {}", answer.text());
+        }
+    }
+    // A restore ends a rollout in progress, which `client::backup::rollouts` tests.
+    for id in 1..=ROUNDS {
+        request(
+            process,
+            "bob",
+            &format!("POST rollout/{id}/abort"),
+            Value::Null,
+        )
+        .await;
+    }
+}
+
+fn make_comparable(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(make_comparable),
+        Value::Object(fields) => {
+            fields.retain(|name, _| !NUMBERS.contains(&name.as_str()));
+            fields.values_mut().for_each(make_comparable);
+        }
+        // `inventory.rs` and the tests of certificates compare the content.
+        Value::String(text) if text.starts_with("sealed:") => text.clear(),
+        _ => {}
+    }
+}
+
+/// The responses about stored things, by their requests.
+async fn observe(process: &Process) -> BTreeMap<String, Value> {
+    let others = [
+        "document?namespace=plugins.dgate.internal",
+        "consumer/default/app/credential",
+        "rollout",
+        "export",
+        "access",
+    ];
+    let paths = Kind::all().map(Kind::singular).chain(others);
+    let reads = paths.map(|path| (format!("GET {path}"), Value::Null));
+    // It shows the changes by hand, and which first values the owner would leave alone.
+    let next_run = (
+        "POST apply?owner=shop&dry_run=true".to_owned(),
+        pipeline_files(),
+    );
+    let mut shown = BTreeMap::new();
+    for (line, body) in reads.chain([next_run]) {
+        let answer = request(process, RESTORER, &line, body).await;
+        assert_eq!(answer.status, 200, "{line}: {}", answer.text());
+        let mut json = answer.json();
+        assert_ne!(json["items"], json!([]), "nothing is stored for {line}");
+        make_comparable(&mut json);
+        shown.insert(line, json);
+    }
+    let revisions = request(process, RESTORER, "GET revision", Value::Null).await;
+    let hash = revisions.json()["items"][0]["state_hash"].take();
+    assert!(hash.is_string());
+    shown.insert("the hash, which covers the secrets".to_owned(), hash);
+    shown
+}
+
+#[tokio::test]
+async fn a_random_history_looks_the_same_after_a_restore() {
+    let first_seed = std::env::var("DGATE_SEED").map_or(0, |text| text.parse().unwrap());
+    // With the small limit, the restore goes in parts.
+    let cases = [("64MiB", false), ("1KiB", true)];
+    for (seed, (max_body, is_cluster)) in (first_seed..).zip(cases) {
+        let old = gateway(max_body, false).await;
+        make_history(&old, seed).await;
+        let at = |process| operator(process).variable("DGATE_ADMIN_KEY", &key_of(RESTORER));
+        let backup = does(&at(&old), &["backup", "-"]);
+        let new = gateway(max_body, is_cluster).await;
+        let place = at(&new).file("backup", &backup);
+        does(&place, &["restore", "backup"]);
+        let again = does(&place, &["restore", "backup", "--dry-run"]);
+        // Records that have arrived before the key would be encrypted again.
+        let changed = again
+            .lines()
+            .filter(|line| !line.starts_with("nothing") && !line.contains(".sealed/"));
+        assert!(changed.count() == 0, "seed {seed}: {again}");
+        let new = new.kill().serve(&[]);
+        ready(&new).await;
+        let restored = observe(&new).await;
+        for (line, before) in observe(&old).await {
+            assert_eq!(
+                restored[&line].to_string(),
+                before.to_string(),
+                "seed {seed}: {line}"
+            );
+        }
+    }
+}
