@@ -12,6 +12,7 @@ mod client;
 mod cluster;
 mod control;
 mod core;
+mod counters;
 mod gateway;
 mod js;
 mod plugins;

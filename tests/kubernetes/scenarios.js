@@ -253,6 +253,19 @@ async function values(step) {
     return rendered.match(/dgate\.yaml: \|\n(( {4}.*\n)*)/)[1];
   };
 
+  await step("counters come from a value or a Secret, and a change restarts the pods", async () => {
+    const counters = { redis: "redis://valkey" };
+    assert.doesNotMatch(await configuration({}), /counters/);
+    const prefixed = await configuration({ counters, config: { counters: { prefix: "shop" } } });
+    assert.match(prefixed, /counters:\s+prefix: shop\s+redis: redis:\/\/valkey/);
+    const fromSecret = await render({ counters: { existingSecret: "valkey" } });
+    assert.match(fromSecret, /redis: \$\{COUNTERS_REDIS_URL\}/);
+    assert.match(fromSecret, /name: COUNTERS_REDIS_URL\s+valueFrom: .*name: "valkey", key: url/);
+    const checksum = async (values) => (await render(values)).match(/restart-checksum: (.*)/)[1];
+    assert.notEqual(await checksum({ counters }), await checksum({}));
+    await assert.rejects(render({ counters: { ...counters, existingSecret: "valkey" } }), /exclude each other/);
+  });
+
   await step("errors name the value", async () => {
     for (const [values, error] of [
       [{ mode: "clustre" }, /mode.*single.*stateless.*cluster/],

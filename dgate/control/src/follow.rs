@@ -76,7 +76,7 @@ impl Control {
     /// The token buckets of the plugins.
     #[doc(hidden)]
     pub fn quota(&self) -> dgate_core::quota::Quota {
-        self.writer.lock().compiler.quota.clone()
+        self.quota.clone()
     }
 
     /// The DNS servers of the services.

@@ -92,6 +92,7 @@ use writer::{Activation, CompileOutcome, Writer};
 pub struct Control {
     ledger: Arc<Ledger>,
     registry: Arc<Registry>,
+    quota: dgate_core::quota::Quota,
     writer: Mutex<Writer>,
     snapshot: Arc<ArcSwap<Snapshot>>,
     /// The `sequence` of the current snapshot.
@@ -307,6 +308,7 @@ impl Control {
         let empty = Arc::new(Snapshot::default());
         Self {
             registry: compiler.registry().clone(),
+            quota: compiler.quota.clone(),
             revisions: watch::Sender::new(ledger.published().revision()),
             ledger,
             writer: Mutex::new(Writer::new(compiler, empty.clone())),

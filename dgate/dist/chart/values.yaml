@@ -96,6 +96,14 @@ cluster:
   # Or an issuer of cert-manager, such as `{name: dgate-ca}`. Each of its certificates can join the cluster.
   issuerRef: {}
 
+# The Redis or Valkey server through which pods share the limits with `scope: cluster`. Set one of these two.
+# Further fields, such as `prefix`, go under `config.counters`.
+counters:
+  # Its URL, such as `redis://:${REDIS_PASSWORD}@valkey:6379/0`, with that variable in `env`.
+  redis: ""
+  # A Secret whose entry `url` has the URL.
+  existingSecret: ""
+
 shutdown:
   # Time for which a stopping pod accepts connections, until Services and load balancers have removed it.
   drainSeconds: 5

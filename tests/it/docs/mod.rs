@@ -17,7 +17,7 @@ use dgate_tests::process::Place;
 use serde_json::{Map, Value};
 
 /// The sections of the configuration file that have their own table. A section comes before the one that contains it.
-const SECTIONS: [&str; 9] = [
+const SECTIONS: [&str; 10] = [
     "proxy.limits",
     "proxy.tls",
     "proxy",
@@ -27,6 +27,7 @@ const SECTIONS: [&str; 9] = [
     "log",
     "telemetry",
     "cluster",
+    "counters",
 ];
 
 const TABLE_HEAD: &str = "| Field | Type | Default | Description |\n| --- | --- | --- | --- |\n";

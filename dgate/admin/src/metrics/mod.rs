@@ -108,6 +108,9 @@ pub fn publish(gateway: &Gateway, status: &Status, logs: &LogRing) {
         gauge!("dgate_backup_last_success_timestamp_seconds").set(newest as f64);
         gauge!("dgate_backup_due_timestamp_seconds").set(backups.next_at.unix_timestamp() as f64);
     }
+    if let Some(store) = control.quota().store() {
+        gauge!("dgate_counters_redis_up").set(u8::from(store.failure().is_none()));
+    }
     if let Some(lines) = logs.unwritten() {
         counter!("dgate_log_lines_dropped_total").absolute(lines);
     }

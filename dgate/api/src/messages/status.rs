@@ -59,7 +59,7 @@ pub struct StatusProblem {
     pub severity: String,
     #[schemars(extend("enum" = [
         "proxy", "configuration", "storage", "cluster", "traffic", "endpoints", "circuits", "certificates", "rollouts",
-        "backups", "owners", "telemetry",
+        "backups", "owners", "telemetry", "counters",
     ]))]
     pub subject: String,
     pub summary: String,

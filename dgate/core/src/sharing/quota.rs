@@ -1,4 +1,4 @@
-//! Token buckets that all nodes of a cluster share. A plugin finds the [`Quota`] in its `Setup`, and takes
+//! Token buckets that several gateways share, in a cluster or through Redis. A plugin finds the [`Quota`] in its `Setup`, and takes
 //! tokens from it in batches.
 //!
 //! ```
@@ -54,19 +54,82 @@ pub trait Source: Send + Sync + 'static {
     }
 }
 
+/// An amount for the account of a budget.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct Charge {
+    /// The key of the account, which is the same on all gateways.
+    pub account: u128,
+    /// From now on, what is spent falls by this much in a second.
+    pub rate: f64,
+    /// What is added.
+    pub amount: f64,
+    /// Nothing is added if more than this is spent.
+    pub ceiling: f64,
+}
+
+/// A server that keeps the buckets, and also the accounts of budgets. The gateway has a copy of the accounts that it uses.
+#[doc(hidden)]
+pub trait Store: Source {
+    /// Whether the copy of an account is recent enough for a decision.
+    fn is_current(&self, account: u128) -> bool;
+
+    /// Renews the copy, in a limited time. A new one starts with `spent_earlier`, which falls at `rate`.
+    fn load(&self, account: u128, rate: f64, spent_earlier: f64) -> BoxFuture<()>;
+
+    /// What is spent according to the copy.
+    fn spent(&self, account: u128) -> f64;
+
+    /// Charges the copy now, and the server soon. Returns what was spent before.
+    fn charge(&self, charge: Charge) -> f64;
+
+    /// Whether a shutdown should wait a moment.
+    fn has_unsent_changes(&self) -> bool;
+
+    /// Why the gateway counts alone, if it does.
+    fn failure(&self) -> Option<String>;
+}
+
 /// The shared buckets of a gateway. The cluster starts after the first plugins, so the source can appear later.
 #[derive(Clone, Default)]
-pub struct Quota(Arc<AssertUnwindSafe<OnceLock<Box<dyn Source>>>>);
+pub struct Quota(Arc<AssertUnwindSafe<Sources>>);
+
+#[derive(Default)]
+struct Sources {
+    cluster: OnceLock<Box<dyn Source>>,
+    store: OnceLock<Box<dyn Store>>,
+}
 
 impl Quota {
     /// Sets the source for all clones. A second call does nothing.
     pub fn connect(&self, source: impl Source) {
-        let _ = self.0.set(Box::new(source));
+        let _ = self.0.cluster.set(Box::new(source));
     }
 
-    /// The source, if the gateway is part of a cluster.
+    /// The source, if the gateway has `counters` or is part of a cluster. With both, it is that of `counters`.
     pub fn source(&self) -> Option<&dyn Source> {
-        self.0.get().map(|source| &**source)
+        match self.store() {
+            Some(store) => Some(store),
+            None => self.0.cluster.get().map(|source| &**source),
+        }
+    }
+
+    /// Sets the store for all clones, before the first plugin is created.
+    #[doc(hidden)]
+    pub fn set_store(&self, store: impl Store) {
+        let _ = self.0.store.set(Box::new(store));
+    }
+
+    /// The store, if the gateway has `counters`.
+    #[doc(hidden)]
+    pub fn store(&self) -> Option<&dyn Store> {
+        self.0.store.get().map(|store| &**store)
+    }
+
+    /// The id of this node, in a cluster.
+    #[doc(hidden)]
+    pub fn node(&self) -> Option<u64> {
+        self.0.cluster.get().map(|source| source.node())
     }
 }
 

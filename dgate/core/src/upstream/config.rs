@@ -176,6 +176,8 @@ pub enum TlsFields {
     Acme,
     /// In `telemetry.otlp`.
     Otlp,
+    /// In `counters`.
+    Counters,
     /// In the options of a module's socket.
     Socket,
 }
@@ -196,6 +198,7 @@ impl TlsFields {
             Self::Service => Some("tls.ca_cert"),
             Self::Acme => Some("proxy.tls.acme.ca_cert_file"),
             Self::Otlp => Some("telemetry.otlp.ca_cert_file"),
+            Self::Counters => Some("counters.ca_cert_file"),
             Self::Socket => Some("ca"),
         }
     }
@@ -205,6 +208,7 @@ impl TlsFields {
             Self::None | Self::Acme => None,
             Self::Service => Some("tls.client_cert"),
             Self::Otlp => Some("telemetry.otlp.cert_file"),
+            Self::Counters => Some("counters.cert_file"),
             Self::Socket => Some("cert"),
         }
     }
@@ -216,6 +220,11 @@ impl TlsFields {
                 ca: "`ca`",
                 cert: "`cert`",
                 key: "`key`",
+            },
+            Self::Counters => PemNames {
+                ca: "`ca_cert_file`",
+                cert: "`cert_file`",
+                key: "`key_file`",
             },
             _ => PemNames {
                 ca: "ca_cert",

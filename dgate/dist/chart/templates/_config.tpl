@@ -66,6 +66,11 @@ admin:
 # The top folder of a volume belongs to root, so the gateway could not close it to other users.
 storage: { path: /var/lib/dgate/data }
 {{- end }}
+{{- if (.Values.counters).existingSecret }}
+counters: { redis: "${COUNTERS_REDIS_URL}" }
+{{- else if (.Values.counters).redis }}
+counters: { redis: {{ toJson .Values.counters.redis }} }
+{{- end }}
 {{- if eq .Values.mode "cluster" }}
 cluster:
   listen: "{{ $host }}:9090"
@@ -107,7 +112,7 @@ proxy:
 {{- define "dgate.restartChecksum" -}}
 {{- $config := include "dgate.config" . | fromYaml -}}
 {{- list
-  (pick $config "node" "storage" "cluster")
+  (pick $config "node" "storage" "cluster" "counters")
   (pick ($config.log | default dict) "format")
   (pick $config.admin "listen" "status_listen" "tls")
   (pick $config.proxy "listen" "workers" "socket_mode")

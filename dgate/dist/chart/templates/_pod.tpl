@@ -54,6 +54,10 @@ spec:
         - name: DGATE_SECRET_KEY
           valueFrom: { secretKeyRef: { name: {{ quote . }}, key: key } }
         {{- end }}
+        {{- with (.Values.counters).existingSecret }}
+        - name: COUNTERS_REDIS_URL
+          valueFrom: { secretKeyRef: { name: {{ quote . }}, key: url } }
+        {{- end }}
         {{- with include "dgate.adminSecret" . }}
         - name: DGATE_ADMIN_KEY
           valueFrom: { secretKeyRef: { name: {{ quote . }}, key: key } }

@@ -18,6 +18,9 @@
 {{- if and .Values.cluster.existingSecret .Values.cluster.issuerRef -}}
   {{- fail "cluster.existingSecret and cluster.issuerRef exclude each other: remove one" -}}
 {{- end -}}
+{{- if gt (list (.Values.counters).redis (.Values.counters).existingSecret (.Values.config.counters).redis | compact | len) 1 -}}
+  {{- fail "counters.redis, counters.existingSecret and config.counters.redis exclude each other: keep one" -}}
+{{- end -}}
 {{- if and .Values.admin.existingSecret (not (include "dgate.adminSecret" .)) -}}
   {{- fail "admin.existingSecret needs controller.enabled=true, or admin.expose=true without config.admin.auth" -}}
 {{- end -}}

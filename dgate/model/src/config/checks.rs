@@ -23,6 +23,9 @@ impl Config {
         if let Some(cluster) = &self.cluster {
             cluster.check(self, node, &mut errors);
         }
+        if let Some(counters) = &self.counters {
+            counters.check(node, &mut errors);
+        }
         if let Some(telemetry) = &self.telemetry {
             telemetry.otlp.check(node, &mut errors);
         }

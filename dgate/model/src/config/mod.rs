@@ -21,6 +21,7 @@ mod backups;
 mod cautions;
 mod checks;
 mod cluster;
+mod counters;
 pub mod credentials;
 mod dns_hook;
 mod environment;
@@ -64,6 +65,7 @@ pub use admin::{
 pub use assets::{asset_link_warnings, has_assets, inline_assets};
 pub use backups::BackupsConfig;
 pub use cluster::{ClusterConfig, ClusterTlsConfig};
+pub use counters::{CountersConfig, RedisUrl};
 pub use dns_hook::{DnsHook, DnsProvider, DnsProviderConfig};
 pub use environment::Environment;
 pub use environment::escape_variables;
@@ -118,6 +120,10 @@ pub struct Config {
     /// The cluster that this node belongs to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterConfig>,
+    /// The Redis or Valkey server that counts for limits with `scope: cluster`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
+    pub counters: Option<CountersConfig>,
     /// The proxy that clients connect to.
     #[serde(default)]
     pub proxy: ProxyConfig,
@@ -150,6 +156,7 @@ impl Default for Config {
             storage: None,
             backups: None,
             cluster: None,
+            counters: None,
             proxy: ProxyConfig::default(),
             admin: AdminConfig::default(),
             resources: None,

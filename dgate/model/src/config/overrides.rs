@@ -9,7 +9,7 @@ use serde_json::Value as Json;
 
 /// The top-level fields that variables may override. Other variables with the prefix may belong to other programs, or
 /// have another purpose, such as `DGATE_CONFIG` and `DGATE_ADMIN_KEY`.
-pub(super) const SECTIONS: [&str; 11] = [
+pub(super) const SECTIONS: [&str; 12] = [
     "node",
     "log",
     "metrics",
@@ -20,6 +20,7 @@ pub(super) const SECTIONS: [&str; 11] = [
     "proxy",
     "admin",
     "cluster",
+    "counters",
     "resources",
 ];
 

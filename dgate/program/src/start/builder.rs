@@ -487,6 +487,10 @@ impl Builder {
         }
         ledger.begin(dgate_control::clock::now());
         let mut compiler = self.take_compiler(&config, globals.clone(), &ledger);
+        if let Some(counters) = &config.counters {
+            let source = self.source.as_deref();
+            super::counters::set_up(counters, &self.base_dir, source, Some(&compiler.quota))?;
+        }
         add_routes(
             &mut compiler,
             self.routes,

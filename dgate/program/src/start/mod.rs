@@ -11,6 +11,7 @@ pub(crate) mod cautions;
 mod certificates;
 #[cfg(all(feature = "cli", feature = "cluster"))]
 mod cluster;
+pub(crate) mod counters;
 #[cfg(feature = "cli")]
 pub(crate) mod demo;
 #[cfg(feature = "cli")]

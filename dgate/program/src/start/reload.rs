@@ -103,6 +103,7 @@ fn changes_that_need_restart(started: &Config, new: &Config) -> impl Iterator<It
         ("log.format", started.log.format != new.log.format),
         ("storage", started.storage != new.storage),
         ("cluster", cluster(started) != cluster(new)),
+        ("counters", started.counters != new.counters),
         ("proxy.workers", started.proxy.workers != new.proxy.workers),
         (
             "proxy.socket_mode",

@@ -277,11 +277,15 @@ fn wait_for_modules<'a>(
     }
 }
 
-/// Returns when no plugin has records to write.
+/// Returns when no plugin has records to write, or counts to send.
 async fn plugins_have_saved(control: &dgate_control::Control) {
+    let quota = control.quota();
     while control
         .plugin_host()
         .is_none_or(|host| host.has_unsaved_changes())
+        || quota
+            .store()
+            .is_some_and(|store| store.has_unsent_changes())
     {
         sleep(POLL_INTERVAL).await;
     }

@@ -65,6 +65,7 @@ catalog! {
     dgate_connections_limit gauge Scrape "Connections that max_connections and the limit of open files allow.";
     dgate_connections_refused_total counter Process "Connections that were refused or kept waiting.";
     dgate_consumer_requests_total counter Resource "Completed requests of a consumer, by class of status.";
+    dgate_counters_redis_up gauge Scrape "1, or 0 while Redis is unavailable and the gateway counts alone.";
     dgate_endpoint_healthy gauge Scrape "1, or 0 for an endpoint that has failed its health checks.";
     dgate_errors_total counter Resource "Requests that the gateway refused, or that failed or broke off, by error code.";
     dgate_http2_streams_reset_total counter Process "HTTP/2 streams that the gateway has refused or cut.";

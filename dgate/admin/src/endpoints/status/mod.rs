@@ -90,6 +90,7 @@ fn status(shared: &Shared, caller: &Caller, shown: StatusCaller) -> ApiResult<Ga
         problems::check_proxy(shared),
         problems::check_configuration(shared),
         problems::check_storage(shared),
+        problems::check_counters(shared),
         problems::of_backups(shared),
         problems::check_telemetry(shared),
         cluster_problem.flatten(),

@@ -64,6 +64,12 @@ pub(super) fn check_configuration(shared: &Shared) -> Option<StatusProblem> {
     problem(ERROR, "configuration", summary, Some(cause))
 }
 
+pub(super) fn check_counters(shared: &Shared) -> Option<StatusProblem> {
+    let cause = shared.gateway.control().quota().store()?.failure()?;
+    let summary = "Redis is unavailable, so this gateway counts its limits alone";
+    problem(WARNING, "counters", summary, Some(cause))
+}
+
 pub(super) fn check_storage(shared: &Shared) -> Option<StatusProblem> {
     let disk = shared.gateway.control().ledger().storage().0.disk()?;
     let cause = disk.refusal?.to_string();

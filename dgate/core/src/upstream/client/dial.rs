@@ -10,7 +10,7 @@ use super::tunnel::KEEP_ALIVE;
 use crate::batch::BatchedStream;
 use crate::error::{Error, chain};
 use crate::target::Target;
-use crate::upstream::config::TimeoutsConfig;
+use crate::upstream::config::{TimeoutsConfig, TlsFields};
 use socket2::SockRef;
 use std::io;
 use std::net::IpAddr;
@@ -21,6 +21,7 @@ use tokio::time::timeout;
 pub struct Dialer {
     client: Arc<Client>,
     handshakes: SocketHandshakes,
+    fields: TlsFields,
 }
 
 impl Dialer {
@@ -28,7 +29,14 @@ impl Dialer {
         Self {
             client,
             handshakes: SocketHandshakes::default(),
+            fields: TlsFields::Socket,
         }
+    }
+
+    /// Lets errors name other settings than those of a module's socket.
+    #[must_use]
+    pub fn with_fields(self, fields: TlsFields) -> Self {
+        Self { fields, ..self }
     }
 
     /// The addresses of a target's host that it may use, best first.
@@ -63,7 +71,7 @@ impl Dialer {
     /// # Errors
     /// A setting is invalid, or the handshake fails or takes too long.
     pub async fn secure(&self, tcp: BatchedStream, tls: SocketTls) -> Result<Secured, DialError> {
-        let handshake = self.handshakes.connect(tcp, tls);
+        let handshake = self.handshakes.connect(tcp, tls, self.fields);
         let secured = timeout(TimeoutsConfig::CONNECT, handshake).await;
         secured.map_err(|_| DialError::Timeout)?
     }

@@ -57,7 +57,7 @@ const BUNDLE_KEYS: [&str; 10] = [
 ];
 
 /// The top-level keys of a configuration file.
-const CONFIG_KEYS: [&str; 10] = [
+const CONFIG_KEYS: [&str; 11] = [
     "version",
     "node",
     "log",
@@ -67,6 +67,7 @@ const CONFIG_KEYS: [&str; 10] = [
     "proxy",
     "admin",
     "cluster",
+    "counters",
     "resources",
 ];
 
@@ -339,6 +340,13 @@ fn load_tree(
     }
     let (applied, override_errors) = overrides::apply(&mut tree, all, env);
     let secret = applied.iter().filter(|one| one.is_secret(&tree));
+    // The URL with its password may be in the place of the section.
+    if tree
+        .at("/counters")
+        .is_some_and(|node| node.as_str().is_some())
+    {
+        hidden.insert("/counters".to_owned());
+    }
     hidden.extend(secret.map(|one| one.pointer()));
     let named = applied
         .iter()

@@ -322,6 +322,9 @@ fn check_config(
         Some(file),
         &config::Environment::default(),
     )?;
+    if let Some(counters) = loaded.config.counters.take() {
+        crate::start::counters::set_up(&counters, &loaded.base_dir, Some(file), None)?;
+    }
     // Compiles everything like `serve`, but without listeners, storage and cluster.
     loaded.config.storage = None;
     loaded.config.cluster = None;

@@ -139,6 +139,7 @@ impl Dev {
         // Each run starts without the state of earlier ones, and does not change the storage of a gateway.
         config.storage = None;
         config.cluster = None;
+        config.counters = None;
         if let Some(address) = self.listen {
             config.proxy.listen = vec![address];
         }

@@ -63,7 +63,7 @@ impl Explainer {
 
     fn no_tls(self) -> &'static str {
         match self.fields {
-            TlsFields::Socket => {
+            TlsFields::Socket | TlsFields::Counters => {
                 "the upstream does not speak TLS on this port: connect without TLS, or use its port for TLS"
             }
             _ => {

@@ -47,6 +47,7 @@ impl SocketHandshakes {
         &self,
         _: crate::batch::BatchedStream,
         _: super::dialed::SocketTls,
+        _: crate::upstream::config::TlsFields,
     ) -> Result<super::dialed::Secured, super::dialed::DialError> {
         let reason = "TLS needs the feature `tls` of dgate-core, which this build leaves out";
         Err(super::dialed::DialError::InvalidTls(reason.to_owned()))

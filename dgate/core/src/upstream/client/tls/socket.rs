@@ -18,8 +18,6 @@ use rustls::{CertificateError, DigitallySignedStruct, ProtocolVersion, Signature
 use std::sync::Arc;
 use tokio::sync::OnceCell;
 
-const FIELDS: TlsFields = TlsFields::Socket;
-
 /// Makes the handshakes, and keeps the certificates of the system from their first use.
 #[derive(Default)]
 pub(crate) struct SocketHandshakes {
@@ -31,16 +29,17 @@ impl SocketHandshakes {
         &self,
         tcp: BatchedStream,
         tls: SocketTls,
+        fields: TlsFields,
     ) -> Result<Secured, DialError> {
         let settings = &tls.config;
-        let explainer = Explainer::new(settings, FIELDS);
+        let explainer = Explainer::new(settings, fields);
         let name = settings.server_name.as_deref().unwrap_or_default();
         let Ok(name) = ServerName::try_from(name.to_owned()) else {
             return Err(DialError::InvalidTls(explainer.invalid_name(name)));
         };
         let provider = provider();
         let mut fault = None;
-        let verifier = match self.verifier(settings).await {
+        let verifier = match self.verifier(settings, fields).await {
             Ok(verifier) => verifier,
             // The system has no certificates, and the caller needs none.
             Err(_) if settings.skip_verify && settings.ca_cert.is_none() => {
@@ -55,7 +54,7 @@ impl SocketHandshakes {
             accepts_all: settings.skip_verify,
             fault: Mutex::new(fault),
         });
-        let config = build_with_verifier(settings, FIELDS, &provider, verdict.clone());
+        let config = build_with_verifier(settings, fields, &provider, verdict.clone());
         let mut config = config.map_err(|error| DialError::InvalidTls(error.to_string()))?;
         config.resumption = Resumption::disabled();
         config.alpn_protocols = tls.protocols.clone();
@@ -87,11 +86,17 @@ impl SocketHandshakes {
         })
     }
 
-    async fn verifier(&self, settings: &TlsConfig) -> Result<Arc<Verifier>, String> {
+    async fn verifier(
+        &self,
+        settings: &TlsConfig,
+        fields: TlsFields,
+    ) -> Result<Arc<Verifier>, String> {
         if settings.ca_cert.is_some() {
-            return trusting(settings.clone()).await;
+            return trusting(settings.clone(), fields).await;
         }
-        let system = self.system.get_or_init(|| trusting(TlsConfig::default()));
+        let system = self
+            .system
+            .get_or_init(|| trusting(TlsConfig::default(), fields));
         system.await.clone()
     }
 }
@@ -101,9 +106,9 @@ fn provider() -> Arc<CryptoProvider> {
 }
 
 /// Reads the trusted certificates on another thread, because a long list takes milliseconds.
-async fn trusting(settings: TlsConfig) -> Result<Arc<Verifier>, String> {
+async fn trusting(settings: TlsConfig, fields: TlsFields) -> Result<Arc<Verifier>, String> {
     let read = move || -> Result<Verifier, BoxError> {
-        Verifier::trusting(roots(&settings, FIELDS)?, &provider())
+        Verifier::trusting(roots(&settings, fields)?, &provider())
     };
     match tokio::task::spawn_blocking(read).await {
         Ok(Ok(verifier)) => Ok(Arc::new(verifier)),

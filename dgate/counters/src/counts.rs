@@ -1,0 +1,363 @@
+//! This gateway's copy of the counts that it uses. Budgets are always charged here, and tokens are taken here while the
+//! server is absent. The next batch brings both to the server.
+
+use crate::batch::{Update, Updated};
+use dgate_core::quota::{Charge, Claim, Grant};
+use parking_lot::{Mutex, MutexGuard};
+use std::collections::{HashMap, HashSet};
+use std::mem::take;
+use std::time::Duration;
+use tokio::time::Instant;
+
+const SHARDS: usize = 64;
+
+/// The capacity of a hash map with 2048 buckets.
+const KEYS_PER_SHARD: usize = 1792;
+
+/// The amount of a token bucket is a time in nanoseconds.
+const BUCKET_RATE: f64 = 1e9;
+
+/// A budget in use is read again at this age, in the background.
+const REFRESH_AGE: Duration = Duration::from_millis(200);
+
+/// A request waits for a budget that is older. With the pause between batches, it sees what was spent a second ago.
+const MAX_AGE: Duration = Duration::from_millis(800);
+
+struct Count {
+    amount: f64,
+    /// When it had this amount.
+    at: Instant,
+    /// How much it falls in a second.
+    rate: f64,
+    /// Set if the count has changed since the last batch: the part of the amount that was added.
+    unsent: Option<f64>,
+    /// Whether the server may lack the rest of the amount too.
+    is_lost: bool,
+    /// Set for a token bucket. It gets no debt from an outage, which would lock its client out for several windows.
+    capacity: Option<f64>,
+    /// When the server last told the amount.
+    read_at: Option<Instant>,
+}
+
+impl Count {
+    fn new(at: Instant) -> Self {
+        Self {
+            amount: 0.0,
+            at,
+            rate: 0.0,
+            unsent: None,
+            is_lost: false,
+            capacity: None,
+            read_at: None,
+        }
+    }
+
+    fn amount_at(&self, now: Instant) -> f64 {
+        let elapsed = now.saturating_duration_since(self.at).as_secs_f64();
+        (self.amount - elapsed * self.rate).max(0.0)
+    }
+
+    fn add(&mut self, amount: f64) {
+        self.amount += amount;
+        *self.unsent.get_or_insert_default() += amount;
+    }
+
+    fn seconds_left(&self, now: Instant) -> f64 {
+        self.amount_at(now) / self.rate.max(f64::MIN_POSITIVE)
+    }
+}
+
+#[derive(Default)]
+struct Shard {
+    counts: HashMap<u128, Count>,
+    /// The keys for the next batches.
+    due: HashSet<u128>,
+}
+
+impl Shard {
+    /// The count of a key at this moment.
+    fn open(&mut self, key: u128) -> &mut Count {
+        let now = Instant::now();
+        if self.counts.len() >= KEYS_PER_SHARD && !self.counts.contains_key(&key) {
+            self.evict(now);
+        }
+        let count = self.counts.entry(key).or_insert_with(|| Count::new(now));
+        count.amount = count.amount_at(now);
+        count.at = now;
+        // What has been refilled during an outage is no longer owed.
+        count.unsent = count.unsent.map(|unsent| unsent.min(count.amount));
+        count
+    }
+
+    /// Forgets the quarter that is refilled first. Counts that the server has go before the others.
+    fn evict(&mut self, now: Instant) {
+        let mut ranked = Vec::with_capacity(self.counts.len());
+        for (key, count) in &self.counts {
+            let millis_left = (count.seconds_left(now) * 1000.0) as u64;
+            let is_owed = count.unsent.is_some() && millis_left > 0;
+            ranked.push((is_owed, millis_left, *key));
+        }
+        let (evicted, _, _) = ranked.select_nth_unstable(KEYS_PER_SHARD / 4);
+        for (_, _, key) in evicted.iter() {
+            self.counts.remove(key);
+            self.due.remove(key);
+        }
+    }
+
+    fn take_update(&mut self, key: u128) -> Update {
+        self.due.remove(&key);
+        let count = self.open(key);
+        let mut update = Update {
+            key,
+            max: count.capacity,
+            ..Update::default()
+        };
+        if let Some(unsent) = count.unsent.take() {
+            update.rate = Some(count.rate);
+            update.added = unsent;
+        }
+        if take(&mut count.is_lost) {
+            update.rate = Some(count.rate);
+            update.floor = count.amount - update.added;
+        }
+        update
+    }
+}
+
+pub(crate) struct Counts(Box<[Mutex<Shard>]>);
+
+impl Default for Counts {
+    fn default() -> Self {
+        Self((0..SHARDS).map(|_| Mutex::default()).collect())
+    }
+}
+
+/// For requests.
+impl Counts {
+    fn shard(&self, key: u128) -> MutexGuard<'_, Shard> {
+        self.0[key as usize % SHARDS].lock()
+    }
+
+    pub(crate) fn amount(&self, key: u128) -> f64 {
+        self.shard(key).open(key).amount
+    }
+
+    /// Whether the copy is recent enough for a decision. Asking keeps it so.
+    pub(crate) fn is_current(&self, key: u128) -> bool {
+        let mut shard = self.shard(key);
+        let Some(read_at) = shard.counts.get(&key).and_then(|count| count.read_at) else {
+            return false;
+        };
+        let age = read_at.elapsed();
+        if age > REFRESH_AGE {
+            shard.due.insert(key);
+        }
+        age <= MAX_AGE
+    }
+
+    /// Starts an unknown count with an amount that the server may lack.
+    pub(crate) fn take_over(&self, key: u128, rate: f64, amount: f64) {
+        let mut shard = self.shard(key);
+        if amount <= 0.0 || shard.counts.contains_key(&key) {
+            return;
+        }
+        let count = shard.open(key);
+        count.amount = amount;
+        count.rate = rate;
+        count.is_lost = true;
+        shard.due.insert(key);
+    }
+
+    /// Returns the amount before the charge.
+    pub(crate) fn charge(&self, charge: Charge) -> f64 {
+        let mut shard = self.shard(charge.account);
+        let count = shard.open(charge.account);
+        let before = count.amount;
+        let added = if before > charge.ceiling {
+            0.0
+        } else {
+            charge.amount
+        };
+        let has_new_rate = before > 0.0 && count.rate != charge.rate;
+        if added > 0.0 || has_new_rate {
+            count.rate = charge.rate;
+            count.add(added);
+            shard.due.insert(charge.account);
+        }
+        before
+    }
+
+    /// Takes the needed tokens from the copy of a bucket.
+    pub(crate) fn grant_alone(&self, claim: &Claim) -> Grant {
+        let mut shard = self.shard(claim.bucket);
+        let count = shard.open(claim.bucket);
+        let tokens = grant(claim, 0, count.amount).remaining.min(claim.needed);
+        if tokens == 0 {
+            return grant(claim, 0, count.amount);
+        }
+        count.rate = BUCKET_RATE;
+        count.capacity = Some(claim.capacity as f64);
+        count.add(tokens as f64 * claim.interval as f64);
+        let granted = grant(claim, tokens, count.amount);
+        shard.due.insert(claim.bucket);
+        granted
+    }
+}
+
+/// For batches. Each update that is taken ends in [`Self::confirm`] or [`Self::give_back`], unless only its reply is lost.
+impl Counts {
+    pub(crate) fn has_due(&self) -> bool {
+        self.0.iter().any(|shard| !shard.lock().due.is_empty())
+    }
+
+    pub(crate) fn take_update(&self, key: u128) -> Update {
+        self.shard(key).take_update(key)
+    }
+
+    pub(crate) fn take_update_for(&self, claim: Claim) -> Update {
+        Update {
+            rate: Some(BUCKET_RATE),
+            claim,
+            ..self.take_update(claim.bucket)
+        }
+    }
+
+    /// Adds up to `limit` updates, evenly from all shards. Returns whether more are due.
+    pub(crate) fn take_due(&self, limit: usize, updates: &mut Vec<Update>) -> bool {
+        let mut has_more = false;
+        for shard in &self.0 {
+            let mut shard = shard.lock();
+            let keys: Vec<u128> = shard.due.iter().copied().take(limit / SHARDS).collect();
+            updates.extend(keys.into_iter().map(|key| shard.take_update(key)));
+            has_more |= !shard.due.is_empty();
+        }
+        has_more
+    }
+
+    /// Takes the amount of the server, and keeps what has been added since the batch.
+    pub(crate) fn confirm(&self, key: u128, updated: Updated) {
+        let mut shard = self.shard(key);
+        let count = shard.open(key);
+        count.amount = updated.amount + count.unsent.unwrap_or_default();
+        count.read_at = Some(count.at);
+        if count.unsent.is_none() {
+            count.rate = updated.rate;
+        }
+    }
+
+    /// Keeps an update that the server has not applied for a later batch.
+    pub(crate) fn give_back(&self, update: &Update) {
+        if update.rate.is_none() {
+            return;
+        }
+        let mut shard = self.shard(update.key);
+        let Some(count) = shard.counts.get_mut(&update.key) else {
+            return;
+        };
+        if count.amount > 0.0 {
+            *count.unsent.get_or_insert_default() += update.added;
+            count.is_lost |= update.floor > 0.0;
+            shard.due.insert(update.key);
+        }
+    }
+
+    /// Lets the next batches restore all counts.
+    pub(crate) fn mark_lost(&self) {
+        let now = Instant::now();
+        for shard in &self.0 {
+            let Shard { counts, due } = &mut *shard.lock();
+            for (key, count) in counts {
+                if count.amount_at(now) > 0.0 {
+                    count.is_lost = true;
+                    due.insert(*key);
+                }
+            }
+        }
+    }
+}
+
+/// The answer to a claim that has got `tokens`, and has left its bucket with `amount`.
+pub(crate) fn grant(claim: &Claim, tokens: u64, amount: f64) -> Grant {
+    let interval = claim.interval.max(1);
+    let mut grant = Grant::default();
+    grant.tokens = tokens;
+    grant.full = amount as u64;
+    grant.remaining = claim.capacity.saturating_sub(grant.full) / interval;
+    grant.wait = grant
+        .full
+        .saturating_sub(claim.capacity.saturating_sub(interval));
+    grant
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::time::advance;
+
+    const ANN: u128 = 7;
+
+    fn spend(counts: &Counts, account: u128, amount: f64) {
+        counts.charge(Charge {
+            account,
+            rate: 1.0,
+            amount,
+            ceiling: f64::INFINITY,
+        });
+    }
+
+    fn confirm(counts: &Counts, key: u128, amount: f64) {
+        counts.confirm(
+            key,
+            Updated {
+                amount,
+                rate: 1.0,
+                tokens: 0,
+            },
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_charge_during_a_batch_goes_into_the_next_one() {
+        let counts = Counts::default();
+        spend(&counts, ANN, 10.0);
+        assert_eq!(counts.take_update(ANN).added, 10.0);
+        spend(&counts, ANN, 5.0);
+        confirm(&counts, ANN, 110.0);
+        assert_eq!(counts.amount(ANN), 115.0);
+        assert_eq!(counts.take_update(ANN).added, 5.0);
+        assert!(!counts.has_due());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_is_refilled_during_an_outage_is_not_sent() {
+        let counts = Counts::default();
+        spend(&counts, ANN, 100.0);
+        let failed = counts.take_update(ANN);
+        advance(Duration::from_secs(60)).await;
+        counts.give_back(&failed);
+        assert_eq!(counts.take_update(ANN).added, 40.0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_budget_in_use_is_read_before_requests_must_wait() {
+        let counts = Counts::default();
+        assert!(!counts.is_current(ANN));
+        confirm(&counts, ANN, 0.0);
+        assert!(counts.is_current(ANN) && !counts.has_due());
+        advance(2 * REFRESH_AGE).await;
+        assert!(counts.is_current(ANN) && counts.has_due());
+        advance(MAX_AGE).await;
+        assert!(!counts.is_current(ANN));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flood_of_keys_evicts_no_unsent_amount() {
+        let counts = Counts::default();
+        spend(&counts, ANN, 1.0);
+        for other in 1..5000 {
+            confirm(&counts, ANN + other * SHARDS as u128, 1000.0);
+        }
+        assert!(counts.shard(ANN).counts.len() <= KEYS_PER_SHARD);
+        assert_eq!(counts.take_update(ANN).added, 1.0);
+    }
+}

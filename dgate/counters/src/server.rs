@@ -1,0 +1,165 @@
+//! The settings of the server, and connections to it. The dialer of upstreams opens them, so names and certificates
+//! follow the same rules as there.
+
+use crate::batch::{Batch, Reply};
+use dgate_core::upstream::{Dialer, Duplex, SocketTls, TlsConfig, TlsFields};
+use dgate_core::{BoxError, Target, Upstream};
+use dgate_model::config::{ConfigError, CountersConfig, RedisUrl, text};
+use redis::aio::MultiplexedConnection;
+use redis::{AsyncConnectionConfig, ErrorKind, RedisConnectionInfo, RedisError};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+/// The name, TCP, TLS and the login together may take this many times `counters.timeout`.
+const CONNECT_ROUND_TRIPS: u32 = 6;
+
+/// The server of `counters`.
+pub struct Server {
+    url: RedisUrl,
+    config: CountersConfig,
+    base_dir: PathBuf,
+    dialer: Dialer,
+    pub(crate) timeout: Duration,
+}
+
+pub(crate) struct Connection {
+    commands: MultiplexedConnection,
+    /// Owns the socket.
+    driver: JoinHandle<()>,
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.driver.abort();
+    }
+}
+
+impl Server {
+    /// Checks the settings of the configuration file `source`, without a connection.
+    ///
+    /// # Errors
+    /// The URL or a file for TLS is invalid.
+    pub fn from_config(
+        config: &CountersConfig,
+        base_dir: &Path,
+        source: Option<&Path>,
+    ) -> Result<Self, ConfigError> {
+        let invalid = |detail: String| ConfigError::at(source, "/counters", detail);
+        let tls = read_tls(config, base_dir).map_err(invalid)?;
+        let client = Upstream::builder()
+            .tls_from(tls, TlsFields::Counters)
+            .build();
+        let client = client.map_err(|error| invalid(error.to_string()))?;
+        Ok(Self {
+            url: config.url().map_err(|detail| invalid(detail.to_owned()))?,
+            config: config.clone(),
+            base_dir: base_dir.to_owned(),
+            dialer: client.dialer().with_fields(TlsFields::Counters),
+            timeout: config.timeout.get(),
+        })
+    }
+
+    /// The host and the port.
+    pub(crate) fn name(&self) -> String {
+        format!("{}:{}", self.url.host, self.url.port)
+    }
+
+    pub(crate) async fn connect(&self) -> Result<Connection, BoxError> {
+        let limit = self.timeout.saturating_mul(CONNECT_ROUND_TRIPS);
+        let connected = timeout(limit, async { self.log_in(self.dial().await?).await }).await;
+        connected.map_err(|_| format!("no connection within {limit:?}"))?
+    }
+
+    async fn dial(&self) -> Result<Box<dyn Duplex>, BoxError> {
+        let target: Target = format!("http://{}", self.name()).parse()?;
+        let addresses = self.dialer.resolve(&target).await?;
+        let tcp = self.dialer.connect(addresses, self.url.port).await?;
+        if !self.url.is_tls {
+            return Ok(Box::new(tcp));
+        }
+        // Each connection reads the files, because certificates are renewed.
+        let mut config = read_tls(&self.config, &self.base_dir)?;
+        config.server_name = Some(target.host().to_owned());
+        let tls = SocketTls {
+            config,
+            checks_name: true,
+            protocols: Vec::new(),
+        };
+        Ok(self.dialer.secure(tcp, tls).await?.stream)
+    }
+
+    async fn log_in(&self, stream: Box<dyn Duplex>) -> Result<Connection, BoxError> {
+        let mut login = RedisConnectionInfo::default()
+            .set_db(self.url.database.into())
+            .set_skip_set_lib_name();
+        let password = self.url.password.reveal();
+        if !self.url.username.is_empty() {
+            login = login
+                .set_username(&self.url.username)
+                .set_password(password);
+        } else if !password.is_empty() {
+            login = login.set_password(password);
+        }
+        let config = AsyncConnectionConfig::new().set_response_timeout(None);
+        let (commands, driver) =
+            MultiplexedConnection::new_with_config(&login, stream, config).await?;
+        Ok(Connection {
+            commands,
+            driver: tokio::spawn(driver),
+        })
+    }
+
+    pub(crate) async fn send(
+        &self,
+        connection: &mut Connection,
+        batch: &Batch<'_>,
+    ) -> Result<Reply, BoxError> {
+        let command = batch.command(&self.config.prefix);
+        let reply = timeout(self.timeout, command.query_async(&mut connection.commands)).await;
+        let reply = reply.map_err(|_| {
+            format!(
+                "no reply within {} (`counters.timeout`)",
+                self.config.timeout
+            )
+        })?;
+        Ok(Reply::from_value(reply?)?)
+    }
+
+    /// The text of an error, with its remedy if that is known.
+    pub(crate) fn explain(&self, error: &BoxError) -> String {
+        let Some(error) = error.downcast_ref::<RedisError>() else {
+            return error.to_string();
+        };
+        // The text of the server may quote the command with the password.
+        if error.kind() == ErrorKind::AuthenticationFailed || error.code() == Some("NOAUTH") {
+            return "the server refuses the login: check the user and the password in `counters.redis`".to_owned();
+        }
+        let remedy = match error.code() {
+            Some("READONLY") => "use the address of the primary",
+            Some("MOVED" | "CROSSSLOT" | "CLUSTERDOWN") => "use a server without cluster mode",
+            None if error.is_io_error() && !self.url.is_tls => {
+                "if the server needs TLS, use `rediss://`"
+            }
+            _ => return error.to_string(),
+        };
+        format!("{error}: {remedy}")
+    }
+}
+
+fn read_tls(config: &CountersConfig, base_dir: &Path) -> Result<TlsConfig, String> {
+    let read = |field: &str, path: &Option<PathBuf>| {
+        let Some(path) = path else {
+            return Ok(None);
+        };
+        let path = base_dir.join(path);
+        let text = text::read(&path).map(Some);
+        text.map_err(|error| format!("cannot read `{field}` at {}: {error}", path.display()))
+    };
+    let mut tls = TlsConfig::default();
+    tls.ca_cert = read("ca_cert_file", &config.ca_cert_file)?;
+    tls.client_cert = read("cert_file", &config.cert_file)?;
+    tls.client_key = read("key_file", &config.key_file)?;
+    Ok(tls)
+}

@@ -1,0 +1,34 @@
+//! Connects the limits of a starting gateway to the server of `counters`.
+
+use dgate_core::quota::Quota;
+use dgate_model::StartError;
+use dgate_model::config::CountersConfig;
+use std::path::Path;
+
+/// Checks the settings of the configuration file `source`. With a `quota`, it also connects that to the server.
+#[cfg(feature = "redis")]
+pub(crate) fn set_up(
+    config: &CountersConfig,
+    base_dir: &Path,
+    source: Option<&Path>,
+    quota: Option<&Quota>,
+) -> Result<(), StartError> {
+    let server = dgate_counters::Server::from_config(config, base_dir, source)?;
+    if let Some(quota) = quota {
+        let store = dgate_counters::RedisStore::start(server);
+        quota.set_store(store.map_err(StartError::io("counters"))?);
+    }
+    Ok(())
+}
+
+#[cfg(not(feature = "redis"))]
+pub(crate) fn set_up(
+    _: &CountersConfig,
+    _: &Path,
+    source: Option<&Path>,
+    _: Option<&Quota>,
+) -> Result<(), StartError> {
+    let detail =
+        "`counters` needs the cargo feature `redis` of dgate: add it, or remove `counters`";
+    Err(dgate_model::config::ConfigError::at(source, "/counters", detail).into())
+}

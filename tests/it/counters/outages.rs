@@ -1,0 +1,109 @@
+//! A server that is absent, hangs, loses its data or refuses.
+
+use super::redis::{PASSWORD, Redis};
+use super::*;
+
+async fn has_gauge(gateway: &Process, value: u8) -> bool {
+    let metrics = get(gateway.admin_addr(), "/metrics").await.text();
+    metrics.contains(&format!("\ndgate_counters_redis_up {value}"))
+}
+
+#[tokio::test]
+async fn gateways_count_alone_and_leave_no_debt_of_requests() {
+    let mut redis = Redis::stopped();
+    let provider = provider();
+    let file = config(redis.counters(), &provider, json!({"limit": 30}));
+    let gateways: [_; 2] = start(&file);
+    assert_eq!(passed(&gateways, 70).await, 60);
+    wait_for_failure(&gateways[0], "refused").await;
+    assert!(has_gauge(&gateways[0], 0).await);
+    assert_eq!(get(gateways[0].admin_addr(), "/readyz").await.status, 200);
+
+    redis.start(&[]).await;
+    wait_for_redis(&gateways).await;
+    assert!(has_gauge(&gateways[0], 1).await);
+    let log = gateways[0].output();
+    assert_eq!(log.matches("Redis is unavailable").count(), 1);
+    assert!(!log.contains(PASSWORD));
+    poll_until(DEADLINE, "the count", async || {
+        redis.command("keys *").contains("count")
+    })
+    .await;
+    let refused = chat(&Process::start(file), 0).await;
+    assert_eq!(refused.status, 429);
+    let wait: u64 = refused.header("retry-after").unwrap().parse().unwrap();
+    assert!(wait <= 86_400, "{wait}");
+}
+
+#[tokio::test]
+async fn a_batch_without_a_reply_counts_once() {
+    let redis = Redis::running().await;
+    let provider = provider();
+    let mut file = config(redis.counters(), &provider, json!({"count": "tokens"}));
+    file["counters"]["timeout"] = json!("500ms");
+    let gateways: [_; 2] = start(&file);
+    wait_for_redis(&gateways).await;
+    wait_for_tokens_left(&gateways, 100).await;
+    redis.signal("STOP");
+    for gateway in &gateways {
+        assert_eq!(chat(gateway, 10).await.status, 200);
+    }
+    for gateway in &gateways {
+        wait_for_failure(gateway, "within").await;
+        assert_eq!(chat(gateway, 3).await.status, 200);
+    }
+    redis.signal("CONT");
+    wait_for_tokens_left(&gateways, 74).await;
+}
+
+#[tokio::test]
+async fn budgets_add_up_in_a_server_that_has_lost_its_data() {
+    let mut redis = Redis::running().await;
+    let provider = provider();
+    let file = config(redis.counters(), &provider, json!({"count": "tokens"}));
+    let gateways: [_; 2] = start(&file);
+    chat(&gateways[0], 30).await;
+    wait_for_tokens_left(&gateways, 70).await;
+    redis.stop();
+    chat(&gateways[0], 20).await;
+    chat(&gateways[1], 5).await;
+    redis.start(&[]).await;
+    wait_for_tokens_left(&gateways, 45).await;
+    redis.command("flushall");
+    wait_for_tokens_left(&[Process::start(file)], 45).await;
+}
+
+#[tokio::test]
+async fn refusals_are_explained_and_lose_nothing() {
+    let redis = Redis::running().await;
+    let provider = provider();
+    let gateways: [_; 2] = start(&config(
+        redis.counters(),
+        &provider,
+        json!({"count": "tokens"}),
+    ));
+    let primary = Redis::stopped();
+    let demotion = format!("replicaof 127.0.0.1 {}", primary.addr().port());
+    for (fault, cause, repair) in [
+        (&*demotion, "the address of the primary", "replicaof no one"),
+        (
+            "config set maxmemory 1",
+            "maxmemory",
+            "config set maxmemory 0",
+        ),
+    ] {
+        redis.command(fault);
+        assert_eq!(chat(&gateways[0], 10).await.status, 200);
+        wait_for_failure(&gateways[0], cause).await;
+        redis.command(repair);
+    }
+    wait_for_tokens_left(&gateways, 80).await;
+    for login in ["", ":wrong@"] {
+        let url = format!("redis://{login}{}", redis.addr());
+        wait_for_failure(
+            &Process::start(json!({"counters": {"redis": url}})),
+            "refuses the login",
+        )
+        .await;
+    }
+}

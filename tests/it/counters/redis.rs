@@ -1,0 +1,97 @@
+//! A `redis-server` for one test.
+
+use dgate_tests::client::{DEADLINE, poll_until};
+use dgate_tests::process::Reserved;
+use serde_json::{Value, json};
+use std::net::SocketAddr;
+use std::process::{Child, Command, Stdio};
+use tempfile::TempDir;
+
+/// With characters that have a meaning in URLs.
+pub(super) const PASSWORD: &str = "s3cr/et+#?@:=";
+
+pub(super) struct Redis {
+    port: Reserved,
+    folder: TempDir,
+    process: Option<Child>,
+}
+
+impl Redis {
+    pub(super) fn stopped() -> Self {
+        Self {
+            port: Reserved::any(),
+            folder: TempDir::new().unwrap(),
+            process: None,
+        }
+    }
+
+    pub(super) async fn running() -> Self {
+        let mut redis = Self::stopped();
+        redis.start(&[]).await;
+        redis
+    }
+
+    pub(super) async fn start(&mut self, options: &[&str]) {
+        let process = Command::new("redis-server")
+            .args([
+                "--bind",
+                "127.0.0.1",
+                "--port",
+                &self.addr().port().to_string(),
+            ])
+            .args(["--requirepass", PASSWORD, "--save", ""])
+            .args(options)
+            .current_dir(&self.folder)
+            .stdout(Stdio::null())
+            .spawn();
+        self.process = Some(process.expect("redis-server is installed"));
+        poll_until(DEADLINE, "redis-server", async || {
+            self.command("ping") == "PONG"
+        })
+        .await;
+    }
+
+    pub(super) fn stop(&mut self) {
+        if let Some(mut process) = self.process.take() {
+            process.kill().unwrap();
+            process.wait().unwrap();
+        }
+    }
+
+    pub(super) fn signal(&self, name: &str) {
+        let kill = format!("kill -{name} {}", self.process.as_ref().unwrap().id());
+        assert!(
+            Command::new("sh")
+                .args(["-c", &kill])
+                .status()
+                .unwrap()
+                .success()
+        );
+    }
+
+    pub(super) fn addr(&self) -> SocketAddr {
+        self.port.addr()
+    }
+
+    /// The section of a gateway, with a timeout for a busy machine.
+    pub(super) fn counters(&self) -> Value {
+        json!({"redis": format!("redis://:{PASSWORD}@{}", self.addr()), "timeout": "10s"})
+    }
+
+    pub(super) fn command(&self, line: &str) -> String {
+        let output = Command::new("redis-cli")
+            .args(["-h", "127.0.0.1", "-p", &self.addr().port().to_string()])
+            .env("REDISCLI_AUTH", PASSWORD)
+            .args(line.split(' '))
+            .output();
+        String::from_utf8_lossy(&output.unwrap().stdout)
+            .trim()
+            .to_owned()
+    }
+}
+
+impl Drop for Redis {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}

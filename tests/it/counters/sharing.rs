@@ -1,0 +1,183 @@
+//! Limits and budgets while the server works.
+
+use super::redis::{PASSWORD, Redis};
+use super::*;
+use dgate_tests::process::{Place, Reserved};
+
+#[tokio::test]
+async fn gateways_share_a_limit_and_a_plan() {
+    let redis = Redis::running().await;
+    let provider = provider();
+    let fixed: [_; 3] = start(&config(redis.counters(), &provider, json!({})));
+    assert_eq!(passed(&fixed, 150).await, 100);
+    let planned: [_; 2] = start(&config(
+        redis.counters(),
+        &provider,
+        json!({"limit_from": "plan"}),
+    ));
+    assert_eq!(passed(&planned, 60).await, 40);
+}
+
+#[tokio::test]
+async fn another_prefix_or_database_and_scope_node_count_apart() {
+    let redis = Redis::running().await;
+    let provider = provider();
+    let mut prefixed = redis.counters();
+    prefixed["prefix"] = json!("staging:");
+    let mut database = redis.counters();
+    database["redis"] = json!(format!("redis://:{PASSWORD}@{}/3", redis.addr()));
+    let shared = [redis.counters(), prefixed, database]
+        .map(|counters| Process::start(config(counters, &provider, json!({"limit": 2}))));
+    assert_eq!(passed(&shared, 12).await, 6);
+    assert_eq!(redis.command("keys staging:count:*").lines().count(), 1);
+    let alone: [_; 2] = start(&config(
+        redis.counters(),
+        &provider,
+        json!({"limit": 2, "scope": "node"}),
+    ));
+    assert_eq!(passed(&alone, 12).await, 4);
+}
+
+#[tokio::test]
+async fn most_requests_ask_nothing_and_keys_expire_with_their_counts() {
+    let redis = Redis::running().await;
+    let provider = provider();
+    let limit = json!({"limit": 3000, "by": "header:apikey"});
+    let gateways: [_; 1] = start(&config(redis.counters(), &provider, limit));
+    assert_eq!(passed(&gateways, 200).await, 200);
+    let statistics = redis.command("info commandstats");
+    let (_, calls) = statistics.split_once("cmdstat_eval:calls=").unwrap();
+    let calls: u64 = calls.split(',').next().unwrap().parse().unwrap();
+    assert!(calls < 100, "{calls}");
+    let keys = redis.command("keys *");
+    assert_eq!(keys.lines().count(), 3);
+    for key in keys.lines() {
+        assert!(key.starts_with("dgate:") && !key.contains(KEY_OF_ANN));
+        let seconds: i64 = redis.command(&format!("ttl {key}")).parse().unwrap();
+        assert!((1..5 * 86_400).contains(&seconds), "{key}: {seconds}");
+    }
+}
+
+#[tokio::test]
+async fn a_bucket_refills_after_the_clock_of_the_server_was_set_back() {
+    let redis = Redis::running().await;
+    let provider = provider();
+    let gateways: [_; 1] = start(&config(
+        redis.counters(),
+        &provider,
+        json!({"limit": 1, "window": "1s"}),
+    ));
+    let has_key = async || {
+        chat(&gateways[0], 0).await;
+        // An empty bucket from the year 2100, without an expiry.
+        redis.command(r"eval return(redis.call('set',redis.call('keys','*count*')[1],'1e9\0324102444800e6\0321e9')) 0") == "OK"
+    };
+    poll_until(DEADLINE, "a count", has_key).await;
+    poll_until(DEADLINE, "the refill", async || {
+        passed(&gateways, 1).await == 1
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_budget_outlives_its_gateway_and_a_change_of_its_limit() {
+    let redis = Redis::running().await;
+    let provider = provider();
+    let budget = |limit: f64| {
+        config(
+            redis.counters(),
+            &provider,
+            json!({"count": "cost", "limit": limit}),
+        )
+    };
+    let mut old = Process::start(budget(0.001));
+    assert_eq!(chat(&old, 1200).await.status, 200);
+    old.signal("TERM");
+    assert_eq!(old.wait(DEADLINE), Some(0));
+    assert_eq!(chat(&Process::start(budget(0.001)), 0).await.status, 429);
+    let raised = Process::start(budget(0.002));
+    assert_eq!(chat(&raised, 900).await.status, 200);
+    assert_eq!(chat(&raised, 0).await.status, 429);
+}
+
+#[tokio::test]
+async fn a_node_of_a_cluster_counts_in_redis() {
+    let redis = Redis::running().await;
+    let provider = provider();
+    let mut file = config(redis.counters(), &provider, json!({"count": "tokens"}));
+    let requests =
+        json!({"name": "rate-limit", "config": {"limit": 5, "window": "30d", "scope": "cluster"}});
+    file["resources"]["routes"][0]["plugins"]
+        .as_array_mut()
+        .unwrap()
+        .push(requests);
+    let mut single = Process::start(file.clone());
+    chat(&single, 30).await;
+    single.signal("TERM");
+    single.wait(DEADLINE);
+    let port = Reserved::any();
+    file["storage"] = json!({"path": "state"});
+    file["cluster"] =
+        json!({"listen": port.addr(), "bootstrap": true, "secret": KEY_OF_ANN.repeat(2)});
+    let node = Process::start(file);
+    poll_until(DEADLINE, "the route", async || {
+        chat(&node, 0).await.status == 200
+    })
+    .await;
+    assert_eq!(tokens_left(&node).await, 70);
+    assert_eq!(passed(&[node], 5).await, 2);
+}
+
+#[tokio::test]
+async fn a_stored_budget_moves_to_redis() {
+    let redis = Redis::running().await;
+    let provider = provider();
+    let shared = config(redis.counters(), &provider, json!({"count": "tokens"}));
+    let mut stored = shared.clone();
+    stored["storage"] = json!({"path": "state"});
+    let counters = stored["counters"].take();
+    let mut gateway = Process::start(stored.clone());
+    chat(&gateway, 30).await;
+    stored["counters"] = counters;
+    gateway.reload(stored);
+    gateway.wait_for_line("counters has changed: restart");
+    gateway.signal("TERM");
+    gateway.wait(DEADLINE);
+    wait_for_tokens_left(&[gateway.kill().serve(&[]), Process::start(shared)], 70).await;
+}
+
+#[tokio::test]
+async fn a_user_with_the_rights_of_the_manual_connects_with_certificates() {
+    let signed = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let files = Place::new()
+        .file("cert", &signed.cert.pem())
+        .file("key", &signed.signing_key.serialize_pem());
+    let cert = files.path().join("cert").display().to_string();
+    let key = files.path().join("key").display().to_string();
+    let reserved = Reserved::any();
+    let port = reserved.addr().port().to_string();
+    let mut redis = Redis::stopped();
+    redis
+        .start(&[
+            "--tls-port",
+            &port,
+            "--tls-cert-file",
+            &cert,
+            "--tls-key-file",
+            &key,
+            "--tls-ca-cert-file",
+            &cert,
+        ])
+        .await;
+    let mut manual = include_str!("../../../docs/operate/redis.md").lines();
+    let rights = manual.find(|line| line.starts_with("ACL SETUSER")).unwrap();
+    assert_eq!(redis.command(rights), "OK");
+
+    let provider = provider();
+    let url = format!("rediss://dgate:PASS%57ORD@127.0.0.1:{port}/1");
+    let trusting = json!({"redis": url, "timeout": "10s", "ca_cert_file": cert, "cert_file": cert, "key_file": key});
+    let gateways: [_; 2] = start(&config(trusting, &provider, json!({"limit": 5})));
+    assert_eq!(passed(&gateways, 12).await, 5, "{}", gateways[0].output());
+    let doubting = Process::start(json!({"counters": {"redis": url}}));
+    wait_for_failure(&doubting, "`counters.ca_cert_file`").await;
+}
