@@ -15,7 +15,7 @@
 //! full or read-only disk, sled cannot start, and [`deferred`] reads its files instead.
 //!
 //! Each batch of sled wakes its I/O threads and writes to the file twice. Small batches therefore wait in memory, and
-//! go to sled as one with the next sync.
+//! go to sled as one with the next sync. Large batches need care for memory ([`operations`]).
 
 mod clean;
 mod commit;
@@ -25,6 +25,7 @@ mod failure;
 mod files;
 mod log;
 mod open;
+mod operations;
 mod pages;
 mod read_only;
 mod reclaim;
@@ -47,6 +48,7 @@ use super::{Batch, DiskStatus, Priority, Store, StoreError, Visit};
 use ::sled as engine;
 use commit::{Commit, Failure};
 use open::{Inner, ReadAll};
+use operations::Operations;
 use parking_lot::{Mutex, RwLock};
 use record::{CHUNK, Chunked, Record};
 use refusals::Refusals;
@@ -311,10 +313,10 @@ impl SledStore {
     }
 
     /// Gives a batch to sled. The caller holds `writing`. `pending` tells whether readers see all of it already.
-    fn apply(&self, operations: engine::Batch, pending: bool) -> Result<(), StoreError> {
+    fn apply(&self, operations: Operations, pending: bool) -> Result<(), StoreError> {
         let open = self.inner.write();
         let inner = open.as_ref().ok_or(StoreError::Closed)?;
-        if let Err(error) = catch_panic(|| inner.db.apply_batch(operations)) {
+        if let Err(error) = catch_panic(|| operations.apply(&inner.db)) {
             // The batch may be partly applied, and the next start removes that part. Until then, readers must not see
             // it. They also must not make sled write, because it could reuse segments that the next start needs.
             let harmless = pending && inner.db.has_stopped_writing();
@@ -351,8 +353,8 @@ impl SledStore {
         inner: &Inner,
         batch: &Batch,
         sequence: u64,
-    ) -> Result<engine::Batch, StoreError> {
-        let mut operations = engine::Batch::default();
+    ) -> Result<Operations, StoreError> {
+        let mut operations = Operations::default();
         for (place, (key, value)) in (0..).zip(batch.iter()) {
             let sled_key = record::entry(key);
             let old = inner.db.get(&sled_key).map_err(|error| self.error(error))?;
@@ -448,8 +450,11 @@ impl Store for SledStore {
         let sequence = self.commit.written() + 1;
         if bytes > MAX_PENDING {
             self.apply_pending(&inner)?;
-            self.apply(self.operations(&inner, &batch, sequence)?, false)?;
-            inner.db.free_replaced(batch.len());
+            let operations = self.operations(&inner, &batch, sequence)?;
+            let count = batch.len();
+            drop(batch);
+            self.apply(operations, false)?;
+            inner.db.free_replaced(count);
         } else {
             let mut pending = self.pending.write();
             for (key, value) in batch.writes {

@@ -8,6 +8,8 @@ use std::os::unix::fs::FileExt;
 use std::process::Command;
 use tempfile::TempDir;
 
+const LARGE: u32 = operations::LARGE_BATCH as u32;
+
 fn opened(dir: &TempDir) -> SledStore {
     SledStore::open(dir.path(), Duration::from_secs(30)).unwrap()
 }
@@ -49,6 +51,9 @@ fn recovers_the_same_pages_as_sled() {
         for _ in 0..12 {
             let size = [None, Some(50), Some(7000), Some(20_000)][random.usize(..4)];
             write(&store, (0..30).map(|_| random.u32(..150)), size);
+        }
+        if round % 2 == 1 {
+            write(&store, 0..LARGE, (round == 1).then_some(10));
         }
         drop(store);
         let log = log_of(&dir);
@@ -110,6 +115,91 @@ fn removes_a_batch_that_sled_has_canceled() {
             (Some(10), None, (round > 0).then_some(1))
         );
         write(&store, 300..301, Some(1));
+    }
+}
+
+/// The sizes of all values, in the order of their keys.
+fn sizes(store: &SledStore) -> Vec<usize> {
+    let mut sizes = Vec::new();
+    let mut note = |_: &[u8], value: &[u8]| {
+        sizes.push(value.len());
+        true
+    };
+    store.scan(b"", None, &mut note).unwrap();
+    sizes
+}
+
+/// The files as a crash would leave them now.
+fn copy_of(dir: &TempDir) -> TempDir {
+    let copy = tempfile::tempdir().unwrap();
+    let mut command = Command::new("cp");
+    command.arg("-a").arg(dir.path().join("state"));
+    assert!(command.arg(copy.path()).status().unwrap().success());
+    copy
+}
+
+#[test]
+fn a_large_batch_is_whole_or_missing_wherever_the_log_ends() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = opened(&dir);
+    write(&store, 0..10, Some(10));
+    let synced = fs::read(dir.path().join("state/synced")).unwrap();
+    write(&store, 0..LARGE, Some(200));
+    drop(store);
+    fs::write(dir.path().join("state/synced"), synced).unwrap();
+    let all = messages(&log_of(&dir));
+    let start = all.iter().rposition(|(kind, _)| *kind == kind::BATCH);
+    let batch = &all[start.unwrap()..];
+    for lost in [0, 1, batch.len() / 2, batch.len() - 2, batch.len() - 1] {
+        let copy = copy_of(&dir);
+        let (_, place) = batch[lost];
+        log_of(&copy).write_all_at(&[0; 8], place.offset).unwrap();
+        assert_eq!(sizes(&opened(&copy)), [10; 10], "message {lost}");
+    }
+    assert_eq!(sizes(&opened(&dir)), [200; LARGE as usize]);
+}
+
+#[test]
+fn a_large_batch_beside_large_values_writes_no_more_than_its_estimate() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = opened(&dir);
+    let small = 6..6 + LARGE;
+    write(
+        &store,
+        (0..small.start).chain(small.end..small.end + 6),
+        Some(CHUNK),
+    );
+    let inner = store.inner.read().clone().unwrap();
+    for size in [Some(20), None] {
+        let before = inner.db.position();
+        write(&store, small.clone(), size);
+        let written = inner.db.position() - before;
+        assert!(written < space::MARGIN, "{written} bytes for {size:?}");
+    }
+}
+
+#[test]
+fn a_crash_or_an_error_within_a_large_batch_leaves_nothing_of_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = opened(&dir);
+    write(&store, 0..300, Some(5000));
+    let inner = store.inner.read().clone().unwrap();
+    let mut crashed = None;
+    let result = operations::atomically(&inner.db, || {
+        // The old segments become empty, and must not be reused.
+        for count in 0..1200_u32 {
+            let sled_key = record::entry(&(count % 300).to_be_bytes());
+            let value = record::inline(&sled_key, &[count as u8; 4000]);
+            inner.db.insert(sled_key, value)?;
+        }
+        crashed = Some(copy_of(&dir));
+        Err(engine::Error::Unsupported("a read has failed".to_owned()))
+    });
+    assert!(result.is_err());
+    drop(inner);
+    drop(store);
+    for dir in [crashed.unwrap(), dir] {
+        assert_eq!(sizes(&opened(&dir)), [5000; 300]);
     }
 }
 
