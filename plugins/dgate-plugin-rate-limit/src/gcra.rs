@@ -5,9 +5,10 @@
 //! keys are stored.
 
 use dgate_core::key::Bits;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
 use std::hash::BuildHasherDefault;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -143,14 +144,32 @@ pub struct Buckets {
 enum Storage {
     /// All requests share one key, which needs neither a map nor a lock.
     Single(AtomicU64),
-    Sharded(Box<[Mutex<Shard>]>),
+    Sharded(Shards),
+}
+
+/// The shards take 2.5 KiB, so they are created at their first use. Most limits never count a failed login.
+#[derive(Debug, Default)]
+struct Shards(OnceLock<Box<[Mutex<Shard>]>>);
+
+impl Shards {
+    fn all(&self) -> &[Mutex<Shard>] {
+        self.0
+            .get_or_init(|| (0..SHARDS).map(|_| Mutex::default()).collect())
+    }
+
+    fn lock(&self, key: u128) -> MutexGuard<'_, Shard> {
+        self.all()[shard_index(key)].lock()
+    }
+
+    fn get(&self, key: u128) -> Option<u64> {
+        self.0.get()?[shard_index(key)].lock().get(&key).copied()
+    }
 }
 
 impl Buckets {
     /// Creates full buckets.
     pub fn new(rate: Rate) -> Self {
-        let shards = (0..SHARDS).map(|_| Mutex::default()).collect();
-        Self::with_storage(rate, Storage::Sharded(shards))
+        Self::with_storage(rate, Storage::Sharded(Shards::default()))
     }
 
     /// Creates a single bucket for all keys.
@@ -173,7 +192,10 @@ impl Buckets {
             Storage::Single(full_at) => {
                 Storage::Single(AtomicU64::new(used(full_at.load(Relaxed))))
             }
-            Storage::Sharded(shards) => Storage::Sharded(shards.iter().map(copy).collect()),
+            Storage::Sharded(shards) => {
+                let copies: Box<[_]> = shards.all().iter().map(copy).collect();
+                Storage::Sharded(Shards(copies.into()))
+            }
         };
         Self::with_storage(rate, storage)
     }
@@ -196,10 +218,7 @@ impl Buckets {
         let now = u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX);
         let full_at = match &self.storage {
             Storage::Single(full_at) => full_at.load(Relaxed),
-            Storage::Sharded(shards) => {
-                let shard = shards[shard_index(key)].lock();
-                shard.get(&key).copied().unwrap_or_default()
-            }
+            Storage::Sharded(shards) => shards.get(key).unwrap_or_default(),
         };
         let (_, verdict) = self.rate.decide(full_at, now);
         verdict
@@ -213,7 +232,7 @@ impl Buckets {
                 let _ = full_at.fetch_update(Relaxed, Relaxed, |full_at| Some(refunded(full_at)));
             }
             Storage::Sharded(shards) => {
-                if let Some(full_at) = shards[shard_index(key)].lock().get_mut(&key) {
+                if let Some(full_at) = shards.lock(key).get_mut(&key) {
                     *full_at = refunded(*full_at);
                 }
             }
@@ -247,7 +266,7 @@ impl Buckets {
                 }
             }
             Storage::Sharded(shards) => {
-                let mut shard = shards[shard_index(key)].lock();
+                let mut shard = shards.lock(key);
                 if let Some(full_at) = shard.get_mut(&key) {
                     let (next, verdict) = rate.decide(*full_at, now);
                     *full_at = next;
@@ -299,7 +318,7 @@ mod tests {
         let Storage::Sharded(shards) = &buckets.storage else {
             unreachable!()
         };
-        let kept: usize = shards.iter().map(|s| s.lock().len()).sum();
+        let kept: usize = shards.all().iter().map(|s| s.lock().len()).sum();
         assert!(kept <= SHARDS * KEYS_PER_SHARD, "{kept}");
         // A key that has used up its burst is removed last.
         assert!(!buckets.take_at(drained, Duration::from_secs(1)).allowed());
