@@ -87,7 +87,7 @@ pub use scope::Scope;
 
 use arc_swap::ArcSwap;
 use dgate_model::figures::Figures;
-use dgate_model::resource::{FileDigest, Key, KeyRing, State, Stored};
+use dgate_model::resource::{FileDigest, Key, KeyRing, Kind, State, Stored};
 use dgate_store::{Batch, MemoryStore, Store, StoreError};
 use jsonschema::Validator;
 use layout::{FORMAT, META, RESOURCES};
@@ -321,38 +321,52 @@ impl Ledger {
     fn load(&self) -> Result<State, LedgerError> {
         let meta = self.inner.lock().meta.clone();
         let mut state = State::with_keys(self.keys(&meta)?);
-        let mut records = Vec::new();
+        // The sources of modules are in the store, which cannot be called during a scan.
+        let mut modules = Vec::new();
         self.scan(RESOURCES.as_bytes(), &mut |key, bytes| {
             let key = layout::resource_key(key)
                 .ok_or_else(|| Unreadable::new("resource", "its key has an unknown format"))?;
             let record: Record =
                 serde_json::from_slice(bytes).map_err(|e| Unreadable::new(&key, e))?;
-            records.push((key, record));
-            Ok(())
+            if key.kind == Kind::Module {
+                modules.push((key, record));
+                return Ok(());
+            }
+            self.load_resource(&mut state, &key, record)
         })?;
-        for (key, record) in records {
-            let revision = record.revision;
-            let created_at = record.created_at;
-            let updated_at = record.updated_at;
-            let file = record.file.clone();
-            let owner = record.owner.clone();
-            let author = record.updated_by.clone();
-            let manual_changes = record.manual_changes.clone();
-            state.insert(
-                self.whole_spec(&key, record)?,
-                revision,
-                created_at,
-                updated_at,
-            );
-            state.set_file(&key, file);
-            state.set_owner(&key, owner);
-            state.set_author(&key, author);
-            state.set_manual_changes(&key, manual_changes);
+        for (key, record) in modules {
+            self.load_resource(&mut state, &key, record)?;
         }
         self.find_authors(&mut state);
         self.load_rollouts(&mut state)?;
         state.set_revision(meta.revision);
         Ok(state)
+    }
+
+    fn load_resource(
+        &self,
+        state: &mut State,
+        key: &Key,
+        mut record: Record,
+    ) -> Result<(), LedgerError> {
+        let Record {
+            revision,
+            created_at,
+            updated_at,
+            ..
+        } = record;
+        let file = record.file.take();
+        let owner = record.owner.take();
+        let author = record.updated_by.take();
+        let manual_changes = std::mem::take(&mut record.manual_changes);
+        let spec = self.whole_spec(key, record)?;
+        let mut stored = state.new_stored(spec, revision, created_at, updated_at);
+        stored.file = file;
+        stored.owner = owner;
+        stored.updated_by = author;
+        stored.manual_changes = manual_changes.into();
+        state.insert_stored(Arc::new(stored));
+        Ok(())
     }
 
     /// Reads the resource of a record, so that it can be served or written again.
@@ -373,7 +387,7 @@ impl Ledger {
         mut record: Record,
     ) -> Result<dgate_model::resource::Spec, LedgerError> {
         sources::put_back(&*self.store, &mut record)?;
-        Ok(self.codec.spec(key, &record)?)
+        Ok(self.codec.spec(key, record)?)
     }
 
     fn keys(&self, meta: &Meta) -> Result<KeyRing, Unreadable> {
@@ -387,6 +401,11 @@ impl Ledger {
 
     /// Re-encrypts all values that were sealed with an older key, so that the old key can be removed.
     fn reseal(&self) -> Result<(), LedgerError> {
+        // The search reads the whole history. If a key is missing, it names the first resource that needs it.
+        let lacks_key = self.codec.is_old(&self.inner.lock().meta.digest_key);
+        if !self.codec.has_old_keys() && !lacks_key {
+            return Ok(());
+        }
         let mut batch = Batch::new();
         self.scan(RESOURCES.as_bytes(), &mut |store_key, bytes| {
             if let Some(key) = layout::resource_key(store_key)

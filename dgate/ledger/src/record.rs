@@ -2,7 +2,6 @@
 //! they are written, and opened after they are read. Without a sealer they are stored in plain text.
 
 use super::{FormerFile, Unreadable, layout};
-use dgate_model::config::Node;
 use dgate_model::resource::{FileDigest, Key, ManualChange, Owner, Ownership, Spec, Stored};
 #[cfg(feature = "seal")]
 use dgate_store::Sealer;
@@ -119,6 +118,15 @@ impl Codec {
         false
     }
 
+    /// Whether it can open values that were sealed with an older key.
+    pub(super) fn has_old_keys(&self) -> bool {
+        #[cfg(feature = "seal")]
+        if let Some(sealer) = &self.sealer {
+            return sealer.has_old_keys();
+        }
+        false
+    }
+
     pub(super) fn record(&self, stored: &Stored) -> Record {
         let mut sealed = Map::new();
         if let Some((pointer, value)) = stored.spec.sensitive() {
@@ -141,8 +149,8 @@ impl Codec {
     }
 
     /// Reads the resource of a record.
-    pub(super) fn spec(&self, key: &Key, record: &Record) -> Result<Spec, Unreadable> {
-        let mut json = record.spec.clone();
+    pub(super) fn spec(&self, key: &Key, record: Record) -> Result<Spec, Unreadable> {
+        let mut json = record.spec;
         for (pointer, sealed) in &record.sealed {
             let text = sealed.as_str().unwrap_or_default();
             let plain = self.open(&seal_context(key, pointer), text)?;
@@ -151,7 +159,7 @@ impl Codec {
             insert(&mut json, pointer, value);
         }
         // The message contains only pointers, because the invalid value may be sensitive.
-        Spec::stored(key.kind, &Node::from_json(&json)).map_err(|found| {
+        Spec::from_stored_json(key.kind, json).map_err(|found| {
             let all: Vec<_> = found.iter().map(|d| &*d.pointer).collect();
             let why = format!("{} is not valid in this release", all.join(", "));
             Unreadable::new(key, why)

@@ -33,32 +33,32 @@ use dgate_plugin_response_transform::ResponseTransform;
 use dgate_plugin_token_usage::TokenUsage;
 use dgate_plugin_traffic_split::TrafficSplit;
 
-/// All native plugins.
+/// All native plugins. Routes share the stateless ones, so a plugin with a counter, a cache or a connection needs `add`.
 pub fn built_in() -> Registry {
     let mut registry = Registry::default();
     registry
-        .add::<RequestId>()
+        .add_stateless::<RequestId>()
         // Access control.
-        .add::<IpRestriction>()
-        .add::<KeyAuth>()
+        .add_stateless::<IpRestriction>()
+        .add_stateless::<KeyAuth>()
         .add::<BasicAuth>()
         .add::<Jwt>()
-        .add::<HmacAuth>()
+        .add_stateless::<HmacAuth>()
         .add::<Oidc>()
         .add::<ForwardAuth>()
-        .add::<Acl>()
-        .add::<Csrf>()
-        .add::<CorsLayer>()
+        .add_stateless::<Acl>()
+        .add_stateless::<Csrf>()
+        .add_stateless::<CorsLayer>()
         // Limits.
         .add::<RateLimitLayer>()
         .add::<ConcurrencyLimitLayer>()
-        .add::<RequestSizeLimit>()
-        .add::<RequestTimeoutLayer>()
-        .add::<BodyValidation>()
+        .add_stateless::<RequestSizeLimit>()
+        .add_stateless::<RequestTimeoutLayer>()
+        .add_stateless::<BodyValidation>()
         // Changes to requests and responses.
         .add::<CompressLayer>()
-        .add::<RequestTransform>()
-        .add::<ResponseTransform>()
+        .add_stateless::<RequestTransform>()
+        .add_stateless::<ResponseTransform>()
         .add::<ErrorPagesLayer>()
         // The way to the upstream.
         .add::<TrafficSplit>()
@@ -68,7 +68,7 @@ pub fn built_in() -> Registry {
         // Responses without an upstream.
         .add::<Cache>()
         .add::<Files>()
-        .add::<Redirect>()
-        .add::<Mock>();
+        .add_stateless::<Redirect>()
+        .add_stateless::<Mock>();
     registry
 }

@@ -16,6 +16,8 @@
 //! compiler checks its references, and puts the services into the `RouteInfo` (`compile/references.rs`), so a plugin
 //! outlives changes of a service.
 //!
+//! Routes that are compiled together share equal plugins without state (`compile/shared_plugins.rs`).
+//!
 //! A missing file of a plugin is only a warning, because stored state must compile on every node and after every
 //! restart.
 //!

@@ -40,6 +40,7 @@ pub struct Entry {
     cache_role: CacheRole,
     decides_alone: bool,
     is_default: bool,
+    is_stateless: bool,
     /// Created on first use, because most plugins are never configured.
     schema: LazyLock<Value>,
     make: Box<Make>,
@@ -78,6 +79,17 @@ impl Registry {
         }))
     }
 
+    /// Like [`Self::add`], for a plugin that keeps nothing between requests and does not read [`Setup::place`]. The routes
+    /// of a namespace that have the same configuration may then share one instance.
+    #[doc(hidden)]
+    pub fn add_stateless<P: Plugin>(&mut self) -> &mut Self {
+        self.add::<P>();
+        if let Some(entry) = self.0.get_mut(P::NAME).and_then(Arc::get_mut) {
+            entry.is_stateless = true;
+        }
+        self
+    }
+
     /// Like [`Self::add`], but `factory` creates the plugin instead of [`Plugin::new`].
     pub fn add_with<P: Plugin, M: Mode>(&mut self, factory: impl Factory<P, M>) -> &mut Self {
         self.insert::<P>(Box::new(move |config, setup| {
@@ -100,6 +112,7 @@ impl Registry {
                 cache_role: P::CACHE_ROLE,
                 decides_alone: P::DECIDES_ALONE,
                 is_default: false,
+                is_stateless: false,
                 schema: LazyLock::new(schema::<P> as fn() -> Value),
                 make,
             }),
@@ -158,6 +171,11 @@ impl Entry {
     #[doc(hidden)]
     pub fn is_default(&self) -> bool {
         self.is_default
+    }
+    /// Whether it comes from [`Registry::add_stateless`].
+    #[doc(hidden)]
+    pub fn is_stateless(&self) -> bool {
+        self.is_stateless
     }
     /// The JSON Schema of its configuration.
     pub fn schema(&self) -> &Value {

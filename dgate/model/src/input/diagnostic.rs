@@ -218,6 +218,9 @@ pub fn shortened(text: impl AsRef<str>) -> String {
 
 /// Appends a step to a JSON pointer, escaped according to RFC 6901.
 pub fn join(pointer: &str, step: &str) -> String {
+    if !step.contains(['~', '/']) {
+        return [pointer, "/", step].concat();
+    }
     format!("{pointer}/{}", step.replace('~', "~0").replace('/', "~1"))
 }
 

@@ -4,34 +4,53 @@
 //! A resource stores only the fields that serde would write differently.
 
 use super::{Kind, Spec};
-use crate::input::Node;
 use serde_json::{Map, Value as Json};
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-/// The declared form of the top-level fields for which serde writes something else.
+/// The declared form of the top-level fields for which serde writes something else, sorted by name.
 #[derive(Clone, Default, PartialEq)]
-pub(crate) struct Declared(Option<Arc<BTreeMap<String, Field>>>);
+pub(crate) struct Declared(Option<Arc<[Field]>>);
 
 #[derive(PartialEq)]
 struct Field {
+    name: Box<str>,
     /// The output of serde, or `None` for a default. If a program changes the field, the output differs, and the
     /// declared form is no longer valid.
-    written: Option<Json>,
-    declared: Json,
+    written: Option<JsonText>,
+    declared: JsonText,
+}
+
+/// A JSON value as text. As a tree, each map in it would take over 600 bytes.
+struct JsonText(Box<str>);
+
+impl JsonText {
+    fn new(value: &Json) -> Self {
+        Self(value.to_string().as_str().into())
+    }
+
+    /// `None` if it has more levels than any valid resource.
+    fn parse(&self) -> Option<Json> {
+        serde_json::from_str(&self.0).ok()
+    }
+}
+
+impl PartialEq for JsonText {
+    fn eq(&self, other: &Self) -> bool {
+        // The order of keys differs if a program has turned on the feature `preserve_order` of serde_json.
+        self.0 == other.0 || self.parse() == other.parse()
+    }
 }
 
 impl fmt::Debug for Declared {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let fields = self.0.iter().flat_map(|fields| fields.keys());
+        let fields = self.fields().iter().map(|field| &field.name);
         f.debug_list().entries(fields).finish()
     }
 }
 
 impl Declared {
-    fn new(node: &Node, written: &Map<String, Json>, sensitive: Option<&str>) -> Self {
-        let mut json = node.to_json();
+    fn new(mut json: Json, written: &Map<String, Json>, sensitive: Option<&str>) -> Self {
         if let Some(pointer) = sensitive
             && let Some((parent, last)) = pointer.rsplit_once('/')
             && let Some(Json::Object(fields)) = json.pointer_mut(parent)
@@ -55,36 +74,47 @@ impl Declared {
         let Json::Object(fields) = json else {
             return Self::default();
         };
-        let mut differing = BTreeMap::new();
+        let mut differing = Vec::new();
         for (name, declared) in fields {
             let written = written.get(&name);
             if declared.is_null() || written == Some(&declared) {
                 continue;
             }
-            let written = written.cloned();
-            differing.insert(name, Field { written, declared });
+            differing.push(Field {
+                name: name.into(),
+                written: written.map(JsonText::new),
+                declared: JsonText::new(&declared),
+            });
         }
         if differing.is_empty() {
             return Self::default();
         }
-        Self(Some(Arc::new(differing)))
+        differing.sort_by(|a, b| a.name.cmp(&b.name));
+        Self(Some(differing.into()))
+    }
+
+    fn fields(&self) -> &[Field] {
+        self.0.as_deref().unwrap_or_default()
     }
 
     /// Restores the declared form in the output of serde.
     fn restore(&self, json: &mut Json) {
-        for (name, field) in self.0.iter().flat_map(|fields| fields.iter()) {
-            if json.get(name) == field.written.as_ref() {
-                json[name] = field.declared.clone();
+        for field in self.fields() {
+            let name = &*field.name;
+            if json.get(name).map(JsonText::new) == field.written
+                && let Some(declared) = field.declared.parse()
+            {
+                json[name] = declared;
             }
         }
     }
 }
 
 impl Spec {
-    /// Stores the declared form. `node` is the input of the resource.
-    pub(super) fn remember_declared(&mut self, node: &Node) {
+    /// Stores the declared form. `input` is what the resource was read from.
+    pub(super) fn remember_declared(&mut self, input: Json) {
         if let Json::Object(written) = self.written() {
-            let declared = Declared::new(node, &written, sensitive_pointer(self.key().kind));
+            let declared = Declared::new(input, &written, sensitive_pointer(self.key().kind));
             if let Some(place) = self.declared_mut() {
                 *place = declared;
             }
@@ -163,6 +193,7 @@ fn sensitive_pointer(kind: Kind) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::input::Node;
     use serde_json::json;
 
     fn read(kind: Kind, json: &Json) -> Spec {

@@ -32,6 +32,7 @@ mod sensitive;
 mod service;
 mod shared_map;
 mod state;
+mod stored_json;
 mod stream;
 mod timestamp;
 
@@ -375,7 +376,9 @@ impl Spec {
         if let Some(assets) = spec.assets_mut() {
             assets.drop_unused_contents();
         }
-        spec.remember_declared(&node);
+        if kind != Kind::Document {
+            spec.remember_declared(node.to_json());
+        }
         Ok((spec, errors))
     }
 

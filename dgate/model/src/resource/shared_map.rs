@@ -156,14 +156,25 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         Some(value)
     }
 
-    pub(crate) fn retain(&mut self, keep: impl Fn(&K) -> bool) {
-        self.chunks
-            .retain(|chunk| chunk.iter().any(|(key, _)| keep(key)));
-        for chunk in &mut self.chunks {
-            if !chunk.iter().all(|(key, _)| keep(key)) {
+    /// Removes the keys that `keep` rejects. It must decide alike for all keys of a group, which must be neighbours, so
+    /// that most keys need not be read.
+    pub(crate) fn retain_groups(
+        &mut self,
+        is_same_group: impl Fn(&K, &K) -> bool,
+        keep: impl Fn(&K) -> bool,
+    ) {
+        self.chunks.retain_mut(|chunk| {
+            if let [(first, _), .., (last, _)] = chunk.as_slice()
+                && is_same_group(first, last)
+            {
+                return keep(first);
+            }
+            let kept = chunk.iter().filter(|(key, _)| keep(key)).count();
+            if 0 < kept && kept < chunk.len() {
                 Arc::make_mut(chunk).retain(|(key, _)| keep(key));
             }
-        }
+            kept > 0
+        });
     }
 
     /// The keys, in order, whose values differ in a `newer` map: each with its value here and there.
@@ -266,8 +277,8 @@ mod tests {
                 }
             }
             if round % 100 == 99 {
-                map.retain(|key| *key > 400 && key % 7 != 0);
-                model.retain(|key, _| *key > 400 && key % 7 != 0);
+                map.retain_groups(|a, b| a / 250 == b / 250, |key| key / 250 % 2 == 1);
+                model.retain(|key, _| key / 250 % 2 == 1);
             }
             assert!(map.iter().eq(&model) && old.iter().eq(&old_model));
             let from = random.u32(..1000);

@@ -144,6 +144,10 @@ impl Artifacts {
         choosing.map(|(name, _)| &**name)
     }
 
+    pub(super) fn has_choosing_route(&self, namespace: &str) -> bool {
+        self.choosing_routes(namespace).next().is_some()
+    }
+
     /// Whether a compilation can start from these parts. Otherwise it looks at every resource.
     pub(super) fn is_base_for(&self, state: &State, compiler: &Compiler) -> bool {
         let is_same = |name: &str| {

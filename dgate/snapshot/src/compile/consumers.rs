@@ -23,6 +23,11 @@ fn consumer_of(stored: &Stored) -> Option<Consumer> {
 impl Compilation<'_> {
     /// Updates the index of each namespace with the consumers that have changed since the last compilation.
     pub(super) fn consumers(&mut self) {
+        // Rollouts change no consumers.
+        if let Some(live) = self.live {
+            self.artifacts.consumers.clone_from(&live.consumers);
+            return;
+        }
         let state = self.state;
         let empty = Artifacts::default();
         let old = self.old.unwrap_or(&empty);

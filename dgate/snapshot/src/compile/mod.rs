@@ -29,6 +29,7 @@ mod route_info;
 mod routes;
 mod secrets;
 mod services;
+mod shared_plugins;
 mod streams;
 mod tables;
 mod tcp_services;
@@ -55,12 +56,14 @@ pub use matching::Matching;
 use modules::ModuleArtifacts;
 pub(super) use modules::ModuleWithoutHooks;
 pub(super) use plugins::ListedPlugin;
-use plugins::PluginArtifacts;
+use plugins::{PluginArtifact, PluginArtifacts};
 pub use preload::Preloaded;
 pub use rollouts::CandidateError;
+use rollouts::CandidateOrigin;
 use routes::Routes;
 use services::ServiceArtifact;
-use std::collections::HashSet;
+use shared_plugins::SharingKey;
+use std::collections::{HashMap, HashSet};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
@@ -236,14 +239,14 @@ impl Compiler {
         Ok(snapshot)
     }
 
-    /// Compiles the resources of a state, without its rollouts. A candidate shares its limits with `live`.
+    /// Compiles the resources of a state, without its rollouts. Only a candidate has an `origin`.
     fn compile_resources(
         &self,
         state: &State,
         old: Option<&Artifacts>,
-        live: Option<&Artifacts>,
+        origin: Option<CandidateOrigin<'_>>,
     ) -> Result<Snapshot, Vec<Problem>> {
-        self.with_compilation(state, old, live, |mut run| {
+        self.with_compilation(state, old, origin, |mut run| {
             let snapshot = run.snapshot();
             run.hide_secrets_in_messages();
             match (snapshot, run.problems) {
@@ -256,17 +259,19 @@ impl Compiler {
         })
     }
 
-    /// Passes a new compilation of the changes since `old` to `work`.
+    /// Passes a new compilation of the changes since `old`, or since the older version of a candidate, to `work`.
     fn with_compilation<T>(
         &self,
         state: &State,
         old: Option<&Artifacts>,
-        live: Option<&Artifacts>,
+        origin: Option<CandidateOrigin<'_>>,
         work: impl FnOnce(Compilation<'_>) -> T,
     ) -> T {
         let empty = Artifacts::default();
-        // A candidate has only a part of the state.
-        let base = old.filter(|old| live.is_none() && old.is_base_for(state, self));
+        // A candidate has only a part of the state, so it cannot start from the live version.
+        let base = origin.map_or(old, |origin| origin.older);
+        let base = base.filter(|base| base.is_base_for(state, self));
+        let older_candidate = origin.and(base);
         let base = base.unwrap_or(&empty);
         let changes = &Changes::since(base, state);
         work(Compilation {
@@ -274,7 +279,9 @@ impl Compiler {
             state,
             changes,
             old,
-            live,
+            live: origin.map(|origin| origin.live),
+            older_candidate,
+            shared_plugins: HashMap::new(),
             paired: HashSet::new(),
             artifacts: Artifacts {
                 generation: self.generation,
@@ -316,8 +323,12 @@ struct Compilation<'a> {
     old: Option<&'a Artifacts>,
     /// The live version, if this is a candidate.
     live: Option<&'a Artifacts>,
+    /// The previous version of this candidate, if the compilation starts from it.
+    older_candidate: Option<&'a Artifacts>,
     /// The plugins of `live` that have a changed version.
     paired: HashSet<(Option<Key>, usize)>,
+    /// The stateless plugins that this compilation has created for routes.
+    shared_plugins: HashMap<SharingKey, Arc<PluginArtifact>>,
     /// It starts with the parts that the changes do not affect.
     artifacts: Artifacts,
     problems: Vec<Problem>,

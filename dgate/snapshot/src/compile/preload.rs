@@ -38,7 +38,8 @@ impl Compiler {
         };
         for rollout in state.active_rollouts() {
             let reusable = live.reusable_for_candidate(rollout.id, Some(previous));
-            compiler.modules_of(&state.candidate(rollout), &reusable, Some(&live));
+            let origin = super::CandidateOrigin::new(&live, rollout, Some(previous));
+            compiler.modules_of(&origin.state(rollout), &reusable, Some(origin));
         }
         preloaded
     }
@@ -54,9 +55,9 @@ impl Compiler {
         &self,
         state: &State,
         old: &super::Artifacts,
-        live: Option<&super::Artifacts>,
+        origin: Option<super::CandidateOrigin<'_>>,
     ) -> Option<super::Artifacts> {
-        self.with_compilation(state, Some(old), live, |mut run| {
+        self.with_compilation(state, Some(old), origin, |mut run| {
             run.modules();
             run.problems.is_empty().then_some(run.artifacts)
         })

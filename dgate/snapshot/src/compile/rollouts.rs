@@ -1,11 +1,13 @@
 //! Compiles the candidates of rollouts. A candidate shares everything that it does not change with the live version,
 //! and keeps the state of its own parts from one snapshot to the next.
+//!
+//! Its first compilation looks at all resources of its namespace. Later ones look only at what has changed since.
 
 use super::super::split::Split;
 use super::super::split::shadow::Shadows;
-use super::{Artifacts, Compiler, Problem, Snapshot};
+use super::{Artifacts, Compiler, Problem, Snapshot, secrets};
 use dgate_model::resource::rollout::{Rollout, Status};
-use dgate_model::resource::{Key, Kind, State};
+use dgate_model::resource::{Key, Kind, State, Stored};
 use std::borrow::Cow;
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -17,6 +19,33 @@ pub enum CandidateError {
     NoRoute,
 }
 
+/// The versions from which a candidate is compiled.
+#[derive(Clone, Copy)]
+pub(super) struct CandidateOrigin<'a> {
+    /// The candidate shares its limits with this version.
+    pub(super) live: &'a Artifacts,
+    /// The same candidate in the previous snapshot.
+    pub(super) older: Option<&'a Artifacts>,
+}
+
+impl<'a> CandidateOrigin<'a> {
+    pub(super) fn new(
+        live: &'a Artifacts,
+        rollout: &Rollout,
+        previous: Option<&'a Snapshot>,
+    ) -> Self {
+        let older = previous.and_then(|previous| previous.candidate_artifacts.get(&rollout.id));
+        Self { live, older }
+    }
+
+    /// The resources of the candidate.
+    pub(super) fn state(&self, rollout: &Rollout) -> State {
+        self.live
+            .state
+            .candidate(rollout, self.older.map(|older| &older.state))
+    }
+}
+
 impl Compiler {
     /// Adds the candidates of a state to its snapshot.
     pub(super) fn add_candidates(
@@ -26,7 +55,7 @@ impl Compiler {
         previous: Option<&Snapshot>,
     ) {
         for rollout in state.active_rollouts() {
-            match self.candidate(&live.artifacts, state, rollout, previous) {
+            match self.candidate(&live.artifacts, rollout, previous) {
                 Ok((split, artifacts)) => {
                     live.splits.push(Arc::new(split));
                     live.candidate_artifacts.insert(rollout.id, artifacts);
@@ -41,17 +70,23 @@ impl Compiler {
     fn candidate(
         &self,
         live: &Artifacts,
-        state: &State,
         rollout: &Arc<Rollout>,
         previous: Option<&Snapshot>,
     ) -> Result<(Split, Artifacts), CandidateError> {
         let older = previous.and_then(|previous| previous.split_with_id(rollout.id));
         let reusable = live.reusable_for_candidate(rollout.id, previous);
-        let compiled =
-            self.compile_resources(&state.candidate(rollout), Some(&reusable), Some(live));
+        let mut origin = CandidateOrigin::new(live, rollout, previous);
+        let state = origin.state(rollout);
+        // The first live route that chooses services brings their list, which the candidate has to share from now on.
+        let namespace = &rollout.settings.namespace;
+        if live.has_choosing_route(namespace)
+            && previous.is_some_and(|previous| !previous.artifacts.has_choosing_route(namespace))
+        {
+            origin.older = None;
+        }
+        let compiled = self.compile_resources(&state, Some(&reusable), Some(origin));
         let artifacts = compiled.map_err(CandidateError::Invalid)?.artifacts;
-        let table =
-            |artifacts: &Artifacts| artifacts.tables.get(&rollout.settings.namespace).cloned();
+        let table = |artifacts: &Artifacts| artifacts.tables.get(namespace).cloned();
         let live = table(live).ok_or(CandidateError::NoRoute)?;
         let candidate = table(&artifacts).ok_or(CandidateError::NoRoute)?;
         if Arc::ptr_eq(&live, &candidate) {
@@ -117,34 +152,38 @@ impl Artifacts {
         }
         for key in &keys {
             all.plugins.take_from(&candidate.plugins, key);
-        }
-        for (name, service) in candidate
-            .services
-            .get(namespace)
-            .into_iter()
-            .flat_map(|all| all.iter())
-        {
-            if keys.contains(&Key::new(Kind::Service, &**namespace, &**name)) {
+            if key.kind == Kind::Service
+                && let Some(services) = candidate.services.get(namespace)
+                && let Some((name, service)) = services.get_key_value(&*key.name)
+            {
                 all.services
                     .update(namespace, |all| all.insert(name.clone(), service.clone()));
             }
         }
-        // After a change of another module, the candidate's modules are compiled again: that one has to be the same
-        // object in both versions.
-        let other_modules = |artifacts: &Self| {
-            let stored = artifacts
-                .modules
-                .get(namespace)
-                .into_iter()
-                .flat_map(|m| &m.stored);
-            let others = stored.filter(|stored| !keys.contains(&stored.spec.key()));
-            others.map(Arc::as_ptr).collect::<Vec<_>>()
-        };
+        // After a change of another module or of its secret, the candidate's modules are compiled again: that one has to be
+        // the same object in both versions.
         if let Some(modules) = candidate.modules.get(namespace)
-            && other_modules(candidate) == other_modules(self)
+            && secrets::are_same_versions(
+                &candidate.other_modules(namespace, &keys),
+                &self.other_modules(namespace, &keys),
+            )
         {
             all.modules.insert(namespace.clone(), modules.clone());
         }
         all
+    }
+
+    /// The modules of a namespace that are not among `changed`, each followed by its secrets.
+    fn other_modules(&self, namespace: &str, changed: &HashSet<Key>) -> Vec<Arc<Stored>> {
+        let mut found = Vec::new();
+        let modules = self.state.of_kind_in(Kind::Module, namespace);
+        for (_, module) in modules.filter(|(key, _)| !changed.contains(key)) {
+            found.push(module.clone());
+            for name in secrets::names_in_resource(module) {
+                let key = Key::new(Kind::Secret, namespace, name);
+                found.extend(self.state.get(&key).cloned());
+            }
+        }
+        found
     }
 }

@@ -592,7 +592,7 @@ impl Compilation<'_> {
             let setup = Setup::new(namespace, format!("service/{}", service.name));
             plugins.extend(self.plugins(Some(&owner), &service.plugins, &setup));
         }
-        plugins.extend(self.plugins(Some(key), &specs.route.plugins, &setup_of(key)));
+        plugins.extend(self.own_plugins(key, &specs.route.plugins, &setup_of(key)));
         plugins
     }
 

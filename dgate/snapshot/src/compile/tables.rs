@@ -3,14 +3,14 @@
 use super::super::Table;
 use super::super::order::Order;
 use super::super::router::HostRouter;
-use super::Compilation;
 use super::plugin_paths::PluginPaths;
 use super::routes::{RouteArtifact, Routes};
+use super::{Artifacts, Compilation};
 use dgate_core::plugin::{Plugged, Setup};
 use dgate_model::resource::{Key, Kind, Spec};
 use std::sync::{Arc, OnceLock};
 
-impl super::Artifacts {
+impl Artifacts {
     pub(crate) fn table(&self, namespace: &str) -> Option<&Arc<Table>> {
         self.tables.get(namespace)
     }
@@ -31,6 +31,30 @@ pub(super) fn are_same_instances(old: &[Plugged], new: &[Plugged]) -> bool {
     old.iter().map(address).eq(new.iter().map(address))
 }
 
+/// The name of a route, with its old and its new version.
+type RouteChange<'a> = (
+    &'a Arc<str>,
+    Option<&'a RouteArtifact>,
+    Option<&'a RouteArtifact>,
+);
+
+fn changed_routes<'a>(old: &'a Routes, new: &'a Routes) -> Vec<RouteChange<'a>> {
+    old.differences(new, |a, b| Arc::ptr_eq(&a.route, &b.route))
+}
+
+/// Whether a table with these changes has to be built from nothing.
+fn needs_new_table(changed: &[RouteChange<'_>], routes: &Routes) -> bool {
+    // Replacing a route costs about twice as much as adding it.
+    if 2 * changed.len() > routes.len() {
+        return true;
+    }
+    // The path of a plugin belongs to the first route that has the plugin, which depends on all routes.
+    let mut versions = changed
+        .iter()
+        .flat_map(|(_, old, new)| old.iter().chain(new));
+    versions.any(|artifact| artifact.route.outer.paths().next().is_some())
+}
+
 impl Compilation<'_> {
     /// Builds the table of a namespace from its previous table and the changed routes.
     pub(super) fn compile_table(&mut self, namespace: &str, global: &[Plugged]) {
@@ -46,40 +70,39 @@ impl Compilation<'_> {
             .get(namespace)
             .cloned()
             .unwrap_or_default();
-        let is_same = |a: &RouteArtifact, b: &RouteArtifact| Arc::ptr_eq(&a.route, &b.route);
         let no_routes = Routes::default();
-        let mut previous = self
-            .old
-            .and_then(|o| o.tables.get(namespace))
-            .filter(|table| {
-                let present = program_routes.iter().map(|(_, route)| Arc::as_ptr(route));
-                table.program_routes.iter().map(Arc::as_ptr).eq(present)
-            });
-        let before = previous.and(self.old).and_then(|o| o.routes.get(namespace));
-        let mut changed = before.unwrap_or(&no_routes).differences(&routes, is_same);
         let consumers = self.artifacts.consumers.get(namespace).cloned();
-        if let Some(previous) = previous
-            && changed.is_empty()
-            && previous.consumers.as_ref().map(Arc::as_ptr) == consumers.as_ref().map(Arc::as_ptr)
-            && are_same_instances(&previous.exclusive_plugins, &exclusive_plugins)
-            && previous.outer.is_same(&outer)
-        {
-            self.artifacts
-                .tables
-                .insert(namespace.to_owned(), previous.clone());
-            return;
+        // A candidate starts from the live table or from its own, whichever has fewer differences.
+        let mut previous = None;
+        let mut changed = Vec::new();
+        for version in self.old.into_iter().chain(self.older_candidate) {
+            let Some(table) = version.tables.get(namespace) else {
+                continue;
+            };
+            let present = program_routes.iter().map(|(_, route)| Arc::as_ptr(route));
+            if !table.program_routes.iter().map(Arc::as_ptr).eq(present) {
+                continue;
+            }
+            let before = version.routes.get(namespace).unwrap_or(&no_routes);
+            let differences = changed_routes(before, &routes);
+            if differences.is_empty()
+                && table.consumers.as_ref().map(Arc::as_ptr) == consumers.as_ref().map(Arc::as_ptr)
+                && are_same_instances(&table.exclusive_plugins, &exclusive_plugins)
+                && table.outer.is_same(&outer)
+            {
+                self.artifacts
+                    .tables
+                    .insert(namespace.to_owned(), table.clone());
+                return;
+            }
+            let is_nearest = previous.is_none() || differences.len() < changed.len();
+            if is_nearest && !needs_new_table(&differences, &routes) {
+                previous = Some(table);
+                changed = differences;
+            }
         }
-        // The path of a plugin belongs to the first route that has the plugin, which depends on all routes.
-        let mut versions = changed
-            .iter()
-            .flat_map(|(_, old, new)| old.iter().chain(new));
-        let has_plugin_path =
-            versions.any(|artifact| artifact.route.outer.paths().next().is_some());
-        // Replacing a route costs about twice as much as adding it.
-        let changes_majority = 2 * changed.len() > routes.len();
-        if previous.is_some() && (has_plugin_path || changes_majority) {
-            previous = None;
-            changed = no_routes.differences(&routes, is_same);
+        if previous.is_none() {
+            changed = changed_routes(&no_routes, &routes);
         }
         let mut removed = Vec::new();
         let mut added = Vec::new();

@@ -4,14 +4,15 @@
 mod consumer;
 mod counters;
 mod grpc;
+mod metrics;
 mod observer;
 mod pairing;
 pub mod shadow;
 mod stopwatch;
 
+use self::metrics::CandidateMetrics;
 use super::{CompiledRoute, Resolved, Site, Table};
 use counters::Counters;
-use dgate_core::metrics::RouteMetrics;
 use dgate_core::plugin::Plugged;
 use dgate_core::upstream::HashKey;
 use dgate_core::{Error, Exchange, Request};
@@ -31,12 +32,11 @@ pub struct Split {
     stopped: AtomicBool,
     pairing: Pairing,
     pub(super) live: Arc<Table>,
-    pub(super) candidate: Site,
+    pub candidate: Site,
     preview: Option<(HeaderName, HeaderValue)>,
     /// The value of `X-DGate-Rollout`.
     header: HeaderValue,
-    /// The metrics of the candidate's routes, sorted by [`address`]. The first entry is for requests without a route.
-    metrics: Vec<(usize, RouteMetrics)>,
+    metrics: CandidateMetrics,
     forks: consumer::Forks,
     shadow: Arc<shadow::Shadow>,
 }
@@ -61,14 +61,12 @@ impl Split {
         candidate: Arc<Table>,
         older: Option<&Self>,
     ) -> Self {
-        let mut metrics = vec![(0, RouteMetrics::default().of_rollout(rollout.id))];
-        for route in candidate.routes() {
-            metrics.push((
-                address(Some(route)),
-                route.info.metrics.of_rollout(rollout.id),
-            ));
-        }
-        metrics.sort_by_key(|(route, _)| *route);
+        let metrics = match older {
+            Some(older) => older
+                .metrics
+                .after_change(&older.candidate.table, &candidate),
+            None => CandidateMetrics::new(rollout.id, &candidate),
+        };
         let preview = rollout.settings.preview.as_ref();
         Self {
             counters: match older {

@@ -301,11 +301,7 @@ impl Observer for RolloutObserver {
         if request.version == Version::Live {
             return None;
         }
-        let at = split
-            .metrics
-            .binary_search_by_key(route, |(route, _)| *route)
-            .ok()?;
-        Some((split.rollout.id, &split.metrics[at].1))
+        Some((split.rollout.id, split.metrics.get(*route)?))
     }
 }
 

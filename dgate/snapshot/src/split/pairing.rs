@@ -4,10 +4,11 @@ use super::{CompiledRoute, Table, same_plugins};
 use dgate_core::ErrorKind;
 use dgate_model::figures::{Fault, RouteKey};
 use http::StatusCode;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 
 /// How the routes of the two versions differ.
+#[derive(Default)]
 pub(super) struct Pairing {
     added: HashSet<Arc<str>>,
     removed: HashSet<Arc<str>>,
@@ -31,19 +32,21 @@ pub(super) struct FaultRule {
 
 impl Pairing {
     pub(super) fn new(live: &Table, candidate: &Table) -> Self {
-        let live = urls_by_route(live);
-        let candidate = urls_by_route(candidate);
-        let only_in = |a: &HashMap<&Arc<str>, _>, b: &HashMap<&Arc<str>, _>| {
-            let names = a.keys().filter(|name| !b.contains_key(**name));
-            names.map(|name| Arc::clone(name)).collect()
-        };
-        let differs =
-            |(name, urls): (_, &&Vec<String>)| !urls.is_empty() && live.get(name) != Some(urls);
-        Self {
-            added: only_in(&candidate, &live),
-            removed: only_in(&live, &candidate),
-            new_endpoints: candidate.iter().any(differs),
+        let mut pairing = Self::default();
+        for (name, old, new) in live.declared.differences(&candidate.declared, Arc::ptr_eq) {
+            let Some(new) = new else {
+                pairing.removed.insert(name.clone());
+                continue;
+            };
+            if old.is_none() {
+                pairing.added.insert(name.clone());
+            }
+            let urls = &new.info.service_urls;
+            if !urls.is_empty() && old.is_none_or(|old| old.info.service_urls != *urls) {
+                pairing.new_endpoints = true;
+            }
         }
+        pairing
     }
 
     /// `None` if neither version has a route.
@@ -69,13 +72,6 @@ impl Pairing {
             rule: FaultRule { strict },
         })
     }
-}
-
-fn urls_by_route(table: &Table) -> HashMap<&Arc<str>, &Vec<String>> {
-    table
-        .routes()
-        .map(|route| (&route.info.name, &route.info.service_urls))
-        .collect()
 }
 
 impl FaultRule {

@@ -155,6 +155,12 @@ impl Sealer {
         split_id_and_data(text).is_none_or(|(id, _)| id != self.key_id())
     }
 
+    /// Whether it has further keys, which only open values.
+    #[doc(hidden)]
+    pub fn has_old_keys(&self) -> bool {
+        self.keys.len() > 1
+    }
+
     fn ids(&self) -> String {
         let ids: Vec<_> = self.keys.iter().map(|key| &key.id[..]).collect();
         ids.join(", ")

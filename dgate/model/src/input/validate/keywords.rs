@@ -1,7 +1,7 @@
 //! Keywords for a single value: type, number, text and length.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use regex::Regex;
 use serde_json::{Map, Value as Json};
@@ -193,7 +193,8 @@ pub fn is_name(text: &str) -> bool {
 pub(super) fn matches(pattern: &str, text: &str) -> bool {
     /// There are usually few schemas. If clients send many, the cache is cleared at this size.
     const MAX_PATTERNS: usize = 512;
-    static PATTERNS: OnceLock<Mutex<HashMap<String, Option<Regex>>>> = OnceLock::new();
+    // A clone of a `Regex` would build its automaton again.
+    static PATTERNS: OnceLock<Mutex<HashMap<String, Option<Arc<Regex>>>>> = OnceLock::new();
     if pattern == NAME {
         return is_name(text);
     }
@@ -203,7 +204,7 @@ pub(super) fn matches(pattern: &str, text: &str) -> bool {
         if patterns.len() >= MAX_PATTERNS {
             patterns.clear();
         }
-        patterns.insert(pattern.to_owned(), Regex::new(pattern).ok());
+        patterns.insert(pattern.to_owned(), Regex::new(pattern).ok().map(Arc::new));
     }
     let regex = patterns.get(pattern).cloned().flatten();
     drop(patterns);

@@ -34,9 +34,9 @@ pub struct Consumer {
     #[serde(default, skip_serializing)]
     #[schemars(with = "Option<Vec<Entry>>")]
     pub credentials: Option<Vec<Credential>>,
-    /// The times of the credentials, without empty ones.
+    /// The times of the credentials, without empty ones, sorted by id. A map would take 800 bytes for one entry.
     #[serde(skip)]
-    times: BTreeMap<CredentialId, CredentialTimes>,
+    times: Box<[(CredentialId, CredentialTimes)]>,
     /// Its groups, for plugins and upstreams.
     #[schemars(inner(regex(pattern = r"^[^,\x00-\x1f\x7f]+$")))]
     #[serde(default, skip_serializing_if = "is_default")]
@@ -75,7 +75,7 @@ impl<'de> Deserialize<'de> for Consumer {
             namespace: written.namespace,
             name: written.name,
             credentials: None,
-            times: BTreeMap::new(),
+            times: Box::default(),
             groups: written.groups,
             metadata: written.metadata,
             tags: written.tags,
@@ -101,12 +101,12 @@ impl Consumer {
 
     fn times_of(&self, credential: &Credential) -> CredentialTimes {
         if self.times.is_empty() {
-            CredentialTimes::default()
-        } else {
-            self.times
-                .get(&credential.id())
-                .copied()
-                .unwrap_or_default()
+            return CredentialTimes::default();
+        }
+        let id = credential.id();
+        match self.times.binary_search_by_key(&&id, |(known, _)| known) {
+            Ok(at) => self.times[at].1,
+            Err(_) => CredentialTimes::default(),
         }
     }
 
@@ -133,15 +133,17 @@ impl Consumer {
     /// Replaces all credentials.
     #[doc(hidden)]
     pub fn set_entries(&mut self, entries: impl IntoIterator<Item = Entry>) {
-        self.times.clear();
+        let mut times_by_id = BTreeMap::new();
         let mut credentials = Vec::new();
         for Entry { credential, times } in entries {
             if times != CredentialTimes::default() {
-                self.times.insert(credential.id(), times);
+                times_by_id.insert(credential.id(), times);
             }
             credentials.push(credential);
         }
+        credentials.shrink_to_fit();
         self.credentials = Some(credentials);
+        self.times = times_by_id.into_iter().collect();
     }
 
     /// Copies the credentials of another version of the consumer.

@@ -111,7 +111,8 @@ impl Checkpoints {
         if let Some(block) = outdated.first_mut() {
             block.text = None;
         }
-        for block in outdated {
+        // After a block without a hash, no block has one.
+        for block in outdated.iter_mut().take_while(|block| block.hash.is_some()) {
             block.hash = None;
         }
     }

@@ -2,6 +2,7 @@
 
 mod authorship;
 mod hash;
+mod hashed_json;
 mod keys;
 mod owner;
 mod rollouts;
@@ -199,11 +200,10 @@ impl State {
             return false;
         }
         let created_at = known.map_or(now, |known| known.created_at);
-        let file = known.and_then(|known| known.file.clone());
-        let owner = known.and_then(|known| known.owner.clone());
-        self.insert(spec, self.revision + 1, created_at, now);
-        self.set_file(&key, file);
-        self.set_owner(&key, owner);
+        let mut stored = self.new_stored(spec, self.revision + 1, created_at, now);
+        stored.file = known.and_then(|known| known.file.clone());
+        stored.owner = known.and_then(|known| known.owner.clone());
+        self.insert_stored(Arc::new(stored));
         true
     }
 
@@ -216,8 +216,22 @@ impl State {
         created_at: OffsetDateTime,
         updated_at: OffsetDateTime,
     ) {
-        let stored = Stored {
-            canonical: self.canonical(&spec).into(),
+        let stored = self.new_stored(spec, revision, created_at, updated_at);
+        self.insert_stored(Arc::new(stored));
+    }
+
+    /// A resource for [`Self::insert_stored`], without an owner and an author.
+    #[doc(hidden)]
+    pub fn new_stored(
+        &self,
+        spec: Spec,
+        revision: u64,
+        created_at: OffsetDateTime,
+        updated_at: OffsetDateTime,
+    ) -> Stored {
+        Stored {
+            // A copy, because an allocator may keep the spare half of a text that shrinks.
+            canonical: self.canonical(&spec).as_str().into(),
             spec,
             revision,
             created_at,
@@ -226,10 +240,15 @@ impl State {
             owner: None,
             updated_by: None,
             manual_changes: Box::default(),
-        };
+        }
+    }
+
+    /// Inserts a resource that a state with the same current key has made.
+    #[doc(hidden)]
+    pub fn insert_stored(&mut self, stored: Arc<Stored>) {
         let key = stored.spec.key();
         self.checkpoints.forget_from(&key);
-        self.resources.insert(key, Arc::new(stored));
+        self.resources.insert(key, stored);
     }
 
     /// Stores the digests from a configuration file. Returns `false` if they are unchanged, or the resource does not
@@ -302,8 +321,7 @@ impl State {
             let digest = self.digest(&format!("{pointer}\n{value}"));
             fields["sensitive"] = json!({pointer: digest});
         }
-        let whole = json!({"kind": spec.key().kind.singular(), "fields": fields});
-        serde_json_canonicalizer::to_string(&whole)
-            .expect("resources hold strings, finite numbers, lists and maps with string keys")
+        let kind = Json::from(spec.key().kind.singular());
+        hashed_json::to_string(&Json::from_iter([("fields", fields), ("kind", kind)]))
     }
 }

@@ -55,19 +55,27 @@ impl State {
     }
 
     /// The resources that the routes of a candidate need: its namespace with the changes, and the secrets of global
-    /// plugins.
+    /// plugins. It shares the rollout's own resources with an `older` result, so the compiler sees them as unchanged.
     #[doc(hidden)]
-    pub fn candidate(&self, rollout: &Rollout) -> Self {
+    pub fn candidate(&self, rollout: &Rollout, older: Option<&Self>) -> Self {
         let mut state = self.clone();
         state.checkpoints = Default::default();
-        state.resources.retain(|key| match key.kind {
-            Kind::Domain | Kind::Stream => false,
-            Kind::Namespace | Kind::Secret if key.namespace == "default" => true,
-            _ => key.namespace == rollout.settings.namespace,
-        });
+        let namespace = rollout.settings.namespace.as_str();
+        state.resources.retain_groups(
+            |a, b| a.kind == b.kind && a.namespace == b.namespace,
+            |key| match key.kind {
+                Kind::Domain | Kind::Stream => false,
+                Kind::Namespace | Kind::Secret if key.namespace == "default" => true,
+                _ => key.namespace == namespace,
+            },
+        );
+        let older = older.filter(|older| older.keys == self.keys);
+        let at = rollout.created_at;
         for spec in rollout.candidate.0.iter() {
-            let at = rollout.created_at;
-            state.insert(spec.clone(), rollout.base_revision + 1, at, at);
+            match older.and_then(|older| older.get(&spec.key())) {
+                Some(known) if known.spec == *spec => state.insert_stored(known.clone()),
+                _ => state.insert(spec.clone(), rollout.base_revision + 1, at, at),
+            }
         }
         for key in rollout.deletes() {
             state.delete(&key);

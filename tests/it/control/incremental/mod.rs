@@ -1,6 +1,8 @@
 //! A snapshot that was compiled change by change equals one that was compiled at once: in its routing, consumers,
 //! warnings and errors. It also shares the routes that a change does not affect.
 
+mod candidates;
+
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -75,6 +77,11 @@ impl Follower {
                 for (one, other) in behaviour(&stepwise).iter().zip(behaviour(&whole)) {
                     assert_eq!(*one, other, "after {about}");
                 }
+                assert_eq!(
+                    candidates::behaviour(&stepwise),
+                    candidates::behaviour(&whole),
+                    "after {about}"
+                );
                 self.state = next;
                 self.snapshot = stepwise;
                 true

@@ -1,0 +1,148 @@
+//! The candidate of a rollout follows other changes step by step too.
+
+use super::*;
+use dgate_ledger::{Entry, RolloutCommand};
+
+impl Follower {
+    /// Returns whether the changes give a candidate that serves requests. Otherwise nothing has changed.
+    fn start_rollout(&mut self, change: ChangeSet) -> bool {
+        let settings = json!({"namespace": change.ops[0].key().namespace, "steps": ["100%"]});
+        let command = RolloutCommand::Start(serde_json::from_value(settings).unwrap());
+        let entry = Entry::with_command(command.into(), change, Options::default());
+        let Ok(planned) = self.ledger.plan(entry) else {
+            return false;
+        };
+        let state = planned.configuration().unwrap();
+        let snapshot = self.compiler.compile(state, Some(&self.snapshot)).unwrap();
+        if snapshot
+            .candidate_errors
+            .contains_key(&planned.rollout.unwrap())
+        {
+            return false;
+        }
+        self.state = self.ledger.commit(planned).unwrap().state;
+        self.snapshot = snapshot;
+        true
+    }
+}
+
+/// The route of a request in the candidate of its namespace.
+fn candidate_route(snapshot: &Snapshot, host: &str, path: &str) -> Option<Arc<Route>> {
+    let split = snapshot.split(snapshot.site(host)?)?;
+    let request = http::Request::get(path).header("host", host);
+    match split
+        .candidate
+        .route(&mut request.body(Body::default()).unwrap())
+    {
+        Routed::Route(route, _) => Some(route),
+        _ => None,
+    }
+}
+
+/// What clients and administrators see of the candidates. A route that is not shared counts for the guard.
+pub(super) fn behaviour(snapshot: &Snapshot) -> Vec<String> {
+    let mut seen = vec![format!("failed: {:?}", snapshot.candidate_errors.keys())];
+    for split in snapshot.splits() {
+        let id = split.rollout.id;
+        seen.push(format!("{id}: {}", split.has_new_endpoints()));
+        seen.extend(
+            snapshot
+                .warnings_of(Some(id))
+                .map(|warning| format!("{id}: {warning:?}")),
+        );
+    }
+    for (host, path) in HOSTS.iter().flat_map(|host| PATHS.map(|path| (host, path))) {
+        let Some(route) = candidate_route(snapshot, host, path) else {
+            continue;
+        };
+        let info = &route.info;
+        let is_shared = matches!(routed(snapshot, "GET", host, path), Routed::Route(live, _) if is_same(&live, &route));
+        seen.push(format!(
+            "{host}{path}: {} {:?} {:?} {:?} {is_shared}",
+            info.name, info.service_urls, info.namespace_tags, info.consumers
+        ));
+    }
+    seen.sort();
+    seen
+}
+
+/// Each compilation of a route allocates its name.
+fn is_same(one: &Route, other: &Route) -> bool {
+    Arc::ptr_eq(&one.info.name, &other.info.name)
+}
+
+fn service(name: &str, port: u16) -> ChangeSet {
+    put(
+        Kind::Service,
+        json!({"name": name, "urls": [format!("http://127.0.0.1:{port}")]}),
+    )
+}
+
+fn route(name: &str, service: &str, modules: &[&str]) -> ChangeSet {
+    put(
+        Kind::Route,
+        json!({"name": name, "paths": [format!("/{name}")], "service": service, "modules": modules}),
+    )
+}
+
+#[tokio::test]
+async fn random_changes_give_the_candidates_of_a_full_compilation() {
+    let mut compared = 0;
+    for seed in 1..=3 {
+        let mut follower = Follower::new(Vec::new()).await;
+        let mut random = Rng::with_seed(seed);
+        for _ in 0..200 {
+            follower.start_rollout(random_change(&mut random));
+            if follower.change(random_change(&mut random)) {
+                compared += follower.snapshot.splits().count();
+            }
+        }
+    }
+    assert!(compared > 100, "{compared}");
+}
+
+#[tokio::test]
+async fn an_unrelated_change_compiles_no_route_of_the_candidate() {
+    let mut follower = Follower::new(Vec::new()).await;
+    assert!(follower.change(route("a", "s0", &[])));
+    assert!(follower.start_rollout(service("s0", 2)));
+    let before = candidate_route(&follower.snapshot, "a.test", "/a").unwrap();
+    assert_eq!(before.info.service_urls, ["http://127.0.0.1:2"]);
+    for change in [
+        service("s1", 1),
+        route("b", "s1", &[]),
+        service("s1", 3),
+        route("b", "s0", &[]),
+        delete(Kind::Route, "b"),
+        put(Kind::Consumer, json!({"name": "ann"})),
+        put(Kind::Secret, json!({"name": "x", "data": "one"})),
+        put(Kind::Namespace, json!({"name": "other"})),
+    ] {
+        assert!(follower.change(change));
+        let after = candidate_route(&follower.snapshot, "a.test", "/a").unwrap();
+        assert!(is_same(&before, &after));
+    }
+    // Without its last route, the candidate equals the live version.
+    assert!(follower.change(delete(Kind::Route, "a")));
+    assert_eq!(follower.snapshot.candidate_errors.len(), 1);
+}
+
+#[tokio::test]
+async fn both_versions_share_a_route_whose_module_chooses_services_and_has_a_secret() {
+    let mut follower = Follower::new(Vec::new()).await;
+    let secret = |data: &str| put(Kind::Secret, json!({"name": "x", "data": data}));
+    let source =
+        "export function requestHandler(ctx) { return ctx.next(ctx.request, { service: 's0' }); }";
+    let module = json!({"name": "m", "source": source, "env": {"X": {"secret": "x"}}});
+    assert!(follower.change(secret("one")));
+    assert!(follower.change(put(Kind::Module, module)));
+    assert!(follower.start_rollout(route("a", "s0", &["m"])));
+    for change in [route("b", "s0", &["m"]), service("s1", 1), secret("two")] {
+        assert!(follower.change(change));
+        let candidate = candidate_route(&follower.snapshot, "a.test", "/b").unwrap();
+        assert!(is_same(
+            &follower.route("a.test", "/b").unwrap(),
+            &candidate
+        ));
+    }
+}
