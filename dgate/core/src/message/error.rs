@@ -212,6 +212,7 @@ struct Inner {
     has_another_endpoint: bool,
     is_backup_next: bool,
     is_rejection: bool,
+    is_final: bool,
     cause: Option<BoxError>,
 }
 
@@ -231,6 +232,7 @@ impl Error {
             has_another_endpoint: false,
             is_backup_next: false,
             is_rejection: false,
+            is_final: false,
             cause: None,
         }))
     }
@@ -304,6 +306,17 @@ impl Error {
     /// See [`Self::into_rejection`].
     pub(crate) fn is_rejection(&self) -> bool {
         self.0.is_rejection
+    }
+
+    /// Marks an error that another attempt would only repeat.
+    pub(crate) fn into_final(mut self) -> Self {
+        self.0.is_final = true;
+        self
+    }
+
+    /// See [`Self::into_final`].
+    pub(crate) fn is_final(&self) -> bool {
+        self.0.is_final
     }
 
     /// Sets whether there is another endpoint that this request has not tried.

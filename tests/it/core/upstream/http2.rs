@@ -11,12 +11,12 @@ use tokio::net::TcpListener;
 
 use super::*;
 
-fn h2c(url: impl Into<String>) -> Upstream {
+pub(super) fn h2c(url: impl Into<String>) -> Upstream {
     let upstream = Upstream::builder().endpoint(url).protocol(Protocol::H2c);
     upstream.build().unwrap()
 }
 
-async fn ok(upstream: &Upstream, req: Request) -> Response {
+pub(super) async fn ok(upstream: &Upstream, req: Request) -> Response {
     within("an answer", send(upstream, req)).await.unwrap()
 }
 
@@ -111,7 +111,7 @@ const DATA: u8 = 0;
 pub(super) const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
 const SETTINGS: u8 = 4;
-const GOAWAY: u8 = 7;
+pub(super) const GOAWAY: u8 = 7;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 /// `:status: 200` in HPACK.

@@ -15,6 +15,7 @@ mod kept;
 mod login;
 mod long;
 mod names;
+mod neighbours;
 mod reach;
 mod retries;
 mod tcp;
@@ -369,7 +370,7 @@ async fn concurrent_requests_share_one_http2_connection() {
     let asked = (0..100).map(|n| {
         let upstream = upstream.clone();
         tokio::spawn(async move {
-            let req = request(Method::POST, &format!("/{n}"), vec![b'x'; n * 1000]);
+            let req = request(Method::POST, &format!("/{n}"), vec![b'x'; n * 300]);
             let seen = text(send(&upstream, req).await.unwrap()).await;
             assert!(
                 seen.contains(&format!("/{n}\"")) && seen.contains("HTTP/2.0"),

@@ -275,6 +275,7 @@ impl RetryPolicy {
     }
     pub(super) fn retries_error(&self, error: &Error) -> bool {
         match error.kind() {
+            _ if error.is_final() => false,
             ErrorKind::UpstreamReset => self.config.on.contains(&Condition::Reset),
             ErrorKind::UpstreamTimeout => self.config.on.contains(&Condition::Timeout),
             ErrorKind::Internal => {

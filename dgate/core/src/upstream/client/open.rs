@@ -2,7 +2,7 @@
 
 use super::connect::{self, with_connect_timeout};
 use super::http1::H1;
-use super::http2::{self, Reuse};
+use super::http2::{self, Needs};
 use super::https_proxy::ProxyRoute;
 use super::pool::Reusable;
 use super::race::race;
@@ -36,7 +36,7 @@ impl Client {
         self: &Arc<Self>,
         peer: &Peer,
         limit: Option<Duration>,
-        http2: Option<Reuse>,
+        http2: Option<Needs>,
     ) -> Result<(Opened, bool), Error> {
         let this = self.clone();
         let owned = peer.clone();
@@ -79,7 +79,7 @@ impl Client {
         &self,
         peer: &Peer,
         limit: Option<Duration>,
-        http2: Option<Reuse>,
+        http2: Option<Needs>,
     ) -> Result<(Opened, bool), Error> {
         let failed = |e: BoxError| Error::new(ErrorKind::UpstreamConnect).with_cause(e);
         if let Some(proxy) = &self.https_proxy
@@ -100,9 +100,9 @@ impl Client {
         let opening = async {
             let pools = &peer.pools;
             let negotiated = match http2 {
-                Some(reuse) => {
+                Some(needs) => {
                     let connect = || connect(self.protocol.for_target(&peer.target));
-                    Some(pools.http2().open(limit, reuse, connect).await?)
+                    Some(pools.http2().open(limit, needs, connect).await?)
                 }
                 None => None,
             };

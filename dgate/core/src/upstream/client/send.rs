@@ -4,7 +4,7 @@
 //! connection. A request that may be repeated is then sent again on a new connection (RFC 9112 §9.3.1). The same
 //! applies to every request that the upstream reports as not processed. None of this counts as a retry.
 
-use super::http2::{self, Reuse};
+use super::http2::{self, Needs, Reuse, Sharing};
 use super::open::Opened;
 use super::outgoing::Outgoing;
 use super::owned::{self, Owner};
@@ -64,13 +64,18 @@ impl Sender<'_> {
         } else {
             Reuse::Any
         };
+        let sharing = if http2 {
+            Sharing::for_request(request, &body, is_grpc)
+        } else {
+            Sharing::Exclusive
+        };
         let mut was_refused = false;
         loop {
             let reuses_any = reuse == Reuse::Any;
             let takes_http1 = reuses_any && !(http2 && is_grpc);
             let (connection, is_new) = if reuses_any
                 && http2
-                && let Some(slot) = pools.http2().slot()
+                && let Some(slot) = pools.http2().slot(sharing)
             {
                 (Opened::H2(slot), false)
             } else if takes_http1
@@ -80,7 +85,7 @@ impl Sender<'_> {
             } else {
                 // Opening a connection is rare and its future is large. It is boxed, so that the futures of all other
                 // requests stay small.
-                Box::pin(self.open(takes_http1, http2.then_some(reuse))).await?
+                Box::pin(self.open(takes_http1, http2.then_some(Needs { reuse, sharing }))).await?
             };
             let is_http2 = matches!(connection, Opened::H2(_));
             let result = match connection {
@@ -197,7 +202,7 @@ impl Sender<'_> {
 
     /// Opens a connection. With `takes_http1`, an HTTP/1.1 connection that becomes free in the meantime will do.
     /// Also returns whether the connection is new.
-    async fn open(&self, takes_http1: bool, http2: Option<Reuse>) -> Result<(Opened, bool), Error> {
+    async fn open(&self, takes_http1: bool, http2: Option<Needs>) -> Result<(Opened, bool), Error> {
         let peer = self.peer;
         let limit = self.connect_timeout;
         self.connecting.store(true, Relaxed);

@@ -5,16 +5,20 @@
 //! one, as many as will fit on it, and fail with it. A connection is ready when the upstream's `SETTINGS` have arrived,
 //! as in gRPC. Before that, it is unknown whether the upstream speaks HTTP/2 and how many streams it accepts.
 //!
+//! A request that could harm the others [takes a whole connection](sharing) while it lasts.
+//!
 //! Each connection is a task. It ends when the upstream closes it, or when neither the [`Connections`] nor a request
 //! uses it.
 
 mod replay;
+mod sharing;
 mod stream;
 
 use super::connect::{Stream, with_connect_timeout};
 use crate::body::BoxError;
 use crate::error::{Error, ErrorKind};
 use crate::frames::{RESET_MEMORY, RESET_STREAMS, TolerantStream};
+use crate::upstream::config::MAX_HEAD;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt, Shared, WeakShared};
 use h2::Reason;
@@ -28,6 +32,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::time::Instant;
 
+pub(super) use sharing::Sharing;
 pub(super) use stream::send;
 
 /// Buffer for a response whose client does not read. Enough for 20 MB/s at a round-trip time of 50 ms.
@@ -40,6 +45,13 @@ const SEND_BUFFER: usize = 128 * 1024;
 /// Number of streams with a protocol error after which a connection ends. The limit stops a flood (RUSTSEC-2024-0003).
 /// It counts for the life of a connection that all clients share, so it is above h2's own 1,024.
 const MAX_BROKEN_STREAMS: usize = 16 * 1024;
+/// Number of cancelled or failed streams after which a connection gets no further requests. Servers take many resets for a
+/// flood and close the connection: Netty at 200 in 30 s, and nghttp2 at 1,000.
+const MAX_UNFINISHED_STREAMS: usize = 100;
+/// h2 closes the connection for a response head a little above its limit. Its limit is therefore this multiple of ours.
+const HEAD_TOLERANCE: usize = 4;
+/// The value of [`Usage::streams`] while one request has the whole connection.
+const ALL_STREAMS: usize = usize::MAX;
 /// The assumed number of streams before an upstream has set one (RFC 9113 §6.5.2 recommends at least 100).
 const DEFAULT_MAX_STREAMS: usize = 100;
 
@@ -79,6 +91,13 @@ enum Opened {
     /// ALPN has chosen HTTP/1.1. The first request that takes the connection gets it.
     Http1(Arc<Mutex<Option<Stream>>>),
     Declined,
+}
+
+/// What a request needs of its connection.
+#[derive(Clone, Copy)]
+pub(super) struct Needs {
+    pub(super) reuse: Reuse,
+    pub(super) sharing: Sharing,
 }
 
 /// Which connection a request accepts.
@@ -121,16 +140,21 @@ impl Connections {
     }
 
     /// Takes a slot on an open connection.
-    pub(super) fn slot(&self) -> Option<Slot> {
+    pub(super) fn slot(&self, sharing: Sharing) -> Option<Slot> {
         let mut state = self.0.lock();
-        state
-            .open
-            .retain_mut(|pooled| !pooled.connection.is_closed());
-        state.open.iter_mut().find_map(|pooled| {
-            let slot = pooled.connection.slot()?;
-            pooled.used = true;
-            Some(slot)
-        })
+        let mut index = 0;
+        while let Some(pooled) = state.open.get_mut(index) {
+            let Some(slot) = pooled.connection.slot(sharing) else {
+                index += 1;
+                continue;
+            };
+            if !pooled.connection.is_closed() {
+                pooled.used = true;
+                return Some(slot);
+            }
+            state.open.remove(index);
+        }
+        None
     }
 
     /// Takes a slot on a new connection from `connect`, which this request or another one opens. Each attempt to
@@ -141,7 +165,7 @@ impl Connections {
     pub(super) async fn open<F>(
         self: &Arc<Self>,
         limit: Option<Duration>,
-        reuse: Reuse,
+        Needs { reuse, sharing }: Needs,
         connect: impl Fn() -> F,
     ) -> Result<Negotiated, Error>
     where
@@ -150,11 +174,12 @@ impl Connections {
         loop {
             // In the meantime, another connection may have been opened or have got room.
             if reuse == Reuse::Any
-                && let Some(slot) = self.slot()
+                && let Some(slot) = self.slot(sharing)
             {
                 return Ok(Negotiated::Http2(slot));
             }
-            let alone = reuse == Reuse::Alone || self.0.lock().http1;
+            let alone =
+                reuse == Reuse::Alone || sharing == Sharing::Exclusive || self.0.lock().http1;
             let opened = if alone {
                 self.clone().establish(limit, connect()).await
             } else {
@@ -162,7 +187,7 @@ impl Connections {
             };
             match opened.map_err(|error| copy_error(&error))? {
                 Opened::Http2(mut connection) => {
-                    if let Some(slot) = connection.slot() {
+                    if let Some(slot) = connection.slot(sharing) {
                         return Ok(Negotiated::Http2(slot));
                     }
                     if connection.is_closed() {
@@ -278,6 +303,8 @@ fn copy_error(error: &Error) -> Error {
 struct Connection {
     send: SendRequest<Bytes>,
     used: Arc<Usage>,
+    /// Maximum size of response headers.
+    max_head: usize,
 }
 
 #[derive(Default)]
@@ -286,6 +313,10 @@ struct Usage {
     streams: AtomicUsize,
     /// Whether a request on this connection got a response.
     answered: AtomicBool,
+    /// Number of streams that ended before their response was complete.
+    unfinished: AtomicUsize,
+    /// Whether the connection only finishes the requests that it has.
+    is_retired: AtomicBool,
 }
 
 impl Connection {
@@ -299,7 +330,7 @@ impl Connection {
             .enable_push(false)
             .initial_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
-            .max_header_list_size(max_head as u32)
+            .max_header_list_size((max_head.max(MAX_HEAD) * HEAD_TOLERANCE) as u32)
             .max_send_buffer_size(SEND_BUFFER)
             .reset_stream_duration(RESET_MEMORY)
             .max_concurrent_reset_streams(RESET_STREAMS)
@@ -309,7 +340,11 @@ impl Connection {
             .handshake(stream)
             .await?;
         let used = Arc::default();
-        let connection = Self { send, used };
+        let connection = Self {
+            send,
+            used,
+            max_head,
+        };
         poll_fn(|cx| match pin!(&mut task).poll(cx) {
             Poll::Ready(ended) => Poll::Ready(Err(match ended {
                 Ok(()) => {
@@ -334,28 +369,51 @@ impl Connection {
         self.send.current_max_send_streams()
     }
 
-    /// Whether the connection accepts no more requests, because it has ended or the upstream is closing it.
+    /// Whether the connection accepts no more requests, because it has ended or one side is closing it.
     fn is_closed(&mut self) -> bool {
         let mut cx = Context::from_waker(Waker::noop());
-        matches!(self.send.poll_ready(&mut cx), Poll::Ready(Err(_)))
+        self.used.is_retired.load(Relaxed)
+            || matches!(self.send.poll_ready(&mut cx), Poll::Ready(Err(_)))
     }
 
-    fn slot(&self) -> Option<Slot> {
-        let max_streams = self.max_streams();
-        let take_one = |streams| (streams < max_streams).then_some(streams + 1);
+    fn slot(&self, sharing: Sharing) -> Option<Slot> {
         self.used
             .streams
-            .fetch_update(Relaxed, Relaxed, take_one)
+            .fetch_update(Relaxed, Relaxed, |streams| match sharing {
+                _ if streams == ALL_STREAMS || streams >= self.max_streams() => None,
+                Sharing::Shared => Some(streams + 1),
+                Sharing::Exclusive => (streams == 0).then_some(ALL_STREAMS),
+            })
             .ok()?;
-        Some(Slot(self.clone()))
+        Some(Slot {
+            connection: self.clone(),
+            sharing,
+            is_unfinished: false,
+        })
     }
 }
 
 /// Room for one request on a connection. It is free again when the value is dropped.
-pub(super) struct Slot(Connection);
+pub(super) struct Slot {
+    connection: Connection,
+    sharing: Sharing,
+    /// Set from the start of the request to the end of its response.
+    is_unfinished: bool,
+}
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        self.0.used.streams.fetch_sub(1, Relaxed);
+        let used = &self.connection.used;
+        if self.is_unfinished {
+            let unfinished = used.unfinished.fetch_add(1, Relaxed) + 1;
+            // The upstream may be about to close the connection because of an exclusive request.
+            if unfinished >= MAX_UNFINISHED_STREAMS || self.sharing == Sharing::Exclusive {
+                used.is_retired.store(true, Relaxed);
+            }
+        }
+        match self.sharing {
+            Sharing::Shared => _ = used.streams.fetch_sub(1, Relaxed),
+            Sharing::Exclusive => used.streams.store(0, Relaxed),
+        }
     }
 }

@@ -6,6 +6,7 @@
 
 use super::Slot;
 use super::replay::KeptData;
+use super::sharing::{Sharing, header_list_size};
 use crate::body::{Body, BoxError, Request};
 use crate::error::{Error, ErrorKind};
 use crate::upstream::client::early::{self, HeldResponseEnd, ResponseEndGuard, Unsent};
@@ -37,7 +38,7 @@ pub(in crate::upstream::client) async fn send(
     // The response to a gRPC call ends the call, whatever its client still sends.
     let may_outlast_response = !ended && !is_grpc;
     let head = http::Request::from_parts(head, ());
-    let (mut answer, stream) = match slot.0.send.send_request(head, ended) {
+    let (mut answer, stream) = match slot.connection.send.send_request(head, ended) {
         Ok(opened) => opened,
         // The connection has ended since the slot was taken.
         Err(error) => {
@@ -45,7 +46,9 @@ pub(in crate::upstream::client) async fn send(
             return Err(Failure::Refused(refusal, Some(body), refused(error)));
         }
     };
+    slot.is_unfinished = true;
     let mut upload = Upload {
+        sharing: slot.sharing,
         body,
         ended,
         stream,
@@ -79,26 +82,7 @@ pub(in crate::upstream::client) async fn send(
     });
     let response = match answered.await {
         Ok(Ok(response)) => response,
-        Ok(Err(mut error)) => {
-            // A stream that a GOAWAY includes sees only the closed connection. The connection has the reason.
-            let mut noop_cx = Context::from_waker(std::task::Waker::noop());
-            let mut is_rejection = rejects_request(&error);
-            if error.is_io()
-                && let Poll::Ready(Err(of_connection)) = slot.0.send.poll_ready(&mut noop_cx)
-            {
-                is_rejection = rejects_request(&of_connection);
-                if of_connection.reason() == Some(Reason::HTTP_1_1_REQUIRED) {
-                    error = of_connection;
-                }
-            }
-            return Err(match refusal(&error) {
-                Some(refusal) => Failure::Refused(refusal, upload.into_replay(), refused(error)),
-                None if !error.is_reset() && slot.0.used.answered.load(Relaxed) => {
-                    Failure::Ended(failure(error, is_rejection))
-                }
-                None => Failure::Failed(failure(error, is_rejection)),
-            });
-        }
+        Ok(Err(error)) => return Err(without_response(error, slot, upload)),
         Err(error) => {
             return Err(Failure::Failed(from_body(
                 BodyError::classify(&error),
@@ -107,7 +91,15 @@ pub(in crate::upstream::client) async fn send(
         }
     };
     let now = Instant::now();
-    slot.0.used.answered.store(true, Relaxed);
+    slot.connection.used.answered.store(true, Relaxed);
+    slot.is_unfinished = !response.body().is_end_stream();
+    let max_head = slot.connection.max_head;
+    if header_list_size(response.headers()) > max_head {
+        let cause = format!("the response head is larger than {max_head} bytes");
+        return Err(Failure::Failed(
+            Error::new(ErrorKind::UpstreamProtocol).with_cause(cause),
+        ));
+    }
     let upload_continues = may_outlast_response && !upload.ended && response.status().is_success();
     if upload_continues {
         upload._shutdown_guard = transfer.client.and_then(|client| client.delay_shutdown());
@@ -144,6 +136,37 @@ pub(in crate::upstream::client) async fn send(
         response,
         HeadReceived::before_body(now),
     ))
+}
+
+/// Classifies the error of a stream that has no response.
+#[cold]
+fn without_response(mut error: h2::Error, mut slot: Slot, upload: Upload) -> Failure {
+    // A stream that a GOAWAY includes sees only the closed connection. The connection has the reason.
+    let mut noop_cx = Context::from_waker(std::task::Waker::noop());
+    let mut is_rejection = rejects_request(&error);
+    if error.is_io()
+        && let Poll::Ready(Err(of_connection)) = slot.connection.send.poll_ready(&mut noop_cx)
+    {
+        is_rejection = rejects_request(&of_connection);
+        if of_connection.reason() == Some(Reason::HTTP_1_1_REQUIRED) {
+            error = of_connection;
+        }
+    }
+    if is_rejection && !error.is_reset() && slot.sharing == Sharing::Exclusive {
+        // No other request can be the cause, so this one would end the next connection too.
+        let cause = format!(
+            "the upstream closed its HTTP/2 connection, probably for a long URL, long headers or trailers of this request: {error}"
+        );
+        let error = Error::new(ErrorKind::UpstreamReset).with_cause(cause);
+        return Failure::Failed(error.into_rejection().into_final());
+    }
+    match refusal(&error) {
+        Some(refusal) => Failure::Refused(refusal, upload.into_replay(), refused(error)),
+        None if !error.is_reset() && slot.connection.used.answered.load(Relaxed) => {
+            Failure::Ended(failure(error, is_rejection))
+        }
+        None => Failure::Failed(failure(error, is_rejection)),
+    }
 }
 
 /// The reason why the upstream did not process a request at all ([RFC 9113
@@ -192,6 +215,7 @@ fn failure(cause: h2::Error, is_rejection: bool) -> Error {
 
 /// A request body that is being sent.
 struct Upload {
+    sharing: Sharing,
     body: Body,
     ended: bool,
     stream: SendStream<Bytes>,
@@ -279,6 +303,8 @@ impl Upload {
                 self.stream.reserve_capacity(1);
                 self.next = Some(data);
             }
+            // Nothing has announced these trailers, and they could end the connection for all its requests.
+            Err(_) if self.sharing == Sharing::Shared => {}
             Err(frame) => {
                 if let Ok(mut trailers) = frame.into_trailers() {
                     // A hook may have made them. h2 would refuse them, and the upstream would wait for the end.
@@ -381,9 +407,12 @@ impl http_body::Body for ResponseBody {
         };
         self.idle.note_progress();
         let ended = self.stream.is_end_stream() || !matches!(next, Some(Ok(_)));
+        let is_complete = (ended || self.length == Some(0)) && !matches!(next, Some(Err(_)));
+        if is_complete && let Some((_, slot)) = &mut self.held {
+            slot.is_unfinished = false;
+        }
         if self.upload_continues
-            && (ended || self.length == Some(0))
-            && !matches!(next, Some(Err(_)))
+            && is_complete
             && let Some((Some(rest), slot)) = self.held.take()
         {
             self.end = Some(rest.finish(slot, next.and_then(Result::ok)));

@@ -1,0 +1,147 @@
+//! One request does not fail the others on an HTTP/2 connection to an upstream.
+
+use super::http2::{GOAWAY, asked, frame, greet, h2c, ok};
+use super::*;
+use dgate_core::layer::RetryConfig;
+use http::{HeaderMap, HeaderValue};
+use std::convert::Infallible;
+
+/// The response to `/living` never ends, and that to `/huge` has a head of 600 KB.
+fn origin() -> TestUpstream {
+    TestUpstream::with(|req| async move {
+        let mut response = Response::new(Body::from("ok"));
+        if req.path() == "/living" {
+            let endless = futures_util::stream::pending::<Result<Bytes, Infallible>>();
+            *response.body_mut() = Body::from_stream(endless);
+        }
+        if req.path() == "/huge" {
+            let value = "x".repeat(600_000).parse().unwrap();
+            response.headers_mut().insert("x-huge", value);
+        }
+        response
+    })
+}
+
+fn with_headers(count: usize, value: &[u8]) -> Request {
+    let mut req = get("/");
+    for _ in 0..count {
+        let value = HeaderValue::from_bytes(value).unwrap();
+        req.headers_mut().append("x-long", value);
+    }
+    req
+}
+
+/// A POST with a length and a trailer.
+fn with_trailer() -> Request {
+    let trailers = HeaderMap::from_iter([("x-sum".parse().unwrap(), HeaderValue::from(1))]);
+    let body = Body::from("tea").with_trailers(async { Some(Ok(trailers)) });
+    request(Method::POST, "/", Body::new(body))
+}
+
+#[tokio::test]
+async fn unusual_requests_take_turns_on_another_connection() {
+    let origin = origin();
+    let upstream = h2c(origin.url());
+    let _living = ok(&upstream, get("/living")).await;
+    let cases = [
+        ("a usual header", with_headers(1, &[b'a'; 3000]), 0),
+        ("a small body", request(Method::POST, "/", "tea"), 0),
+        ("a long header", with_headers(1, &[b'a'; 5000]), 1),
+        ("rare characters", with_headers(1, &[0xfe; 1500]), 1),
+        ("a long head", with_headers(10, &[b'a'; 900]), 1),
+        ("many headers", with_headers(100, b"a"), 1),
+        ("a space at the end", with_headers(1, b"a "), 1),
+        ("a long URL", get(&"/a".repeat(2500)), 1),
+        (
+            "a large body",
+            request(Method::POST, "/", vec![0; 100_000]),
+            1,
+        ),
+        ("no length", request(Method::POST, "/", fed().1), 1),
+    ];
+    for (name, req, connection) in cases {
+        assert_eq!(text(ok(&upstream, req).await).await, "ok", "{name}");
+        assert_eq!(
+            origin.requests().pop().unwrap().connection,
+            connection,
+            "{name}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn no_request_joins_an_unusual_one() {
+    let origin = origin();
+    let upstream = h2c(origin.url());
+    let long = get(&format!("/living?{}", "a".repeat(5000)));
+    let _living = ok(&upstream, long).await;
+    ok(&upstream, get("/")).await;
+    assert_eq!(origin.connections(), 2);
+}
+
+#[tokio::test]
+async fn trailers_never_go_over_a_shared_connection() {
+    let origin = origin();
+    let upstream = h2c(origin.url());
+    let _living = ok(&upstream, get("/living")).await;
+    let mut announced = with_trailer();
+    announced
+        .headers_mut()
+        .insert("trailer", "x-sum".parse().unwrap());
+    for (req, expected) in [(with_trailer(), (0, false)), (announced, (1, true))] {
+        ok(&upstream, req).await;
+        let received = origin.requests().pop().unwrap();
+        assert_eq!(received.body, "tea");
+        assert_eq!((received.connection, received.trailers.is_some()), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_request_that_ends_its_connection_is_sent_once() {
+    const ENHANCE_YOUR_CALM: u8 = 0xb;
+    for last_stream in [0, 1] {
+        let origin = RawUpstream::start(move |mut conn| async move {
+            greet(&mut conn).await?;
+            asked(&mut conn).await?;
+            let reason = [0, 0, 0, last_stream, 0, 0, 0, ENHANCE_YOUR_CALM];
+            conn.write(frame(GOAWAY, 0, 0, &reason)).await?;
+            conn.close().await
+        });
+        let upstream = Upstream::builder()
+            .endpoint(origin.url())
+            .protocol(Protocol::H2c)
+            .retry(RetryConfig::default())
+            .build()
+            .unwrap();
+        let result = within(
+            "the error",
+            send(&upstream, with_headers(1, &[b'a'; 14_000])),
+        )
+        .await;
+        assert_eq!(result.unwrap_err().kind(), ErrorKind::UpstreamReset);
+        assert_eq!(origin.connections(), 1);
+    }
+}
+
+#[tokio::test]
+async fn a_connection_with_many_cancelled_requests_gets_no_more() {
+    let origin = origin();
+    let upstream = h2c(origin.url());
+    for _ in 0..100 {
+        text(ok(&upstream, get("/")).await).await;
+        drop(ok(&upstream, get("/living")).await);
+    }
+    assert_eq!(origin.connections(), 1);
+    ok(&upstream, get("/")).await;
+    assert_eq!(origin.connections(), 2);
+}
+
+#[tokio::test]
+async fn a_response_head_above_the_limit_fails_only_its_request() {
+    let origin = origin();
+    let upstream = h2c(origin.url());
+    let result = within("the error", send(&upstream, get("/huge"))).await;
+    assert_eq!(result.unwrap_err().kind(), ErrorKind::UpstreamProtocol);
+    ok(&upstream, get("/")).await;
+    assert_eq!(origin.connections(), 1);
+}
