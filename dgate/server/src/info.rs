@@ -236,6 +236,7 @@ impl Link for ConnInfo {
 
     fn note_forwarded(&self) {
         self.state.set_forwarded();
+        super::departure::note_forwarded();
     }
 
     fn delay_shutdown(&self) -> Option<Box<dyn Send>> {

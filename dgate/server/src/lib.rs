@@ -33,6 +33,7 @@ pub mod acceptor;
 mod call;
 mod conn;
 mod date;
+mod departure;
 mod descriptors;
 mod direct;
 mod drain;

@@ -6,15 +6,12 @@ use dgate_core::trailers::{CONNECTION_FIELDS, listed_in_connection};
 use http::header::{CONTENT_LENGTH, DATE};
 use http::{HeaderMap, HeaderValue};
 use http_body::Body;
-use std::time::Duration;
 
 /// Maximum number of streams with a protocol error of the client, before GOAWAY (RUSTSEC-2024-0003). Cancelled and
 /// rejected requests do not count.
 pub(super) const MAX_LOCAL_RESETS: usize = 1024;
 /// Space for some hundred cookies on separate lines. Every line counts 32 bytes more than its text (RFC 9113 §6.5.2).
 const COOKIE_LINES_BYTES: usize = 16 * 1024;
-/// How long a handler runs after its client has closed the connection, so that a complete request reaches the upstream.
-pub(super) const FORWARD_GRACE: Duration = Duration::from_secs(3);
 
 /// Maximum size of a head, as the protocols count it: with 32 bytes for each line beside its text (RFC 9113 §6.5.2).
 pub(super) fn max_header_list(limits: &ConnLimits) -> usize {

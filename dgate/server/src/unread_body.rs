@@ -10,9 +10,16 @@ use http_body::Body;
 use parking_lot::Mutex;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 /// Longest body that is read to its end after the response. Up to this size, reading costs less than a new connection.
 pub(super) const MAX_SHORT_BODY: u64 = 64 * 1024;
+/// How long a client may continue to send a body that is discarded, before it reads the response: as nginx.
+pub(super) const LINGER: Duration = Duration::from_secs(30);
+/// The longest pause in such a body.
+pub(super) const LINGER_PAUSE: Duration = Duration::from_secs(5);
+/// The most bytes of such a body.
+pub(super) const LINGER_BYTES: usize = 256 * 1024 * 1024;
 
 /// Stores the unread body.
 #[derive(Debug, Default)]

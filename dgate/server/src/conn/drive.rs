@@ -1,7 +1,7 @@
 //! The protocols of a connection, and the changes between its stages.
 
 use super::linger::LingeringClose;
-use super::timers::{self, DRAIN_GRACE, LINGER_PAUSE};
+use super::timers::{self, DRAIN_GRACE};
 use super::{Driver, Handler, Stage};
 use crate::call::HandlerService;
 use crate::direct::Direct;
@@ -11,6 +11,7 @@ use crate::protocol::Detected;
 use crate::refusal;
 use crate::report::Reason;
 use crate::state::Phase;
+use crate::unread_body::LINGER_PAUSE;
 use crate::wire::{Transport, Wire};
 use bytes::Bytes;
 use dgate_core::proxy_protocol::{V1, V2};

@@ -4,16 +4,12 @@
 //! the gateway sends something: a client that has left answers with a reset. This file decides when the
 //! [`Wire`](crate::wire::Wire) sends such a probe, and when it looks for the reset.
 
+use crate::departure::{FORWARD_GRACE, MIN_CHECK_INTERVAL, MIN_REQUEST_AGE};
 use crate::state::{ConnState, Phase};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The age from which a request is checked for a client that has left. Most end earlier, and upstreams can read theirs.
-const MIN_REQUEST_AGE: Duration = Duration::from_millis(300);
-/// How long a request may take to reach its upstream. Some clients send a request and leave on purpose.
-const FORWARD_GRACE: Duration = Duration::from_secs(2);
-/// The shortest and the longest time between two checks for the reset.
-const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// The longest time between two checks for the reset.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest pause in a response that has no place for a probe, if the client hung up before the response.
 const MAX_PAUSE_EARLY: Duration = Duration::from_secs(5);

@@ -4,6 +4,7 @@
 //! hyper does not do this. Closing a socket with unread data resets the connection, and a client that is reset can lose
 //! the response.
 
+use crate::unread_body::LINGER_BYTES;
 use crate::wire::{Transport, Wire};
 use bytes::{Buf, Bytes};
 use dgate_core::alive::Watch;
@@ -13,9 +14,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::ReadBuf;
 
-/// How much of a refused upload is discarded, so that the client reads its response.
-const LINGER_BYTES: usize = 256 * 1024 * 1024;
-/// What one read of it takes.
+/// What one read of a refused upload takes.
 const LINGER_READ: usize = 16 * 1024;
 
 /// A connection that ends.

@@ -26,7 +26,7 @@ mod timers;
 
 pub(super) use silent::first_byte;
 #[cfg(feature = "http3")]
-pub(super) use timers::{DRAIN_GRACE, LINGER, LINGER_PAUSE};
+pub(super) use timers::DRAIN_GRACE;
 
 use super::acceptor::IdleOffer;
 use super::call::HandlerService;

@@ -7,6 +7,7 @@ use super::{Driver, Handler, Stage};
 use crate::info::ConnLimits;
 use crate::report::Reason;
 use crate::state::Phase;
+use crate::unread_body::{LINGER, LINGER_PAUSE};
 use crate::wire::Transport;
 use std::mem;
 use std::time::Duration;
@@ -20,10 +21,6 @@ const MAX_TICK: Duration = Duration::from_secs(4);
 const BUSY_REQUESTS: u32 = 4;
 /// "Never" for a timer.
 const FAR_FUTURE: Duration = Duration::from_secs(24 * 60 * 60);
-/// How long a client may continue to send a body that is discarded, before it reads the response: as nginx.
-pub(crate) const LINGER: Duration = Duration::from_secs(30);
-/// The longest pause in such a body.
-pub(crate) const LINGER_PAUSE: Duration = Duration::from_secs(5);
 /// How long a drain waits for a request on an idle connection.
 pub(crate) const DRAIN_GRACE: Duration = Duration::from_secs(1);
 /// The shortest time without an acknowledgement after which a client has gone: a line may be down for a moment.

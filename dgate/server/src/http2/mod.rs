@@ -16,17 +16,20 @@ mod websocket;
 pub use handshake::WebSocketHandshake;
 
 use super::call::HandlerService;
+use super::departure::finish_forwarding;
 use super::handler::Handler;
 use super::info::{ConnInfo, ConnLimits, InFlight};
 use super::report;
 use super::resets::ResetReporter;
-use super::streams::{FORWARD_GRACE, MAX_LOCAL_RESETS, finish_headers, max_header_list};
+use super::streams::{MAX_LOCAL_RESETS, finish_headers, max_header_list};
 use super::upload::Upload;
+use super::upload::discard::Discarding;
 use super::upload::window::{WINDOW_SIZES, Windows};
 use bytes::Bytes;
 use dgate_core::body::pin_in_place;
 use dgate_core::exchange::EarlyHints;
 use dgate_core::frames::{RESET_MEMORY, RESET_STREAMS, TolerantStream};
+use dgate_core::grpc::is_grpc;
 use dgate_core::trailers::remove_connection_fields;
 use h2::server::{Builder, Connection, SendResponse};
 use h2::{Reason, RecvStream, SendStream};
@@ -43,7 +46,7 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::coop::has_budget_remaining;
-use tokio::time::{Instant, Sleep, sleep, timeout};
+use tokio::time::{Instant, Sleep, sleep};
 
 const LOG_TARGET: &str = "dgate::server::http2";
 
@@ -75,8 +78,8 @@ pub(super) struct Http2<S, H> {
     windows: Option<Windows>,
     /// Each WebSocket has a reference.
     websockets: Option<Arc<()>>,
-    /// The number of WebSockets at which the connection takes no further requests.
-    max_websockets: u32,
+    /// The number of streams that WebSockets or refused uploads may hold, so that other requests have room.
+    max_lasting_streams: u32,
 }
 
 type Io<S> = SettledStream<TolerantStream<ResetReporter<S>>>;
@@ -129,7 +132,7 @@ where
             is_shutting_down: false,
             windows: None,
             websockets: None,
-            max_websockets: streams - streams / 4,
+            max_lasting_streams: streams - streams / 4,
         }
     }
 
@@ -226,6 +229,13 @@ where
             length = declared.and_then(|length| length.to_str().ok()?.parse().ok());
             meter = Some(self.windows.get_or_insert_default().meter());
         }
+        // The response to a gRPC call ends the call, and its client expects the reset.
+        let (mut discarding, return_sender) = if meter.is_some() && !is_grpc(request.headers()) {
+            let (discarding, return_sender) = Discarding::new();
+            (discarding, Some(return_sender))
+        } else {
+            (Discarding::default(), None)
+        };
         let mut stream = Stream {
             hints: EarlyHints::new(id),
             reply,
@@ -234,13 +244,25 @@ where
             send_timeout: SendTimeout::new(self.idle_timeout, info.clone()),
         };
         let call = || {
-            let request = request.map(|body| Upload::from_http2(body, length, meter, &in_flight));
+            let request = request
+                .map(|body| Upload::from_http2(body, length, meter, return_sender, &in_flight));
             self.service.handler.call(info, request)
         };
         let call = stream.hints.during(info, call, drop);
+        let max_lasting_streams = self.max_lasting_streams;
         self.scheduler.add(pin_in_place(|| async move {
-            if let Err(error) = stream.run(pin!(call), |_, _| Ok(false)).await {
-                tracing::debug!(target: LOG_TARGET, %error, "an HTTP/2 response ended early");
+            let responded = {
+                let call = pin!(call);
+                let respond = pin!(stream.run(call, |_, _| Ok(false)));
+                discarding.during(respond).await
+            };
+            match responded {
+                // On a crowded connection, the rest of an upload is refused with a reset.
+                Ok(()) if in_flight.0.state.streams() > max_lasting_streams => {}
+                Ok(()) => discarding.finish().await,
+                Err(error) => {
+                    tracing::debug!(target: LOG_TARGET, %error, "an HTTP/2 response ended early");
+                }
             }
             drop(stream);
             drop(in_flight);
@@ -280,6 +302,7 @@ impl Stream {
     {
         // A response is large, so its head is sent at once and its body moves only here.
         let mut body = None;
+        let begun = Instant::now();
         let answered = poll_fn(|cx| {
             let send_hint = |hint| drop(self.reply.send_informational(hint));
             let poll_call = || call.as_mut().poll(cx);
@@ -300,7 +323,12 @@ impl Stream {
             // The client has cancelled this request.
             Err(Ok(reason)) => return Err(reason.into()),
             Err(Err(closed)) => {
-                let _ = Box::pin(timeout(FORWARD_GRACE, call)).await;
+                Box::pin(finish_forwarding(
+                    call,
+                    begun,
+                    &self.send_timeout.info.state,
+                ))
+                .await;
                 return Err(closed);
             }
         };

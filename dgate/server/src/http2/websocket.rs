@@ -111,7 +111,7 @@ where
     fn count_websocket(&mut self) -> Arc<()> {
         let websockets = self.websockets.get_or_insert_default();
         // The connection's own reference stands for the new socket.
-        if Arc::strong_count(websockets) >= self.max_websockets as usize
+        if Arc::strong_count(websockets) >= self.max_lasting_streams as usize
             && let Stage::Open(open) = &mut self.stage
         {
             open.graceful_shutdown();

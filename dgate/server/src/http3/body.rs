@@ -6,16 +6,14 @@
 use super::fields::check_trailers;
 use super::frames::Violation;
 use super::transport::RequestHalf;
-use crate::conn::{LINGER, LINGER_PAUSE};
+use crate::upload::discard::{Discarding, Rest};
 use bytes::{Buf, Bytes};
 use dgate_core::BoxError;
 use h3::error::StreamError;
 use http_body::{Body, Frame, SizeHint};
-use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout};
 
 /// Why a part of a request cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -138,35 +136,26 @@ impl Content {
 
 /// The body as the handler has it.
 pub(super) struct Http3Body {
-    /// The content, and the channel that passes its unread part to [`discard_rest`]. `None` after the end.
+    /// The content, and the channel that passes its unread part to [`Discarding`]. `None` after the end.
     unread: Option<(Content, oneshot::Sender<Content>)>,
 }
 
 impl Http3Body {
     /// Also returns the work that lasts until the body has ended, which may be after the response.
-    pub(super) fn new(content: Content) -> (Self, DiscardFuture) {
-        let (return_sender, returned) = oneshot::channel();
+    pub(super) fn new(content: Content) -> (Self, Discarding) {
+        let (discarding, return_sender) = Discarding::new();
         let unread = Some((content, return_sender));
-        (Self { unread }, Box::pin(discard_rest(returned)))
+        (Self { unread }, discarding)
     }
 }
 
-/// See [`discard_rest`].
-pub(super) type DiscardFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
+impl Rest for Content {
+    /// Chromium would show nothing after a larger upload, so only the time is limited.
+    const MAX_BYTES: usize = usize::MAX;
 
-/// Reads what the handler leaves of a body, for as long as HTTP/1.1 does. Only then is the client asked to stop.
-///
-/// Chromium reads a response after it has sent the whole request. If it is stopped, it waits and shows nothing.
-async fn discard_rest(returned: oneshot::Receiver<Content>) {
-    let Ok(mut content) = returned.await else {
-        return;
-    };
-    let deadline = Instant::now() + LINGER;
-    while Instant::now() < deadline {
-        let next = timeout(LINGER_PAUSE, poll_fn(|cx| content.poll_frame(cx)));
-        if !matches!(next.await, Ok(Ok(Some(_)))) {
-            return;
-        }
+    fn poll_discard(&mut self, cx: &mut Context<'_>) -> Poll<Option<usize>> {
+        let frame = ready!(self.poll_frame(cx)).ok().flatten();
+        Poll::Ready(frame.map(|frame| frame.data_ref().map_or(0, Bytes::len)))
     }
 }
 

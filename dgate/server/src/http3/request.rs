@@ -3,16 +3,18 @@
 //! A stream is reset unless its response is complete. It also ends when the client leaves the response unread for
 //! `idle_timeout`, as with HTTP/2.
 
-use super::body::{Content, DiscardFuture, Http3Body, ReadError};
+use super::body::{Content, Http3Body, ReadError};
 use super::credit::StreamCredit;
 use super::fields;
 use super::frames::Violation;
 use super::transport::{ResponseHalf, Transport, code};
+use crate::departure::finish_forwarding;
 use crate::handler::Handler;
 use crate::info::{ConnInfo, ConnLimits, InFlight};
 use crate::report::Reason;
-use crate::streams::{FORWARD_GRACE, MAX_LOCAL_RESETS, finish_headers};
+use crate::streams::{MAX_LOCAL_RESETS, finish_headers};
 use crate::upload::Upload;
+use crate::upload::discard::Discarding;
 use crate::upload::feed::BodyReceiver;
 use bytes::Bytes;
 use dgate_core::exchange::EarlyHints;
@@ -29,7 +31,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use tokio::time::{Instant, Sleep, sleep, timeout};
+use tokio::time::{Instant, Sleep, sleep};
 
 const LOG_TARGET: &str = "dgate::server::http3::request";
 
@@ -105,8 +107,7 @@ enum ResponseError {
 struct ValidRequest<'a> {
     request: Request<Upload>,
     reply: Reply<'a>,
-    /// Set until the request body has ended.
-    discard_rest: Option<DiscardFuture>,
+    discarding: Discarding,
 }
 
 /// Serves a stream. The connection counts as busy until the client has the whole response.
@@ -125,7 +126,7 @@ pub(super) async fn serve<H: Handler>(
     let ValidRequest {
         request,
         mut reply,
-        mut discard_rest,
+        mut discarding,
     } = opened;
     // A request that is cancelled before it is read starts no work.
     if poll_fn(|cx| Poll::Ready(stopped.as_mut().poll(cx).is_ready())).await {
@@ -135,24 +136,13 @@ pub(super) async fn serve<H: Handler>(
     let cancelled = shared.cancelled.load(Relaxed);
     shared.cancelled.store(cancelled.saturating_sub(1), Relaxed);
     let responded = {
-        let mut respond = pin!(reply.run(&shared.handler, request, stopped.as_mut()));
-        poll_fn(|cx| {
-            let responded = respond.as_mut().poll(cx);
-            if let Some(discard) = &mut discard_rest
-                && discard.as_mut().poll(cx).is_ready()
-            {
-                discard_rest = None;
-            }
-            responded
-        })
-        .await
+        let respond = pin!(reply.run(&shared.handler, request, stopped.as_mut()));
+        discarding.during(respond).await
     };
     match responded {
         Ok(()) => {
             reply.reset_code = None;
-            if let Some(discard_rest) = discard_rest {
-                discard_rest.await;
-            }
+            discarding.finish().await;
             shared.unacknowledged.fetch_add(1, Relaxed);
             let _ = stopped.await;
             shared.unacknowledged.fetch_sub(1, Relaxed);
@@ -227,19 +217,19 @@ impl<H> Shared<H> {
         let ahead = lazy_timeout(Some(wait), pin!(poll_fn(|cx| content.poll_peek(cx)))).await;
         ahead.transpose()?;
         reply.reset_code = Some(Code::H3_INTERNAL_ERROR);
-        let (body, discard_rest) = if content.has_ended() {
+        let (body, discarding) = if content.has_ended() {
             (
                 Upload::from_receiver(BodyReceiver::new(Bytes::new(), None, 0)),
-                None,
+                Discarding::default(),
             )
         } else {
-            let (body, discard_rest) = Http3Body::new(content);
-            (Upload::from_http3(Box::new(body)), Some(discard_rest))
+            let (body, discarding) = Http3Body::new(content);
+            (Upload::from_http3(Box::new(body)), discarding)
         };
         Ok(ValidRequest {
             request: request.map(|()| body),
             reply,
-            discard_rest,
+            discarding,
         })
     }
 
@@ -286,7 +276,7 @@ fn is_usually_empty(request: &Request<()>, length: Option<u64>) -> bool {
     }
 }
 
-/// Like [`timeout`], but without a timer for work that is ready at once. `None` if the time is over.
+/// Like [`tokio::time::timeout`], but without a timer for work that is ready at once. `None` if the time is over.
 fn lazy_timeout<F: Future>(
     limit: Option<Duration>,
     mut work: Pin<&mut F>,
@@ -347,6 +337,7 @@ impl Reply<'_> {
             !request.body().is_end_stream() && request.headers().contains_key(EXPECT);
         let mut hints = EarlyHints::new(stream.send_id().index() as u32);
         let mut interim = Vec::new();
+        let begun = Instant::now();
         let mut call = pin!(hints.during(info, || handler.call(info, request), drop));
         let (mut head, mut body) = loop {
             let event = poll_fn(|cx| {
@@ -378,7 +369,7 @@ impl Reply<'_> {
                 Event::Interim => (),
                 Event::Cancelled => return Err(ResponseError::Cancelled),
                 Event::Closed => {
-                    let _ = Box::pin(timeout(FORWARD_GRACE, call.as_mut())).await;
+                    Box::pin(finish_forwarding(call.as_mut(), begun, &info.state)).await;
                     return Err(ResponseError::Cancelled);
                 }
             }

@@ -4,14 +4,17 @@
 //! usually taken by the connection's own task, which would then run once more for nothing, handler included. An
 //! [`Upload`] therefore suppresses the wake-up after the last frame.
 
+pub(super) mod discard;
 pub(super) mod feed;
 pub(super) mod window;
 
 use super::info::InFlight;
 use super::read_ahead::HyperBody;
 use super::state::{BodyProgress, ConnState};
+use super::unread_body::LINGER_BYTES;
 use bytes::Bytes;
 use dgate_core::{BoxError, Error, ErrorKind};
+use discard::Rest;
 use feed::BodyReceiver;
 use h2::RecvStream;
 use http_body::{Body, Frame, SizeHint};
@@ -19,6 +22,7 @@ use std::cell::Cell;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, ready};
+use tokio::sync::oneshot;
 use window::Meter;
 
 thread_local! {
@@ -71,7 +75,10 @@ struct Http1Body {
 
 /// An HTTP/2 body.
 struct Http2Body {
-    body: RecvStream,
+    /// `None` after the unread part was returned to the stream.
+    body: Option<RecvStream>,
+    /// Takes the unread part.
+    return_sender: Option<oneshot::Sender<RecvStream>>,
     /// The remaining part of a declared length.
     remaining: Option<u64>,
     /// `None` for a request without a body.
@@ -112,11 +119,13 @@ impl Upload {
         body: RecvStream,
         remaining: Option<u64>,
         meter: Option<Meter>,
+        return_sender: Option<oneshot::Sender<RecvStream>>,
         call: &InFlight,
     ) -> Self {
         let in_flight = meter.is_some().then(|| call.upload());
         Self(ByProtocol::Http2(Http2Body {
-            body,
+            body: Some(body),
+            return_sender,
             remaining,
             meter,
             in_flight,
@@ -176,14 +185,40 @@ impl Http1Body {
     }
 }
 
+impl Drop for Http2Body {
+    fn drop(&mut self) {
+        if let Some(return_sender) = self.return_sender.take()
+            && let Some(body) = self.body.take()
+            && !body.is_end_stream()
+        {
+            let _ = return_sender.send(body);
+        }
+    }
+}
+
+impl Rest for RecvStream {
+    const MAX_BYTES: usize = LINGER_BYTES;
+
+    fn poll_discard(&mut self, cx: &mut Context<'_>) -> Poll<Option<usize>> {
+        let Some(Ok(data)) = ready!(self.poll_data(cx)) else {
+            return Poll::Ready(None);
+        };
+        let _ = self.flow_control().release_capacity(data.len());
+        Poll::Ready(Some(data.len()))
+    }
+}
+
 impl Http2Body {
     fn poll_frame(
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
-        while let Some(data) = ready!(self.body.poll_data(cx)?) {
+        let Some(body) = &mut self.body else {
+            return Poll::Ready(None);
+        };
+        while let Some(data) = ready!(body.poll_data(cx)?) {
             // The data is forwarded immediately, so the client may send the same amount again.
-            let _ = self.body.flow_control().release_capacity(data.len());
+            let _ = body.flow_control().release_capacity(data.len());
             if !data.is_empty() {
                 if let Some(meter) = &mut self.meter {
                     meter.count(data.len());
@@ -195,7 +230,7 @@ impl Http2Body {
                 return Poll::Ready(Some(Ok(Frame::data(data))));
             }
         }
-        let trailers = ready!(self.body.poll_trailers(cx)?);
+        let trailers = ready!(body.poll_trailers(cx)?);
         self.in_flight = None;
         Poll::Ready(trailers.map(|trailers| Ok(Frame::trailers(trailers))))
     }
@@ -230,7 +265,9 @@ impl Body for Upload {
         match &self.0 {
             ByProtocol::Direct(body) => body.remaining() == 0,
             ByProtocol::Http1(body) => body.body.as_ref().is_none_or(Body::is_end_stream),
-            ByProtocol::Http2(body) => body.meter.is_none() || body.body.is_end_stream(),
+            ByProtocol::Http2(body) => {
+                body.meter.is_none() || body.body.as_ref().is_none_or(RecvStream::is_end_stream)
+            }
             #[cfg(feature = "http3")]
             ByProtocol::Http3(body) => body.is_end_stream(),
         }

@@ -1,5 +1,6 @@
 //! HTTP/2 from clients. The tests play both the client and the upstream.
 
+mod ends;
 mod hints;
 mod limits;
 mod prior_knowledge;

@@ -1,0 +1,55 @@
+//! Requests that end early: refused uploads, and connections that close.
+
+use super::*;
+use dgate_tests::gateway::{TestGateway, proxy_to};
+use h2::{Reason, SendStream};
+use serde_json::json;
+use std::future::poll_fn;
+
+/// Starts a POST, and reads its whole response before it sends any of the body.
+async fn refused_upload(gateway: &TestGateway) -> SendStream<Bytes> {
+    let mut client = connect(gateway.addr()).await;
+    let request = Request::post("http://h/").body(()).unwrap();
+    let (response, upload) = client.send_request(request, false).unwrap();
+    let mut response = soon(response).await.unwrap();
+    assert_eq!(response.status(), 404);
+    text(response.body_mut()).await;
+    upload
+}
+
+#[tokio::test]
+async fn a_refused_upload_may_be_longer_than_its_window() {
+    let gateway = TestGateway::start(json!({}));
+    let mut upload = refused_upload(&gateway).await;
+    let mut remaining = 3 << 20;
+    while remaining > 0 {
+        upload.reserve_capacity(remaining);
+        let room = soon(poll_fn(|cx| upload.poll_capacity(cx))).await;
+        let room = room.expect("the stream is open").unwrap();
+        remaining -= room;
+        upload
+            .send_data(vec![0; room].into(), remaining == 0)
+            .unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_refused_upload_that_stalls_is_reset() {
+    let gateway = TestGateway::start(json!({}));
+    let mut upload = refused_upload(&gateway).await;
+    let reset = tokio::time::timeout(DEADLINE * 3, poll_fn(|cx| upload.poll_reset(cx)));
+    assert_eq!(reset.await.unwrap().unwrap(), Reason::NO_ERROR);
+}
+
+#[tokio::test]
+async fn a_closed_connection_cancels_its_request() {
+    let origin = Origin::new().await;
+    let gateway = TestGateway::start(proxy_to(origin.url()));
+    let tcp = TcpStream::connect(gateway.addr()).await.unwrap();
+    let (mut client, conn) = h2::client::handshake(tcp).await.unwrap();
+    let conn = tokio::spawn(conn);
+    let _response = get(&mut client, "/");
+    let (mut upstream, _) = origin.accept().await;
+    conn.abort();
+    assert!(soon(upstream.read_u8()).await.is_err());
+}
