@@ -76,7 +76,7 @@ impl Plugin for CompressLayer {
     /// Changes the request at its place in the list, so that an earlier plugin can check a signature.
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
         if is_innermost(ctx, &self.rules) {
-            self.rules.restore_tags(req.headers_mut());
+            self.rules.prepare_request(ctx, req);
         }
         Ok(Guard::Passed)
     }
@@ -121,7 +121,7 @@ impl Answer for Compress {
         }
         let request_info = rules.request_info(&req);
         if !self.layer.has_guard {
-            rules.restore_tags(req.headers_mut());
+            rules.prepare_request(&ctx, &mut req);
         }
         let answer = self.inner.answer_in(ctx.clone(), req);
         Box::pin(async move {

@@ -5,7 +5,8 @@ use dgate_core::content::{
     MediaTypes, about_another_body, declared_length, is_encoded, is_stream, list_items,
     restore_if_match,
 };
-use dgate_core::{FieldError, Request, Response};
+use dgate_core::hook::require_whole_body;
+use dgate_core::{Exchange, FieldError, Request, Response};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -60,8 +61,34 @@ impl Rules {
         !self.encodings.is_empty()
     }
 
+    /// Deals with the conditions of a request that may refer to a compressed response.
+    pub(crate) fn prepare_request(self: &Arc<Self>, ctx: &Exchange, req: &mut Request) {
+        self.restore_tags(req.headers_mut());
+        // Only a strong tag shows that the client has the start of the plain body. Both forms have the same date.
+        let condition = req.headers().get(header::IF_RANGE);
+        if condition.is_some_and(|known| !known.as_bytes().starts_with(b"\""))
+            && self.choose(req.headers()).is_some()
+        {
+            let rules = self.clone();
+            require_whole_body(ctx, req, move |res| {
+                res.status().is_success() && rules.applies_to(res.status(), res.headers())
+            });
+        }
+    }
+
+    /// Whether a response of this kind is compressed, if it is whole and large enough.
+    fn applies_to(&self, status: StatusCode, headers: &HeaderMap) -> bool {
+        let is_listed = match headers.get(header::CONTENT_TYPE) {
+            Some(media) => self.types.contains(media) && !is_stream(media),
+            None => status == StatusCode::NOT_MODIFIED,
+        };
+        let has_no_transform = list_items(headers, header::CACHE_CONTROL)
+            .any(|name| name.eq_ignore_ascii_case(b"no-transform"));
+        is_listed && !has_no_transform && !is_encoded(headers) && !status.is_informational()
+    }
+
     /// Only a client that gets compressed responses can have a tag that the plugin has made weak.
-    pub(crate) fn restore_tags(&self, headers: &mut HeaderMap) {
+    fn restore_tags(&self, headers: &mut HeaderMap) {
         if self.restores_if_match
             && headers.contains_key(header::IF_MATCH)
             && self.choose(headers).is_some()
@@ -111,13 +138,7 @@ impl Rules {
     ) -> Option<Encoding> {
         let status = response.status();
         let headers = response.headers_mut();
-        let is_listed = match headers.get(header::CONTENT_TYPE) {
-            Some(media) => self.types.contains(media) && !is_stream(media),
-            None => status == StatusCode::NOT_MODIFIED,
-        };
-        let has_no_transform = list_items(headers, header::CACHE_CONTROL)
-            .any(|name| name.eq_ignore_ascii_case(b"no-transform"));
-        if !is_listed || has_no_transform || is_encoded(headers) || status.is_informational() {
+        if !self.applies_to(status, headers) {
             return None;
         }
         let covers = |name: &[u8]| name == b"*" || name.eq_ignore_ascii_case(b"accept-encoding");

@@ -19,12 +19,14 @@
 mod selection;
 mod text;
 mod urls;
+mod validators;
 mod wording;
 
 pub use text::TextReplacement;
 pub use urls::UrlReplacement;
 
-use dgate_core::content::{about_another_body, is_encoded, list_items, restore_if_match};
+use dgate_core::content::{is_encoded, restore_if_match, tag_suffix};
+use dgate_core::hook::require_whole_body;
 use dgate_core::plugin::CacheRole;
 use dgate_core::reply::{OnResponseLayer, is_for_error};
 use dgate_core::transform::{BodyTransform, HeaderOperations, JsonOperations};
@@ -41,9 +43,11 @@ use selection::Selection;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use text::TextRule;
 use urls::UrlRule;
+use validators::ClientTags;
 
 /// The most entries of `replace_urls`, and of `replace_text`.
 const MAX_RULES: usize = 100;
@@ -85,7 +89,7 @@ pub struct ResponseTransformConfig {
     pub charset: Option<String>,
     /// Changes `Location` and `Refresh` by the first entry that matches.
     pub replace_urls: Vec<UrlReplacement>,
-    /// Replaces texts while the body streams, unless it is partial or compressed. Needs `content_types`.
+    /// Replaces texts while the body streams, unless it is compressed. Needs `content_types`.
     pub replace_text: Vec<TextReplacement>,
 }
 
@@ -149,10 +153,6 @@ pub struct Values {
     pub json: BTreeMap<String, Value>,
 }
 
-/// Marks an exchange whose client has a weak `ETag`, as a body with replaced text has.
-#[derive(Clone)]
-struct HasWeakTag;
-
 /// The plugin.
 pub struct ResponseTransform(Arc<Changes>);
 
@@ -161,6 +161,8 @@ struct Changes {
     /// The headers whose values come only from this plugin, because it removes the original ones.
     own_headers: Vec<HeaderName>,
     body: BodyTransform,
+    /// Identifies the operations of `body`.
+    json_hash: u64,
     selection: Selection,
     adds_to_not_modified: bool,
     expires: Option<Duration>,
@@ -197,6 +199,7 @@ impl Plugin for ResponseTransform {
             headers,
             own_headers: own_headers(&config),
             body,
+            json_hash: json_hash(&config),
             selection: Selection::new(&config)?,
             adds_to_not_modified: config.not_modified,
             expires: config.expires,
@@ -212,27 +215,18 @@ impl Plugin for ResponseTransform {
 
     async fn request_modifier(&self, ctx: &Exchange, mut req: Request) -> Flow<Request> {
         self.0.keep(ctx, &req);
-        if !self.0.body.is_empty() || !self.0.texts.is_empty() {
-            // Compressed bodies cannot be transformed.
-            let headers = req.headers_mut();
-            headers.insert(
-                header::ACCEPT_ENCODING,
-                HeaderValue::from_static("identity"),
-            );
-            restore_if_match(headers);
-            if list_items(headers, header::IF_NONE_MATCH).any(|tag| tag.starts_with(b"W/")) {
-                ctx.vars().insert(HasWeakTag);
-            }
-        }
-        if !self.0.body.is_empty() {
-            // A partial body could contain a field that is to be removed.
-            req.headers_mut().remove(header::RANGE);
+        if self.0.changes_bodies() {
+            self.ask_for_changeable_body(ctx, &mut req);
         }
         Ok(req)
     }
 
     async fn response_modifier(&self, ctx: &Exchange, res: Response) -> Flow<Response> {
-        Ok(self.0.apply(ctx, res).await?)
+        let mut res = self.0.apply(ctx, res).await?;
+        if self.0.changes_bodies() {
+            ClientTags::revalidate(ctx, &mut res, self.instance());
+        }
+        Ok(res)
     }
 }
 
@@ -255,6 +249,56 @@ impl ResponseTransform {
             },
         ))
     }
+
+    /// Tells this instance from others on the same route.
+    fn instance(&self) -> usize {
+        Arc::as_ptr(&self.0).addr()
+    }
+
+    /// Makes sure that a body which is to be changed arrives whole and uncompressed.
+    fn ask_for_changeable_body(&self, ctx: &Exchange, req: &mut Request) {
+        let headers = req.headers_mut();
+        headers.insert(
+            header::ACCEPT_ENCODING,
+            HeaderValue::from_static("identity"),
+        );
+        restore_if_match(headers);
+        tag_suffix::restore_if_match(headers);
+        if !self.0.body.is_empty() {
+            // A partial body could contain a field that is to be removed.
+            headers.remove(header::RANGE);
+        }
+        let asks_for_less = [
+            header::RANGE,
+            header::IF_NONE_MATCH,
+            header::IF_MODIFIED_SINCE,
+        ]
+        .iter()
+        .any(|name| headers.contains_key(name));
+        if !asks_for_less {
+            return;
+        }
+        ClientTags::keep(ctx, req, self.instance());
+        let changes = self.0.clone();
+        let types = validators::likely_types(req);
+        let is_likely = types.is_empty() || types.iter().any(|one| changes.changes_type(one));
+        require_whole_body(ctx, req, move |res| {
+            changes.changes_whole_body(res, is_likely)
+        });
+    }
+}
+
+/// A hash that is the same on all nodes, and after a restart.
+fn hash(value: &impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
+fn json_hash(config: &ResponseTransformConfig) -> u64 {
+    let values =
+        [&config.replace, &config.set, &config.add, &config.append].map(|values| &values.json);
+    hash(&(&config.remove.json, &config.rename.json, values))
 }
 
 fn validate(config: &ResponseTransformConfig) -> Result<(), FieldError> {
@@ -304,23 +348,43 @@ impl Changes {
         }
     }
 
-    async fn apply(&self, ctx: &Exchange, mut res: Response) -> Result<Response, BoxError> {
-        // A 304 has no `Content-Type`. Its strong tag would let the client combine its copy with ranges of the original.
-        if res.status() == StatusCode::NOT_MODIFIED
-            && !self.texts.is_empty()
-            && ctx.vars().get::<HasWeakTag>().is_some()
-        {
-            about_another_body(res.headers_mut(), true);
+    fn changes_bodies(&self) -> bool {
+        !self.body.is_empty() || !self.texts.is_empty()
+    }
+
+    /// Whether it changes bodies of this media type.
+    fn changes_type(&self, media_type: &HeaderValue) -> bool {
+        if !self.selection.contains_type(Some(media_type)) {
+            return false;
         }
+        let headers = HeaderMap::from_iter([(header::CONTENT_TYPE, media_type.clone())]);
+        !self.texts.is_empty() || self.body.applies_to(&headers)
+    }
+
+    /// Whether it changes the whole body that a response stands for. `is_likely` decides for a 304 without a type.
+    fn changes_whole_body(&self, res: &Response, is_likely: bool) -> bool {
+        if !self.selection.contains_with_status(res, StatusCode::OK) || is_encoded(res.headers()) {
+            return false;
+        }
+        // `files` says which headers of the full response it has left out.
+        let left_out = res.extensions().get::<HeaderMap>();
+        let media_type = res.headers().get(header::CONTENT_TYPE);
+        match media_type.or_else(|| left_out?.get(header::CONTENT_TYPE)) {
+            Some(media_type) => self.changes_type(media_type),
+            None => is_likely && res.status() == StatusCode::NOT_MODIFIED,
+        }
+    }
+
+    async fn apply(&self, ctx: &Exchange, res: Response) -> Result<Response, BoxError> {
         if !self.selection.contains(&res) {
             return Ok(res);
         }
         let (mut head, body) = res.into_parts();
         if self.body.applies_to(&head.headers) {
-            about_another_body(&mut head.headers, body.is_end_stream());
+            validators::renew(&mut head.headers, self.json_hash, body.is_end_stream());
         }
         let body = self.body.apply(&mut head.headers, body).await?.into_body();
-        let body = self.replace_text(ctx, &mut head, body);
+        let body = self.replace_text(ctx, &mut head, body)?;
         urls::replace(&self.urls, ctx, &mut head.headers);
         if head.status == StatusCode::NOT_MODIFIED && !self.adds_to_not_modified {
             self.change_not_modified(ctx, &mut head);
@@ -332,17 +396,29 @@ impl Changes {
         Ok(Response::from_parts(head, body))
     }
 
-    fn replace_text(&self, ctx: &Exchange, head: &mut http::response::Parts, body: Body) -> Body {
-        let is_partial = head.status == StatusCode::PARTIAL_CONTENT;
-        if self.texts.is_empty() || is_partial || is_encoded(&head.headers) {
-            return body;
+    fn replace_text(
+        &self,
+        ctx: &Exchange,
+        head: &mut http::response::Parts,
+        body: Body,
+    ) -> Result<Body, BoxError> {
+        if self.texts.is_empty() || is_encoded(&head.headers) {
+            return Ok(body);
         }
-        about_another_body(&mut head.headers, body.is_end_stream());
+        let range = head.headers.get(header::CONTENT_RANGE);
+        if head.status == StatusCode::PARTIAL_CONTENT
+            && range.is_some_and(|range| range.as_bytes().starts_with(b"bytes"))
+        {
+            // The type was set further in. The client would join this part with a changed one to a corrupt file.
+            return Err("`replace_text` cannot change a part of a body: remove `Range` with `request-transform`".into());
+        }
+        let searches = text::searches(&self.texts, ctx, &head.headers);
+        validators::renew(&mut head.headers, hash(&searches), body.is_end_stream());
         if body.is_end_stream() {
-            return body;
+            return Ok(body);
         }
         head.headers.remove(header::CONTENT_LENGTH);
-        text::replace(&self.texts, ctx, &head.headers, body)
+        Ok(text::replace(searches, body))
     }
 
     fn set_expires(&self, headers: &mut HeaderMap) {

@@ -5,6 +5,7 @@ use dgate_core::content::{FromFiles, MediaTypes};
 use dgate_core::units::Statuses;
 use dgate_core::{FieldError, Response};
 use http::header::CONTENT_TYPE;
+use http::{HeaderValue, StatusCode};
 
 pub(crate) struct Selection {
     /// Empty for all statuses.
@@ -37,19 +38,24 @@ impl Selection {
     }
 
     pub(crate) fn contains(&self, res: &Response) -> bool {
-        let has_status = |range: &Statuses| range.contains(res.status());
+        self.contains_with_status(res, res.status())
+            && self.contains_type(res.headers().get(CONTENT_TYPE))
+    }
+
+    /// Whether it would contain the response with this status, whatever its type.
+    pub(crate) fn contains_with_status(&self, res: &Response, status: StatusCode) -> bool {
+        let has_status = |range: &Statuses| range.contains(status);
         if !self.statuses.is_empty() && !self.statuses.iter().any(has_status) {
             return false;
         }
-        if let Some(wanted) = self.from_files
-            && wanted != res.extensions().get::<FromFiles>().is_some()
-        {
-            return false;
-        }
+        self.from_files
+            .is_none_or(|wanted| wanted == res.extensions().get::<FromFiles>().is_some())
+    }
+
+    pub(crate) fn contains_type(&self, media_type: Option<&HeaderValue>) -> bool {
         let Some(types) = &self.types else {
             return true;
         };
-        let media_type = res.headers().get(CONTENT_TYPE);
         media_type.is_some_and(|media_type| types.contains(media_type))
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::wording::Wording;
 use bytes::{Buf, Bytes};
+use dgate_core::content::about_another_body;
 use dgate_core::placeholder::Escape;
 use dgate_core::{Body, BoxError, Exchange, FieldError, Request, Setup};
 use http::{HeaderMap, header};
@@ -75,8 +76,8 @@ fn is_searchable(text: &[u8]) -> bool {
     (1..=MAX_FROM_BYTES).contains(&text.len())
 }
 
-/// The body with the replacements. Of several rules that match at one position, the first one wins.
-pub(crate) fn replace(rules: &[TextRule], ctx: &Exchange, headers: &HeaderMap, body: Body) -> Body {
+/// The rules for a response with these headers.
+pub(crate) fn searches(rules: &[TextRule], ctx: &Exchange, headers: &HeaderMap) -> Vec<Search> {
     let media_type = headers.get(header::CONTENT_TYPE);
     let media_type = media_type.and_then(|value| value.to_str().ok());
     let is_script = media_type.map(Escape::of_content_type) == Some(Escape::Json);
@@ -91,6 +92,11 @@ pub(crate) fn replace(rules: &[TextRule], ctx: &Exchange, headers: &HeaderMap, b
     };
     let mut searches = Vec::from_iter(rules.iter().map(render));
     searches.retain(|search| is_searchable(&search.from));
+    searches
+}
+
+/// The body with the replacements. Of several rules that match at one position, the first one wins.
+pub(crate) fn replace(searches: Vec<Search>, body: Body) -> Body {
     let mut starts_match = [false; 256];
     for first in searches.iter().filter_map(|search| search.from.first()) {
         starts_match[usize::from(first.to_ascii_lowercase())] = true;
@@ -107,7 +113,8 @@ pub(crate) fn replace(rules: &[TextRule], ctx: &Exchange, headers: &HeaderMap, b
 }
 
 /// A rule with the values of one request.
-struct Search {
+#[derive(Hash)]
+pub(crate) struct Search {
     from: Vec<u8>,
     to: Vec<u8>,
     once: bool,
@@ -170,6 +177,9 @@ impl ReplacedBody {
             Ok(data) => self.unsent = [&self.unsent[..], &data[..]].concat().into(),
             Err(frame) => {
                 self.trailers = frame.into_trailers().ok();
+                if let Some(trailers) = &mut self.trailers {
+                    about_another_body(trailers, false);
+                }
                 self.has_all_data = true;
             }
         }

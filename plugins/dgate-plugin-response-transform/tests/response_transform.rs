@@ -105,7 +105,7 @@ async fn json_bodies() {
     assert_eq!(got.body(), r#"{"a":1.0,"edge":true}"#);
     let is = |name: &str| got.headers().get(name).map(|v| v.to_str().unwrap());
     assert_eq!(is("content-length"), Some("21"));
-    assert_eq!(is("etag"), Some("W/\"v1\""));
+    assert!(is("etag").unwrap().starts_with("W/\"v1~dg"));
     assert_eq!((is("accept-ranges"), is("digest")), (None, None));
     assert_eq!(is("asked-for"), Some("identity"));
 }

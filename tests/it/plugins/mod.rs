@@ -13,6 +13,7 @@ mod cache_privacy;
 mod cache_purge;
 mod cache_rules;
 mod cache_settings;
+mod changed_bodies;
 mod combinations;
 mod compress;
 mod cors;

@@ -28,16 +28,6 @@ fn replacing(to: &str) -> Site {
 }
 
 #[tokio::test]
-async fn the_tag_of_replaced_text_stays_weak_in_a_304() {
-    let rows = json!([
-        ["GET /\nSay-Content-Type: text/html\nSay-ETag: \"1\"", 200, {"etag": "W/\"1\""}],
-        ["GET /\nStatus: 304\nSay-ETag: \"1\"\nIf-None-Match: W/\"1\"", 304, {"etag": "W/\"1\""}],
-        ["GET /\nStatus: 304\nSay-ETag: \"2\"\nIf-None-Match: \"2\"", 304, {"etag": "\"2\""}],
-    ]);
-    replacing("b").responds(rows).await;
-}
-
-#[tokio::test]
 async fn a_value_in_replaced_text_is_escaped_for_the_type_of_the_body() {
     let rows = json!([
         ["GET /?q=%26%5C\nSize: 2\nSay-Content-Type: text/html", 200, {"body": "1&amp;\\"}],

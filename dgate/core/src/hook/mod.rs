@@ -19,6 +19,7 @@ mod request_modifier;
 mod response_modifier;
 mod single;
 mod timed;
+mod whole_body;
 mod whole_response;
 
 pub use error_handler::{ErrorHandler, ErrorHandlerLayer};
@@ -33,6 +34,8 @@ pub use partial::ask_for_whole_response;
 pub use request_handler::{Handlers, RequestHandler, RequestHandlerLayer};
 pub use request_modifier::{RequestModifier, RequestModifierLayer};
 pub use response_modifier::{ResponseModifier, ResponseModifierLayer};
+#[doc(hidden)]
+pub use whole_body::require_whole_body;
 #[doc(hidden)]
 pub use whole_response::with_whole_responses;
 

@@ -60,7 +60,14 @@ impl Handler for Weak<RangeRequest> {
     }
 }
 
-fn is_empty(body: &Body) -> bool {
+/// Keeps only the head of a response while its request is repeated. The body may hold a place of `max_inflight`.
+pub(super) fn drop_body(mut response: Response) -> Response {
+    response.headers_mut().remove(header::CONTENT_LENGTH);
+    response.headers_mut().remove(header::CONTENT_ENCODING);
+    response.map(|_| Body::empty())
+}
+
+pub(super) fn is_empty(body: &Body) -> bool {
     body.is_end_stream() || body.size_hint().exact() == Some(0)
 }
 

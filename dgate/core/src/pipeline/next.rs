@@ -269,16 +269,19 @@ pub(crate) fn record(ctx: &Exchange, handler: &Arc<dyn Handler>) {
     }
 }
 
-/// Records a handler in front of all others, unless this is the stack of a running handler.
-pub(crate) fn record_first(ctx: &Exchange, handler: Arc<dyn Handler>) {
+/// Records a handler in front of all others, unless this is the stack of a running handler. Returns whether it has.
+pub(crate) fn record_first(ctx: &Exchange, handler: Arc<dyn Handler>) -> bool {
     ctx.note_recorded_hook();
     let mut locals = ctx.locals();
     let Some(recorded) = locals.get_mut::<RecordedHandlers>() else {
-        return locals.insert(RecordedHandlers::from_first(handler));
+        locals.insert(RecordedHandlers::from_first(handler));
+        return true;
     };
-    if !recorded.is_running() {
-        recorded.handlers.insert(0, RecordedHandler::new(handler));
+    if recorded.is_running() {
+        return false;
     }
+    recorded.handlers.insert(0, RecordedHandler::new(handler));
+    true
 }
 
 /// The first recorded handler, and what follows it up to `service`.

@@ -1,15 +1,14 @@
 //! The validators (RFC 9110 §8.8) of a response whose body a module has changed.
 //!
-//! The upstream cannot tell whether such a response is still current: the module, or the data that it uses, may have
-//! changed. A copied `ETag` therefore gets a hash of the new body as a suffix. The upstream does not know this tag and
-//! sends the whole response, the module runs, and the gateway responds with 304 if the result is the same.
+//! The module, or the data that it uses, may change while the upstream's response stays the same. A copied `ETag` therefore gets a
+//! hash of the new body as its [suffix](tag_suffix).
 
 use super::framing::set_header;
-use http::header::{ACCEPT_RANGES, ETAG, HeaderMap, HeaderValue, IF_MATCH, LAST_MODIFIED};
+use dgate_core::content::tag_suffix;
+use http::header::{ACCEPT_RANGES, ETAG, HeaderMap, HeaderValue, LAST_MODIFIED};
 use std::hash::{DefaultHasher, Hasher};
 
-/// The start of the suffix. 16 hex digits follow.
-const SUFFIX: &str = "~dg";
+pub(crate) use tag_suffix::{lists, restore_if_match};
 
 /// `ETag` and `Last-Modified` of a response that a module has received.
 #[derive(Clone, Default)]
@@ -54,42 +53,9 @@ impl Validators {
             }
             None => fastrand::u64(..),
         };
-        let tag = tag.as_bytes();
-        let (start, quote) = tag.split_at(tag.len() - usize::from(tag.ends_with(b"\"")));
-        let suffix = format!("{SUFFIX}{hash:016x}");
-        if let Ok(tag) = HeaderValue::from_bytes(&[start, suffix.as_bytes(), quote].concat()) {
+        if let Some(tag) = tag_suffix::append(tag, hash) {
             set_header(headers, ETAG, tag);
         }
         true
-    }
-}
-
-/// Whether `If-None-Match` lists a tag, by weak comparison.
-pub(super) fn lists(known: &HeaderValue, tag: &HeaderValue) -> bool {
-    fn opaque(tag: &[u8]) -> &[u8] {
-        tag.strip_prefix(b"W/").unwrap_or(tag)
-    }
-    let mut known = known.as_bytes().split(|b| *b == b',');
-    known.any(|one| opaque(one.trim_ascii()) == opaque(tag.as_bytes()))
-}
-
-/// Removes the suffixes from `If-Match`, so that the upstream recognises its tag in a conditional write.
-pub(crate) fn restore_if_match(headers: &mut HeaderMap) {
-    let Some(value) = headers.get_mut(IF_MATCH) else {
-        return;
-    };
-    let Ok(text) = value.to_str() else { return };
-    let mut parts = text.split(SUFFIX);
-    let mut original = parts.next().unwrap_or("").to_owned();
-    for part in parts {
-        match part.split_at_checked(16) {
-            Some((hash, rest)) if hash.bytes().all(|b| b.is_ascii_hexdigit()) => {
-                original.push_str(rest)
-            }
-            _ => original.extend([SUFFIX, part]),
-        }
-    }
-    if let Ok(original) = HeaderValue::try_from(original) {
-        *value = original;
     }
 }

@@ -327,13 +327,13 @@ async fn texts_are_replaced_across_frames() {
 }
 
 #[test]
-fn replaced_text_gets_one_note_about_compression_and_ranges() {
+fn replaced_text_gets_one_note_about_compression_and_dates() {
     let site =
         "location / {\n sub_filter a b;\n sub_filter c d;\n proxy_pass http://127.0.0.1:1;\n}";
     let notes = Imported::from_text(site).notes;
     assert_eq!(notes.lines().count(), 1, "{notes}");
     assert!(notes.contains("site.conf:2: `sub_filter`"), "{notes}");
-    assert!(notes.contains("`Range`"), "{notes}");
+    assert!(notes.contains("`Last-Modified`"), "{notes}");
 }
 
 #[tokio::test]

@@ -89,7 +89,7 @@ fn add_replacements(visit: &Visit<'_>, action: &mut Action) {
             replacement["once"] = json!(true);
         }
         if replacements.is_empty() {
-            let text = "`sub_filter` differs: the upstream is asked not to compress, and a request with `Range` gets the original text";
+            let text = "`sub_filter` differs: the upstream is asked not to compress, and a changed response never has `Last-Modified`";
             action.remarks.push(Remark::note(&filter.place, text));
         }
         replacements.push(replacement);

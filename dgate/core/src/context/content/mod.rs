@@ -6,6 +6,8 @@ mod hidden;
 mod media;
 mod private;
 mod range;
+#[doc(hidden)]
+pub mod tag_suffix;
 
 pub(crate) use changed::remove_digests;
 pub use changed::{about_another_body, restore_if_match};

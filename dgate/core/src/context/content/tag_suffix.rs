@@ -1,0 +1,57 @@
+//! The suffix of the `ETag` of a changed body, as in `"v1~dg0123456789abcdef"`.
+//!
+//! The upstream cannot tell whether a changed body is still current, because the change may be another one by now. It does not
+//! know a tag with a suffix, and sends the whole response. The gateway then responds with 304 if the suffix is the same.
+
+use http::header::{Entry, HeaderMap, HeaderValue, IF_MATCH};
+
+/// The start of the suffix. 16 hex digits follow.
+const START: &str = "~dg";
+
+/// The tag with a suffix for the hash of a change.
+pub fn append(tag: &HeaderValue, hash: u64) -> Option<HeaderValue> {
+    let tag = tag.as_bytes();
+    let (start, quote) = tag.split_at(tag.len() - usize::from(tag.ends_with(b"\"")));
+    let suffix = format!("{START}{hash:016x}");
+    HeaderValue::from_bytes(&[start, suffix.as_bytes(), quote].concat()).ok()
+}
+
+/// Whether a tag has a suffix.
+pub fn is_in(tag: &HeaderValue) -> bool {
+    tag.to_str().is_ok_and(|tag| tag.contains(START))
+}
+
+/// Whether `If-None-Match` lists a tag, by weak comparison.
+pub fn lists(known: &HeaderValue, tag: &HeaderValue) -> bool {
+    fn opaque(tag: &[u8]) -> &[u8] {
+        tag.strip_prefix(b"W/").unwrap_or(tag)
+    }
+    let mut known = known.as_bytes().split(|b| *b == b',');
+    known.any(|one| opaque(one.trim_ascii()) == opaque(tag.as_bytes()))
+}
+
+/// Removes the suffixes from `If-Match`, so that the upstream recognises its tag in a conditional write.
+pub fn restore_if_match(headers: &mut HeaderMap) {
+    let Entry::Occupied(mut lines) = headers.entry(IF_MATCH) else {
+        return;
+    };
+    for line in lines.iter_mut() {
+        if let Some(original) = without_suffixes(line) {
+            *line = original;
+        }
+    }
+}
+
+fn without_suffixes(tags: &HeaderValue) -> Option<HeaderValue> {
+    let mut parts = tags.to_str().ok()?.split(START);
+    let mut original = parts.next()?.to_owned();
+    for part in parts {
+        match part.split_at_checked(16) {
+            Some((hash, rest)) if hash.bytes().all(|b| b.is_ascii_hexdigit()) => {
+                original.push_str(rest)
+            }
+            _ => original.extend([START, part]),
+        }
+    }
+    HeaderValue::try_from(original).ok()
+}

@@ -1,0 +1,80 @@
+//! Gets a plugin the whole body that it is going to change, if the client has asked for a range or has sent conditions.
+//!
+//! The upstream applies both to the original body. Removing them in advance would take ranges from videos, and 304 from images.
+//! So the request is repeated only if its response shows the need. That happens in front of the handlers, so that no modifier
+//! runs twice. Modules cannot tell in advance what they change, and use `whole_response` instead.
+
+use super::partial::{drop_body, is_empty};
+use crate::body::{Body, BoxError, BoxFuture, Request, Response};
+use crate::exchange::Exchange;
+use crate::pipeline::next::{self, Handler, Next};
+use http::header::{CONTENT_RANGE, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE, RANGE};
+use http::{HeaderMap, HeaderName, StatusCode};
+use std::sync::Arc;
+
+/// The headers with which a client asks for less than the whole body.
+static PARTIAL_HEADERS: [HeaderName; 4] = [RANGE, IF_RANGE, IF_NONE_MATCH, IF_MODIFIED_SINCE];
+
+/// Replaces a 206, 304 or 416 by the whole response, if the caller changes its body. `is_changed` tells that from the head of a
+/// 206, a 304 or the whole response.
+pub fn require_whole_body(
+    ctx: &Exchange,
+    req: &mut Request,
+    is_changed: impl Fn(&Response) -> bool + Send + Sync + 'static,
+) {
+    if !req.method().is_safe() {
+        // The conditions of a write have another meaning.
+        return;
+    }
+    if !next::record_first(ctx, Arc::new(WholeBody { is_changed })) {
+        ask_for_all(req.headers_mut());
+    }
+}
+
+fn ask_for_all(headers: &mut HeaderMap) {
+    for name in &PARTIAL_HEADERS {
+        headers.remove(name);
+    }
+}
+
+struct WholeBody<F> {
+    is_changed: F,
+}
+
+impl<F: Fn(&Response) -> bool> WholeBody<F> {
+    fn may_be_wrong(&self, response: &Response) -> bool {
+        match response.status() {
+            // Neither this status nor a response with several ranges has the type of the whole body.
+            StatusCode::RANGE_NOT_SATISFIABLE => true,
+            StatusCode::PARTIAL_CONTENT if !response.headers().contains_key(CONTENT_RANGE) => true,
+            StatusCode::PARTIAL_CONTENT | StatusCode::NOT_MODIFIED => (self.is_changed)(response),
+            _ => false,
+        }
+    }
+}
+
+impl<F: Fn(&Response) -> bool + Send + Sync + 'static> Handler for WholeBody<F> {
+    fn call(self: Arc<Self>, next: Next, req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        let (head, body) = req.into_parts();
+        let mut head_for_all = head.clone();
+        ask_for_all(&mut head_for_all.headers);
+        if !is_empty(&body) {
+            // A body can be sent only once.
+            return next.run(Request::from_parts(head_for_all, body));
+        }
+        Box::pin(async move {
+            let first = next.run(Request::from_parts(head, body)).await?;
+            if !self.may_be_wrong(&first) {
+                return Ok(first);
+            }
+            let first = drop_body(first);
+            let whole = next
+                .run(Request::from_parts(head_for_all, Body::empty()))
+                .await?;
+            if first.status() == StatusCode::PARTIAL_CONTENT || (self.is_changed)(&whole) {
+                return Ok(whole);
+            }
+            Ok(first)
+        })
+    }
+}

@@ -1,0 +1,183 @@
+//! The validators and ranges of bodies that plugins and modules change.
+
+use super::{Site, bundle};
+use crate::tables::send;
+use dgate_core::content::cut_to_range;
+use dgate_tests::gateway::TestGateway;
+use dgate_tests::upstream::{RecordedRequest, TestUpstream};
+use http::{Response, StatusCode};
+use serde_json::{Value, json};
+
+const TEXT: &str = r#"{"a":"tea"}"#;
+const DATE: &str = "Mon, 01 Jan 2024 00:00:00 GMT";
+
+/// The upstream supports conditions and ranges. The path chooses the media type.
+fn site(plugins: Value) -> Site {
+    let upstream = TestUpstream::with(|req: RecordedRequest| async move {
+        let response = Response::builder()
+            .header("etag", "\"1\"")
+            .header("last-modified", DATE)
+            .header("cache-control", "max-age=600");
+        let is_known = match req.header("if-none-match") {
+            Some(tag) => tag.ends_with("\"1\""),
+            None => req.header("if-modified-since").is_some(),
+        };
+        if is_known {
+            return response
+                .status(StatusCode::NOT_MODIFIED)
+                .body(bytes::Bytes::new())
+                .unwrap();
+        }
+        let media_type = match req.path() {
+            "/" => "application/json",
+            _ => "video/mp4",
+        };
+        let response = response
+            .header("content-type", media_type)
+            .body(TEXT.into());
+        let (mut head, mut body) = response.unwrap().into_parts();
+        cut_to_range(&req.headers, &mut head.status, &mut head.headers, &mut body);
+        Response::from_parts(head, body)
+    });
+    let gateway = TestGateway::start(bundle(upstream.url(), plugins));
+    Site { gateway, upstream }
+}
+
+fn replacing(to: &str) -> Value {
+    json!({"name": "response-transform", "config": {
+        "content_types": ["application/json"],
+        "statuses": [200],
+        "placeholders": true,
+        "replace_text": [{"from": "tea", "to": to}],
+    }})
+}
+
+fn setting(to: &str) -> Value {
+    json!({"name": "response-transform", "config": {"set": {"json": {"/a": to}}}})
+}
+
+async fn tag(site: &Site) -> String {
+    send(&site.gateway, "GET /")
+        .await
+        .header("etag")
+        .unwrap()
+        .to_owned()
+}
+
+#[tokio::test]
+async fn a_copy_is_current_only_with_the_same_rules() {
+    let versions = [
+        json!([]),
+        json!([replacing("milk")]),
+        json!([replacing("rum"), "cache"]),
+        json!([setting("milk"), replacing("rum")]),
+        json!([setting("milk")]),
+        json!([{"name": "compress", "config": {"min_bytes": 1}}, setting("rum")]),
+    ];
+    let sites = versions.map(site);
+    for (stored_at, earlier) in sites.iter().enumerate() {
+        let request = format!(
+            "GET /\nAccept-Encoding: gzip\nIf-None-Match: {}",
+            tag(earlier).await
+        );
+        for (asked_at, later) in sites.iter().enumerate() {
+            let expected = if stored_at == asked_at { 304 } else { 200 };
+            let status = send(&later.gateway, &request).await.status;
+            assert_eq!(status, expected, "from {stored_at} to {asked_at}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_copy_is_current_only_with_the_same_values() {
+    for (to, status) in [("{request.id}", 200), ("{client.ip}", 304)] {
+        let site = site(json!([replacing(to)]));
+        let tag = tag(&site).await;
+        site.responds(json!([
+            [format!("GET /\nIf-None-Match: {tag}"), status],
+            [format!("HEAD /\nIf-None-Match: {tag}"), status],
+            [format!("GET /\nIf-Modified-Since: {DATE}"), 200, {"last-modified": null}],
+        ]))
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn a_conditional_write_has_the_tag_of_the_upstream() {
+    let site = site(json!([setting("milk"), replacing("rum")]));
+    send(
+        &site.gateway,
+        &format!("PUT /\nIf-Match: {}", tag(&site).await),
+    )
+    .await;
+    assert_eq!(
+        site.upstream.requests()[1].header("if-match"),
+        Some("\"1\"")
+    );
+}
+
+#[tokio::test]
+async fn only_changed_bodies_lose_their_ranges() {
+    let whole = json!({"body": r#"{"a":"green tea"}"#, "content-range": null});
+    let rule = replacing("green tea");
+    for plugins in [json!([rule]), json!(["cache", rule])] {
+        site(plugins)
+            .responds(json!([
+                ["GET /\nRange: bytes=5-", 200, whole],
+                [format!("GET /\nRange: bytes=5-\nIf-Range: {DATE}"), 200, whole],
+                ["GET /\nRange: bytes=14-", 200, whole],
+                ["GET /\nRange: bytes=5-\n\na body", 200, whole],
+                ["GET /film\nRange: bytes=6-8", 206, {"body": "tea", "etag": "\"1\""}],
+                ["GET /film\nRange: bytes=14-", 416],
+                ["GET /film\nIf-None-Match: \"1\"", 304],
+            ]))
+            .await;
+    }
+}
+
+#[tokio::test]
+async fn requests_for_other_types_are_sent_once() {
+    let site = site(json!([replacing("milk")]));
+    site.responds(json!([
+        ["GET /film\nRange: bytes=6-8", 206],
+        ["GET /film.mp4\nIf-None-Match: \"1\"", 304],
+        [
+            "GET /film\nAccept: video/*, */*;q=0.8\nIf-None-Match: \"1\"",
+            304
+        ],
+    ]))
+    .await;
+    assert_eq!(site.upstream.requests().len(), 3);
+}
+
+#[tokio::test]
+async fn a_compressed_download_does_not_continue_with_plain_bytes() {
+    let rest = "Accept-Encoding: gzip\nRange: bytes=6-8\nIf-Range:";
+    site(json!([{"name": "compress", "config": {"min_bytes": 1}}]))
+        .responds(json!([
+            [format!("GET /\n{rest} {DATE}"), 200],
+            [format!("GET /\n{rest} \"1\""), 206, {"body": "tea"}],
+            [format!("GET /film\n{rest} {DATE}"), 206, {"body": "tea"}],
+            [format!("GET /\nRange: bytes=6-8\nIf-Range: {DATE}"), 206, {"body": "tea"}],
+        ]))
+        .await;
+}
+
+#[tokio::test]
+async fn a_range_beyond_the_original_gets_the_longer_body_of_a_module() {
+    let source = "export async function responseModifier({ response }) {
+        if (response.headers.get('content-type') !== 'application/json') return;
+        return new Response((await response.text()).replace('tea', 'green tea'), response);
+    }";
+    let upstream = site(json!([])).upstream;
+    let mut resources = bundle(upstream.url(), json!([]));
+    resources["modules"] = json!([{"name": "longer", "source": source}]);
+    resources["routes"][0]["modules"] = json!(["longer"]);
+    let gateway = TestGateway::start(resources);
+    Site { gateway, upstream }
+        .responds(json!([
+            ["GET /\nRange: bytes=14-", 200, {"body": r#"{"a":"green tea"}"#}],
+            ["GET /film\nRange: bytes=14-", 416, {"content-range": "bytes */11"}],
+        ]))
+        .await;
+}
