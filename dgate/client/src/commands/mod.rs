@@ -3,6 +3,7 @@
 mod access;
 mod apply;
 mod backup;
+mod budgets;
 mod bundle;
 mod bundled_source;
 mod cache;
@@ -186,6 +187,8 @@ pub enum Command {
     Status(status::Status),
     /// Show counters and latencies since the start of the gateway
     Stats(stats::Stats),
+    /// Show what is left of each budget of tokens or cost, and of each plan of requests
+    Budgets(budgets::Budgets),
 }
 
 impl Command {
@@ -219,6 +222,7 @@ impl Command {
             Self::Logs(logs) => logs.run().map(done),
             Self::Status(status) => status.run(),
             Self::Stats(stats) => stats.run().map(done),
+            Self::Budgets(budgets) => budgets.run().map(done),
         };
         result.unwrap_or_else(|failure| failure.report_in(form))
     }

@@ -1,6 +1,7 @@
 //! What is left of each budget, in the Admin API and on the command line.
 
 use super::{provider, token_usage};
+use crate::client::{client, does};
 use dgate_tests::client::{Reply, ask};
 use dgate_tests::gateway::call;
 use dgate_tests::process::Process;
@@ -159,4 +160,21 @@ async fn the_value_of_a_header_is_not_shown() {
         text.contains("700.0") && !text.contains("confidential"),
         "{text}"
     );
+}
+
+#[tokio::test]
+async fn the_command_shows_what_is_left_and_who_is_refused() {
+    let teams = Teams::start(&[plans_in_a_zone()], &[]);
+    teams.chat("red", "ann", 300).await;
+    teams.chat("red", "bob", 80).await;
+    let place = client(&teams.process).variable("DGATE_ADMIN_KEY", TEAM);
+    let table = does(&place, &["budgets"]);
+    let words = table.split_whitespace().collect::<Vec<_>>().join(" ");
+    for row in [
+        "ann tokens 1000 in 300d 300 700",
+        "bob tokens 50 in 300d 80 0 for 186d",
+        "eve tokens 0 in 300d 0 0 always",
+    ] {
+        assert!(words.contains(row), "{table}");
+    }
 }

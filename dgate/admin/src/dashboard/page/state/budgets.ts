@@ -45,7 +45,7 @@ function row(account: Account): Child[] {
   return [
     [h("span", { class: "name" }, holder(account)), h("span", { class: "name muted" }, place)],
     [h("div", {}, amount(account, account.remaining)), gauge(account)],
-    `${amount(account, account.limit)} in ${account.window}`,
+    [account.count === "cost" && "cost of ", `${amount(account, account.limit)} in ${account.window}`],
   ];
 }
 
