@@ -103,7 +103,7 @@ pub(super) fn new_kind(key: &Key) -> Option<NewField> {
 /// The field of a resource that needs the latest release, among those with the letters `f`, `k` and `s`.
 pub fn newest_field(spec: &Spec) -> Option<NewField> {
     let mut plugins = plugins_of(spec).iter();
-    let of_plugin = plugins.find_map(|plugin| listed_field(&NEWEST_PLUGIN_FIELDS, plugin, spec));
+    let of_plugin = plugins.find_map(|plugin| newest_plugin_field(plugin, spec));
     if let Some(description) = of_plugin.or_else(|| newest_use_of_module(spec)) {
         return Some(NewField {
             kind: 's',
@@ -312,6 +312,22 @@ fn env_values(spec: &Spec) -> impl Iterator<Item = &EnvValue> {
         _ => Vec::new(),
     };
     lists.into_iter().flat_map(|env| env.values())
+}
+
+/// Describes a field of a plugin that needs the letter `s`.
+fn newest_plugin_field(plugin: &PluginUse, spec: &Spec) -> Option<String> {
+    if plugin.name == "token-usage"
+        && let Some(prices) = plugin.config["prices"].as_object()
+        && prices
+            .values()
+            .any(|price| price.get("cache_write").is_some())
+    {
+        return Some(format!(
+            "`cache_write` of plugin `token-usage` in {}",
+            spec.key()
+        ));
+    }
+    listed_field(&NEWEST_PLUGIN_FIELDS, plugin, spec)
 }
 
 /// Describes a binding or an import that needs the letter `s`.
@@ -665,6 +681,19 @@ mod tests {
             let field = newest_field(&spec).unwrap();
             assert_eq!(field.kind, 's');
             assert!(field.description.starts_with("`set` of plugin"));
+        }
+    }
+
+    #[test]
+    fn a_price_for_cache_writes_needs_the_newest_release() {
+        for (price, kind) in [
+            (json!({"cached": 1}), 'f'),
+            (json!({"cache_write": 1}), 's'),
+        ] {
+            let plugins = json!([{"name": "token-usage", "config": {"prices": {"*": price}}}]);
+            let fields = json!({"name": "a", "plugins": plugins});
+            let spec = Spec::stored(Kind::Namespace, &Node::from_json(&fields)).unwrap();
+            assert_eq!(newest_field(&spec).unwrap().kind, kind);
         }
     }
 

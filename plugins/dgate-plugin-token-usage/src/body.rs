@@ -1,37 +1,36 @@
 //! The body of a response that a meter reads while the client gets it.
 
-use crate::events::EventReader;
-use crate::meter::{Meter, Reader};
-use crate::scan::Scanner;
+use crate::meter::{Meter, USAGE_WAIT};
+use crate::reader::Reader;
 use bytes::Bytes;
 use dgate_core::content::{about_another_body, is_encoded, list_items};
-use dgate_core::transform::is_json;
 use dgate_core::{Body, BoxError, Error, ErrorKind, Response};
 use flate2::write::MultiGzDecoder;
 use http::HeaderMap;
-use http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE};
+use http::header::{CONTENT_ENCODING, CONTENT_LENGTH};
 use http_body::{Frame, SizeHint};
+use http_body_util::BodyExt;
 use std::io::{self, Write};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use tokio::runtime::Handle;
+use tokio::time::timeout;
 
 /// A compressed chunk that decodes to more than this would keep its worker for too long.
 const MAX_DECODED_CHUNK: usize = 16 << 20;
 
 /// Lets a meter read a response. With `hides_usage`, a stream loses the event that the client has not asked for.
 pub(crate) fn metered(mut response: Response, meter: Arc<Meter>, hides_usage: bool) -> Response {
-    meter.accept(&mut response);
     let headers = response.headers_mut();
     let is_gzip = is_gzip(headers);
-    let is_readable = is_gzip || !is_encoded(headers);
-    let mut is_changed = false;
-    if is_readable && is_event_stream(headers) {
-        meter.set_reader(Reader::Events(EventReader::new(hides_usage)));
-        is_changed = hides_usage;
-    } else if is_readable && is_json(headers) {
-        meter.set_reader(Reader::Document(Scanner::default()));
-    }
+    let reader = if is_gzip || !is_encoded(headers) {
+        Reader::from_headers(headers, hides_usage)
+    } else {
+        Reader::Nothing
+    };
+    let is_changed = hides_usage && matches!(reader, Reader::Events(_));
+    meter.accept(headers, reader);
     if is_changed {
         headers.remove(CONTENT_LENGTH);
         headers.remove(CONTENT_ENCODING);
@@ -45,6 +44,7 @@ pub(crate) fn metered(mut response: Response, meter: Arc<Meter>, hides_usage: bo
             decoder,
             is_changed,
             has_ended: false,
+            may_read_on: true,
         })
     })
 }
@@ -57,14 +57,6 @@ fn is_gzip(headers: &HeaderMap) -> bool {
     is_first_gzip && codings.next().is_none()
 }
 
-fn is_event_stream(headers: &HeaderMap) -> bool {
-    const MEDIA_TYPE: &[u8] = b"text/event-stream";
-    let start = headers
-        .get(CONTENT_TYPE)
-        .and_then(|value| value.as_bytes().get(..MEDIA_TYPE.len()));
-    start.is_some_and(|start| start.eq_ignore_ascii_case(MEDIA_TYPE))
-}
-
 struct MeteredBody {
     inner: Body,
     meter: Arc<Meter>,
@@ -72,9 +64,36 @@ struct MeteredBody {
     /// Whether the client gets what the meter returns, and not the provider's bytes.
     is_changed: bool,
     has_ended: bool,
+    /// Whether the rest may be read for its usage when the client drops the body.
+    may_read_on: bool,
+}
+
+impl Drop for MeteredBody {
+    /// Many programs leave at `finish_reason`, a moment before the usage. Any earlier drop cancels the call.
+    fn drop(&mut self) {
+        if !self.may_read_on || !self.meter.awaits_usage() {
+            return;
+        }
+        let Ok(runtime) = Handle::try_current() else {
+            return;
+        };
+        let rest = Self {
+            inner: std::mem::take(&mut self.inner),
+            meter: self.meter.clone(),
+            decoder: self.decoder.take(),
+            is_changed: false,
+            has_ended: false,
+            may_read_on: false,
+        };
+        runtime.spawn(async move { timeout(USAGE_WAIT, rest.read_to_usage()).await });
+    }
 }
 
 impl MeteredBody {
+    async fn read_to_usage(mut self) {
+        while self.meter.awaits_usage() && matches!(self.frame().await, Some(Ok(_))) {}
+    }
+
     /// Returns what the client gets for a chunk.
     fn pass(&mut self, chunk: Bytes) -> Result<Bytes, Error> {
         let Some(decoder) = &mut self.decoder else {
@@ -90,7 +109,7 @@ impl MeteredBody {
             }
             Err(_) => {
                 self.decoder = None;
-                self.meter.set_reader(Reader::Nothing);
+                self.meter.stop_reading();
                 Ok(chunk)
             }
         }
@@ -111,6 +130,7 @@ impl http_body::Body for MeteredBody {
                 let held = self.meter.end();
                 return Poll::Ready((!held.is_empty()).then(|| Ok(Frame::data(held))));
             };
+            self.may_read_on &= frame.is_ok();
             let chunk = match frame.map_err(|error| error.into_inner())?.into_data() {
                 Ok(chunk) => chunk,
                 Err(trailers) => return Poll::Ready(Some(Ok(trailers))),

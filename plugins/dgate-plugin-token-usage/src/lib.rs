@@ -1,7 +1,11 @@
 //! `token-usage`: counts the tokens in the responses of language models, and their cost.
 //!
-//! `request` asks the provider for the usage, `prompt` measures the request, and `body` passes the response on. `events` and `scan` read it in passing, `tally`
-//! makes numbers of what they find, and `meter` reports them to the log, the metrics and the budgets.
+//! | Step | Files |
+//! | --- | --- |
+//! | the request | `api` reads its path, `request` asks for the usage, and `prompt` and `form` measure it. `prefixes` knows whether it repeats an earlier one |
+//! | the response | `body` passes it on. `reader` chooses `events`, `documents` or `frames` to split it, and `scan` reads the JSON in each part |
+//! | the numbers | `stated` knows the fields of the providers, and `tally` estimates what is missing |
+//! | the result | `meter` charges it once, however the call ends, and `accuracy` tells the operator how exact it is |
 //!
 //! ```
 //! use dgate_core::{Body, Exchange, ModuleLayer, Pipeline, Plugin, Setup};
@@ -15,31 +19,43 @@
 //! # Ok(()) }
 //! ```
 
+mod accuracy;
+mod api;
 mod body;
+mod documents;
 mod errors;
 mod events;
+mod form;
+mod frames;
 mod meter;
+mod prefixes;
 mod prices;
 mod prompt;
+mod reader;
 mod request;
 mod scan;
+mod stated;
 mod tally;
 #[cfg(test)]
 mod tests;
 
 pub use prices::Price;
 
+use api::Api;
 use dgate_core::plugin::{CacheRole, Fact};
-use dgate_core::{BoxError, Exchange, Flow, Next, Plugin, Request, Response, Setup, plugin};
-use http::Method;
+use dgate_core::{
+    BoxError, ErrorKind, Exchange, Flow, Next, Plugin, Request, Response, Setup, plugin,
+};
+use http::{Method, StatusCode};
 use meter::{Meter, OuterInstance};
+use prefixes::RecentPrefixes;
 use prices::Prices;
-use prompt::Prompt;
-use request::Api;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+const LOG_TARGET: &str = "dgate::plugin::token_usage";
 
 /// Counts the tokens of language models, and their cost.
 #[non_exhaustive]
@@ -62,6 +78,7 @@ fn yes() -> bool {
 #[derive(Clone, Debug)]
 pub struct TokenUsage {
     prices: Arc<Prices>,
+    recent_prefixes: Arc<RecentPrefixes>,
     ask_for_usage: bool,
 }
 
@@ -81,6 +98,7 @@ impl Plugin for TokenUsage {
         setup.outer_layer(errors::layer());
         Ok(Self {
             prices: Arc::new(Prices::new(config.prices)?),
+            recent_prefixes: Arc::default(),
             ask_for_usage: config.ask_for_usage,
         })
     }
@@ -92,33 +110,79 @@ impl Plugin for TokenUsage {
         mut req: Request,
         next: Next,
     ) -> Flow<Response> {
-        if req.method() != Method::POST {
-            return Ok(next.run(req).await?);
+        let outer = req
+            .extensions_mut()
+            .get_or_insert_default::<OuterInstance>();
+        outer.prices.insert(0, self.prices.clone());
+        // A module can make any calls for any request, and need not return their responses.
+        let plugin = self.clone();
+        Next::wrap_module_calls(&mut req, move |ctx, req, next| {
+            let plugin = plugin.clone();
+            Box::pin(async move { plugin.count_call(&ctx, req, next).await })
+        });
+        Ok(self.count_call(ctx, req, next).await?)
+    }
+}
+
+impl TokenUsage {
+    /// Passes a request on and counts its tokens, unless a budget is spent.
+    async fn count_call(
+        &self,
+        ctx: &Exchange,
+        mut req: Request,
+        next: Next,
+    ) -> Result<Response, BoxError> {
+        // No consumer has asked for a shadow copy.
+        if !ctx.may_use_tokens(&req) || ctx.is_shadow() {
+            return next.run(req).await;
         }
-        if let Some(refusal) = ctx.usage_refusal(meter::chosen_service(&req).as_deref()) {
+        if let Some(refusal) = ctx.usage_refusal(meter::provider(ctx, &req).as_deref()) {
             return Err(refusal.into());
+        }
+        if req.method() != Method::POST {
+            let response = next.run(req).await?;
+            if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+                accuracy::note_websocket(ctx);
+            }
+            return Ok(response);
         }
         let api = Api::from_path(req.uri().path());
         let outer = req.extensions().get::<OuterInstance>();
         let was_asked = outer.is_some_and(|outer| outer.has_asked);
         let mut has_asked = false;
         // The innermost instance decides, because it knows the provider.
-        if api == Some(Api::Completions) && self.ask_for_usage != was_asked {
+        if api == Api::Completions && (self.ask_for_usage || was_asked) {
             let is_changed = request::set_usage_option(ctx, &mut req, self.ask_for_usage).await?;
             has_asked = is_changed && self.ask_for_usage;
         }
         request::accept_readable_codings(req.headers_mut(), has_asked);
-        let prompt = Prompt::watch(&mut req, api.is_some());
         // If the client leaves during the wait, dropping the meter counts the prompt.
-        let meter = Meter::start(ctx, &mut req, &self.prices, prompt, has_asked);
+        let meter = Meter::start(ctx, &mut req, self, api, has_asked);
         match next.run(req).await {
             Ok(response) if response.status().is_success() => {
                 Ok(body::metered(response, meter, has_asked))
             }
             failed => {
-                meter.cancel();
-                Ok(failed?)
+                meter.fail(may_be_billed(&failed));
+                failed
             }
         }
+    }
+}
+
+/// Whether the model may have worked on a call that has failed. Providers do not bill the errors that they send themselves.
+fn may_be_billed(failed: &Result<Response, BoxError>) -> bool {
+    match failed {
+        // A proxy in front of the model has stopped waiting. Cloudflare says so with 524.
+        Ok(response) => matches!(response.status().as_u16(), 504 | 524),
+        Err(error) => matches!(
+            ErrorKind::of(&**error),
+            Some(
+                ErrorKind::UpstreamTimeout
+                    | ErrorKind::UpstreamReset
+                    | ErrorKind::UpstreamProtocol
+                    | ErrorKind::ClientClosed
+            )
+        ),
     }
 }

@@ -1,48 +1,58 @@
-//! Reports the usage of one response to the log, the metrics and the budgets, however the response ends.
+//! Reports the usage of one call to the log, the metrics and the budgets, however the call ends.
 
-use crate::events::EventReader;
+use crate::TokenUsage;
+use crate::accuracy::{self, Accuracy};
+use crate::api::Api;
+use crate::prefixes::RecentPrefixes;
 use crate::prices::Prices;
 use crate::prompt::Prompt;
-use crate::scan::Scanner;
-use crate::tally::{Count, Tally};
+use crate::reader::Reader;
+use crate::stated::{Tokens, TokensByModel};
+use crate::tally::{SentPrompt, Tally};
 use bytes::Bytes;
-use dgate_core::exchange::{ServiceChoice, TokenUsage, UsageMeter};
-use dgate_core::{Exchange, Request, Response};
+use dgate_core::exchange::{ServiceChoice, UsageMeter};
+use dgate_core::{Exchange, Request};
+use http::HeaderMap;
 use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+use tokio::runtime::Handle;
 
-/// The form of a response.
-#[derive(Default)]
-pub(crate) enum Reader {
-    /// There is no response yet, or it cannot be read.
-    #[default]
-    Nothing,
-    Document(Scanner),
-    Events(EventReader),
-}
+/// An access record, which is written when its last clone is dropped.
+type HeldRecord = Arc<dyn Send + Sync>;
 
-/// In the extensions of a request that has passed an instance of the plugin. It may pass more, as on its route and on the
-/// service that a module chooses. The innermost one counts the response.
-#[derive(Clone)]
+/// How long the usage is awaited for a client that has left with the whole answer.
+pub(crate) const USAGE_WAIT: Duration = Duration::from_secs(2);
+
+/// In the extensions of a request that has passed the plugin. It may get several meters: on its route, behind a module, and
+/// on the service that the module chooses. The innermost one counts the call.
+#[derive(Clone, Default)]
 pub(crate) struct OuterInstance {
     /// Whether it, or one further out, has asked for the usage.
     pub(crate) has_asked: bool,
     /// From the innermost to the outermost.
-    prices: Vec<Arc<Prices>>,
-    /// The number of meters further in that count their calls.
-    inner_meters: Arc<AtomicUsize>,
+    pub(crate) prices: Vec<Arc<Prices>>,
+    /// One for each meter that the request has passed.
+    inner_calls: Vec<Arc<Mutex<InnerCalls>>>,
 }
 
-/// In the extensions of a response that has a meter.
-#[derive(Clone, Copy)]
-struct Metered;
+/// What a meter knows of the meters further in.
+#[derive(Clone, Copy, Default)]
+struct InnerCalls {
+    started: usize,
+    failed: usize,
+    output_tokens: u64,
+}
 
 pub(crate) struct Meter {
     ctx: Exchange,
+    service: Option<Arc<str>>,
     prices: Vec<Arc<Prices>>,
+    recent_prefixes: Arc<RecentPrefixes>,
     prompt: Prompt,
-    inner_meters: Arc<AtomicUsize>,
+    inner_calls: Arc<Mutex<InnerCalls>>,
+    /// The `inner_calls` of the meters further out.
+    known_to: Vec<Arc<Mutex<InnerCalls>>>,
     state: Mutex<Reading>,
 }
 
@@ -50,25 +60,20 @@ pub(crate) struct Meter {
 struct Reading {
     reader: Reader,
     tally: Tally,
-    /// The provider. A meter in front of a module learns it with the response.
-    service: Option<Arc<str>>,
+    sent: SentPrompt,
     has_response: bool,
-    is_complete: bool,
     is_cancelled: bool,
-    reported: TokenUsage,
-    /// The `inner_meters` that include this one, until it is cancelled.
-    counted_in: Option<Arc<AtomicUsize>>,
+    /// Whether the metric of calls has this one.
+    is_noted: bool,
+    reported: TokensByModel,
+    /// Set while the access record waits for the usage.
+    record: Option<HeldRecord>,
 }
 
-/// The service that a module has chosen for a request.
-pub(crate) fn chosen_service(req: &Request) -> Option<Arc<str>> {
-    Some(req.extensions().get::<ServiceChoice>()?.name.clone())
-}
-
-/// The service that was last called.
-fn last_service(ctx: &Exchange) -> Option<Arc<str>> {
-    match ctx.service_choice() {
-        Some(choice) => Some(choice.name),
+/// The service that a module has chosen for a request, or that of its route.
+pub(crate) fn provider(ctx: &Exchange, req: &Request) -> Option<Arc<str>> {
+    match req.extensions().get::<ServiceChoice>() {
+        Some(choice) => Some(choice.name.clone()),
         None => ctx.route()?.service.clone(),
     }
 }
@@ -77,83 +82,69 @@ impl Meter {
     pub(crate) fn start(
         ctx: &Exchange,
         req: &mut Request,
-        own_prices: &Arc<Prices>,
-        prompt: Prompt,
+        plugin: &TokenUsage,
+        api: Api,
         has_asked: bool,
     ) -> Arc<Self> {
-        let mut prices = vec![own_prices.clone()];
-        let mut reading = Reading {
-            service: chosen_service(req),
-            // No consumer has asked for a shadow copy.
-            is_cancelled: ctx.is_shadow(),
-            ..Reading::default()
-        };
-        let mut has_any_asked = has_asked;
-        if let Some(outer) = req.extensions_mut().remove::<OuterInstance>() {
-            prices.extend(outer.prices);
-            has_any_asked |= outer.has_asked;
-            outer.inner_meters.fetch_add(1, Relaxed);
-            reading.counted_in = Some(outer.inner_meters);
+        let mut outer: OuterInstance = req.extensions_mut().remove().unwrap_or_default();
+        outer.has_asked |= has_asked;
+        for calls in &outer.inner_calls {
+            calls.lock().started += 1;
         }
-        let inner_meters = Arc::<AtomicUsize>::default();
-        req.extensions_mut().insert(OuterInstance {
-            has_asked: has_any_asked,
-            prices: prices.clone(),
-            inner_meters: inner_meters.clone(),
-        });
+        let wants_prefixes = outer
+            .prices
+            .iter()
+            .any(|prices| prices.has_price_for_cached());
         let meter = Arc::new(Self {
             ctx: ctx.clone(),
-            prices,
-            prompt,
-            inner_meters,
-            state: Mutex::new(reading),
+            service: provider(ctx, req),
+            prices: outer.prices.clone(),
+            recent_prefixes: plugin.recent_prefixes.clone(),
+            prompt: Prompt::watch(req, api, wants_prefixes),
+            inner_calls: Arc::default(),
+            known_to: outer.inner_calls.clone(),
+            state: Mutex::default(),
         });
+        outer.inner_calls.push(meter.inner_calls.clone());
+        req.extensions_mut().insert(outer);
+        // Those so far belong to other requests of the exchange.
+        ctx.take_lost_attempts();
         let weak = Arc::downgrade(&meter);
         ctx.add_usage_meter(weak);
         meter
     }
 
-    /// Counts nothing, because the provider has not answered.
-    pub(crate) fn cancel(&self) {
-        let mut state = self.state.lock();
-        state.is_cancelled = true;
-        if let Some(count) = state.counted_in.take() {
-            count.fetch_sub(1, Relaxed);
+    /// Ends a call without a successful response. Each attempt that may be billed costs its prompt.
+    pub(crate) fn fail(&self, may_be_billed: bool) {
+        for calls in &self.known_to {
+            calls.lock().failed += 1;
         }
+        let attempts = self.ctx.take_lost_attempts() + u64::from(may_be_billed);
+        let state = &mut *self.state.lock();
+        state.is_cancelled = attempts == 0 || self.inner_calls.lock().started > 0;
+        state.sent.lost_attempts += attempts.saturating_sub(1);
     }
 
-    /// Takes a successful response, unless a meter further in counts that one.
-    pub(crate) fn accept(&self, response: &mut Response) {
-        let mut state = self.state.lock();
+    /// Takes the head of a successful response.
+    pub(crate) fn accept(&self, headers: &HeaderMap, reader: Reader) {
+        let state = &mut *self.state.lock();
         state.has_response = true;
-        state.is_cancelled |= response.extensions_mut().insert(Metered).is_some();
-        if state.service.is_none() {
-            state.service = last_service(&self.ctx);
-        }
+        state.reader = reader;
+        state.tally.add_headers(headers);
+        state.sent.lost_attempts += self.ctx.take_lost_attempts();
     }
 
-    pub(crate) fn set_reader(&self, reader: Reader) {
-        self.state.lock().reader = reader;
+    /// Notes that the rest of the response cannot be decoded.
+    pub(crate) fn stop_reading(&self) {
+        self.state.lock().reader = Reader::Nothing;
     }
 
     /// Reads a decoded chunk. Returns what the client gets of it.
     pub(crate) fn feed(&self, chunk: Bytes) -> Bytes {
         let state = &mut *self.state.lock();
-        let mut is_due = false;
-        let output = match &mut state.reader {
-            Reader::Nothing => chunk,
-            Reader::Document(scanner) => {
-                scanner.feed(&chunk);
-                is_due = scanner.findings.is_complete && !state.is_complete;
-                state.is_complete |= is_due;
-                chunk
-            }
-            Reader::Events(events) => {
-                events.feed(chunk, |event| is_due |= state.tally.add_event(event))
-            }
-        };
+        let output = state.reader.feed(chunk, &mut state.tally);
         // A client may send its next request as soon as it has this chunk, so the budget must know by then.
-        if is_due {
+        if std::mem::take(&mut state.tally.is_due) {
             self.report(state);
         }
         output
@@ -162,80 +153,145 @@ impl Meter {
     /// Notes the regular end of the response. Returns what was held back of it.
     pub(crate) fn end(&self) -> Bytes {
         let state = &mut *self.state.lock();
-        let mut held = Bytes::new();
-        if let Reader::Events(events) = &mut state.reader {
-            // Some providers leave out the last empty line.
-            if events.unfinished().is_complete {
-                state.tally.add_event(events.unfinished());
-            }
-            held = events.take_held();
-            state.tally.end();
-        }
-        state.is_complete |= !matches!(state.reader, Reader::Nothing);
+        let held = state.reader.end(&mut state.tally);
         self.report(state);
         held
     }
 
-    /// Reports what is new. It never takes anything back.
+    /// Whether the answer is finished, and its exact usage is worth a short wait.
+    pub(crate) fn awaits_usage(&self) -> bool {
+        let state = self.state.lock();
+        state.tally.awaits_usage() && !self.is_counted_further_in(&state)
+    }
+
+    fn is_counted_further_in(&self, state: &Reading) -> bool {
+        let inner = *self.inner_calls.lock();
+        if inner.started == inner.failed {
+            // A module may have found another provider with `fetch`, or may only apologise.
+            return inner.started > 0
+                && state.tally.stated.model.is_none()
+                && !state.tally.has_usage();
+        }
+        // A module may copy or add up the usage of its calls. More than that is from a call with `fetch`.
+        !state.tally.has_final_usage() || state.tally.stated.answer.output <= inner.output_tokens
+    }
+
+    /// Charges what is new, and releases the access record.
     fn report(&self, state: &mut Reading) {
-        let waits_for_inner_meter = !state.has_response && self.inner_meters.load(Relaxed) > 0;
-        if state.is_cancelled || waits_for_inner_meter {
-            return;
+        state.reader.note_unfinished(&mut state.tally);
+        if !state.is_cancelled && !self.is_counted_further_in(state) {
+            if self.has_used_model(state) {
+                self.charge_new_tokens(state);
+            } else if state.has_response && self.prompt.api != Api::Free {
+                self.note_call(state, Accuracy::Uncounted);
+            }
         }
-        if let Reader::Document(scanner) = &state.reader {
-            state
-                .tally
-                .set_document(&scanner.findings, scanner.unfinished_output_bytes());
+        state.record = None;
+    }
+
+    fn has_used_model(&self, state: &Reading) -> bool {
+        if !state.has_response {
+            return self.prompt.is_for_model() && self.prompt.text_bytes() > 0;
         }
+        let names_model = state.tally.stated.model.is_some() && self.prompt.api != Api::Free;
+        names_model || state.tally.has_usage() || self.prompt.is_for_model()
+    }
+
+    /// It never takes anything back.
+    fn charge_new_tokens(&self, state: &mut Reading) {
         let asked_model = self.prompt.model();
-        let is_unanswered = asked_model.is_some() && !state.is_complete;
-        let has_used_model = state.tally.model.is_some() || is_unanswered;
-        if !(state.tally.is_from_model() || self.prompt.is_for_known_api() && has_used_model) {
-            return;
+        state.sent.text_bytes = self.prompt.text_bytes();
+        if let Some(prefixes) = self.prompt.take_prefixes() {
+            state.sent.cached_share = self
+                .recent_prefixes
+                .add((&self.service, &asked_model), &prefixes);
         }
-        let prompt_bytes = self.prompt.text_bytes();
-        let Count {
-            usage,
-            is_estimated,
-        } = state.tally.count(prompt_bytes);
-        let mut added = TokenUsage {
-            input: usage.input.saturating_sub(state.reported.input),
-            cached: usage.cached.saturating_sub(state.reported.cached),
-            output: usage.output.saturating_sub(state.reported.output),
-            cost: 0.0,
+        if !state.has_response {
+            state.sent.lost_attempts += self.ctx.take_lost_attempts();
+        }
+        let count = state.tally.count(state.sent);
+        let accuracy = if count.is_estimated {
+            Accuracy::Estimated
+        } else {
+            Accuracy::Exact
         };
-        if added.tokens() == 0 {
-            return;
+        let main_model = state.tally.stated.model.clone().or(asked_model);
+        self.ctx
+            .describe_token_usage(main_model.as_deref(), count.is_estimated);
+        for (model, tokens) in count.tokens {
+            let reported = state.reported.entry(model.clone()).or_default();
+            let added = tokens.combine(*reported, u64::saturating_sub);
+            *reported = tokens.combine(*reported, u64::max);
+            if added != Tokens::default() {
+                self.charge(model.as_deref().or(main_model.as_deref()), added);
+            }
         }
-        let model = state.tally.model.as_deref().or(asked_model.as_deref());
-        let price =
-            model.and_then(|model| self.prices.iter().find_map(|prices| prices.find(model)));
-        if let (None, Some(named)) = (price, &state.tally.model) {
-            let namespace = self.ctx.namespace();
-            self.prices
-                .iter()
-                .for_each(|prices| prices.warn_of_missing(namespace.as_deref(), named));
+        self.note_call(state, accuracy);
+    }
+
+    fn charge(&self, model: Option<&str>, tokens: Tokens) {
+        // `*` also matches a model without a name.
+        let price = self
+            .prices
+            .iter()
+            .find_map(|prices| prices.find(model.unwrap_or_default()));
+        if price.is_none() {
+            for prices in &self.prices {
+                prices.warn_of_missing(self.ctx.namespace().as_deref(), model);
+            }
         }
-        added.cost = price.map_or(0.0, |price| price.cost(added));
-        state.reported += added;
-        self.ctx.describe_token_usage(model, is_estimated);
-        let service = state.service.clone().or_else(|| last_service(&self.ctx));
-        self.ctx.report_token_usage(added, service.as_deref());
+        let usage = tokens.with_cost(price.map_or(0.0, |price| price.cost(tokens)));
+        self.ctx.report_token_usage(usage, self.service.as_deref());
         if let Some(route) = self.ctx.route() {
             let consumer = self.ctx.identity().map(|identity| identity.name.as_str());
-            route.metrics.add_tokens(consumer, price.and(model), added);
+            route.metrics.add_tokens(consumer, price.and(model), usage);
         }
+        for calls in &self.known_to {
+            calls.lock().output_tokens += tokens.output;
+        }
+    }
+
+    fn note_call(&self, state: &mut Reading, accuracy: Accuracy) {
+        if std::mem::replace(&mut state.is_noted, true) {
+            return;
+        }
+        let reason = if accuracy == Accuracy::Uncounted {
+            "the call has no model, prompt or usage that `token-usage` knows"
+        } else if !state.has_response || state.sent.lost_attempts > 0 {
+            "the prompt was sent, but no answer has arrived"
+        } else if state.tally.has_ended || state.tally.has_final_usage() {
+            "the response has no complete usage that `token-usage` knows"
+        } else {
+            "the response broke off, or the client left"
+        };
+        accuracy::note_call(&self.ctx, accuracy, reason);
+    }
+
+    fn report_now(&self) {
+        self.report(&mut self.state.lock());
     }
 }
 
 impl UsageMeter for Meter {
-    fn settle(&self) {
-        self.report(&mut self.state.lock());
+    fn settle(self: Arc<Self>, record: HeldRecord) {
+        let runtime = match Handle::try_current() {
+            Ok(runtime) if self.awaits_usage() => runtime,
+            _ => return self.report_now(),
+        };
+        self.state.lock().record = Some(record);
+        // The body reads on when it is dropped, but a module may keep it.
+        let meter = Arc::downgrade(&self);
+        runtime.spawn(async move {
+            tokio::time::sleep(USAGE_WAIT).await;
+            if let Some(meter) = meter.upgrade() {
+                meter.report_now();
+            }
+        });
     }
 }
 
 impl Drop for Meter {
     fn drop(&mut self) {
-        self.settle();
+        self.report_now();
     }
 }

@@ -1,7 +1,8 @@
 //! The prices of models, by patterns of their names.
 
+use crate::LOG_TARGET;
+use crate::stated::Tokens;
 use dgate_core::FieldError;
-use dgate_core::exchange::TokenUsage;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::cmp::Reverse;
@@ -24,17 +25,22 @@ pub struct Price {
     #[serde(default)]
     #[schemars(range(min = 0))]
     pub cached: Option<f64>,
+    /// The price of input that the provider writes to its cache. By default, `input`.
+    #[serde(default)]
+    #[schemars(range(min = 0))]
+    pub cache_write: Option<f64>,
     /// The price of output.
     #[schemars(range(min = 0))]
     pub output: f64,
 }
 
 impl Price {
-    pub(crate) fn cost(&self, usage: TokenUsage) -> f64 {
-        let input = usage.input as f64 * self.input;
+    pub(crate) fn cost(&self, usage: Tokens) -> f64 {
+        let input = usage.fresh as f64 * self.input;
+        let written = usage.written as f64 * self.cache_write.unwrap_or(self.input);
         let cached = usage.cached as f64 * self.cached.unwrap_or(self.input);
         let output = usage.output as f64 * self.output;
-        (input + cached + output) / 1e6
+        (input + written + cached + output) / 1e6
     }
 }
 
@@ -69,11 +75,17 @@ impl Prices {
         Some(price)
     }
 
+    pub(crate) fn has_price_for_cached(&self) -> bool {
+        self.patterns
+            .iter()
+            .any(|(_, price)| price.cached.is_some())
+    }
+
     /// Logs the first model without a price, because a budget of cost does not limit it.
-    pub(crate) fn warn_of_missing(&self, namespace: Option<&str>, model: &str) {
+    pub(crate) fn warn_of_missing(&self, namespace: Option<&str>, model: Option<&str>) {
         if !self.patterns.is_empty() && !self.has_warned.swap(true, Relaxed) {
             tracing::warn!(
-                target: "dgate::plugin::token_usage",
+                target: LOG_TARGET,
                 namespace,
                 model,
                 "a model has no price and costs nothing: add its name or `*` to `prices` of `token-usage`"
@@ -86,6 +98,7 @@ fn check(pattern: &str, price: &Price) -> Result<(), FieldError> {
     let fields = [
         ("input", price.input),
         ("cached", price.cached.unwrap_or_default()),
+        ("cache_write", price.cache_write.unwrap_or_default()),
         ("output", price.output),
     ];
     for (field, value) in fields {
@@ -125,6 +138,7 @@ mod tests {
         let price = |index: usize| Price {
             input: index as f64,
             cached: None,
+            cache_write: None,
             output: 0.0,
         };
         let numbered = patterns

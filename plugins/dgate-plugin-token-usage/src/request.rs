@@ -8,35 +8,11 @@ use http::header::{ACCEPT_ENCODING, CONTENT_LENGTH, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderValue};
 use http_body::{Body as _, Frame};
 use http_body_util::BodyExt;
-use percent_encoding::percent_decode_str;
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::task::{Context, Poll};
-
-/// An API whose requests cost tokens.
-#[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Api {
-    /// Its streams tell their usage only on request.
-    Completions,
-    /// Responses, embeddings and messages.
-    Other,
-}
-
-impl Api {
-    /// Providers differ in the start of their paths.
-    pub(crate) fn from_path(path: &str) -> Option<Self> {
-        let (_, last_segment) = path.trim_end_matches('/').rsplit_once('/')?;
-        // Servers decode the path, and some ignore its case.
-        let last_segment = percent_decode_str(last_segment).decode_utf8_lossy();
-        match &*last_segment.to_ascii_lowercase() {
-            "completions" => Some(Self::Completions),
-            "responses" | "embeddings" | "messages" => Some(Self::Other),
-            _ => None,
-        }
-    }
-}
 
 /// Leaves only gzip in `Accept-Encoding`, and no coding for a stream that will lose an event.
 pub(crate) fn accept_readable_codings(headers: &mut HeaderMap, will_change_stream: bool) {

@@ -3,8 +3,10 @@
 //! A parser would keep whole strings, and a response can have images of many megabytes. This scanner keeps at most
 //! [`MAX_USAGE_BYTES`]. It does not check the syntax: an invalid document only gives wrong or no findings.
 
+use crate::prefixes::Prefixes;
+
 /// A larger `usage` is ignored.
-const MAX_USAGE_BYTES: usize = 8 << 10;
+const MAX_USAGE_BYTES: usize = 64 << 10;
 /// Only this much of a string is kept, so longer names of models are ignored.
 const MAX_NAME_BYTES: usize = 200;
 
@@ -12,11 +14,19 @@ const MAX_NAME_BYTES: usize = 200;
 #[derive(Clone, Copy, Default, PartialEq)]
 enum Key {
     Usage,
+    /// Cohere's usage, which is at various depths.
+    BilledUnits,
+    /// Ollama's numbers, which are members of the document itself.
+    InputCount,
+    OutputCount,
+    FinishReason,
+    /// What a request gives a model to work on.
+    Prompt,
     Model,
     Type,
     Choices,
     Error,
-    /// An object in an event that has `usage` and `model` in place of the event.
+    /// An object in an event that has `usage` and `model` in place of the event. Ollama has its text there.
     Envelope,
     /// What a model has written.
     Text,
@@ -29,16 +39,33 @@ enum Key {
 impl Key {
     fn from_name(name: &[u8]) -> Self {
         match name {
-            b"usage" => Self::Usage,
-            b"model" => Self::Model,
+            b"usage" | b"usageMetadata" | b"amazon-bedrock-invocationMetrics" => Self::Usage,
+            b"billed_units" => Self::BilledUnits,
+            b"prompt_eval_count" => Self::InputCount,
+            b"eval_count" => Self::OutputCount,
+            b"finish_reason" | b"finishReason" | b"stopReason" => Self::FinishReason,
+            b"prompt" | b"messages" | b"input" | b"inputs" | b"contents" | b"texts"
+            | b"requests" => Self::Prompt,
+            b"model" | b"modelVersion" => Self::Model,
             b"type" => Self::Type,
-            b"choices" => Self::Choices,
+            b"choices" | b"candidates" => Self::Choices,
             b"error" => Self::Error,
             b"response" | b"message" | b"x_groq" => Self::Envelope,
             b"content" | b"text" | b"delta" | b"arguments" | b"partial_json" | b"thinking"
-            | b"reasoning" | b"reasoning_content" | b"refusal" => Self::Text,
-            b"url" | b"data" | b"image_url" | b"file_data" | b"encrypted_content"
-            | b"signature" => Self::Media,
+            | b"reasoning" | b"reasoning_content" | b"refusal" | b"completion" | b"generation"
+            | b"generated_text" | b"outputText" => Self::Text,
+            b"url"
+            | b"data"
+            | b"image_url"
+            | b"file_data"
+            | b"encrypted_content"
+            | b"signature"
+            | b"thoughtSignature"
+            | b"image"
+            | b"images"
+            | b"audio"
+            | b"bytes"
+            | b"bytesBase64Encoded" => Self::Media,
             _ => Self::Other,
         }
     }
@@ -49,11 +76,15 @@ impl Key {
 pub(crate) struct Findings {
     /// The whole object, or empty.
     pub(crate) usage: Vec<u8>,
+    pub(crate) input_count: u64,
+    pub(crate) output_count: u64,
     pub(crate) model: Vec<u8>,
     /// The `type` of an event.
     pub(crate) kind: Vec<u8>,
     pub(crate) has_choice: bool,
     pub(crate) has_error: bool,
+    pub(crate) has_prompt: bool,
+    pub(crate) has_finish_reason: bool,
     /// Whether the document starts with `[`, as `[DONE]` does.
     pub(crate) is_list: bool,
     /// Whether the document has ended.
@@ -86,6 +117,8 @@ enum Position {
 #[derive(Default)]
 pub(crate) struct Scanner {
     pub(crate) findings: Findings,
+    /// Set for a prompt that is compared with earlier ones.
+    pub(crate) prefixes: Option<Box<Prefixes>>,
     position: Position,
     depth: usize,
     /// The last key, and the last one of the outermost object.
@@ -94,6 +127,8 @@ pub(crate) struct Scanner {
     /// The start and the size of the last string. The next token says whether it is a key or a value.
     string: Vec<u8>,
     string_size: usize,
+    /// The number of `\uXXXX` in it.
+    unicode_escapes: usize,
     /// While inside `usage`: the depth around it, and its bytes so far.
     usage_depth: Option<usize>,
     usage: Vec<u8>,
@@ -121,11 +156,19 @@ impl Scanner {
     /// Reads the next piece.
     pub(crate) fn feed(&mut self, mut input: &[u8]) {
         while !input.is_empty() {
+            input = self.feed_to_end(input);
+        }
+    }
+
+    /// Reads a piece up to the end of the document. Returns the rest.
+    pub(crate) fn feed_to_end<'a>(&mut self, mut input: &'a [u8]) -> &'a [u8] {
+        while !input.is_empty() {
             let is_in_usage = self.usage_depth.is_some();
             let size = match self.position {
                 Position::BetweenTokens => self.read_token(input),
                 Position::InString => self.read_string(input),
                 Position::AfterBackslash => {
+                    self.unicode_escapes += usize::from(input[0] == b'u');
                     self.add_to_string(&input[..1]);
                     self.position = Position::InString;
                     1
@@ -136,7 +179,11 @@ impl Scanner {
                 self.add_to_usage(read);
             }
             input = rest;
+            if self.findings.is_complete {
+                break;
+            }
         }
+        input
     }
 
     /// Reads up to the next byte that gives structure, and returns the number of bytes read.
@@ -144,8 +191,10 @@ impl Scanner {
         let is_structural =
             |byte: &u8| matches!(byte, b'"' | b':' | b',' | b'{' | b'}' | b'[' | b']');
         let Some(index) = input.iter().position(is_structural) else {
+            self.add_to_number(input);
             return input.len();
         };
+        self.add_to_number(&input[..index]);
         match input[index] {
             b'"' => self.position = Position::InString,
             b':' => self.end_key(),
@@ -180,11 +229,31 @@ impl Scanner {
         index + 1
     }
 
+    fn add_to_number(&mut self, part: &[u8]) {
+        let number = match self.key {
+            Key::InputCount if self.depth == 1 => &mut self.findings.input_count,
+            Key::OutputCount if self.depth == 1 => &mut self.findings.output_count,
+            _ => return,
+        };
+        for byte in part.iter().filter(|byte| !byte.is_ascii_whitespace()) {
+            *number = match char::from(*byte).to_digit(10) {
+                Some(digit) => number.saturating_mul(10).saturating_add(digit.into()),
+                // Too high to be believed.
+                None => u64::MAX,
+            };
+        }
+    }
+
     fn add_to_string(&mut self, part: &[u8]) {
         self.string_size += part.len();
         // Base64 and URLs have no spaces.
         if self.key == Key::Media && (memchr::memchr(b' ', part).is_some() || !part.is_ascii()) {
             self.key = Key::Other;
+        }
+        if let Some(prefixes) = &mut self.prefixes
+            && self.key != Key::Media
+        {
+            prefixes.add(part);
         }
         if self.string_size <= MAX_NAME_BYTES {
             self.string.extend_from_slice(part);
@@ -197,9 +266,23 @@ impl Scanner {
         self.key = Key::from_name(&self.string);
         if self.depth == 1 {
             self.outer_key = self.key;
+            self.findings.has_prompt |= self.key == Key::Prompt;
+            if let Some(prefixes) = &mut self.prefixes {
+                prefixes.start_member();
+            }
         }
+        self.clear_string();
+    }
+
+    fn clear_string(&mut self) {
         self.string.clear();
         self.string_size = 0;
+        self.unicode_escapes = 0;
+    }
+
+    /// The size of the last string. The six bytes of an escape stand for at most three.
+    fn text_size(&self) -> u64 {
+        self.string_size.saturating_sub(3 * self.unicode_escapes) as u64
     }
 
     /// Takes the last string as a value, if there is one.
@@ -207,31 +290,37 @@ impl Scanner {
         if self.string_size == 0 {
             return;
         }
-        let size = self.string_size as u64;
+        let size = self.text_size();
         match self.key {
             Key::Model if self.is_at_top() => self.findings.model.clone_from(&self.string),
             Key::Type if self.depth == 1 => self.findings.kind.clone_from(&self.string),
+            Key::FinishReason => self.findings.has_finish_reason = true,
+            Key::Envelope if self.depth == 1 => self.findings.output_bytes += size,
             Key::Text => self.findings.output_bytes += size,
             _ => {}
         }
         if self.key != Key::Media {
             self.findings.string_bytes += size;
         }
-        self.string.clear();
-        self.string_size = 0;
+        self.clear_string();
     }
 
     /// The size of a text of the model that has not ended yet.
     pub(crate) fn unfinished_output_bytes(&self) -> u64 {
         if self.key == Key::Text {
-            self.string_size as u64
+            self.text_size()
         } else {
             0
         }
     }
 
     fn open_object(&mut self) {
-        if self.key == Key::Usage && self.is_at_top() && self.usage_depth.is_none() {
+        let is_usage = match self.key {
+            Key::Usage => self.is_at_top(),
+            Key::BilledUnits => self.depth <= 3,
+            _ => false,
+        };
+        if is_usage && self.usage_depth.is_none() {
             self.usage_depth = Some(self.depth);
             self.usage = b"{".to_vec();
         }

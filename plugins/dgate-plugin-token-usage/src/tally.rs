@@ -1,25 +1,25 @@
-//! Makes numbers of tokens from what a provider has said, and estimates what it has not.
+//! Follows a response, and estimates the tokens that the provider has not [stated](crate::stated).
 
 use crate::scan::Findings;
-use dgate_core::exchange::TokenUsage;
-use serde_json::Value;
-
-/// No response has more tokens of one kind. A higher number would lock its consumer out, so it counts as missing.
-const MAX_TOKENS: f64 = 1e8;
+use crate::stated::{Stated, Tokens, TokensByModel};
+use http::HeaderMap;
 
 /// The average for English text and for code.
 const BYTES_PER_TOKEN: u64 = 4;
 
-/// What is known about one response. Providers state totals, so each number replaces the one before it.
+/// What is known about one response.
 #[derive(Default)]
 pub(crate) struct Tally {
-    pub(crate) model: Option<String>,
-    fresh_input: u64,
-    written_to_cache: u64,
-    cached: u64,
-    output: u64,
+    pub(crate) stated: Stated,
+    /// Whether the usage should be reported before the client gets the current chunk.
+    pub(crate) is_due: bool,
+    pub(crate) has_ended: bool,
     progress: Progress,
+    /// Whether the model has finished a text, and has written nothing since.
+    is_answer_finished: bool,
     output_bytes: u64,
+    /// Those in a document that has not ended.
+    unfinished_output_bytes: u64,
     /// Each has at least one token.
     events_with_output: u64,
 }
@@ -35,160 +35,135 @@ enum Progress {
     Final,
 }
 
-/// The tokens of a response, without their cost.
-#[derive(Debug, PartialEq)]
+/// What the provider has got, for an estimate.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct SentPrompt {
+    pub(crate) text_bytes: u64,
+    /// The part that the provider probably has in its cache, from 0 to 1.
+    pub(crate) cached_share: f64,
+    /// How often it was sent before, without a response.
+    pub(crate) lost_attempts: u64,
+}
+
+impl SentPrompt {
+    fn estimate(self, times: u64) -> Tokens {
+        let input = self.text_bytes.div_ceil(BYTES_PER_TOKEN) * times;
+        let cached = (input as f64 * self.cached_share) as u64;
+        Tokens {
+            fresh: input.saturating_sub(cached),
+            cached,
+            ..Tokens::default()
+        }
+    }
+}
+
+/// The tokens of a call.
 pub(crate) struct Count {
-    pub(crate) usage: TokenUsage,
+    pub(crate) tokens: TokensByModel,
     pub(crate) is_estimated: bool,
 }
 
 impl Tally {
-    /// Adds an event. Returns whether the usage should be reported before the client gets the event.
-    pub(crate) fn add_event(&mut self, event: &Findings) -> bool {
-        if event.is_list {
-            self.end();
-            return true;
-        }
-        self.add_model(event);
-        // The other events of the API for responses repeat the text.
-        if event.output_bytes > 0 && (event.kind.is_empty() || event.kind.ends_with(b"delta")) {
-            self.output_bytes += event.output_bytes;
-            self.events_with_output += 1;
-        }
-        if !self.add_usage(&event.usage) || event.kind == b"message_start" {
-            return false;
-        }
-        self.progress = if event.has_choice {
-            Progress::Running
-        } else {
-            Progress::Final
-        };
-        self.progress == Progress::Final
-    }
-
-    /// Takes a response that is one document, as far as it has arrived.
-    pub(crate) fn set_document(&mut self, document: &Findings, unfinished_output_bytes: u64) {
-        self.add_model(document);
-        self.output_bytes = document.output_bytes + unfinished_output_bytes;
-        if self.add_usage(&document.usage) {
+    pub(crate) fn add_headers(&mut self, headers: &HeaderMap) {
+        if self.stated.add_headers(headers) {
             self.progress = Progress::Final;
         }
     }
 
-    /// Notes that a stream is complete.
+    pub(crate) fn add_event(&mut self, event: &Findings) {
+        if event.is_list {
+            return self.end();
+        }
+        // The other events of the API for responses repeat the text.
+        if event.output_bytes > 0 && (event.kind.is_empty() || event.kind.ends_with(b"delta")) {
+            self.add_output(event.output_bytes);
+            self.events_with_output += 1;
+            self.is_answer_finished = false;
+        }
+        self.is_answer_finished |= event.has_finish_reason || ends_a_text(&event.kind);
+        if !self.stated.add(event) || event.kind == b"message_start" {
+            return;
+        }
+        if event.has_choice {
+            self.progress = Progress::Running;
+        } else {
+            self.progress = Progress::Final;
+            self.is_due = true;
+        }
+    }
+
+    /// Adds a response that is one document.
+    pub(crate) fn add_document(&mut self, document: &Findings) {
+        self.add_output(document.output_bytes);
+        if self.stated.add(document) {
+            self.progress = Progress::Final;
+            self.is_due = true;
+        }
+    }
+
+    /// Takes a document as far as it has arrived. `open_text_bytes` is the size of the text in which it breaks off.
+    pub(crate) fn set_unfinished(&mut self, document: &Findings, open_text_bytes: u64) {
+        self.unfinished_output_bytes = document.output_bytes + open_text_bytes;
+        if self.stated.add(document) {
+            self.progress = Progress::Final;
+        }
+    }
+
+    pub(crate) fn add_output(&mut self, bytes: u64) {
+        self.output_bytes += bytes;
+    }
+
+    /// Notes that the response is complete.
     pub(crate) fn end(&mut self) {
+        self.has_ended = true;
+        self.is_due = true;
         if self.progress == Progress::Running {
             self.progress = Progress::Final;
         }
     }
 
-    /// Whether the response shows that a model has worked.
-    pub(crate) fn is_from_model(&self) -> bool {
-        self.model.is_some() && self.output_bytes > 0 || self.stated_input() + self.output > 0
+    /// Whether probably nothing but the usage is still to come.
+    pub(crate) fn awaits_usage(&self) -> bool {
+        self.is_answer_finished && !self.has_ended && !self.has_final_usage()
     }
 
-    /// `prompt_bytes` is the size of the texts in the request.
-    pub(crate) fn count(&self, prompt_bytes: u64) -> Count {
-        let mut usage = TokenUsage {
-            input: self.fresh_input + self.written_to_cache,
-            cached: self.cached,
-            output: self.output,
-            cost: 0.0,
-        };
-        let mut is_estimated = self.progress != Progress::Final;
-        if self.stated_input() == 0 && prompt_bytes > 0 {
-            usage.input = prompt_bytes.div_ceil(BYTES_PER_TOKEN);
-            is_estimated = true;
+    pub(crate) fn has_final_usage(&self) -> bool {
+        self.progress == Progress::Final
+    }
+
+    pub(crate) fn has_usage(&self) -> bool {
+        self.has_final_usage() || self.stated.answer != Tokens::default()
+    }
+
+    pub(crate) fn count(&self, prompt: SentPrompt) -> Count {
+        let stated = self.stated.answer;
+        let mut tokens = self.stated.other_steps.clone();
+        let lacks_input = stated.all_input() == 0 && tokens.is_empty();
+        let mut estimated = prompt.estimate(prompt.lost_attempts + u64::from(lacks_input));
+        let is_output_stated = self.has_final_usage() && (stated.output > 0 || !tokens.is_empty());
+        if !is_output_stated {
+            let bytes = self.output_bytes + self.unfinished_output_bytes;
+            let seen = bytes.div_ceil(BYTES_PER_TOKEN).max(self.events_with_output);
+            estimated.output = seen.saturating_sub(stated.output);
         }
-        let seen_output = self
-            .output_bytes
-            .div_ceil(BYTES_PER_TOKEN)
-            .max(self.events_with_output);
-        let is_output_stated = self.progress == Progress::Final && self.output > 0;
-        if !is_output_stated && seen_output > self.output {
-            usage.output = seen_output;
-            is_estimated = true;
+        let sum = tokens.entry(None).or_default();
+        for part in [stated, estimated] {
+            *sum = sum.combine(part, u64::saturating_add);
         }
         Count {
-            usage,
-            is_estimated,
+            tokens,
+            is_estimated: !self.has_final_usage() || estimated != Tokens::default(),
         }
-    }
-
-    fn stated_input(&self) -> u64 {
-        self.fresh_input + self.written_to_cache + self.cached
-    }
-
-    fn add_model(&mut self, findings: &Findings) {
-        if self.model.is_none() {
-            self.model = findings.model_name();
-        }
-    }
-
-    /// Returns whether the object has a valid number above 0.
-    fn add_usage(&mut self, json: &[u8]) -> bool {
-        if json.is_empty() {
-            return false;
-        }
-        let Ok(usage) = serde_json::from_slice::<Value>(json) else {
-            return false;
-        };
-        let has_input = self.add_input(&usage);
-        let mut output = tokens(&usage, &["/completion_tokens", "/output_tokens"]).unwrap_or(0);
-        // Gemini has its reasoning only in the total.
-        if let Some(prompt) = tokens(&usage, &["/prompt_tokens"])
-            && let Some(total) = tokens(&usage, &["/total_tokens"])
-        {
-            output = output.max(total.saturating_sub(prompt));
-        }
-        if output > 0 {
-            self.output = output;
-        }
-        has_input || output > 0
-    }
-
-    fn add_input(&mut self, usage: &Value) -> bool {
-        const INCLUDED_CACHED: &[&str] = &[
-            "/prompt_tokens_details/cached_tokens",
-            "/input_tokens_details/cached_tokens",
-            "/prompt_cache_hit_tokens",
-        ];
-        let prompt = tokens(usage, &["/prompt_tokens"]);
-        let mut input = prompt.or_else(|| tokens(usage, &["/input_tokens"]));
-        // Some APIs for embeddings state nothing else.
-        if usage.as_object().is_some_and(|fields| fields.len() == 1) {
-            input = input.or_else(|| tokens(usage, &["/total_tokens"]));
-        }
-        let included_cached = tokens(usage, INCLUDED_CACHED);
-        let read = tokens(usage, &["/cache_read_input_tokens"]);
-        let written = tokens(usage, &["/cache_creation_input_tokens"]);
-        if [input, read, written]
-            .iter()
-            .flatten()
-            .all(|count| *count == 0)
-        {
-            return false;
-        }
-        if let Some(input) = input
-            && (prompt.is_some() || included_cached.is_some())
-        {
-            self.cached = included_cached.or(read).unwrap_or(0).min(input);
-            self.fresh_input = input - self.cached;
-            return true;
-        }
-        // Anthropic's three numbers do not overlap, and a later event may leave some out.
-        self.fresh_input = input.unwrap_or(self.fresh_input);
-        self.cached = read.unwrap_or(self.cached);
-        self.written_to_cache = written.unwrap_or(self.written_to_cache);
-        true
     }
 }
 
-/// The first possible number of tokens at one of these JSON pointers.
-fn tokens(usage: &Value, pointers: &[&str]) -> Option<u64> {
-    let mut numbers = pointers
-        .iter()
-        .filter_map(|pointer| usage.pointer(pointer)?.as_f64());
-    let possible = numbers.find(|number| (0.0..=MAX_TOKENS).contains(number))?;
-    Some(possible.ceil() as u64)
+/// The events that take the place of `finish_reason` in OpenAI's responses, and with Anthropic and Cohere.
+fn ends_a_text(event_type: &[u8]) -> bool {
+    matches!(
+        event_type,
+        b"response.output_text.done"
+            | b"response.function_call_arguments.done"
+            | b"content_block_stop"
+            | b"content-end"
+    )
 }

@@ -20,6 +20,7 @@ mod alarm;
 mod choice;
 mod course;
 mod foreign;
+mod module_calls;
 pub(crate) mod nesting;
 pub(crate) mod next;
 pub(crate) mod opaque;

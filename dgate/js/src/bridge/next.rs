@@ -253,7 +253,7 @@ fn restore_connecting_ip(pass_on: &PassOn, headers: &mut HeaderMap) {
 
 /// The rest of the route may enter the same engine, so nothing of it runs before the first poll.
 async fn run(call: Arc<Call>, next: Next, request: dgate_core::Request, url: String) -> Outcome {
-    let (response, carried) = match next.run(request).await {
+    let (response, carried) = match next.run_module_call(request).await {
         Ok(mut response) => {
             let extensions = std::mem::take(response.extensions_mut());
             (response, Ok(extensions))

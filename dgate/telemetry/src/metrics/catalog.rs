@@ -100,6 +100,7 @@ catalog! {
     dgate_stream_bytes_total counter Scrape "Bytes of the ended connections of a stream, sent to clients or received from them.";
     dgate_stream_connections_total counter Scrape "Ended connections of a stream, by the cause of their end.";
     dgate_stream_open_connections gauge Scrape "Open connections of a stream.";
+    dgate_token_calls_total counter Scrape "Calls of language models, by how their tokens were counted.";
     dgate_token_cost_total counter Scrape "The cost of the tokens of language models, in the currency of the prices.";
     dgate_tokens_total counter Scrape "Tokens of language models, by kind.";
     dgate_upstream_attempts_total counter Resource "Retries.";

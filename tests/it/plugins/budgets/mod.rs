@@ -1,5 +1,6 @@
 //! `rate-limit` with `count` and `limit_from`, in a whole gateway.
 
+mod model_calls;
 mod view;
 
 use dgate_tests::client::Reply;

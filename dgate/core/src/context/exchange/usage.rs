@@ -12,8 +12,9 @@ use std::sync::{Arc, Weak};
 
 /// Reads the usage from a response while that is sent.
 pub trait UsageMeter: Send + Sync {
-    /// Reports what has not been reported yet, because the access record is about to be written.
-    fn settle(&self);
+    /// Reports what has not been reported yet, because the response has ended for the client. A meter that expects the usage
+    /// in a moment keeps the access `record` until then, which is written when its last clone is dropped.
+    fn settle(self: Arc<Self>, record: Arc<dyn Send + Sync>);
 }
 
 /// A budget that pays for the tokens of an exchange. It must not hold the exchange. `service` is the provider.
@@ -33,6 +34,8 @@ pub(super) struct Usage {
     /// Weak, because a meter has the exchange.
     meters: Vec<Weak<dyn UsageMeter>>,
     total: TokenUsage,
+    /// Attempts that got no response and were repeated. No meter has counted them yet.
+    lost_attempts: u64,
 }
 
 impl Exchange {
@@ -96,27 +99,46 @@ impl Exchange {
         }
     }
 
+    /// Says in the access record that a call may have used tokens that nobody has counted.
+    #[doc(hidden)]
+    pub fn mark_tokens_uncounted(&self) {
+        log_fields::set(
+            &mut self.extras().log_fields,
+            "tokens.uncounted",
+            true.into(),
+        );
+    }
+
     /// Registers the meter of a response.
     #[doc(hidden)]
     pub fn add_usage_meter(&self, meter: Weak<dyn UsageMeter>) {
         self.extras().usage.meters.push(meter);
     }
 
-    /// Lets the meters of unfinished responses report. A body may be dropped only after the record, as when a module reads it.
+    /// Notes that a request is sent again although the upstream may have worked on it.
+    pub(crate) fn note_lost_attempt(&self) {
+        if let Some(mut extras) = self.existing_extras() {
+            extras.usage.lost_attempts += 1;
+        }
+    }
+
+    /// The number of repeated attempts without a response since the last call.
+    #[doc(hidden)]
+    pub fn take_lost_attempts(&self) -> u64 {
+        std::mem::take(&mut self.extras().usage.lost_attempts)
+    }
+
+    /// The meters of unfinished responses. A body may be dropped only after the record, as when a module reads it.
     #[inline]
-    pub(crate) fn settle_token_usage(&self) {
+    pub(crate) fn usage_meters(&self) -> Vec<Arc<dyn UsageMeter>> {
         let Some(extras) = self.existing_extras() else {
-            return;
+            return Vec::new();
         };
-        let meters: Vec<_> = extras
+        extras
             .usage
             .meters
             .iter()
             .filter_map(Weak::upgrade)
-            .collect();
-        drop(extras);
-        for meter in meters {
-            meter.settle();
-        }
+            .collect()
     }
 }

@@ -136,7 +136,12 @@ impl<X: Send, S: Step<X>> Step<X> for Retry<S> {
                     Err(error) => Err(Error::classify(error)),
                 };
                 match attempts.pause_after(&mut result, &call.ctx, &call.body) {
-                    Some(pause) => pause,
+                    Some(pause) => {
+                        if result.is_err_and(|error| error.kind().is_unanswered()) {
+                            call.ctx.note_lost_attempt();
+                        }
+                        pause
+                    }
                     None => {
                         return result
                             .map_err(|error| error.with_attempts_after(attempts.count).into());

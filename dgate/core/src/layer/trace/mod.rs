@@ -8,6 +8,7 @@
 pub mod access;
 mod failure;
 mod grpc;
+mod metered;
 #[doc(hidden)]
 pub mod policy;
 mod rejected;
@@ -549,8 +550,7 @@ impl Record {
             span::end(timeline, ctx, &outcome());
         }
         if let Some(access) = self.access.take() {
-            ctx.settle_token_usage();
-            access.write(ctx, outcome());
+            metered::write_after_meters(access, ctx, outcome());
         }
     }
 }

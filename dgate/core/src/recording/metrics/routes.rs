@@ -178,6 +178,16 @@ impl RouteMetrics {
         }
     }
 
+    /// Counts a call of a model as `exact`, `estimated` or `uncounted`. Returns whether it is the first such call of the route.
+    #[doc(hidden)]
+    pub fn add_model_call(&self, accuracy: &'static str) -> bool {
+        if self.0.route.is_summed() {
+            SUMMED_TOKENS.lock().add_call(accuracy);
+        }
+        let tokens = self.0.route.handles().tokens.get_or_init(Box::default);
+        tokens.lock().add_call(accuracy) == 1
+    }
+
     /// Records an attempt at the upstream after the first one.
     pub fn retried(&self) {
         self.0.route.retries().increment(1);

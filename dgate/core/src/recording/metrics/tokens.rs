@@ -11,6 +11,8 @@ const MAX_MODELS: usize = 100;
 const MAX_ROWS: usize = 10_000;
 /// The name for a model without a price, and for what exceeds a limit.
 const OTHER: &str = "other";
+/// How the tokens of a call can be counted. All three series start with the first call.
+const ACCURACIES: [&str; 3] = ["exact", "estimated", "uncounted"];
 
 /// Tokens of three kinds that do not overlap, and their cost.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -66,9 +68,21 @@ pub struct ConsumerUsage {
 pub(super) struct RouteTokens {
     by_model: BTreeMap<String, TokenUsage>,
     by_consumer: BTreeMap<(Option<String>, String), TokenUsage>,
+    calls_by_accuracy: BTreeMap<&'static str, u64>,
 }
 
 impl RouteTokens {
+    /// Returns the new number of calls with this accuracy.
+    pub(super) fn add_call(&mut self, accuracy: &'static str) -> u64 {
+        if self.calls_by_accuracy.is_empty() {
+            self.calls_by_accuracy
+                .extend(ACCURACIES.map(|label| (label, 0)));
+        }
+        let calls = self.calls_by_accuracy.entry(accuracy).or_default();
+        *calls += 1;
+        *calls
+    }
+
     pub(super) fn add(&mut self, consumer: Option<&str>, model: Option<&str>, usage: TokenUsage) {
         let has_room =
             |model: &&str| self.by_model.len() < MAX_MODELS || self.by_model.contains_key(*model);
@@ -94,6 +108,11 @@ impl RouteTokens {
 
     /// Sets the series for a scrape.
     pub(super) fn publish(&self, route_labels: &[Label]) {
+        for (&accuracy, &calls) in &self.calls_by_accuracy {
+            let mut labels = route_labels.to_vec();
+            labels.push(Label::new("accuracy", accuracy));
+            counter!(target: CURRENT, "dgate_token_calls_total", labels).absolute(calls);
+        }
         for (model, usage) in &self.by_model {
             let mut labels = route_labels.to_vec();
             labels.push(Label::new("model", model.clone()));

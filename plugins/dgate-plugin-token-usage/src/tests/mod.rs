@@ -1,5 +1,8 @@
 //! The plugin in front of providers that differ.
 
+mod estimates;
+mod providers;
+
 use super::*;
 use bytes::Bytes;
 use dgate_core::exchange::Client;
@@ -115,6 +118,14 @@ async fn call(path: &str, provider: Pipeline) -> (Exchange, Bytes) {
         ctx,
         response.into_body().collect().await.unwrap().to_bytes(),
     )
+}
+
+/// Reads the whole response.
+async fn send(stack: &Pipeline, mut req: Request) -> Exchange {
+    let ctx = Exchange::ensure(&mut req);
+    let response = stack.answer(req).await.unwrap();
+    response.into_body().collect().await.unwrap();
+    ctx
 }
 
 #[tokio::test]

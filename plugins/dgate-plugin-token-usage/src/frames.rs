@@ -1,0 +1,71 @@
+//! Reads the streams of Bedrock, `application/vnd.amazon.eventstream`, which arrive in pieces.
+//!
+//! ```text
+//! length of the frame (4) | length of the headers (4) | checksum (4) | headers | JSON | checksum (4)
+//! ```
+
+use crate::scan::{Findings, Scanner};
+use serde::Deserialize;
+
+const PRELUDE_BYTES: usize = 12;
+const CHECKSUM_BYTES: usize = 4;
+/// A larger frame is skipped.
+const MAX_FRAME_BYTES: usize = 1 << 20;
+
+/// The form in which `invoke-with-response-stream` passes on an event of the model.
+#[derive(Deserialize)]
+struct WrappedEvent {
+    bytes: String,
+}
+
+#[derive(Default)]
+pub(crate) struct FrameReader {
+    scanner: Scanner,
+    /// The start of the current frame, and the number of its bytes that have arrived.
+    frame: Vec<u8>,
+    received: usize,
+}
+
+impl FrameReader {
+    /// Calls `on_event` for each frame that ends in a chunk.
+    pub(crate) fn feed(&mut self, mut chunk: &[u8], mut on_event: impl FnMut(&Findings)) {
+        while !chunk.is_empty() {
+            let (part, rest) = chunk.split_at(chunk.len().min(self.frame_size() - self.received));
+            chunk = rest;
+            self.received += part.len();
+            if self.received <= MAX_FRAME_BYTES {
+                self.frame.extend_from_slice(part);
+            }
+            if self.received == self.frame_size() {
+                if let Some(event) = self.scan_frame() {
+                    on_event(event);
+                }
+                self.frame.clear();
+                self.received = 0;
+            }
+        }
+    }
+
+    /// That of the prelude, until the length has arrived.
+    fn frame_size(&self) -> usize {
+        self.length_at(0).unwrap_or(0).max(PRELUDE_BYTES)
+    }
+
+    fn length_at(&self, offset: usize) -> Option<usize> {
+        let bytes = self.frame.get(offset..)?.first_chunk()?;
+        Some(u32::from_be_bytes(*bytes) as usize)
+    }
+
+    fn scan_frame(&mut self) -> Option<&Findings> {
+        let start = self.length_at(4)?.checked_add(PRELUDE_BYTES)?;
+        let json = self.frame.get(start..self.received - CHECKSUM_BYTES)?;
+        self.scanner.reset();
+        match serde_json::from_slice::<WrappedEvent>(json) {
+            Ok(event) => self
+                .scanner
+                .feed(&dgate_core::base64::decode(event.bytes.as_bytes())?),
+            Err(_) => self.scanner.feed(json),
+        }
+        Some(&self.scanner.findings)
+    }
+}

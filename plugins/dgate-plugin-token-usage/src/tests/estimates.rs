@@ -1,0 +1,120 @@
+//! Calls that end before the provider has stated their usage.
+
+use super::*;
+use dgate_core::Error;
+use std::time::Duration;
+use tokio::time::sleep;
+
+fn post(path: &str, body: impl ToString) -> Request {
+    http::Request::post(path)
+        .body(Body::from(body.to_string()))
+        .unwrap()
+}
+
+/// The log of a client that leaves after the first event. The provider pauses before each further one.
+async fn left_after_first(events: Vec<String>, pause: Duration) -> ([u64; 3], bool) {
+    let slow = serving(move |req: Request| {
+        let events = stream::iter(events.clone())
+            .then(move |event| sleep(pause).map(|()| io::Result::Ok(event)));
+        async {
+            req.into_body().collect().await.unwrap();
+            ([("content-type", EVENTS)], Body::from_stream(events))
+        }
+    });
+    let (ctx, req) = request(CHAT);
+    let response = slow.layer(priced(1)).answer(req).await.unwrap();
+    response.into_body().frame().await.unwrap().unwrap();
+    sleep(Duration::from_secs(60)).await;
+    logged(&ctx)
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_usage_is_awaited_briefly_and_only_after_the_answer() {
+    let finish = event(&json!({"choices": [{"finish_reason": "stop"}]}));
+    let unfinished = event(&json!({"choices": [{"finish_reason": null}]}));
+    let text_done = event(&json!({"type": "response.output_text.done", "text": "a"}));
+    let moment = Duration::from_millis(300);
+    for (mut events, pause, expected) in [
+        (vec![finish.clone()], moment, ([10, 0, 5], false)),
+        (vec![text_done], moment, ([10, 0, 5], false)),
+        (vec![unfinished], moment, ([100, 0, 0], true)),
+        (vec![finish.clone()], 10 * moment, ([100, 0, 0], true)),
+        // A second choice is still being written.
+        (vec![finish, event(&word("a"))], moment, ([100, 0, 1], true)),
+    ] {
+        events.push(only_usage());
+        assert_eq!(
+            left_after_first(events.clone(), pause).await,
+            expected,
+            "{events:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_failure_costs_the_prompt_only_if_the_provider_has_got_it() {
+    for (kind, is_sent, input) in [
+        (ErrorKind::UpstreamTimeout, true, 100),
+        (ErrorKind::UpstreamReset, true, 100),
+        (ErrorKind::UpstreamTimeout, false, 0),
+        (ErrorKind::ConnectTimeout, true, 0),
+        (ErrorKind::CircuitOpen, false, 0),
+    ] {
+        let failing = Pipeline::new(tower::service_fn(move |req: Request| async move {
+            if is_sent {
+                req.into_body().collect().await.unwrap();
+            }
+            Err::<Response, BoxError>(Error::new(kind).into())
+        }));
+        let (ctx, req) = request(CHAT);
+        assert!(
+            failing
+                .layer(priced(1))
+                .layer(priced(1))
+                .answer(req)
+                .await
+                .is_err()
+        );
+        assert_eq!(logged(&ctx), ([input, 0, 0], input > 0), "{kind:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_start_of_a_recent_prompt_is_estimated_as_cached() {
+    let prices = json!({"prices": {"*": {"input": 10, "cached": 1, "output": 10}}});
+    let stack = streaming(&[event(&word("a"))]).layer(plugin(prices));
+    let manual = "tea ".repeat(20_000);
+    let cached = async |model: &str, messages: &[&str]| {
+        let req = post(CHAT, json!({"model": model, "messages": messages}));
+        let ([_, cached, _], _) = logged(&send(&stack, req).await);
+        cached
+    };
+    assert_eq!(cached("m", &[&manual]).await, 0);
+    let repeated = cached("m", &[&manual, &"new ".repeat(5000)]).await;
+    assert!((18_000..=20_000).contains(&repeated), "{repeated}");
+    assert_eq!(cached("m", &["another start", &manual]).await, 0);
+    assert_eq!(cached("another model", &[&manual]).await, 0);
+    sleep(Duration::from_secs(3600)).await;
+    assert_eq!(cached("m", &[&manual]).await, 0);
+}
+
+#[tokio::test]
+async fn images_and_escapes_do_not_inflate_an_estimate() {
+    let stack = answering("{}").layer(priced(1));
+    let image = "A".repeat(50_000);
+    let text = "\\u8336".repeat(40);
+    let body = format!(
+        r#"{{"prompt": "{text}", "images": ["{image}", "{image}"], "source": {{"bytes": "{image}"}}}}"#
+    );
+    let ctx = send(&stack, post("/unknown", body)).await;
+    assert_eq!(logged(&ctx), ([30, 0, 0], true));
+}
+
+#[tokio::test]
+async fn a_call_that_cannot_be_estimated_is_marked() {
+    let stack = answering(json!({"id": "batch_1"})).layer(priced(1));
+    for (path, mark) in [("/v1/batches", Some(json!(true))), ("/v1/files", None)] {
+        let ctx = send(&stack, post(path, json!({"input_file_id": "file_1"}))).await;
+        assert_eq!(ctx.log_field("tokens.uncounted"), mark);
+    }
+}

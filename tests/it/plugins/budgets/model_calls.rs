@@ -1,0 +1,165 @@
+//! Calls of a model that could pass a budget without being counted.
+
+use super::{provider, token_usage};
+use dgate_tests::client::{Conn, Reply, get};
+use dgate_tests::gateway::{call, proxy_to};
+use dgate_tests::process::Process;
+use dgate_tests::upstream::{RawUpstream, RecordedRequest, TestUpstream};
+use serde_json::{Value, json};
+
+/// A service with a budget of 150 tokens.
+fn resources(url: &str, module: Option<&str>) -> Value {
+    let budget = json!({"count": "tokens", "limit": 150, "window": "30d", "by": "global"});
+    let mut resources = proxy_to(url);
+    resources["services"][0]["plugins"] =
+        json!([token_usage(), {"name": "rate-limit", "config": budget}]);
+    if let Some(source) = module {
+        resources["modules"] = json!([{"name": "m", "source": source}]);
+        resources["routes"][0]["modules"] = json!(["m"]);
+    }
+    resources
+}
+
+fn start(resources: Value) -> Process {
+    Process::start(json!({"log": {"format": "text"}, "resources": resources}))
+}
+
+/// Its prompt has 100 tokens, by the estimate and for [`provider`].
+async fn chat(process: &Process, method: &str) -> Reply {
+    let body = (method == "POST").then(|| json!({"model": "m", "prompt": "x".repeat(399)}));
+    call(
+        process.addr(),
+        method,
+        "/v1/completions",
+        &[("tokens", "100")],
+        body,
+    )
+    .await
+}
+
+async fn assert_calls(process: &Process, accuracy: &str, calls: u64) {
+    let metrics = get(process.admin_addr(), "/metrics").await.text();
+    assert!(
+        metrics.contains(&format!("accuracy=\"{accuracy}\"}} {calls}\n")),
+        "{metrics}"
+    );
+}
+
+#[tokio::test]
+async fn the_call_of_a_module_counts_once_whatever_it_gets_and_returns() {
+    let source = r#"export async function requestHandler(ctx) {
+      const response = await ctx.next(new Request(ctx.request, { method: "POST", body: "{}" }));
+      if (!response.ok) return response;
+      const answer = await response.json();
+      return ctx.request.method === "POST" ? Response.json(answer) : new Response("a summary");
+    }"#;
+    let provider = provider();
+    let process = start(resources(&provider.url(), Some(source)));
+    for (method, expected) in [("POST", 200), ("GET", 200), ("GET", 429)] {
+        assert_eq!(chat(&process, method).await.status, expected);
+    }
+    assert_eq!(provider.requests().len(), 2);
+    assert_calls(&process, "exact", 2).await;
+    assert_calls(&process, "estimated", 0).await;
+}
+
+#[tokio::test]
+async fn calls_without_an_answer_are_estimated_with_one_warning() {
+    let provider = TestUpstream::with(|_: RecordedRequest| {
+        std::future::ready(
+            http::Response::builder()
+                .status(504)
+                .body(String::new())
+                .unwrap(),
+        )
+    });
+    let process = start(resources(&provider.url(), None));
+    for expected in [504, 504, 429] {
+        assert_eq!(chat(&process, "POST").await.status, expected);
+    }
+    process.wait_for_line("status=429");
+    let log = process.output();
+    assert_eq!(log.matches("tokens.estimated=true").count(), 2, "{log}");
+    assert_eq!(log.matches("are estimated").count(), 1, "{log}");
+    assert_calls(&process, "estimated", 2).await;
+}
+
+#[tokio::test]
+async fn each_attempt_that_the_gateway_repeats_costs_its_prompt() {
+    let provider = RawUpstream::start(|mut conn| async move {
+        conn.read_head().await?;
+        conn.read_exact(400).await?;
+        conn.reset().await
+    });
+    let mut resources = resources(&provider.url(), None);
+    resources["services"][0]["retry"] = json!({"attempts": 3, "methods": ["POST"]});
+    let process = start(resources);
+    assert_eq!(chat(&process, "POST").await.status, 502);
+    let attempts = provider.connections();
+    let record = process.wait_for_line("dgate::access");
+    assert!(
+        attempts > 1 && record.contains(&format!("tokens.input={attempts}00 ")),
+        "{record}"
+    );
+}
+
+#[tokio::test]
+async fn the_access_record_waits_for_the_usage_after_finish_reason() {
+    let source = r#"export async function requestHandler(ctx) {
+      const reader = (await ctx.next(ctx.request)).body.getReader();
+      await reader.read();
+      await reader.cancel();
+      return new Response("42");
+    }"#;
+    let (answered, has_answered) = tokio::sync::watch::channel(false);
+    let provider = RawUpstream::start(move |mut conn| {
+        let mut has_answered = has_answered.clone();
+        async move {
+            conn.read_head().await?;
+            conn.write("HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\n")
+                .await?;
+            conn.write("data: {\"choices\": [{\"finish_reason\": \"stop\"}]}\n\n")
+                .await?;
+            has_answered.changed().await.unwrap();
+            conn.write("data: {\"usage\": {\"prompt_tokens\": 3, \"completion_tokens\": 900}}\n\n")
+                .await?;
+            conn.hold().await
+        }
+    });
+    let process = start(resources(&provider.url(), Some(source)));
+    assert_eq!(chat(&process, "POST").await.text(), "42");
+    answered.send_replace(true);
+    let record = process.wait_for_line("dgate::access");
+    assert!(
+        record.contains("tokens.output=900") && !record.contains("estimated"),
+        "{record}"
+    );
+    assert_eq!(chat(&process, "POST").await.status, 429);
+}
+
+async fn upgrade(process: &Process, protocol: &str) -> u16 {
+    let mut conn = Conn::open(process.addr()).await;
+    conn.send(format!("GET /v1/responses HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: {protocol}\r\n\r\n")).await;
+    conn.read_head().await.status
+}
+
+#[tokio::test]
+async fn a_websocket_gets_a_warning_and_is_refused_without_a_budget() {
+    let provider = RawUpstream::start(|mut conn| async move {
+        let response = if conn.read_head().await?.contains("websocket") {
+            "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n"
+        } else {
+            "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{\"usage\": {\"input_tokens\": 200}}"
+        };
+        conn.write(response).await?;
+        conn.close().await
+    });
+    let process = start(resources(&provider.url(), None));
+    assert_eq!(upgrade(&process, "websocket").await, 101);
+    assert!(process.wait_for_line("not counted").contains("WebSocket"));
+    process.wait_for_line("tokens.uncounted=true");
+    assert_calls(&process, "uncounted", 1).await;
+    assert_eq!(chat(&process, "POST").await.status, 200);
+    assert_eq!(upgrade(&process, "websocket").await, 429);
+    assert_eq!(upgrade(&process, "h2c").await, 200);
+}
