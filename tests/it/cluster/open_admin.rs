@@ -1,9 +1,10 @@
-//! Routes to the Admin API of one node, whose address the other nodes do not know.
+//! A node whose Admin API has no authentication: the warning, and routes to an address that the others do not know.
 
 use super::{ask, change, free_address, insist, learner, node};
+use dgate_tests::client::{DEADLINE, poll_until};
 use dgate_tests::gateway::proxy_to;
 use dgate_tests::process::Process;
-use serde_json::json;
+use serde_json::{Value, json};
 
 #[tokio::test]
 async fn a_write_is_refused_for_all_nodes_or_applied_by_all() {
@@ -29,4 +30,40 @@ async fn a_write_is_refused_for_all_nodes_or_applied_by_all() {
         "{status}"
     );
     change(&second, "namespace/third", json!({})).await;
+}
+
+const KEY: &str = "the-key-of-the-admins";
+
+fn require_key(node: &Process) {
+    let file = std::fs::read(node.place().path().join("dgate.yaml")).unwrap();
+    let mut config: Value = serde_json::from_slice(&file).unwrap();
+    config["admin"]["auth"] = json!({"type": "key", "keys": [{"name": "ops", "key": KEY}]});
+    node.place().write("dgate.yaml", &config.to_string());
+    node.signal("HUP");
+}
+
+/// Whether a status command succeeds, and has the warning or not.
+fn succeeds(node: &Process, command: &[&str], with_warning: bool) -> bool {
+    let admin = format!("--admin=http://{}", node.admin_addr());
+    let args = [command, &["--exit-code", "--key", KEY, &admin]].concat();
+    let done = node.place().run(&args);
+    done.code == Some(0) && done.stdout.contains("no authentication on node 2") == with_warning
+}
+
+#[tokio::test]
+async fn a_learner_without_the_key_of_the_voters_is_a_warning_with_exit_code_0() {
+    let first = node(1, &free_address(), json!({"bootstrap": true}));
+    let second = learner(&first, &free_address()).await;
+    for (changed, with_warning) in [(&first, true), (&second, false)] {
+        require_key(changed);
+        for node in [&first, &second] {
+            node.wait_for_line("no authentication on node 2");
+            for command in [&["status"][..], &["cluster", "status"]] {
+                poll_until(DEADLINE, "the status", async || {
+                    succeeds(node, command, with_warning)
+                })
+                .await;
+            }
+        }
+    }
 }

@@ -65,15 +65,22 @@ pub struct StatusProblem {
     pub summary: String,
     /// The cause, which may have several lines.
     pub detail: Option<String>,
-    /// `side_door` for the warning about side doors, which does not fail `dgate status --exit-code`.
+    /// `side_door` for the warning about side doors, and `open_admin` for the one about nodes without `admin.auth`. These
+    /// do not fail `dgate status --exit-code`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     pub code: Option<String>,
 }
 
 impl StatusProblem {
-    pub fn is_about_side_doors(&self) -> bool {
-        self.code.as_deref() == Some(Opening::SIDE_DOOR)
+    pub const OPEN_ADMIN: &str = "open_admin";
+
+    /// Whether it leaves the exit code as it is, because an upgrade would fail the monitors of an unchanged gateway.
+    pub fn is_advisory(&self) -> bool {
+        matches!(
+            self.code.as_deref(),
+            Some(Opening::SIDE_DOOR | Self::OPEN_ADMIN)
+        )
     }
 }
 

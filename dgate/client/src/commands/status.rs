@@ -21,7 +21,7 @@ const HAS_PROBLEM: u8 = 3;
 /// Arguments of `dgate status`.
 #[derive(clap::Args)]
 pub struct Status {
-    /// Exit with code 3 if there is a problem, other than side doors
+    /// Exit with code 3 if there is a problem, other than side doors and nodes without `admin.auth`
     #[arg(long)]
     exit_code: bool,
     #[command(flatten)]
@@ -46,14 +46,12 @@ impl Status {
     }
 }
 
-/// Side doors do not count, because an upgrade would then fail the monitors of an unchanged gateway.
 fn has_problem(status: &Value) -> bool {
     // The exit code also holds for a response whose other fields do not fit `GatewayStatus`.
     let StatusHealth { health } = parse(status).unwrap_or_default();
     let StatusProblems { problems } = parse(status).unwrap_or_default();
-    let has_only_side_doors =
-        !problems.is_empty() && problems.iter().all(StatusProblem::is_about_side_doors);
-    health != "ok" && !has_only_side_doors
+    let is_only_advisory = !problems.is_empty() && problems.iter().all(StatusProblem::is_advisory);
+    health != "ok" && !is_only_advisory
 }
 
 /// Paragraphs without content are left out.

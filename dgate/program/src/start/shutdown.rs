@@ -102,6 +102,10 @@ impl Shutdown {
         #[cfg(feature = "admin")]
         self.status.set_draining();
         self.server.drain().announce();
+        #[cfg(all(feature = "cli", feature = "cluster"))]
+        if let Some(cluster) = &self.cluster {
+            cluster.announce_stop();
+        }
         let ledger = self.gateway.control().ledger();
         let delay = async {
             tokio::select! {

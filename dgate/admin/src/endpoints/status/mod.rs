@@ -22,11 +22,15 @@ use dgate_ledger::Grant;
 use dgate_model::config::{AdminAuth, AdminRole};
 use dgate_model::resource::rfc3339;
 use dgate_model::resource::rollout::{Rollout, Status};
+use http::{HeaderMap, header};
 
 /// Maximum number of items in a list.
 const LISTED: usize = 20;
 /// Maximum number of characters of a cause.
 const CAUSE: usize = 2000;
+
+/// The user agents of the command lines whose `status --exit-code` reads only `health`.
+const EARLIER_COMMANDS: [&str; 2] = ["dgate/3.0.", "dgate/3.1."];
 
 pub(super) async fn get(Call { shared, head, .. }: Call) -> ApiResult<GatewayStatus> {
     let policy = shared.policy.load_full();
@@ -46,11 +50,18 @@ pub(super) async fn get(Call { shared, head, .. }: Call) -> ApiResult<GatewaySta
         grants: caller.grants().iter().map(grant).collect(),
     };
     let mut status = run_blocking(move || status(&shared, &caller, shown)).await?;
-    if !side_doors::affect_health(&head.headers) {
+    if !advice_affects_health(&head.headers) {
         let mut problems = status.problems.iter();
-        status.health = health(problems.find(|problem| !problem.is_about_side_doors()));
+        status.health = health(problems.find(|problem| !problem.is_advisory()));
     }
     Ok(status)
+}
+
+/// Whether advisory problems count for `health` in the response to this request.
+fn advice_affects_health(request: &HeaderMap) -> bool {
+    let agent = request.get(header::USER_AGENT);
+    let agent = agent.and_then(|value| value.to_str().ok()).unwrap_or("");
+    !EARLIER_COMMANDS.iter().any(|old| agent.starts_with(old))
 }
 
 fn health(worst: Option<&StatusProblem>) -> String {
@@ -94,6 +105,8 @@ fn status(shared: &Shared, caller: &Caller, shown: StatusCaller) -> ApiResult<Ga
         problems::of_backups(shared),
         problems::check_telemetry(shared),
         cluster_problem.flatten(),
+        #[cfg(feature = "cluster")]
+        problems::check_admin_of_nodes(shared),
         problems::check_owners(shared),
     ];
     let mut problems: Vec<_> = found.into_iter().flatten().collect();

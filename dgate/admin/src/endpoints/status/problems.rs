@@ -143,6 +143,15 @@ pub(super) fn check_cluster(
     found(WARNING, &summary, hint)
 }
 
+#[cfg(feature = "cluster")]
+pub(super) fn check_admin_of_nodes(shared: &Shared) -> Option<StatusProblem> {
+    let cause = shared.status.cluster()?.admin_warning()?;
+    let summary = "not all nodes have admin.auth";
+    let mut problem = problem(WARNING, "cluster", summary, Some(cause))?;
+    problem.code = Some(StatusProblem::OPEN_ADMIN.to_owned());
+    Some(problem)
+}
+
 /// Each route is judged alone, because a busy route would hide a broken one in the total.
 pub(super) fn check_traffic(broken: &Shortened<RouteFigures>) -> Option<StatusProblem> {
     let worst = broken.items.first()?;

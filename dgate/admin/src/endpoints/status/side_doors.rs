@@ -7,13 +7,9 @@ use crate::auth::Caller;
 use crate::endpoints::access::{INCOMPLETE, visible_side_doors};
 use dgate_api::messages::StatusProblem;
 use dgate_model::problem::Opening;
-use http::{HeaderMap, header};
 
 /// Maximum number of side doors that the problem describes.
 const DESCRIBED: usize = 3;
-
-/// The user agents of the command lines whose `status --exit-code` reads only `health`.
-const EARLIER_COMMANDS: [&str; 2] = ["dgate/3.0.", "dgate/3.1."];
 
 pub(super) fn check(shared: &Shared, caller: &Caller) -> Option<StatusProblem> {
     let snapshot = shared.gateway.control().snapshot().load_full();
@@ -41,11 +37,4 @@ pub(super) fn check(shared: &Shared, caller: &Caller) -> Option<StatusProblem> {
     let mut problem = problems::problem(problems::WARNING, "configuration", &summary, detail)?;
     problem.code = Some(Opening::SIDE_DOOR.to_owned());
     Some(problem)
-}
-
-/// Whether side doors count for `health` in the response to this request.
-pub(super) fn affect_health(request: &HeaderMap) -> bool {
-    let agent = request.get(header::USER_AGENT);
-    let agent = agent.and_then(|value| value.to_str().ok()).unwrap_or("");
-    !EARLIER_COMMANDS.iter().any(|old| agent.starts_with(old))
 }
