@@ -26,6 +26,9 @@ const MIN_BYTES_PER_SECOND: usize = 256 << 10;
 /// The longest time for one step of a change while the cluster works. Large changes take long to compile.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The same for a restore, whose size has no limit in the log.
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+
 /// How long a read waits until this node has applied what the cluster has committed.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -129,10 +132,23 @@ fn invalid(reason: String) -> Rejection {
     Rejection::invalid("", reason)
 }
 
-/// Runs `work` while `condition` is true, and for at most [`APPLY_TIMEOUT`].
-async fn run_while<T>(condition: impl Fn() -> bool, work: impl Future<Output = T>) -> Option<T> {
+/// The longest time for one step of a command.
+fn step_timeout(command: &Command) -> Duration {
+    if command.kind().starts_with(Entry::FULL_RESTORE) {
+        RESTORE_TIMEOUT
+    } else {
+        APPLY_TIMEOUT
+    }
+}
+
+/// Runs `work` while `condition` is true, and for at most `limit`.
+async fn run_while<T>(
+    limit: Duration,
+    condition: impl Fn() -> bool,
+    work: impl Future<Output = T>,
+) -> Option<T> {
     let mut work = std::pin::pin!(work);
-    let deadline = Instant::now() + APPLY_TIMEOUT;
+    let deadline = Instant::now() + limit;
     loop {
         match timeout(4 * RETRY_PAUSE, &mut work).await {
             Ok(done) => return Some(done),
@@ -198,7 +214,7 @@ impl Cluster {
                     let is_following = self.follows() && self.leader().is_some();
                     is_following || Instant::now() < earliest_timeout
                 };
-                match run_while(may_arrive, &mut result).await {
+                match run_while(step_timeout(&command), may_arrive, &mut result).await {
                     Some(Ok(result)) => result,
                     _ => Err(Rejection::Unconfirmed),
                 }
@@ -242,11 +258,10 @@ impl Cluster {
                 }
                 Some((id, address)) => {
                     let to = Recipient::any(&address);
-                    let request =
-                        self.peers
-                            .ask(&to, "write", wire::text(&command.0), APPLY_TIMEOUT);
+                    let limit = step_timeout(&command);
+                    let request = self.peers.ask(&to, "write", wire::text(&command.0), limit);
                     let leads = || self.leader().is_some_and(|(leader, _)| leader == id);
-                    let Some(answer) = run_while(leads, request).await else {
+                    let Some(answer) = run_while(limit, leads, request).await else {
                         return WriteOutcome::Unconfirmed;
                     };
                     match answer {
@@ -341,7 +356,9 @@ impl Cluster {
         };
         let can_lead =
             || self.is_leader() && self.has_quorum() && !self.is_giving_up_leadership.load(Relaxed);
-        let Some(mut caught_up_term) = run_while(can_lead, self.proposal_lock.lock()).await else {
+        let Some(mut caught_up_term) =
+            run_while(APPLY_TIMEOUT, can_lead, self.proposal_lock.lock()).await
+        else {
             return WriteOutcome::NotLeader { leader: None };
         };
         // A new leader first applies what earlier ones have committed.
@@ -422,7 +439,13 @@ impl Cluster {
         };
         let may_commit =
             || Instant::now() < earliest_timeout || (self.is_leader() && self.has_quorum());
-        match run_while(may_commit, self.raft.client_write(command)).await {
+        match run_while(
+            step_timeout(&command),
+            may_commit,
+            self.raft.client_write(command),
+        )
+        .await
+        {
             Some(Ok(_)) => WriteOutcome::Committed,
             // It may be in the log of another node, which may lead next.
             Some(Err(_)) | None => WriteOutcome::Unconfirmed,
@@ -525,7 +548,7 @@ impl Cluster {
                     let to = Recipient::any(&address);
                     let time_limit = self.leader_timeout();
                     let request = self.peers.ask(&to, "read", wire::message(&()), time_limit);
-                    match timeout_at(deadline, run_while(leads, request)).await {
+                    match timeout_at(deadline, run_while(APPLY_TIMEOUT, leads, request)).await {
                         Ok(Some(Ok(from))) => from,
                         _ => ReadIndexAnswer::NotLeader { leader: None },
                     }
