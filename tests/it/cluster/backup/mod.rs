@@ -105,8 +105,8 @@ async fn all_nodes_get_a_restore_through_a_follower_and_so_does_a_later_member()
 #[tokio::test]
 async fn a_large_restore_reaches_all_nodes_as_one_change_or_not_at_all() {
     let old = Process::start(json!({}));
-    // Escapes and characters of several bytes lie at the ends of the pieces.
-    let text = "\"\\\n€".repeat(40_000);
+    // The ends of the pieces fall into characters of several bytes.
+    let text = "€".repeat(96_000) + "\"\\\n";
     for name in ["a", "b", "c", "d", "e"] {
         let route = json!({"paths": [format!("/{name}")], "plugins": [{"name": "mock", "config": {"body": text}}]});
         change(&old, &format!("route/default/{name}"), route).await;
