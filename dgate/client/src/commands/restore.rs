@@ -70,6 +70,14 @@ pub(super) fn identity_of_part<'a>(
             .deleted_declarations
             .clone_from(&identity.past.deleted_declarations);
     }
+    if stage == Some(RestoreStage::Containers) {
+        // A namespace still lacks its plugins. With its digest, the configuration file would not add them to its routes.
+        part.resources
+            .retain(|name, _| !name.starts_with(Kind::Namespace.singular()));
+        // An earlier release ignores the stage, and would delete a route before its replacement is there.
+        part.deleted
+            .retain(|key| key.starts_with(Kind::Document.singular()));
+    }
     if stage == Some(RestoreStage::Resources) {
         part.credentials.clone_from(&identity.credentials);
         part.past.rollouts.clone_from(&identity.past.rollouts);

@@ -258,3 +258,30 @@ async fn only_an_admin_can_exceed_max_body() {
         assert_eq!(answer.status, status, "{key}, {path}");
     }
 }
+
+#[tokio::test]
+async fn the_configuration_file_has_its_logins_after_a_restore_that_was_cut_off() {
+    let file = json!({"admin": {"max_body": "1KiB"}, "resources": {
+        "namespaces": [{"name": "default", "plugins": ["key-auth"]}],
+        "routes": [{"name": "all", "paths": ["/**"], "plugins": ["mock"]}],
+        "collections": [{"name": "big"}],
+        "documents": documents(3, 10),
+    }});
+    let backup = back_up(&Process::start(file.clone()));
+    let new = limited("1KiB");
+    // The restore ends at this document, which is too large.
+    let invalid =
+        json!({"documents": [{"collection": "big", "id": "z", "data": "x".repeat(1 << 20)}]});
+    let place = operator(&new)
+        .file("b", &backup)
+        .file("z.json", &invalid.to_string());
+    let failed = place.run(&["apply", "-f", "b", "z.json"]);
+    assert!(has(&new, "collection/default/big").await, "{failed:?}");
+    assert!(!has(&new, "route/default/all").await);
+    new.reload(file);
+    dgate_tests::client::poll_until(PATIENCE, "the route", async || {
+        has(&new, "route/default/all").await
+    })
+    .await;
+    assert_eq!(call(new.addr(), "GET", "/", &[], None).await.status, 401);
+}
