@@ -63,7 +63,7 @@ struct Fields {
     /// for all requests). Requests without the consumer or header are limited by address. Default `client_ip`.
     #[serde(default)]
     by: Key,
-    /// `node`: each gateway has its own count. `cluster`: all gateways of a cluster share one. Default `node`.
+    /// `node`: each gateway has its own count. `cluster`: all gateways of a cluster, or with the same `counters`, share one. Default `node`.
     #[serde(default)]
     scope: Scope,
     /// Response status above the limit. Default 429.

@@ -46,6 +46,18 @@ async fn chat(gateway: &Process, tokens: u64) -> Reply {
     .await
 }
 
+/// A request that uses no tokens.
+async fn list_models(gateway: &Process) -> Reply {
+    call(
+        gateway.addr(),
+        "GET",
+        "/v1/models",
+        &[("apikey", KEY_OF_ANN)],
+        None,
+    )
+    .await
+}
+
 /// Sends requests to the gateways in turn, and counts those that pass.
 async fn passed(gateways: &[Process], requests: usize) -> usize {
     let mut passed = 0;
@@ -62,7 +74,7 @@ async fn passed(gateways: &[Process], requests: usize) -> usize {
 }
 
 async fn tokens_left(gateway: &Process) -> u64 {
-    let reply = chat(gateway, 0).await;
+    let reply = list_models(gateway).await;
     reply
         .header("x-ratelimit-remaining-tokens")
         .unwrap()

@@ -1,6 +1,6 @@
-//! `dgate check` for the section, which connects to nothing.
+//! How the section is read and checked.
 
-use dgate_tests::process::Place;
+use dgate_tests::process::{Place, Reserved};
 
 #[test]
 fn errors_say_what_to_do_and_hide_the_password() {
@@ -43,7 +43,7 @@ fn errors_say_what_to_do_and_hide_the_password() {
         ("'redis://:hunter2@localhost'", "counters"),
     ] {
         let place = Place::new().file("dgate.yaml", &format!("version: 1\ncounters: {section}\n"));
-        let done = place.run(&["check"]);
+        let done = place.run(&["check", "dgate.yaml"]);
         assert_ne!(done.code, Some(0), "{section}");
         assert!(done.stderr.contains(expected), "{done:?}");
         assert!(!done.stderr.contains("hunter2"), "{done:?}");
@@ -52,9 +52,13 @@ fn errors_say_what_to_do_and_hide_the_password() {
 
 #[test]
 fn a_variable_can_have_the_url() {
-    for (url, is_valid) in [("valkey://[::1]\n", true), ("localhost:6379", false)] {
-        let place = Place::new().file("dgate.yaml", "version: 1\n");
-        let done = place.variable("DGATE_COUNTERS__REDIS", url).run(&["check"]);
-        assert_eq!(done.code == Some(0), is_valid, "{done:?}");
-    }
+    let closed = Reserved::any();
+    let file = "{version: 1, log: {format: json}, proxy: {listen: '127.0.0.1:0'}, admin: {listen: '127.0.0.1:0'}}";
+    let url = format!("valkey://{}\n", closed.addr());
+    let gateway = Place::new()
+        .file("dgate.yaml", file)
+        .variable("DGATE_COUNTERS__REDIS", &url)
+        .serve(&[]);
+    let line = gateway.wait_for_line("Redis is unavailable");
+    assert!(line.contains(&closed.addr().to_string()), "{line}");
 }

@@ -121,11 +121,38 @@ async fn a_node_of_a_cluster_counts_in_redis() {
         json!({"listen": port.addr(), "bootstrap": true, "secret": KEY_OF_ANN.repeat(2)});
     let node = Process::start(file);
     poll_until(DEADLINE, "the route", async || {
-        chat(&node, 0).await.status == 200
+        list_models(&node).await.status == 200
     })
     .await;
     assert_eq!(tokens_left(&node).await, 70);
     assert_eq!(passed(&[node], 5).await, 2);
+}
+
+#[tokio::test]
+async fn a_gateway_without_traffic_shows_what_others_have_spent() {
+    let redis = Redis::running().await;
+    let provider = provider();
+    let mut file = config(redis.counters(), &provider, json!({"count": "tokens"}));
+    let plugins = file["resources"]["routes"][0]["plugins"]
+        .as_array_mut()
+        .unwrap();
+    plugins.push(plugins[2].clone());
+    plugins[2]["config"]["scope"] = json!("node");
+    let [busy, idle] = start(&file);
+    chat(&busy, 30).await;
+    let spent = async |gateway: &Process, scope: &str| {
+        let list = get(gateway.admin_addr(), "/api/v1/budgets").await.json();
+        let mut items = list["items"].as_array().unwrap().iter();
+        items.find(|item| item["scope"] == scope).unwrap()["spent"]
+            .as_f64()
+            .unwrap()
+    };
+    poll_until(DEADLINE, "the amount", async || {
+        spent(&idle, "cluster").await == 30.0
+    })
+    .await;
+    assert_eq!(spent(&idle, "node").await, 0.0);
+    assert_eq!(spent(&busy, "node").await, 30.0);
 }
 
 #[tokio::test]

@@ -114,6 +114,13 @@ impl Accounts {
         }
     }
 
+    pub(super) fn spent(&self, key: u128, now: f64) -> f64 {
+        let shard = self.shard(key);
+        shard
+            .get(&key)
+            .map_or(0.0, |account| account.balance.spent_at(now))
+    }
+
     /// Adds what another node has spent. Returns whether the sum needs a record, because both have spent at once.
     pub(super) fn merge(&self, statement: Statement, now: f64) -> bool {
         let mut shard = self.shard(statement.key);

@@ -103,7 +103,7 @@ impl Journal {
 
     /// The id of this node, in a cluster.
     pub(super) fn node(&self) -> Option<u64> {
-        self.quota.source().map(|source| source.node())
+        self.quota.node()
     }
 
     /// Adds an amount, unless more than `ceiling` is spent. Returns what was spent before.
@@ -113,6 +113,10 @@ impl Journal {
             self.note_change();
         }
         charged.spent_before
+    }
+
+    pub(super) fn spent(&self, key: u128) -> f64 {
+        self.accounts.spent(key, now())
     }
 
     fn note_change(&self) {

@@ -7,6 +7,7 @@ mod accounts;
 mod allowance;
 mod holders;
 mod journal;
+mod keeper;
 mod plans;
 mod view;
 
@@ -26,7 +27,7 @@ use dgate_core::{
 };
 use holders::RecentHolders;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
-use journal::Journal;
+use keeper::Keeper;
 use plans::Plans;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -52,7 +53,7 @@ pub(crate) struct Budget {
     /// Set if a service lists it. It then pays only for that service, although a module may call others.
     service: Option<String>,
     keys: Keys,
-    journal: Arc<Journal>,
+    keeper: Keeper,
     /// Set for requests with `scope: cluster`.
     plans: Option<Plans>,
 }
@@ -85,7 +86,7 @@ impl Budget {
             name,
             service,
             keys: Keys::new(config.by.clone()),
-            journal: Journal::from_setup(&setup)?,
+            keeper: Keeper::new(config.scope, &setup)?,
             plans: has_plans.then(|| Plans::new(&setup)),
             status,
             config,
@@ -93,7 +94,7 @@ impl Budget {
     }
 
     fn account(&self, allowance: Allowance, ctx: &Exchange, headers: &HeaderMap) -> AccountRef {
-        let node = self.journal.node();
+        let node = self.keeper.node();
         let key = match node {
             Some(node) if self.config.scope == Scope::Node => {
                 let name = format!("{} on {node}", self.name);
@@ -104,7 +105,7 @@ impl Budget {
         let is_shared =
             node.is_some() && self.config.scope == Scope::Cluster && self.plans.is_none();
         AccountRef {
-            key,
+            key: self.keeper.convert_key(key),
             rate: allowance.rate,
             is_recorded: is_shared || self.config.window.get() >= MIN_STORED_WINDOW,
         }
@@ -119,7 +120,7 @@ impl Budget {
                 full: self.config.window.get(),
             };
         }
-        let spent = self.journal.charge(account, price, allowance.ceiling());
+        let spent = self.keeper.charge(account, price, allowance.ceiling());
         allowance.verdict(spent, price)
     }
 
@@ -236,7 +237,7 @@ impl UsagePayer for Payer {
         };
         if amount > 0.0 && self.budget.covers(service) {
             self.budget
-                .journal
+                .keeper
                 .charge(self.account, amount.min(MAX_AMOUNT), f64::INFINITY);
         }
     }
@@ -272,6 +273,27 @@ impl Answer for Budgeted {
         budget
             .holders
             .note(budget.id, by, account.key, allowance, &ctx, req.headers());
+        let Some(renewal) = budget.keeper.renew(account) else {
+            return self.count(account, allowance, ctx, req);
+        };
+        let this = self.clone();
+        Box::pin(async move {
+            renewal.await;
+            this.count(account, allowance, ctx, req).await
+        })
+    }
+}
+
+impl Budgeted {
+    /// Counts the request in its account, and enforces the verdict.
+    fn count(
+        &self,
+        account: AccountRef,
+        allowance: Allowance,
+        ctx: Exchange,
+        req: Request,
+    ) -> BoxFuture<Result<Response, BoxError>> {
+        let budget = &self.budget;
         let plans = budget.plans.as_ref();
         if let Some(leases) = plans.and_then(|plans| plans.leases(&budget.config, allowance)) {
             let lease_key = budget.keys.shared(&leases.name, &ctx, req.headers());
@@ -289,9 +311,7 @@ impl Answer for Budgeted {
         let verdict = budget.take(account, allowance, price);
         self.enforce(account, allowance, verdict, ctx, req)
     }
-}
 
-impl Budgeted {
     /// Rejects the request or passes it on.
     fn enforce(
         &self,

@@ -29,7 +29,7 @@ impl Plans {
         }
     }
 
-    /// `None` without a cluster, and for a limit that is too high for leases.
+    /// `None` without a cluster or `counters`, and for a limit that is too high for leases.
     pub(super) fn leases(&self, config: &RateLimitConfig, plan: Allowance) -> Option<Arc<Leases>> {
         self.setup.quota.source()?;
         let limit = NonZeroU32::new(u32::try_from(plan.limit as u64).ok()?)?;

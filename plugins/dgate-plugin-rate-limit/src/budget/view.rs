@@ -70,8 +70,10 @@ impl BudgetView for View {
     fn balance(self: Arc<Self>, account: BudgetAccount) -> BoxFuture<BudgetBalance> {
         Box::pin(async move {
             let (allowance, account) = self.find(account);
-            let spent =
-                account.map_or(0.0, |account| self.budget.journal.charge(account, 0.0, 0.0));
+            let spent = match account {
+                Some(account) => self.budget.keeper.spent(account).await,
+                None => 0.0,
+            };
             let wait = allowance.verdict(spent, 0.0).wait;
             let has_fractions = self.budget.config.count == Count::Cost;
             BudgetBalance {

@@ -1,0 +1,77 @@
+//! Who keeps the accounts of a budget: the server of `counters` for `scope: cluster`, and otherwise the
+//! [journal](super::journal).
+
+use super::accounts::AccountRef;
+use super::journal::Journal;
+use crate::config::Scope;
+use dgate_core::quota::{Charge, Quota};
+use dgate_core::{BoxError, BoxFuture, Setup};
+use std::sync::Arc;
+
+#[derive(Debug)]
+pub(super) struct Keeper {
+    journal: Arc<Journal>,
+    /// It has no store with `scope: node`.
+    quota: Quota,
+}
+
+impl Keeper {
+    pub(super) fn new(scope: Scope, setup: &Setup) -> Result<Self, BoxError> {
+        let quota = match scope {
+            Scope::Cluster => setup.quota.clone(),
+            Scope::Node => Quota::default(),
+        };
+        let journal = Journal::from_setup(setup)?;
+        Ok(Self { journal, quota })
+    }
+
+    /// The id of this node, in a cluster.
+    pub(super) fn node(&self) -> Option<u64> {
+        self.journal.node()
+    }
+
+    /// Converts a key of the journal to that of this keeper, and back. Without a cluster, both scopes have the same key
+    /// in the journal, but a request must pay into both accounts if one is in the store.
+    pub(super) fn convert_key(&self, key: u128) -> u128 {
+        if self.quota.store().is_some() {
+            !key
+        } else {
+            key
+        }
+    }
+
+    /// What a decision about the account must wait for, if anything.
+    pub(super) fn renew(&self, account: AccountRef) -> Option<BoxFuture<()>> {
+        let store = self.quota.store()?;
+        if store.is_current(account.key) {
+            return None;
+        }
+        // The journal has what was spent before the gateway got `counters`.
+        let spent_earlier = self.journal.spent(self.convert_key(account.key));
+        Some(store.load(account.key, account.rate, spent_earlier))
+    }
+
+    /// What is spent, without a change of the account.
+    pub(super) async fn spent(&self, account: AccountRef) -> f64 {
+        if let Some(renewal) = self.renew(account) {
+            renewal.await;
+        }
+        match self.quota.store() {
+            Some(store) => store.spent(account.key),
+            None => self.journal.spent(account.key),
+        }
+    }
+
+    /// Adds an amount, unless more than `ceiling` is spent. Returns what was spent before.
+    pub(super) fn charge(&self, to: AccountRef, amount: f64, ceiling: f64) -> f64 {
+        match self.quota.store() {
+            Some(store) => store.charge(Charge {
+                account: to.key,
+                rate: to.rate,
+                amount,
+                ceiling,
+            }),
+            None => self.journal.charge(to, amount, ceiling),
+        }
+    }
+}
