@@ -98,7 +98,7 @@ impl Session {
         mut connection: Connection,
         questions: &mut Receiver<Question>,
     ) -> Result<(), BoxError> {
-        self.report_success();
+        let mut is_first = true;
         let mut waiting = Vec::new();
         let mut sent_at = Instant::now();
         let mut has_more = true;
@@ -121,6 +121,11 @@ impl Session {
                 }
             }
             self.shared.is_sending.store(false, SeqCst);
+            // Not earlier, because a server may answer an empty batch in time, but not the backlog.
+            if is_first {
+                is_first = false;
+                self.report_success();
+            }
             if is_last && !has_more {
                 return Ok(());
             }
@@ -198,6 +203,8 @@ impl Session {
     }
 
     fn report_failure(&self, error: &BoxError) {
+        let has_unconfirmed = !self.unconfirmed.is_empty();
+        self.shared.is_sending.store(has_unconfirmed, SeqCst);
         let server = self.server.name();
         let error = self.server.explain(error);
         *self.shared.failure.lock() = Some(format!("{server}: {error}"));

@@ -156,21 +156,28 @@ async fn a_gateway_without_traffic_shows_what_others_have_spent() {
 }
 
 #[tokio::test]
-async fn a_stored_budget_moves_to_redis() {
+async fn a_stored_budget_moves_to_redis_or_stays_on_its_node() {
     let redis = Redis::running().await;
     let provider = provider();
-    let shared = config(redis.counters(), &provider, json!({"count": "tokens"}));
-    let mut stored = shared.clone();
-    stored["storage"] = json!({"path": "state"});
-    let counters = stored["counters"].take();
-    let mut gateway = Process::start(stored.clone());
-    chat(&gateway, 30).await;
-    stored["counters"] = counters;
-    gateway.reload(stored);
-    gateway.wait_for_line("counters has changed: restart");
-    gateway.signal("TERM");
-    gateway.wait(DEADLINE);
-    wait_for_tokens_left(&[gateway.kill().serve(&[]), Process::start(shared)], 70).await;
+    for (scope, left_elsewhere) in [("cluster", 70), ("node", 100)] {
+        let shared = config(
+            redis.counters(),
+            &provider,
+            json!({"count": "tokens", "scope": scope}),
+        );
+        let mut stored = shared.clone();
+        stored["storage"] = json!({"path": "state"});
+        let counters = stored["counters"].take();
+        let mut gateway = Process::start(stored.clone());
+        chat(&gateway, 30).await;
+        stored["counters"] = counters;
+        gateway.reload(stored);
+        gateway.wait_for_line("counters has changed: restart");
+        gateway.signal("TERM");
+        gateway.wait(DEADLINE);
+        wait_for_tokens_left(&[gateway.kill().serve(&[])], 70).await;
+        wait_for_tokens_left(&[Process::start(shared)], left_elsewhere).await;
+    }
 }
 
 #[tokio::test]
