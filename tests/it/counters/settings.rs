@@ -40,7 +40,7 @@ fn errors_say_what_to_do_and_hide_the_password() {
             "{redis: 'rediss://localhost', cert_file: cert}",
             "needs a `key_file`",
         ),
-        ("'redis://:hunter2@localhost'", "counters"),
+        ("'redis://:hunter2@localhost'", "expected a map"),
     ] {
         let place = Place::new().file("dgate.yaml", &format!("version: 1\ncounters: {section}\n"));
         let done = place.run(&["check", "dgate.yaml"]);
