@@ -8,6 +8,7 @@
 use super::engine::{self, BatchManifest, IVec, Log, LogKind, Lsn};
 use super::log::{BATCH_PAGE, segment_of};
 use super::record::CHUNK;
+use super::running::OpenDatabase;
 use std::collections::HashMap;
 
 /// From this number of writes on, a batch is large. It then leaves up to one segment of the log unused.
@@ -27,7 +28,7 @@ impl Operations {
     }
 
     /// Writes the batch. The caller keeps all other readers and writers out.
-    pub(super) fn apply(self, db: &engine::Db) -> engine::Result<()> {
+    pub(super) fn apply(self, db: &OpenDatabase) -> engine::Result<()> {
         if self.0.len() >= LARGE_BATCH {
             return atomically(db, || self.apply_one_by_one(db));
         }
@@ -63,9 +64,10 @@ impl Operations {
 /// The log has a gap until the manifest is complete, so a recovery ends there, and sled reuses no segment that the old
 /// data needs. An error cancels the manifest, which ends a recovery too.
 pub(super) fn atomically(
-    db: &engine::Db,
+    db: &OpenDatabase,
     write: impl FnOnce() -> engine::Result<()>,
 ) -> engine::Result<()> {
+    let _paused = db.pause_flushes();
     let log = &db.context.pagecache.log;
     // The buffer with the manifest must contain no page: sled would wait forever to read that page from the disk. So the
     // buffer starts after a flush, and padding fills it.

@@ -179,6 +179,26 @@ fn a_large_batch_beside_large_values_writes_no_more_than_its_estimate() {
 }
 
 #[test]
+fn a_sync_that_starts_within_a_large_batch_ends_after_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = opened(&dir);
+    let inner = store.inner.read().clone().unwrap();
+    let (done, synced) = std::sync::mpsc::channel();
+    let result = operations::atomically(&inner.db, || {
+        let other = inner.clone();
+        std::thread::spawn(move || done.send(other.sync_log().is_ok()).is_ok());
+        for key in 0..400_u32 {
+            inner
+                .db
+                .insert(record::entry(&key.to_be_bytes()), vec![0_u8; CHUNK])?;
+        }
+        Ok(())
+    });
+    result.unwrap();
+    assert_eq!(synced.recv_timeout(Duration::from_secs(120)), Ok(true));
+}
+
+#[test]
 fn a_crash_or_an_error_within_a_large_batch_leaves_nothing_of_it() {
     let dir = tempfile::tempdir().unwrap();
     let store = opened(&dir);

@@ -2,6 +2,7 @@
 //! it is dropped.
 
 use super::{catch_panic, engine};
+use parking_lot::{Mutex, MutexGuard};
 use std::io;
 use std::ops::Deref;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
@@ -15,6 +16,7 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) struct OpenDatabase {
     db: Option<engine::Db>,
     watcher: Option<(Sender<()>, JoinHandle<()>)>,
+    flushing: Mutex<()>,
 }
 
 impl OpenDatabase {
@@ -24,6 +26,7 @@ impl OpenDatabase {
         let mut running = Self {
             db: Some(db),
             watcher: None,
+            flushing: Mutex::new(()),
         };
         let (stop, stopped) = mpsc::channel();
         let watch = move || {
@@ -39,6 +42,17 @@ impl OpenDatabase {
         let thread: io::Result<_> = thread.spawn(watch);
         running.watcher = Some((stop, thread?));
         Ok(running)
+    }
+
+    /// Writes the buffers of the log to its file.
+    pub(super) fn flush(&self) -> engine::Result<usize> {
+        let _flushing = self.flushing.lock();
+        engine::Tree::flush(self)
+    }
+
+    /// Makes [`Self::flush`] wait. A flush that starts within a batch would wait forever for the last buffer of that batch.
+    pub(super) fn pause_flushes(&self) -> MutexGuard<'_, ()> {
+        self.flushing.lock()
     }
 
     /// Whether a write has failed. sled writes nothing after that.
