@@ -14,6 +14,7 @@ use dgate_model::resource::{FileDigest, Increment, Key, Kind, Ownership, Spec};
 use dgate_model::resource::{PLUGIN_RECORDS, is_plugin_record};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
+use serde_json::value::{RawValue, to_raw_value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use time::OffsetDateTime;
@@ -61,19 +62,20 @@ struct WrittenOptions {
     rollout: Option<Box<RolloutCommand>>,
 }
 
+/// Resources are texts here, because the trees of a large change would take ten times as much memory.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum WrittenOp {
     Put {
         kind: String,
-        spec: Json,
+        spec: Box<RawValue>,
         pointer: String,
     },
     Restore {
         kind: String,
-        spec: Json,
+        spec: Box<RawValue>,
     },
-    Write(Json),
+    Write(Box<RawValue>),
     Delete(String),
 }
 
@@ -349,14 +351,16 @@ impl WrittenOp {
         match op {
             Op::Put(spec, pointer) => Self::Put {
                 kind: kind(spec),
-                spec: spec.to_whole_json(),
+                spec: to_text(&spec.to_whole_json()),
                 pointer: pointer.clone(),
             },
             Op::Restore(spec) => Self::Restore {
                 kind: kind(spec),
-                spec: spec.to_whole_json(),
+                spec: to_text(&spec.to_whole_json()),
             },
-            Op::Write(document) => Self::Write(Spec::Document(document.clone()).to_json()),
+            Op::Write(document) => {
+                Self::Write(to_text(&Spec::Document(document.clone()).to_json()))
+            }
             Op::Delete(key) => Self::Delete(encode_key(key)),
         }
     }
@@ -397,9 +401,14 @@ impl WrittenFile {
     }
 }
 
-fn decode_spec(kind: &str, json: &Json) -> Result<Spec, Unreadable> {
+fn to_text(json: &Json) -> Box<RawValue> {
+    to_raw_value(json).expect("a JSON value has only maps with string keys")
+}
+
+fn decode_spec(kind: &str, text: &RawValue) -> Result<Spec, Unreadable> {
+    let json: Json = serde_json::from_str(text.get()).map_err(|e| unreadable(e.to_string()))?;
     let kind = Kind::parse(kind).ok_or_else(|| unreadable(format!("unknown kind `{kind}`")))?;
-    Spec::stored(kind, &Node::from_json(json))
+    Spec::stored(kind, &Node::from_json(&json))
         .map_err(|_| unreadable(format!("it contains an invalid {kind}")))
 }
 
