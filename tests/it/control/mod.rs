@@ -9,6 +9,8 @@ mod disk;
 mod documents;
 mod folder;
 mod incremental;
+#[cfg(target_os = "linux")]
+mod large;
 mod ledger;
 mod modules;
 mod restart;

@@ -1,0 +1,104 @@
+//! Many routes and consumers: the memory that they take, and what routes with equal plugins share.
+
+use super::*;
+
+const ROUTES: usize = 500;
+const CONSUMERS: usize = 2000;
+
+fn route(name: &str, plugins: &Value) -> Value {
+    json!({"name": name, "paths": [format!("/{name}")], "plugins": plugins})
+}
+
+async fn status(gateway: &Process, path: &str, key: &str) -> u16 {
+    let reply = call(gateway.addr(), "GET", path, &[("apikey", key)], None).await;
+    reply.status
+}
+
+/// The highest memory so far, without the pages of the binary.
+fn peak_mib(gateway: &Process) -> u64 {
+    (gateway.status_kib("VmHWM") - gateway.status_kib("RssFile")) / 1024
+}
+
+#[tokio::test]
+async fn a_large_change_and_the_next_start_take_little_memory() {
+    let gateway = stored(json!({}));
+    let empty = peak_mib(&gateway);
+    let plugins = json!(["request-id", "csrf", "key-auth", "mock"]);
+    let routes = (0..ROUTES).map(|n| route(&format!("r{n}"), &plugins));
+    let consumers = (0..CONSUMERS).map(
+        |n| json!({"name": format!("c{n}"), "credentials": [{"key": format!("key-{n:028}")}]}),
+    );
+    let bundle =
+        json!({"routes": Value::from_iter(routes), "consumers": Value::from_iter(consumers)});
+    ask(
+        gateway.admin_addr(),
+        "POST",
+        "apply",
+        Some(bundle.clone()),
+        200,
+    )
+    .await;
+    let of_change = peak_mib(&gateway) - empty;
+
+    let gateway = again(gateway.kill());
+    let of_start = peak_mib(&gateway) - empty;
+    assert!(
+        of_change < 36 && of_start < 21,
+        "{of_change} and {of_start} MiB"
+    );
+    assert_eq!(
+        status(&gateway, "/r499", &format!("key-{:028}", CONSUMERS - 1)).await,
+        200
+    );
+    assert_eq!(status(&gateway, "/r499", "wrong").await, 401);
+    let repeated = ask(gateway.admin_addr(), "POST", "apply", Some(bundle), 200).await;
+    assert_eq!(repeated["changes"], json!([]));
+}
+
+#[tokio::test]
+async fn routes_with_equal_plugins_have_their_own_limits() {
+    let limit =
+        json!({"name": "rate-limit", "config": {"limit": 1, "window": "1h", "by": "consumer"}});
+    let plugins = json!(["key-auth", limit, "mock"]);
+    let gateway = stored(json!({
+        "routes": [route("a", &plugins), route("b", &plugins)],
+        "consumers": [{"name": "ann", "credentials": [{"key": "key-of-ann"}]}],
+    }));
+    for (path, expected) in [("/a", 200), ("/a", 429), ("/b", 200), ("/b", 429)] {
+        assert_eq!(
+            status(&gateway, path, "key-of-ann").await,
+            expected,
+            "{path}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn routes_with_equal_plugins_have_the_secrets_of_their_namespace_and_their_own_errors() {
+    let plugins = json!([{"name": "mock", "config": {"body": "${secret:x}"}}]);
+    let mut in_shop = route("a", &plugins);
+    in_shop["namespace"] = "shop".into();
+    let gateway = stored(json!({}));
+    let bundle = json!({
+        "namespaces": [{"name": "shop"}],
+        "domains": [{"namespace": "shop", "name": "d", "patterns": ["shop.test"]}],
+        "secrets": [{"name": "x", "data": "other.test"}, {"namespace": "shop", "name": "x", "data": "shop.test"}],
+        "routes": [route("a", &plugins), in_shop],
+    });
+    ask(gateway.admin_addr(), "POST", "apply", Some(bundle), 200).await;
+    for host in ["other.test", "shop.test"] {
+        let request = format!("GET /a HTTP/1.1\r\nHost: {host}\r\n\r\n");
+        let reply = dgate_tests::client::ask(gateway.addr(), request).await;
+        assert_eq!(reply.text(), host);
+    }
+
+    let invalid = json!([{"name": "mock", "config": {"status": 1}}]);
+    let bundle = json!({"routes": [route("b", &invalid), route("c", &invalid)]});
+    let problem = told(gateway.admin_addr(), "POST", "apply", Some(bundle))
+        .await
+        .json();
+    assert_eq!(
+        pointers(&problem),
+        [0, 1].map(|at| format!("/routes/{at}/plugins/0/config/status"))
+    );
+}
