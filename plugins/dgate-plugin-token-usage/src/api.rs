@@ -28,7 +28,8 @@ impl Api {
         let action = path.trim_end_matches('/').rsplit(['/', ':']).next();
         match action.unwrap_or_default() {
             "completions" => Self::Completions,
-            "responses" | "embeddings" | "transcriptions" | "translations" => Self::Billed,
+            "responses" | "embeddings" | "transcriptions" | "translations" | "edits"
+            | "variations" => Self::Billed,
             "count_tokens" | "count-tokens" | "counttokens" | "input_tokens" | "tokenize"
             | "detokenize" => Self::Free,
             "moderations" | "files" | "assistants" | "threads" | "conversations" | "cancel" => {
@@ -54,4 +55,9 @@ pub(crate) fn model_in_path(path: &str) -> Option<String> {
         }
     };
     (name.len() <= MAX_MODEL_BYTES).then(|| name.to_owned())
+}
+
+/// Whether the path is one of Anthropic or Bedrock, which cache only the prompts that ask for it.
+pub(crate) fn caches_only_on_request(path: &str) -> bool {
+    path.ends_with("/messages") || path.contains("/model/")
 }

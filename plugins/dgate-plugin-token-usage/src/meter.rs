@@ -182,7 +182,9 @@ impl Meter {
         if !state.is_cancelled && !self.is_counted_further_in(state) {
             if self.has_used_model(state) {
                 self.charge_new_tokens(state);
-            } else if state.has_response && self.prompt.api != Api::Free {
+            } else if (state.has_response || self.prompt.has_begun())
+                && self.prompt.api != Api::Free
+            {
                 self.note_call(state, Accuracy::Uncounted);
             }
         }

@@ -1,16 +1,18 @@
 //! Measures a request while it is sent, for an estimate if the response does not tell its usage.
 
-use crate::api::{Api, model_in_path};
+use crate::api::{Api, caches_only_on_request, model_in_path};
 use crate::form::FormScanner;
 use crate::prefixes::Prefixes;
 use crate::scan::Scanner;
 use bytes::Bytes;
 use dgate_core::content::is_encoded;
 use dgate_core::{Body, BoxError, Request};
+use http::header::CONTENT_TYPE;
 use http_body::{Frame, SizeHint};
 use parking_lot::Mutex;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::{Context, Poll};
 
 /// Text is about this many times larger than its compressed form.
@@ -21,17 +23,22 @@ pub(crate) struct Prompt {
     sent: Arc<Mutex<Sent>>,
     pub(crate) api: Api,
     model_in_path: Option<String>,
+    caches_only_on_request: bool,
+    has_begun: Arc<AtomicBool>,
 }
 
 enum Sent {
     Json(Box<Scanner>),
     Form(FormScanner),
+    Media,
     Compressed { bytes: u64 },
 }
 
 impl Prompt {
     pub(crate) fn watch(req: &mut Request, api: Api, wants_prefixes: bool) -> Self {
-        let sent = if is_encoded(req.headers()) {
+        let sent = if api == Api::Unknown && is_media(req) {
+            Sent::Media
+        } else if is_encoded(req.headers()) {
             Sent::Compressed { bytes: 0 }
         } else if let Some(form) = FormScanner::from_headers(req.headers()) {
             Sent::Form(form)
@@ -41,16 +48,25 @@ impl Prompt {
             Sent::Json(scanner)
         };
         let sent = Arc::new(Mutex::new(sent));
+        let has_begun = Arc::<AtomicBool>::default();
         let inner = std::mem::take(req.body_mut());
         *req.body_mut() = Body::new(WatchedPrompt {
             inner,
             sent: sent.clone(),
+            has_begun: has_begun.clone(),
         });
         Self {
             sent,
             api,
+            has_begun,
+            caches_only_on_request: caches_only_on_request(req.uri().path()),
             model_in_path: model_in_path(req.uri().path()),
         }
+    }
+
+    /// Whether any of the body has been sent.
+    pub(crate) fn has_begun(&self) -> bool {
+        self.has_begun.load(Relaxed)
     }
 
     /// Whether the request alone shows that a model is asked to work.
@@ -60,7 +76,8 @@ impl Prompt {
         }
         let may_have_prompt = match &*self.sent.lock() {
             Sent::Json(scanner) => scanner.findings.has_prompt,
-            Sent::Form(_) => false,
+            Sent::Form(form) => form.text_bytes > 0,
+            Sent::Media => false,
             Sent::Compressed { .. } => true,
         };
         may_have_prompt || self.model().is_some()
@@ -74,7 +91,7 @@ impl Prompt {
         match &*self.sent.lock() {
             Sent::Json(scanner) => scanner.findings.model_name(),
             Sent::Form(form) => form.model.clone(),
-            Sent::Compressed { .. } => None,
+            Sent::Media | Sent::Compressed { .. } => None,
         }
     }
 
@@ -82,19 +99,34 @@ impl Prompt {
         match &*self.sent.lock() {
             Sent::Json(scanner) => scanner.findings.string_bytes,
             Sent::Form(form) => form.text_bytes,
+            Sent::Media => 0,
             Sent::Compressed { bytes } => bytes.saturating_mul(COMPRESSION_RATIO),
         }
     }
 
     pub(crate) fn take_prefixes(&self) -> Option<Box<Prefixes>> {
         match &mut *self.sent.lock() {
-            Sent::Json(scanner) => scanner.prefixes.take(),
+            Sent::Json(scanner)
+                if scanner.findings.asks_for_cache || !self.caches_only_on_request =>
+            {
+                scanner.prefixes.take()
+            }
             _ => None,
         }
     }
 }
 
+fn is_media(req: &Request) -> bool {
+    let media_type = req
+        .headers()
+        .get(CONTENT_TYPE)
+        .and_then(|value| value.to_str().ok());
+    let kind = media_type.unwrap_or_default().split('/').next();
+    matches!(kind, Some("audio" | "image" | "video"))
+}
+
 struct WatchedPrompt {
+    has_begun: Arc<AtomicBool>,
     inner: Body,
     sent: Arc<Mutex<Sent>>,
 }
@@ -111,9 +143,11 @@ impl http_body::Body for WatchedPrompt {
         if let Poll::Ready(Some(Ok(frame))) = &polled
             && let Some(chunk) = frame.data_ref()
         {
+            self.has_begun.store(true, Relaxed);
             match &mut *self.sent.lock() {
                 Sent::Json(scanner) => scanner.feed(chunk),
                 Sent::Form(form) => form.feed(chunk),
+                Sent::Media => {}
                 Sent::Compressed { bytes } => *bytes += chunk.len() as u64,
             }
         }

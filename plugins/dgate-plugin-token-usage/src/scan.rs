@@ -9,6 +9,8 @@ use crate::prefixes::Prefixes;
 const MAX_USAGE_BYTES: usize = 64 << 10;
 /// Only this much of a string is kept, so longer names of models are ignored.
 const MAX_NAME_BYTES: usize = 200;
+/// A longer string without words is taken for an encoded file, unless its member is known to have text.
+const MAX_WORD_BYTES: usize = 4096;
 
 /// The member that a value belongs to.
 #[derive(Clone, Copy, Default, PartialEq)]
@@ -84,6 +86,7 @@ pub(crate) struct Findings {
     pub(crate) has_choice: bool,
     pub(crate) has_error: bool,
     pub(crate) has_prompt: bool,
+    pub(crate) asks_for_cache: bool,
     pub(crate) has_finish_reason: bool,
     /// Whether the document starts with `[`, as `[DONE]` does.
     pub(crate) is_list: bool,
@@ -129,6 +132,7 @@ pub(crate) struct Scanner {
     string_size: usize,
     /// The number of `\uXXXX` in it.
     unicode_escapes: usize,
+    has_words: bool,
     /// While inside `usage`: the depth around it, and its bytes so far.
     usage_depth: Option<usize>,
     usage: Vec<u8>,
@@ -247,7 +251,9 @@ impl Scanner {
     fn add_to_string(&mut self, part: &[u8]) {
         self.string_size += part.len();
         // Base64 and URLs have no spaces.
-        if self.key == Key::Media && (memchr::memchr(b' ', part).is_some() || !part.is_ascii()) {
+        self.has_words =
+            self.has_words || memchr::memchr2(b' ', b'"', part).is_some() || !part.is_ascii();
+        if self.key == Key::Media && self.has_words {
             self.key = Key::Other;
         }
         if let Some(prefixes) = &mut self.prefixes
@@ -264,6 +270,8 @@ impl Scanner {
 
     fn end_key(&mut self) {
         self.key = Key::from_name(&self.string);
+        self.findings.asks_for_cache |=
+            matches!(&self.string[..], b"cache_control" | b"cachePoint");
         if self.depth == 1 {
             self.outer_key = self.key;
             self.findings.has_prompt |= self.key == Key::Prompt;
@@ -278,6 +286,7 @@ impl Scanner {
         self.string.clear();
         self.string_size = 0;
         self.unicode_escapes = 0;
+        self.has_words = false;
     }
 
     /// The size of the last string. The six bytes of an escape stand for at most three.
@@ -299,7 +308,10 @@ impl Scanner {
             Key::Text => self.findings.output_bytes += size,
             _ => {}
         }
-        if self.key != Key::Media {
+        let is_long_word =
+            self.string_size > MAX_WORD_BYTES && !self.has_words && self.unicode_escapes == 0;
+        let is_media = self.key == Key::Media || self.key == Key::Other && is_long_word;
+        if !is_media {
             self.findings.string_bytes += size;
         }
         self.clear_string();

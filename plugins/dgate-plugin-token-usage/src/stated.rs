@@ -141,6 +141,8 @@ pub(crate) type TokensByModel = BTreeMap<Option<String>, Tokens>;
 pub(crate) struct Stated {
     pub(crate) model: Option<String>,
     pub(crate) answer: Tokens,
+    /// Whether the total leaves no room for output, as with a reranker, which only repeats its documents.
+    pub(crate) is_only_input: bool,
     /// Anthropic's further steps: compactions, advisors, and models that have declined.
     pub(crate) other_steps: TokensByModel,
 }
@@ -158,6 +160,9 @@ impl Stated {
             return false;
         };
         let has_answer = self.answer.update(&usage);
+        self.is_only_input = !findings.has_choice
+            && number(&usage, OUTPUT).is_none()
+            && number(&usage, &["/total_tokens"]) == Some(self.answer.all_input());
         let has_steps = usage["iterations"]
             .as_array()
             .is_some_and(|steps| self.set_steps(steps));

@@ -140,7 +140,8 @@ impl Tally {
         let mut tokens = self.stated.other_steps.clone();
         let lacks_input = stated.all_input() == 0 && tokens.is_empty();
         let mut estimated = prompt.estimate(prompt.lost_attempts + u64::from(lacks_input));
-        let is_output_stated = self.has_final_usage() && (stated.output > 0 || !tokens.is_empty());
+        let is_output_stated = self.has_final_usage()
+            && (stated.output > 0 || self.stated.is_only_input || !tokens.is_empty());
         if !is_output_stated {
             let bytes = self.output_bytes + self.unfinished_output_bytes;
             let seen = bytes.div_ceil(BYTES_PER_TOKEN).max(self.events_with_output);

@@ -104,7 +104,7 @@ async fn images_and_escapes_do_not_inflate_an_estimate() {
     let image = "A".repeat(50_000);
     let text = "\\u8336".repeat(40);
     let body = format!(
-        r#"{{"prompt": "{text}", "images": ["{image}", "{image}"], "source": {{"bytes": "{image}"}}}}"#
+        r#"{{"prompt": "{text}", "images": ["{image}", "{image}"], "source": {{"document_url": "data:;base64,{image}"}}}}"#
     );
     let ctx = send(&stack, post("/unknown", body)).await;
     assert_eq!(logged(&ctx), ([30, 0, 0], true));
@@ -116,5 +116,17 @@ async fn a_call_that_cannot_be_estimated_is_marked() {
     for (path, mark) in [("/v1/batches", Some(json!(true))), ("/v1/files", None)] {
         let ctx = send(&stack, post(path, json!({"input_file_id": "file_1"}))).await;
         assert_eq!(ctx.log_field("tokens.uncounted"), mark);
+    }
+}
+
+#[tokio::test]
+async fn a_repeated_message_is_cached_only_if_it_asks_for_that() {
+    let prices = json!({"prices": {"*": {"input": 10, "cached": 1, "output": 10}}});
+    let stack = answering("{}").layer(plugin(prices));
+    for (member, is_cached) in [("metadata", false), ("cache_control", true)] {
+        let body = json!({"messages": ["tea ".repeat(5000)], member: {}});
+        send(&stack, post("/v1/messages", &body)).await;
+        let ([_, cached, _], _) = logged(&send(&stack, post("/v1/messages", &body)).await);
+        assert_eq!(cached > 0, is_cached);
     }
 }

@@ -220,3 +220,10 @@ async fn a_form_has_the_price_of_its_model_or_that_for_all() {
         assert_eq!(ctx.log_field("cost"), Some(json!(cost)));
     }
 }
+
+#[tokio::test]
+async fn the_documents_that_a_reranker_repeats_are_no_output() {
+    let body =
+        json!({"results": [{"document": {"text": "green tea"}}], "usage": {"total_tokens": 9}});
+    assert_counts("/v1/rerank", JSON, body.to_string(), ([9, 0, 0], false)).await;
+}
