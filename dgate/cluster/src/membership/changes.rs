@@ -285,7 +285,9 @@ impl Cluster {
     /// that it goes on with its log after a restart, and is ready even if there is no leader by then.
     async fn accept_stop(&self, id: u64) -> Result<(), MembershipOutcome> {
         if self.config.expect.is_some() && self.is_voter(id) {
-            self.poll_active_members().await;
+            // Machines are busy while many nodes stop. A late answer must not look like a lost majority or successor.
+            self.poll_active_members_for(self.timeouts.poll_timeout)
+                .await;
             let _turn = self.turn_as_leader().await?;
             self.release_vote(id).await?;
         }

@@ -95,9 +95,18 @@ impl Cluster {
 
     /// Asks all other active members for their status, while somebody waits for the result.
     pub(crate) async fn poll_active_members(&self) -> BTreeMap<u64, PeerView> {
+        self.poll_active_members_for(Duration::ZERO).await
+    }
+
+    /// Asks all other active members for their status, and gives each at least `min_timeout`.
+    pub(crate) async fn poll_active_members_for(
+        &self,
+        min_timeout: Duration,
+    ) -> BTreeMap<u64, PeerView> {
         let mut requests = Vec::new();
         for (id, to) in self.other_active_members() {
-            requests.push(self.ask_status(id, to, self.statuses.report_timeout(id)));
+            let time_limit = min_timeout.max(self.statuses.report_timeout(id));
+            requests.push(self.ask_status(id, to, time_limit));
         }
         let answers = join_all(requests).await;
         self.statuses.keep_only(&self.watched_members());

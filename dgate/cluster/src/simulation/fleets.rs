@@ -178,6 +178,20 @@ fn stops_among_crashes_and_lost_messages_lose_no_write() {
 }
 
 #[test]
+fn a_learner_that_is_busy_for_a_moment_still_takes_the_vote() {
+    each(2, || async {
+        let world = grown_to(4).await;
+        scheduler::pause(4);
+        let resume = async {
+            sleep(Duration::from_millis(500)).await;
+            scheduler::resume(4);
+        };
+        futures_util::future::join(world.stop(world::leader().unwrap() % 3 + 1), resume).await;
+        assert!(voters().contains(&4));
+    });
+}
+
+#[test]
 fn a_voter_keeps_its_vote_until_a_learner_is_ready() {
     each(2, || async {
         let world = grown_to(4).await;
