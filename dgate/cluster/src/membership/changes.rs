@@ -295,7 +295,12 @@ impl Cluster {
         let Some(member) = members.get_node(&id) else {
             return Ok(());
         };
-        if member.stopped || members.has_voter(id) {
+        // A voter of an earlier release may lead when the node returns, and could not remove the mark.
+        let mut voters = members
+            .voter_ids()
+            .filter_map(|voter| self.statuses.get(voter)?.status);
+        let has_earlier_release = voters.any(|status| status.has_asker.is_none());
+        if member.stopped || members.has_voter(id) || has_earlier_release {
             return Ok(());
         }
         let before = Some(member.clone());

@@ -29,7 +29,7 @@ pub(crate) fn order(member: &Member) -> (bool, usize, &str, usize, &str) {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Health {
     Current,
-    /// It is current, but its answers take longer than a heartbeat.
+    /// It is current, but its answers take longer than a heartbeat, so openraft does not count them.
     Distant,
     Behind,
     /// It stops, or has not worked for a short time.
@@ -61,10 +61,11 @@ impl MemberState {
     /// The lowest ranks vote. `None` for a learner that cannot take a vote.
     fn rank(&self) -> Option<u8> {
         match (self.votes, self.health) {
+            // Only a near learner replaces these: a vote returns from another region, and no restart moves it there.
+            (true, Health::Distant | Health::Stopped) => Some(2),
             (true, health) if health <= Health::Away => Some(0),
             (false, Health::Current) => Some(1),
-            // A restart must not move a vote to another region.
-            (true, Health::Stopped) => Some(2),
+
             (false, Health::Distant) => Some(3),
             // Without a successor, a dead voter stays. It may return, and fewer voters would tolerate no more failures.
             (true, _) => Some(4),
@@ -93,24 +94,14 @@ fn plan(expect: usize, leader: u64, member_states: &[MemberState]) -> Option<Ste
     (!gone.is_empty()).then_some(Step::Drop(gone))
 }
 
-/// The voters after `id` has stopped, if a learner can take its vote. A distant one does so only to keep the majority.
+/// The voters after `id` has stopped, if a near learner can take its vote.
 fn plan_without(id: u64, member_states: &[MemberState]) -> Option<Step> {
     let (mut voters, learners): (Vec<&MemberState>, Vec<_>) =
         member_states.iter().partition(|state| state.votes);
     let position = voters.iter().position(|state| state.id == id)?;
-    let working = voters
-        .iter()
-        .filter(|state| state.id != id && state.health < Health::Away);
-    let worst_accepted = if 2 * working.count() > voters.len() {
-        Health::Current
-    } else {
-        Health::Distant
-    };
-    let successor = learners.into_iter().min_by_key(|state| state.health)?;
-    if successor.health > worst_accepted {
-        return None;
-    }
-    voters[position] = successor;
+    voters[position] = learners
+        .into_iter()
+        .find(|state| state.health == Health::Current)?;
     Some(Step::Voters(voters.iter().map(|state| state.id).collect()))
 }
 
@@ -173,8 +164,7 @@ impl Cluster {
                 (None, Some(_)) if !was_stopping && !members.is_stopped(id) => {
                     if !self.has_caught_up(id) {
                         Health::Behind
-                    } else if known.and_then(|seen| seen.round_trip) > Some(self.timeouts.heartbeat)
-                    {
+                    } else if known.and_then(|seen| seen.distance) > Some(self.timeouts.heartbeat) {
                         Health::Distant
                     } else {
                         Health::Current
@@ -267,6 +257,8 @@ mod tests {
             ("CCCdgg", Some(Step::Drop([5, 6].into()))),
             ("CCSc", voters([1, 2, 4])),
             ("CCSf", None),
+            ("CCFf", None),
+            ("CCFc", voters([1, 2, 4])),
             ("CCDf", voters([1, 2, 4])),
             ("CCDfc", voters([1, 2, 5])),
             ("CCDu", None),
@@ -283,7 +275,7 @@ mod tests {
     fn a_node_that_stops_gives_its_vote_to_a_ready_learner() {
         assert_eq!(plan_without(3, &member_states("CCAfc")), voters([1, 2, 5]));
         assert_eq!(plan_without(3, &member_states("CCAfub")), None);
-        assert_eq!(plan_without(3, &member_states("CAAf")), voters([1, 2, 4]));
+        assert_eq!(plan_without(3, &member_states("CAAf")), None);
         assert_eq!(plan_without(3, &member_states("CAAac")), voters([1, 2, 5]));
         assert_eq!(plan_without(3, &member_states("CAAab")), None);
         assert_eq!(plan_without(4, &member_states("CAAac")), None);

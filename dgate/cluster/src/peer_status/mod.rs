@@ -26,7 +26,9 @@ pub(crate) struct PeerView {
     /// Since when it does not answer, or cannot write its log.
     pub(crate) failing_since: Option<Instant>,
     /// The usual time for an answer.
-    pub(crate) round_trip: Option<Duration>,
+    round_trip: Option<Duration>,
+    /// The shortest time for an answer from its present address. It tells a distant node from a busy one.
+    pub(crate) distance: Option<Duration>,
     clock: Option<PeerClock>,
 }
 
@@ -48,6 +50,13 @@ impl PeerView {
             Some(usual) if usual < time => (7 * usual + time) / 8,
             _ => time,
         });
+        let has_moved = self
+            .status
+            .as_ref()
+            .is_some_and(|last| last.member.address != status.member.address);
+        if has_moved || self.distance.is_none_or(|shortest| time < shortest) {
+            self.distance = Some(time);
+        }
         self.status = Some(Arc::new(status));
     }
 
