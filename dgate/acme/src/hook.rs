@@ -33,10 +33,10 @@ pub(super) fn is_needed(name: &str) -> bool {
     name.starts_with("*.")
 }
 
-/// Calls of a program or a module do not overlap, also across a reload, because they may rewrite a whole zone.
-static OWN_HOOK_CALLS: Semaphore = Semaphore::const_new(1);
+/// The turn that all records of a program or a module share. So its calls do not overlap.
+const OWN_HOOK_TURN: &str = "own hook";
 /// Each call of a built-in provider has a JavaScript engine, and the APIs limit their requests.
-static PROVIDER_CALLS: Semaphore = Semaphore::const_new(4);
+static CALLS: Semaphore = Semaphore::const_new(4);
 
 /// The DNS record of a challenge. It is removed even if its order is cancelled.
 pub(super) struct Record(Option<ActiveRecord>);
@@ -61,14 +61,6 @@ fn provider(acme: &Acme) -> Option<&Provider> {
     }
 }
 
-/// The last two labels of a name.
-fn second_level_domain(name: &str) -> &str {
-    match name.rmatch_indices('.').nth(1) {
-        Some((dot, _)) => &name[dot + 1..],
-        None => name,
-    }
-}
-
 impl Record {
     /// Waits until the previous record under the same DNS name is removed.
     pub(super) async fn new(acme: &Arc<Acme>, name: &str, value: String) -> Result<Self, Failure> {
@@ -79,8 +71,8 @@ impl Record {
             record_name = target.map_err(Failure::refused)?;
             turns::take(&record_name).await
         } else {
-            // Some services for dynamic DNS have one value for a domain and all names below it.
-            turns::take(second_level_domain(domain)).await
+            // The hook may follow aliases to one record, or rewrite a whole zone.
+            turns::take(OWN_HOOK_TURN).await
         };
         Ok(Self(Some(ActiveRecord {
             acme: acme.clone(),
@@ -181,11 +173,7 @@ impl Drop for ProcessGroup {
 
 /// `action` is `present` or `cleanup`.
 async fn call(acme: &Acme, action: &'static str, record: &str, value: &str) -> Result<(), Failure> {
-    let calls = match provider(acme) {
-        Some(_) => &PROVIDER_CALLS,
-        None => &OWN_HOOK_CALLS,
-    };
-    let _permit = calls.acquire().await;
+    let _permit = CALLS.acquire().await;
     // Programs and modules do not tell an outage from a refusal, and another try costs no validation.
     let outage = |reason: String| Failure::new(FailureKind::HookOutage, reason);
     let work = async {

@@ -8,8 +8,8 @@ use dgate_model::tls::CertificateFacts;
 use std::sync::Arc;
 use time::{Duration, OffsetDateTime};
 
-/// The first and the longest pause after a refusal. An attempt has up to three validations. Let's Encrypt allows five
-/// failed ones at once, and then one every 12 minutes.
+/// The first and the longest pause after a refusal. An attempt has up to three validations, or five after a stale
+/// DNS record. Let's Encrypt allows five failed ones at once, and then one every 12 minutes.
 const AFTER_REFUSAL: (Duration, Duration) = (Duration::minutes(20), Duration::DAY);
 /// The same for an authority that does not respond, and for a hook that fails.
 const AFTER_OUTAGE: (Duration, Duration) = (Duration::seconds(5), Duration::HOUR);
@@ -183,11 +183,13 @@ impl RenewalPlan {
         let retry_at = failure.retry_after.map(|at| at.min(now + LONGEST_WAIT));
         let seconds_rounded_up =
             |at: OffsetDateTime| at.unix_timestamp() + i64::from(at.nanosecond() > 0);
+        // The time of a DNS provider must not outlast a change of the hook.
+        let asked_at = retry_at.filter(|_| !failure.is_dns_interrupted);
         FailedOrder {
             error,
             next_try: retry_at.unwrap_or(now).max(scheduled),
             only_dns_until,
-            asked: retry_at.map(|at| (directory.to_owned(), seconds_rounded_up(at))),
+            asked: asked_at.map(|at| (directory.to_owned(), seconds_rounded_up(at))),
             unproven: if is_unproven {
                 [unproven[1], now.unix_timestamp()]
             } else {
