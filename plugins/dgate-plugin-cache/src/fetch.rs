@@ -390,6 +390,10 @@ impl Fetch {
                 vary.push(name);
             }
         }
+        // Beside an added credential, a module may name its user in a cookie that `bypass.cookies` does not list.
+        if reuse.audience < cacheable.sender && self.next.route_may_have_login() {
+            vary.push(header::COOKIE);
+        }
         vary.extend(cacheable.stand_in(reuse.audience, &self.next));
         // This widens it only for credentials of the gateway, which the stand-in puts into the key.
         reuse.audience = reuse.audience.max(cacheable.sender);
