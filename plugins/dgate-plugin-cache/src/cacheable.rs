@@ -13,7 +13,7 @@ use crate::store::Store;
 use crate::vary::{CacheKey, Seed};
 use dgate_core::consumer::{ConsumerStamp, Consumers};
 use dgate_core::content::{Encodings, FromFiles};
-use dgate_core::exchange::{CacheResult, DerivedCredential};
+use dgate_core::exchange::{CacheResult, CredentialSource};
 use dgate_core::pipeline::HandlerCourse;
 use dgate_core::placeholder::replaced_uri;
 use dgate_core::{Body, BoxError, Exchange, Request, Response, Setup};
@@ -196,12 +196,12 @@ impl CacheableRequest {
         }
     }
 
-    /// Sets [`Self::client`] to the sender before all plugins, unless they have found a credential of that client.
+    /// Sets [`Self::client`] to the sender before all plugins, if they have added a fixed credential and found none of that client.
     pub(crate) fn discount_added_credentials(&mut self, before_plugins: SenderKind) {
         if before_plugins == self.sender || self.ctx.is_personal() {
             return;
         }
-        if self.ctx.vars().get::<DerivedCredential>().is_none() {
+        if self.ctx.vars().get::<CredentialSource>() == Some(&CredentialSource::Configuration) {
             self.client = before_plugins;
         }
     }

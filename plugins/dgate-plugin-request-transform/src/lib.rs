@@ -34,7 +34,7 @@ pub use keep::Kept;
 pub use method::NewMethod;
 
 use dgate_core::body::patient;
-use dgate_core::exchange::DerivedCredential;
+use dgate_core::exchange::CredentialSource;
 use dgate_core::layer::body_limit;
 use dgate_core::plugin::{CacheRole, Fact};
 use dgate_core::transform::{BodyTransform, HeaderOperations, JsonOperations};
@@ -160,7 +160,7 @@ pub struct RequestTransform {
     offers_websocket: bool,
     /// Whether the value is the operator's. The upstream does not get that of a client.
     sets_proxy_authorization: bool,
-    derives_credential: bool,
+    credential_source: Option<CredentialSource>,
     body: BodyTransform,
 }
 
@@ -202,7 +202,7 @@ impl Plugin for RequestTransform {
         Ok(Self {
             sets_proxy_authorization: set_names
                 .any(|name| name.eq_ignore_ascii_case("proxy-authorization")),
-            derives_credential: role::derives_credential(&config),
+            credential_source: role::credential_source(&config),
             method: config.method,
             filter,
             other_spellings,
@@ -242,8 +242,12 @@ impl Plugin for RequestTransform {
         if self.sets_proxy_authorization {
             ctx.vars().insert(PassProxyAuthorization);
         }
-        if self.derives_credential {
-            ctx.vars().insert(DerivedCredential);
+        if let Some(source) = self.credential_source {
+            let mut vars = ctx.vars();
+            // The credential that an earlier transform has taken from the request may still be there.
+            if vars.get::<CredentialSource>() != Some(&CredentialSource::Request) {
+                vars.insert(source);
+            }
         }
         if self.offers_websocket && !ctx.wants_upgrade() {
             offer_websocket(ctx, &mut head.headers);

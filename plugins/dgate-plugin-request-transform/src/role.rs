@@ -2,6 +2,7 @@
 
 use crate::RequestTransformConfig;
 use crate::keep::ALWAYS_ALLOWED;
+use dgate_core::exchange::CredentialSource;
 use dgate_core::placeholder::{Escape, Template};
 use dgate_core::plugin::{Behavior, Effect, Fact};
 use dgate_core::transform::Operations;
@@ -105,23 +106,27 @@ fn declare_part(
     }
 }
 
-/// Whether a header with credentials gets its value from the request, by `rename` or by a placeholder.
-pub(crate) fn derives_credential(config: &RequestTransformConfig) -> bool {
+/// Where the headers with credentials get their values. `None` if the plugin writes none of them.
+pub(crate) fn credential_source(config: &RequestTransformConfig) -> Option<CredentialSource> {
     if config
         .rename
         .headers
         .values()
         .any(|name| is_credential(name))
     {
-        return true;
+        return Some(CredentialSource::Request);
     }
-    if !config.placeholders {
-        return false;
-    }
-    [&config.replace, &config.set, &config.add, &config.append]
+    let written = [&config.replace, &config.set, &config.add, &config.append]
         .into_iter()
-        .flat_map(|values| &values.headers)
-        .any(|(name, text)| is_credential(name) && effect_of_placeholders(text).is_some())
+        .flat_map(|values| &values.headers);
+    let mut source = None;
+    for (_, text) in written.filter(|(name, _)| is_credential(name)) {
+        if config.placeholders && effect_of_placeholders(text).is_some() {
+            return Some(CredentialSource::Request);
+        }
+        source = Some(CredentialSource::Configuration);
+    }
+    source
 }
 
 fn is_credential(header: &str) -> bool {

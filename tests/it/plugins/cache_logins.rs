@@ -616,20 +616,35 @@ async fn a_credential_that_a_transform_takes_from_the_request_is_that_of_the_cli
 }
 
 #[tokio::test]
-async fn each_credential_that_a_module_adds_has_responses_of_its_own() {
-    let source = "export default { fetch(request, env, ctx) {
-        if (request.headers.has('x-personal')) ctx.setPersonal();
-        const user = request.headers.get('x-key');
-        return ctx.next(new Request(request.url, { headers: user ? { authorization: user } : {} }));
-    } }";
+async fn a_credential_that_a_module_adds_is_that_of_the_client() {
+    let source = "export function requestModifier({ request }) {
+        request.headers.set('authorization', request.headers.get('x-key'));
+    }";
     site(json!([cache()]), &[source])
         .responds(json!([
-            ["GET /", 200, {"n": "1"}],
+            ["GET /\nX-Key: ann", 200, {"n": "1"}],
             ["GET /\nX-Key: ann", 200, {"n": "2"}],
-            ["GET /\nX-Key: bob", 200, {"n": "3"}],
-            ["GET /\nX-Key: ann", 200, {"n": "2"}],
-            ["GET /\nX-Key: ann\nX-Personal: 1", 200, {"n": "4"}],
-            ["GET /", 200, {"n": "1"}],
         ]))
         .await;
+}
+
+#[tokio::test]
+async fn users_that_a_module_names_beside_a_fixed_credential_share_no_response() {
+    let fixed = transform(json!({"set": {"headers": {"Authorization": "Bearer gateway"}}}));
+    let mut cache = cache();
+    cache["config"]["bypass"] = json!({"cookies": ["admin"]});
+    for header in ["cookie", "authorization"] {
+        let source = format!(
+            "export function requestModifier({{ request }}) {{
+                request.headers.set('{header}', 'user=' + request.headers.get('x-key'));
+                request.headers.delete('x-key');
+            }}"
+        );
+        site(json!([fixed, cache]), &[&source])
+            .responds(json!([
+                ["GET /\nX-Key: ann", 200, {"n": "1"}],
+                ["GET /\nX-Key: bob", 200, {"n": "2"}],
+            ]))
+            .await;
+    }
 }

@@ -65,9 +65,15 @@ pub struct ResponseDeadline {
 #[derive(Clone, Debug, Default)]
 pub struct DroppedParameters(pub BTreeSet<String>);
 
-/// In [`Exchange::vars`]: a plugin makes a credential for the upstream from the request, so it counts as the client's own.
-#[derive(Clone, Copy, Debug)]
-pub struct DerivedCredential;
+/// In [`Exchange::vars`]: where a plugin has got the credential that it gives the upstream. Without this value, an added
+/// credential counts as the client's own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CredentialSource {
+    /// It is the same for all clients.
+    Configuration,
+    /// It is made from the request, so it is the client's own.
+    Request,
+}
 
 impl Exchange {
     /// Tells a cache further out that a query parameter has no effect on the response, so that its key can leave it out.

@@ -29,7 +29,7 @@ pub use address::PublicAddress;
 #[doc(hidden)]
 pub use cache_scope::{CacheScope, Miss, MissEnd};
 #[doc(hidden)]
-pub use caching::{CacheResult, DerivedCredential, DroppedParameters, Fallbacks, ResponseDeadline};
+pub use caching::{CacheResult, CredentialSource, DroppedParameters, Fallbacks, ResponseDeadline};
 #[doc(hidden)]
 pub use choice::ServiceChoice;
 pub use client::{Client, ClientCert, ClientTls};
