@@ -28,6 +28,16 @@ fn site(plugins: Value) -> Site {
                 .body(bytes::Bytes::new())
                 .unwrap();
         }
+        if req
+            .header("range")
+            .is_some_and(|ranges| ranges.contains(','))
+        {
+            return response
+                .status(StatusCode::PARTIAL_CONTENT)
+                .header("content-type", "multipart/byteranges; boundary=b")
+                .body("parts".into())
+                .unwrap();
+        }
         let media_type = match req.path() {
             "/" => "application/json",
             _ => "video/mp4",
@@ -133,6 +143,16 @@ async fn only_changed_bodies_lose_their_ranges() {
             ]))
             .await;
     }
+}
+
+#[tokio::test]
+async fn several_ranges_pass_only_for_other_types() {
+    site(json!([replacing("rum")]))
+        .responds(json!([
+            ["GET /\nRange: bytes=0-1,6-8", 200, {"body": r#"{"a":"rum"}"#}],
+            ["GET /film\nRange: bytes=0-1,6-8", 206, {"body": "parts"}],
+        ]))
+        .await;
 }
 
 #[tokio::test]

@@ -37,6 +37,11 @@ fn ask_for_all(headers: &mut HeaderMap) {
     }
 }
 
+fn has_several_ranges(response: &Response) -> bool {
+    response.status() == StatusCode::PARTIAL_CONTENT
+        && !response.headers().contains_key(CONTENT_RANGE)
+}
+
 struct WholeBody<F> {
     is_changed: F,
 }
@@ -46,7 +51,7 @@ impl<F: Fn(&Response) -> bool> WholeBody<F> {
         match response.status() {
             // Neither this status nor a response with several ranges has the type of the whole body.
             StatusCode::RANGE_NOT_SATISFIABLE => true,
-            StatusCode::PARTIAL_CONTENT if !response.headers().contains_key(CONTENT_RANGE) => true,
+            _ if has_several_ranges(response) => true,
             StatusCode::PARTIAL_CONTENT | StatusCode::NOT_MODIFIED => (self.is_changed)(response),
             _ => false,
         }
@@ -63,7 +68,7 @@ impl<F: Fn(&Response) -> bool + Send + Sync + 'static> Handler for WholeBody<F> 
             return next.run(Request::from_parts(head_for_all, body));
         }
         Box::pin(async move {
-            let first = next.run(Request::from_parts(head, body)).await?;
+            let first = next.run(Request::from_parts(head.clone(), body)).await?;
             if !self.may_be_wrong(&first) {
                 return Ok(first);
             }
@@ -71,7 +76,13 @@ impl<F: Fn(&Response) -> bool + Send + Sync + 'static> Handler for WholeBody<F> 
             let whole = next
                 .run(Request::from_parts(head_for_all, Body::empty()))
                 .await?;
-            if first.status() == StatusCode::PARTIAL_CONTENT || (self.is_changed)(&whole) {
+            let is_changed = (self.is_changed)(&whole);
+            if has_several_ranges(&first) && whole.status() == StatusCode::OK && !is_changed {
+                // The ranges were right after all, and the whole body may be a large file.
+                drop(whole);
+                return next.run(Request::from_parts(head, Body::empty())).await;
+            }
+            if first.status() == StatusCode::PARTIAL_CONTENT || is_changed {
                 return Ok(whole);
             }
             Ok(first)

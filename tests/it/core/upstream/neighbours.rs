@@ -97,6 +97,13 @@ async fn trailers_never_go_over_a_shared_connection() {
 }
 
 #[tokio::test]
+async fn a_request_without_neighbours_keeps_unannounced_trailers() {
+    let origin = origin();
+    ok(&h2c(origin.url()), with_trailer()).await;
+    assert!(origin.requests().pop().unwrap().trailers.is_some());
+}
+
+#[tokio::test]
 async fn a_request_that_ends_its_connection_is_sent_once() {
     const ENHANCE_YOUR_CALM: u8 = 0xb;
     for last_stream in [0, 1] {

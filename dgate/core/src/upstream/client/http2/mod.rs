@@ -317,6 +317,30 @@ struct Usage {
     unfinished: AtomicUsize,
     /// Whether the connection only finishes the requests that it has.
     is_retired: AtomicBool,
+    /// Whether the log has said that a request has lost its trailers.
+    has_dropped_trailers: AtomicBool,
+}
+
+impl Usage {
+    /// Keeps further requests away from a request that is about to send trailers. Returns false if it has neighbours already.
+    #[cold]
+    fn reserve_for_trailers(&self) -> bool {
+        match self.streams.load(Relaxed) {
+            ALL_STREAMS => true,
+            1 => {
+                self.is_retired.store(true, Relaxed);
+                true
+            }
+            _ => {
+                if !self.has_dropped_trailers.swap(true, Relaxed) {
+                    tracing::warn!(
+                        "the trailers of a request were dropped, because it shares its HTTP/2 connection: its client must list them in the header Trailer"
+                    );
+                }
+                false
+            }
+        }
+    }
 }
 
 impl Connection {

@@ -4,9 +4,9 @@
 //! bidirectional stream, is sent by another task that ends with the response. A client that does not read the response
 //! therefore does not block its own upload. After a 2xx response, the task [finishes the upload](early).
 
-use super::Slot;
 use super::replay::KeptData;
 use super::sharing::{Sharing, header_list_size};
+use super::{Slot, Usage};
 use crate::body::{Body, BoxError, Request};
 use crate::error::{Error, ErrorKind};
 use crate::upstream::client::early::{self, HeldResponseEnd, ResponseEndGuard, Unsent};
@@ -48,7 +48,7 @@ pub(in crate::upstream::client) async fn send(
     };
     slot.is_unfinished = true;
     let mut upload = Upload {
-        sharing: slot.sharing,
+        connection: slot.connection.used.clone(),
         body,
         ended,
         stream,
@@ -215,7 +215,7 @@ fn failure(cause: h2::Error, is_rejection: bool) -> Error {
 
 /// A request body that is being sent.
 struct Upload {
-    sharing: Sharing,
+    connection: Arc<Usage>,
     body: Body,
     ended: bool,
     stream: SendStream<Bytes>,
@@ -304,7 +304,7 @@ impl Upload {
                 self.next = Some(data);
             }
             // Nothing has announced these trailers, and they could end the connection for all its requests.
-            Err(_) if self.sharing == Sharing::Shared => {}
+            Err(_) if !self.connection.reserve_for_trailers() => {}
             Err(frame) => {
                 if let Ok(mut trailers) = frame.into_trailers() {
                     // A hook may have made them. h2 would refuse them, and the upstream would wait for the end.
