@@ -4,7 +4,7 @@ use dgate_core::metrics::RouteMetrics;
 use dgate_tests::client::{DEADLINE, ask, exchange, get, poll_until};
 use dgate_tests::gateway::{call, proxy_to};
 use dgate_tests::process::{Place, Process};
-use dgate_tests::upstream::{ClosedPort, RawUpstream, TestUpstream};
+use dgate_tests::upstream::{ClosedPort, RawUpstream, RecordedRequest, TestUpstream};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::Read;
@@ -512,4 +512,29 @@ fn very_many_series_make_the_log_name_the_limit_once() {
         let text = std::fs::read_to_string(log.path()).unwrap();
         assert_eq!(text.matches("metrics.max_routes").count(), warnings);
     }
+}
+
+#[tokio::test]
+async fn the_tokens_of_summed_routes_count_once() {
+    let upstream = TestUpstream::with(|_: RecordedRequest| async {
+        let body = r#"{"model":"m","usage":{"prompt_tokens":3,"completion_tokens":4}}"#;
+        let response = http::Response::builder().header("content-type", "application/json");
+        response.body(bytes::Bytes::from(body)).unwrap()
+    });
+    let process = Process::start(json!({"metrics": {"max_routes": 0}, "resources": {
+        "services": [{"name": "s", "urls": [upstream.url()]}],
+        "routes": numbered_routes(2, &json!({"service": "s", "plugins": [{"name": "token-usage"}]})),
+    }}));
+    for (path, tokens) in [("/r0", 7.0), ("/r1", 14.0), ("/r0", 21.0)] {
+        call(
+            process.addr(),
+            "POST",
+            path,
+            &[],
+            Some(json!({"model": "m"})),
+        )
+        .await;
+        reaches(&process, "dgate_tokens_total", &["(other)"], Some(tokens)).await;
+    }
+    reaches(&process, "dgate_token_calls_total", &[], Some(3.0)).await;
 }

@@ -114,6 +114,7 @@ proxy:
 {{- list
   (pick $config "node" "storage" "cluster" "counters")
   (pick ($config.log | default dict) "format")
+  (pick ($config.metrics | default dict) "max_routes")
   (pick $config.admin "listen" "status_listen" "tls")
   (pick $config.proxy "listen" "workers" "socket_mode")
   (pick ($config.proxy.tls | default dict) "listen" "self_signed" "http3")

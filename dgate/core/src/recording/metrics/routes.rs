@@ -25,6 +25,7 @@ const _: () = assert!(KINDS <= u64::BITS as usize);
 static ROUTES: Family<Route> = Family::new();
 
 /// The tokens of all routes beyond `metrics.max_routes`. They stay when such a route is deleted, so the sum never falls.
+/// Only scrapes take this lock.
 static SUMMED_TOKENS: LazyLock<Mutex<RouteTokens>> = LazyLock::new(Mutex::default);
 
 static UNROUTED: LazyLock<RouteMetrics> = LazyLock::new(|| {
@@ -66,6 +67,8 @@ struct Handles {
     too_large: OnceLock<Counter>,
     no_budget: OnceLock<Counter>,
     tokens: OnceLock<Box<Mutex<RouteTokens>>>,
+    /// The tokens of a summed route since the last scrape.
+    unsummed_tokens: OnceLock<Box<Mutex<RouteTokens>>>,
 }
 
 /// A route with one service.
@@ -173,16 +176,16 @@ impl RouteMetrics {
     pub fn add_tokens(&self, consumer: Option<&str>, model: Option<&str>, usage: TokenUsage) {
         let tokens = self.0.route.handles().tokens.get_or_init(Box::default);
         tokens.lock().add(consumer, model, usage);
-        if self.0.route.is_summed() {
-            SUMMED_TOKENS.lock().add(None, model, usage);
+        if let Some(unsummed) = self.0.route.unsummed_tokens() {
+            unsummed.lock().add(None, model, usage);
         }
     }
 
     /// Counts a call of a model as `exact`, `estimated` or `uncounted`. Returns whether it is the first such call of the route.
     #[doc(hidden)]
     pub fn add_model_call(&self, accuracy: &'static str) -> bool {
-        if self.0.route.is_summed() {
-            SUMMED_TOKENS.lock().add_call(accuracy);
+        if let Some(unsummed) = self.0.route.unsummed_tokens() {
+            unsummed.lock().add_call(accuracy);
         }
         let tokens = self.0.route.handles().tokens.get_or_init(Box::default);
         tokens.lock().add_call(accuracy) == 1
@@ -242,6 +245,14 @@ impl Route {
 
     fn tokens(&self) -> Option<&Mutex<RouteTokens>> {
         Some(self.handles.get()?.tokens.get()?)
+    }
+
+    /// `None` if the route has its own series.
+    fn unsummed_tokens(&self) -> Option<&Mutex<RouteTokens>> {
+        if !self.is_summed() {
+            return None;
+        }
+        Some(self.handles().unsummed_tokens.get_or_init(Box::default))
     }
 
     fn has_answered(&self) -> bool {
@@ -406,7 +417,7 @@ pub fn exemplars() -> Vec<(Vec<Label>, Vec<Exemplar>)> {
     let used = ROUTES
         .live_values()
         .into_iter()
-        .filter(|route| route.has_answered());
+        .filter(|route| route.has_answered() && !route.is_summed());
     used.map(|route| (route.labels([]), route.handles().exemplars.read()))
         .collect()
 }
@@ -416,7 +427,9 @@ pub fn exported_exemplars() -> Vec<(Vec<Label>, Vec<Exemplar>)> {
     let mut all = Vec::new();
     for route in ROUTES.live_values() {
         let handles = route.handles.get();
-        if let Some(exported) = handles.and_then(|handles| handles.exported.get()) {
+        if let Some(exported) = handles.and_then(|handles| handles.exported.get())
+            && !route.is_summed()
+        {
             all.extend(exported.exemplars());
         }
     }
@@ -432,9 +445,13 @@ impl std::fmt::Debug for RouteMetrics {
 
 fn publish_tokens() {
     for route in ROUTES.live_values() {
-        if let Some(tokens) = route.tokens()
-            && !route.is_summed()
-        {
+        let Some(tokens) = route.tokens() else {
+            continue;
+        };
+        if let Some(unsummed) = route.unsummed_tokens() {
+            let recent = std::mem::take(&mut *unsummed.lock());
+            SUMMED_TOKENS.lock().add_totals(&recent);
+        } else {
             tokens.lock().publish(&route.labels([]));
         }
     }

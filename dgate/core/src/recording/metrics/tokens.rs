@@ -95,6 +95,16 @@ impl RouteTokens {
         *self.by_consumer.entry(row).or_default() += usage;
     }
 
+    /// Adds the sums of another route, without its consumers.
+    pub(super) fn add_totals(&mut self, other: &Self) {
+        for (model, usage) in &other.by_model {
+            self.add(None, Some(model), *usage);
+        }
+        for (accuracy, calls) in &other.calls_by_accuracy {
+            *self.calls_by_accuracy.entry(*accuracy).or_default() += calls;
+        }
+    }
+
     pub(super) fn rows(&self, namespace: &str) -> impl Iterator<Item = ConsumerUsage> {
         self.by_consumer
             .iter()
