@@ -85,9 +85,9 @@ mod write;
 
 pub use membership::changes::MembersError;
 pub use node::Node;
-pub use peer_status::AdminAccess;
 pub use recovery::{MemberCondition, Recovery};
 pub use running::Running;
+pub use wire::AdminAccess;
 pub use wire::MembershipChange;
 
 use dgate_control::Control;

@@ -1,7 +1,6 @@
 //! Messages between nodes: an HTTP/2 request with frames, each with its length in four bytes. The first frame is a head in
 //! JSON, and the others are texts as they are stored, such as commands.
 
-use super::AdminAccess;
 use super::types::{
     Ballot, ClusterOrigin, EntryHead, LogEntry, LogPosition, Member, Types, is_default,
 };
@@ -370,6 +369,18 @@ pub(crate) struct NodeStatus {
     /// The warning about open Admin APIs. Only a leader sends it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) admin_warning: Option<String>,
+}
+
+/// Who can use the Admin API of a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum AdminAccess {
+    Open,
+    Authenticated,
+    /// The node has no Admin API, or its release does not say.
+    #[default]
+    #[serde(other)]
+    Unknown,
 }
 
 impl NodeStatus {

@@ -2,25 +2,12 @@
 //! so the weakest Admin API decides.
 
 use super::{PeerStatuses, PeerView};
-use crate::wire::NodeStatus;
-use serde::{Deserialize, Serialize};
+use crate::wire::{AdminAccess, NodeStatus};
 
 const LOG_TARGET: &str = "dgate::cluster::admin_access";
 
 /// Maximum number of nodes that the warning names.
 const MAX_NAMED: usize = 3;
-
-/// Who can use the Admin API of a node.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum AdminAccess {
-    Open,
-    Authenticated,
-    /// The node has no Admin API, or its release does not say.
-    #[default]
-    #[serde(other)]
-    Unknown,
-}
 
 fn warning(nodes: &[&NodeStatus]) -> Option<String> {
     let mut open: Vec<_> = nodes

@@ -4,8 +4,6 @@
 mod admin_access;
 mod polling;
 
-pub use admin_access::AdminAccess;
-
 use crate::clock::PeerClock;
 use crate::times::{POLL_INTERVAL, Timeouts};
 use crate::wire::NodeStatus;
