@@ -129,6 +129,9 @@ impl Meter {
     pub(crate) fn accept(&self, headers: &HeaderMap, reader: Reader) {
         let state = &mut *self.state.lock();
         state.has_response = true;
+        if matches!(reader, Reader::Documents(_)) {
+            state.tally.expect_document();
+        }
         state.reader = reader;
         state.tally.add_headers(headers);
         state.sent.lost_attempts += self.ctx.take_lost_attempts();

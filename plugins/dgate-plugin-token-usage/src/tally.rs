@@ -70,6 +70,11 @@ impl Tally {
         }
     }
 
+    /// Notes a response in JSON, which a provider starts when the model has finished. Events with output disprove that.
+    pub(crate) fn expect_document(&mut self) {
+        self.is_answer_finished = true;
+    }
+
     pub(crate) fn add_event(&mut self, event: &Findings) {
         if event.is_list {
             return self.end();
@@ -84,7 +89,9 @@ impl Tally {
         if !self.stated.add(event) || event.kind == b"message_start" {
             return;
         }
-        if event.has_choice {
+        let is_before_answer =
+            !self.is_answer_finished && self.output_bytes == 0 && self.stated.answer.output == 0;
+        if event.has_choice || is_before_answer {
             self.progress = Progress::Running;
         } else {
             self.progress = Progress::Final;

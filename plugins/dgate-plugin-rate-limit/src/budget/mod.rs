@@ -222,7 +222,6 @@ struct Payer {
     budget: Arc<Budget>,
     account: AccountRef,
     allowance: Allowance,
-    verdict: Verdict,
 }
 
 impl UsagePayer for Payer {
@@ -243,10 +242,15 @@ impl UsagePayer for Payer {
     }
 
     fn refusal(&self, service: Option<&str>) -> Option<Error> {
-        if self.verdict.allowed() || !self.budget.covers(service) {
+        if !self.budget.covers(service) {
             return None;
         }
-        Some(self.budget.refusal(self.allowance, self.verdict))
+        // Earlier calls of this request may have spent the budget.
+        let verdict = self.budget.take(self.account, self.allowance, 0.0);
+        if verdict.allowed() {
+            return None;
+        }
+        Some(self.budget.refusal(self.allowance, verdict))
     }
 }
 
@@ -335,7 +339,6 @@ impl Budgeted {
                 budget,
                 account,
                 allowance,
-                verdict,
             }));
         }
         let answer = self.inner.answer_in(ctx, req);

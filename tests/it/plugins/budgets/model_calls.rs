@@ -64,6 +64,58 @@ async fn the_call_of_a_module_counts_once_whatever_it_gets_and_returns() {
 }
 
 #[tokio::test]
+async fn the_loop_of_a_module_ends_with_the_budget() {
+    let source = r#"export async function requestHandler(ctx) {
+      for (let call = 0; call < 5; call++) {
+        const response = await ctx.next(new Request(ctx.request, { method: "POST", body: "{}" }));
+        if (!response.ok) return response;
+        await response.json();
+      }
+      return new Response("done");
+    }"#;
+    let provider = provider();
+    let process = start(resources(&provider.url(), Some(source)));
+    assert_eq!(chat(&process, "GET").await.status, 429);
+    assert_eq!(provider.requests().len(), 2);
+}
+
+#[tokio::test]
+async fn an_answer_that_a_module_does_not_read_counts_exactly() {
+    let source = r#"export async function requestHandler(ctx) {
+      const response = await ctx.next(new Request(ctx.request, { method: "POST", body: "{}" }));
+      await response.body.cancel();
+      return new Response("done");
+    }"#;
+    let provider = provider();
+    let process = start(resources(&provider.url(), Some(source)));
+    assert_eq!(chat(&process, "GET").await.text(), "done");
+    process.wait_for_line("dgate::access");
+    assert_calls(&process, "exact", 1).await;
+}
+
+#[tokio::test]
+async fn a_usage_before_the_answer_is_not_final() {
+    let provider = TestUpstream::with(|_: RecordedRequest| async {
+        let last = json!({
+            "candidates": [{"finishReason": "STOP"}],
+            "usageMetadata": {"promptTokenCount": 100, "cachedContentTokenCount": 80, "candidatesTokenCount": 5},
+        });
+        let first = json!({"usageMetadata": {"promptTokenCount": 100}});
+        let response = http::Response::builder().header("content-type", "text/event-stream");
+        response
+            .body(format!("data: {first}\n\ndata: {last}\n\n"))
+            .unwrap()
+    });
+    let process = start(resources(&provider.url(), None));
+    assert_eq!(chat(&process, "POST").await.status, 200);
+    let record = process.wait_for_line("dgate::access");
+    assert!(
+        record.contains("tokens.input=20 ") && !record.contains("estimated"),
+        "{record}"
+    );
+}
+
+#[tokio::test]
 async fn calls_without_an_answer_are_estimated_with_one_warning() {
     let provider = TestUpstream::with(|_: RecordedRequest| {
         std::future::ready(
