@@ -4,6 +4,9 @@
 //! order, so it reads most pages from the disk again. That takes 5 to 8 KiB for each write, which is over 1 GiB for
 //! 100,000 new resources. A large batch is therefore made of single writes. It starts with the same message in the log
 //! as a batch of sled, the *manifest*, so all releases recover it alike.
+//!
+//! This needs the log of sled, which is not a public API. `recovery_tests.rs` cuts such a batch at several places, and
+//! compares our recovery with that of sled.
 
 use super::engine::{self, BatchManifest, IVec, Log, LogKind, Lsn};
 use super::log::{BATCH_PAGE, segment_of};
