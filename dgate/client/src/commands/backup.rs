@@ -27,7 +27,8 @@ const PASSPHRASE_VARIABLE: &str = "DGATE_BACKUP_PASSPHRASE";
 
 const PASSPHRASE_HINT: &str = "set it with DGATE_BACKUP_PASSPHRASE or --passphrase-file FILE";
 
-const WRONG_PASSPHRASE_HINT: &str = "use the passphrase with which the backup was made";
+const WRONG_PASSPHRASE_HINT: &str =
+    "use the passphrase with which the backup was made, or another copy if the file is damaged";
 
 /// Arguments of `dgate backup`.
 #[derive(clap::Args)]
