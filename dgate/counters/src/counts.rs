@@ -33,6 +33,8 @@ struct Count {
     unsent: Option<f64>,
     /// Whether the server may lack the rest of the amount too.
     is_lost: bool,
+    /// Whether it has got an amount from the gateway's storage. A restored backup can bring one at any time.
+    has_taken_over: bool,
     /// Set for a token bucket. It gets no debt from an outage, which would lock its client out for several windows.
     capacity: Option<f64>,
     /// When the server last told the amount.
@@ -47,6 +49,7 @@ impl Count {
             rate: 0.0,
             unsent: None,
             is_lost: false,
+            has_taken_over: false,
             capacity: None,
             read_at: None,
         }
@@ -155,14 +158,18 @@ impl Counts {
         age <= MAX_AGE
     }
 
-    /// Starts an unknown count with an amount that the server may lack.
+    /// Raises a count, once, to a stored amount that the server may lack.
     pub(crate) fn take_over(&self, key: u128, rate: f64, amount: f64) {
         let mut shard = self.shard(key);
-        if amount <= 0.0 || shard.counts.contains_key(&key) {
+        if amount <= 0.0 {
             return;
         }
         let count = shard.open(key);
-        count.amount = amount;
+        if count.has_taken_over {
+            return;
+        }
+        count.has_taken_over = true;
+        count.amount = count.amount.max(amount);
         count.rate = rate;
         count.is_lost = true;
         shard.due.insert(key);
@@ -326,6 +333,17 @@ mod tests {
         assert_eq!(counts.amount(ANN), 115.0);
         assert_eq!(counts.take_update(ANN).added, 5.0);
         assert!(!counts.has_due());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_restored_amount_raises_a_known_count_once() {
+        let counts = Counts::default();
+        confirm(&counts, ANN, 150.0);
+        counts.take_over(ANN, 1.0, 750.0);
+        assert_eq!(counts.take_update(ANN).floor, 750.0);
+        confirm(&counts, ANN, 20.0);
+        counts.take_over(ANN, 1.0, 750.0);
+        assert_eq!(counts.amount(ANN), 20.0);
     }
 
     #[tokio::test(start_paused = true)]
