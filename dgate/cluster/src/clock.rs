@@ -5,7 +5,6 @@
 //! Only the leader's time reaches the log, as the time of an entry. Nodes of all releases therefore apply it alike.
 
 use super::Cluster;
-use super::wire::NodeStatus;
 use dgate_core::clock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -38,10 +37,10 @@ pub(super) struct PeerClock {
 
 impl PeerClock {
     /// For an answer that has just arrived.
-    pub(super) fn new(status: &NodeStatus, asked_at: Instant) -> Self {
+    pub(super) fn new(time: i64, correction: i64, asked_at: Instant) -> Self {
         Self {
-            time: status.time,
-            correction: status.time_correction,
+            time,
+            correction,
             asked_at,
             round_trip: asked_at.elapsed(),
         }

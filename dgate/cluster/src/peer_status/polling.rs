@@ -155,7 +155,7 @@ impl Cluster {
         };
         let seen = self.statuses.update(id, |view| {
             if let Ok(status) = answer {
-                let clock = PeerClock::new(&status, sent_at);
+                let clock = PeerClock::new(status.time, status.time_correction, sent_at);
                 view.note_answer(status, clock, started.elapsed());
             }
             view.note_outcome(error);
