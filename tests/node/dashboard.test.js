@@ -394,7 +394,7 @@ test("the overview reads no list of routes, and a hidden tab reads nothing", asy
   await page.reload();
   await shows(page, "200 routes");
   const asked = await page.evaluate(() => hide(true));
-  assert.deepEqual(new Set(asked), new Set(["/api/v1/status", "/api/v1/stats/figures"]));
+  assert.deepEqual(new Set(asked), new Set(["/api/v1/status", "/api/v1/stats/figures", "/api/v1/budgets"]));
   await page.clock.runFor(10_000);
   assert.deepEqual(await page.evaluate(() => hide(false)), []);
   await page.waitForFunction(() => asked.length > 0);
