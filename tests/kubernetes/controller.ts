@@ -57,9 +57,13 @@ async function issueCertificate(name: string) {
   };
 }
 
-async function leaseHolder(release: Release) {
-  const lease = await new Objects(release.space).get("leases", "dgate-controller");
-  return lease.spec.holderIdentity;
+/** Waits for a holder. A controller whose gateway restarts gives the Lease up, and it is free until another one looks. */
+function leaseHolder(release: Release): Promise<string> {
+  return eventually(async () => {
+    const lease = await new Objects(release.space).get("leases", "dgate-controller");
+    assert.ok(lease.spec.holderIdentity, "the Lease is free");
+    return lease.spec.holderIdentity;
+  });
 }
 
 const assertDraining = async (node) => assert.equal((await node.get("/readyz", 9081)).status, 503);
