@@ -10,12 +10,13 @@ use syn::{
 };
 
 /// The hooks of the `Plugin` trait.
-const HOOKS: [&str; 5] = [
+const HOOKS: [&str; 6] = [
     "fetch_upstream",
     "request_handler",
     "request_modifier",
     "response_modifier",
     "error_handler",
+    "request_complete",
 ];
 
 /// Generates `Plugin::HOOKS` from the hooks defined in an `impl Plugin for …` block. The attribute

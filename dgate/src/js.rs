@@ -1,4 +1,4 @@
-//! The JavaScript engine for modules. A [`JsModule`] is a tower layer with the same five hooks as a native plugin.
+//! The JavaScript engine for modules. A [`JsModule`] is a tower layer with the same hooks as a native plugin.
 //!
 //! ```no_run
 //! use dgate::{Pipeline, Upstream};

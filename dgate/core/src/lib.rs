@@ -13,7 +13,7 @@
 //! | [`exchange`] [`consumer`] [`content`] [`key`] | request context |
 //! | [`authenticate`] [`password`] [`pipeline`] [`placeholder`] [`reply`] | authentication, boxed stacks, templates, error responses |
 //! | [`layer`] | traffic layers, one per file |
-//! | [`hook`] [`mod@plugin`] [`registry`] `shadow` [`transform`] | the five hooks, native plugins, shadow requests |
+//! | [`hook`] [`mod@plugin`] [`registry`] `shadow` [`transform`] | hooks, native plugins, shadow requests |
 //! | [`jwt`] [`upstream`] | tokens, endpoints, connections, forwarding |
 //!
 //! # Design

@@ -8,12 +8,14 @@ use crate::Limiter;
 use crate::counter::Counter;
 use dgate_core::pipeline::Answer;
 use dgate_core::plugin::LoginWatch;
+use dgate_core::reply::Ending;
 use dgate_core::{
-    BoxError, BoxFuture, Error, Exchange, Pipeline, PipelineLayer, Request, Response,
+    BoxError, BoxFuture, Error, ErrorKind, Exchange, Pipeline, PipelineLayer, Request, Response,
 };
 use http::HeaderMap;
 use std::future::ready;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tower_layer::layer_fn;
 
 type ResponseFuture = BoxFuture<Result<Response, BoxError>>;
@@ -56,25 +58,24 @@ impl Failures {
     }
 }
 
-/// In the variables of an exchange: how often it has reached an [`AfterLogin`].
-#[derive(Clone, Copy, Default, PartialEq)]
-struct Admissions(usize);
-
-fn admissions(ctx: &Exchange) -> Admissions {
-    ctx.vars().get().copied().unwrap_or_default()
+/// A call variable that records whether the current attempt has reached its [`AfterLogin`].
+struct Admission {
+    has_passed: Arc<AtomicBool>,
+    /// The attempt of another limit that may watch the same plugin.
+    outer: Option<Arc<Admission>>,
 }
 
 /// A login in progress. It counts as failed if the client leaves, because the delay alone can show that a guess was wrong.
 struct Attempt {
     failures: Arc<Failures>,
     ctx: Exchange,
-    admissions_before: Admissions,
+    has_passed: Arc<AtomicBool>,
     has_ended: bool,
 }
 
 impl Attempt {
     fn has_passed(&self) -> bool {
-        admissions(&self.ctx) != self.admissions_before
+        self.has_passed.load(Relaxed)
     }
 
     async fn finish(mut self, answer: ResponseFuture) -> Result<Response, BoxError> {
@@ -83,11 +84,14 @@ impl Attempt {
         if self.has_passed() {
             return result;
         }
+        let ending = Ending::from_result(&self.ctx, &result);
         let result = result.map_err(Error::classify);
         // An outage says nothing about the credential. But some services answer a wrong one with 500.
-        let is_outage = result
-            .as_ref()
-            .is_err_and(|error| error.status().is_server_error());
+        let error_status = match &result {
+            Ok(_) => ending.error.map(ErrorKind::status),
+            Err(error) => Some(error.status()),
+        };
+        let is_outage = error_status.is_some_and(|status| status.is_server_error());
         if !is_outage {
             let verdict = self
                 .failures
@@ -129,16 +133,20 @@ impl Answer for BeforeLogin {
         if let Some(error) = self.failures.refusal(&ctx) {
             return Box::pin(ready(Err(error.into())));
         }
-        let admissions_before = admissions(&ctx);
+        let has_passed = Arc::<AtomicBool>::default();
+        ctx.set_call_var(Admission {
+            has_passed: has_passed.clone(),
+            outer: ctx.call_var(),
+        });
         let answer = self.inner.answer_in(ctx.clone(), req);
         // Most logins decide without waiting.
-        if admissions(&ctx) != admissions_before {
+        if has_passed.load(Relaxed) {
             return answer;
         }
         let attempt = Attempt {
             failures: self.failures.clone(),
             ctx,
-            admissions_before,
+            has_passed,
             has_ended: false,
         };
         Box::pin(attempt.finish(answer))
@@ -159,7 +167,11 @@ impl Answer for AfterLogin {
         if ctx.is_shadow() {
             return self.inner.answer_in(ctx, req);
         }
-        ctx.vars().get_or_insert_default::<Admissions>().0 += 1;
+        let innermost = ctx.call_var::<Admission>();
+        for admission in std::iter::successors(innermost.as_deref(), |inner| inner.outer.as_deref())
+        {
+            admission.has_passed.store(true, Relaxed);
+        }
         match self.failures.refusal(&ctx) {
             Some(error) => Box::pin(ready(Err(error.into()))),
             None => self.inner.answer_in(ctx, req),

@@ -1,5 +1,6 @@
 //! Tests of `dgate-core`: hooks, layers, the upstream client, and what plugins get from the gateway.
 
+mod completion;
 pub(crate) mod endpoints;
 mod grpc;
 mod hooks;

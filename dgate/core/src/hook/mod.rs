@@ -1,4 +1,4 @@
-//! The five hooks. JavaScript modules and native plugins both implement [`Hooks`].
+//! The hooks. JavaScript modules and native plugins both implement [`Hooks`].
 //!
 //! ```text
 //!             ┌ request_modifier ┐   ┌ request_handler (responds, or passes the request on)
@@ -6,15 +6,18 @@
 //!        ◀─── │ response_modifier│   └ fetch_upstream ─▶ upstream     (for each attempt)
 //!             └  n → 1           ┘
 //!   error_handler: instead of response_modifier when there is no response, innermost first
+//!   request_complete: after the response has ended, or the client has disconnected
 //! ```
 
 mod error_handler;
-mod fetch_upstream;
+pub(crate) mod fetch_upstream;
 mod from_fn;
 mod hook_layer;
 pub(crate) mod in_place;
 pub(crate) mod module_layer;
 pub(crate) mod partial;
+mod request_complete;
+mod request_complete_layer;
 mod request_handler;
 mod request_modifier;
 mod response_modifier;
@@ -23,6 +26,7 @@ mod timed;
 mod whole_body;
 pub(crate) mod whole_response;
 
+pub use crate::exchange::completion::Completion;
 pub use crate::pipeline::hook_service::HookService;
 pub use error_handler::{ErrorHandler, ErrorHandlerLayer};
 pub use fetch_upstream::{FetchUpstream, FetchUpstreamLayer};
@@ -31,6 +35,7 @@ pub(crate) use hook_layer::PluginParts;
 pub(crate) use in_place::InPlaceModifiers;
 pub use module_layer::ModuleLayer;
 pub use partial::is_repeated;
+pub use request_complete_layer::RequestCompleteLayer;
 pub use request_handler::{Handlers, RequestHandler, RequestHandlerLayer};
 pub use request_modifier::{RequestModifier, RequestModifierLayer};
 pub use response_modifier::{ResponseModifier, ResponseModifierLayer};
@@ -40,6 +45,7 @@ use crate::body::{BoxError, Request, Response};
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
 use crate::pipeline::Next;
+use crate::reply::mark_plugin_reply;
 use crate::target::Target;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
@@ -77,8 +83,10 @@ impl Interrupt {
     /// Converts an interrupt from the named `hook` into the request's result.
     fn into_result(self, hooks: &dyn Hooks, hook: &str) -> Result<Response, BoxError> {
         match self {
-            Self::Reply(response) => Ok(*response),
-            Self::Fail(error) => Err(Error::module(error, hooks.name(), hook).into()),
+            Self::Reply(response) => Ok(mark_plugin_reply(*response, hooks.name())),
+            Self::Fail(error) => Err(Error::module(error, hooks.name(), hook)
+                .with_plugin(hooks.name())
+                .into()),
         }
     }
 }
@@ -134,13 +142,16 @@ impl HookSet {
     /// The `guard` method, which is the synchronous part of `request_modifier`. [`Self::names`]
     /// lists it as `request_modifier`.
     pub const GUARD: Self = Self(32);
+    /// The `request_complete` hook.
+    pub const REQUEST_COMPLETE: Self = Self(64);
 
-    const NAMES: [(Self, &'static str); 5] = [
+    const NAMES: [(Self, &'static str); 6] = [
         (Self::REQUEST_MODIFIER, "request_modifier"),
         (Self::FETCH_UPSTREAM, "fetch_upstream"),
         (Self::REQUEST_HANDLER, "request_handler"),
         (Self::RESPONSE_MODIFIER, "response_modifier"),
         (Self::ERROR_HANDLER, "error_handler"),
+        (Self::REQUEST_COMPLETE, "request_complete"),
     ];
 
     /// The union of two sets.
@@ -182,7 +193,7 @@ impl std::fmt::Debug for HookSet {
     }
 }
 
-/// The five hooks as an object-safe trait. The gateway calls only the hooks in [`Hooks::points`]; the defaults do
+/// The hooks as an object-safe trait. The gateway calls only the hooks in [`Hooks::points`]; the defaults do
 /// nothing.
 #[async_trait]
 pub trait Hooks: Send + Sync + 'static {
@@ -264,6 +275,27 @@ pub trait Hooks: Send + Sync + 'static {
     /// error to pass it to the next outer handler.
     async fn error_handler(&self, _ctx: &Exchange, err: Error) -> Result<Response, Error> {
         Err(err)
+    }
+
+    /// Runs once for each client request that reached these hooks, after the response has ended or
+    /// the client has disconnected. `head` is the request as it arrived here, without extensions.
+    ///
+    /// The hook runs in its own task for up to 30 seconds, and graceful shutdown waits for it. An
+    /// error is only logged. Shadow copies and cache refreshes do not call it.
+    async fn request_complete(
+        &self,
+        _ctx: &Exchange,
+        _head: &Parts,
+        _result: &Completion,
+    ) -> Result<(), BoxError> {
+        Ok(())
+    }
+
+    /// Returns a guard to hold from the end of the response until `request_complete` has finished.
+    /// Hooks that return one enforce their own time limit.
+    #[doc(hidden)]
+    fn completion_guard(&self) -> Option<Box<dyn Send>> {
+        None
     }
 }
 

@@ -5,7 +5,8 @@
 
 use super::timed::Timed;
 use super::{
-    Flow, Guard, HookSet, Hooks, Interrupt, fetch_upstream, partial, prepare, request_handler,
+    Flow, Guard, HookSet, Hooks, Interrupt, fetch_upstream, partial, prepare, request_complete,
+    request_handler,
 };
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::content::declared_length;
@@ -15,7 +16,9 @@ use crate::pipeline::compat::warnings::DeferredHandler;
 use crate::pipeline::next::{self, Handler};
 use crate::pipeline::outline::{End, WarnOnce};
 use crate::pipeline::{Answer, Inner, Pipeline};
-use crate::reply::{is_early, is_for_error, mark_handled, take_error};
+use crate::reply::{
+    Ending, is_early, is_for_error, mark_handled, mark_plugin_reply, restore_error, take_error,
+};
 use http_body::Body as _;
 use std::future::ready;
 use std::sync::{Arc, OnceLock};
@@ -69,12 +72,6 @@ impl ModuleLayer {
         }
     }
 
-    /// Leaves `request_handler` and `fetch_upstream` to [`with_late_hooks`].
-    pub(crate) fn without_late_hooks(self) -> Self {
-        let skipped = HookSet::REQUEST_HANDLER.union(HookSet::FETCH_UPSTREAM);
-        Self { skipped, ..self }
-    }
-
     /// Leaves `request_handler` to the caller.
     pub(super) fn without_handler(self) -> Self {
         let skipped = HookSet::REQUEST_HANDLER;
@@ -97,27 +94,17 @@ impl ModuleLayer {
     /// Applies the layer without checking its position.
     pub(crate) fn around(&self, inner: Pipeline) -> Pipeline {
         let points = self.hooks.points().without(self.skipped);
-        Pipeline::of(TraceableModule {
-            plain: Module::new(self.hooks.clone(), points, inner),
+        let others = points.without(HookSet::REQUEST_COMPLETE);
+        let stack = Pipeline::of(TraceableModule {
+            plain: Module::new(self.hooks.clone(), others, inner),
             timed: OnceLock::new(),
             kind: self.kind,
-        })
+        });
+        if points.contains(HookSet::REQUEST_COMPLETE) {
+            return request_complete::around(self.hooks.clone(), stack);
+        }
+        stack
     }
-}
-
-/// Places the `request_handler` and `fetch_upstream` hooks directly in front of a service. If they
-/// were registered in the exchange, they would also receive requests for other services.
-pub fn with_late_hooks(all: &[Arc<dyn Hooks>], mut service: Pipeline) -> Pipeline {
-    let having = |point| {
-        all.iter()
-            .filter(move |hooks| hooks.points().contains(point))
-    };
-    for hooks in having(HookSet::FETCH_UPSTREAM).rev() {
-        service = fetch_upstream::in_front_of(hooks.clone(), service);
-    }
-    let handlers = having(HookSet::REQUEST_HANDLER).cloned();
-    let handlers = handlers.map(request_handler::handler_of).collect();
-    Pipeline::of(next::FixedHandlers { handlers, service })
 }
 
 impl<S: Inner> Layer<S> for ModuleLayer {
@@ -125,8 +112,7 @@ impl<S: Inner> Layer<S> for ModuleLayer {
     fn layer(&self, inner: S) -> Pipeline {
         let inner = Pipeline::new(inner);
         self.check_position(&inner);
-        let mut outline = inner.outline().behind(self.authentication);
-        outline.defers_handlers |= self.hooks.points().contains(HookSet::REQUEST_HANDLER);
+        let outline = inner.outline().behind(self.authentication);
         self.around(inner).with_outline(outline)
     }
 }
@@ -176,8 +162,13 @@ pub(super) fn answer_with(
     hooks: Arc<dyn Hooks>,
     mut points: HookSet,
     inner: Pipeline,
-    req: Request,
+    mut req: Request,
 ) -> BoxFuture<Result<Response, BoxError>> {
+    if points != HookSet::REQUEST_MODIFIER
+        && let Some(modifiers) = hooks.in_place()
+    {
+        modifiers.note_request(&Exchange::ensure(&mut req), &mut req);
+    }
     if points == HookSet::REQUEST_MODIFIER && hooks.points().contains(HookSet::GUARD) {
         // A guard that does not decide needs a real `request_modifier`.
         points = HookSet(hooks.points().0 & (points | HookSet::GUARD).0);
@@ -332,7 +323,7 @@ impl Module {
             Err(Interrupt::Fail(error)) => Error::module(error, self.hooks.name(), "guard"),
             flow => return flow,
         };
-        Err(error.into())
+        Err(error.with_plugin(self.hooks.name()).into())
     }
 
     fn answer_interrupt(
@@ -341,7 +332,9 @@ impl Module {
         interrupt: Interrupt,
     ) -> BoxFuture<Result<Response, BoxError>> {
         match interrupt {
-            Interrupt::Reply(response) => Box::pin(ready(Ok(*response))),
+            Interrupt::Reply(response) => {
+                Box::pin(ready(Ok(mark_plugin_reply(*response, self.hooks.name()))))
+            }
             Interrupt::Fail(error) if self.points.contains(HookSet::ERROR_HANDLER) => {
                 let hooks = self.hooks.clone();
                 Box::pin(async move { handle_error(&*hooks, &ctx, error).await })
@@ -388,14 +381,14 @@ async fn revise_error(
     ctx: &Exchange,
     response: Response,
 ) -> Result<Response, BoxError> {
-    let Some(error) = take_error(ctx, &response) else {
+    let Some(error) = take_error(&response) else {
         return Ok(response);
     };
     let before = VisibleError::from(&error);
     let result = handle_error(hooks, ctx, error.into()).await;
     match result.map_err(Error::classify) {
         Err(error) if VisibleError::from(&error) == before => {
-            ctx.set_failure(error);
+            restore_error(&response, error);
             Ok(response)
         }
         result => Ok(result?),
@@ -408,8 +401,10 @@ async fn handle_error(
     ctx: &Exchange,
     error: BoxError,
 ) -> Result<Response, BoxError> {
-    let mut response = hooks.error_handler(ctx, Error::classify(error)).await?;
-    mark_handled(ctx, &mut response);
+    let error = Error::classify(error);
+    let ending = Ending::from_error(ctx, &error);
+    let mut response = hooks.error_handler(ctx, error).await?;
+    mark_handled(ctx, &mut response, ending);
     Ok(response)
 }
 

@@ -1,8 +1,9 @@
 //! The methods of an [`Exchange`] that only the inner crates of DGate call.
 
+use crate::exchange::authentication::SuppliedCredential;
 use crate::exchange::locals::Locals;
 use crate::exchange::shadow::Background;
-use crate::exchange::{Exchange, LogFields, Params, RouteInfo, ServiceChoice};
+use crate::exchange::{Exchange, LogFields, Observer, Params, RouteInfo, ServiceChoice};
 use http::HeaderMap;
 use parking_lot::MutexGuard;
 use std::sync::Arc;
@@ -44,22 +45,34 @@ share! {
     fn set_original_path(&self, normal: &str, sent: &str, climbs: bool);
     fn switch_route(&self, route: Arc<RouteInfo>, params: Params);
 
+    // For rollouts.
+    fn has_rollout_observer(&self) -> bool;
+    fn notify_observers(&self, notify: impl FnMut(&dyn Observer));
+    fn set_rollout_observer(&self, observer: Box<dyn Observer>);
+
     // For the layers around authentication plugins.
     fn resume_verification(&self);
-    fn suspend_verification(&self, field: String);
+    fn supplied_credential(&self) -> Option<&Arc<SuppliedCredential>>;
+    fn suspend_verification(&self, credential: Arc<SuppliedCredential>);
 
     // For the hooks of modules.
     fn idle_timeout(&self) -> Option<Option<Duration>>;
     fn locals(&self) -> MutexGuard<'_, Locals>;
     fn log_fields(&self) -> LogFields;
     fn note_service_choice(&self, choice: Option<ServiceChoice>);
+    fn remove_credentials_of_other_calls(&self, headers: &mut HeaderMap);
+    fn request_locals(&self) -> MutexGuard<'_, Locals>;
     fn set_passed_module(&self);
+    fn set_path_checked(&self);
+    fn unchecked_params(&self) -> &[(String, String)];
 
     // For work that a module leaves behind.
     fn background_token(&self) -> Option<Arc<()>>;
     fn ended(&self) -> impl Future<Output = ()> + Send;
+    fn has_completed(&self) -> bool;
     fn has_ended(&self) -> bool;
     fn reports_its_end(&self) -> bool;
+    fn tunnel_token(&self) -> Option<tokio::sync::watch::Receiver<()>>;
 
     // For modules that get the copy of a request.
     fn is_discarded(&self) -> bool;

@@ -147,6 +147,10 @@ kinds! {
     Injected = 503 "fault_injected" Gateway "The gateway has injected a fault";
     /// The request has `Cache-Control: only-if-cached`, and the cache has no response for it.
     NotCached = 504 "not_cached" Client "No stored response matches this request";
+    /// A module rejected the request with a 4xx status that has no more specific kind.
+    Rejected = 400 "rejected" Client "The request was rejected";
+    /// A module deliberately failed the request with a 5xx status.
+    Unavailable = 503 "unavailable" Module "The request cannot be served at the moment";
 }
 
 impl ErrorKind {
@@ -225,6 +229,7 @@ struct Inner {
     headers: Vec<(HeaderName, HeaderValue)>,
     attempts: u32,
     upstream: Option<String>,
+    plugin: Option<Box<str>>,
     has_another_endpoint: bool,
     is_backup_next: bool,
     is_rejection: bool,
@@ -245,6 +250,7 @@ impl Error {
             headers: Vec::new(),
             attempts: 0,
             upstream: None,
+            plugin: None,
             has_another_endpoint: false,
             is_backup_next: false,
             is_rejection: false,
@@ -304,6 +310,18 @@ impl Error {
     pub fn with_header(mut self, name: HeaderName, value: HeaderValue) -> Self {
         self.0.headers.push((name, value));
         self
+    }
+
+    /// Names the plugin that rejects the request, for the access log and
+    /// [`Ending`](crate::reply::Ending). The errors of request and response hooks get the name
+    /// automatically, so only a plugin's tower layer needs this.
+    pub fn with_plugin(mut self, name: &str) -> Self {
+        self.0.plugin = Some(name.into());
+        self
+    }
+
+    pub(crate) fn plugin(&self) -> Option<&str> {
+        self.0.plugin.as_deref()
     }
 
     /// Records the number of upstream attempts and the last endpoint that was tried.

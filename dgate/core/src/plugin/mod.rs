@@ -1,4 +1,4 @@
-//! Native plugins. A plugin is a type with a name, a typed configuration and some of the five hooks, written
+//! Native plugins. A plugin is a type with a name, a typed configuration and one or more hooks, written
 //! as `async fn`s in an `impl` with `#[dgate::plugin]`.
 //!
 //! ```
@@ -31,6 +31,7 @@
 mod behavior;
 mod budget;
 mod cache_role;
+pub(crate) mod credentials;
 mod file;
 pub(crate) mod records;
 pub(crate) mod role;
@@ -57,7 +58,7 @@ pub use url::{HttpUrl, HttpUrlError};
 use crate::body::{BoxError, Request, Response};
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
-use crate::hook::{Flow, Guard, HookSet, Hooks, ModuleLayer};
+use crate::hook::{Completion, Flow, Guard, HookSet, Hooks, ModuleLayer};
 use crate::pipeline::{Next, Pipeline, PipelineLayer};
 use crate::target::Target;
 use async_trait::async_trait;
@@ -164,6 +165,15 @@ pub trait Plugin: Sized + Send + Sync + 'static {
         err: Error,
     ) -> impl Future<Output = Result<Response, Error>> + Send {
         std::future::ready(Err(err))
+    }
+    /// Runs after the response has ended. See [`Hooks::request_complete`].
+    fn request_complete(
+        &self,
+        _ctx: &Exchange,
+        _head: &Parts,
+        _result: &Completion,
+    ) -> impl Future<Output = Result<(), BoxError>> + Send {
+        std::future::ready(Ok(()))
     }
 
     /// Returns a tower layer to place around the plugin's hooks. Use this to wrap an entire call.
@@ -273,6 +283,14 @@ impl<P: Plugin> Hooks for PluginHooks<P> {
     async fn error_handler(&self, ctx: &Exchange, err: Error) -> Result<Response, Error> {
         self.0.error_handler(ctx, err).await
     }
+    async fn request_complete(
+        &self,
+        ctx: &Exchange,
+        head: &Parts,
+        result: &Completion,
+    ) -> Result<(), BoxError> {
+        self.0.request_complete(ctx, head, result).await
+    }
 }
 
 /// A configured plugin instance, consisting of its hooks and an optional tower layer.
@@ -308,13 +326,6 @@ impl Layer<Pipeline> for Plugged {
 }
 
 impl Plugged {
-    /// Adds the plugin to a pipeline that ends in [`with_late_hooks`](crate::internal::hook::with_late_hooks).
-    #[doc(hidden)]
-    pub fn layer_without_late_hooks(&self, inner: Pipeline) -> Pipeline {
-        let hooks = ModuleLayer::from_plugin(self.hooks.clone());
-        self.around(hooks.without_late_hooks(), inner)
-    }
-
     fn around(&self, hooks: ModuleLayer, inner: Pipeline) -> Pipeline {
         let inner = match self.hooks.points() {
             HookSet::NONE => inner,

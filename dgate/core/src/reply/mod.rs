@@ -4,12 +4,17 @@
 //! `code` and `request_id`. It contains no causes or addresses, except with [`problem_exposed`]. The client of a gRPC call
 //! gets a `grpc-status` instead.
 
-mod early;
+pub(crate) mod early;
+mod ending;
 pub(crate) mod grpc;
 mod on_response;
 
-pub use early::{complete_handled, expose_module_errors, is_early, is_for_error, respond_early};
-pub(crate) use early::{mark_handled, respond, take_error};
+pub(crate) use early::{adopt_response, mark_handled, respond, restore_error, take_error};
+pub use early::{
+    complete_handled, expose_module_errors, is_early, is_for_error, is_relayed_error, respond_early,
+};
+pub(crate) use ending::mark_plugin_reply;
+pub use ending::{EndedBy, Ending};
 pub use on_response::OnResponseLayer;
 
 use crate::body::{Body, BoxError, Request, Response};

@@ -171,6 +171,7 @@ impl Upstream {
     ) -> BoxFuture<Result<Response, BoxError>> {
         ctx.set_target(Some(target));
         client.pass_upgrade(&ctx);
+        client.follow_tunnel_of(&ctx);
         if let Some(guard) = client.vars().get::<TunnelGuard>() {
             ctx.vars().insert(guard.clone());
         }

@@ -75,6 +75,12 @@ impl Control {
         writer.is_none_or(|writer| writer.compiler.engine().has_background_work())
     }
 
+    /// A build without the module runtime runs no modules.
+    #[cfg(not(feature = "js"))]
+    pub fn has_background_work(&self) -> bool {
+        false
+    }
+
     /// The token buckets of the plugins.
     pub fn quota(&self) -> dgate_core::quota::Quota {
         self.quota.clone()

@@ -48,6 +48,7 @@ pub fn newest_value_in_code(spec: &Spec) -> Option<NewValue> {
         dgate_js::Release::Format4 => Entry::FORMAT_4,
         dgate_js::Release::V3_2 => Entry::RELEASE_3_2,
         dgate_js::Release::V3_3 => Entry::RELEASE_3_3,
+        dgate_js::Release::V3_4 => Entry::RELEASE_3_4,
     };
     let description = format!("{} in {}", feature.description, spec.key());
     Some(NewValue { kind, description })

@@ -89,7 +89,7 @@ struct WrittenFile {
 
 impl Entry {
     /// The one-letter tags of all entry kinds. The cluster's own commands use `r` and `n`.
-    pub const KINDS: &str = "ciopuhwgfkbsat";
+    pub const KINDS: &str = "ciopuhwgfkbsatv";
 
     /// A letter of the first release with storage format 4.
     pub const FORMAT_4: char = FORMAT_4;
@@ -99,6 +99,9 @@ impl Entry {
 
     /// The tag for entries that require release 3.3.
     pub const RELEASE_3_3: char = super::releases::RELEASE_3_3;
+
+    /// The tag for features that require release 3.4.
+    pub const RELEASE_3_4: char = 'v';
 
     /// The tag for a restore that includes the backup's identity.
     pub const RESTORE: char = 'b';

@@ -1,4 +1,4 @@
-//! The JavaScript engine for modules. A module implements the five hooks, so [`dgate_core::HookLayer`] runs
+//! The JavaScript engine for modules. A module implements the hooks, so [`dgate_core::HookLayer`] runs
 //! it like a native plugin.
 //!
 //! This is an inner crate of `dgate`, and no public API guarantees apply to it. It may depend on
@@ -11,7 +11,7 @@
 //! 2. `bridge`: requests, responses and the context as JavaScript classes.
 //! 3. `builtins`: the built-in modules and globals.
 //! 4. `invocation`: the slots in which modules run, and one run in a slot.
-//! 5. `hooks`: [`JsModule`] and its five hooks.
+//! 5. `hooks`: [`JsModule`] and its hooks.
 //! 6. `compile` creates modules from sources, and `testing` runs their tests.
 //!
 //! Most built-in modules are *optional*: they are compiled on their first use in the process, and loaded on their first
@@ -95,7 +95,7 @@ pub use compile::releases::{Feature, Release, newest_feature};
 pub use compile::siblings;
 pub use compile::{Engine, Failed, Fault, Modules, Preloaded, Source};
 pub use engine::config_schema::ConfigSchema;
-pub use engine::counters::CounterSeries;
+pub use engine::custom_metrics::{CustomSeries, Measurement};
 pub use engine::database::{DatabaseUrl, DatabaseUrlError};
 pub use engine::failure::Limit;
 pub use engine::host_environment::{HostEnvironment, LogRecord, SocketRule, quietly};

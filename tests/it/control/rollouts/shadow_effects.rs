@@ -295,3 +295,22 @@ async fn copies_add_nothing_to_the_counters_of_a_module() {
     let series = r#"dgate_function_not_copied_total{namespace="default",module="counts"} 1"#;
     assert!(metrics.contains(series), "{metrics}");
 }
+
+#[tokio::test]
+async fn copies_do_not_call_the_completion_hook() {
+    let site = Site::new().await;
+    let sink = says(200, "ok");
+    let source = "export const requestHandler = () => 'ok';
+        export const requestComplete = (ctx) => fetch(ctx.config.url);";
+    let live = json!({"modules": [{"name": "m", "source": source, "permissions": {"net": ["127.0.0.1"]}}],
+        "routes": [{"name": "all", "paths": ["/**"], "plugins": [{"name": "module/m", "config": {"url": sink.url()}}]}]});
+    site.apply(live.clone()).await;
+    let id = site.shadow(tagged(live)).await;
+    for count in 1..=2 {
+        site.get("/", &[]).await;
+        super::shadow::assert_same(&site.compared(id, count).await);
+    }
+    poll_until(DEADLINE, "the reports", async || sink.requests().len() >= 2).await;
+    assert_eq!(sink.requests().len(), 2);
+    assert!(copies(&sink).is_empty());
+}

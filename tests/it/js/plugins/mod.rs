@@ -2,6 +2,10 @@
 
 mod authenticate;
 mod changes;
+mod checked_paths;
+mod completion;
+mod credentials;
+mod rejections;
 mod tooling;
 
 use crate::tables::responds;

@@ -109,3 +109,34 @@ async fn a_rollout_closes_the_sockets_of_the_version_that_it_leaves() {
         Peer::open(&gateway).echoes();
     }
 }
+
+#[tokio::test]
+async fn the_completion_hook_runs_after_the_socket_has_closed() {
+    let origin = serving(ECHO, json!({}));
+    let report = "const events = [];
+        export const requestModifier = (ctx) => ctx.request.headers.has('upgrade') ? null : Response.json(events);
+        export function requestComplete(ctx, { status }) { if (ctx.request.headers.has('upgrade')) events.push(status); }";
+    let proxied = "export function requestModifier() {}".to_owned();
+    let fetched = format!(
+        "export default {{ fetch: (request) => fetch('{}/app/', request) }};",
+        origin.url()
+    );
+    for source in [proxied, fetched, worker(ECHO)] {
+        let mut resources = dgate_tests::gateway::proxy_to(origin.url());
+        resources["modules"] = json!([
+            {"name": "report", "source": report},
+            {"name": "app", "source": source, "permissions": {"net": ["127.0.0.1"]}},
+        ]);
+        resources["routes"][0]["plugins"] = json!(["module/report", "module/app"]);
+        let gateway = TestGateway::configured(resources, json!({"proxy": {"workers": 1}}));
+        let mut peer = Peer::open(&gateway);
+        peer.echoes();
+        assert_eq!(
+            get(gateway.addr(), "/app/").await.json(),
+            json!([]),
+            "{source}"
+        );
+        drop(peer);
+        wait_for_events(&gateway, json!([101])).await;
+    }
+}

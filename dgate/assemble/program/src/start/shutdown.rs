@@ -148,18 +148,15 @@ impl Shutdown {
                 tracing::warn!(target: LOG_TARGET, "scheduled runs are cut off by the shutdown");
             }
         };
-        #[cfg(feature = "js")]
-        let modules = wait_for_modules(
+        let hooks = wait_for_hooks(
             &self.server,
             Some(self.gateway.control()),
             limit,
             &interrupt,
         );
-        #[cfg(not(feature = "js"))]
-        let modules = async {};
         let connections = close(self.server, limit, &interrupt);
         let mut drained = pin!(async {
-            tokio::join!(modules, connections, scheduled_runs);
+            tokio::join!(hooks, connections, scheduled_runs);
         });
         let has_successor = tokio::select! {
             () = &mut drained => false,
@@ -251,15 +248,10 @@ impl Shutdown {
 
 /// Shuts down a server whose gateway keeps running: step 3 alone, without scheduled runs.
 pub(crate) async fn drain_server(server: Server, limit: Duration) {
-    #[cfg(feature = "js")]
-    {
-        let (_never_sent, receiver) = watch::channel(false);
-        let interrupt = Interrupt(receiver);
-        let modules = wait_for_modules(&server, None, limit, &interrupt);
-        tokio::join!(modules, server.shutdown(limit));
-    }
-    #[cfg(not(feature = "js"))]
-    server.shutdown(limit).await;
+    let (_never_sent, receiver) = watch::channel(false);
+    let interrupt = Interrupt(receiver);
+    let hooks = wait_for_hooks(&server, None, limit, &interrupt);
+    tokio::join!(hooks, server.shutdown(limit));
 }
 
 /// Closes the listeners, and waits for the connections for at most `limit`.
@@ -284,9 +276,8 @@ async fn close(server: Server, limit: Duration, interrupt: &Interrupt) {
     }
 }
 
-/// Keeps the workers alive until modules have finished the work that they do after their responses, for at most `limit`.
-#[cfg(feature = "js")]
-fn wait_for_modules<'a>(
+/// Keeps the workers alive for at most `limit`, until completion hooks and `waitUntil` tasks end.
+fn wait_for_hooks<'a>(
     server: &Server,
     control: Option<&'a dgate_control::Control>,
     limit: Duration,

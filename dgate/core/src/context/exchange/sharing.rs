@@ -1,21 +1,10 @@
 //! What a cache must know about an exchange before it shares the response with other clients.
 
-use super::{Connection, Exchange, Identity};
+use super::{Connection, Exchange};
 use http::HeaderName;
 use std::hash::{Hash, Hasher};
-use std::sync::Arc;
+
 use std::sync::atomic::Ordering::Relaxed;
-
-#[derive(Clone)]
-struct Personal;
-
-/// The service that replaces the one of the route.
-#[derive(Clone)]
-pub(crate) struct ChosenService(pub(crate) Arc<str>);
-
-/// The consumers that further logins have recognised after the first one.
-#[derive(Clone, Default)]
-struct FurtherIdentities(Vec<Arc<Identity>>);
 
 /// See [`Exchange::id_headers`].
 #[derive(Clone, Default)]
@@ -29,9 +18,8 @@ impl Hash for ConsumerKey<'_> {
         let ctx = self.0;
         let certificate = ctx.client().tls.as_ref().and_then(|tls| tls.cert.as_ref());
         certificate.map(|cert| &cert.sha256).hash(state);
-        let further: FurtherIdentities = ctx.vars().get().cloned().unwrap_or_default();
-        further.0.len().hash(state);
-        for identity in ctx.verified_consumer().into_iter().chain(&further.0) {
+        ctx.verified_consumers().count().hash(state);
+        for identity in ctx.verified_consumers() {
             identity.serial.hash(state);
             identity.name.hash(state);
             identity.groups.hash(state);
@@ -49,13 +37,15 @@ impl Exchange {
     /// connection-based authentication, or if [`Self::set_personal`] was called.
     pub fn is_personal(&self) -> bool {
         let client = self.client();
-        self.is_authenticated()
+        // A handler may use the result of one authenticated call in its other calls.
+        self.root().is_authenticated()
+            || self.is_authenticated()
             || client.tls.as_ref().is_some_and(|tls| tls.cert.is_some())
             || client
                 .connection
                 .as_ref()
                 .is_some_and(Connection::had_state)
-            || self.vars().get::<Personal>().is_some()
+            || self.request().is_personal.load(Relaxed)
     }
 
     /// Marks the response as potentially specific to one user. Call this when a plugin
@@ -64,7 +54,7 @@ impl Exchange {
     /// The `cache` plugin then treats the request as if it had an `Authorization` header. The
     /// equivalent for modules is `ctx.setPersonal()`.
     pub fn set_personal(&self) {
-        self.vars().insert(Personal);
+        self.request().is_personal.store(true, Relaxed);
     }
 
     /// Returns a hashable key that covers the authenticated consumer's full identity. Returns
@@ -73,7 +63,7 @@ impl Exchange {
     pub fn consumer_key(&self) -> Option<impl Hash> {
         self.verified_consumer()?;
         let connection = self.client().connection.as_ref();
-        if connection.is_some_and(Connection::had_state) || self.vars().get::<Personal>().is_some()
+        if connection.is_some_and(Connection::had_state) || self.request().is_personal.load(Relaxed)
         {
             return None;
         }
@@ -89,7 +79,7 @@ impl Exchange {
     /// Returns the names of the headers that plugins use to forward the request ID. These headers
     /// do not identify the client.
     pub fn id_headers(&self) -> Vec<HeaderName> {
-        let IdHeaders(names) = self.vars().get().cloned().unwrap_or_default();
+        let IdHeaders(names) = self.locals().get().cloned().unwrap_or_default();
         names
     }
 
@@ -103,35 +93,19 @@ impl Exchange {
         if !is_wanted || name == "x-request-id" {
             return;
         }
-        let mut vars = self.vars();
-        let IdHeaders(names) = vars.get_or_insert_default();
+        let mut locals = self.locals();
+        let IdHeaders(names) = locals.get_or_insert_default();
         names.push(name.clone());
     }
 
-    /// Records a consumer that a login has recognised after the first one.
-    pub(crate) fn add_further_identity(&self, identity: Arc<Identity>) {
-        self.set_verified();
-        let mut vars = self.vars();
-        let further = vars.get_or_insert_default::<FurtherIdentities>();
-        further.0.push(identity);
-    }
-
-    /// Whether `routes` of all consumers that logins have recognised allow the route with this name.
-    pub(crate) fn consumers_may_use_route(&self, name: &str) -> bool {
-        let further: FurtherIdentities = self.vars().get().cloned().unwrap_or_default();
-        self.identity()
-            .is_none_or(|first| first.may_use_route(name))
-            && further.0.iter().all(|other| other.may_use_route(name))
-    }
-
-    /// Records that the request modifier of a module sees the request. It may contain a login.
+    /// Records that the request passes a hook that may authenticate it without declaring that.
     #[inline]
     pub(crate) fn set_passed_module(&self) {
-        self.0.has_passed_module.store(true, Relaxed);
+        self.request().has_passed_module.store(true, Relaxed);
     }
 
     pub(crate) fn has_passed_module(&self) -> bool {
-        self.0.has_passed_module.load(Relaxed)
+        self.request().has_passed_module.load(Relaxed)
     }
 
     /// Returns the rollout's ID if a rollout's candidate configuration serves this request.
@@ -139,29 +113,23 @@ impl Exchange {
         Some(self.observer()?.candidate()?.0)
     }
 
-    /// Returns the name of the service that a plugin [selected](crate::plugin::ServiceRef::choose)
-    /// in place of the route's service, if any.
-    pub fn chosen_service(&self) -> Option<Arc<str>> {
-        Some(self.vars().get::<ChosenService>()?.0.clone())
-    }
-
-    /// Records that the request will not be sent to any service, so that a cache does not serve a
-    /// stored response. The selected service name becomes an empty string.
-    pub fn choose_no_service(&self) {
-        self.vars().insert(ChosenService("".into()));
-    }
-
-    /// Marks subsequent upstream requests as background work, so that their interim (1xx) responses
+    /// Marks this call's upstream requests as background work, so that their interim (1xx) responses
     /// are not forwarded to the client.
     pub fn detach_client(&self) {
-        self.0.detached.store(true, Relaxed);
+        self.0.call.is_detached.store(true, Relaxed);
+    }
+
+    /// Whether this call is background work, such as a cache refresh.
+    #[inline]
+    pub(crate) fn is_detached(&self) -> bool {
+        self.lineage().any(|call| call.is_detached.load(Relaxed))
     }
 
     /// The connection of a client that waits for the upstream.
     #[inline]
     pub(crate) fn waiting_client(&self) -> Option<&Connection> {
-        let connection = self.0.client.connection.as_ref()?;
-        if self.0.detached.load(Relaxed) {
+        let connection = self.request().client.connection.as_ref()?;
+        if self.is_detached() {
             return None;
         }
         Some(connection)

@@ -12,10 +12,12 @@ mod metered;
 #[doc(hidden)]
 pub mod policy;
 mod rejected;
+pub(crate) mod request_size;
 #[doc(hidden)]
 pub mod shutdown;
 mod span;
 mod traceparent;
+mod unlogged;
 
 #[doc(hidden)]
 pub use span::sample_by_route;
@@ -23,12 +25,12 @@ pub use span::sample_by_route;
 use crate::authenticate::drop_all;
 use crate::body::{Body, BoxError, Request, Response};
 use crate::error::{Error, ErrorKind, catch_panic};
-use crate::exchange::{Client, Exchange, ExchangeId, carries_trace, random_u128};
+use crate::exchange::{Client, Exchange, ExchangeId, ResponseEnd, carries_trace, random_u128};
 use crate::grpc::Code;
 use crate::metrics::{Head, RequestAttributes, RouteMetrics, exports_durations};
 use crate::pipeline::Inner;
 use crate::reply::grpc::Caller;
-use crate::reply::{problem, problem_exposed};
+use crate::reply::{EndedBy, Ending, is_early, problem, problem_exposed, take_error};
 use crate::timeline::{self, Arrival, Link, Tracer};
 use access::{AccessRecord, Outcome, Text};
 use axum_core::response::IntoResponse;
@@ -37,6 +39,7 @@ use http::header::Entry;
 use http::{HeaderName, HeaderValue, Method, StatusCode};
 use http_body::Body as _;
 use pin_project_lite::pin_project;
+use request_size::RequestSize;
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::LazyLock;
@@ -294,6 +297,10 @@ pub struct Record {
     grpc_code: Option<Code>,
     /// Whether the `grpc-status` of the call is still to come.
     awaits_grpc_status: bool,
+    /// The error that a hook replaced. Metrics and rollouts judge the hook's response instead.
+    replaced_error: Option<ErrorKind>,
+    /// The record only serves completion hooks.
+    is_unlogged: bool,
     head: Head,
     access: Option<Box<AccessRecord>>,
     /// The method and the path for the record of a failure, if there is no access record.
@@ -323,6 +330,8 @@ impl Record {
             grpc_code: None,
             awaits_grpc_status: false,
             head: Head::default(),
+            replaced_error: None,
+            is_unlogged: false,
             line: access.is_none().then(line),
             access,
         }
@@ -333,7 +342,7 @@ impl Record {
     #[inline]
     pub fn measure(mut self, req: &mut Request) -> Self {
         if let Some(access) = &mut self.access {
-            access.measure_request_body(req);
+            access.request_size = RequestSize::measure(req);
         }
         self
     }
@@ -371,6 +380,8 @@ impl Record {
             grpc_code: None,
             awaits_grpc_status: false,
             head: Head::default(),
+            replaced_error: None,
+            is_unlogged: false,
             access: None,
             line: None,
         }
@@ -391,18 +402,11 @@ impl Record {
     /// access log record is written when the response body ends.
     pub fn finish(mut self, result: Result<Response, BoxError>) -> http::Response<Recorded> {
         let mut error = None;
-        if !self.written
-            && let Some(cause) = self.ctx.take_failure()
-        {
-            let status = result.as_ref().map(|response| response.status()).ok();
-            self.failed(status.unwrap_or(cause.status()), |failure| {
-                failure.log(&cause)
-            });
-            // A layer may have replaced the response with a successful one.
-            if status.is_some_and(|status| status.as_u16() >= 400) {
-                error = Some(cause.kind());
-                self.explain(&cause);
-            }
+        let is_plain = result
+            .as_ref()
+            .is_ok_and(|response| response.extensions().is_empty());
+        if !self.written && (!is_plain || self.ctx.last_error().is_some()) {
+            error = self.note_ending(&result);
         }
         let mut response = result.unwrap_or_else(|cause| {
             let cause = Error::classify(cause);
@@ -417,13 +421,44 @@ impl Record {
             error = Some(cause.kind());
             response
         });
-        if let Some(observer) = self.ctx.observer() {
-            observer.responded(&mut response, error);
-        }
+        self.ctx
+            .notify_observers(|observer| observer.responded(&mut response, error));
         match self.caller {
             None => self.recorded(response, error),
             Some(caller) => self.recorded_call(caller, response, error),
         }
+    }
+
+    /// Records who ended the request, and logs an error that has already become a response. Returns
+    /// that error's kind if the client gets an error status because of it.
+    #[inline(never)]
+    fn note_ending(&mut self, result: &Result<Response, BoxError>) -> Option<ErrorKind> {
+        let ending = Ending::from_result(&self.ctx, result);
+        if result.as_ref().is_ok_and(|response| !is_early(response)) {
+            self.replaced_error = ending.error;
+        }
+        if let EndedBy::Plugin(name) = &ending.by
+            && self.access.is_some()
+        {
+            self.ctx.note_ended_by(name);
+        }
+        let response = result.as_ref().ok();
+        let (cause, is_superseded) = match response.and_then(take_error) {
+            Some(cause) => (cause, false),
+            None => {
+                let replaced = self.ctx.last_error()?;
+                (replaced.take()?, replaced.is_superseded())
+            }
+        };
+        let status = response.map(Response::status);
+        self.failed(status.unwrap_or(cause.status()), |failure| {
+            failure.log(&cause)
+        });
+        if is_superseded || status?.as_u16() < 400 {
+            return None;
+        }
+        self.explain(&cause);
+        Some(cause.kind())
     }
 
     /// Gives the record to the body of the response.
@@ -519,6 +554,9 @@ impl Record {
         static UNROUTED: LazyLock<RouteMetrics> =
             LazyLock::new(|| RouteMetrics::new("".into(), "".into()));
         self.written = true;
+        if self.is_unlogged {
+            return self.complete(status, bytes, error, self.ctx.started().elapsed());
+        }
         let ctx = &self.ctx;
         let closed = ErrorKind::ClientClosed;
         if error == Some(closed) && (!self.bodiless || status == closed.status()) {
@@ -529,7 +567,7 @@ impl Record {
         let route = ctx.route();
         let mut candidate = None;
         if let Some(observer) = ctx.observer() {
-            observer.ended(error);
+            ctx.notify_observers(|observer| observer.ended(error));
             candidate = observer.candidate();
         }
         let (rollout, candidate_metrics) = candidate.unzip();
@@ -559,9 +597,32 @@ impl Record {
         if let Some(timeline) = ctx.timeline() {
             span::end(timeline, ctx, &outcome());
         }
+        self.complete(status, bytes, error, latency);
         if let Some(access) = self.access.take() {
-            metered::write_after_meters(access, ctx, outcome());
+            let error = self.replaced_error.or(error);
+            metered::write_after_meters(access, ctx, Outcome { error, ..outcome() });
         }
+    }
+
+    /// Starts the request's completion hooks, if it has any.
+    #[inline]
+    fn complete(
+        &self,
+        status: StatusCode,
+        bytes_out: u64,
+        error: Option<ErrorKind>,
+        duration: Duration,
+    ) {
+        self.ctx.complete(|| ResponseEnd {
+            status,
+            duration,
+            bytes_in: self
+                .access
+                .as_ref()
+                .map(|access| access.request_size.bytes()),
+            bytes_out,
+            error: self.replaced_error.or(error),
+        });
     }
 }
 

@@ -96,7 +96,7 @@ pub(crate) struct Balance<S> {
 
 impl<S: Step<Attempt>> Step<Progress> for Balance<S> {
     async fn run(&self, call: &mut Call, progress: &mut Progress) -> Result<Response, BoxError> {
-        if self.layer.endpoints.is_pending() && !call.ctx.has_target() {
+        if self.layer.endpoints.is_pending() && call.target.is_none() {
             Box::pin(self.layer.endpoints.first_lookup()).await;
         }
         let attempt = self
@@ -150,9 +150,9 @@ impl BalanceLayer {
         if let Some(sticky) = &set.sticky {
             sticky.take(&call.ctx, &mut call.head.headers);
         }
+        let hook_target = call.target.take();
         let call = &*call;
         let ctx = &call.ctx;
-        let hook_target = ctx.take_target();
         let is_balanced = hook_target.is_none();
         let Choice {
             endpoint,
@@ -162,7 +162,7 @@ impl BalanceLayer {
                 if let Some(requirement) = &self.require_auth {
                     requirement.check_target(call, &target)?;
                 }
-                let endpoint = self.endpoints.for_hook_target(&set, target)?;
+                let endpoint = self.endpoints.for_hook_target(&set, *target)?;
                 // If the hook leaves a retry to the balancer, the balancer needs this to decide
                 // when to use the backups.
                 if set.has_backups {
@@ -185,7 +185,7 @@ impl BalanceLayer {
         let timing = ctx
             .timeline()
             .and_then(|all| span::begin(all, call, &endpoint.peer.target, is_balanced));
-        if is_logged(ctx) {
+        if is_logged(ctx) || ctx.has_completion_hook() {
             *ctx.last_attempt() = Some(LastAttempt {
                 endpoint: endpoint.clone(),
                 configured: is_balanced,
@@ -314,7 +314,8 @@ impl BalanceLayer {
         let guard = ctx.vars().get::<TunnelGuard>().cloned();
         let protocol = response.headers().get(UPGRADE);
         let websocket = protocol.is_some_and(|p| p.as_bytes().eq_ignore_ascii_case(b"websocket"));
-        client::tunnel(client, *connection, websocket, guard, load);
+        let held = (load, ctx.tunnel_token());
+        client::tunnel(client, *connection, websocket, guard, held);
         Ok(())
     }
 

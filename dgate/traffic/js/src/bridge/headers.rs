@@ -3,6 +3,7 @@
 
 use super::class::{FastThis, RequireNew, downcast, instance};
 use super::coding::is_marked;
+use super::dropped_headers::is_watched;
 use super::framing::is_framing;
 use super::lending::{Framing, LendableMap, LentHeaders};
 use super::prototype::Prototype;
@@ -28,6 +29,9 @@ pub struct Headers {
     /// The framing headers before their first change.
     #[qjs(skip_trace)]
     framing: Option<Framing>,
+    /// The headers before the first assignment to one that the gateway may drop.
+    #[qjs(skip_trace)]
+    original: Option<Box<HeaderMap>>,
     /// Counts the changes, for iterators.
     #[qjs(skip_trace)]
     version: u32,
@@ -41,6 +45,14 @@ impl Headers {
             self.framing = Some(framing(&self.map));
         }
         self.map.for_change()
+    }
+
+    /// The map for a new value of this name.
+    fn assigning(&mut self, ctx: &Ctx<'_>, name: &HeaderName) -> Result<&mut HeaderMap> {
+        if self.original.is_none() && is_watched(&*vm(ctx)?, name) {
+            self.original = Some(Box::new(HeaderMap::clone(&self.map)));
+        }
+        Ok(self.changing(name))
     }
 
     /// Adds the methods below to the prototype.
@@ -62,7 +74,7 @@ impl Headers {
         let name = header_name(call.ctx(), &name)?;
         let value = header_value(call.ctx(), &value)?;
         let mut this = this.try_borrow_mut()?;
-        append(call.ctx(), this.changing(&name), name, value)?;
+        append(call.ctx(), this.assigning(call.ctx(), &name)?, name, value)?;
         Ok(Returned::UNDEFINED)
     }
 
@@ -73,7 +85,7 @@ impl Headers {
         let name = header_name(call.ctx(), &name)?;
         let value = header_value(call.ctx(), &value)?;
         let mut this = this.try_borrow_mut()?;
-        match this.changing(&name).try_insert(name, value) {
+        match this.assigning(call.ctx(), &name)?.try_insert(name, value) {
             Ok(_) => Ok(Returned::UNDEFINED),
             Err(_) => Err(Exception::throw_range(call.ctx(), "too many headers")),
         }
@@ -108,6 +120,11 @@ impl Headers {
     }
 }
 
+/// Creates a `Headers` object.
+pub(crate) fn headers_object<'js>(ctx: &Ctx<'js>, map: HeaderMap) -> Result<Class<'js, Headers>> {
+    HeadersCell::new(map).object(ctx).cloned()
+}
+
 /// Replaces a map that has usually been taken. Such a map owns nothing, and its destructor would be most of the cost.
 #[inline]
 pub(crate) fn replace_map(place: &mut HeaderMap, map: HeaderMap) {
@@ -128,6 +145,7 @@ impl Headers {
         Ok(Self {
             map: LendableMap::Own(map.unwrap_or_default()),
             framing: None,
+            original: None,
             version: 0,
         })
     }
@@ -446,6 +464,27 @@ impl<'js> HeadersCell<'js> {
             is_marked,
             has_wrong_length: false,
         }
+    }
+
+    /// Compares the original headers with the current ones, if the gateway may drop a new value.
+    #[inline]
+    pub(super) fn if_watched(&self, compare: impl FnOnce(&HeaderMap, &HeaderMap)) {
+        if let Self::Object(object) = self {
+            let headers = object.borrow();
+            if let Some(original) = &headers.original {
+                compare(original, &headers.map);
+            }
+        }
+    }
+
+    /// Reads the map without the new values that the gateway may drop.
+    pub(super) fn with_original(&self, read: impl FnOnce(&HeaderMap)) {
+        if let Self::Object(object) = self
+            && let Some(original) = &object.borrow().original
+        {
+            return read(original);
+        }
+        self.with(read);
     }
 
     /// Reads the map.

@@ -53,7 +53,7 @@ struct Holder {
 impl Holder {
     /// Calls `change` with the entry of a module.
     fn update(exchange: &Exchange, module: &Arc<ModuleInfo>, change: impl FnOnce(&mut Self)) {
-        let mut locals = exchange.locals();
+        let mut locals = exchange.request_locals();
         if let Some(Holders(all)) = locals.get_mut()
             && let Some(own) = all.iter_mut().find(|one| one.module.name == module.name)
         {
@@ -72,14 +72,14 @@ impl Holder {
     }
 
     fn state_id(exchange: &Exchange, module: &ModuleInfo) -> Option<u64> {
-        let mut locals = exchange.locals();
+        let mut locals = exchange.request_locals();
         let Holders(all) = locals.get_mut()?;
         all.iter().find(|one| one.module.name == module.name)?.id
     }
 
     /// Warns about the values that a reader gets only as JSON. `kept` is the id of the state that it has as an object.
     fn warn_about_copies(exchange: &Exchange, kept: Option<u64>) {
-        let losing: Vec<Self> = match exchange.locals().get_mut() {
+        let losing: Vec<Self> = match exchange.request_locals().get_mut() {
             Some(Holders(all)) => {
                 let is_lost =
                     |one: &&Self| !one.kept_names.is_empty() && (kept.is_none() || one.id != kept);
@@ -238,6 +238,7 @@ fn only_hook(vm: &Vm<'_>, module: &ModuleInfo) -> Option<Hook> {
         Hook::Fetch,
         Hook::ResponseModifier,
         Hook::ErrorHandler,
+        Hook::RequestComplete,
     ];
     let mut exported = in_requests
         .into_iter()

@@ -12,3 +12,33 @@ export const retry = async (attempts, work) => {
     }
   }
 };
+
+export class HttpError extends Error {
+  /**
+   * @param {number} status
+   * @param {import("dgate").HttpErrorOptions} options
+   */
+  constructor(status, options = {}) {
+    if (!Number.isInteger(status) || status < 400 || status > 599) {
+      throw new RangeError(`HttpError: the status must be an integer from 400 to 599, but is ${String(status)}`);
+    }
+    if (typeof options !== "object" || options === null) {
+      throw new TypeError("HttpError: the second argument must be an object, such as { detail, reason, headers }");
+    }
+    const { detail, reason, headers, ...unknown } = options;
+    for (const name of Object.keys(unknown)) {
+      throw new TypeError(`HttpError: unknown option \`${name}\`: use detail, reason or headers`);
+    }
+    super(detail ?? `HTTP ${status}`);
+    this.name = "HttpError";
+    this.status = status;
+    this.detail = detail?.toString();
+    this.reason = reason?.toString();
+    this.headers = new Headers(headers);
+  }
+
+  // `engine/rejection.rs` reads this property, because npm packages have errors with the same name.
+  get [Symbol.for("dgate.rejection")]() {
+    return { status: this.status, detail: this.detail, reason: this.reason, headers: [...this.headers] };
+  }
+}

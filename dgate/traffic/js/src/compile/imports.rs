@@ -235,12 +235,14 @@ pub(super) fn warn_of_misspelt_hooks(
     warnings: &mut Vec<Fault>,
 ) {
     let mut check = |name: &str, position: dgate_typescript::Position| {
-        if HOOKS.iter().any(|names| names.contains(&name)) {
+        let completion = "requestComplete";
+        if name == completion || HOOKS.iter().any(|names| names.contains(&name)) {
             return;
         }
         let closest = HOOKS
             .iter()
             .flat_map(|names| names.iter())
+            .chain([&completion])
             .chain(more.iter().filter(|other| **other != name))
             .map(|hook| {
                 let score = strsim::normalized_damerau_levenshtein(

@@ -5,7 +5,7 @@ use super::imports::specifiers;
 use crate::engine::env::Binding;
 use crate::engine::lasting::Lifetimes;
 use crate::engine::meta::ModuleInfo;
-use crate::hooks::JsModule;
+use crate::hooks::{Inner, JsModule};
 use dgate_core::hook::HookSet;
 use std::sync::Arc;
 
@@ -35,18 +35,25 @@ fn has_hyperdrive(member: &Prepared) -> bool {
 /// its own permissions, so it gets those of a module that may import it.
 pub(super) fn own_modules(modules: &[(String, Arc<JsModule>)]) -> Vec<Arc<ModuleInfo>> {
     let all = || modules.iter().map(|(_, module)| &*module.0);
-    let users = || all().filter(|one| one.exports != HookSet::NONE || one.scheduled);
+    let users = || all().filter(|one| has_entry_point(one));
     let with_net = users().find(|one| one.meta.permissions.net.is_some());
     let user = with_net.or_else(|| users().next());
     let mut own = Vec::new();
     for module in all() {
-        let is_library = module.exports == HookSet::NONE && !module.scheduled;
+        let is_library = !has_entry_point(module);
         own.push(match user {
             Some(user) if is_library && module.meta.permissions.net.is_none() => user.meta.clone(),
             _ => module.meta.clone(),
         });
     }
     own
+}
+
+/// Whether the gateway can call the module, unlike a library.
+fn has_entry_point(module: &Inner) -> bool {
+    let exports = module.group.exports().get(module.meta.index);
+    let completes = exports.is_some_and(|exports| exports.request_complete);
+    module.exports != HookSet::NONE || module.scheduled || completes
 }
 
 /// Whether a module may define a `then` of its own. A wrong yes only makes its promises slower.

@@ -3,9 +3,10 @@
 
 use super::transpile;
 use super::usage::is_access;
+use crate::engine::code::Hook;
 use dgate_model::resource::Module;
 use dgate_typescript::usage::{Action, Owner, Usage};
-use dgate_typescript::{Imported, Transpiled};
+use dgate_typescript::{DefaultExport, Imported, Transpiled};
 
 const MODULES_OF_FORMAT_4: [&str; 17] = [
     "async_hooks",
@@ -39,6 +40,7 @@ pub enum Release {
     Format4,
     V3_2,
     V3_3,
+    V3_4,
 }
 
 /// A feature that a module uses.
@@ -61,14 +63,51 @@ impl Feature {
 /// The feature that needs the latest release. This parses the module, so do not call it on a worker.
 pub fn newest_feature(module: &Module) -> Option<Feature> {
     let transpiled = transpile(module).ok()?;
-    let newest_import = new_imports(&transpiled)
+    let newest = new_imports(&transpiled)
         .into_iter()
+        .chain(new_hook(&transpiled))
+        .chain(declared_credentials(&transpiled))
         .max_by_key(|feature| feature.release);
-    newest_import.or_else(|| {
+    newest.or_else(|| {
         Some(Feature {
             release: Release::Format4,
             description: new_use_of_context(&transpiled.usage)?.to_owned(),
         })
+    })
+}
+
+/// A hook that an earlier release would never call.
+fn new_hook(transpiled: &Transpiled) -> Option<Feature> {
+    let name = Hook::RequestComplete.name();
+    let mut uses = transpiled.usage.uses.iter();
+    // A function may create the default export, so a method of any object counts.
+    let is_method = transpiled.default_export.is_some()
+        && uses.any(|found| found.name == name && found.action == Action::Define);
+    (is_method || transpiled.export(name).is_some()).then(|| Feature {
+        release: Release::V3_4,
+        description: format!("the `{name}` hook"),
+    })
+}
+
+/// An earlier release would ignore the export, and forward a credential that the module hides.
+fn declared_credentials(transpiled: &Transpiled) -> Option<Feature> {
+    let exports = |name: &str| {
+        let is_property = match &transpiled.default_export {
+            None => false,
+            Some(DefaultExport::Object { properties, .. }) => {
+                properties.iter().any(|property| property.name == name)
+            }
+            Some(_) => transpiled
+                .usage
+                .uses
+                .iter()
+                .any(|found| found.name == name && found.action == Action::Define),
+        };
+        is_property || transpiled.export(name).is_some()
+    };
+    (exports("credentials") && exports(Hook::Authenticate.name())).then(|| Feature {
+        release: Release::V3_4,
+        description: "the `credentials` export".to_owned(),
     })
 }
 
@@ -114,6 +153,9 @@ fn new_export(module: &str, name: &str) -> Option<Feature> {
             "dns" | "dns/promises",
             "resolve" | "resolve4" | "resolve6" | "resolveSrv" | "resolveTxt",
         ) => Release::V3_3,
+        ("dgate", "HttpError") | ("dgate/metrics", "setGauge" | "adjustGauge" | "observe") => {
+            Release::V3_4
+        }
         _ => return None,
     };
     Some(Feature::import(release, &format!("{module}.{name}")))
@@ -136,7 +178,7 @@ fn new_use_of_context(usage: &Usage) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
-    use super::Release::{Format4, V3_2, V3_3};
+    use super::Release::{Format4, V3_2, V3_3, V3_4};
     use dgate_model::resource::{Language, Module};
 
     #[test]
@@ -157,6 +199,25 @@ mod tests {
             ),
             ("await import('cloudflare:sockets')", Some(V3_2)),
             ("await import('node:async_hooks')", None),
+            (
+                "export const credentials = [], authenticate = f",
+                Some(V3_4),
+            ),
+            ("export default { credentials, authenticate }", Some(V3_4)),
+            ("export const credentials = []", None),
+            (
+                "export default { authenticate: () => fetch(a, { credentials }) }",
+                None,
+            ),
+            ("import { HttpError } from 'dgate'", Some(V3_4)),
+            ("import { observe } from 'dgate/metrics'", Some(V3_4)),
+            (
+                "import 'net'; export function requestComplete() {}",
+                Some(V3_4),
+            ),
+            ("export default { requestComplete }", Some(V3_4)),
+            ("export default wrap({ requestComplete() {} })", Some(V3_4)),
+            ("class HttpError {} function requestComplete() {}", None),
             (
                 "const options = { service }; ctx.next(a, options)",
                 Some(Format4),

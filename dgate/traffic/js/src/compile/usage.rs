@@ -17,6 +17,10 @@ pub(super) const QUERY: Query = Query {
         "addEventListener", "cf", "Promise", "then", "waitUntil", "WebAssembly", "webSocket",
         // For `own_names`.
         "env", "log", "next", "passThroughOnException", "setPersonal",
+        // For `releases`.
+        "authenticate", "credentials", "requestComplete",
+        // For `plugin_warnings`.
+        "append", "consumer", "Request", "set",
         // For `old`.
         "body", "namespace", "readBody", "readJson", "request", "response", "route", "service", "upstream",
         // `RegExp` and its static properties.
@@ -35,7 +39,7 @@ fn context_parameter(function: &str) -> Option<usize> {
         return Some(2);
     }
     let is_hook = HOOKS.iter().any(|names| names.contains(&function));
-    (is_hook || function == "authenticate").then_some(0)
+    (is_hook || matches!(function, "authenticate" | "requestComplete")).then_some(0)
 }
 
 /// Whether a use may access a property of an existing object.

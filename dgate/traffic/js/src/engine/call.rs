@@ -3,6 +3,7 @@
 
 use super::channel::Channel;
 use super::failure::{Failure, Limit};
+use super::grpc_trailers::GrpcTrailers;
 use super::hook::Hook;
 use super::meta::ModuleInfo;
 use super::metrics::CALLBACK;
@@ -31,6 +32,8 @@ pub(crate) struct Call {
     pub(crate) pass_on: Mutex<Option<PassOn>>,
     /// Whether `pass_on` was set at the start. Other hooks end without its lock.
     is_handler: bool,
+    /// Whether the hook receives the response or the error, and so cannot stop the request.
+    pub(crate) sees_outcome: AtomicBool,
     /// Nanoseconds spent in the engine so far.
     pub(crate) spent_nanos: AtomicU64,
     /// Nanoseconds that the last entry took, including time without a core.
@@ -51,6 +54,8 @@ pub(crate) struct Call {
     pub(crate) errors: Mutex<Vec<Error>>,
     /// Number of background operations after the response: `waitUntil` and streams that are being sent.
     pub(crate) background: AtomicU32,
+    /// Shared with the body of a gRPC response, which may outlive the call.
+    pub(crate) grpc_trailers: OnceLock<Arc<GrpcTrailers>>,
     /// The streams that are being sent.
     streams: Mutex<Vec<Arc<Channel>>>,
     /// Number of running timeouts of signals. Other invocations cannot wait for these operations.
@@ -124,6 +129,7 @@ impl Call {
             role,
             exchange,
             is_handler: pass_on.is_some(),
+            sees_outcome: AtomicBool::new(false),
             pass_on: Mutex::new(pass_on),
             last_entry_nanos: AtomicU64::new(0),
             spent_nanos: AtomicU64::new(0),
@@ -136,6 +142,7 @@ impl Call {
             closed: AtomicBool::new(false),
             errors: Mutex::default(),
             background: AtomicU32::new(0),
+            grpc_trailers: OnceLock::new(),
             streams: Mutex::default(),
             timeouts: AtomicU32::new(0),
             inherited: Mutex::default(),
@@ -145,6 +152,13 @@ impl Call {
             registered: AtomicBool::new(false),
             waker: AtomicWaker::new(),
         })
+    }
+
+    /// Records that the hook has read the resolved path, on which it may base an access decision.
+    pub(crate) fn note_path_read(&self) {
+        if !self.sees_outcome.load(Relaxed) {
+            self.exchange().set_path_checked();
+        }
     }
 
     /// Tells a cache in front of a request handler that the response may be for this client only.
@@ -363,6 +377,14 @@ impl Call {
 
     /// Converts the failure of a hook into the error for error handlers and clients.
     pub(crate) fn error(&self, hook: Hook, failure: Failure) -> Error {
+        if let Some(rejection) = failure.rejection(hook) {
+            let Some(reason) = &rejection.reason else {
+                let reason = format!("module `{}` rejected the request", self.module.name);
+                return rejection.to_error(hook, reason);
+            };
+            self.exchange().note_refusal(reason.clone());
+            return rejection.to_error(hook, reason.clone());
+        }
         // A hook that fails with the error of a body passes on the original.
         if let Failure::Thrown(thrown) = &failure
             && !thrown.code.is_empty()
@@ -381,7 +403,7 @@ impl Call {
             }
             Failure::Thrown(thrown) => Error::new(ErrorKind::Module)
                 .with_private_detail(format!("module `{}` failed in {hook}", module.name))
-                .with_cause(module.exception(&thrown)),
+                .with_cause(module.exception(&self.exchange(), &thrown)),
             Failure::Broken(what) => Error::new(ErrorKind::Internal).with_cause(what),
         }
     }

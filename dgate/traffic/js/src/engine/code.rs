@@ -35,6 +35,8 @@ pub(crate) struct Code {
     pub(crate) top_level: Arc<[TopLevel]>,
     /// The `configSchema` of each module, by index. The first engine reads them.
     pub(crate) config_schemas: OnceLock<Vec<Option<ExportedSchema>>>,
+    /// The `credentials` of each module that exports `authenticate`, by index.
+    pub(crate) credentials: OnceLock<Vec<Option<serde_json::Value>>>,
     /// The largest memory limit in the group, in bytes.
     pub(crate) memory: usize,
     /// The CPU time for loading all modules.
@@ -103,4 +105,5 @@ pub(crate) struct Exports {
     pub(crate) fetch: bool,
     pub(crate) scheduled: bool,
     pub(crate) authenticate: bool,
+    pub(crate) request_complete: bool,
 }

@@ -2,9 +2,10 @@
 
 use super::causes::{self, own_frames, property, shortened};
 use super::failure::{Failure, Limit, Thrown};
+use super::rejection::Rejection;
 use super::text::{Text, text};
 use super::vm::vm;
-use rquickjs::{CaughtError, Ctx, Value};
+use rquickjs::{CaughtError, Ctx, Object, Value};
 
 /// Maximum size of a message that has causes. The log cuts a long line at its end, where they are.
 const MAX_OUTER_MESSAGE_BYTES: usize = 2000;
@@ -52,6 +53,7 @@ pub(crate) fn thrown<'js>(ctx: &Ctx<'js>, caught: CaughtError<'js>) -> Thrown {
         message,
         code: field("code"),
         causes: String::new(),
+        rejection: rejection(object),
     };
     if thrown.name.is_empty() {
         thrown.name = "Error".to_owned();
@@ -71,6 +73,16 @@ pub(crate) fn thrown<'js>(ctx: &Ctx<'js>, caught: CaughtError<'js>) -> Thrown {
         }
     }
     thrown
+}
+
+/// Reads an `HttpError`. Its messages reach the log, so they are shortened and contain no secrets.
+fn rejection(exception: &Object<'_>) -> Option<Rejection> {
+    let mut rejection = Rejection::from_exception(exception)?;
+    let vm = vm(exception.ctx()).ok()?;
+    for message in rejection.detail.iter_mut().chain(&mut rejection.reason) {
+        *message = shortened(&vm, message, MAX_OUTER_MESSAGE_BYTES);
+    }
+    Some(rejection)
 }
 
 /// A readable text for a value that is not an object.

@@ -1,5 +1,8 @@
 //! Why code in the engine has failed: an exception, an exceeded limit, or a bug in the gateway.
 
+use super::hook::Hook;
+use super::rejection::Rejection;
+
 /// Why an entry or an invocation failed.
 #[derive(Clone, Debug)]
 pub(crate) enum Failure {
@@ -10,6 +13,14 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
+    /// The `HttpError` that `hook` threw. After the response, it is an ordinary exception.
+    pub(crate) fn rejection(&self, hook: Hook) -> Option<&Rejection> {
+        match self {
+            Self::Thrown(thrown) if hook != Hook::RequestComplete => thrown.rejection.as_ref(),
+            _ => None,
+        }
+    }
+
     /// An `Error` without a stack.
     pub(crate) fn error(message: String) -> Self {
         Self::Thrown(Box::new(Thrown {
@@ -29,6 +40,8 @@ pub(crate) struct Thrown {
     pub(crate) code: String,
     /// The errors inside it, as `causes.rs` writes them.
     pub(crate) causes: String,
+    /// Set for an `HttpError`.
+    pub(crate) rejection: Option<Rejection>,
 }
 
 /// A resource limit on a module invocation.

@@ -11,7 +11,7 @@ pub(crate) const HOOKS: [&[&str]; 5] = [
     &["errorHandler"],
 ];
 
-/// The indexes of the hooks in [`HOOKS`], followed by the handlers in the shape of Workers and by `authenticate`.
+/// The indexes of the hooks in [`HOOKS`], followed by the handlers in the shape of Workers and by the hooks of plugins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Hook {
     RequestModifier,
@@ -22,6 +22,7 @@ pub(crate) enum Hook {
     Fetch,
     Scheduled,
     Authenticate,
+    RequestComplete,
 }
 
 impl Hook {
@@ -30,6 +31,7 @@ impl Hook {
             Self::Fetch => "fetch",
             Self::Scheduled => "scheduled",
             Self::Authenticate => "authenticate",
+            Self::RequestComplete => "requestComplete",
             _ => HOOKS[self as usize][0],
         }
     }

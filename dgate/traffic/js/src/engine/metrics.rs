@@ -1,6 +1,6 @@
 //! The metrics of a module. All its versions share them, and they end with the last one.
 
-use super::counters::{CounterSeries, Counters, TooManySeries};
+use super::custom_metrics::{CustomMetrics, CustomSeries, Measurement, Recording};
 use super::failure::Limit;
 use super::hook::{HOOKS, Hook};
 use dgate_core::hook::HookSet;
@@ -42,13 +42,12 @@ pub struct ModuleMetrics {
     /// Whether its values reach the recorder.
     is_registered: bool,
     tally: Arc<Tally>,
-    durations: [OnceLock<Histogram>; Hook::Authenticate as usize + 1],
+    durations: [OnceLock<Histogram>; Hook::RequestComplete as usize + 1],
     callbacks: OnceLock<Histogram>,
     entries: OnceLock<Histogram>,
     /// Only failures and scrapes use them.
     counters: Mutex<BTreeMap<Series, OnceLock<Counter>>>,
-    /// Those of `dgate/metrics`.
-    of_code: Counters,
+    custom: CustomMetrics,
     /// The TCP sockets of all engines, including those of earlier versions.
     open_sockets: AtomicUsize,
     socket_gauge: OnceLock<Gauge>,
@@ -74,14 +73,16 @@ impl ModuleMetrics {
         })
     }
 
-    /// Adds to a counter of `dgate/metrics`.
-    pub(crate) fn count_for_code(
+    /// Records a `dgate/metrics` measurement from this revision of the module.
+    pub(crate) fn record_custom(
         &self,
-        series: &CounterSeries,
-        by: u64,
-    ) -> Result<(), TooManySeries> {
-        self.of_code
-            .add(series, by, || self.is_registered.then(|| self.labels(None)))
+        series: &CustomSeries,
+        measurement: Measurement<'_>,
+        revision: u64,
+    ) -> Recording {
+        self.custom.record(series, measurement, revision, || {
+            self.is_registered.then(|| self.labels(None))
+        })
     }
 
     /// Lets the counters for a module with these hooks start at 0.
@@ -110,9 +111,9 @@ impl ModuleMetrics {
         }
     }
 
-    /// Lets the error counter of `authenticate` start at 0.
-    pub(crate) fn init_authentication_counter(&self) {
-        let series = errors(Hook::Authenticate.name());
+    /// Lets the error counter of a hook that only plugins run start at 0.
+    pub(crate) fn init_error_counter(&self, hook: Hook) {
+        let series = errors(hook.name());
         self.counters.lock().entry(series).or_default();
     }
 

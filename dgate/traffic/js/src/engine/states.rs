@@ -53,7 +53,7 @@ impl<'js> KeptState<'js> {
             return true;
         };
         if request.reports_its_end() {
-            return request.has_ended();
+            return request.has_completed();
         }
         request.started().elapsed() > MAX_UNREPORTED_AGE
     }

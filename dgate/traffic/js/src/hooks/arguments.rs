@@ -3,18 +3,19 @@
 use crate::bridge::class::instance;
 use crate::bridge::context::Context;
 use crate::bridge::env;
+use crate::bridge::headers::headers_object;
 use crate::bridge::incoming::{Incoming, RequestHead};
-use crate::bridge::message::{Negotiation, NotableHeaders};
 use crate::bridge::response::Response;
 use crate::bridge::tape::Cursor;
 use crate::engine::code::Hook;
 use crate::engine::raw::native;
 use crate::engine::vm::Vm;
-use dgate_core::internal::ExchangeInternals;
-use dgate_core::{Error, Exchange, Request};
+use dgate_core::hook::Completion;
+use dgate_core::{Error, Exchange};
 use http::{HeaderMap, Method, StatusCode, Uri};
-use http_body::Body as _;
+use rquickjs::object::Property;
 use rquickjs::{Ctx, Exception, Object, Value};
+use std::sync::atomic::Ordering::Relaxed;
 
 /// A hook and what it gets.
 pub(super) struct Arguments {
@@ -28,6 +29,7 @@ pub(super) enum ExtraArgument {
     Nothing,
     Response(Box<GivenResponse>),
     Error(Box<GatewayError>),
+    Completion(Box<Completion>),
 }
 
 /// The response for a response modifier.
@@ -49,14 +51,18 @@ impl Arguments {
             return Err(rquickjs::Error::Unknown);
         };
         vm.states.borrow_mut().free_unused();
-        let (response, error) = match std::mem::replace(&mut self.extra, ExtraArgument::Nothing) {
-            ExtraArgument::Nothing => (None, None),
-            ExtraArgument::Response(given) => {
-                let response = Response::given(given.status, given.headers, given.body);
-                (Some(instance(vm, |known| &known.response, response)?), None)
-            }
-            ExtraArgument::Error(error) => (None, Some(error)),
-        };
+        let sees_outcome = !matches!(self.extra, ExtraArgument::Nothing);
+        call.sees_outcome.store(sees_outcome, Relaxed);
+        let (response, second_argument) =
+            match std::mem::replace(&mut self.extra, ExtraArgument::Nothing) {
+                ExtraArgument::Nothing => (None, None),
+                ExtraArgument::Response(given) => {
+                    let response = Response::given(given.status, given.headers, given.body);
+                    (Some(instance(vm, |known| &known.response, response)?), None)
+                }
+                ExtraArgument::Error(error) => (None, Some(error.into_value(ctx)?)),
+                ExtraArgument::Completion(result) => (None, Some(completion_object(ctx, *result)?)),
+            };
         let id = call.id;
         let index = call.module.index;
         let context = Context::new(call, self.request.take(), response).into_object(vm)?;
@@ -69,8 +75,8 @@ impl Arguments {
         };
         let object = context.as_inner().clone();
         vm.contexts.borrow_mut().insert(id, object);
-        match error {
-            Some(error) => function.call((context, error.into_value(ctx)?)),
+        match second_argument {
+            Some(argument) => function.call((context, argument)),
             None if self.hook == Hook::Fetch => {
                 let request = context.try_borrow_mut()?.handled(vm)?;
                 let values = context.try_borrow()?.call().module.env.clone();
@@ -100,42 +106,6 @@ pub(super) fn incoming(
     Incoming::new(head, body)
 }
 
-/// What the hooks that run after the request was sent know about it. All modules see the request as it was after the last
-/// request modifier of a module with such a hook.
-#[derive(Clone, Default)]
-pub(super) struct StoredHead {
-    /// It has no body. `None` if no hook can use it, because the copy costs a third as much as a hook.
-    pub(super) request: Option<Incoming>,
-    pub(super) negotiation: Negotiation,
-}
-
-impl StoredHead {
-    /// Stores the head in the exchange. `may_be_used` says whether the hooks of this module may use `ctx.request`.
-    pub(super) fn store(ctx: &Exchange, req: &Request, notable: NotableHeaders, may_be_used: bool) {
-        let mut locals = ctx.locals();
-        let is_used_by_others = locals
-            .get_mut::<Self>()
-            .is_some_and(|earlier| earlier.request.is_some());
-        let mut request = None;
-        // A response with a `webSocket` needs the headers of the handshake.
-        if may_be_used || is_used_by_others || notable.has_upgrade {
-            let mut copy = incoming(ctx, req.method(), req.uri(), req.headers().clone(), None);
-            copy.body_gone = !req.body().is_end_stream();
-            request = Some(copy);
-        }
-        locals.insert(Self {
-            request,
-            negotiation: Negotiation::new(req.method(), req.headers(), notable),
-        });
-    }
-
-    /// The stored head of an exchange.
-    #[inline]
-    pub(super) fn load(ctx: &Exchange) -> Self {
-        ctx.locals().get_mut::<Self>().cloned().unwrap_or_default()
-    }
-}
-
 pub(super) fn https(ctx: &Exchange, uri: &Uri) -> bool {
     ctx.client().tls.is_some() || uri.scheme() == Some(&http::uri::Scheme::HTTPS)
 }
@@ -148,6 +118,7 @@ pub(super) struct GatewayError {
     attempts: u32,
     upstream: Option<String>,
     cause: Option<String>,
+    headers: HeaderMap,
 }
 
 impl GatewayError {
@@ -159,6 +130,7 @@ impl GatewayError {
             attempts: error.attempts(),
             upstream: error.upstream().map(str::to_owned),
             cause: error.cause_text(),
+            headers: error.headers().iter().cloned().collect(),
         }
     }
 
@@ -168,6 +140,9 @@ impl GatewayError {
         object.set("message", self.message)?;
         object.set("status", self.status)?;
         object.set("attempts", self.attempts)?;
+        // Not enumerable, because handlers send the error as JSON.
+        let headers = Property::from(headers_object(ctx, self.headers)?);
+        object.prop("headers", headers.writable().configurable())?;
         if let Some(upstream) = self.upstream {
             object.set("upstream", upstream)?;
         }
@@ -176,4 +151,21 @@ impl GatewayError {
         }
         Ok(object)
     }
+}
+
+/// The second argument of `requestComplete`, as in `dgate.d.ts`.
+fn completion_object<'js>(ctx: &Ctx<'js>, result: Completion) -> rquickjs::Result<Object<'js>> {
+    let object = Object::new(ctx.clone())?;
+    object.set("status", result.status.as_u16())?;
+    object.set("durationMs", result.duration.as_micros() as f64 / 1000.0)?;
+    object.set("bytesIn", result.bytes_in as f64)?;
+    object.set("bytesOut", result.bytes_out as f64)?;
+    object.set("attempts", result.attempts)?;
+    if let Some(error) = result.error {
+        object.set("error", error.code())?;
+    }
+    if let Some(upstream) = result.upstream {
+        object.set("upstream", upstream)?;
+    }
+    Ok(object)
 }

@@ -2,26 +2,26 @@
 //! unexpected result is an error.
 
 use super::JsModule;
-use super::arguments::{Arguments, ExtraArgument, StoredHead, incoming};
+use super::arguments::{Arguments, ExtraArgument, incoming};
 use super::results::FinishedHook;
 use crate::bridge::message::{Negotiation, NotableHeaders};
 use crate::bridge::response::as_response;
 use crate::bridge::tape::{BodyBackup, BodySource};
 use crate::engine::code::Hook;
 use crate::engine::raw::is_plain;
+use crate::engine::rejection::CHALLENGE;
 use crate::engine::text::text;
 use dgate_core::authenticate::{Access, Proof};
 use dgate_core::consumer::IdentitySource;
 use dgate_core::exchange::Identity;
 use dgate_core::internal::ExchangeInternals;
-use dgate_core::{Exchange, Flow, Request};
+use dgate_core::reply::Ending;
+use dgate_core::{Error, ErrorKind, Exchange, Flow, Interrupt, Request};
 use http::HeaderValue;
 use rquickjs::Value;
 use serde::Deserialize;
+use smallvec::SmallVec;
 use std::sync::Arc;
-
-/// A 401 must contain a challenge (RFC 9110 §15.5.2). For another scheme, a module returns its own response.
-const CHALLENGE: &str = "Bearer realm=\"dgate\"";
 
 const MAX_NAME_BYTES: usize = 256;
 
@@ -41,6 +41,24 @@ enum Verdict {
     External(ExternalIdentity),
 }
 
+impl Verdict {
+    /// Whether the hook names an earlier plugin's `anonymous` consumer, or the owner of a credential
+    /// that a plugin supplied. That lets the request pass, but proves nothing.
+    fn repeats_unverified_consumer(&self, ctx: &Exchange) -> bool {
+        let Some(earlier) = ctx.identity() else {
+            return false;
+        };
+        let is_supplied = ctx.is_authenticated() && !ctx.is_verified();
+        match self {
+            Self::Rejected => false,
+            Self::Declared(name) => {
+                *name == earlier.name && (is_supplied || !ctx.is_authenticated())
+            }
+            Self::External(external) => external.name == earlier.name && is_supplied,
+        }
+    }
+}
+
 /// Unknown fields are errors, because a misspelled `groups` would bypass the `deny` list of an ACL.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -57,9 +75,15 @@ impl JsModule {
         ctx.set_passed_module();
         let notable = NotableHeaders::from(req.headers());
         if self.has(Hook::ErrorHandler) {
-            StoredHead::store(ctx, req, notable, true);
+            self.keep_head(ctx, req, notable, true);
         }
         let negotiation = Negotiation::new(req.method(), req.headers(), notable);
+        let mut revealed = SmallVec::<[_; 1]>::new();
+        if let Some(entry) = &self.0.meta.plugin {
+            for credential in &entry.credentials {
+                revealed.push(credential.reveal(ctx, req)?);
+            }
+        }
         // The backup keeps the data that the hook reads, so that the upstream still receives it.
         let (cursor, _backup) =
             BodyBackup::split(std::mem::take(req.body_mut()), BodySource::Request);
@@ -78,12 +102,13 @@ impl JsModule {
             Ok((verdict, finished.request(nothing, &negotiation)?))
         });
         let (verdict, modified) = step.await?;
-        modified.apply_to(req)?;
-        // Naming the `anonymous` consumer of an earlier plugin lets the request pass, but proves nothing.
-        if let Verdict::Declared(name) = &verdict
-            && !ctx.is_authenticated()
-            && ctx.identity().is_some_and(|guest| guest.name == *name)
-        {
+        modified
+            .apply_to(req)
+            .map_err(|interrupt| mark_outage(ctx, interrupt))?;
+        for credential in revealed {
+            credential.conceal(ctx, req)?;
+        }
+        if verdict.repeats_unverified_consumer(ctx) {
             return Ok(());
         }
         let proof = match self.identity(ctx, verdict) {
@@ -117,6 +142,19 @@ impl JsModule {
             }
         }
     }
+}
+
+/// Marks a 5xx response as an outage, so that it does not count as a failed authentication attempt.
+fn mark_outage(ctx: &Exchange, mut interrupt: Interrupt) -> Interrupt {
+    if let Interrupt::Reply(response) = &mut interrupt
+        && response.status().is_server_error()
+    {
+        let error = Error::new(ErrorKind::AuthUnavailable);
+        response
+            .extensions_mut()
+            .insert(Ending::from_result(ctx, &Err(error.into())));
+    }
+    interrupt
 }
 
 impl<'js> FinishedHook<'_, 'js> {

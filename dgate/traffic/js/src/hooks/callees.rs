@@ -6,7 +6,9 @@
 use super::{Inner, JsModule};
 use crate::engine::links::{Callees, Caller, Links};
 use crate::engine::meta::ModuleInfo;
+use crate::engine::rejection::is_rejection;
 use dgate_core::hook::{HookSet, Hooks, Interrupt};
+use dgate_core::reply::problem;
 use dgate_core::{Body, BoxFuture, Error, Exchange, Request, Response};
 use http::Method;
 use std::collections::BTreeMap;
@@ -101,7 +103,10 @@ async fn answer(
     let mut response = match callee.request_handler(&exchange, request).await {
         Ok(response) => response,
         Err(Interrupt::Reply(response)) => *response,
-        Err(Interrupt::Fail(error)) => return Err(describe(&Error::classify(error))),
+        Err(Interrupt::Fail(error)) => match Error::classify(error) {
+            error if is_rejection(&error) => problem(&error, exchange.id()),
+            error => return Err(describe(&error)),
+        },
     };
     if is_head {
         *response.body_mut() = Body::empty();

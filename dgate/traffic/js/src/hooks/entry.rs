@@ -3,8 +3,10 @@
 use super::{Inner, JsModule};
 use crate::engine::code::Hook;
 use crate::engine::config_schema::ConfigSchema;
+use crate::engine::credentials;
 use crate::engine::meta::ModuleInfo;
 use crate::engine::plugin_entry::PluginEntry;
+use dgate_core::internal::plugin::DeclaredCredential;
 use dgate_core::{FieldError, HookSet};
 use dgate_model::config::PluginUse;
 use serde_json::Value as Json;
@@ -31,6 +33,9 @@ impl JsModule {
             );
             return Err(FieldError::new(&error.pointer, detail));
         }
+        if let Err(detail) = self.declared_credentials(&config) {
+            tracing::warn!(target: "dgate::module", module = &*self.0.meta.name, "{detail}");
+        }
         Ok(self.with_config(&config))
     }
 
@@ -50,12 +55,24 @@ impl JsModule {
         exports.is_some_and(|exports| exports.authenticate)
     }
 
+    /// Whether development tools run the module as a plugin if nothing else selects a mode.
+    pub fn is_plugin_by_default(&self) -> bool {
+        let has_schema = self.0.group.config_schema(self.0.meta.index).is_some();
+        self.exports_authenticate()
+            || self.exports_request_complete()
+            || has_schema && self.plugin_schema().is_ok()
+    }
+
     /// The names of the hooks that the module runs as a plugin.
     pub fn plugin_hooks(&self) -> Vec<String> {
         let authenticate = self
             .exports_authenticate()
             .then_some(Hook::Authenticate.name());
-        let all = authenticate.into_iter().chain(self.exports().names());
+        let mut hooks = self.exports();
+        if self.exports_request_complete() {
+            hooks = hooks | HookSet::REQUEST_COMPLETE;
+        }
+        let all = authenticate.into_iter().chain(hooks.names());
         all.map(str::to_owned).collect()
     }
 
@@ -65,7 +82,7 @@ impl JsModule {
     /// The reason why the module cannot run as a plugin.
     pub fn plugin_schema(&self) -> Result<&ConfigSchema, String> {
         let name = &self.0.meta.name;
-        if self.exports() == HookSet::NONE && !self.exports_authenticate() {
+        if self.plugin_hooks().is_empty() {
             return Err(format!(
                 "module `{name}` exports no hook: export a function such as `authenticate` or `requestModifier`"
             ));
@@ -79,21 +96,43 @@ impl JsModule {
         })
     }
 
+    /// The credentials that the module declares for an entry, or `None` without the export.
+    ///
+    /// # Errors
+    /// The warning about an export that is ignored.
+    pub fn declared_credentials(
+        &self,
+        config: &Json,
+    ) -> Result<Option<Vec<DeclaredCredential>>, String> {
+        let Some(export) = self.0.group.credentials(self.0.meta.index) else {
+            return Ok(None);
+        };
+        credentials::resolve(export, config, self.plugin_schema()?.json())
+            .map(Some)
+            .map_err(|detail| format!("the export `credentials` is ignored: {detail}"))
+    }
+
     /// The module as a plugin. The caller applies the [schema](Self::plugin_schema) to `config`.
     pub fn with_config(&self, config: &Json) -> Self {
         let mut meta = ModuleInfo::clone(&self.0.meta);
         let authenticates = self.exports_authenticate();
         if authenticates {
-            meta.metrics.init_authentication_counter();
+            meta.metrics.init_error_counter(Hook::Authenticate);
         }
         meta.plugin = Some(Arc::new(PluginEntry {
             name: format!("{}{}", PluginUse::MODULE_PREFIX, meta.name),
             config: config.to_string(),
             authenticates,
+            credentials: self
+                .declared_credentials(config)
+                .ok()
+                .flatten()
+                .unwrap_or_default(),
         }));
         Self(Arc::new(Inner {
             meta: Arc::new(meta),
             ..Inner::clone(&self.0)
         }))
+        .with_completion_hook()
     }
 }

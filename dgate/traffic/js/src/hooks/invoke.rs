@@ -64,7 +64,7 @@ impl JsModule {
             return Some(group.slot_for((!is_slot_already_kept).then_some(ctx)));
         }
         let key = Arc::as_ptr(group) as usize;
-        let slots: RequestSlots = ctx.vars().get().cloned().unwrap_or_default();
+        let slots: RequestSlots = ctx.request_locals().get().cloned().unwrap_or_default();
         let (_, slot) = slots.0.into_iter().find(|(k, _)| *k == key)?;
         Some(SlotChoice::Ready(slot))
     }
@@ -78,7 +78,7 @@ impl JsModule {
         if !group.has_several_hooks() {
             return group.threads().choose();
         }
-        let mut locals = ctx.locals();
+        let mut locals = ctx.request_locals();
         if let Some(RequestThread(thread)) = locals.get_mut() {
             return *thread;
         }
@@ -210,8 +210,8 @@ impl JsModule {
 /// Creates the slot of a request for `isolation: request`.
 fn new_request_slot(group: &Arc<Group>, ctx: &Exchange) -> Result<SlotChoice, Failure> {
     let slot = group.new_slot()?;
-    let mut vars = ctx.vars();
-    let slots = vars.get_or_insert_default::<RequestSlots>();
+    let mut locals = ctx.request_locals();
+    let slots = locals.get_or_insert_default::<RequestSlots>();
     slots.0.push((Arc::as_ptr(group) as usize, slot.clone()));
     Ok(SlotChoice::Ready(slot))
 }
@@ -224,6 +224,14 @@ struct HookRun {
 }
 
 impl HookRun {
+    /// Whether the hook worked as intended, which includes rejecting the request.
+    fn is_ok<T>(self, result: &Result<T, Failure>) -> bool {
+        match result {
+            Ok(_) => true,
+            Err(failure) => failure.rejection(self.hook).is_some(),
+        }
+    }
+
     fn count(self, call: &Call, is_ok: bool, took: Duration) {
         if !self.is_shadow {
             call.module.metrics.record_run(self.hook, is_ok, took);
@@ -231,7 +239,7 @@ impl HookRun {
     }
 
     fn end<T>(self, call: &Call, result: Result<T, Failure>, took: Duration) -> Result<T, Error> {
-        self.count(call, result.is_ok(), took);
+        self.count(call, self.is_ok(&result), took);
         result.map_err(|failure| call.error(self.hook, failure))
     }
 
@@ -243,6 +251,9 @@ impl HookRun {
         entered: Result<Option<T>, Failure>,
         convert: impl Convert<T>,
     ) -> CalledHook<Result<T, Error>> {
+        if self.hook == Hook::RequestComplete {
+            invocation = invocation.without_client();
+        }
         match entered.transpose() {
             Some(result) => Either::Left(ready(self.finish(invocation, result))),
             None => Either::Right(Pausable::new(async move {
@@ -254,7 +265,7 @@ impl HookRun {
 
     /// Like [`Self::end`], and finishes the invocation. Only a failure needs the call after that.
     fn finish<T>(self, invocation: Invocation, result: Result<T, Failure>) -> Result<T, Error> {
-        self.count(invocation.call(), result.is_ok(), invocation.age());
+        self.count(invocation.call(), self.is_ok(&result), invocation.age());
         let result = result.map_err(|failure| (invocation.call().clone(), failure));
         invocation.finish_hook(self.hook);
         result.map_err(|(call, failure)| call.error(self.hook, failure))
@@ -378,6 +389,9 @@ async fn run_when_ready<T: Send + 'static>(
 ) -> Result<T, Failure> {
     let (slot, turn) = choice.ready().await?;
     let mut invocation = Invocation::new(slot, call, begun);
+    if hook == Some(Hook::RequestComplete) {
+        invocation = invocation.without_client();
+    }
     let result = match turn {
         Some(turn) => invocation.run_in_turn(turn, begin, convert).await,
         None => invocation.run(begin, convert).await,

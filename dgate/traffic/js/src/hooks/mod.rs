@@ -4,13 +4,16 @@ mod arguments;
 mod assets;
 mod authenticate;
 mod callees;
+mod complete;
 mod entry;
+mod forwarded;
 mod handler;
 mod invoke;
 mod layer;
 mod results;
 mod scheduled;
 
+use crate::bridge::dropped_headers::watch_request;
 use crate::bridge::headers::replace_map;
 use crate::bridge::message::{Negotiation, NotableHeaders, Received, reframe};
 use crate::bridge::response::as_response;
@@ -19,14 +22,17 @@ use crate::bridge::validators::restore_if_match;
 use crate::engine::code::Hook;
 use crate::engine::env::{Env, Secrets};
 use crate::engine::meta::ModuleInfo;
+use crate::engine::rejection::is_rejection;
 use crate::invocation::group::Group;
-use arguments::{Arguments, ExtraArgument, GatewayError, GivenResponse, StoredHead, incoming};
+use arguments::{Arguments, ExtraArgument, GatewayError, GivenResponse, incoming};
 pub(super) use callees::Reachable;
-use dgate_core::hook::{Flow, HookSet, Hooks};
+use complete::CompletionGuard;
+use dgate_core::hook::{Completion, Flow, HookSet, Hooks};
 use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::hook::{InPlaceModifiers, Modification};
-use dgate_core::{Error, Exchange, Next, Request, Response, Target};
+use dgate_core::{BoxError, Error, Exchange, Next, Request, Response, Target};
 use dgate_model::resource::{self, Isolation, OnError};
+use forwarded::ForwardedHead;
 use futures_util::future::{BoxFuture, Either};
 use http::request::Parts;
 use invoke::then;
@@ -105,7 +111,7 @@ impl JsModule {
         if notable.has_if_match && self.has(Hook::ResponseModifier) {
             restore_if_match(req.headers_mut());
         }
-        StoredHead::store(ctx, req, notable, self.0.may_use_sent_request);
+        self.keep_head(ctx, req, notable, self.0.may_use_sent_request);
     }
 
     /// Whether requests pass if a hook fails.
@@ -130,7 +136,7 @@ impl JsModule {
         let notable = NotableHeaders::from(req.headers());
         if self.has(Hook::ErrorHandler) {
             // If this hook fails, the module's own error handler runs and sees the original request.
-            StoredHead::store(ctx, req, notable, true);
+            self.keep_head(ctx, req, notable, true);
         }
         let negotiation = Negotiation::new(req.method(), req.headers(), notable);
         let (cursor, backup) =
@@ -147,6 +153,7 @@ impl JsModule {
         then(step, move |modified| {
             match modified {
                 Ok(modified) => modified.apply_to(req)?,
+                Err(error) if is_rejection(&error) => return Err(error.into()),
                 Err(error) => {
                     let Some(headers) = backup_headers else {
                         return Err(error.into());
@@ -175,15 +182,19 @@ impl InPlaceModifiers for JsModule {
         }))
     }
 
+    fn note_request(&self, ctx: &Exchange, req: &mut Request) {
+        self.forward(ctx, req);
+    }
+
     fn modify_response<'a>(&'a self, ctx: &'a Exchange, res: &'a mut Response) -> Modification<'a> {
-        let StoredHead {
+        let ForwardedHead {
             request,
             negotiation,
-        } = StoredHead::load(ctx);
+        } = self.kept_head(ctx);
         let backup_headers = self
             .continues_on_error()
             .then(|| Box::new(res.headers().clone()));
-        let negotiation = negotiation.with_response(ctx, res.status(), res.headers());
+        let negotiation = negotiation.with_response(ctx, &self.0.meta, res.status(), res.headers());
         let (cursor, backup) =
             BodyBackup::split(std::mem::take(res.body_mut()), BodySource::Response);
         let arguments = Arguments {
@@ -210,7 +221,10 @@ impl InPlaceModifiers for JsModule {
                     *res = *new;
                 }
                 Err(error) => {
-                    Received::after_failure(ctx);
+                    Received::after_failure(ctx, &self.0.meta);
+                    if is_rejection(&error) {
+                        return Err(error.into());
+                    }
                     let Some(headers) = backup_headers else {
                         return Err(error.into());
                     };
@@ -275,10 +289,11 @@ impl Hooks for JsModule {
             })
             .await;
         match chosen {
-            Err(_) if self.continues_on_error() => Ok(None),
+            Err(error) if self.continues_on_error() && !is_rejection(&error) => Ok(None),
             Err(error) => Err(error.into()),
             Ok((target, headers)) => {
                 if let Some(mut headers) = headers.filter(|headers| *headers != head.headers) {
+                    watch_request(&self.0.meta, ctx, &head.headers, &headers);
                     reframe(&mut headers, &head.headers);
                     ctx.set_attempt_headers(headers);
                 }
@@ -321,10 +336,10 @@ impl Hooks for JsModule {
     }
 
     async fn error_handler(&self, ctx: &Exchange, err: Error) -> Result<Response, Error> {
-        let StoredHead {
+        let ForwardedHead {
             request,
             negotiation,
-        } = StoredHead::load(ctx);
+        } = self.kept_head(ctx);
         let arguments = Arguments {
             hook: Hook::ErrorHandler,
             request,
@@ -347,8 +362,22 @@ impl Hooks for JsModule {
         match answer {
             Ok(Some(response)) => Ok(*response),
             Ok(None) => Err(err),
-            Err(_) if self.continues_on_error() => Err(err),
+            Err(error) if self.continues_on_error() && !is_rejection(&error) => Err(err),
             Err(hook_error) => Err(hook_error),
         }
+    }
+
+    async fn request_complete(
+        &self,
+        ctx: &Exchange,
+        head: &Parts,
+        result: &Completion,
+    ) -> Result<(), BoxError> {
+        self.complete(ctx, head, result).await;
+        Ok(())
+    }
+
+    fn completion_guard(&self) -> Option<Box<dyn Send>> {
+        Some(Box::new(CompletionGuard::new(self.0.meta.services.clone())))
     }
 }

@@ -84,19 +84,29 @@ pub(super) fn load<'js>(
     }
     let mut hooks: Vec<HookFunctions> = Vec::with_capacity(code.names.len());
     let mut config_schemas = Vec::new();
+    let mut credentials = Vec::new();
     for (name, top_level) in code.names.iter().zip(&*code.top_level) {
         let mut exports = exports_of(ctx, code, name)?;
-        // The adapters below do not preserve these two exports.
+        // The adapters below do not preserve these exports.
         let authenticate = exported(&exports, Hook::Authenticate.name())?;
+        let request_complete = exported(&exports, Hook::RequestComplete.name())?;
         if code.config_schemas.get().is_none() {
-            config_schemas.push(config_schema(ctx, &exports));
+            config_schemas
+                .push(exported_json(ctx, &exports, "configSchema").map(ExportedSchema::new));
+        }
+        if code.credentials.get().is_none() {
+            credentials.push(
+                authenticate
+                    .as_ref()
+                    .and_then(|_| exported_json(ctx, &exports, "credentials")),
+            );
         }
         if let Some(old) = top_level.old {
             exports = builtins::v1::adapt(ctx, exports, old)?;
         }
         exports = workers::adapt_entrypoint(&vm, exports)?;
         let mut found = functions(&exports)?;
-        found.push(authenticate);
+        found.extend([authenticate, request_complete]);
         hooks.push(found);
         vm.exports.borrow_mut().push(exports);
     }
@@ -108,6 +118,7 @@ pub(super) fn load<'js>(
         }
     }
     code.config_schemas.get_or_init(|| config_schemas);
+    code.credentials.get_or_init(|| credentials);
     vm.hooks.replace(hooks);
     vm.set_frame(None);
     vm.forget_settled_promises();
@@ -194,24 +205,31 @@ pub(crate) fn exported<'js>(
     named_or_method(exports, default_export(exports)?.as_ref(), name)
 }
 
-/// Reads the export `configSchema`. An exception does not fail the load, because the module may not run as a plugin.
-fn config_schema<'js>(ctx: &Ctx<'js>, exports: &Object<'js>) -> Option<ExportedSchema> {
-    serialize_config_schema(ctx, exports).unwrap_or_else(|_| {
+/// Reads an exported value. One that cannot be serialized becomes `null` and does not fail the
+/// load, because the module may not run as a plugin.
+fn exported_json<'js>(
+    ctx: &Ctx<'js>,
+    exports: &Object<'js>,
+    name: &str,
+) -> Option<serde_json::Value> {
+    serialize_export(ctx, exports, name).unwrap_or_else(|_| {
         drop(ctx.catch());
-        Some(ExportedSchema::new(None))
+        Some(serde_json::Value::Null)
     })
 }
 
-fn serialize_config_schema<'js>(
+fn serialize_export<'js>(
     ctx: &Ctx<'js>,
     exports: &Object<'js>,
-) -> rquickjs::Result<Option<ExportedSchema>> {
+    name: &str,
+) -> rquickjs::Result<Option<serde_json::Value>> {
     for object in [exports].into_iter().chain(&default_export(exports)?) {
-        if let Some(schema) = property(object, "configSchema")? {
+        if let Some(value) = property(object, name)? {
             let text = ctx
-                .json_stringify(schema)?
+                .json_stringify(value)?
                 .and_then(|text| text.to_string().ok());
-            return Ok(Some(ExportedSchema::new(text)));
+            let json = serde_json::from_str(&text.unwrap_or_default());
+            return Ok(Some(json.unwrap_or_default()));
         }
     }
     Ok(None)

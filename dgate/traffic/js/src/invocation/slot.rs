@@ -27,7 +27,10 @@ use dgate_core::hook::HookSet;
 use rquickjs::{CaughtError, Context, Ctx};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{
+    AtomicBool, AtomicU32, AtomicUsize,
+    Ordering::{Relaxed, SeqCst},
+};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -184,10 +187,12 @@ impl Slot {
     #[inline]
     pub(super) fn remove_awaited(&self) {
         let occupancy = &self.occupancy;
-        if occupancy.awaited.fetch_sub(1, Relaxed) > 1 {
+        // Another thread may write `in_background` or retire the slot, and then read `awaited`.
+        // Only `SeqCst` on both sides guarantees that one of the threads sees the other's write.
+        if occupancy.awaited.fetch_sub(1, SeqCst) > 1 {
             return;
         }
-        if occupancy.in_background.load(Relaxed) > 0 {
+        if occupancy.in_background.load(SeqCst) > 0 {
             occupancy.none_awaited.notify_waiters();
         }
         self.close_if_drained();
@@ -196,7 +201,7 @@ impl Slot {
     /// Closes the sockets of a retired slot that no request needs any more.
     #[inline]
     pub(super) fn close_if_drained(&self) {
-        if self.is_retired() && self.occupancy.awaited.load(Relaxed) == 0 {
+        if self.is_retired() && self.occupancy.awaited.load(SeqCst) == 0 {
             self.lasting.close();
         }
     }
@@ -387,6 +392,7 @@ impl Slot {
                     hooks: exported.fold(HookSet::NONE, |set, index| set | Hook::set(index)),
                     fetch: hooks[Hook::Fetch as usize].is_some(),
                     authenticate: hooks[Hook::Authenticate as usize].is_some(),
+                    request_complete: hooks[Hook::RequestComplete as usize].is_some(),
                     scheduled: hooks[Hook::Scheduled as usize].is_some(),
                 }
             });

@@ -135,6 +135,13 @@ declare module "dgate" {
   /** Error codes of the gateway. Later versions can add more. */
   export type ErrorCode =
     | "bad_request"
+    | "unauthorized"
+    | "forbidden"
+    | "rate_limited"
+    | "rejected"
+    | "unavailable"
+    | "auth_unavailable"
+    | "client_closed"
     | "request_timeout"
     | "body_too_large"
     | "internal"
@@ -162,8 +169,51 @@ declare module "dgate" {
     readonly attempts: number;
     /** The upstream of the last attempt. */
     readonly upstream?: string;
-    /** The exception that a module threw, if any. */
+    /** The exception that a module threw, or the `reason` of an `HttpError`. */
     readonly cause?: unknown;
+    /** A copy of the headers that belong to the error, such as `WWW-Authenticate` and `Retry-After`. */
+    readonly headers: Headers;
+  }
+
+  export interface HttpErrorOptions {
+    /** The message for the client. */
+    detail?: string;
+    /** An explanation for the log. The client never sees it. */
+    reason?: string;
+    /** Headers for the response, such as `Retry-After`. Headers that describe a body are ignored. */
+    headers?: HeadersInit;
+  }
+
+  /**
+   * Throw it to reject a request as a native plugin does: error handlers and `error-pages` apply, and the default
+   * response is a problem document or a `grpc-status`. It is not a module failure, so `on_error: continue` does not
+   * skip it.
+   */
+  export class HttpError extends Error {
+    /** @param status an integer from 400 to 599. Other values throw a RangeError. */
+    constructor(status: number, options?: HttpErrorOptions);
+    readonly status: number;
+    readonly detail?: string;
+    readonly reason?: string;
+    readonly headers: Headers;
+  }
+
+  /** How a request ended, with the values of the access log. It is the second argument of `requestComplete`. */
+  export interface Completion {
+    /** The final status, or 499 if the client disconnected before the response. */
+    readonly status: number;
+    /** The time from the request head to the end of the response, or until the WebSocket closed. */
+    readonly durationMs: number;
+    /** The size of the request body. */
+    readonly bytesIn: number;
+    /** The number of response body bytes sent, after compression. */
+    readonly bytesOut: number;
+    /** The number of upstream attempts, including retries. It is 0 for rejections and cache hits. */
+    readonly attempts: number;
+    /** The error's code, even if an error handler replaced the response. */
+    readonly error?: ErrorCode;
+    /** The endpoint of the last attempt. */
+    readonly upstream?: string;
   }
 
   /**
@@ -201,6 +251,30 @@ declare module "dgate" {
    * `requestModifier`, and can change the request headers. An exception gives a 500, even with `on_error: continue`.
    */
   export type Authenticate<Config = any> = (ctx: Context<Config>) => MaybePromise<Authentication | void>;
+
+  /** The value of a top-level field in the entry's `config`. */
+  export interface FromConfig {
+    config: string;
+  }
+
+  /** A location of a credential. It is skipped if its name comes from an optional field that is not set. */
+  export type CredentialLocation = (
+    | { header: string | FromConfig; query?: never; cookie?: never }
+    | { query: string | FromConfig; header?: never; cookie?: never }
+    | { cookie: string | FromConfig; header?: never; query?: never }
+  ) & {
+    /**
+     * Removes the credential after `authenticate`. Later authentication plugins can still read it. Default false.
+     * `{ unless: "field" }` removes it unless that field of `ctx.config` is true.
+     */
+    hide?: boolean | FromConfig | { unless: string };
+  };
+
+  /**
+   * Where `authenticate` reads the client's credential, exported as `credentials`. An empty list means that the
+   * credential is elsewhere, such as in the body or the client certificate.
+   */
+  export type Credentials = readonly CredentialLocation[];
 
   /** A JSON Schema for `ctx.config`, exported as `configSchema`. The `default` of each top-level property is applied. */
   export interface ConfigSchema {
@@ -245,6 +319,13 @@ declare module "dgate" {
   export type ErrorHandler<Config = any> = (ctx: Context<Config>, error: GatewayError) => MaybePromise<Response | void>;
 
   /**
+   * Runs once for each client request that reached the `module/NAME` entry, after the response has ended or the client
+   * has disconnected. `ctx.request` has no body. The hook cannot delay or change the response, and graceful shutdown
+   * waits for it.
+   */
+  export type RequestComplete<Config = any> = (ctx: Context<Config>, result: Completion) => MaybePromise<unknown>;
+
+  /**
    * The hooks of a module, as named exports or as its default export:
    *
    * ```ts
@@ -259,6 +340,7 @@ declare module "dgate" {
    */
   export interface Module<Config = any> extends ExportedHandler {
     configSchema?: ConfigSchema;
+    credentials?: Credentials;
     authenticate?: Authenticate<Config>;
     requestModifier?: RequestModifier<Config>;
     fetchUpstream?: FetchUpstream<Config>;
@@ -267,6 +349,7 @@ declare module "dgate" {
     requestHandler?: RequestHandler<Config>;
     responseModifier?: ResponseModifier<Config>;
     errorHandler?: ErrorHandler<Config>;
+    requestComplete?: RequestComplete<Config>;
   }
 
   /** Resource limits for each hook call. A call that exceeds a limit fails with `module_limit`. */
@@ -449,7 +532,7 @@ declare module "dgate/events" {
   ): Response;
 }
 
-/** Custom counters, exported with the gateway's metrics. */
+/** Custom counters, gauges and histograms, exported with the gateway's metrics. */
 declare module "dgate/metrics" {
   export type Labels = Record<string, string | number | boolean | null | undefined>;
 
@@ -458,6 +541,18 @@ declare module "dgate/metrics" {
    * @param by an integer of 0 or more, 1 by default
    */
   export function count(name: string, by?: number, labels?: Labels): void;
+
+  /** Sets the gauge `dgate_function_current_<name>`, which all engines of the module share. */
+  export function setGauge(name: string, value: number, labels?: Labels): void;
+
+  /** Atomically adds to the gauge `dgate_function_current_<name>`, which starts at 0. `by` can be negative. */
+  export function adjustGauge(name: string, by: number, labels?: Labels): void;
+
+  /**
+   * Records a value of 0 or more in the histogram `dgate_function_observed_<name>`.
+   * @param buckets up to 20 inclusive upper bounds in ascending order. The default suits durations in seconds.
+   */
+  export function observe(name: string, value: number, labels?: Labels, buckets?: readonly number[]): void;
 }
 
 /** Reads the namespace's secrets that are listed in the module's `permissions.secrets`. */
@@ -678,7 +773,7 @@ declare module "dgate/test" {
     fetch(input: string | URL | Request, init?: FetchOptions): Promise<Response>;
     /** Opens a collection, or a KV binding from the wrangler file, to read and write documents. */
     collection<T = unknown>(name: string): Collection<T>;
-    /** Waits for the work that modules passed to `ctx.waitUntil`. */
+    /** Waits for `requestComplete` hooks, and for the work that modules passed to `ctx.waitUntil`. */
     settled(): Promise<void>;
     /** Console output and exceptions of the modules, oldest first. */
     readonly logs: readonly LogEntry[];
@@ -686,6 +781,10 @@ declare module "dgate/test" {
     readonly logFields: Record<string, unknown>;
     /** Returns a `dgate/metrics` counter, summed over all series with these labels. */
     counted(name: string, labels?: import("dgate/metrics").Labels): number;
+    /** Returns a gauge, summed over all series with these labels, or undefined if it was never set. */
+    gauge(name: string, labels?: import("dgate/metrics").Labels): number | undefined;
+    /** Returns the number and the sum of a histogram's values, over all series with these labels. */
+    observed(name: string, labels?: import("dgate/metrics").Labels): { count: number; sum: number };
   }
 
   export interface LogEntry {

@@ -116,11 +116,23 @@ impl ModuleArtifacts {
         false
     }
 
-    /// The warning about a module in a route's `modules` that has no hook, or exports `authenticate`.
+    /// The name of an exported hook that runs only in a `module/NAME` entry.
+    fn plugin_only_hook(&self, name: &str) -> Option<&'static str> {
+        if self.exports_authenticate(name) {
+            return Some("authenticate");
+        }
+        #[cfg(feature = "js")]
+        if self.compiled.get(name)?.exports_request_complete() {
+            return Some("requestComplete");
+        }
+        None
+    }
+
+    /// The warning about a module in a route's `modules` that has no hook, or a plugin's hook.
     fn no_hook(&self, module: &str, route: &Key) -> Warning {
-        if self.exports_authenticate(module) {
+        if let Some(hook) = self.plugin_only_hook(module) {
             let detail = format!(
-                "module `{module}` exports `authenticate`, which is not called for the `modules` of route `{}`: list `module/{module}` in `plugins` instead",
+                "module `{module}` exports `{hook}`, which is not called for the `modules` of route `{}`: list `module/{module}` in `plugins` instead",
                 route.name
             );
             return Warning {
@@ -352,7 +364,7 @@ impl Compilation<'_> {
                 && let Some(hooks) = modules.hooks.get(name)
             {
                 let has_hooks = hooks.points() != HookSet::NONE;
-                if !has_hooks || modules.exports_authenticate(name) {
+                if !has_hooks || modules.plugin_only_hook(name).is_some() {
                     self.artifacts
                         .modules_without_hooks
                         .push(ModuleWithoutHooks {

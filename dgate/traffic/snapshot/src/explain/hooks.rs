@@ -7,7 +7,7 @@ use dgate_api::explanation::{ExplainedHooks, Explanation, Outcome};
 use dgate_api::messages::OrderedPlugin;
 use dgate_core::Registry;
 use dgate_core::hook::HookSet;
-use dgate_core::plugin::Plugged;
+use dgate_core::plugin::{Fact, Plugged};
 use dgate_model::resource::{Key, Kind};
 use std::sync::Arc;
 
@@ -98,6 +98,7 @@ impl<'a> Stack<'a> {
                 Some(entry) if entry.consumers() => roles.authenticating.push(title),
                 Some(entry) if entry.passes_on() => roles.changing.push(title),
                 None if is_authenticating_module(placed) => {
+                    report.notes.extend(credentials_note(placed));
                     roles.authenticating.push(title.clone());
                     roles.add(title, hooks, false);
                 }
@@ -191,18 +192,58 @@ fn origin(placed: &ListedPlugin<'_>) -> &'static str {
 
 fn hooks_of(placed: &ListedPlugin<'_>) -> HookSet {
     let points = placed.plugged.hooks.points();
-    match placed.settings.module_hooks {
-        // Static assets add a handler that the code does not export.
-        Some(exports) if points.contains(HookSet::REQUEST_HANDLER) => {
-            exports | HookSet::REQUEST_HANDLER
+    let Some(mut hooks) = placed.settings.module_hooks else {
+        return points;
+    };
+    // Static assets add a handler, and the entry enables the completion hook.
+    for added in [HookSet::REQUEST_HANDLER, HookSet::REQUEST_COMPLETE] {
+        if points.contains(added) {
+            hooks = hooks | added;
         }
-        Some(exports) => exports,
-        None => points,
     }
+    hooks
 }
 
 fn is_authenticating_module(placed: &ListedPlugin<'_>) -> bool {
     placed.settings.module_hooks.is_some() && placed.declared.role.login.is_some()
+}
+
+/// Says where a module reads its credential, if the module declares that.
+fn credentials_note(placed: &ListedPlugin<'_>) -> Option<String> {
+    let login = placed.declared.role.login.as_ref()?;
+    if login.is_delegated {
+        return None;
+    }
+    let mut locations = Vec::new();
+    for credential in &login.credentials {
+        let (kind, name) = match credential {
+            Fact::Header(name) => ("header", name),
+            Fact::Query(name) => ("query parameter", name),
+            Fact::Cookie(name) => ("cookie", name),
+            _ => continue,
+        };
+        // The name may come from the configuration.
+        locations.push(if placed.settings.has_secrets {
+            format!("a {kind}")
+        } else {
+            format!("the {kind} `{name}`")
+        });
+    }
+    let plugin = placed.name;
+    if locations.is_empty() {
+        return Some(format!(
+            "plugin `{plugin}` reads no credential from a header, query parameter or cookie"
+        ));
+    }
+    let hiding = if login.hides_credentials {
+        ", and hides it from the upstream"
+    } else {
+        ""
+    };
+    Some(format!(
+        "plugin `{plugin}` reads its credential from {}{hiding}",
+        locations.join(" or ")
+    ))
 }
 
 fn described(placed: &ListedPlugin<'_>) -> ExplainedHooks {

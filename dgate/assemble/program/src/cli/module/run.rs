@@ -4,7 +4,7 @@ use super::printed;
 use super::project::{self, Project, Projects};
 use super::secrets::{self, Secrets};
 use super::show::{SourceFiles, report};
-use super::sources::{Sources, serving};
+use super::sources::{Sources, apply, serving};
 use crate::cli::print_error;
 use crate::start::demo;
 use bytes::Bytes;
@@ -27,6 +27,8 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use tower_service::Service;
 
+const CONFIG_HINT: &str = "the module runs as a plugin: pass its configuration with --config JSON or --config @FILE, or use --no-plugin";
+
 /// Arguments of `dgate module run`.
 #[derive(clap::Args)]
 pub(in crate::cli) struct Run {
@@ -48,9 +50,13 @@ pub(in crate::cli) struct Run {
     /// Path pattern of the route, such as /users/{id}
     #[arg(short, long, value_name = "PATTERN", default_value = "/**")]
     path: String,
-    /// Run the module as the plugin module/NAME, which calls `authenticate` and sets `ctx.config`
+    /// Run the module as the plugin module/NAME, which calls `authenticate` and sets `ctx.config`. This is
+    /// the default if it exports `authenticate`, `configSchema` or `requestComplete`
     #[arg(long, conflicts_with = "scheduled")]
     plugin: bool,
+    /// Run the module as an entry of a route's `modules`, regardless of its exports
+    #[arg(long, conflicts_with_all = ["plugin", "config"])]
+    no_plugin: bool,
     /// The plugin's configuration as JSON or YAML, or @FILE to read it from a file; implies --plugin
     #[arg(long, value_name = "JSON|@FILE", conflicts_with = "scheduled", value_parser = parse_config)]
     config: Option<Value>,
@@ -162,7 +168,11 @@ impl Run {
             Ok(gateway) => gateway,
             Err(error @ StartError::Config(_)) => {
                 eprintln!("{}", report(&error));
-                print_error(&format!("{} cannot run", self.file.display()), None);
+                let needs_config = self.plugin && self.config.is_none();
+                print_error(
+                    &format!("{} cannot run", self.file.display()),
+                    needs_config.then_some(CONFIG_HINT),
+                );
                 return Ok(ExitCode::from(INVALID));
             }
             Err(error) => return Err(error.to_string()),
@@ -174,7 +184,9 @@ impl Run {
             run_scheduled(&gateway, &name, cron).await.err()
         } else {
             let Ok(response) = gateway.call(self.request(body.into())).await;
-            printed(print(response).await)?
+            let body_error = printed(print(response).await)?;
+            wait_for_completion_hook(&gateway, &name).await;
+            body_error
         };
         let failures = std::mem::take(&mut *printer.failed.lock());
         match failures.into_iter().next().or(run_error) {
@@ -183,8 +195,9 @@ impl Run {
         }
     }
 
+    /// Builds the gateway, and sets `plugin` if the module's exports imply it.
     async fn gateway(
-        &self,
+        &mut self,
         sources: &Sources,
         name: &str,
         printer: Arc<LogPrinter>,
@@ -225,17 +238,8 @@ impl Run {
             "namespaces": [{"name": "default"}],
             "modules": modules,
             "services": [{"name": "upstream", "urls": [upstream]}],
-            "routes": [{"name": name, "paths": [self.path], "service": "upstream", "modules": [name]}],
+            "secrets": config_secrets,
         });
-        if self.plugin || self.config.is_some() {
-            bundle["secrets"] = config_secrets.into();
-            bundle["routes"][0]["modules"] = json!([]);
-            bundle["routes"][0]["plugins"] =
-                json!([{"name": format!("module/{name}"), "config": self.config}]);
-        }
-        if self.scheduled {
-            bundle["routes"] = json!([]);
-        }
         sources.add_projects_to(&mut bundle);
         let engine = Engine::with_host_environment(printer, None, Some(Arc::new(secret_store)));
         let gateway = serving(
@@ -243,11 +247,32 @@ impl Run {
             &bundle,
             &files,
         )?;
+        // The route comes second, because the exports are known only after the module has loaded.
+        if !self.scheduled {
+            let is_worker = sources.project(name).and_then(Project::source).is_some();
+            let key = Key::new(Kind::Module, "default", name);
+            let module = gateway.control().snapshot().load().module(&key);
+            if !self.no_plugin && !is_worker {
+                self.plugin |= module.is_some_and(|module| module.is_plugin_by_default());
+            }
+            bundle["routes"] = json!([self.route(name)]);
+            apply(&gateway, &bundle, &files)?;
+        }
         let snapshot = gateway.control().snapshot().load();
         for warning in snapshot.warnings() {
             eprintln!("warning: {}: {}", warning.key, warning.detail);
         }
         Ok(gateway)
+    }
+
+    fn route(&self, name: &str) -> Value {
+        let mut route = json!({"name": name, "paths": [self.path], "service": "upstream"});
+        if self.plugin || self.config.is_some() {
+            route["plugins"] = json!([{"name": format!("module/{name}"), "config": self.config}]);
+        } else {
+            route["modules"] = json!([name]);
+        }
+        route
     }
 
     fn request(self, body: Bytes) -> Request {
@@ -263,6 +288,16 @@ impl Run {
             .extensions_mut()
             .insert(axum::extract::ConnectInfo(peer));
         request
+    }
+}
+
+/// Lets `requestComplete` finish, so that its output and its failure are reported.
+async fn wait_for_completion_hook(gateway: &Gateway, name: &str) {
+    let key = Key::new(Kind::Module, "default", name);
+    let module = gateway.control().snapshot().load().module(&key);
+    let has_hook = module.is_some_and(|module| module.exports_request_complete());
+    while has_hook && gateway.control().has_background_work() {
+        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
 }
 

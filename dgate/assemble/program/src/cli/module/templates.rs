@@ -6,6 +6,8 @@
 pub(super) enum Template {
     /// Allow or deny clients by country
     CountryRestriction,
+    /// Send access records to an HTTP collector
+    HttpLog,
     /// Temporarily ban IP addresses after repeated 401 responses
     IpBan,
     /// Get OAuth 2.0 access tokens for an upstream
@@ -37,6 +39,7 @@ impl Template {
         }
         match self {
             Self::CountryRestriction => renamed!("country-restriction"),
+            Self::HttpLog => renamed!("http-log"),
             Self::IpBan => renamed!("ip-ban"),
             Self::Oauth2ClientCredentials => renamed!("oauth2-client-credentials"),
             Self::Oauth2Introspection => renamed!("oauth2-introspection"),

@@ -10,18 +10,16 @@ mod stream;
 pub use stream::StreamRecord;
 
 use super::policy;
-use crate::body::{Request, observe};
+use super::request_size::RequestSize;
+use crate::body::Request;
 use crate::error::{Error, ErrorKind};
 use crate::exchange::{CacheResult, Exchange, LogFields};
 use crate::secrets::{self, Scope};
 use crate::timeline::Timeline;
 use http::{HeaderValue, StatusCode, Version, header};
-use http_body::Body as _;
 use std::borrow::Cow;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, OnceLock};
-use std::task::Poll;
+use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -73,8 +71,8 @@ pub struct AccessRecord {
     attempt: u32,
     revision: u64,
     request_bytes: u64,
-    /// Counts a request body of unknown length.
-    received: Option<Arc<AtomicU64>>,
+    /// Becomes `request_bytes` when the record is written.
+    pub(super) request_size: RequestSize,
     upstream_micros: Option<u64>,
     cache: Option<CacheResult>,
     outcome: Outcome,
@@ -176,23 +174,6 @@ impl AccessRecord {
         record
     }
 
-    /// Takes the declared length of the request body, or counts its bytes.
-    #[inline]
-    pub(super) fn measure_request_body(&mut self, req: &mut Request) {
-        if let Some(length) = req.body().size_hint().exact() {
-            self.request_bytes = length;
-        } else if !req.body().is_end_stream() {
-            let received = self.received.insert(Arc::default()).clone();
-            observe(req.body_mut(), move |polled, _| {
-                if let Poll::Ready(Some(Ok(frame))) = polled
-                    && let Some(data) = frame.data_ref()
-                {
-                    received.fetch_add(data.len() as u64, Relaxed);
-                }
-            });
-        }
-    }
-
     /// Keeps the text that the client reads about an error.
     #[cold]
     pub(super) fn set_error_detail(&mut self, ctx: &Exchange, error: &Error) {
@@ -258,9 +239,7 @@ impl AccessRecord {
             let ended = last.ended.unwrap_or_else(Instant::now);
             self.upstream_micros = Some(micros(ended - last.begun));
         }
-        if let Some(received) = self.received.take() {
-            self.request_bytes = received.load(Relaxed);
-        }
+        self.request_bytes = self.request_size.bytes();
         self.client = ctx.client_ip().and_then(policy::address);
         self.attempt = ctx.attempt();
         self.revision = ctx.revision();

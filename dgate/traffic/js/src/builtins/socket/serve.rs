@@ -14,6 +14,7 @@ use crate::engine::meta::ModuleInfo;
 use crate::engine::operation::{OperationError, Outcome};
 use crate::engine::sockets::Share;
 use crate::engine::vm::Vm;
+use dgate_core::internal::ExchangeInternals;
 use dgate_core::upstream::TunnelGuard;
 use dgate_core::{Error, ErrorKind};
 use http::header::{
@@ -82,8 +83,9 @@ pub(crate) fn serve<'js>(
     };
     let guard = exchange.vars().get::<TunnelGuard>().cloned();
     let registration = TunnelGuard::register(guard);
+    let completion_token = exchange.tunnel_token();
     tokio::spawn(async move {
-        let _token = registration.token;
+        let _tokens = (registration.token, completion_token);
         client.run(registration.shutdown).await;
     });
     framing::upgrade(response, handshake::PROTOCOL);

@@ -129,7 +129,8 @@ impl Seat {
 
     fn forget_ended(&mut self) {
         // A global may keep the exchange of an ended request.
-        let runs = |request: &WeakExchange| request.upgrade().is_some_and(|one| !one.has_ended());
+        let runs =
+            |request: &WeakExchange| request.upgrade().is_some_and(|one| !one.has_completed());
         self.requests.retain(runs);
     }
 
@@ -220,9 +221,11 @@ impl Group {
         let hooks = (0..HOOKS.len()).map(Hook::set);
         let hooks =
             hooks.flat_map(|hook| exports.iter().filter(move |one| one.hooks.contains(hook)));
-        let others = exports
-            .iter()
-            .map(|one| usize::from(one.fetch) + usize::from(one.authenticate));
+        let others = exports.iter().map(|one| {
+            usize::from(one.fetch)
+                + usize::from(one.authenticate)
+                + usize::from(one.request_complete)
+        });
         let several_hooks = hooks.count() + others.sum::<usize>() > 1;
         let group = Arc::new(Self {
             code,
@@ -293,6 +296,11 @@ impl Group {
     /// The exports of each module, by index.
     pub(crate) fn exports(&self) -> &[Exports] {
         &self.exports
+    }
+
+    /// The `credentials` export of the module with this index.
+    pub(crate) fn credentials(&self, index: usize) -> Option<&serde_json::Value> {
+        self.code.credentials.get()?.get(index)?.as_ref()
     }
 
     /// The `configSchema` of the module with this index.

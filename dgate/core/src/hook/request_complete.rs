@@ -1,0 +1,151 @@
+//! `request_complete`: runs once per client request, in its own task, after the response has ended
+//! or the client has disconnected.
+
+use super::Hooks;
+use crate::body::{BoxError, BoxFuture, Request, Response};
+use crate::error::{Error, panic_to_error};
+use crate::exchange::{Completion, Exchange, ResponseEnd};
+use crate::layer::trace::Record;
+use crate::layer::trace::request_size::RequestSize;
+use crate::log_limit::LogRateLimit;
+use crate::pipeline::{Answer, Pipeline};
+use http::request::Parts;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::runtime::Handle;
+
+/// The time limit for native hooks, which no client can cancel by disconnecting.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Registers the completion hook for each request that enters `inner`.
+pub(super) fn around(hooks: Arc<dyn Hooks>, inner: Pipeline) -> Pipeline {
+    Pipeline::of(RegisterCompletion { hooks, inner })
+}
+
+struct RegisterCompletion {
+    hooks: Arc<dyn Hooks>,
+    inner: Pipeline,
+}
+
+impl Answer for RegisterCompletion {
+    fn answer(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        self.answer_in(Exchange::ensure(&mut req), req)
+    }
+
+    fn answer_in(&self, ctx: Exchange, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        if ctx.is_shadow() || ctx.is_detached() {
+            return self.inner.answer_in(ctx, req);
+        }
+        let pending = PendingHook {
+            hooks: self.hooks.clone(),
+            head: copy_head(&req),
+            request_size: RequestSize::measure(&mut req),
+            runtime: Handle::try_current().ok(),
+            _shutdown_token: ctx.background_token(),
+        };
+        let is_first = ctx.on_completion(
+            Arc::as_ptr(&self.hooks).addr(),
+            Box::new(move |ctx, end, running| pending.spawn(ctx, end, running)),
+        );
+        if ctx.reports_its_end() || !is_first {
+            return self.inner.answer_in(ctx, req);
+        }
+        let record = Record::unlogged(ctx.clone(), &req);
+        let answer = self.inner.answer_in(ctx, req);
+        Box::pin(async move { record.follow(answer.await) })
+    }
+}
+
+/// Omits the extensions, because they contain the exchange that will own the copy.
+fn copy_head(req: &Request) -> Parts {
+    let (mut head, ()) = http::Request::new(()).into_parts();
+    head.method = req.method().clone();
+    head.uri = req.uri().clone();
+    head.version = req.version();
+    head.headers = req.headers().clone();
+    head
+}
+
+/// A hook that waits for the end of its request.
+struct PendingHook {
+    hooks: Arc<dyn Hooks>,
+    head: Parts,
+    request_size: RequestSize,
+    /// The response may be dropped outside the runtime.
+    runtime: Option<Handle>,
+    /// Taken early, because the connection that provides it may close before the request ends.
+    _shutdown_token: Option<Arc<()>>,
+}
+
+impl PendingHook {
+    fn spawn(mut self, ctx: &Exchange, end: ResponseEnd, running: Arc<()>) {
+        let Some(runtime) = self.runtime.take().or_else(|| Handle::try_current().ok()) else {
+            return self.log_failure(ctx, &"the hook requires a Tokio runtime");
+        };
+        let mut result = self.completion(ctx, end);
+        let module_guard = self.hooks.completion_guard();
+        let ctx = ctx.clone();
+        runtime.spawn(async move {
+            // A WebSocket handshake succeeds with 101, or with 200 over HTTP/2.
+            if result.status.as_u16() < 300
+                && let Some(tunnels) = ctx.tunnels()
+            {
+                tunnels.closed().await;
+                result.duration = ctx.started().elapsed();
+            }
+            let hook = self.run(&ctx, &result);
+            if module_guard.is_some() {
+                hook.await;
+            } else if tokio::time::timeout(TIMEOUT, hook).await.is_err() {
+                self.log_failure(&ctx, &format!("the hook was cancelled after {TIMEOUT:?}"));
+            }
+            drop((running, module_guard));
+        });
+    }
+
+    fn completion(&self, ctx: &Exchange, end: ResponseEnd) -> Completion {
+        let upstream = ctx.last_attempt().as_ref().map(|last| {
+            let mut name = Vec::new();
+            last.endpoint.write_name(last.configured, &mut name);
+            String::from_utf8_lossy(&name).into_owned()
+        });
+        Completion {
+            status: end.status,
+            duration: end.duration,
+            bytes_in: end.bytes_in.unwrap_or_else(|| self.request_size.bytes()),
+            bytes_out: end.bytes_out,
+            attempts: if ctx.has_reached_upstream() {
+                ctx.attempt() + 1
+            } else {
+                0
+            },
+            error: end.error,
+            upstream,
+        }
+    }
+
+    async fn run(&self, ctx: &Exchange, result: &Completion) {
+        let hook = async {
+            let outcome = self.hooks.request_complete(ctx, &self.head, result).await;
+            outcome.map_err(|error| Error::module(error, self.hooks.name(), "request_complete"))
+        };
+        if let Err(error) = panic_to_error(hook).await {
+            self.log_failure(ctx, &error);
+        }
+    }
+
+    #[cold]
+    fn log_failure(&self, ctx: &Exchange, error: &dyn std::fmt::Display) {
+        static RATE: LogRateLimit = LogRateLimit::new(10);
+        if let Some(suppressed) = RATE.admit() {
+            tracing::warn!(
+                namespace = ctx.namespace().as_deref(),
+                exchange.id = ctx.id(),
+                plugin = self.hooks.name(),
+                %error,
+                suppressed = (suppressed > 0).then_some(suppressed),
+                "completion hook failed"
+            );
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! Follows a response for completion hooks in a stack that has neither a gateway nor a trace layer.
+
+use super::{Record, Recorded};
+use crate::body::{BoxError, Request, Response};
+use crate::error::{Error, ErrorKind, chain};
+use crate::exchange::Exchange;
+use crate::reply::Ending;
+use http::Method;
+
+impl Record {
+    /// Creates a record that writes no access log and no metrics.
+    pub(crate) fn unlogged(ctx: Exchange, req: &Request) -> Self {
+        let mut record = Self::silent(ctx);
+        record.written = false;
+        record.is_unlogged = true;
+        record.bodiless = req.method() == Method::HEAD;
+        record
+    }
+
+    /// Like [`Self::finish`], but an error keeps its type, because outer layers may downcast it.
+    pub(crate) fn follow(
+        mut self,
+        result: Result<Response, BoxError>,
+    ) -> Result<Response, BoxError> {
+        let error = match result {
+            Ok(response) => {
+                let error = response
+                    .extensions()
+                    .get::<Ending>()
+                    .and_then(|ending| ending.error);
+                return Ok(self.recorded(response, error).map(Recorded::boxed));
+            }
+            Err(error) => error,
+        };
+        let cause: &(dyn std::error::Error + 'static) = &*error;
+        let kind = ErrorKind::of(cause)
+            .or_else(|| chain(Some(cause)).find_map(ErrorKind::of_foreign))
+            .unwrap_or(ErrorKind::Internal);
+        let status = cause.downcast_ref().map_or(kind.status(), Error::status);
+        self.write(status, 0, Some(kind));
+        Err(error)
+    }
+}

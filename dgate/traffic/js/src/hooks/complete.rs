@@ -1,0 +1,68 @@
+//! Runs the `requestComplete` export. It is a hook only in plugins and layers, because a module in
+//! a route's `modules` may already use the name.
+
+use super::JsModule;
+use super::arguments::{Arguments, ExtraArgument, incoming};
+use crate::engine::code::Hook;
+use crate::engine::services::Services;
+use dgate_core::hook::Completion;
+use dgate_core::{Exchange, HookSet};
+use http::request::Parts;
+use std::sync::Arc;
+
+impl JsModule {
+    /// Whether the module exports a function `requestComplete`.
+    #[doc(hidden)]
+    pub fn exports_request_complete(&self) -> bool {
+        let exports = self.0.group.exports().get(self.0.meta.index);
+        exports.is_some_and(|exports| exports.request_complete)
+    }
+
+    /// Enables `requestComplete`, if the module exports it.
+    pub(super) fn with_completion_hook(mut self) -> Self {
+        if self.exports_request_complete() {
+            let inner = Arc::make_mut(&mut self.0);
+            inner.exports = inner.exports | HookSet::REQUEST_COMPLETE;
+            inner.meta.metrics.init_error_counter(Hook::RequestComplete);
+        }
+        self
+    }
+
+    pub(super) async fn complete(&self, ctx: &Exchange, head: &Parts, result: &Completion) {
+        let mut request = incoming(ctx, &head.method, &head.uri, head.headers.clone(), None);
+        request.body_gone = result.bytes_in > 0;
+        let arguments = Arguments {
+            hook: Hook::RequestComplete,
+            request: Some(request),
+            extra: ExtraArgument::Completion(Box::new(result.clone())),
+        };
+        // The invocation logs and counts a failure.
+        let _ = self.invoke(ctx, arguments, None, |_, _| Ok(())).await;
+    }
+}
+
+/// Counts a hook as background work before its task starts, so that shutdown and tests wait for it.
+pub(super) struct CompletionGuard {
+    services: Arc<Services>,
+    _task: Arc<()>,
+}
+
+impl CompletionGuard {
+    pub(super) fn new(services: Arc<Services>) -> Self {
+        if let Some(host_environment) = &services.host_environment {
+            host_environment.began();
+        }
+        Self {
+            _task: services.background_tasks.clone(),
+            services,
+        }
+    }
+}
+
+impl Drop for CompletionGuard {
+    fn drop(&mut self) {
+        if let Some(host_environment) = &self.services.host_environment {
+            host_environment.ended();
+        }
+    }
+}

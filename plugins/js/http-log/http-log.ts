@@ -1,0 +1,169 @@
+// Sends a JSON record of each request to an HTTP collector, in batches. List it first, so that it
+// also sees the requests that other plugins reject.
+//
+//   plugins:
+//     - { name: module/http-log, config: { url: "https://logs.example.com/ingest" } }
+import { type Completion, type ConfigSchema, type Context, sleep } from "dgate";
+import { count } from "dgate/metrics";
+
+export const configSchema = {
+  description: "Sends access records to an HTTP collector.",
+  type: "object",
+  properties: {
+    url: { type: "string", format: "uri", pattern: "^https?://", description: "The collector's endpoint." },
+    auth_header: {
+      type: "string",
+      pattern: "^[A-Za-z0-9_-]+$",
+      default: "authorization",
+      description: "The header that carries `auth_value`.",
+    },
+    auth_value: {
+      type: "string",
+      pattern: "^[ -~]+$",
+      writeOnly: true,
+      description: "The credential for the collector, such as `Bearer TOKEN`.",
+    },
+    format: { enum: ["json", "ndjson"], default: "json", description: "A JSON array, or one record per line." },
+    batch_size: { type: "integer", minimum: 1, maximum: 10000, default: 100, description: "Records per batch." },
+    flush_ms: { type: "integer", minimum: 1, maximum: 5000, default: 1000, description: "How long a batch fills." },
+    max_pending_batches: {
+      type: "integer",
+      minimum: 1,
+      maximum: 64,
+      default: 16,
+      description: "Concurrent deliveries per worker. Further batches are dropped.",
+    },
+    retries: { type: "integer", minimum: 0, maximum: 2, default: 2, description: "Retries of a failed delivery." },
+  },
+  required: ["url"],
+  additionalProperties: false,
+} satisfies ConfigSchema;
+
+interface Config {
+  url: string;
+  auth_header: string;
+  auth_value?: string;
+  format: "json" | "ndjson";
+  batch_size: number;
+  flush_ms: number;
+  max_pending_batches: number;
+  retries: number;
+}
+
+/** A batch is full at this number of characters, because clients control the size of a record. */
+const MAX_BATCH_LENGTH = 256 * 1024;
+// `flush_ms` and all attempts must fit into the module's `wall` limit, which is 30 s by default.
+const ATTEMPT_TIMEOUT_MS = 5000;
+const RETRY_DELAY_MS = 500;
+/** A hook that exceeds a limit cannot clean up, so its delivery expires after this time. */
+const MAX_DELIVERY_MS = 20_000;
+const WARNING_INTERVAL_MS = 10_000;
+
+interface Batch {
+  records: string[];
+  length: number;
+  /** When the batch must be sent, and afterwards when its delivery expires. */
+  deadline: number;
+}
+
+interface Queue {
+  filling?: Batch;
+  pending: Set<Batch>;
+  nextWarning: number;
+}
+
+/** Each worker has one queue for each plugin entry. */
+const queues = new WeakMap<Config, Queue>();
+
+export async function requestComplete(ctx: Context<Config>, result: Completion) {
+  const { config } = ctx;
+  const record = JSON.stringify(toRecord(ctx, result));
+  const queue: Queue = queues.get(config) ?? { pending: new Set(), nextWarning: 0 };
+  queues.set(config, queue);
+
+  const now = performance.now();
+  queue.filling ??= { records: [], length: 0, deadline: now + config.flush_ms };
+  const batch = queue.filling;
+  batch.records.push(record);
+  batch.length += record.length;
+
+  if (batch.records.length >= config.batch_size || batch.length >= MAX_BATCH_LENGTH || now >= batch.deadline) {
+    await flush(config, queue, batch);
+  } else if (batch.records.length === 1) {
+    // Graceful shutdown waits for this hook, and therefore for the last batch.
+    await sleep(config.flush_ms);
+    if (queue.filling === batch) await flush(config, queue, batch);
+  }
+}
+
+/** Omits the query and most headers, because they can contain credentials. */
+function toRecord(ctx: Context<Config>, result: Completion) {
+  // The client controls `Host`, so `ctx.url` can be invalid.
+  const [, host, path] = /\/\/([^/]*)([^?]*)/.exec(ctx.request.url) ?? [];
+  return {
+    time: new Date().toISOString(),
+    id: ctx.id,
+    client: ctx.client.ip,
+    method: ctx.request.method,
+    host,
+    path,
+    userAgent: ctx.request.headers.get("user-agent") ?? undefined,
+    namespace: ctx.namespace.name,
+    route: ctx.route.name,
+    service: ctx.service?.name,
+    consumer: ctx.consumer?.name,
+    ...result,
+    fields: { ...ctx.log },
+  };
+}
+
+async function flush(config: Config, queue: Queue, batch: Batch) {
+  queue.filling = undefined;
+  // The first record's hook may still be sleeping, and must not keep the records in memory.
+  const records = batch.records.splice(0);
+  const now = performance.now();
+  for (const other of queue.pending) {
+    if (other.deadline < now) queue.pending.delete(other);
+  }
+  if (queue.pending.size >= config.max_pending_batches) {
+    return reportLoss(queue, records.length, "dropped", "the collector is too slow for `max_pending_batches`");
+  }
+  batch.deadline = now + MAX_DELIVERY_MS;
+  queue.pending.add(batch);
+  const failure = await deliver(config, records);
+  queue.pending.delete(batch);
+  if (failure) return reportLoss(queue, records.length, "failed", failure);
+  count("http_log_records", records.length, { result: "sent" });
+}
+
+/** Returns the reason if the collector did not accept the records. */
+async function deliver(config: Config, records: string[]): Promise<string | undefined> {
+  const isArray = config.format === "json";
+  const body = isArray ? `[${records.join(",")}]` : `${records.join("\n")}\n`;
+  const headers = new Headers({ "content-type": isArray ? "application/json" : "application/x-ndjson" });
+  if (config.auth_value) headers.set(config.auth_header, config.auth_value);
+
+  let failure: string | undefined;
+  for (let attempt = 0; attempt <= config.retries; attempt++) {
+    if (attempt > 0) await sleep(RETRY_DELAY_MS * (attempt + Math.random()));
+    try {
+      const signal = AbortSignal.timeout(ATTEMPT_TIMEOUT_MS);
+      // Following a redirect could turn the POST into a GET, which would lose the records.
+      const response = await fetch(config.url, { method: "POST", headers, body, signal, redirect: "manual" });
+      await response.body?.cancel();
+      if (response.ok) return undefined;
+      failure = `the collector responded with ${response.status}`;
+      if (response.status < 500 && response.status !== 408 && response.status !== 429) break;
+    } catch (error) {
+      failure = String(error);
+    }
+  }
+  return failure;
+}
+
+function reportLoss(queue: Queue, records: number, result: "dropped" | "failed", reason: string) {
+  count("http_log_records", records, { result });
+  if (performance.now() < queue.nextWarning) return;
+  queue.nextWarning = performance.now() + WARNING_INTERVAL_MS;
+  console.warn(`lost a batch of access records: ${reason}`);
+}

@@ -1,0 +1,172 @@
+//! Tests of `requestComplete`, and of the `http-log` plugin in a running gateway.
+
+use super::{assert_contains, bundle, plugin, push, start};
+use crate::tables::responds;
+use dgate_tests::client::{DEADLINE, ask, get, poll_until};
+use dgate_tests::gateway::TestGateway;
+use dgate_tests::process::{Place, Process};
+use dgate_tests::upstream::TestUpstream;
+use serde_json::{Value, json};
+
+const REPORT: &str = "export async function requestComplete(ctx, result) {
+  const report = { ...result, path: ctx.url.pathname, consumer: ctx.consumer?.name, kept: ctx.state.map?.get('key') };
+  await fetch(ctx.config.url, { method: 'POST', body: JSON.stringify(report) });
+}\n";
+
+/// A route whose first plugin reports to `sink`.
+fn reporting(upstream: &TestUpstream, sink: &TestUpstream, source: &str) -> Value {
+    let entry = plugin("module/m", json!({"url": sink.url()}));
+    let mut resources = bundle(upstream, source, json!([entry]));
+    resources["modules"][0]["permissions"] = json!({"net": ["127.0.0.1"]});
+    resources
+}
+
+fn received(sink: &TestUpstream) -> Vec<Value> {
+    let requests = sink.requests().into_iter();
+    requests
+        .map(|request| serde_json::from_slice(&request.body).unwrap())
+        .collect()
+}
+
+/// Shuts the gateway down, so that no report can follow. Returns these fields of each, sorted.
+fn reports(mut gateway: TestGateway, sink: &TestUpstream, fields: &[&str]) -> Value {
+    gateway.drain(DEADLINE);
+    gateway.wait();
+    let mut rows = Vec::new();
+    for report in received(sink) {
+        rows.push(Value::from_iter(
+            fields.iter().map(|field| report[*field].clone()),
+        ));
+    }
+    rows.sort_by_key(Value::to_string);
+    rows.into()
+}
+
+#[tokio::test]
+async fn reports_rejections_cache_hits_and_chunked_uploads() {
+    let upstream = TestUpstream::with(|_| async {
+        let response = http::Response::builder().header("cache-control", "public, max-age=600");
+        response.body("hello").unwrap()
+    });
+    let sink = TestUpstream::echo();
+    let handler = "export const errorHandler = () => new Response('no', { status: 418 });";
+    let mut resources = reporting(&upstream, &sink, &[REPORT, handler].concat());
+    push(&mut resources["routes"][0]["plugins"], json!("key-auth"));
+    push(&mut resources["routes"][0]["plugins"], json!("cache"));
+    let gateway = start(resources);
+    let cached = "GET /a\napikey: key-of-ann-0123456789";
+    responds(
+        &gateway,
+        json!([[cached, 200], [cached, 200], ["GET /b", 418]]),
+    )
+    .await;
+    let upload = "POST /c HTTP/1.1\r\nHost: h\r\napikey: key-of-ann-0123456789\r\n\
+        Transfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n";
+    ask(gateway.addr(), upload).await;
+    let fields = [
+        "path", "status", "attempts", "bytesIn", "bytesOut", "consumer", "error", "upstream",
+    ];
+    let expected = json!([
+        ["/a", 200, 0, 0, 5, "ann", null, null],
+        ["/a", 200, 1, 0, 5, "ann", null, upstream.url()],
+        ["/b", 418, 0, 0, 2, null, "unauthorized", null],
+        ["/c", 200, 1, 3, 5, "ann", null, upstream.url()],
+    ]);
+    assert_eq!(reports(gateway, &sink, &fields), expected);
+}
+
+#[tokio::test]
+async fn reports_a_disconnect_with_the_modules_state_in_every_isolation() {
+    for isolation in ["shared", "request", "thread"] {
+        let upstream = TestUpstream::with(|_| std::future::pending::<dgate::Response>());
+        let sink = TestUpstream::echo();
+        let modifier =
+            "export function requestModifier(ctx) { ctx.state.map = new Map([['key', 7]]) }";
+        let mut resources = reporting(&upstream, &sink, &[REPORT, modifier].concat());
+        resources["modules"][0]["isolation"] = json!(isolation);
+        let gateway = start(resources);
+        tokio::select! {
+            _ = get(gateway.addr(), "/") => panic!("the upstream never responds"),
+            () = poll_until(DEADLINE, "the request", async || upstream.requests().len() == 1) => {}
+        }
+        let found = reports(gateway, &sink, &["status", "error", "kept"]);
+        assert_eq!(found, json!([[499, "client_closed", 7]]), "{isolation}");
+    }
+}
+
+#[tokio::test]
+async fn parallel_calls_of_a_worker_complete_once_despite_a_failing_hook() {
+    let upstream = TestUpstream::echo();
+    let sink = TestUpstream::echo();
+    let worker = "export default {
+        async fetch(request, env, ctx) {
+          await Promise.all([1, 2].map(() => ctx.next(new Request(request.url), { service: 'other' })));
+          return new Response(null, { status: 202 });
+        },
+        requestComplete() { throw new Error('failed'); } };";
+    let mut resources = reporting(&upstream, &sink, REPORT);
+    let plugins = resources["routes"][0]["plugins"].take();
+    push(
+        &mut resources["services"],
+        json!({"name": "other", "urls": [upstream.url()], "plugins": plugins}),
+    );
+    push(
+        &mut resources["modules"],
+        json!({"name": "worker", "source": worker}),
+    );
+    resources["routes"][0]["plugins"] = json!(["module/worker"]);
+    let gateway = start(resources);
+    responds(&gateway, json!([["GET /", 202]])).await;
+    assert_eq!(upstream.requests().len(), 2);
+    assert_eq!(reports(gateway, &sink, &["status"]), json!([[202]]));
+}
+
+#[tokio::test]
+async fn it_is_a_hook_only_in_plugins() {
+    let upstream = TestUpstream::echo();
+    let sink = TestUpstream::echo();
+    let source = REPORT.replace("ctx.config.url", &json!(sink.url()).to_string())
+        + "export function requestModifier() {}";
+    let mut resources = reporting(&upstream, &sink, &source);
+    let gateway = start(resources.clone());
+    let place = Place::new().variable(
+        "DGATE_ADMIN_API",
+        &format!("http://{}", gateway.admin_addr()),
+    );
+    assert_contains(
+        &place.run(&["explain", "/"]).stdout,
+        "request_modifier, request_complete",
+    );
+
+    resources["routes"][0]["plugins"] = json!([]);
+    resources["routes"][0]["modules"] = json!(["m"]);
+    assert_contains(
+        &gateway.apply(resources).await.to_string(),
+        "`requestComplete`, which is not called",
+    );
+    responds(&gateway, json!([["GET /", 200]])).await;
+    assert_eq!(reports(gateway, &sink, &["status"]), json!([]));
+}
+
+#[test]
+fn module_run_waits_for_the_hook() {
+    let source = "import { sleep } from 'dgate';
+        export const requestHandler = () => 'ok';
+        export async function requestComplete(ctx, { status }) { await sleep(20); console.log('ended with', status); }";
+    let done = Place::new()
+        .file("m.ts", source)
+        .run(&["module", "run", "m.ts", "--plugin"]);
+    assert_contains(&done.stderr, "ended with 200");
+}
+
+#[tokio::test]
+async fn http_log_sends_its_last_batch_during_shutdown() {
+    let upstream = TestUpstream::echo();
+    let sink = TestUpstream::echo();
+    let source = include_str!("../../../../plugins/js/http-log/http-log.ts");
+    let mut process = Process::start(json!({"resources": reporting(&upstream, &sink, source)}));
+    get(process.addr(), "/last").await;
+    process.signal("TERM");
+    assert_eq!(process.wait(DEADLINE), Some(0));
+    assert_eq!(received(&sink)[0][0]["path"], "/last");
+}

@@ -1,0 +1,92 @@
+//! Tests of `HttpError`, and of errors that a handler replaces.
+
+use super::{assert_contains, bundle, plugin, start};
+use crate::tables::responds;
+use dgate_tests::client::get;
+use dgate_tests::process::Process;
+use dgate_tests::upstream::TestUpstream;
+use serde_json::{Value, json};
+
+const IMPORT: &str = "import { HttpError } from 'dgate';\n";
+
+#[tokio::test]
+async fn every_hook_can_reject_despite_on_error_continue() {
+    let upstream = TestUpstream::echo();
+    let source = "class PlanError extends HttpError {}
+        const hook = (name) => async (ctx) => {
+          const headers = [['set-cookie', 'a=1'], ['set-cookie', 'b=2'], ['content-length', '1'], ['content-type', 'a/b']];
+          if (ctx.query.has(name)) throw new PlanError(Number(ctx.query.get(name)), { headers });
+          if (ctx.query.has('foreign')) throw Object.assign(new Error(), { name: 'HttpError', status: 403 });
+        };
+        export const requestModifier = hook('request'), fetchUpstream = hook('upstream'),
+          responseModifier = hook('response'), errorHandler = hook('error');";
+    let mut resources = bundle(&upstream, &[IMPORT, source].concat(), json!(["module/m"]));
+    resources["modules"][0]["on_error"] = json!("continue");
+    let rows = json!([
+        ["GET /?request=403", 403, {"code": "forbidden", "set-cookie": "a=1, b=2", "content-type": "application/problem+json"}],
+        ["GET /?request=401", 401, {"www-authenticate": "Bearer realm=\"dgate\""}],
+        ["GET /?upstream=402", 402, {"code": "rejected"}],
+        ["GET /?response=502", 502, {"code": "unavailable"}],
+        ["GET /?request=403&error=429", 429, {"code": "rate_limited"}],
+        ["POST /?request=403\ncontent-type: application/grpc-web\ncontent-length: 0", 200, {"grpc-status": "7"}],
+        ["GET /?foreign", 200],
+    ]);
+    responds(&start(resources), rows).await;
+}
+
+#[tokio::test]
+async fn invalid_arguments_throw() {
+    let upstream = TestUpstream::echo();
+    let source = "export const requestHandler = () => [[399], [600], ['403'], [403, 'no'], [403, { message: 'no' }]]
+        .map((all) => { try { new HttpError(...all); } catch (error) { return error.name; } }).join(' ');";
+    let gateway = start(bundle(
+        &upstream,
+        &[IMPORT, source].concat(),
+        json!(["module/m"]),
+    ));
+    let names = "RangeError RangeError RangeError TypeError TypeError";
+    assert_eq!(get(gateway.addr(), "/").await.text(), names);
+}
+
+#[tokio::test]
+async fn the_log_keeps_the_code_and_the_reason_of_a_handled_rejection() {
+    let upstream = TestUpstream::echo();
+    let source = "export function requestModifier(ctx) {
+          throw new HttpError(429, { detail: 'Slow down.', reason: `over-quota ${ctx.env.KEY}`, headers: { 'retry-after': '7' } });
+        }
+        export const errorHandler = (ctx, { message, headers }) => new Response(message, { headers });";
+    let mut resources = bundle(&upstream, &[IMPORT, source].concat(), json!(["module/m"]));
+    resources["modules"][0]["env"] = json!({"KEY": {"secret": "key"}});
+    resources["secrets"] = json!([{"name": "key", "data": "very-secret"}]);
+    let process = Process::start(json!({"resources": resources, "log": {"format": "json"}}));
+    let reply = get(process.addr(), "/").await;
+    assert_eq!(reply.text(), "Slow down.");
+    assert_eq!(reply.headers_named("retry-after").next(), Some("7"));
+    let line = process.wait_for_line("over-quota");
+    assert_contains(&line, "over-quota <hidden>");
+    let record: Value = serde_json::from_str(&line).unwrap();
+    assert_eq!(record["status"], 200);
+    assert_eq!(record["error.kind"], "rate_limited");
+    assert!(!process.output().contains("HttpError"));
+}
+
+#[tokio::test]
+async fn an_outage_is_not_a_failed_authentication_attempt() {
+    let upstream = TestUpstream::echo();
+    let source = "export function authenticate({ query }) {
+          if (query.has('return')) return new Response(null, { status: 503 });
+          throw new HttpError(Number(query.get('throw')));
+        }
+        export const errorHandler = ({ query }) => query.has('as') ? new Response(null, { status: Number(query.get('as')) }) : null;";
+    let mut resources = bundle(&upstream, &[IMPORT, source].concat(), json!(["module/m"]));
+    let limit = json!({"limit": 1, "window": "1h", "by": "consumer"});
+    resources["services"][0]["plugins"] = json!([plugin("rate-limit", limit)]);
+    let rows = json!([
+        ["GET /?return", 503],
+        ["GET /?throw=503", 503, {"code": "auth_unavailable"}],
+        ["GET /?throw=503&as=403", 403],
+        ["GET /?throw=401&as=500", 500],
+        ["GET /?throw=401", 429],
+    ]);
+    responds(&start(resources), rows).await;
+}
