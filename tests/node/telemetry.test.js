@@ -35,6 +35,24 @@ describe("telemetry", { skip, concurrency: 3 }, () => {
     assert.equal(otel.exports[0].unknown, 0);
   });
 
+  test("a module's gauge and histogram are exported with its buckets", async (t) => {
+    const otel = await collector(t);
+    const source = `import { observe, setGauge } from "dgate/metrics";
+      export function requestHandler() { setGauge("size", 1.5); observe("size", 70, {}, [10, 100]); return "ok"; }`;
+    const resources = { modules: [{ name: "m", source }], routes: [{ name: "r", paths: ["/"], modules: ["m"] }] };
+    const dgate = await gateway(t, { otlp: { endpoint: otel.url() } }, { resources });
+    await dgate.get("/");
+    const histogram = await otel.find("metrics", (point) => point.name === "dgate_function_observed_size" && point.sum);
+    assert.deepEqual(
+      [histogram.explicitBounds, histogram.bucketCounts],
+      [
+        [10, 100],
+        ["0", "1", "0"],
+      ],
+    );
+    await otel.find("metrics", (point) => point.name === "dgate_function_current_size" && point.asDouble === 1.5);
+  });
+
   for (const protocol of ["http/protobuf", "grpc"]) {
     test(`${protocol}: a request appears in a trace, in the log and in the metrics`, async (t) => {
       const otel = await collector(t);

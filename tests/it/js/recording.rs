@@ -5,14 +5,15 @@ use dgate_tests::client::get;
 use dgate_tests::process::Process;
 use serde_json::{Value, json};
 
-const COUNT: &str = "import { count } from 'dgate/metrics';";
+const IMPORT: &str = "import { adjustGauge, count, observe, setGauge } from 'dgate/metrics';";
 
 #[tokio::test]
 async fn a_module_keeps_its_series_after_a_change_and_has_at_most_a_thousand() {
     let source = |first: u32| {
         format!(
-            "{COUNT} export const requestHandler = () => {{
+            "{IMPORT} export const requestHandler = () => {{
                 for (let n = {first}; n < {first} + 600; n++) count('limited', 1, {{ n, none: undefined }});
+                if ({first} > 0) setGauge('beyond_limit', 1);
                 count('limited', 5, {{ none: '', n: '0' }});
                 return 'ok';
             }};"
@@ -28,20 +29,71 @@ async fn a_module_keeps_its_series_after_a_change_and_has_at_most_a_thousand() {
     let first = [r#"namespace="default",module="counting",n="0"}"#];
     assert_eq!(metric(&gateway, name, &first).await, 11.0);
     assert_eq!(metric(&gateway, name, &[]).await, 1010.0);
+    let dropped = "dgate_function_current_beyond_limit";
+    assert_eq!(metric(&gateway, dropped, &[]).await, 0.0);
+}
+
+#[tokio::test]
+async fn gauges_survive_a_change_and_new_buckets_restart_a_histogram() {
+    let source = |buckets: &str| {
+        format!(
+            "{IMPORT} export const requestHandler = () => {{
+                adjustGauge('cart', -1.5);
+                for (const value of [10, 11, 500]) observe('cart', value, {{}}, {buckets});
+                return 'ok';
+            }};"
+        )
+    };
+    let gateway = gateway(&[("carts", &source("[10, 100]"), json!({}))], None);
+    let samples = async || {
+        assert_eq!(get(gateway.addr(), "/carts/").await.text(), "ok");
+        let text = get(gateway.admin_addr(), "/metrics").await.text();
+        let labels = r#"namespace="default",module="carts""#;
+        text.lines()
+            .filter_map(|line| line.strip_prefix("dgate_function_"))
+            .filter(|line| line.contains(labels))
+            .map(|line| line.replace(labels, "…").replace('"', ""))
+            .collect::<Vec<_>>()
+    };
+    let expected = [
+        "current_cart{…} -1.5",
+        "observed_cart_bucket{…,le=10} 1",
+        "observed_cart_bucket{…,le=100} 2",
+        "observed_cart_bucket{…,le=+Inf} 3",
+        "observed_cart_sum{…} 521",
+        "observed_cart_count{…} 3",
+    ];
+    assert_eq!(samples().await, expected);
+
+    // Within one revision, the first call chooses the buckets.
+    let changed = bundle(&[("carts", &source("[value + 1]"), json!({}))], None);
+    gateway.apply(changed).await;
+    let expected = [
+        "current_cart{…} -3",
+        "observed_cart_bucket{…,le=11} 2",
+        "observed_cart_bucket{…,le=+Inf} 3",
+        "observed_cart_sum{…} 521",
+        "observed_cart_count{…} 3",
+    ];
+    assert_eq!(samples().await, expected);
 }
 
 #[tokio::test]
 async fn invalid_names_and_amounts_are_type_errors() {
     let source = format!(
-        "{COUNT} export const requestHandler = (ctx) => [
+        "{IMPORT} export const requestHandler = (ctx) => [
             () => count('a-b'), () => count(''), () => count('a', -1), () => count('a', 0.5), () => count('a', {{ b: 1 }}),
             () => count('a', 1, {{ module: 'other' }}), () => count('a', 1, {{ __name__: 'up' }}),
+            () => setGauge('a', NaN), () => setGauge('a_total', 1), () => adjustGauge('a', '1'),
+            () => observe('a', NaN), () => observe('a', -1), () => observe('a', 1, {{ le: 1 }}),
+            () => observe('a', 1, [1]), () => observe('a', 1, {{ buckets: [1] }}),
+            ...[[], [1, 1], [2, 1], [-1], [Infinity], [...Array(21).keys()]].map((buckets) => () => observe('a', 1, {{}}, buckets)),
             () => {{ ctx.log.status = 200; }}, () => {{ ctx.log['a b'] = 1; }}, () => {{ ctx.log.big = 1n; }},
         ].map((wrong) => {{ try {{ wrong(); }} catch (error) {{ return error.name; }} }});"
     );
     let gateway = gateway(&[("m", &source, json!({}))], None);
     let errors = get(gateway.addr(), "/m/").await.json();
-    assert_eq!(errors, json!(vec!["TypeError"; 10]));
+    assert_eq!(errors, json!(vec!["TypeError"; 24]));
 }
 
 #[tokio::test]

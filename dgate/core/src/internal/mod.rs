@@ -22,6 +22,7 @@ pub mod clock {
 
 /// Exchange state used by listeners and modules.
 pub mod exchange {
+    pub use crate::exchange::authentication::SuppliedCredential;
     pub use crate::exchange::cache_scope::Miss;
     pub use crate::exchange::interim::EarlyHints;
     pub use crate::exchange::locals::Locals;
@@ -32,14 +33,15 @@ pub mod exchange {
 
 /// Hook APIs used only by modules and the route compiler.
 pub mod hook {
+    pub use crate::hook::fetch_upstream::enter_chosen_service;
     pub use crate::hook::in_place::{InPlaceModifiers, Modification};
-    pub use crate::hook::module_layer::with_late_hooks;
     pub use crate::hook::partial::ask_for_whole_response;
     pub use crate::hook::whole_response::{plugin_with_whole_responses, with_whole_responses};
 }
 
 /// The recorded values, for the exporters, the dashboard and rollouts.
 pub mod metrics {
+    pub use crate::metrics::bounds::{MAX_BOUNDS, histogram_with_bounds, requested_bounds};
     pub use crate::metrics::endpoints::{unreachable_endpoints, unresolved_hosts};
     pub use crate::metrics::exemplars::Exemplar;
     pub use crate::metrics::exported::{EXPORTED_DURATION, set_exports_durations};
@@ -70,9 +72,17 @@ pub mod placeholder {
 
 /// The gateway's side of a plugin's `Setup`.
 pub mod plugin {
+    pub use crate::plugin::credentials::{
+        CredentialLocation, DeclaredCredential, redact_credentials,
+    };
     pub use crate::plugin::records::{RecordStore, RecordWatcher};
     pub use crate::plugin::role::{Dependence, Input, Output, Role};
     pub use crate::plugin::setup::{AdminHandler, Declarations, Notice, PluginHost, Reference};
+}
+
+/// The marks of error responses, for modules and the gateway's layers.
+pub mod reply {
+    pub use crate::reply::early::{remove_error_marks, set_relayed};
 }
 
 /// The storage of calendar quotas.
@@ -94,7 +104,7 @@ pub mod upstream {
     pub use crate::upstream::client::{RelayEnd, Relayed, SwitchedConnection};
     pub use crate::upstream::config::TlsFields;
     pub use crate::upstream::endpoint::Resolvers;
-    pub use crate::upstream::forward::{ClientHeaders, CookieRules};
+    pub use crate::upstream::forward::{AssignedHeader, ClientHeaders, CookieRules, HeaderAuthor};
     pub use crate::upstream::hop::drop_alt_svc;
     pub use crate::upstream::srv::SrvRecord;
     pub use crate::upstream::tcp::TcpUpstream;

@@ -2,6 +2,7 @@
 //! cached, so recording a request takes only a few atomic operations. They do nothing if no
 //! recorder is installed.
 
+pub(crate) mod bounds;
 mod consumers;
 pub(crate) mod endpoints;
 pub(crate) mod exemplars;
@@ -45,7 +46,7 @@ pub const BUCKETS: [f64; 17] = [
     15.0, 30.0,
 ];
 
-/// The name prefix for counters that modules create. They are removed with their module.
+/// The name prefix for metrics that modules create. They are removed with their module.
 #[doc(hidden)]
 pub const FUNCTION_PREFIX: &str = "dgate_function_";
 

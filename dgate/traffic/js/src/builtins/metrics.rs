@@ -1,8 +1,10 @@
-//! `dgate/metrics`: checks the arguments of `count`. The counters are in `engine/counters.rs`.
+//! `dgate/metrics`: validates names, labels and buckets. `engine/custom_metrics.rs` holds the values.
 
-use crate::engine::counters::{CounterSeries, MAX_SERIES};
+use crate::engine::custom_metrics::{CustomSeries, Measurement, MetricKind};
 use crate::engine::text::Text;
 use crate::engine::vm::vm;
+use dgate_core::internal::metrics::MAX_BOUNDS;
+use dgate_core::metrics::BUCKETS;
 use rquickjs::convert::List;
 use rquickjs::function::Func;
 use rquickjs::{Ctx, Exception, Object, Result};
@@ -16,21 +18,72 @@ const MAX_VALUE_BYTES: usize = 128;
 /// The gateway and Prometheus set these labels.
 const RESERVED_LABELS: [&str; 4] = ["namespace", "module", "job", "instance"];
 
+type LabelPairs = Vec<List<(Text, Text)>>;
+
 pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
-    native.set("count", Func::from(count))
+    native.set("count", Func::from(count))?;
+    native.set("setGauge", Func::from(set_gauge))?;
+    native.set("adjustGauge", Func::from(adjust_gauge))?;
+    native.set("observe", Func::from(observe))
 }
 
-fn count(ctx: Ctx<'_>, Text(name): Text, by: f64, given: Vec<List<(Text, Text)>>) -> Result<()> {
-    let vm = vm(&ctx)?;
-    let call = vm.call(&ctx, "dgate/metrics")?;
-    let throw = |problem: String| Exception::throw_type(&ctx, &format!("count: {problem}"));
+fn count(ctx: Ctx<'_>, name: Text, by: f64, labels: LabelPairs) -> Result<()> {
+    record(&ctx, "count", name, labels, Measurement::Count(by as u64))
+}
+
+fn set_gauge(ctx: Ctx<'_>, name: Text, value: f64, labels: LabelPairs) -> Result<()> {
+    record(&ctx, "setGauge", name, labels, Measurement::SetGauge(value))
+}
+
+fn adjust_gauge(ctx: Ctx<'_>, name: Text, by: f64, labels: LabelPairs) -> Result<()> {
+    let measurement = Measurement::AdjustGauge(by);
+    record(&ctx, "adjustGauge", name, labels, measurement)
+}
+
+fn observe(
+    ctx: Ctx<'_>,
+    name: Text,
+    value: f64,
+    labels: LabelPairs,
+    buckets: Option<Vec<f64>>,
+) -> Result<()> {
+    let bounds = buckets.as_deref().unwrap_or(BUCKETS.as_slice());
+    let is_valid = bounds.len() <= MAX_BOUNDS
+        && bounds.first().is_some_and(|first| *first >= 0.0)
+        && bounds.is_sorted_by(|lower, upper| lower < upper);
+    if !is_valid {
+        let problem = format!(
+            "observe: the buckets must be 1 to {MAX_BOUNDS} different numbers of 0 or more, in ascending order"
+        );
+        return Err(Exception::throw_type(&ctx, &problem));
+    }
+    let measurement = Measurement::Observe { value, bounds };
+    record(&ctx, "observe", name, labels, measurement)
+}
+
+fn record(
+    ctx: &Ctx<'_>,
+    function: &str,
+    Text(name): Text,
+    given: LabelPairs,
+    measurement: Measurement<'_>,
+) -> Result<()> {
+    let vm = vm(ctx)?;
+    let call = vm.call(ctx, "dgate/metrics")?;
+    let throw = |problem: String| Exception::throw_type(ctx, &format!("{function}: {problem}"));
+    let kind = measurement.kind();
     check_name(&name).map_err(throw)?;
+    if kind != MetricKind::Counter && name.ends_with("_total") {
+        return Err(throw(format!(
+            "`_total` is reserved for counters: rename `{name}`"
+        )));
+    }
     if given.len() > MAX_LABELS {
-        return Err(throw(format!("a counter has at most {MAX_LABELS} labels")));
+        return Err(throw(format!("a metric has at most {MAX_LABELS} labels")));
     }
     let mut labels = BTreeMap::new();
     for List((Text(label), Text(value))) in given {
-        check_label(&label).map_err(throw)?;
+        check_label(&label, kind).map_err(throw)?;
         let value = vm.without_secrets(&value);
         // For Prometheus, an empty label is the same as none.
         if !value.is_empty() {
@@ -43,22 +96,17 @@ fn count(ctx: Ctx<'_>, Text(name): Text, by: f64, given: Vec<List<(Text, Text)>>
         return Ok(());
     }
     let module = &call.module;
-    let series = CounterSeries { name, labels };
-    let by = by as u64;
-    match module.metrics.count_for_code(&series, by) {
-        Ok(()) => {
-            if let Some(host_environment) = &module.services.host_environment {
-                host_environment.count(&series, by);
-            }
-        }
-        Err(overflow) if overflow.is_first => {
-            let warning = format!(
-                "count: the module has {MAX_SERIES} series, so new ones of `{}` and other counters are dropped: use labels with fewer values",
-                series.name
-            );
-            module.log(&exchange, "warn", &warning);
-        }
-        Err(_) => {}
+    let series = CustomSeries { kind, name, labels };
+    let recording = module
+        .metrics
+        .record_custom(&series, measurement, module.revision);
+    if let Some(warning) = &recording.warning {
+        module.log(&exchange, "warn", &format!("{function}: {warning}"));
+    }
+    if !recording.is_dropped
+        && let Some(host_environment) = &module.services.host_environment
+    {
+        host_environment.measure(&series, measurement);
     }
     Ok(())
 }
@@ -74,8 +122,8 @@ fn check_name(name: &str) -> std::result::Result<(), String> {
     ))
 }
 
-fn check_label(label: &str) -> std::result::Result<(), String> {
-    if RESERVED_LABELS.contains(&label) {
+fn check_label(label: &str, kind: MetricKind) -> std::result::Result<(), String> {
+    if RESERVED_LABELS.contains(&label) || (kind == MetricKind::Histogram && label == "le") {
         return Err(format!(
             "the label `{label}` is reserved: choose another name"
         ));

@@ -188,12 +188,23 @@ class Gateway {
   settled() {
     return native.testSettled(this.#id);
   }
-  counted(name, labels = {}) {
-    const { counts } = JSON.parse(native.testRecorded(this.#id));
+  counted(name, labels) {
+    return this.#totals("counter", name, labels).sum;
+  }
+  gauge(name, labels) {
+    const { count, sum } = this.#totals("gauge", name, labels);
+    return count > 0 ? sum : undefined;
+  }
+  observed(name, labels) {
+    return this.#totals("histogram", name, labels);
+  }
+  #totals(kind, name, labels = {}) {
+    const { metrics } = JSON.parse(native.testRecorded(this.#id));
     const wanted = Object.entries(labels);
     const hasLabels = (series) => wanted.every(([label, value]) => (series.labels[label] ?? "") === String(value ?? ""));
-    const matching = counts.filter((series) => series.name === name && hasLabels(series));
-    return matching.reduce((sum, series) => sum + series.sum, 0);
+    const matching = metrics.filter((series) => series.kind === kind && series.name === name && hasLabels(series));
+    const total = (field) => matching.reduce((sum, series) => sum + series[field], 0);
+    return { count: total("count"), sum: total("sum") };
   }
   get logFields() {
     return JSON.parse(native.testRecorded(this.#id)).logFields;

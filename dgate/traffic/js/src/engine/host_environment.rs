@@ -1,7 +1,7 @@
 //! Replaces the environment of modules outside a gateway: `dgate module run` receives their log.
 //! `dgate module test` and the tries of the Admin API also answer their `fetch` calls.
 
-use super::counters::CounterSeries;
+use super::custom_metrics::{CustomSeries, Measurement};
 use dgate_core::{BoxFuture, Exchange, Request, Response};
 use dgate_model::resource::NetPermission;
 use std::cell::Cell;
@@ -23,8 +23,8 @@ pub trait HostEnvironment: Send + Sync + 'static {
     /// Receives console output and exceptions of modules.
     fn log(&self, record: LogRecord);
 
-    /// Called for each `count` of `dgate/metrics`.
-    fn count(&self, _: &CounterSeries, _by: u64) {}
+    /// Called for each measurement of `dgate/metrics`.
+    fn measure(&self, _: &CustomSeries, _: Measurement<'_>) {}
 
     /// Called after each change of `ctx.log`.
     fn log_fields_changed(&self, _: &Exchange) {}

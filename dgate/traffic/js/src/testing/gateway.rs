@@ -2,7 +2,7 @@
 
 use super::{FileContext, GatewayPlan, KvBinding, Owner, Serve};
 use crate::compile::Engine;
-use crate::engine::counters::CounterSeries;
+use crate::engine::custom_metrics::{CustomSeries, Measurement};
 use crate::engine::env::{Binding, Env};
 use crate::engine::host_environment::{HostEnvironment, LogRecord, SocketRule};
 use crate::engine::meta::{is_allowed, permission_for};
@@ -84,14 +84,17 @@ impl Gateway {
         self.environment.gateway_log.lock().clone()
     }
 
-    /// What the modules have counted and added to the access log, as `{counts, logFields}`.
+    /// The modules' custom metrics and access log fields, as `{metrics, logFields}`.
     pub(super) fn recorded(&self) -> Value {
-        let counts = self.environment.counts.lock();
-        let counts: Vec<_> = counts
-            .iter()
-            .map(|(series, sum)| json!({"name": series.name, "labels": series.labels, "sum": sum}))
-            .collect();
-        json!({"counts": counts, "logFields": *self.environment.log_fields.lock()})
+        let mut metrics = Vec::new();
+        for (series, totals) in self.environment.metrics.lock().iter() {
+            let CustomSeries { kind, name, labels } = series;
+            let SeriesTotals { count, sum } = totals;
+            metrics.push(
+                json!({"kind": kind, "name": name, "labels": labels, "count": count, "sum": sum}),
+            );
+        }
+        json!({"metrics": metrics, "logFields": *self.environment.log_fields.lock()})
     }
 
     /// Waits for hooks and their work in `waitUntil`.
@@ -163,9 +166,17 @@ pub(super) struct TestEnvironment {
     /// The log of the running test.
     log: Arc<Mutex<Vec<LogRecord>>>,
     running_hooks: AtomicUsize,
-    counts: Mutex<HashMap<CounterSeries, u64>>,
+    metrics: Mutex<HashMap<CustomSeries, SeriesTotals>>,
     /// Those of the last request that has changed `ctx.log`.
     log_fields: Mutex<Map<String, Value>>,
+}
+
+#[derive(Default)]
+struct SeriesTotals {
+    /// The number of measurements.
+    count: u64,
+    /// For a gauge, the current value.
+    sum: f64,
 }
 
 impl TestEnvironment {
@@ -175,7 +186,7 @@ impl TestEnvironment {
             gateway_log: Mutex::default(),
             log,
             running_hooks: AtomicUsize::new(0),
-            counts: Mutex::default(),
+            metrics: Mutex::default(),
             log_fields: Mutex::default(),
         }
     }
@@ -214,10 +225,16 @@ impl HostEnvironment for TestEnvironment {
         self.log.lock().push(record);
     }
 
-    fn count(&self, series: &CounterSeries, by: u64) {
-        let mut counts = self.counts.lock();
-        let sum = counts.entry(series.clone()).or_default();
-        *sum = sum.saturating_add(by);
+    fn measure(&self, series: &CustomSeries, measurement: Measurement<'_>) {
+        let mut metrics = self.metrics.lock();
+        let totals = metrics.entry(series.clone()).or_default();
+        totals.count += 1;
+        match measurement {
+            Measurement::Count(by) => totals.sum += by as f64,
+            Measurement::SetGauge(value) => totals.sum = value,
+            Measurement::AdjustGauge(by) => totals.sum += by,
+            Measurement::Observe { value, .. } => totals.sum += value,
+        }
     }
 
     fn log_fields_changed(&self, exchange: &Exchange) {

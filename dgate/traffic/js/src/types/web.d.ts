@@ -287,6 +287,13 @@ declare var performance: Performance;
  */
 declare function structuredClone<T>(value: T, options?: { transfer?: ArrayBuffer[] }): T;
 
+interface JSON {
+  /** For a primitive value, the reviver also receives its source text, such as the exact digits of a 64-bit ID. */
+  parse(text: string, reviver: (this: any, key: string, value: any, context: { source: string }) => any): any;
+  /** Wraps the JSON text of a primitive value, which `JSON.stringify` then writes unchanged. */
+  rawJSON(text: string): { readonly rawJSON: string };
+}
+
 // ---- console ----
 
 /** Writes to the gateway log, adding the request ID and the module's name. */

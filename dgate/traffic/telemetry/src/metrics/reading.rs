@@ -4,7 +4,6 @@ use super::recorder::Value;
 use super::text::DURATION;
 use super::{Metrics, catalog};
 use dgate_core::internal::metrics::EXPORTED_DURATION;
-use dgate_core::metrics::BUCKETS;
 use metrics::Key;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -23,8 +22,12 @@ pub(crate) enum Sample {
     /// A counter with fractions, such as one of seconds.
     Total(f64),
     Gauge(f64),
-    /// The number of values in each bucket, and their sum.
-    Histogram(Box<[u64; BUCKETS.len() + 1]>, f64),
+    Histogram {
+        bounds: Vec<f64>,
+        /// The number of values in each bucket.
+        counts: Vec<u64>,
+        sum: f64,
+    },
 }
 
 /// All metrics by name. This takes a while with thousands of routes. `publish` sets the values that requests do not set.
@@ -50,7 +53,11 @@ pub(crate) fn read(publish: impl FnOnce()) -> BTreeMap<String, Reading> {
             Value::Gauge(bits) => Sample::Gauge(f64::from_bits(bits.load(Relaxed))),
             Value::Histogram(buckets) => {
                 let (counts, sum) = buckets.read();
-                Sample::Histogram(Box::new(counts), sum)
+                Sample::Histogram {
+                    bounds: buckets.bounds().to_vec(),
+                    counts,
+                    sum,
+                }
             }
         };
         let reading = all.entry(name.to_owned()).or_insert_with(|| {

@@ -3,10 +3,11 @@
 //! The exporter of the facade cannot remove the series of a deleted resource, and has no exemplars.
 
 use super::catalog::{self, Retention};
-use dgate_core::internal::metrics::EXPORTED_DURATION;
+use dgate_core::internal::metrics::{EXPORTED_DURATION, MAX_BOUNDS, requested_bounds};
 use dgate_core::metrics::{BUCKETS, CURRENT, FUNCTION_PREFIX, GONE};
 use metrics::{Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, SharedString, Unit};
 use parking_lot::{Mutex, RwLock};
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
@@ -47,8 +48,26 @@ impl Value {
 }
 
 impl Recorder {
-    fn get_or_create(&self, key: &Key, metadata: &Metadata<'_>, make: fn() -> Value) -> Value {
-        let shard = &self.shards[key.get_hash() as usize % SHARDS];
+    fn shard(&self, key: &Key) -> &RwLock<HashMap<Key, Series>> {
+        &self.shards[key.get_hash() as usize % SHARDS]
+    }
+
+    /// Removes a histogram whose bounds differ, because its counts cannot be converted.
+    fn remove_if_bounds_differ(&self, key: &Key, bounds: &[f64]) {
+        let mut shard = self.shard(key).write();
+        let value = shard.get(key).map(|series| &series.value);
+        if matches!(value, Some(Value::Histogram(buckets)) if buckets.bounds() != bounds) {
+            shard.remove(key);
+        }
+    }
+
+    fn get_or_create(
+        &self,
+        key: &Key,
+        metadata: &Metadata<'_>,
+        make: impl FnOnce() -> Value,
+    ) -> Value {
+        let shard = self.shard(key);
         let touch = |series: &Series| {
             series.is_fresh.store(true, Relaxed);
             series.value.clone()
@@ -144,7 +163,16 @@ impl metrics::Recorder for Recorder {
     }
 
     fn register_histogram(&self, key: &Key, metadata: &Metadata<'_>) -> Histogram {
-        match self.get_or_create(key, metadata, || Value::Histogram(Arc::default())) {
+        let mut bounds: Cow<'static, [f64]> = Cow::Borrowed(&BUCKETS);
+        if let Some(requested) = requested_bounds(metadata) {
+            self.remove_if_bounds_differ(key, &requested);
+            bounds = Cow::Owned(requested);
+        }
+        let value = self.get_or_create(key, metadata, || {
+            let threads = Default::default();
+            Value::Histogram(Arc::new(Buckets { bounds, threads }))
+        });
+        match value {
             Value::Histogram(value) => Histogram::from_arc(value),
             _ => Histogram::noop(),
         }
@@ -152,8 +180,13 @@ impl metrics::Recorder for Recorder {
 }
 
 /// The counts of a histogram.
-#[derive(Default)]
-pub(crate) struct Buckets([OnceLock<Box<ThreadCounts>>; THREAD_SLOTS]);
+pub(crate) struct Buckets {
+    /// At most [`MAX_BOUNDS`].
+    bounds: Cow<'static, [f64]>,
+    threads: [OnceLock<Box<ThreadCounts>>; THREAD_SLOTS],
+}
+
+const _: () = assert!(BUCKETS.len() <= MAX_BOUNDS);
 
 /// The counts of one thread, on cache lines of their own.
 #[derive(Default)]
@@ -161,15 +194,20 @@ pub(crate) struct Buckets([OnceLock<Box<ThreadCounts>>; THREAD_SLOTS]);
 struct ThreadCounts {
     /// The bits of an `f64`.
     sum: AtomicU64,
-    counts: [AtomicU64; BUCKETS.len() + 1],
+    counts: [AtomicU64; MAX_BOUNDS + 1],
 }
 
 impl Buckets {
+    /// The inclusive upper bounds of all buckets except the last.
+    pub(crate) fn bounds(&self) -> &[f64] {
+        &self.bounds
+    }
+
     /// The number of values in each bucket, and the sum of all values.
-    pub(crate) fn read(&self) -> ([u64; BUCKETS.len() + 1], f64) {
-        let mut counts = [0; _];
+    pub(crate) fn read(&self) -> (Vec<u64>, f64) {
+        let mut counts = vec![0_u64; self.bounds.len() + 1];
         let mut sum = 0.0;
-        for thread_counts in self.0.iter().filter_map(OnceLock::get) {
+        for thread_counts in self.threads.iter().filter_map(OnceLock::get) {
             sum += f64::from_bits(thread_counts.sum.load(Relaxed));
             for (all, part) in counts.iter_mut().zip(&thread_counts.counts) {
                 *all += part.load(Relaxed);
@@ -188,8 +226,8 @@ impl HistogramFn for Buckets {
         let thread_index = THREAD_INDEX
             .try_with(|thread_index| *thread_index)
             .unwrap_or(0);
-        let thread_counts = self.0[thread_index % THREAD_SLOTS].get_or_init(Box::default);
-        let bucket = BUCKETS.iter().take_while(|le| value > **le).count();
+        let thread_counts = self.threads[thread_index % THREAD_SLOTS].get_or_init(Box::default);
+        let bucket = self.bounds.iter().take_while(|le| value > **le).count();
         thread_counts.counts[bucket].fetch_add(1, Relaxed);
         let _ = thread_counts.sum.fetch_update(Relaxed, Relaxed, |bits| {
             Some((f64::from_bits(bits) + value).to_bits())

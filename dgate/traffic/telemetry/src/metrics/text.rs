@@ -4,7 +4,6 @@
 use super::catalog;
 use super::recorder::{Recorder, Value};
 use dgate_core::internal::metrics::{EXPORTED_DURATION, Exemplar};
-use dgate_core::metrics::BUCKETS;
 use metrics::Label;
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Write;
@@ -135,7 +134,7 @@ fn write_samples(
             let mut count = 0;
             for (bucket, in_bucket) in counts.into_iter().enumerate() {
                 count += in_bucket;
-                let le = Number(*BUCKETS.get(bucket).unwrap_or(&f64::INFINITY));
+                let le = Number(*buckets.bounds().get(bucket).unwrap_or(&f64::INFINITY));
                 let _ = write!(text, "{name}_bucket{{{labels}{comma}le=\"{le}\"}} {count}");
                 if let Some(exemplar) = exemplars.iter().find(|exemplar| exemplar.bucket == bucket)
                 {

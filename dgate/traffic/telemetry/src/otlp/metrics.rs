@@ -9,7 +9,6 @@ use super::proto::{
 };
 use crate::metrics::{Reading, Sample};
 use dgate_core::internal::metrics::EXPORTED_DURATION;
-use dgate_core::metrics::BUCKETS;
 use dgate_model::resource::State;
 use prost::Message;
 use std::collections::HashMap;
@@ -140,7 +139,11 @@ impl BatchWriter<'_> {
                 Sample::Counter(count) => (start(*count as f64), Number::Int(count.cast_signed())),
                 Sample::Total(total) => (start(*total), Number::Double(*total)),
                 Sample::Gauge(value) => (0, Number::Double(*value)),
-                Sample::Histogram(counts, sum) => {
+                Sample::Histogram {
+                    bounds,
+                    counts,
+                    sum,
+                } => {
                     let count: u64 = counts.iter().sum();
                     let point = HistogramDataPoint {
                         attributes,
@@ -148,8 +151,8 @@ impl BatchWriter<'_> {
                         time_unix_nano: self.now,
                         count,
                         sum: Some(*sum),
-                        bucket_counts: counts.to_vec(),
-                        explicit_bounds: BUCKETS.to_vec(),
+                        bucket_counts: counts.clone(),
+                        explicit_bounds: bounds.clone(),
                         exemplars: self.exemplars.remove(&key.get_hash()).unwrap_or_default(),
                     };
                     points.size += point.encoded_len();
@@ -193,7 +196,7 @@ impl BatchWriter<'_> {
             Sample::Gauge(_) => Data::Gauge(Gauge {
                 data_points: points.numbers,
             }),
-            Sample::Histogram(..) => Data::Histogram(Histogram {
+            Sample::Histogram { .. } => Data::Histogram(Histogram {
                 data_points: points.histograms,
                 aggregation_temporality: CUMULATIVE,
             }),
