@@ -22,5 +22,5 @@ export async function responseModifier(ctx: Context): Promise<Response> {
 }
 
 export function errorHandler(ctx: Context, error: GatewayError): Response {
-  return Response.json({ sorry: error.code, id: ctx.id }, { status: error.status });
+  return Response.json({ sorry: error.code, id: ctx.id }, { status: error.status, headers: error.headers });
 }

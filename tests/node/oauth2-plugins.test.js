@@ -52,6 +52,7 @@ async function start(t) {
     in: [introspection({ cache_seconds: 0, forward_token: true })],
     cached: [introspection({ cache_seconds: 600 })],
     writers: [introspection({ cache_seconds: 600 }), { name: "acl", config: { allow: ["write"] } }],
+    lenient: [introspection({ allow_missing_audience: true, scopes: [] })],
     other: [introspection({ cache_seconds: 600, audience: "https://other.test" })],
   })) {
     await put("route", name, { paths: [`/${name}/**`], service: "app", plugins });
@@ -59,11 +60,11 @@ async function start(t) {
   const authorization = `Basic ${btoa(`app:${encodeURIComponent(SECRET)}`)}`;
   const post = (path, form) =>
     fetch(id.url + path, { method: "POST", headers: { authorization }, body: new URLSearchParams(form) });
-  return { id, gateway, post };
+  return { app, config, id, gateway, introspection, post, put };
 }
 
 test("introspection checks audience and scopes, and returns 503 while the provider is down", async (t) => {
-  const { id, gateway, post } = await start(t);
+  const { app, id, gateway, introspection, post, put } = await start(t);
   const issue = async (scope) =>
     (await (await post("/token", { grant_type: "client_credentials", resource: AUDIENCE, scope })).json()).access_token;
   const status = async (route, token) =>
@@ -75,9 +76,41 @@ test("introspection checks audience and scopes, and returns 503 while the provid
   assert.equal(await status("writers", await issue("read write")), 200);
   assert.equal(await status("cached", await issue("write")), 403);
   assert.equal(await status("cached", "unknown"), 401);
+  const withoutAudience = (await (await post("/token", { grant_type: "client_credentials" })).json()).access_token;
+  assert.equal(await status("cached", withoutAudience), 401);
+  assert.equal(await status("lenient", withoutAudience), 200);
+  await put("service", "checked", { urls: [app.url], require_auth: true, plugins: [introspection()] });
+  await put("route", "both", {
+    paths: ["/both/**"],
+    service: "checked",
+    plugins: [introspection({ scopes: ["write"] })],
+  });
+  assert.equal(await status("both", reader), 403);
+  assert.equal(await status("both", await issue("read write")), 200);
   id.close();
   assert.equal(await status("cached", reader), 200);
   assert.equal(await status("in", reader), 503);
+});
+
+test("shadow copies use the live token, and are discarded if they need another one", async (t) => {
+  const { config, id, gateway, put } = await start(t);
+  const entry = (scopes) => ({ name: "module/oauth2-client-credentials", config: { ...config, scopes } });
+  const route = { name: "out", paths: ["/out"], service: "app" };
+  await put("route", "out", { ...route, plugins: [entry(["read"])] });
+  for (const [scope, expected] of [
+    ["read", [3, 0]],
+    ["write", [0, 3]],
+  ]) {
+    const changes = { routes: [{ ...route, plugins: ["request-id", entry([scope])] }] };
+    const rollout = await gateway.api("POST", "rollout", { steps: ["shadow", "hold", "50%"], changes });
+    for (let count = 0; count < 3; count++) await (await fetch(`${gateway.proxy}/out`)).json();
+    let diff;
+    do [diff] = (await gateway.api("GET", `rollout/${rollout.id}/diff`)).routes;
+    while (!diff || diff.compared + diff.discarded < 3);
+    assert.deepEqual([diff.compared, diff.discarded, ...diff.statuses], expected);
+    await gateway.api("POST", `rollout/${rollout.id}/abort`);
+  }
+  assert.equal(id.grants.length, 1);
 });
 
 test("20 concurrent requests share one token, and one more after it is revoked", async (t) => {

@@ -21,6 +21,11 @@ test("denies an unknown country, whatever the client claims", async () => {
   expect(gw.logFields).toEqual({ denied_country: "unknown" });
 });
 
+test.each(["UK", "EU", "EL", "gb"])("%s is not a country code", async (code) => {
+  const send = async () => restricted({ deny: ["GB", "XK", code] }).fetch("/");
+  await expect(send()).rejects.toThrow(/deny\[2\].*`GB` for/);
+});
+
 test("allow_unknown admits private addresses", async () => {
   const gw = restricted({ allow: ["DE"], allow_unknown: true });
   expect((await gw.fetch("/", { client: { ip: "192.168.0.1" } })).status).toBe(200);

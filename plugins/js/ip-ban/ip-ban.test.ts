@@ -9,7 +9,12 @@ function setUp(settings = {}, plugins: string[] = []) {
   });
   return async (ip: string, ...statuses: number[]) => {
     const received = [];
-    for (const status of statuses) received.push((await gw.fetch(`/${status}`, { client: { ip } })).status);
+    for (const status of statuses) {
+      const response = await gw.fetch(`/${status}`, { client: { ip } });
+      await response.text();
+      await gw.settled();
+      received.push(response.status);
+    }
     return received;
   };
 }
@@ -31,8 +36,42 @@ test("bans an IPv6 client with its /64 network", async () => {
   expect(await send("2001:db8:0:1::1", 200)).toEqual([200]);
 });
 
-test("never bans an exempt address", async () => {
-  expect(await setUp({ exempt: ["192.0.2.1"] })("192.0.2.1", 401, 401, 200)).toEqual([401, 401, 200]);
+test.each([
+  ["192.0.2.1", "192.0.2.1", "192.0.2.10"],
+  ["172.16.0.0/12", "172.31.255.255", "172.32.0.0"],
+  ["2001:DB8::/33", "2001:db8:7fff::1", "2001:db8:8000::1"],
+  ["2001:0db8:0:0:0:0:0:1", "2001:db8::1", "2001:db8::2"],
+  ["0.0.0.0/0", "192.0.2.1", "2001:db8::1"],
+])("exempt %s covers %s, but not %s", async (range, inside, outside) => {
+  const send = setUp({ exempt: [range] });
+  expect(await send(outside, 401, 401, 200)).toEqual([401, 401, 429]);
+  expect(await send(inside, 401, 401, 200)).toEqual([401, 401, 200]);
+});
+
+test.each(["10.0.0", "10.0.0.256", "10.0.0.0/33", "1::2::3", "::/129"])("exempt %s is invalid", async (range) => {
+  const send = async () => setUp({ exempt: [range] })("192.0.2.1", 200);
+  await expect(send()).rejects.toThrow(/exempt/);
+});
+
+test.each<[string, Record<string, string>, number]>([
+  ['Basic realm="git"', {}, 401],
+  ['Basic realm="git"', { authorization: "Basic YTpi" }, 429],
+  ['Basic realm="git"', { cookie: "a=b; apikey=wrong" }, 429],
+  ['Bearer realm="https://registry.test/token"', {}, 401],
+  ["Bearer", { "x-token": "wrong" }, 429],
+  ["NTLM TlRMTVNTUAACAAAA", { authorization: "NTLM TlRMTVNTUAAB" }, 401],
+  ["NTLM", { authorization: "NTLM TlRMTVNTUAAD" }, 429],
+  ['Digest nonce="2", stale=true', { authorization: 'Digest nonce="1"' }, 401],
+])("the challenge %s for %j is followed by %d", async (challenge, headers, status) => {
+  const gw = gateway({
+    plugins: [{ name: "module/ip-ban", config: { max_failures: 1 } }],
+    service: upstream(() => new Response(null, { status: 401, headers: { "www-authenticate": challenge } })),
+    limits: { cpu: "10s" },
+  });
+  const send = () => gw.fetch("/", { headers, client: { ip: "192.0.2.1" } });
+  await (await send()).text();
+  await gw.settled();
+  expect((await send()).status).toBe(status);
 });
 
 test("bans and counts expire", async () => {

@@ -3,8 +3,14 @@
 //   plugins:
 //     - { name: module/ip-ban, config: { max_failures: 10, ban_seconds: 600 } }
 //     - key-auth
-import type { Context, GatewayError } from "dgate";
+import { type Completion, type Context, type GatewayError, HttpError } from "dgate";
 import * as cache from "dgate/cache";
+
+const OCTET = "(25[0-5]|2[0-4][0-9]|1[0-9]{2}|[1-9]?[0-9])";
+const GROUP = "[0-9a-fA-F]{1,4}";
+const GROUPS = `(${GROUP}(:${GROUP}){0,6})?`;
+const IPV4_RANGE = `${OCTET}(\\.${OCTET}){3}(/(3[0-2]|[12]?[0-9]))?`;
+const IPV6_RANGE = `(${GROUP}(:${GROUP}){7}|${GROUPS}::${GROUPS})(/(12[0-8]|1[01][0-9]|[1-9]?[0-9]))?`;
 
 export const configSchema = {
   type: "object",
@@ -20,9 +26,19 @@ export const configSchema = {
     },
     exempt: {
       type: "array",
-      items: { type: "string", pattern: "^[0-9a-f.:]+$" },
+      items: {
+        type: "string",
+        pattern: `^(${IPV4_RANGE}|${IPV6_RANGE})$`,
+        "x-expect": "an IP address or a CIDR range",
+      },
       default: [],
-      description: "IP addresses that are never banned, as the access log writes them.",
+      description: "IP addresses and CIDR ranges that are never banned, such as 10.0.0.0/8.",
+    },
+    key_names: {
+      type: "array",
+      items: { type: "string", pattern: "^[A-Za-z0-9_.-]+$" },
+      default: ["apikey", "x-api-key"],
+      description: "Headers, query parameters and cookies that contain a credential, besides Authorization.",
     },
     group: { type: "string", maxLength: 64, default: "default", description: "Entries of a group share their bans." },
   },
@@ -35,6 +51,7 @@ interface Config {
   ban_seconds: number;
   statuses: number[];
   exempt: string[];
+  key_names: string[];
   group: string;
 }
 
@@ -46,17 +63,27 @@ export async function requestModifier(ctx: Context<Config>) {
   const bannedUntil = client && (await cache.get<number>(`ban:${client}`));
   if (!bannedUntil) return;
   const seconds = Math.max(1, Math.ceil((bannedUntil - Date.now()) / 1000));
-  return Response.json({ error: "temporarily_banned" }, { status: 429, headers: { "retry-after": `${seconds}` } });
+  throw new HttpError(429, {
+    detail: "This IP address is temporarily banned.",
+    headers: { "retry-after": `${seconds}` },
+  });
 }
 
-export const responseModifier = (ctx: Context<Config>) => countFailure(ctx, ctx.response?.status);
+// `requestComplete` sees every outcome but no response headers, so these hooks save the challenge.
+export const responseModifier = (ctx: Context<Config>) => saveChallenge(ctx, ctx.response);
+export const errorHandler = (ctx: Context<Config>, error: GatewayError) => saveChallenge(ctx, error);
 
-// The rejection of a native plugin is an error, and not a response.
-export const errorHandler = (ctx: Context<Config>, error: GatewayError) => countFailure(ctx, error.status);
+function saveChallenge(ctx: Context<Config>, outcome: Response | GatewayError): void {
+  if (outcome.status === 401) ctx.state.authChallenge = outcome.headers.get("www-authenticate") ?? "";
+}
 
-async function countFailure(ctx: Context<Config>, status?: number) {
+export async function requestComplete(ctx: Context<Config>, result: Completion) {
   const { config } = ctx;
-  if (!status || !config.statuses.includes(status)) return;
+  // An error handler may have changed the status, for example to redirect to a login page.
+  const wasUnauthorized = result.error === "unauthorized" || ctx.state.authChallenge !== undefined;
+  const statuses = wasUnauthorized ? [401, result.status] : [result.status];
+  if (!statuses.some((status) => config.statuses.includes(status))) return;
+  if (wasUnauthorized && isHandshake(ctx)) return;
   const client = clientKey(ctx);
   if (!client || (await cache.get(`ban:${client}`))) return;
 
@@ -65,18 +92,55 @@ async function countFailure(ctx: Context<Config>, status?: number) {
   if (count < config.max_failures) return;
   await cache.set(`ban:${client}`, Date.now() + config.ban_seconds * 1000, { ttl: `${config.ban_seconds}s` });
   await cache.delete(key);
-  ctx.log.banned_seconds = config.ban_seconds;
+  console.warn(`banned ${ctx.client.ip} for ${config.ban_seconds} s after ${count} failures`);
 }
+
+/** Browsers, Git and Docker wait for one of these challenges before they send their credentials. */
+const FIRST_CHALLENGE = /(^|,)\s*(Basic|Digest|Negotiate|NTLM|Bearer realm="https?)\b/i;
+/** NTLM's second message, or a correct Digest password with an expired nonce. */
+const NEXT_CHALLENGE = /\b(NTLM|Negotiate) TlRMTVNTUAAC|\bDigest .*\bstale="?true/i;
+
+/** Whether a 401 is a step that valid users also go through. */
+function isHandshake(ctx: Context<Config>): boolean {
+  const challenge = ctx.state.authChallenge as string | undefined;
+  if (hasCredential(ctx)) return NEXT_CHALLENGE.test(challenge ?? "");
+  // The challenge is unknown if a later module has handled the error.
+  return challenge === undefined || FIRST_CHALLENGE.test(challenge);
+}
+
+function hasCredential({ request: { headers }, query, config }: Context<Config>): boolean {
+  if (headers.has("authorization")) return true;
+  const cookies = (headers.get("cookie") ?? "").split(";").map((cookie) => cookie.split("=")[0].trim());
+  return config.key_names.some((name) => headers.has(name) || query.has(name) || cookies.includes(name));
+}
+
+/** The parsed `exempt` setting of each plugin entry. */
+const exemptRanges = new WeakMap<object, string[]>();
 
 /** Identifies the client in the cache. Undefined if the client cannot be banned. */
 function clientKey({ client: { ip }, config }: Context<Config>): string | undefined {
-  if (!ip || config.exempt.includes(ip)) return undefined;
-  return `${config.group}:${ip.includes(".") ? ip : ipv6Network(ip)}`;
+  if (!ip) return undefined;
+  if (config.exempt.length > 0) {
+    const ranges = exemptRanges.get(config) ?? config.exempt.map(bitPrefix);
+    exemptRanges.set(config, ranges);
+    const address = bitPrefix(ip);
+    if (ranges.some((range) => address.startsWith(range))) return undefined;
+  }
+  // One IPv6 client can use a whole /64 network.
+  return `${config.group}:${ip.includes(".") ? ip : ipv6Groups(ip).slice(0, 4).join(":")}`;
 }
 
-/** The /64 prefix of an address, because one IPv6 client can use a whole network. */
-function ipv6Network(ip: string): string {
+/** The IP version and the significant bits of an address or range: `v4:00001010` for 10.0.0.0/8. */
+function bitPrefix(range: string): string {
+  const [ip, length = "128"] = range.split("/");
+  const isV4 = ip.includes(".");
+  const parts = isV4 ? ip.split(".").map(Number) : ipv6Groups(ip).map((group) => parseInt(group, 16));
+  const bits = parts.map((part) => part.toString(2).padStart(isV4 ? 8 : 16, "0")).join("");
+  return `${isV4 ? "v4" : "v6"}:${bits.slice(0, Number(length))}`;
+}
+
+function ipv6Groups(ip: string): string[] {
   const [head, tail = []] = ip.split("::").map((part) => part.split(":").filter(Boolean));
-  const zeros = Array(8 - head.length - tail.length).fill("0");
-  return [...head, ...zeros, ...tail].slice(0, 4).join(":");
+  const zeros = Array.from({ length: 8 - head.length - tail.length }, () => "0");
+  return [...head, ...zeros, ...tail];
 }

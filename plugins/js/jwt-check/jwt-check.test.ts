@@ -108,7 +108,7 @@ describe("public keys", () => {
   test("reject all tokens if they cannot be loaded", async () => {
     const { privateKey } = await pair();
     mockFetch("https://login.example.com/*", () => new Response("sorry", { status: 503 }));
-    expect((await ask(`Bearer ${await sign(signature, privateKey, header, good)}`)).status).toBe(500);
+    expect((await ask(`Bearer ${await sign(signature, privateKey, header, good)}`)).status).toBe(503);
     expect(up.requests).toHaveLength(0);
   });
 });

@@ -1,8 +1,10 @@
 // Accepts only requests with a valid JSON Web Token (RFC 7519): RS256 or ES256 with the public keys of the issuer,
 // or HS256 with a shared secret. The token's subject becomes the consumer.
 
-import type { Authentication, ConfigSchema, Context } from "dgate";
+import { type Authentication, type ConfigSchema, type Context, HttpError } from "dgate";
 import * as cache from "dgate/cache";
+
+export const credentials = [{ header: "authorization", hide: true }];
 
 export const configSchema = {
   description: "Authenticates requests with a JSON Web Token.",
@@ -41,24 +43,12 @@ const ALGORITHMS = {
   ES256: { name: "ECDSA", namedCurve: "P-256", hash: "SHA-256" },
 } as const;
 
-/** Why a token is rejected. The client only gets 401, the log has the reason. */
-class Refused extends Error {}
-
 export async function authenticate(ctx: Context<Config>): Promise<Authentication> {
   const { headers } = ctx.request;
   const token = /^Bearer +([\w-]+\.[\w-]+\.[\w-]+)$/i.exec(headers.get("authorization") ?? "")?.[1];
-  if (!token) return unauthorized();
-  try {
-    const claims = await verify(token, ctx.config);
-    headers.delete("authorization");
-    return { name: claims.sub, groups: [claims.groups ?? []].flat(), metadata: claims };
-  } catch (error) {
-    // Other errors, such as unavailable keys, are not the fault of the client. They become a 500, so the request
-    // is not accepted either.
-    if (!(error instanceof Refused)) throw error;
-    console.info(`token rejected: ${error.message}`);
-    return unauthorized('error="invalid_token"');
-  }
+  if (!token) throw new HttpError(401, { reason: "no bearer token", headers: { "www-authenticate": "Bearer" } });
+  const claims = await verify(token, ctx.config);
+  return { name: claims.sub, groups: [claims.groups ?? []].flat(), metadata: claims };
 }
 
 async function verify(token: string, { issuer, audience, secret, leeway }: Config): Promise<Claims> {
@@ -66,24 +56,24 @@ async function verify(token: string, { issuer, audience, secret, leeway }: Confi
   const { alg, kid } = decode<{ alg?: string; kid?: string }>(head);
   const algorithm =
     alg !== undefined && Object.hasOwn(ALGORITHMS, alg) ? ALGORITHMS[alg as keyof typeof ALGORITHMS] : undefined;
-  if (!algorithm) throw new Refused(`algorithm ${alg}`);
+  if (!algorithm) throw invalidToken(`algorithm ${alg}`);
 
   const key = algorithm.name === "HMAC" ? await sharedKey(secret) : await publicKey(issuer, algorithm, alg, kid);
   const signed = new TextEncoder().encode(`${head}.${payload}`);
-  if (!(await crypto.subtle.verify(algorithm, key, bytes(signature), signed))) throw new Refused("signature");
+  if (!(await crypto.subtle.verify(algorithm, key, bytes(signature), signed))) throw invalidToken("signature");
 
   const claims = decode<Partial<Claims>>(payload);
   const now = Date.now() / 1000;
-  if (typeof claims.exp !== "number" || claims.exp + leeway <= now) throw new Refused("expired");
-  if (claims.nbf !== undefined && !(claims.nbf - leeway <= now)) throw new Refused("not yet valid");
-  if (claims.iss !== issuer) throw new Refused("issuer");
-  if (![claims.aud].flat().includes(audience)) throw new Refused("audience");
-  if (typeof claims.sub !== "string" || claims.sub === "") throw new Refused("no subject");
+  if (typeof claims.exp !== "number" || claims.exp + leeway <= now) throw invalidToken("expired");
+  if (claims.nbf !== undefined && !(claims.nbf - leeway <= now)) throw invalidToken("not yet valid");
+  if (claims.iss !== issuer) throw invalidToken("issuer");
+  if (![claims.aud].flat().includes(audience)) throw invalidToken("audience");
+  if (typeof claims.sub !== "string" || claims.sub === "") throw invalidToken("no subject");
   return { ...claims, sub: claims.sub };
 }
 
 async function sharedKey(secret?: string): Promise<CryptoKey> {
-  if (secret === undefined) throw new Refused("HS256 is disabled");
+  if (secret === undefined) throw invalidToken("HS256 is disabled");
   return crypto.subtle.importKey("raw", new TextEncoder().encode(secret), ALGORITHMS.HS256, false, ["verify"]);
 }
 
@@ -97,8 +87,11 @@ async function publicKey(
   const kty = algorithm.name === "ECDSA" ? "EC" : "RSA";
   const fits = (key: PublicKey) =>
     key.kid === kid && key.kty === kty && (key.alg ?? alg) === alg && (key.use ?? "sig") === "sig";
-  const jwk = (await jwks(issuer)).find(fits);
-  if (!jwk) throw new Refused(`no ${kty} key ${kid}`);
+  const keys = await jwks(issuer).catch((error) => {
+    throw new HttpError(503, { reason: `cannot load the issuer's keys: ${error}` });
+  });
+  const jwk = keys.find(fits);
+  if (!jwk) throw invalidToken(`no ${kty} key ${kid}`);
   return crypto.subtle.importKey("jwk", jwk, algorithm, false, ["verify"]);
 }
 
@@ -110,6 +103,7 @@ async function jwks(issuer: string): Promise<PublicKey[]> {
   const answer = await fetch(url, { signal: AbortSignal.timeout(2000), redirect: "error" });
   if (!answer.ok) throw new Error(`${url} answered ${answer.status}`);
   const { keys } = (await answer.json()) as { keys: PublicKey[] };
+  if (!Array.isArray(keys)) throw new Error(`${url} contains no keys`);
   await cache.set(url, keys, { ttl: "10m" });
   return keys;
 }
@@ -118,7 +112,7 @@ function bytes(base64url: string): Uint8Array {
   try {
     return Uint8Array.from(atob(base64url.replace(/-/g, "+").replace(/_/g, "/")), (c) => c.charCodeAt(0));
   } catch {
-    throw new Refused("not base64url");
+    throw invalidToken("not base64url");
   }
 }
 
@@ -129,13 +123,11 @@ function decode<T extends object>(part: string): T {
   } catch {
     // below
   }
-  throw new Refused("not a JSON object");
+  throw invalidToken("not a JSON object");
 }
 
-function unauthorized(error?: string): Response {
-  const challenge = error ? `Bearer ${error}` : "Bearer";
-  return Response.json(
-    { status: 401, detail: "a valid token is required" },
-    { status: 401, headers: { "www-authenticate": challenge } },
-  );
+/** Only the log shows the reason. */
+function invalidToken(reason: string): HttpError {
+  const headers = { "www-authenticate": 'Bearer error="invalid_token"' };
+  return new HttpError(401, { reason: `token rejected: ${reason}`, headers });
 }

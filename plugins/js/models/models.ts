@@ -146,10 +146,9 @@ function refuse(status: number, code: string, message: string): Response {
   );
 }
 
-/** Keeps the digits of a large integer, which a number would round. */
-function keepDigits(_key: string, value: unknown, context?: { source: string }): unknown {
-  if (typeof value !== "number" || Math.abs(value) <= Number.MAX_SAFE_INTEGER) return value;
-  return (JSON as JSON & { rawJSON(text: string): unknown }).rawJSON(context!.source);
+/** Keeps each number as it was written, because JavaScript would round a 64-bit ID and shorten 1.0. */
+function keepDigits(_key: string, value: unknown, { source }: { source: string }): unknown {
+  return typeof value === "number" && String(value) !== source ? JSON.rawJSON(source) : value;
 }
 
 /** The JSON object in the body of a request, or undefined if the body is anything else. */

@@ -77,7 +77,8 @@ test("renews early, and keeps the old token until it expires while the provider 
   const sent = [];
   for (const seconds of [0, 80, 81, 160, 165, 180]) {
     now.mockReturnValue(seconds * 1000);
-    sent.push((await requestHandler(ctx as never)).headers.get("authorization")?.slice("Bearer ".length));
+    const response = await requestHandler(ctx as never).catch((error) => expect(error.status).toBe(503));
+    sent.push(response?.headers.get("authorization")?.slice("Bearer ".length));
     await Promise.all(background);
   }
   expect(sent).toEqual(["first", "first", "second", "second", "second", undefined]);

@@ -3,7 +3,9 @@
 //   plugins:
 //     - name: module/oauth2-client-credentials
 //       config: { url: "https://id.example.com/token", client_id: gateway, client_secret: "${secret:id}" }
-import type { Context } from "dgate";
+import { type Context, HttpError } from "dgate";
+import * as cache from "dgate/cache";
+import { createHmac } from "dgate/crypto";
 
 export const configSchema = {
   type: "object",
@@ -51,12 +53,18 @@ const RETRY_MS = 1000;
 /** An upstream that rejects every token causes one token request in this time. */
 const DISCARD_INTERVAL_MS = 10_000;
 
-/** The token of one plugin entry in this engine. */
+/**
+ * The token of one plugin entry in this engine. Engines share new tokens through `dgate/cache`. That
+ * also serves the shadow copies of a rollout, which are not allowed to request a token.
+ */
 class TokenSource {
   #token?: Token;
   #pending?: Promise<void>;
   #retryAt = 0;
   #discardedAt = 0;
+  #discardedValue?: string;
+  /** Why the last token request failed. */
+  failure = "the token has expired";
 
   /** A valid token, or undefined if the provider gives none. */
   async get(ctx: Context<Config>): Promise<string | undefined> {
@@ -65,6 +73,8 @@ class TokenSource {
       ctx.waitUntil(this.#pending);
     }
     if (!this.#current()) await this.#pending;
+    // Attempting a write excludes a shadow copy from the comparison, so its 503 causes no rollback.
+    if (!this.#current()) await cache.delete(cacheKey(ctx.config)).catch(() => {});
     return this.#current();
   }
 
@@ -73,6 +83,7 @@ class TokenSource {
     if (this.#token?.value !== value || Date.now() < this.#discardedAt + DISCARD_INTERVAL_MS) return;
     this.#token = undefined;
     this.#discardedAt = Date.now();
+    this.#discardedValue = value;
   }
 
   #current(): string | undefined {
@@ -81,14 +92,29 @@ class TokenSource {
 
   async #renew(config: Config): Promise<void> {
     try {
+      const key = cacheKey(config);
+      const shared = await cache.get<Token>(key);
+      if (shared && shared.value !== this.#discardedValue && Date.now() < shared.renewAt) {
+        this.#token = shared;
+        return;
+      }
       this.#token = await requestToken(config);
+      const seconds = Math.ceil((this.#token.renewAt - Date.now()) / 1000);
+      if (seconds > 0) await cache.set(key, this.#token, { ttl: `${seconds}s` });
     } catch (error) {
-      console.error(`token request failed: ${error}`);
+      this.failure = `token request failed: ${error}`;
+      console.error(this.failure);
       this.#retryAt = Date.now() + RETRY_MS;
     } finally {
       this.#pending = undefined;
     }
   }
+}
+
+/** The namespace shares the cache. Without the secret, other modules cannot find the token. */
+function cacheKey({ url, client_id, client_secret, auth_method, scopes, parameters }: Config): string {
+  const inputs = JSON.stringify([url, client_id, auth_method, scopes, parameters]);
+  return createHmac("sha256", client_secret).update(inputs).digest("base64");
 }
 
 const sources = new WeakMap<object, TokenSource>();
@@ -98,9 +124,7 @@ export async function requestHandler(ctx: Context<Config>) {
   const source = sources.get(ctx.config) ?? new TokenSource();
   sources.set(ctx.config, source);
   const token = await source.get(ctx);
-  if (!token) {
-    return Response.json({ error: "temporarily_unavailable" }, { status: 503, headers: { "retry-after": "1" } });
-  }
+  if (!token) throw new HttpError(503, { reason: source.failure, headers: { "retry-after": "1" } });
 
   const hasBody = ctx.request.body !== null;
   const response = await send(ctx, token);

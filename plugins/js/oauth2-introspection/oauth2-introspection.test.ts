@@ -43,6 +43,36 @@ test.each<object>([
   expect((await send()).status).toBe(401);
 });
 
+test.each<[object, number]>([
+  [{ aud: undefined, token_type: "Bearer" }, 200],
+  [{ aud: [], token_type: "Bearer" }, 200],
+  [{ aud: undefined }, 401],
+  [{ aud: "billing", token_type: "Bearer" }, 401],
+])("with allow_missing_audience, %j gets %d", async (claims, status) => {
+  const settings = { audience: undefined, allow_missing_audience: true };
+  expect((await setUp(() => Response.json({ ...active, ...claims }), settings).send()).status).toBe(status);
+});
+
+test("audience is required without allow_missing_audience", async () => {
+  const send = async () => setUp(() => Response.json(active), { audience: undefined }).send();
+  await expect(send()).rejects.toThrow(/audience/);
+});
+
+test.each([
+  ["nbf", 600],
+  ["exp", -600],
+])("leeway_seconds tolerates an %s that is off by %d s", async (claim, offset) => {
+  const respond = () => Response.json({ ...active, [claim]: Date.now() / 1000 + offset });
+  expect((await setUp(respond).send()).status).toBe(401);
+  expect((await setUp(respond, { leeway_seconds: 900 }).send()).status).toBe(200);
+});
+
+test("forward_token passes the token to the upstream", async () => {
+  const { service, send } = setUp(() => Response.json(active), { forward_token: true });
+  await send();
+  expect(service.requests[0].headers.get("authorization")).toBe("Bearer abc");
+});
+
 test("requires every scope, including for a cached token", async () => {
   const { send } = setUp(() => Response.json(active), { scopes: ["read", "admin"] });
   expect([(await send()).status, (await send()).status]).toEqual([403, 403]);

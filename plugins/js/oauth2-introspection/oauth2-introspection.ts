@@ -3,9 +3,11 @@
 //   plugins:
 //     - name: module/oauth2-introspection
 //       config: { url: "https://id.example.com/introspect", client_id: gateway, client_secret: "${secret:id}", audience: orders }
-import type { Context } from "dgate";
+import { type Context, HttpError } from "dgate";
 import * as cache from "dgate/cache";
 import { createHmac } from "dgate/crypto";
+
+export const credentials = [{ header: "authorization", hide: { unless: "forward_token" } }];
 
 export const configSchema = {
   type: "object",
@@ -14,12 +16,25 @@ export const configSchema = {
     client_id: { type: "string", description: "The gateway's client ID at the provider." },
     client_secret: { type: "string", writeOnly: true, description: "The gateway's client secret." },
     audience: { type: "string", minLength: 1, description: "A value that the token's `aud` must contain." },
+    allow_missing_audience: {
+      type: "boolean",
+      default: false,
+      description: "Whether access tokens without `aud` are accepted.",
+    },
+    leeway_seconds: {
+      type: "integer",
+      minimum: 0,
+      default: 30,
+      description: "Clock skew allowed for `nbf` and `exp`.",
+    },
     scopes: { type: "array", items: { type: "string" }, default: [], description: "Scopes that are all required." },
     cache_seconds: { type: "integer", minimum: 0, default: 60, description: "How long an active token is cached." },
     timeout_ms: { type: "integer", minimum: 1, default: 3000, description: "Timeout of a call to the provider." },
     forward_token: { type: "boolean", default: false, description: "Whether the upstream receives the token." },
   },
-  required: ["url", "client_id", "client_secret", "audience"],
+  required: ["url", "client_id", "client_secret"],
+  if: { properties: { allow_missing_audience: { const: true } }, required: ["allow_missing_audience"] },
+  else: { required: ["audience"] },
   additionalProperties: false,
 };
 
@@ -27,7 +42,9 @@ interface Config {
   url: string;
   client_id: string;
   client_secret: string;
-  audience: string;
+  audience?: string;
+  allow_missing_audience: boolean;
+  leeway_seconds: number;
   scopes: string[];
   cache_seconds: number;
   timeout_ms: number;
@@ -39,7 +56,7 @@ interface Claims {
   sub?: string;
   client_id?: string;
   aud?: string | string[];
-  scope?: string;
+  scope?: string | string[];
   exp?: number;
   nbf?: number;
   token_type?: string;
@@ -51,39 +68,56 @@ interface Claims {
 /** Calls in progress by cache key, so that concurrent requests with the same token share one. */
 const pending = new Map<string, Promise<Claims>>();
 
-export async function authenticate({ config, request }: Context<Config>) {
+export async function authenticate(ctx: Context<Config>) {
+  const { config, request } = ctx;
   const token = /^Bearer +([\w.~+/-]+=*)$/i.exec(request.headers.get("authorization") ?? "")?.[1];
-  if (!token) return challenge(401);
+  if (!token) throw challenge(401, "the request has no bearer token");
 
   let claims: Claims;
   try {
-    claims = await lookUp(token, config);
+    claims = await lookUp(token, ctx);
   } catch (error) {
-    console.error(`token introspection failed: ${error}`);
-    return Response.json({ error: "temporarily_unavailable" }, { status: 503, headers: { "retry-after": "5" } });
+    throw new HttpError(503, { reason: `token introspection failed: ${error}`, headers: { "retry-after": "5" } });
   }
 
   // Cached claims are checked too, because each route can have its own audience and scopes.
+  const problem = tokenProblem(claims, config) ?? audienceProblem(claims, config);
+  if (problem) throw challenge(401, problem, "invalid_token");
   const name = claims.sub || claims.client_id;
-  if (!name || !isValid(claims, config.audience)) return challenge(401, "invalid_token");
-  const scopes = claims.scope?.split(" ").filter(Boolean) ?? [];
-  if (!config.scopes.every((scope) => scopes.includes(scope))) return challenge(403, "insufficient_scope");
+  if (!name) throw challenge(401, "the token has neither `sub` nor `client_id`", "invalid_token");
+  const scopes = [claims.scope].flat().join(" ").split(" ").filter(Boolean);
+  const missing = config.scopes.filter((scope) => !scopes.includes(scope));
+  if (missing.length > 0) throw challenge(403, `the token lacks the scope ${missing.join(", ")}`, "insufficient_scope");
 
-  if (!config.forward_token) request.headers.delete("authorization");
-  return { name, groups: scopes, metadata: { ...claims } };
+  return { name: String(name), groups: scopes, metadata: { ...claims } };
 }
 
-function isValid(claims: Claims, audience: string): boolean {
+const ACCESS_TOKEN_TYPE = /^(bearer|access|access_token)$/i;
+
+function tokenProblem(claims: Claims, { leeway_seconds: leeway }: Config): string | undefined {
   const now = Date.now() / 1000;
-  const isCurrent = (claims.nbf ?? 0) <= now && now < (claims.exp ?? Infinity);
-  // Providers also report refresh and ID tokens as active. A token with `cnf` needs a proof of possession.
-  if (/^(id|refresh|offline)$/i.test(claims.typ ?? "")) return false;
-  const types = [claims.token_type, claims.token_use];
-  const isBearer = !claims.cnf && types.every((type) => !type || /^(bearer|access|access_token)$/i.test(type));
-  return claims.active && isCurrent && isBearer && [claims.aud].flat().includes(audience);
+  if (!claims.active) return "the provider reports the token as inactive";
+  // The comparisons are negated, so that a time that is not a number fails them.
+  if (!((claims.nbf ?? 0) <= now + leeway)) return "the token is not valid yet: check the clocks and `leeway_seconds`";
+  if (!(now - leeway < (claims.exp ?? Infinity))) return "the token has expired";
+  if (claims.cnf) return "the token is bound to a key, and needs a proof of possession";
+  // Providers also report refresh and ID tokens as active.
+  const hasOtherType = [claims.token_type, claims.token_use].some((type) => type && !ACCESS_TOKEN_TYPE.test(type));
+  if (hasOtherType || /^(id|refresh|offline)$/i.test(claims.typ ?? "")) return "the token is not an access token";
 }
 
-async function lookUp(token: string, config: Config): Promise<Claims> {
+function audienceProblem(claims: Claims, config: Config): string | undefined {
+  const audiences = [claims.aud ?? []].flat();
+  if (config.audience && audiences.includes(config.audience)) return undefined;
+  if (audiences.length > 0) return `the token is for ${audiences.join(", ")}, which does not match \`audience\``;
+  if (!config.allow_missing_audience) return "the token has no `aud`: set `allow_missing_audience` to accept it";
+  // Some providers describe a refresh token with neither an audience nor a type.
+  const types = [claims.token_type, claims.token_use, claims.typ];
+  if (types.some((type) => ACCESS_TOKEN_TYPE.test(type ?? ""))) return undefined;
+  return "the token has neither `aud` nor `token_type`, so it may be a refresh token";
+}
+
+async function lookUp(token: string, { config, waitUntil }: Context<Config>): Promise<Claims> {
   // The namespace shares the cache. Without the secret, other modules can neither find nor forge an entry.
   const inputs = JSON.stringify([config.url, config.client_id, config.cache_seconds, token]);
   const key = createHmac("sha256", config.client_secret).update(inputs).digest("base64");
@@ -94,15 +128,17 @@ async function lookUp(token: string, config: Config): Promise<Claims> {
   if (!call) {
     call = introspect(token, key, config).finally(() => pending.delete(key));
     pending.set(key, call);
+    // Other requests still need the result if this client disconnects.
+    waitUntil(call.catch(() => {}));
   }
   return call;
 }
 
 async function introspect(token: string, key: string, config: Config): Promise<Claims> {
-  const credentials = `${encodeURIComponent(config.client_id)}:${encodeURIComponent(config.client_secret)}`;
+  const client = `${encodeURIComponent(config.client_id)}:${encodeURIComponent(config.client_secret)}`;
   const response = await fetch(config.url, {
     method: "POST",
-    headers: { authorization: `Basic ${btoa(credentials)}`, accept: "application/json" },
+    headers: { authorization: `Basic ${btoa(client)}`, accept: "application/json" },
     body: new URLSearchParams({ token, token_type_hint: "access_token" }),
     redirect: "manual",
     signal: AbortSignal.timeout(config.timeout_ms),
@@ -119,7 +155,8 @@ async function introspect(token: string, key: string, config: Config): Promise<C
   return body;
 }
 
-function challenge(status: number, error?: string): Response {
+/** The client sees the OAuth 2.0 `error`. Only the log shows the `reason`. */
+function challenge(status: number, reason: string, error?: string): HttpError {
   const headers = { "www-authenticate": error ? `Bearer error="${error}"` : "Bearer" };
-  return Response.json({ error: error ?? "unauthorized" }, { status, headers });
+  return new HttpError(status, { reason, headers });
 }

@@ -1,11 +1,12 @@
 // Finds the tenant of a request's host in PostgreSQL, and tells the upstream its plan.
 
+import { HttpError } from "dgate";
 import postgres from "postgres";
 
 const sql = postgres(process.env.DATABASE_URL!, { max: 4 });
 
 export async function requestModifier(ctx: Context) {
   const [tenant] = await sql`select plan from tenants where host = ${ctx.url.hostname}`;
-  if (!tenant) return new Response("unknown tenant", { status: 404 });
+  if (!tenant) throw new HttpError(404, { detail: "unknown tenant" });
   ctx.request.headers.set("x-plan", tenant.plan);
 }

@@ -80,6 +80,64 @@ test("replaces in a compressed answer, and leaves tool calls", async () => {
   expect(await answer.json()).toEqual({ content: [{ type: "text", text: "[email], [card]" }, call] });
 });
 
+const MAIL = "ann@example.com";
+const NUMBERS = "[1234567890123456789,1.0,-0,1e400,0.1234567890123456789012]";
+
+/** The client's view of a provider's JSON, which is sent once as a body and once as an event. */
+async function asBodyAndEvent(data: string, request = {}): Promise<string[]> {
+  const whole = await setUp(() => new Response(data, { headers: JSON_TYPE })).post(JSON.stringify(request));
+  const received = [await whole.text()];
+  const stream = await setUp(() => eventStream([{ data }])).post(JSON.stringify(request));
+  for await (const event of events(stream)) received.push(event.data);
+  return received;
+}
+
+test("numbers keep their digits in both directions", async () => {
+  const json = (text: string) => `{"content":[{"text":"${text}"},{"type":"tool_use","input":${NUMBERS}}]}`;
+  expect(await asBodyAndEvent(json(MAIL))).toEqual([json("[email]"), json("[email]")]);
+  const { post, provider } = setUp();
+  await post(json(MAIL));
+  expect(await provider.requests[0].text()).toBe(json(MAIL));
+});
+
+test.each<object>([
+  { output: [{ type: "computer_call", action: { type: "type", text: MAIL } }] },
+  { content: [{ type: "mcp_tool_result", content: [{ type: "text", text: MAIL }] }] },
+  { message: { tool_calls: [{ function: { arguments: { text: MAIL, logprobs: 1 } } }] } },
+  { message: { reasoning_details: [{ text: MAIL, signature: "abc" }] } },
+  { response: { metadata: { text: MAIL }, tools: [{ parameters: { properties: { logprobs: {} } } }] } },
+])("leaves %j unchanged", async (body) => {
+  const json = JSON.stringify(body);
+  expect(await asBodyAndEvent(json)).toEqual([json, json]);
+});
+
+const format = { type: "json_schema" };
+const text = `{"to":"${MAIL}","order":4111111111111111}`;
+
+test.each<[object, object]>([
+  [{ response_format: format }, { choices: [{ message: { content: text }, logprobs: { content: [] } }] }],
+  [{ response_format: { type: "json_object" } }, chunk(text)],
+  [{ text: { format } }, { type: "response.output_text.delta", delta: text }],
+  [{ text: { format } }, { output: [{ type: "message", content: [{ type: "output_text", text }] }] }],
+  [{ output_format: format }, { content: [{ type: "text", text }] }],
+  [{ output_config: { format } }, { delta: { type: "text_delta", text } }],
+])("leaves the structured output of %j unchanged", async (request, body) => {
+  const json = JSON.stringify(body);
+  expect(await asBodyAndEvent(json, request)).toEqual([json, json]);
+});
+
+test("redacts the reasoning beside structured output, and removes its logprobs", async () => {
+  const json = (text: string, logprobs: string[]) => JSON.stringify({ part: { type: "summary_text", text, logprobs } });
+  const redacted = json("[email]", []);
+  expect(await asBodyAndEvent(json(MAIL, [MAIL]), { text: { format } })).toEqual([redacted, redacted]);
+});
+
+test("does not request a range of a stored response", async () => {
+  const { gw, provider } = setUp();
+  await gw.fetch("/v1/responses/1", { headers: { range: "bytes=9-" } });
+  expect(provider.requests[0].headers.has("range")).toBe(false);
+});
+
 test("an answer that cannot be read does not pass, but an error does", async () => {
   expect((await setUp(() => new Response("ann@example.com")).post()).status).toBe(502);
   const error = await setUp(() => new Response("later", { status: 429 })).post();

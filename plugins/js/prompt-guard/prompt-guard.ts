@@ -17,13 +17,23 @@ const REPLACED = [
 ];
 /** The longest match that is found in a stream. */
 const MAX_MATCH_LENGTH = 256;
-/** The fields of an answer in which patterns are replaced. */
-const TEXT_FIELDS = ["content", "text", "output_text", "refusal", "reasoning", "reasoning_content"];
+
+// Only prose is redacted. Programs read the rest of a response, such as tool calls and their results.
+/** The fields that contain the model's output, which is prose unless the client asked for JSON. */
+const OUTPUT_FIELDS = ["content", "text", "output_text"];
+const TEXT_FIELDS = [...OUTPUT_FIELDS, "refusal", "reasoning", "reasoning_content"];
+/** The fields that lead to prose. */
+const CONTAINER_FIELD =
+  /^(choices|candidates|data|message|response|output|item|content(_block)?|parts?|summary|reasoning_details)$/;
+/** The types of tool calls and tool results. */
+const TOOL_TYPE = /tool|function|mcp_|_call/;
 
 export async function requestHandler(ctx: Context): Promise<Response> {
   const { request } = ctx;
   if (request.headers.has("upgrade")) return refuse(400, "invalid_body", "Prompts in a WebSocket cannot be checked.");
-  if (request.body === null) return guarded(await ctx.next());
+  // A part of a response cannot be checked.
+  request.headers.delete("range");
+  if (request.body === null) return guarded(await ctx.next(), false);
 
   const body = await readObject(request);
   if (!body) return refuse(400, "invalid_body", "The body must be a JSON object, so that its prompt can be checked.");
@@ -33,7 +43,7 @@ export async function requestHandler(ctx: Context): Promise<Response> {
     .normalize("NFKC")
     .replace(/\p{Cf}/gu, "");
   const rule = Object.keys(REFUSED).find((name) => prompt.search(REFUSED[name]) >= 0);
-  if (rule === undefined) return guarded(await ctx.next(withBody(request, body)));
+  if (rule === undefined) return guarded(await ctx.next(withBody(request, body)), asksForJson(body));
   ctx.log.refused_by = rule;
   count("prompts_refused", 1, { rule });
   return refuse(400, "prompt_refused", `The prompt was refused by the rule \`${rule}\`.`);
@@ -55,10 +65,17 @@ function textsOf(value: unknown, key = ""): string[] {
   }
 }
 
-async function guarded(response: Response): Promise<Response> {
+/** Whether a request, or a stored response that repeats its settings, uses structured output. */
+function asksForJson(body: any): boolean {
+  const formats = [body?.response_format, body?.text?.format, body?.output_format, body?.output_config?.format];
+  return formats.some((format) => format?.type === "json_schema" || format?.type === "json_object");
+}
+
+async function guarded(response: Response, isStructured: boolean): Promise<Response> {
   const type = response.headers.get("content-type")?.toLowerCase() ?? "";
   if (!response.ok || response.body === null || /^(audio|image)\//.test(type)) return response;
-  if (type.startsWith("text/event-stream")) return eventStream(replaceInStream(events(response)), response);
+  if (type.startsWith("text/event-stream"))
+    return eventStream(replaceInStream(events(response), isStructured), response);
   // Unlike `text()`, a stream may take as long as the service allows.
   let text = "";
   for await (const piece of response.body.pipeThrough(new TextDecoderStream())) text += piece;
@@ -66,20 +83,36 @@ async function guarded(response: Response): Promise<Response> {
     return refuse(502, "invalid_answer", "The answer of the provider cannot be checked.");
   // Embeddings are large, and have no text.
   if (!TEXT_FIELDS.some((field) => text.includes(`"${field}"`))) return new Response(text, response);
-  return new Response(JSON.stringify(replaceInFields(JSON.parse(text))), response);
+  const body = JSON.parse(text, keepDigits);
+  const isChanged = redactProse(body, isStructured || asksForJson(body));
+  return new Response(isChanged ? JSON.stringify(body) : text, response);
 }
 
 const replaceIn = (text: string) => REPLACED.reduce((text, rule) => text.replace(rule.pattern, rule.replacement), text);
 
-/** Changes the whole texts in an answer. The `input` of a tool call stays, and `logprobs` would repeat the text. */
-function replaceInFields(value: any): any {
-  if (typeof value !== "object" || value === null) return value;
-  for (const [key, part] of Object.entries(value)) {
-    if (key === "logprobs") value[key] = Array.isArray(part) ? [] : null;
-    else if (typeof part === "string" && TEXT_FIELDS.includes(key)) value[key] = replaceIn(part);
-    else if (key !== "input") replaceInFields(part);
+/** Whether a field contains prose, in an object or event of this type. */
+function isProse(field: string, type: string | undefined, isStructured: boolean): boolean {
+  if (isStructured && OUTPUT_FIELDS.includes(field)) return /reasoning|summary|refusal/.test(type ?? "");
+  return TEXT_FIELDS.includes(field);
+}
+
+/** Redacts complete strings in place, and returns whether anything changed. */
+function redactProse(value: any, isStructured: boolean): boolean {
+  if (typeof value !== "object" || value === null) return false;
+  // The provider verifies signed reasoning when the client sends it back.
+  if (value.signature || value.role === "tool" || TOOL_TYPE.test(value.type ?? "")) return false;
+  let isChanged = false;
+  for (const [field, part] of Object.entries(value)) {
+    if (typeof part === "string" && isProse(field, value.type, isStructured)) {
+      value[field] = replaceIn(part);
+      if (value[field] !== part) isChanged = true;
+    } else if (Array.isArray(value) || CONTAINER_FIELD.test(field)) {
+      if (redactProse(part, isStructured)) isChanged = true;
+    }
   }
-  return value;
+  // `logprobs` would repeat the redacted text.
+  if (isChanged) value.logprobs &&= Array.isArray(value.logprobs) ? [] : null;
+  return isChanged;
 }
 
 /** One text that arrives in pieces, such as a choice of a chat. */
@@ -109,7 +142,10 @@ class StreamedText {
   }
 }
 
-async function* replaceInStream(stream: AsyncIterable<ServerEvent>): AsyncGenerator<ServerEvent> {
+async function* replaceInStream(
+  stream: AsyncIterable<ServerEvent>,
+  isStructured: boolean,
+): AsyncGenerator<ServerEvent> {
   const texts = new Map<string, StreamedText>();
   const textFor = (key: string, eventFor: StreamedText["eventFor"]) => {
     if (!texts.has(key)) texts.set(key, new StreamedText(eventFor));
@@ -131,7 +167,8 @@ async function* replaceInStream(stream: AsyncIterable<ServerEvent>): AsyncGenera
       yield { ...event, data: replaceIn(event.data) };
       continue;
     }
-    const data = JSON.parse(event.data);
+    const data = JSON.parse(event.data, keepDigits);
+    isStructured ||= asksForJson(data.response);
     const changed = (fields: object) => ({ event: event.event, data: JSON.stringify({ ...data, ...fields }) });
     const block = `${data.index ?? data.output_index}/`;
     if (Array.isArray(data.choices)) {
@@ -140,20 +177,21 @@ async function* replaceInStream(stream: AsyncIterable<ServerEvent>): AsyncGenera
         const { index, delta, finish_reason } = choice;
         const holder = delta ?? choice;
         for (const field of TEXT_FIELDS.filter((field) => holder[field] && typeof holder[field] === "string")) {
+          if (!isProse(field, undefined, isStructured)) continue;
           const text = textFor(`${index}/${field}`, (piece) => {
             const part = delta ? { delta: { [field]: piece } } : { [field]: piece };
             return changed({ choices: [{ index, finish_reason: null, ...part }], usage: undefined });
           });
           holder[field] = text.add(holder[field], Boolean(finish_reason));
         }
-        choice.logprobs &&= null;
+        if (!isStructured || choice.logprobs?.refusal) choice.logprobs &&= null;
         if (finish_reason) yield* finish(`${index}/`);
       }
-    } else if (data.delta?.type === "text_delta") {
+    } else if (data.delta?.type === "text_delta" && !isStructured) {
       // Anthropic's messages
       const text = textFor(block, (piece) => changed({ delta: { type: "text_delta", text: piece } }));
       data.delta.text = text.add(data.delta.text);
-    } else if (/(text|refusal)\.delta$/.test(data.type)) {
+    } else if (/(text|refusal)\.delta$/.test(data.type) && isProse("text", data.type, isStructured)) {
       // OpenAI's responses
       const text = textFor(block + (data.content_index ?? data.summary_index), (piece) => changed({ delta: piece }));
       data.delta = text.add(data.delta);
@@ -161,7 +199,7 @@ async function* replaceInStream(stream: AsyncIterable<ServerEvent>): AsyncGenera
     } else {
       if (/^content_block_stop$|\.done$/.test(data.type)) yield* finish(block);
       if (/^(message_delta|error|response\.(completed|incomplete|failed))$/.test(data.type)) yield* finish();
-      replaceInFields(data);
+      redactProse(data, isStructured);
     }
     yield { ...event, data: JSON.stringify(data) };
   }
@@ -173,10 +211,9 @@ function refuse(status: number, code: string, message: string): Response {
   return Response.json({ type: "error", error: { type: "invalid_request_error", code, message } }, { status });
 }
 
-/** Keeps the digits of a large integer, which a number would round. */
-function keepDigits(_key: string, value: unknown, context?: { source: string }): unknown {
-  if (typeof value !== "number" || Math.abs(value) <= Number.MAX_SAFE_INTEGER) return value;
-  return (JSON as JSON & { rawJSON(text: string): unknown }).rawJSON(context!.source);
+/** Keeps each number as it was written, because JavaScript would round a 64-bit ID and shorten 1.0. */
+function keepDigits(_key: string, value: unknown, { source }: { source: string }): unknown {
+  return typeof value === "number" && String(value) !== source ? JSON.rawJSON(source) : value;
 }
 
 /** The JSON object in the body of a request, or undefined if the body is anything else. */

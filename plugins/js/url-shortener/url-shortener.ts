@@ -1,7 +1,7 @@
 // Short links: POST {"url": "https://…"} creates one, GET /s/{id} redirects and counts the hit.
 // Links are documents of the collection `links`.
 
-import type { Context } from "dgate";
+import { type Context, HttpError } from "dgate";
 import { createHash } from "dgate/crypto";
 import { collection, type Document, type StateError } from "dgate/state";
 
@@ -15,16 +15,17 @@ const links = collection<Link>("links");
 
 export async function requestHandler(ctx: Context): Promise<Response> {
   if (ctx.params.id === undefined) {
-    return ctx.request.method === "POST" ? shorten(ctx) : problem(405, "send a POST", { allow: "POST" });
+    if (ctx.request.method !== "POST") throw new HttpError(405, { headers: { allow: "POST" } });
+    return shorten(ctx);
   }
   if (ctx.request.method !== "GET" && ctx.request.method !== "HEAD")
-    return problem(405, "send a GET", { allow: "GET, HEAD" });
+    throw new HttpError(405, { headers: { allow: "GET, HEAD" } });
   return follow(ctx, ctx.params.id);
 }
 
 async function shorten(ctx: Context): Promise<Response> {
   const url = target(await ctx.request.text());
-  if (!url) return problem(400, "the body must be JSON with an absolute http or https `url`");
+  if (!url) throw new HttpError(400, { detail: "the body must be JSON with an absolute http or https `url`" });
 
   // The id is the start of the hash of the URL, so the same URL always gets the same link. If another URL has this id,
   // a longer one is used. `if_version: 0` prevents two requests from overwriting each other.
@@ -50,7 +51,7 @@ async function create(id: string, url: string): Promise<Document<Link>> {
 
 async function follow(ctx: Context, id: string): Promise<Response> {
   const link = await links.get(id);
-  if (!link) return problem(404, "unknown link");
+  if (!link) throw new HttpError(404, { detail: "unknown link" });
   if (ctx.request.method === "GET") ctx.waitUntil(count(id)); // the response does not wait for the counter
   return new Response(null, { status: 302, headers: { location: link.data.url, "cache-control": "no-store" } });
 }
@@ -79,11 +80,4 @@ function target(body: string): string | undefined {
   } catch {
     return undefined;
   }
-}
-
-function problem(status: number, detail: string, headers: Record<string, string> = {}): Response {
-  return Response.json(
-    { status, detail },
-    { status, headers: { ...headers, "content-type": "application/problem+json" } },
-  );
 }

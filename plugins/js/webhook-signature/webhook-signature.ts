@@ -3,8 +3,10 @@
 //
 //   Webhook-Signature: t=1700000000,v1=5257a869…
 
-import type { Authentication, ConfigSchema, Context } from "dgate";
+import { type Authentication, type ConfigSchema, type Context, HttpError } from "dgate";
 import { createHmac, timingSafeEqual } from "dgate/crypto";
+
+export const credentials = [{ header: "webhook-signature" }];
 
 export const configSchema = {
   description: "Authenticates webhooks by their signature.",
@@ -33,8 +35,8 @@ interface Config {
 export async function authenticate(ctx: Context<Config>): Promise<Authentication> {
   const { secrets, sender, tolerance } = ctx.config;
   const signature = parse(ctx.request.headers.get("webhook-signature") ?? "");
-  if (!signature) return refused(ctx, "missing or malformed signature");
-  if (Math.abs(Date.now() / 1000 - signature.time) > tolerance) return refused(ctx, "too old, or from the future");
+  if (!signature) throw rejection("missing or malformed signature");
+  if (Math.abs(Date.now() / 1000 - signature.time) > tolerance) throw rejection("too old, or from the future");
 
   // The signature covers the original bytes: JSON that was parsed and serialized again can differ.
   // The max_body of the route limits what is read here. The upstream still gets the body.
@@ -44,7 +46,7 @@ export async function authenticate(ctx: Context<Config>): Promise<Authentication
     const matches = (value: Uint8Array) => value.length === expected.length && timingSafeEqual(value, expected);
     if (signature.values.some(matches)) return { name: sender };
   }
-  return refused(ctx, "no secret matches");
+  throw rejection("no secret matches");
 }
 
 interface Signature {
@@ -67,7 +69,6 @@ function parse(header: string): Signature | undefined {
 }
 
 /** The reason goes to the log only, because it would help attackers. */
-function refused(ctx: Context, reason: string): Response {
-  console.warn(`webhook of ${ctx.client.ip} rejected: ${reason}`);
-  return Response.json({ status: 401, detail: "the signature is missing or invalid" }, { status: 401 });
+function rejection(reason: string): HttpError {
+  return new HttpError(401, { detail: "the signature is missing or invalid", reason });
 }
