@@ -24,6 +24,7 @@ async function run(url: string, code: string, net = ["api.test"]) {
 
 test.each([
   "http.request(url, { method: 'PUT' }).end('ab')",
+  "http.request(url).end('ab')",
   "Readable.from(['a', 'b']).pipe(http.request(url, { method: 'PUT' }))",
   "Readable.from(['a', 'b']).pipe(http.request(url, { method: 'PUT', headers: { 'Content-Length': 2 } }))",
 ])("sends the body of %s", async (code) => {
@@ -61,9 +62,25 @@ test("errors have the codes of Node", async () => {
 test.each([
   ["{ ca: 'pem' }", "`ca`"],
   ["{ agent: new https.Agent({ rejectUnauthorized: false }) }", "`rejectUnauthorized`"],
-  ["{ path: '/files/%2e./admin' }", "dot segments"],
+  ["{ path: '/files/a#b' }", "percent-encode"],
+  ["{ path: '/?name=é' }", "percent-encode"],
+  ["{ path: '/?q=<a>' }", "percent-encode"],
+  ["{ method: 'CONNECT' }", "CONNECT"],
+  ["{ headers: { 'transfer-encoding': 'gzip' } }", "chunked"],
+  ["{ headers: { host: 'other.test@api.test' } }", "Host header"],
   ["{ agent: { addRequest() {} } }", "proxy agents"],
   ["{ headers: { host: 'other.test' } }", "Host header"],
 ])("rejects %s instead of ignoring it", async (options, message) => {
   expect((await run("https://api.test", `https.get(url, ${options})`)).message).toContain(message);
+});
+
+test.each([
+  "http.request(url, { method: 'PUT', headers: { 'content-length': 1 } }).end('ab')",
+  "http.request(url, { method: 'PUT', headers: { 'content-length': 3 } }).end('ab')",
+  "http.request(url, { method: 'PUT', headers: { 'content-length': 3 } }).end()",
+  "Readable.from(['a', 'b']).pipe(http.request(url, { method: 'PUT', headers: { 'content-length': 3 } }))",
+  "((request) => (request.flushHeaders(), request.end('ab')))(http.request(url))",
+])("fails instead of sending another body than %s", async (code) => {
+  mockFetch(url, () => new Promise(() => {}));
+  expect((await run(url, code)).message).toContain("Content-Length");
 });

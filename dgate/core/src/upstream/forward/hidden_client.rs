@@ -52,8 +52,8 @@ impl ClientHeaders {
     /// Records the values of a header as the client's credentials.
     pub fn note_credentials(ctx: &Exchange, headers: &HeaderMap, name: &HeaderName) {
         let values = headers.get_all(name).iter();
-        let mut vars = ctx.vars();
-        let known = vars.get_or_insert_default::<Self>();
+        let mut locals = ctx.request_locals();
+        let known = locals.get_or_insert_default::<Self>();
         known
             .credentials
             .extend(values.map(|value| (name.clone(), value.clone())));
@@ -61,8 +61,8 @@ impl ClientHeaders {
 
     /// Lets the present values of a header reach a service.
     pub fn note_intended(ctx: &Exchange, service: &str, headers: &HeaderMap, name: &HeaderName) {
-        let mut vars = ctx.vars();
-        let known = vars.get_or_insert_default::<Self>();
+        let mut locals = ctx.request_locals();
+        let known = locals.get_or_insert_default::<Self>();
         for value in headers.get_all(name) {
             known.intended.push(IntendedHeader {
                 service: service.into(),
@@ -79,7 +79,7 @@ impl ClientHeaders {
         headers: &mut HeaderMap,
         affected: impl Fn(&HeaderName) -> bool,
     ) {
-        let known: Self = ctx.vars().get().cloned().unwrap_or_default();
+        let known: Self = ctx.request_locals().get().cloned().unwrap_or_default();
         // What no login has accepted may be meant for the upstream.
         if ctx.is_personal() {
             for (name, credential) in known.credentials.iter().filter(|(name, _)| affected(name)) {
@@ -111,7 +111,7 @@ impl ClientHeaders {
     }
 }
 
-fn describes_client(name: &HeaderName) -> bool {
+pub(super) fn describes_client(name: &HeaderName) -> bool {
     is_origin_header(name)
         || claims_identity(name)
         || carries_trace(name)

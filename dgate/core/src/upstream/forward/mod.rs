@@ -2,12 +2,14 @@
 //! and the headers that an endpoint gets, and the headers of its response.
 
 mod advice;
+mod assigned;
 mod cookies;
 mod hidden_client;
 mod location;
 mod request;
 
 pub(super) use advice::HostAdvice;
+pub use assigned::{AssignedHeader, HeaderAuthor};
 pub use cookies::CookieRules;
 pub use hidden_client::ClientHeaders;
 pub use request::{PassProxyAuthorization, UnaskedUpgrade};
@@ -75,6 +77,9 @@ impl ForwardLayer {
             ClientHeaders::remove(&call.ctx, service, &mut request.headers, |_| true);
         } else if let Some(timing) = &attempt.timing {
             timing.propagate(&mut request.headers);
+        }
+        if call.ctx.has_passed_module() || call.ctx.has_recorded_hook() {
+            assigned::report_dropped(&call.ctx, &request.headers, self);
         }
         Ok(())
     }

@@ -379,7 +379,7 @@ impl<'js> BodyCell<'js> {
         };
         let owner = call.clone();
         let mut work = Box::pin(async move {
-            match collect(cursor, budget, limit).await {
+            match collect(&owner, cursor, budget, limit).await {
                 Ok(bytes) => outcome(read_as, bytes),
                 Err(error) => {
                     let fail = failed(&error);

@@ -17,7 +17,13 @@ pub(crate) struct Answer {
 }
 
 /// The response to `ctx.next`. The timeouts of its service limit the pauses of its body.
-pub(super) struct ServiceAnswer(pub(super) Answer);
+pub(super) struct ServiceAnswer {
+    pub(super) answer: Answer,
+    pub(super) call_number: u32,
+}
+
+/// A response to `node:http` that keeps its `Content-Encoding`.
+pub(crate) struct UndecodedResponse(pub(crate) dgate_core::Response);
 
 impl Answer {
     fn into_value<'js>(self, ctx: &Ctx<'js>, source: BodySource) -> Result<Value<'js>> {
@@ -34,7 +40,15 @@ impl IntoObject for Answer {
 
 impl IntoObject for ServiceAnswer {
     fn into_object<'js>(self: Box<Self>, ctx: &Ctx<'js>) -> Result<Value<'js>> {
-        self.0.into_value(ctx, BodySource::Service)
+        self.answer
+            .into_value(ctx, BodySource::Service(self.call_number))
+    }
+}
+
+impl IntoObject for UndecodedResponse {
+    fn into_object<'js>(self: Box<Self>, ctx: &Ctx<'js>) -> Result<Value<'js>> {
+        let response = Response::undecoded(self.0);
+        instance(&*vm(ctx)?, |known| &known.response, response).map(Class::into_value)
     }
 }
 

@@ -10,11 +10,12 @@ use super::incoming::{Incoming, RequestHead, absolute};
 use super::lending::LentHeaders;
 use super::prototype::Prototype;
 use super::whole::ReadAs;
-use super::{cf, message, signal};
+use super::{cf, dropped_headers, message, signal};
 use crate::engine::raw::native::{NativeCall, Returned};
 use crate::engine::text::coerced;
 use crate::engine::vm::{Vm, vm};
 use dgate_core::Body;
+use dgate_core::authenticate::{X_CONSUMER_USERNAME, claims_identity};
 use dgate_core::content::declared_length;
 use dgate_core::exchange::WeakExchange;
 use dgate_core::transform::declare_empty_body;
@@ -35,7 +36,7 @@ const MAX_REPLAYED_BODY: u64 = 1024 * 1024;
 #[rquickjs::class]
 pub struct Request<'js> {
     #[qjs(skip_trace)]
-    pub(super) method: Method,
+    pub(crate) method: Method,
     #[qjs(skip_trace)]
     url: Address,
     headers: HeadersCell<'js>,
@@ -49,6 +50,10 @@ pub struct Request<'js> {
     /// See [`Incoming::body_gone`]. Such a request cannot be sent.
     #[qjs(skip_trace)]
     body_gone: bool,
+    /// Whether the request was created without a header list. It then gets the consumer's identity
+    /// headers when it replaces the client's request.
+    #[qjs(skip_trace)]
+    inherits_identity: bool,
     /// Whether it has arrived with a marked coding.
     #[qjs(skip_trace)]
     is_marked: bool,
@@ -100,6 +105,8 @@ pub(crate) struct Outgoing<'js> {
     pub(crate) method: Method,
     pub(crate) url: Url,
     pub(crate) headers: HeaderMap,
+    /// The `Host` header, which is not among `headers`.
+    pub(crate) host: Option<HeaderValue>,
     pub(crate) body: OutBody<'js>,
     pub(crate) redirect: Redirect,
     /// The client, if the request is made from its request, and the protocol in `Upgrade`.
@@ -120,6 +127,7 @@ struct LeavingRequest<'js> {
     url: String,
     /// See [`super::lending`].
     headers: Arc<HeaderMap>,
+    inherits_identity: bool,
     body: OutBody<'js>,
 }
 
@@ -137,6 +145,7 @@ impl<'js> Request<'js> {
             body_gone: false,
             is_marked: false,
             handled: None,
+            inherits_identity: false,
         }
     }
 
@@ -213,6 +222,7 @@ impl<'js> Request<'js> {
             client: Some(client),
             body_gone: incoming.body_gone,
             handled: None,
+            inherits_identity: false,
         }
     }
 
@@ -236,6 +246,7 @@ impl<'js> Request<'js> {
         copy.client = self.client.clone();
         copy.redirect = self.redirect;
         copy.body_gone = self.body_gone;
+        copy.inherits_identity = self.inherits_identity;
         copy.handled.clone_from(&self.handled);
         copy
     }
@@ -258,7 +269,10 @@ impl<'js> Request<'js> {
             }
             None => {
                 let url = parse(ctx, &coerced(ctx, &input)?)?;
-                Self::without_body(Method::GET, Address::Url(url), HeaderMap::new())
+                let mut request =
+                    Self::without_body(Method::GET, Address::Url(url), HeaderMap::new());
+                request.inherits_identity = true;
+                request
             }
         };
         if let Some(value) = init.get("method")? {
@@ -266,6 +280,7 @@ impl<'js> Request<'js> {
         }
         if let Some(value) = init.get("headers")? {
             request.headers = HeadersCell::new(to_header_map(ctx, &value)?);
+            request.inherits_identity = false;
         }
         if let Some(value) = init.get("redirect")? {
             request.redirect = redirect_mode(ctx, &value)?;
@@ -277,6 +292,7 @@ impl<'js> Request<'js> {
             request.signal = init_request.signal.clone();
             request.client = init_request.client.clone();
             request.body_gone |= init_request.body_gone;
+            request.inherits_identity = init_request.inherits_identity;
             request.handled.clone_from(&init_request.handled);
         } else if let Some(signal) = init.get("signal")? {
             request.signal = match signal.as_object() {
@@ -340,6 +356,8 @@ impl<'js> Request<'js> {
         vm: &Vm<'js>,
     ) -> Result<(LentHeaders, Body)> {
         let body = self.body.take(ctx)?.into_body(ctx, vm)?;
+        self.headers
+            .if_watched(|original, headers| dropped_headers::check_request(vm, original, headers));
         Ok((self.headers.lend_framed(self.is_marked), body))
     }
 
@@ -366,6 +384,7 @@ impl<'js> Request<'js> {
             url: self.href(),
             body: self.body.take(ctx)?,
             headers: self.headers.lend(),
+            inherits_identity: self.inherits_identity,
         })
     }
 
@@ -383,6 +402,8 @@ impl<'js> Request<'js> {
             .parse()
             .map_err(|_| Exception::throw_type(ctx, "the URL has no valid path"))?;
         let mut headers = Arc::unwrap_or_clone(new.headers);
+        self.headers
+            .with_original(|original| dropped_headers::check_request(vm, original, &headers));
         let upgrades = headers.contains_key(UPGRADE);
         let has_te = headers.contains_key(TE);
         let length = declared_length(&headers);
@@ -393,6 +414,8 @@ impl<'js> Request<'js> {
         {
             headers.insert(HOST, host);
         }
+        // A module that names another consumer must not mix it with the groups of this one.
+        let inherits_identity = new.inherits_identity && !headers.contains_key(X_CONSUMER_USERNAME);
         // A module must not drop the headers in which the gateway describes the client.
         self.headers.with(|original| {
             if upgrades && let Some(protocol) = original.get(UPGRADE) {
@@ -403,7 +426,8 @@ impl<'js> Request<'js> {
                 framing::set_header(&mut headers, TE, te.clone());
             }
             for (name, value) in original {
-                if is_set_by_gateway(name) && !headers.contains_key(name) {
+                let is_kept = is_set_by_gateway(name) || inherits_identity && claims_identity(name);
+                if is_kept && !headers.contains_key(name) {
                     headers.insert(name.clone(), value.clone());
                 }
             }
@@ -445,8 +469,8 @@ impl<'js> Request<'js> {
         let protocol = headers.get(UPGRADE).cloned();
         let upgrade = protocol.map(|protocol| (self.client.take(), protocol));
         remove_framing(&mut headers);
-        headers.remove(HOST);
         Ok(Outgoing {
+            host: headers.remove(HOST),
             method: self.method.clone(),
             url,
             body: message::request(&mut headers, self.body.take(ctx)?),
@@ -473,6 +497,11 @@ impl<'js> Request<'js> {
 
     fn get_url(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
         let this = call.this::<Self>()?.try_borrow()?;
+        if this.client.is_some()
+            && let Some(reader) = &*vm(call.ctx())?.current.borrow()
+        {
+            reader.note_path_read();
+        }
         Returned::new(call.ctx(), this.href())
     }
 

@@ -1,6 +1,6 @@
 //! `Response` (WHATWG Fetch §5.5).
 
-use super::body::BodyCell;
+use super::body::{BodyCell, OutBody};
 use super::class::{Init, RequireNew, downcast, instance};
 use super::coding::Coding;
 use super::framing::remove_framing;
@@ -12,6 +12,7 @@ use super::prototype::Prototype;
 use super::request::not_absolute;
 use super::tape::{BodySource, Cursor};
 use super::whole::ReadAs;
+use super::{dropped_headers, grpc};
 use crate::engine::raw;
 use crate::engine::raw::native::{self, NativeCall, Returned};
 use crate::engine::text::{coerced, text};
@@ -115,6 +116,13 @@ impl<'js> Response<'js> {
         }
     }
 
+    /// Like [`Self::fetched`], but the module reads the body with its `Content-Encoding`.
+    pub(super) fn undecoded(response: dgate_core::Response) -> Self {
+        let (parts, body) = response.into_parts();
+        let body = BodyCell::arrived(Cursor::fetched(body, BodySource::Fetched), None);
+        Self::from_parts(parts.status.as_u16(), parts.headers, body)
+    }
+
     /// Returns the gateway's response to Rust.
     pub(crate) fn give_back(
         &mut self,
@@ -123,6 +131,8 @@ impl<'js> Response<'js> {
         negotiation: &Negotiation,
     ) -> Result<(StatusCode, LentHeaders, Body)> {
         let status = self.checked_status(ctx)?;
+        self.headers
+            .if_watched(|original, headers| dropped_headers::check_response(vm, original, headers));
         let mut headers = self.headers.lend_framed(self.is_marked);
         // The hook may have changed the status to one without a body, or the reverse.
         let bodiless = is_bodiless(self.status);
@@ -161,7 +171,13 @@ impl<'js> Response<'js> {
         drop(response);
         drop(this);
         let headers = Arc::unwrap_or_clone(headers);
-        message::response(ctx, vm, negotiation, status, headers, body)
+        dropped_headers::check_new_response(vm, status, &headers);
+        let is_new_body = !matches!(body, OutBody::Native(_) | OutBody::Decoded(_));
+        let mut sent = message::response(ctx, vm, negotiation, status, headers, body)?;
+        if is_new_body && let Some(call) = &*vm.current.borrow() {
+            grpc::add_trailers(call, &mut sent);
+        }
+        Ok(sent)
     }
 
     /// The head of a response with a socket. `builtins/socket` adds the headers of the handshake.

@@ -1,6 +1,7 @@
 //! Connects bodies with `ReadableStream`: JavaScript reads a gateway body, or the gateway sends a JavaScript stream.
 
 use super::budget::Budget;
+use super::grpc::record_trailers;
 use super::tape::{BODY_GONE_MESSAGE, BodySource, BodyStart, Cursor, SharedCursor};
 use super::whole::failed;
 use crate::engine::call::{Call, Wait};
@@ -40,11 +41,19 @@ pub struct StreamSource<'js> {
 /// What is left of a body after its first read.
 #[derive(Default)]
 pub(super) struct Remainder {
-    /// The decoded body between two reads, and what a read of it waits for.
-    body: Mutex<Option<(Body, Option<Awaited>)>>,
+    /// The body between two reads.
+    body: Mutex<Option<OpenBody>>,
     is_cancelled: AtomicBool,
     /// The running read. It holds the body, so it must end for the upstream to see a cancellation.
     reader: AtomicWaker,
+}
+
+/// A body that JavaScript reads as a stream.
+struct OpenBody {
+    decoded: Body,
+    source: BodySource,
+    /// What a read waits for, if that has a timeout of its own.
+    awaited: Option<Awaited>,
 }
 
 /// Starts a read for the current invocation. An abort of the signal ends it and rejects the promise with the signal's
@@ -85,17 +94,21 @@ fn decoded(cursor: Cursor, call: &Call) -> std::result::Result<Body, Error> {
     Ok(request.into_body())
 }
 
-/// The body for reading it as a stream, and what a read waits for, if that has a timeout of its own.
-fn open(cursor: Cursor, call: &Call) -> std::result::Result<(Body, Option<Awaited>), Error> {
+fn open(cursor: Cursor, call: &Call) -> std::result::Result<OpenBody, Error> {
     let source = cursor.source();
     let body = decoded(cursor, call)?;
-    Ok(match source {
-        BodySource::Service | BodySource::Response => (body, Some(Awaited::ServiceChunk)),
+    let (decoded, awaited) = match source {
+        BodySource::Service(_) | BodySource::Response => (body, Some(Awaited::ServiceChunk)),
         BodySource::Fetched if call.module.limits.is_default_wall => {
             let body = super::idle::limited_for_reading(call, body);
             (body, Some(Awaited::FetchedChunk))
         }
         _ => (body, None),
+    };
+    Ok(OpenBody {
+        decoded,
+        source,
+        awaited,
     })
 }
 
@@ -108,7 +121,7 @@ impl<'js> StreamSource<'js> {
         let body = self.rest.body.lock().take();
         // A first chunk that is there at once may be the module's own text, which must not restart its limits.
         let mut renews_limits = body.is_some();
-        let (mut body, awaited) = match body {
+        let mut body = match body {
             Some(body) => body,
             None => {
                 let cursor = self.whole.lock().take().or_else(|| self.origin.rewind());
@@ -121,14 +134,16 @@ impl<'js> StreamSource<'js> {
         let rest = self.rest.clone();
         let owner = call.clone();
         let work = async move {
-            let _wait = awaited.and_then(|awaited| Wait::begin(&owner, awaited));
+            let _wait = body
+                .awaited
+                .and_then(|awaited| Wait::begin(&owner, awaited));
             loop {
                 let frame = poll_fn(|cx| {
                     rest.reader.register(cx.waker());
                     if rest.is_cancelled.load(Relaxed) {
                         return Poll::Ready(None);
                     }
-                    let polled = std::pin::pin!(body.frame()).poll(cx);
+                    let polled = std::pin::pin!(body.decoded.frame()).poll(cx);
                     renews_limits |= polled.is_pending();
                     polled
                 });
@@ -142,13 +157,16 @@ impl<'js> StreamSource<'js> {
                         return Outcome::Fail(fail);
                     }
                 };
+                if let Some(trailers) = frame.trailers_ref() {
+                    record_trailers(&owner, body.source, trailers);
+                }
                 if let Ok(data) = frame.into_data()
                     && !data.is_empty()
                 {
                     if renews_limits {
                         owner.chunk_passed();
                     }
-                    *rest.body.lock() = Some((body, awaited));
+                    *rest.body.lock() = Some(body);
                     return Outcome::Bytes(data);
                 }
             }

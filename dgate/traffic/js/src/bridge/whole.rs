@@ -1,7 +1,9 @@
 //! Reads a whole native body for `text()`, `json()`, `arrayBuffer()` and `bytes()`.
 
 use super::budget::Budget;
+use super::grpc::record_trailers;
 use super::tape::Cursor;
+use crate::engine::call::Call;
 use crate::engine::operation::{OperationError, Outcome};
 use crate::engine::text::decoded;
 use bytes::{Bytes, BytesMut};
@@ -32,7 +34,12 @@ impl ReadAs {
 }
 
 /// Reads and decodes a whole body of at most `limit` bytes within the budget.
-pub(super) async fn collect(cursor: Cursor, budget: Budget, limit: u64) -> Result<Bytes, Error> {
+pub(super) async fn collect(
+    call: &Call,
+    cursor: Cursor,
+    budget: Budget,
+    limit: u64,
+) -> Result<Bytes, Error> {
     check_buffered(cursor.size_hint().lower(), limit)?;
     cursor.count(&budget);
     if let Some(bytes) = poll_fn(|cx| cursor.poll_whole(cx, limit)).await? {
@@ -47,6 +54,9 @@ pub(super) async fn collect(cursor: Cursor, budget: Budget, limit: u64) -> Resul
         && let Some(frame) = body.frame().await
     {
         let frame = frame.map_err(|e| Error::classify(e.into()))?;
+        if let Some(trailers) = frame.trailers_ref() {
+            record_trailers(call, start.source(), trailers);
+        }
         let data = frame.into_data().unwrap_or_default();
         if let Some(share) = &mut share {
             share.add(data.len());

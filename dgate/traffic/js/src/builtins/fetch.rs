@@ -9,11 +9,11 @@ use crate::bridge::coding::narrow_accept_encoding;
 use crate::bridge::context::Context;
 use crate::bridge::headers::is_address_header;
 use crate::bridge::message::Received;
-use crate::bridge::operation::{self, Answer};
+use crate::bridge::operation::{self, Answer, UndecodedResponse};
 use crate::bridge::request::{Redirect, Request};
 use crate::bridge::response::Response;
 use crate::bridge::validators::restore_if_match;
-use crate::bridge::{framing, next};
+use crate::bridge::{dropped_headers, framing, next};
 use crate::engine::call::Call;
 use crate::engine::meta::ModuleInfo;
 use crate::engine::operation::{OperationError, Outcome, rejected};
@@ -23,9 +23,11 @@ use bytes::Bytes;
 use dgate_core::exchange::WeakExchange;
 use dgate_core::internal::ExchangeInternals;
 use dgate_core::transform::declare_empty_body;
+use dgate_core::upstream::{PassProxyAuthorization, TimeoutsConfig};
 use dgate_core::{Body, BoxError, BoxFuture, Error, Target};
 use http::header::{self, HeaderMap, HeaderValue};
-use http::{Method, StatusCode};
+use http::{Method, StatusCode, Uri};
+use http_body::Body as _;
 use rquickjs::function::Func;
 use rquickjs::{Class, Ctx, Object, Promise, Result, Value};
 use std::sync::Arc;
@@ -65,7 +67,27 @@ fn begin<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, mut request: Request<'js>) -> Result
         return Context::pass_on(context, ctx, vm, request, None);
     }
     operation::begin(ctx, vm, request.signal_if_any(), || {
-        let (call, work) = prepare_fetch(ctx, vm, &mut request, None)?;
+        let (call, work) = prepare_fetch(ctx, vm, &mut request, Mode::Standard)?;
+        Ok((call, work.run()))
+    })
+}
+
+/// Starts a request of `node:http`, whose target and headers are sent as written.
+pub(super) fn begin_verbatim<'js>(
+    ctx: &Ctx<'js>,
+    mut request: Request<'js>,
+    target: Uri,
+) -> Result<Promise<'js>> {
+    let vm = vm(ctx)?;
+    let written = request.header_map();
+    operation::begin(ctx, &vm, request.signal_if_any(), || {
+        let (call, mut work) =
+            prepare_fetch(ctx, &vm, &mut request, Mode::Verbatim(Box::new(target)))?;
+        for name in [header::CONTENT_LENGTH, header::HOST, header::TE] {
+            if let Some(value) = written.get(&name) {
+                framing::set_header(&mut work.headers, name, value.clone());
+            }
+        }
         Ok((call, work.run()))
     })
 }
@@ -85,7 +107,8 @@ fn fetch_from_module<'js>(
     let vm = vm(&ctx)?;
     let begin = |mut request: Request<'js>| {
         operation::begin(&ctx, &vm, request.signal_if_any(), || {
-            let (call, work) = prepare_fetch(&ctx, &vm, &mut request, Some(module.into()))?;
+            let (call, work) =
+                prepare_fetch(&ctx, &vm, &mut request, Mode::Binding(module.into()))?;
             Ok((call, work.run()))
         })
     };
@@ -103,13 +126,17 @@ fn prepare_fetch<'js>(
     ctx: &Ctx<'js>,
     vm: &Vm<'js>,
     request: &mut Request<'js>,
-    callee: Option<Box<str>>,
+    mode: Mode,
 ) -> Result<(Arc<Call>, RunningFetch)> {
     let call = vm.call(ctx, "fetch")?;
     call.count_fetch(ctx)?;
     let sent = request.outgoing(ctx)?;
+    if let (Mode::Standard, Some(host)) = (&mode, &sent.host) {
+        dropped_headers::check_fetch_host(&call, &sent.url, host);
+    }
+    let is_binding = matches!(mode, Mode::Binding(_));
     // A called module shares the exchange: it cannot write in a copy, and tells the cache what it reads.
-    if callee.is_none() {
+    if !is_binding {
         call.may_send(ctx, &sent.method)?;
         // The other service may admit the client for its address, which is in no key of a cache.
         if sent.headers.keys().any(is_address_header) {
@@ -121,7 +148,7 @@ fn prepare_fetch<'js>(
     if let Some((client, protocol)) = sent.upgrade {
         if Connecting::is_wanted(&call, &protocol, &sent.headers, client.is_some()) {
             socket = Some(Connecting::new(ctx, &call)?);
-        } else if callee.is_some() {
+        } else if is_binding {
             // A called module shares the exchange, and answers the client's handshake itself.
             upgrade = Some((call.exchange().downgrade(), protocol));
         } else {
@@ -131,7 +158,7 @@ fn prepare_fetch<'js>(
     let (body, bytes) = sent.body.replayable(ctx, vm)?;
     let work = RunningFetch {
         owner: call.clone(),
-        callee,
+        mode,
         method: sent.method,
         url: sent.url,
         headers: sent.headers,
@@ -144,11 +171,20 @@ fn prepare_fetch<'js>(
     Ok((call, work))
 }
 
+/// The API through which a module sends a request.
+enum Mode {
+    /// The global `fetch`.
+    Standard,
+    /// A service binding to this module, which responds instead of the network.
+    Binding(Box<str>),
+    /// `node:http`, with the request target as the caller wrote it.
+    Verbatim(Box<Uri>),
+}
+
 /// A running `fetch`.
 struct RunningFetch {
     owner: Arc<Call>,
-    /// The module of a service binding, which answers instead of the network.
-    callee: Option<Box<str>>,
+    mode: Mode,
     method: Method,
     url: Url,
     headers: HeaderMap,
@@ -204,7 +240,10 @@ impl RunningFetch {
             };
             let location = match (location, self.redirect) {
                 (None, _) | (_, Redirect::Manual) => {
-                    Received::fetched(&self.owner.exchange(), &response);
+                    Received::fetched(&self.owner, &response);
+                    if self.skips_decoding(&response) {
+                        return Outcome::Object(Box::new(UndecodedResponse(response)));
+                    }
                     return Outcome::Object(Box::new(Answer {
                         response,
                         url: self.url.into(),
@@ -224,6 +263,24 @@ impl RunningFetch {
                 return Outcome::Fail(error);
             }
         }
+    }
+
+    /// A range of a compressed file cannot be decoded, and callers compute their ranges from the
+    /// headers of a response to HEAD.
+    fn skips_decoding(&self, response: &dgate_core::Response) -> bool {
+        matches!(self.mode, Mode::Verbatim(_))
+            && (response.status() == StatusCode::PARTIAL_CONTENT
+                || self.method == Method::HEAD
+                || response.body().is_end_stream())
+    }
+
+    fn request_target(&self) -> std::result::Result<Uri, OperationError> {
+        if let Mode::Verbatim(target) = &self.mode {
+            return Ok(Uri::clone(target));
+        }
+        let path = &self.url[url::Position::BeforePath..url::Position::AfterQuery];
+        path.parse()
+            .map_err(|_| OperationError::type_error("fetch: the URL has no valid path"))
     }
 
     /// Fetch §4.5, "HTTP-redirect fetch".
@@ -272,20 +329,20 @@ impl RunningFetch {
 
     /// Not `async`, so that the future of a `fetch` needs no room for the request.
     fn send(&mut self) -> std::result::Result<PendingResponse, OperationError> {
-        let path = &self.url[url::Position::BeforePath..url::Position::AfterQuery];
+        let is_verbatim = matches!(self.mode, Mode::Verbatim(_));
         let body = std::mem::take(&mut self.body);
         let mut headers = self.headers.clone();
         declare_empty_body(&self.method, &mut headers, &body);
-        narrow_accept_encoding(&mut headers);
+        if !is_verbatim {
+            narrow_accept_encoding(&mut headers);
+        }
         restore_if_match(&mut headers);
         self.owner.exchange().mark_shadow(&mut headers);
         let mut request = http::Request::new(body);
         *request.method_mut() = self.method.clone();
-        *request.uri_mut() = path
-            .parse()
-            .map_err(|_| OperationError::type_error("fetch: the URL has no valid path"))?;
+        *request.uri_mut() = self.request_target()?;
         *request.headers_mut() = headers;
-        if let Some(callee) = &self.callee {
+        if let Mode::Binding(callee) = &self.mode {
             if let Some((_, protocol)) = &self.upgrade {
                 framing::upgrade(request.headers_mut(), protocol.clone());
             }
@@ -314,6 +371,15 @@ impl RunningFetch {
             .subrequest(&self.owner.module.name, request.headers_mut());
         if let Some(socket) = &self.socket {
             socket.prepare(&subrequest, request.headers_mut());
+        }
+        if is_verbatim {
+            subrequest.vars().insert(PassProxyAuthorization);
+            if request.headers().contains_key(header::HOST) {
+                let client = client.for_route(0, Some(true), &TimeoutsConfig::default());
+                return Ok(PendingResponse::Network(
+                    client.send_in(subrequest, target, request),
+                ));
+            }
         }
         let sent =
             match upgrade.and_then(|(exchange, protocol)| Some((exchange.upgrade()?, protocol))) {

@@ -12,6 +12,10 @@ declare module "node:http" {
     path?: string;
     method?: string;
     headers?: Record<string, HeaderValue>;
+    /** Request headers whose values are joined with `; ` instead of being sent on separate lines. */
+    uniqueHeaders?: string[];
+    /** Joins repeated response headers such as `Content-Type`, instead of keeping the first. */
+    joinDuplicateHeaders?: boolean;
     /** `user:password`, for Basic authentication. */
     auth?: string;
     agent?: Agent | false;
@@ -26,11 +30,12 @@ declare module "node:http" {
     destroy(): void;
   }
 
-  /** A response. A compressed body is already decoded. */
+  /** A response. A compressed body is already decoded, unless the status is 206. */
   export interface IncomingMessage extends Readable {
     statusCode: number;
     statusMessage: string;
     headers: Record<string, string | string[] | undefined>;
+    headersDistinct: Record<string, string[] | undefined>;
     rawHeaders: string[];
     complete: boolean;
   }

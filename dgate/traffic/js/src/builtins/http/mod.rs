@@ -1,8 +1,13 @@
-//! The client side of `node:http` and `node:https`. It calls `fetch`, so it has the same permissions, limits and mocks.
+//! The client side of `node:http` and `node:https`. It shares the permissions, limits and mocks of
+//! `fetch`, but does not normalize requests, because callers may have signed them.
 
 use super::builtin::Builtin;
-use http::StatusCode;
-use rquickjs::{Ctx, Object, Result};
+use super::fetch::begin_verbatim;
+use crate::bridge::headers;
+use crate::bridge::request::Request;
+use http::{StatusCode, Uri};
+use rquickjs::function::Func;
+use rquickjs::{Ctx, Exception, Object, Promise, Result, Value};
 
 #[rustfmt::skip]
 pub(super) const PARTS: &[Builtin] = &[
@@ -10,16 +15,43 @@ pub(super) const PARTS: &[Builtin] = &[
     part!("http/http").node("http"),
     part!("http/https").node("https"),
     part!("http/options"),
-    part!("http/request"),
-    part!("http/response").natives(&[install]),
+    part!("http/request").natives(&[install_request]),
+    part!("http/response").natives(&[install_response]),
 ];
 
-fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
+fn install_request<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
+    native.set("send", Func::from(send))
+}
+
+/// Like `fetch(url, init)`, but with this method and request target.
+fn send<'js>(
+    ctx: Ctx<'js>,
+    method: String,
+    target: String,
+    url: Value<'js>,
+    init: Value<'js>,
+) -> Result<Promise<'js>> {
+    let mut request = Request::construct(&ctx, url, Some(init))?;
+    request.method = method
+        .parse()
+        .map_err(|_| Exception::throw_type(&ctx, "node:http: `method` must be an HTTP token"))?;
+    // The parser would drop a fragment, and Node does not send non-ASCII characters as UTF-8.
+    match target.parse::<Uri>() {
+        Ok(uri) if target.is_ascii() && !target.contains('#') => begin_verbatim(&ctx, request, uri),
+        _ => Err(Exception::throw_type(
+            &ctx,
+            "node:http cannot send this `path` as written: percent-encode its special characters, and keep it below 64 KiB",
+        )),
+    }
+}
+
+fn install_response<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     let reasons = Object::new(ctx.clone())?;
     for status in (100..600).filter_map(|code| StatusCode::from_u16(code).ok()) {
         if let Some(reason) = status.canonical_reason() {
             reasons.set(status.as_str(), reason)?;
         }
     }
+    native.set("values", Func::from(headers::values))?;
     native.set("reasons", reasons)
 }

@@ -1,7 +1,8 @@
-// `ClientRequest`: a writable stream that sends its request with `fetch`.
+// `ClientRequest`: a writable stream that sends its request as written, or fails.
 import { RequestSocket } from "dgate:http/agent";
 import { checkOptions, originOf, readArguments, validateHeaderName, validateHeaderValue } from "dgate:http/options";
 import { FetchedMessage } from "dgate:http/response";
+import { natives } from "dgate:idl";
 import { Buffer } from "dgate:node/buffer";
 import { abortError, coded } from "dgate:node/errors";
 import { type Any, type Callback, nextTick } from "dgate:node/stream/state";
@@ -11,8 +12,9 @@ import { FixedLengthStream, IdentityTransformStream } from "dgate:web/identity";
 
 type HeaderValue = string | number | string[];
 
-// A package may replace the global with a function that is built on this module.
-const { fetch } = globalThis;
+const { send } = natives<{
+  send(method: string, target: string, url: string, init: RequestInit): Promise<Response>;
+}>("dgate:http/request");
 
 /** Node's codes for the errors of `fetch`. SDKs decide by them whether to retry. */
 const ERROR_CODES: Record<string, string> = {
@@ -47,6 +49,10 @@ export class ClientRequest extends Writable {
   #body?: WritableStreamDefaultWriter<Uint8Array>;
   /** Whether `end` has got the whole body, which then needs no stream. */
   #hasWholeBody = false;
+  #bytesWritten = 0;
+  /** The names of the headers whose values are sent on one line. */
+  readonly #singleLineHeaders: string[];
+  readonly #joinsDuplicates: boolean;
 
   constructor(...args: unknown[]) {
     super({ autoDestroy: false });
@@ -58,6 +64,10 @@ export class ClientRequest extends Writable {
     this.protocol = options.protocol;
     this.host = this.#origin.hostname;
     this.path = options.path || "/";
+    if (/[^\x21-\xff]/.test(this.path))
+      throw coded(TypeError, "ERR_UNESCAPED_CHARACTERS", "Request path contains unescaped characters");
+    this.#singleLineHeaders = ["cookie", ...(options.uniqueHeaders ?? [])].map((name) => name.toLowerCase());
+    this.#joinsDuplicates = !!options.joinDuplicateHeaders;
     const headers = Array.isArray(options.headers) ? options.headers : Object.entries(options.headers ?? {});
     const flat = headers.flat();
     for (let at = 0; at < flat.length; at += 2) {
@@ -107,7 +117,8 @@ export class ClientRequest extends Writable {
   }
   flushHeaders(): void {
     if (this.headersSent) return;
-    if (this.method === "GET" || this.method === "HEAD") this.#send(null);
+    const declaresBody = this.hasHeader("content-length") || this.hasHeader("transfer-encoding");
+    if (!declaresBody && (this.method === "GET" || this.method === "HEAD")) this.#send(null);
     else this.#sendStream();
   }
   setTimeout(timeout: number, listener?: Callback): this {
@@ -124,18 +135,23 @@ export class ClientRequest extends Writable {
   }
 
   end(chunk?: Any, encoding?: Any, callback?: Callback): this {
-    this.#hasWholeBody = !this.headersSent && this.writableLength === 0;
+    this.#hasWholeBody = !this.headersSent && this.writableLength === 0 && !this.hasHeader("transfer-encoding");
     return super.end(chunk, encoding, callback);
   }
 
   _write(chunk: Any, _: string, done: Callback): void {
     if (chunk.length === 0) return void done();
+    this.#bytesWritten += chunk.length;
+    const error = this.#bodyError(this.#hasWholeBody);
+    if (error) return void this.#fail(error, done);
     if (this.#hasWholeBody) this.#send(chunk);
     else if (!this.headersSent) this.#sendStream();
     this.#afterWrite(this.#body?.write(chunk), done);
   }
 
   _final(done: Callback): void {
+    const error = this.#lengthError(true);
+    if (error) return void this.#fail(error, done);
     if (!this.headersSent) this.#send(null);
     this.#afterWrite(this.#body?.close(), done);
   }
@@ -146,6 +162,24 @@ export class ClientRequest extends Writable {
     this.#body?.abort().catch(() => {});
     if (!this.res) return void done(error ?? coded(Error, "ECONNRESET", "socket hang up"));
     if (!this.res.complete) this.res.destroy(coded(Error, "ECONNRESET", "aborted"));
+    done(error);
+  }
+
+  /** Why the chunks written so far cannot be sent. */
+  #bodyError(isComplete: boolean): Error | undefined {
+    if (!this.headersSent || this.#body) return this.#lengthError(isComplete);
+    return unsupported(`node:http: a ${this.method} request with a body needs Content-Length before flushHeaders()`);
+  }
+
+  #lengthError(isComplete: boolean): Error | undefined {
+    const declared = Number(this.getHeader("content-length") ?? this.#bytesWritten);
+    if (isComplete ? this.#bytesWritten === declared : this.#bytesWritten <= declared) return;
+    const message = `node:http: the body has ${this.#bytesWritten} bytes, but Content-Length is ${declared}`;
+    return coded(Error, "ERR_HTTP_CONTENT_LENGTH_MISMATCH", message);
+  }
+
+  #fail(error: Error, done: Callback): void {
+    this.destroy(error);
     done(error);
   }
 
@@ -185,30 +219,40 @@ export class ClientRequest extends Writable {
 
   async #fetch(body: Any): Promise<Response> {
     if (!this.path.startsWith("/")) throw unsupported("node:http does not support proxies: `path` must start with /");
-    // Node sends these as they are. A URL would resolve them, and so name another resource.
-    if (/^[^?]*(\\|\s|\/(\.|%2e){1,2}([/?#]|$))/i.test(this.path))
-      throw unsupported("node:http cannot send a path with dot segments, backslashes or white space");
+    if (this.method === "CONNECT") throw unsupported("node:http does not support CONNECT: use node:net");
     if (this.hasHeader("upgrade")) throw unsupported("node:http does not support upgrades: use the global WebSocket");
-    const host = this.getHeader("host");
-    if (host && new URL(`${this.protocol}//${host}`).hostname !== this.host)
-      throw unsupported("node:http cannot send a Host header that differs from the host of the URL");
-    const headers = new Headers();
-    for (const [name, value] of this.#headers) headers.set(name, [value].flat().join(name === "cookie" ? "; " : ", "));
-    headers.delete("expect");
-    const { method } = this;
-    return fetch(this.#origin.origin + this.path, {
-      method,
-      headers,
+    if (String(this.getHeader("transfer-encoding") ?? "chunked").toLowerCase() !== "chunked")
+      throw unsupported("node:http supports only `Transfer-Encoding: chunked`: use Content-Encoding");
+    return send(this.method, this.path, this.#origin.origin + this.path, {
+      // `send` replaces this method. `Request` would reject a GET with a body.
+      method: "POST",
+      headers: this.#headerLines(),
       body,
       redirect: "manual",
       signal: this.#abort.signal,
     });
   }
 
+  #headerLines(): Headers {
+    const headers = new Headers();
+    for (const [name, value] of this.#headers) {
+      const values = [value].flat();
+      const lines = this.#singleLineHeaders.includes(name) ? [values.join("; ")] : values;
+      for (const line of lines) headers.append(name, String(line));
+    }
+    const host = headers.get("host");
+    // Another host name could reach a site that `permissions.net` does not list.
+    if (host && host.replace(/:\d+$/, "").toLowerCase() !== this.host)
+      throw unsupported("node:http cannot send a Host header that differs from the host of the URL");
+    // The gateway's client adds the default itself, which is faster.
+    if (!host || host === this.#origin.host) headers.delete("host");
+    return headers;
+  }
+
   #onResponse(response: Response): void {
     if (this.destroyed) return;
     this.socket._restartTimer();
-    this.res = Object.assign(new FetchedMessage(this.socket, response), { req: this });
+    this.res = Object.assign(new FetchedMessage(this.socket, response, this.#joinsDuplicates), { req: this });
     this.res.once("close", () => this.destroy());
     if (!this.emit("response", this.res)) this.res.resume();
   }

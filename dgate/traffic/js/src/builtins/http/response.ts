@@ -5,7 +5,40 @@ import { coded } from "dgate:node/errors";
 import { Readable } from "dgate:node/stream/readable";
 import type { Callback } from "dgate:node/stream/state";
 
-export const STATUS_CODES = natives<{ reasons: Record<number, string> }>("dgate:http/response").reasons;
+const native = natives<{
+  reasons: Record<number, string>;
+  values(headers: Headers, name: string): string[];
+}>("dgate:http/response");
+
+export const STATUS_CODES = native.reasons;
+
+/** Node keeps only the first line of these headers. */
+const SINGLE_VALUE_HEADERS = new Set([
+  "age",
+  "authorization",
+  "content-length",
+  "content-type",
+  "etag",
+  "expires",
+  "from",
+  "host",
+  "if-modified-since",
+  "if-unmodified-since",
+  "last-modified",
+  "location",
+  "max-forwards",
+  "proxy-authorization",
+  "referer",
+  "retry-after",
+  "server",
+  "user-agent",
+]);
+
+function combine(name: string, lines: string[], joinsDuplicates: boolean): string | string[] {
+  if (name === "set-cookie") return [...lines];
+  if (!joinsDuplicates && SINGLE_VALUE_HEADERS.has(name)) return lines[0];
+  return lines.join(name === "cookie" ? "; " : ", ");
+}
 
 /** Frameworks also describe a client's request with it. */
 export class IncomingMessage extends Readable {
@@ -31,22 +64,20 @@ export class IncomingMessage extends Readable {
 }
 
 export class FetchedMessage extends IncomingMessage {
+  readonly headersDistinct: Record<string, string[]> = Object.create(null);
   readonly #reader?: ReadableStreamDefaultReader<Uint8Array>;
 
-  constructor(socket: RequestSocket, response: Response) {
+  constructor(socket: RequestSocket, response: Response, joinsDuplicates: boolean) {
     super(socket);
     this.#reader = response.body?.getReader();
     const statusMessage = response.statusText || STATUS_CODES[response.status] || "";
     Object.assign(this, { statusCode: response.status, statusMessage });
     Object.assign(this, { httpVersion: "1.1", httpVersionMajor: 1, httpVersionMinor: 1 });
-    // Iteration omits the encoding of a body that `fetch` decodes. Its length would be wrong too.
-    const headers = [...response.headers];
-    const isDecoded =
-      response.headers.has("content-encoding") && headers.every(([name]) => name !== "content-encoding");
-    for (const [name, value] of headers) {
-      if (isDecoded && name === "content-length") continue;
-      this.rawHeaders.push(name, value);
-      this.headers[name] = name === "set-cookie" ? response.headers.getSetCookie() : value;
+    for (const name of new Set(response.headers.keys())) {
+      const lines = native.values(response.headers, name);
+      for (const line of lines) this.rawHeaders.push(name, line);
+      this.headersDistinct[name] = lines;
+      this.headers[name] = combine(name, lines, joinsDuplicates);
     }
   }
 

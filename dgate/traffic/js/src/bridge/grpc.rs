@@ -1,0 +1,103 @@
+//! Ends a gRPC response with its status after a module has replaced the body.
+//!
+//! The trailers of other protocols are not copied, because they may be checksums of the old body.
+
+use super::tape::BodySource;
+use crate::engine::call::Call;
+use crate::engine::grpc_trailers::GrpcTrailers;
+use bytes::Bytes;
+use dgate_core::grpc::{MESSAGE, STATUS, Variant};
+use dgate_core::{Body, Response};
+use http::{HeaderMap, HeaderName, StatusCode};
+use http_body::{Body as _, Frame};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+const DETAILS: HeaderName = HeaderName::from_static("grpc-status-details-bin");
+
+/// Records the trailers of a body that the hook has read.
+#[cold]
+pub(super) fn record_trailers(call: &Call, source: BodySource, trailers: &HeaderMap) {
+    if !trailers.contains_key(STATUS) {
+        return;
+    }
+    let received = call.grpc_trailers.get_or_init(Arc::default);
+    let slot = match source {
+        BodySource::Response | BodySource::Service(_) => &received.from_service,
+        BodySource::Fetched => &received.from_fetch,
+        BodySource::Request | BodySource::Handled | BodySource::Made => return,
+    };
+    *slot.lock() = Some(trailers.clone());
+}
+
+/// Adds trailers to a response whose body the hook has created, if it is a gRPC response.
+pub(super) fn add_trailers(call: &Call, response: &mut Response) {
+    if response.status() != StatusCode::OK
+        || Variant::from_headers(response.headers()) != Some(Variant::Native)
+    {
+        return;
+    }
+    let declared = declared_status(response.headers());
+    // A trailers-only response must remain a single frame.
+    if declared.is_some() && response.body().is_end_stream() {
+        return;
+    }
+    let messages = std::mem::take(response.body_mut());
+    *response.body_mut() = Body::new(BodyWithStatus {
+        messages: Some(messages),
+        declared,
+        received: call.grpc_trailers.get_or_init(Arc::default).clone(),
+    });
+}
+
+/// The status in a response's headers, as trailers.
+fn declared_status(headers: &HeaderMap) -> Option<HeaderMap> {
+    if !headers.contains_key(STATUS) {
+        return None;
+    }
+    let mut trailers = HeaderMap::new();
+    for name in [STATUS, MESSAGE, DETAILS] {
+        if let Some(value) = headers.get(&name) {
+            trailers.insert(name, value.clone());
+        }
+    }
+    Some(trailers)
+}
+
+/// Never invents a status, because an incomplete call must not look successful.
+struct BodyWithStatus {
+    /// `None` after the last message, or after an error.
+    messages: Option<Body>,
+    declared: Option<HeaderMap>,
+    received: Arc<GrpcTrailers>,
+}
+
+impl http_body::Body for BodyWithStatus {
+    type Data = Bytes;
+    type Error = axum_core::Error;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        let this = self.get_mut();
+        let Some(messages) = &mut this.messages else {
+            return Poll::Ready(None);
+        };
+        let last = match ready!(Pin::new(messages).poll_frame(cx)) {
+            Some(Ok(frame)) => return Poll::Ready(Some(Ok(frame))),
+            Some(Err(error)) => Some(Err(error)),
+            None => {
+                let trailers = this.declared.take().or_else(|| this.received.take());
+                trailers.map(Frame::trailers).map(Ok)
+            }
+        };
+        this.messages = None;
+        Poll::Ready(last)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.messages.is_none()
+    }
+}

@@ -1,0 +1,106 @@
+// A gRPC response keeps its trailers when a module replaces its body.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { connect, constants, createServer } from "node:http2";
+import { text } from "node:stream/consumers";
+import { after, test } from "node:test";
+import { configured } from "./gateway.js";
+
+const MESSAGE = "\0\0\0\0\x03abc";
+const PIPE = "new Response(response.body?.pipeThrough(new TransformStream()), response)";
+const BUFFER = "new Response(await response.bytes(), response)";
+const modifier = (code) => `export const responseModifier = async ({ response }) => ${code};`;
+const handler = (code) => `export async function requestHandler(ctx) {
+  const body = ctx.request.body.pipeThrough(new TransformStream());
+  const response = await ctx.next(new Request(ctx.request, { body }));
+  return ${code};
+}`;
+const COPIES = {
+  pipe: modifier(PIPE),
+  buffer: modifier(BUFFER),
+  clone: modifier("new Response(await response.clone().blob(), response)"),
+  "next-pipe": handler(PIPE),
+  "next-buffer": handler(BUFFER),
+};
+const SOURCES = {
+  ...COPIES,
+  own: modifier(
+    `new Response(await response.bytes(), { headers: { "content-type": "application/grpc", "grpc-status": "7" } })`,
+  ),
+  fails: modifier(
+    "new Response(response.body.pipeThrough(new TransformStream({ flush() { throw new Error() } })), response)",
+  ),
+  plain: modifier("new Response(await response.text())"),
+};
+
+const server = createServer().listen(0, "127.0.0.1");
+server.on("stream", async (stream, headers) => {
+  const head = { ":status": 200, "content-type": "application/grpc" };
+  const status = { "grpc-status": headers["x-status"], "x-cost": "3" };
+  const body = await new Promise((resolve) => stream.once("data", resolve));
+  if (headers["x-shape"] === "trailers-only") return stream.respond({ ...head, ...status }, { endStream: true });
+  stream.respond(head, { waitForTrailers: true });
+  stream.on("wantTrailers", () => stream.sendTrailers(status));
+  stream.end(headers["x-shape"] === "empty" ? undefined : body);
+});
+await once(server, "listening");
+const route = (name, modules) => ({ name, paths: [`/${name}/Call`], service: "echo", modules });
+const gateway = await configured({
+  resources: {
+    services: [{ name: "echo", urls: [`h2c://127.0.0.1:${server.address().port}`] }],
+    modules: Object.entries(SOURCES).map(([name, source]) => ({ name, source })),
+    routes: [...Object.keys(SOURCES).map((name) => route(name, [name])), route("all", Object.keys(COPIES))],
+  },
+});
+const session = connect(gateway.proxy);
+after(async () => {
+  session.destroy();
+  await gateway.close();
+  server.close();
+});
+
+/** The body, and the fields of the frame that ends the call. */
+async function call(name, status, shape = "message") {
+  const stream = session.request({
+    ":method": "POST",
+    ":path": `/${name}/Call`,
+    "content-type": "application/grpc",
+    te: "trailers",
+    "x-status": status,
+    "x-shape": shape,
+  });
+  let last = {};
+  stream.on("response", (headers, flags) => {
+    if (flags & constants.NGHTTP2_FLAG_END_STREAM) last = headers;
+  });
+  stream.on("trailers", (trailers) => {
+    last = trailers;
+  });
+  const body = await text(stream.end(MESSAGE));
+  return { body, status: last["grpc-status"], cost: last["x-cost"] };
+}
+
+for (const name of [...Object.keys(COPIES), "all"]) {
+  test(`concurrent calls keep their own status and metadata: ${name}`, async () => {
+    const calls = [call(name, "0"), call(name, "10"), call(name, "0", "empty"), call(name, "5", "trailers-only")];
+    assert.deepEqual(await Promise.all(calls), [
+      { body: MESSAGE, status: "0", cost: "3" },
+      { body: MESSAGE, status: "10", cost: "3" },
+      { body: "", status: "0", cost: "3" },
+      { body: "", status: "5", cost: "3" },
+    ]);
+  });
+}
+
+test("a module's own status replaces the trailers", async () => {
+  assert.deepEqual(await call("own", "0"), { body: MESSAGE, status: "7", cost: undefined });
+});
+
+test("a stream that fails after the upstream's trailers is not a success", async () => {
+  assert.equal((await call("fails", "0")).status, "13");
+});
+
+test("a response of another type gets no trailers", async () => {
+  assert.deepEqual(await call("plain", "0"), { body: MESSAGE, status: undefined, cost: undefined });
+});
