@@ -44,6 +44,7 @@ pub(super) const FILES: &[(&str, &str)] = files![
     "logs/request.ts",
     "logs/view.ts",
     "main.ts",
+    "modules/mode.ts",
     "modules/try.ts",
     "modules/view.ts",
     "overview/chart.ts",

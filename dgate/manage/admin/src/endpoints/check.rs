@@ -75,10 +75,17 @@ fn checked(control: &Control, caller: &Caller, kind: Kind, node: &Node) -> ApiRe
         scope: caller.scope(),
         ..Options::default()
     };
-    let mut read_order = |snapshot: &Snapshot| {
+    let mut inspect = |snapshot: &Snapshot| {
         checked.plugins = snapshot.plugin_order(&key, control.registry());
+        #[cfg(feature = "js")]
+        if kind == Kind::Module
+            && let Some(module) = snapshot.module(&key)
+            && let Ok(schema) = module.plugin_schema()
+        {
+            checked.config_schema = Some(schema.json().clone());
+        }
     };
-    let apply = || control.apply_and_inspect(ChangeSet::put(spec), &options, &mut read_order);
+    let apply = || control.apply_and_inspect(ChangeSet::put(spec), &options, &mut inspect);
     // The top level of a half-written module may print a secret of its `env`, and would do so at each pause in typing.
     #[cfg(feature = "js")]
     let apply = || dgate_js::quietly(apply);

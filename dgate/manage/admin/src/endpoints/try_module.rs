@@ -5,8 +5,8 @@ use super::resources::not_found_error;
 use crate::blocking::run_blocking;
 use crate::call::{ApiResult, Call};
 use crate::problem::ApiError;
-use crate::sandbox::{self, ModuleTrial};
-use dgate_api::messages::{NoQuery, Tried, TryRequest};
+use crate::sandbox::{self, ModeOptions, ModuleTrial};
+use dgate_api::messages::{NoQuery, TrialMode, Tried, TryRequest};
 use dgate_core::{Body, Request};
 use dgate_model::config::Node;
 use dgate_model::resource::{Key, Kind, Spec};
@@ -46,6 +46,7 @@ pub(super) async fn run(call: Call<NoQuery, TryRequest>) -> ApiResult<Tried> {
     };
     let task = ModuleTrial {
         module: *module,
+        options: mode_options(&mut asked)?,
         network: asked.network,
         request: (!asked.scheduled).then(|| request(asked)).transpose()?,
     };
@@ -57,6 +58,27 @@ pub(super) async fn run(call: Call<NoQuery, TryRequest>) -> ApiResult<Tried> {
         sandbox::run(&control, task)
     })
     .await
+}
+
+fn mode_options(asked: &mut TryRequest) -> ApiResult<ModeOptions> {
+    let config = asked.config.take();
+    let mut mode = asked.mode;
+    if let Some(config) = &config {
+        if !config.is_object() {
+            return Err(ApiError::invalid_at("/config", "expected an object"));
+        }
+        if mode == Some(TrialMode::Module) {
+            let detail =
+                "only a plugin has a configuration: remove `config`, or set `mode` to `plugin`";
+            return Err(ApiError::invalid_at("/config", detail));
+        }
+        mode = Some(TrialMode::Plugin);
+    }
+    if asked.scheduled && mode == Some(TrialMode::Plugin) {
+        let detail = "`scheduled` does not run as a plugin: remove `mode` and `config`";
+        return Err(ApiError::invalid_at("/scheduled", detail));
+    }
+    Ok(ModeOptions { mode, config })
 }
 
 /// The request, with an absolute URL.

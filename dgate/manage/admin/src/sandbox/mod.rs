@@ -3,13 +3,16 @@
 //! The live router chooses the route, and nothing else is shared with live traffic. [`stack`] has the modules and the
 //! service, [`stores`] the documents and secrets, and [`record`] the log and the echo that replaces the network.
 
+mod placement;
 mod record;
 mod stack;
 mod stores;
 
+pub(super) use placement::ModeOptions;
+
 use super::call::ApiResult;
 use super::problem::ApiError;
-use dgate_api::messages::{Tried, TriedResponse};
+use dgate_api::messages::{TrialMode, Tried, TriedResponse};
 use dgate_control::{Control, ModuleStores};
 use dgate_core::error::catch_panic;
 use dgate_core::exchange::{Client, ClientTls, PublicAddress};
@@ -49,6 +52,7 @@ static DRIVER: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
 /// What to try.
 pub(super) struct ModuleTrial {
     pub(super) module: Module,
+    pub(super) options: ModeOptions,
     /// It has an absolute URL. `None` runs the function `scheduled`.
     pub(super) request: Option<Request>,
     /// Whether requests really leave the process.
@@ -74,6 +78,7 @@ pub(super) fn run(control: &Control, task: ModuleTrial) -> ApiResult<Tried> {
     );
     let mut tried = Tried {
         route: None,
+        mode: TrialMode::Module,
         response: None,
         error: None,
         duration_ms: 0.0,
@@ -87,7 +92,20 @@ pub(super) fn run(control: &Control, task: ModuleTrial) -> ApiResult<Tried> {
         let route = MatchedRoute::find(control, &state, &module, &ctx, &mut request);
         tried.route = route.as_ref().map(|route| route.spec.name.clone());
         let modules = stack::compile(&engine, &state, &module, route.as_ref())?;
+        let compiled = modules
+            .get(&module.name)
+            .ok_or_else(|| ApiError::internal("the module was not compiled".to_owned()))?;
+        let listed = route.as_ref().map(|route| &route.placement);
+        let placement = task.options.resolve(&state, &module, &compiled, listed)?;
+        tried.mode = placement.mode();
         let parts = stack::StackParts {
+            compiled,
+            placement,
+            consumers: control
+                .snapshot()
+                .load()
+                .consumers(&module.namespace)
+                .cloned(),
             module: &module,
             modules: &modules,
             route: route.as_ref(),

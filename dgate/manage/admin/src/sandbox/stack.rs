@@ -5,6 +5,7 @@
 //! and its upstream has no name, no retries and no health checks.
 
 use super::TIME_LIMIT;
+use super::placement::Placement;
 use super::record::{Attempts, NoLookup, SandboxLog};
 use super::stores::Placeholders;
 use crate::call::ApiResult;
@@ -15,13 +16,12 @@ use dgate_core::exchange::{Params, RouteInfo};
 use dgate_core::internal::upstream::Resolvers;
 use dgate_core::layer::UpstreamPathLayer;
 use dgate_core::upstream::{TlsConfig, UpstreamBuilder};
-use dgate_core::{Exchange, HookSet, Hooks, Pipeline, Request, Upstream};
-use dgate_js::{Engine, Fault, Modules, Source};
+use dgate_core::{Exchange, Hooks, Pipeline, Request, Upstream};
+use dgate_js::{Engine, Fault, JsModule, Modules, Source};
 use dgate_ledger::{self as ledger};
 use dgate_model::config::{Diagnostic, Duration, Size, Span};
 use dgate_model::resource::{Isolation, Key, Kind, Module, Route, Service, Spec, State};
 use dgate_snapshot::{CompiledRoute, Resolved, module_hooks, stack, upstream};
-use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tower_layer::layer_fn;
@@ -34,10 +34,8 @@ const MAX_MEMORY: Size = Size::mib(256);
 pub(super) struct MatchedRoute {
     pub(super) spec: Route,
     compiled: Arc<CompiledRoute>,
-    /// The consumers that `authenticate` can name.
-    consumers: Option<Arc<Consumers>>,
-    /// The `config` of each plugin entry for the tried module, outermost first. Secrets stay references.
-    configs: Vec<Json>,
+    /// How the route lists the tried module.
+    pub(super) placement: Placement,
     params: Params,
 }
 
@@ -75,14 +73,17 @@ impl MatchedRoute {
             .filter(|usage| usage.module() == Some(module.name.as_str()))
             .map(|usage| usage.config.clone())
             .collect();
-        let is_listed = spec.modules.contains(&module.name) || !configs.is_empty();
+        let is_in_modules = spec.modules.contains(&module.name);
+        let is_listed = is_in_modules || !configs.is_empty();
         if spec.namespace != module.namespace || !is_listed {
             return None;
         }
         Some(Self {
             spec: Route::clone(spec),
-            consumers: snapshot.consumers(&spec.namespace).cloned(),
-            configs,
+            placement: Placement {
+                configs,
+                is_in_modules,
+            },
             compiled: route,
             params,
         })
@@ -92,7 +93,6 @@ impl MatchedRoute {
     fn info_without_metrics(&self) -> RouteInfo {
         let mut info = RouteInfo::default();
         let live = &self.compiled.info;
-        info.consumers.clone_from(&self.consumers);
         info.namespace = live.namespace.clone();
         info.name = live.name.clone();
         info.namespace_tags.clone_from(&live.namespace_tags);
@@ -102,6 +102,7 @@ impl MatchedRoute {
             .parameters
             .clone_from(&live.internals.parameters);
         info.internals.prefixes = live.internals.prefixes.clone();
+        info.internals.may_hide_client = live.internals.may_hide_client;
         info.service.clone_from(&live.service);
         info.service_tags.clone_from(&live.service_tags);
         info.service_urls.clone_from(&live.service_urls);
@@ -155,6 +156,10 @@ fn with_sandbox_limits(mut module: Module) -> Module {
 /// The parts of a stack.
 pub(super) struct StackParts<'a> {
     pub(super) module: &'a Module,
+    pub(super) compiled: Arc<JsModule>,
+    pub(super) placement: Placement,
+    /// The consumers that `authenticate` can name.
+    pub(super) consumers: Option<Arc<Consumers>>,
     pub(super) modules: &'a Modules,
     pub(super) route: Option<&'a MatchedRoute>,
     pub(super) secrets: &'a Placeholders,
@@ -168,32 +173,36 @@ impl StackParts<'_> {
         let Some(route) = self.route else {
             return self.assemble_without_route(ctx);
         };
-        ctx.set_route(Arc::new(route.info_without_metrics()), route.params.clone());
+        let mut info = route.info_without_metrics();
+        info.consumers.clone_from(&self.consumers);
+        ctx.set_route(Arc::new(info), route.params.clone());
         let spec = &route.spec;
         let upstream = self.route_upstream(route, state)?;
         let path = spec.upstream_path.as_deref();
         let path = path.and_then(|text| UpstreamPathLayer::new(text).ok());
         let secrets = |name: &str| self.secrets.text(&self.module.namespace, name);
-        let mut modules = self.plugin_entries(&route.configs)?;
-        modules.extend(module_hooks(
-            spec,
-            &route.compiled.order,
-            self.modules,
-            &secrets,
-        ));
+        let mut listed = module_hooks(spec, &route.compiled.order, self.modules, &secrets);
+        if !self.placement.is_in_modules {
+            listed.retain(|hooks| hooks.name() != self.module.name);
+        } else if !route.placement.is_in_modules {
+            listed.insert(0, self.compiled.clone());
+        }
+        let mut modules = self.plugin_entries()?;
+        modules.extend(listed);
         Ok(stack::without_plugins(&modules, path.as_ref(), upstream))
     }
 
-    /// The tried module as a plugin with each of these configurations.
-    fn plugin_entries(&self, configs: &[Json]) -> ApiResult<Vec<Arc<dyn Hooks>>> {
+    /// The tried module as a plugin with each of its configurations.
+    fn plugin_entries(&self) -> ApiResult<Vec<Arc<dyn Hooks>>> {
         let mut entries = Vec::<Arc<dyn Hooks>>::new();
-        if let Some(module) = self.modules.get(&self.module.name) {
-            for config in configs {
-                let schema = module
-                    .plugin_schema()
-                    .map_err(|detail| ApiError::invalid_at("/module/source", detail))?;
-                entries.push(Arc::new(module.with_config(&schema.with_defaults(config))));
-            }
+        for config in &self.placement.configs {
+            let schema = self
+                .compiled
+                .plugin_schema()
+                .map_err(|detail| ApiError::invalid_at("/module/source", detail))?;
+            entries.push(Arc::new(
+                self.compiled.with_config(&schema.with_defaults(config)),
+            ));
         }
         Ok(entries)
     }
@@ -203,16 +212,14 @@ impl StackParts<'_> {
         let mut info = RouteInfo::default();
         info.namespace = self.module.namespace.as_str().into();
         info.name = "try".into();
+        info.consumers.clone_from(&self.consumers);
         ctx.set_route(Arc::new(info), Params::new());
         let echo = Upstream::builder().endpoint("http://upstream");
         let echo = self.upstream(echo, false)?;
-        let hooks = match self.modules.get(&self.module.name) {
-            // Such a module can only be a plugin.
-            Some(module) if module.exports() == HookSet::NONE && module.exports_authenticate() => {
-                self.plugin_entries(&[json!({})])?
-            }
-            module => Vec::from_iter(module.map(|module| module as Arc<dyn Hooks>)),
-        };
+        let mut hooks = self.plugin_entries()?;
+        if self.placement.is_in_modules {
+            hooks.push(self.compiled.clone());
+        }
         Ok(stack::without_plugins(hooks.as_slice(), None, Some(echo)))
     }
 

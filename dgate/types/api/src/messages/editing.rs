@@ -115,6 +115,9 @@ pub struct Checked {
     /// For a valid route: all plugins that apply to it, in the order in which they would run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub plugins: Option<Vec<OrderedPlugin>>,
+    /// For a valid module that can run as a plugin: the JSON Schema of its `config`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub config_schema: Option<Value>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -178,12 +181,31 @@ pub struct TryRequest {
     /// Runs the `scheduled` function instead of sending a request.
     #[serde(default)]
     pub scheduled: bool,
+    /// Whether to run the module as an entry of `plugins` or of `modules`. By default, it runs as
+    /// the matching route lists it. Without such a route, it is a plugin if it exports
+    /// `authenticate`, `configSchema` or `requestComplete`, unless a route lists it in `modules`.
+    #[serde(default)]
+    pub mode: Option<TrialMode>,
+    /// The plugin's configuration, which implies the mode `plugin`. By default, the configuration
+    /// on the matching route, or the defaults of `configSchema`.
+    #[serde(default)]
+    pub config: Option<Value>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(inline)]
+pub enum TrialMode {
+    Plugin,
+    Module,
 }
 
 #[derive(Serialize, JsonSchema)]
 pub struct Tried {
     /// The matching route, if it lists the module. Otherwise, the module ran without a configured route.
     pub route: Option<String>,
+    /// Whether the module ran as an entry of `plugins` or of `modules`.
+    pub mode: TrialMode,
     /// The response. Null for `scheduled`, or if the test run timed out first.
     pub response: Option<TriedResponse>,
     /// Why the test run failed, or why the response is incomplete.

@@ -8,11 +8,13 @@ use dgate_cli::bundler::{
 };
 use dgate_cli::wrangler::LocalProjects;
 use dgate_core::hook::HookSet;
-use dgate_js::{Fault, ModuleFile, compile_alone, file_name_problem, read_module, siblings};
+use dgate_js::{
+    Fault, ModuleFile, Modules, compile_alone, file_name_problem, read_module, siblings,
+};
 use dgate_model::StartError;
 use dgate_model::config::{self, ConfigError, Environment, Loaded, Node, Problem};
 use dgate_model::resource::Module;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -81,30 +83,20 @@ fn modules(dir: &Path, upstream: Option<&str>) -> Result<Folder, StartError> {
     let (mut found, mut left_out) = find(dir)?;
     let mut remarks = Vec::new();
     let inputs = bundle(&mut found, &mut left_out, &mut remarks)?;
-    let with_request_handler = with_request_handler(&found)?;
+    let compiled = compile_alone(found.values().map(|(_, module)| module))
+        .map_err(|faults| ConfigError::from_problems(None, to_problems(&found, faults)))?;
     let entries = found.values().map(|(path, module)| (Some(path), module));
     let (list, mut files) = listed(entries, |_| json!({}));
     add_inputs(&mut files, inputs);
-    let mut routes: Vec<_> = with_request_handler
-        .iter()
-        .map(|name| json!({"name": name, "paths": [format!("/{name}/**")], "modules": [name]}))
-        .collect();
     let mut bundle = json!({
         "namespaces": [{"name": "default"}],
         "modules": list,
     });
     if let Some(url) = upstream {
-        let others: Vec<_> = found
-            .keys()
-            .filter(|n| !with_request_handler.contains(n))
-            .collect();
         // Most applications compare `Host` with the address in the browser.
         bundle["services"] = json!([{"name": UPSTREAM, "urls": [url], "preserve_host": true}]);
-        routes.push(
-            json!({"name": UPSTREAM, "paths": ["/**"], "service": UPSTREAM, "modules": others}),
-        );
     }
-    bundle["routes"] = routes.into();
+    bundle["routes"] = routes(&found, &compiled, upstream.is_some(), &mut left_out).into();
     let loaded = Loaded {
         resources: Some(Node::from_json(&bundle)),
         files,
@@ -319,7 +311,8 @@ fn reason_to_skip(found: &ModuleFiles, name: &str, family: &BTreeSet<String>) ->
     let modules = family.iter().filter_map(|name| Some(&found.get(name)?.1));
     match compile_alone(modules) {
         Ok(compiled) => {
-            let has_hook = compiled.get(name)?.exports() != HookSet::NONE;
+            let module = compiled.get(name)?;
+            let has_hook = module.exports() != HookSet::NONE || module.is_plugin_by_default();
             (!has_hook).then(|| "it exports no hook".to_owned())
         }
         Err(faults) => lines(&to_problems(found, faults)).into_iter().next(),
@@ -338,16 +331,54 @@ fn to_problems(found: &ModuleFiles, faults: Vec<Fault>) -> Vec<Problem> {
     faults.into_iter().map(place).collect()
 }
 
-/// The modules with a `requestHandler` or `fetch`.
-///
-/// # Errors
-/// The modules do not compile, so their routes are unknown.
-fn with_request_handler(found: &ModuleFiles) -> Result<Vec<String>, ConfigError> {
-    let compiled = compile_alone(found.values().map(|(_, module)| module))
-        .map_err(|faults| ConfigError::from_problems(None, to_problems(found, faults)))?;
-    let answers = |name: &&String| {
-        let module = compiled.get(name);
-        module.is_some_and(|m| m.exports().contains(HookSet::REQUEST_HANDLER))
-    };
-    Ok(found.keys().filter(answers).cloned().collect())
+/// A route for each module with a request handler, and one for the upstream with all other modules.
+fn routes(
+    found: &ModuleFiles,
+    compiled: &Modules,
+    has_upstream: bool,
+    left_out: &mut LeftOut,
+) -> Vec<Value> {
+    let mut routes = Vec::new();
+    let mut modules = Vec::new();
+    let mut plugins = Vec::new();
+    for (name, (path, _)) in found {
+        let Some(module) = compiled.get(name) else {
+            continue;
+        };
+        let is_handler = module.exports().contains(HookSet::REQUEST_HANDLER);
+        let paths = [format!("/{name}/**")];
+        let entry = format!("module/{name}");
+        // In a library, `authenticate` is an ordinary function.
+        if !module.is_plugin_by_default() || is_imported(found, name) {
+            if is_handler {
+                routes.push(json!({"name": name, "paths": paths, "modules": [name]}));
+            } else {
+                modules.push(name);
+            }
+        } else if let Err(error) = module.plugin(json!({})) {
+            let reason = format!(
+                "{error}: list `{entry}` with its `config` in a route's `plugins` in dgate.yaml"
+            );
+            left_out.insert(path.clone(), reason);
+        } else if is_handler {
+            let service = has_upstream.then_some(UPSTREAM);
+            routes.push(
+                json!({"name": name, "paths": paths, "service": service, "plugins": [entry]}),
+            );
+        } else if has_upstream {
+            plugins.push(entry);
+        } else {
+            let reason = "this plugin runs in front of a service: add --upstream URL";
+            left_out.insert(path.clone(), reason.to_owned());
+        }
+    }
+    if has_upstream {
+        routes.push(json!({"name": UPSTREAM, "paths": ["/**"], "service": UPSTREAM, "plugins": plugins, "modules": modules}));
+    }
+    routes
+}
+
+fn is_imported(found: &ModuleFiles, name: &str) -> bool {
+    let all = found.values().map(|(_, module)| module);
+    with_imports(found, all.filter(|module| module.name != name)).contains(name)
 }

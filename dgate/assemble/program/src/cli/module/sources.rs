@@ -186,6 +186,12 @@ pub(super) fn serving(
     files: &Files,
 ) -> Result<Gateway, StartError> {
     let gateway = builder.build_now()?;
+    apply(&gateway, bundle, files)?;
+    Ok(gateway)
+}
+
+/// Replaces the resources of a gateway from [`serving`].
+pub(super) fn apply(gateway: &Gateway, bundle: &Value, files: &Files) -> Result<(), StartError> {
     let declared = DeclaredBundle {
         bundle: &Node::from_json(bundle),
         files,
@@ -194,5 +200,5 @@ pub(super) fn serving(
     };
     let applied = apply_bundle(gateway.control(), &declared);
     applied.map_err(|error| relocate(error, declared.bundle, files))?;
-    Ok(gateway)
+    Ok(())
 }

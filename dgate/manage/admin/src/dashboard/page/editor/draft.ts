@@ -34,6 +34,8 @@ export interface Checked {
   parsed?: unknown;
   /** The plugins of a valid route, in the order in which they run. */
   plugins?: { name: string; origin: string; runs: boolean; moved?: string }[];
+  /** The JSON Schema of `config`, for a valid module that can run as a plugin. */
+  config_schema?: object;
 }
 
 /** What a view says about the resource that it edits. */

@@ -6,7 +6,7 @@ import { moduleOf } from "../format.ts";
 import { href } from "../router.ts";
 import { field as labelled, select } from "../ui.ts";
 import { control, foreign, object } from "./fields.ts";
-import { PLUGIN_LEADS } from "./leading.ts";
+import { type Leads, PLUGIN_LEADS } from "./leading.ts";
 import { rows } from "./rows.ts";
 import { type Fields, fieldOf, isEmpty, isObject, type Schema, shapesOf } from "./schema.ts";
 import { action, frame, type Slot, summaryOf } from "./slot.ts";
@@ -62,14 +62,17 @@ function settings(entry: Slot, plugins: Plugin[]): HTMLElement {
       entry.set(fields);
     },
   };
+  const body = configFields(slot, schema, PLUGIN_LEADS[name]);
+  return h("div", { class: "rows group" }, h("p", { class: "help" }, summaryOf(schema), credentialsHint(name)), body);
+}
+
+/** The controls for a plugin's `config`. */
+export function configFields(slot: Slot, schema: Schema, leads?: Leads): HTMLElement {
   const shapes = shapesOf(schema, schema);
   const [shape] = shapes;
   const hasFields = shapes.length === 1 && shape?.properties && isObject(slot.get() ?? {});
   const isOpen = !shapes.every(({ type }) => type === "object");
-  const body = hasFields
-    ? object(slot, shape, PLUGIN_LEADS[name])
-    : control(slot, isOpen ? { type: "object" } : schema);
-  return h("div", { class: "rows group" }, h("p", { class: "help" }, summaryOf(schema), credentialsHint(name)), body);
+  return hasFields ? object(slot, shape, leads) : control(slot, isOpen ? { type: "object" } : schema);
 }
 
 /** A program can have plugins of its own, and can lack built-in ones. */

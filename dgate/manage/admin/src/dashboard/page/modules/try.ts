@@ -7,6 +7,7 @@ import type { Draft, Position } from "../editor/draft.ts";
 import { linkTo, pathOf, recall, remember, type Summary } from "../editor/stored.ts";
 import { count, seconds } from "../format.ts";
 import { badge, button, field, panel, problem, select, sentence } from "../ui.ts";
+import type { TrialMode } from "./mode.ts";
 
 interface Entry {
   kind: string;
@@ -18,6 +19,7 @@ interface Entry {
 
 interface Tried {
   route: string | null;
+  mode: "plugin" | "module";
   response: { status: number; headers: string[][]; body: string | null; bytes: number; truncated: boolean } | null;
   error: string | null;
   duration_ms: number;
@@ -56,6 +58,7 @@ export async function sampleRequest(users: Summary[], signal: AbortSignal): Prom
 export function tryPanel(
   draft: Draft,
   editor: Editor,
+  mode: TrialMode,
   sample: { method: string; url: string },
   onthrown: (marks: Mark[]) => void,
 ): HTMLElement {
@@ -84,9 +87,11 @@ export function tryPanel(
         body: body.value,
         network: network.checked,
         scheduled,
+        ...(!scheduled && mode.options),
       };
       const to = path("module", ...checked.key.split("/"), "try");
       const { data } = await request<Tried>("POST", to, { json, signal: draft.view.signal });
+      mode.mark();
       fill(result, outcome(data, checked.key, editor));
       fill(said, data.response ? `Response ${data.response.status}` : "The test run has finished");
       const thrown = data.log.filter(({ kind, source_position }) => kind === "exception" && source_position);
@@ -97,7 +102,9 @@ export function tryPanel(
       });
       if (source === draft.parts.source) onthrown(thrown.map(mark));
     } catch (error) {
-      if (!isAbort(error)) fill(result, problem(error));
+      if (isAbort(error)) return;
+      mode.mark(error);
+      fill(result, problem(error));
     }
   }
 
@@ -122,6 +129,7 @@ export function tryPanel(
       "div",
       { class: "body stack", oninput },
       h("div", { class: "request" }, field("Method", method), field("URL", url), send),
+      mode.element,
       h(
         "details",
         { open: !!(last.headers || last.body) },
@@ -150,7 +158,8 @@ export function tryPanel(
   );
 }
 
-function outcome({ route, response, error, duration_ms, log, log_dropped }: Tried, key: string, editor: Editor): Child {
+function outcome(tried: Tried, key: string, editor: Editor): Child {
+  const { route, mode, response, error, duration_ms, log, log_dropped } = tried;
   const [namespace, name] = key.split("/");
   const status = response?.status ?? 0;
   const tone = error || status >= 500 ? "bad" : status >= 400 ? "warn" : "good";
@@ -169,6 +178,7 @@ function outcome({ route, response, error, duration_ms, log, log_dropped }: Trie
       badge(status || (error ? "Failed" : "Done"), tone),
       h("span", { class: "muted" }, seconds(duration_ms / 1000)),
       response && h("span", { class: "muted" }, `${response.truncated ? "first " : ""}${count(response.bytes)} bytes`),
+      response && h("span", { class: "muted" }, mode === "plugin" ? "as a plugin" : "as a route module"),
       response &&
         (route
           ? h("span", { class: "muted" }, "route ", linkTo({ kind: "route", key: `${namespace}/${route}` }, route))

@@ -10,6 +10,7 @@ import { quoted } from "../editor/yaml.ts";
 import { showList } from "../resources/list.ts";
 import { href, type View } from "../router.ts";
 import { field, heading, prose } from "../ui.ts";
+import { TrialMode } from "./mode.ts";
 import { sampleRequest, tryPanel } from "./try.ts";
 
 const TEMPLATE = `import type { Context } from "dgate";
@@ -72,6 +73,7 @@ export async function show(view: View): Promise<void> {
   const names = { "/name": input("name"), "/namespace": input("namespace") };
   // The name and the source follow the settings in the text that the gateway gets.
   const inSettings = ({ position }: Finding) => !!position && position.line <= settings.input.value.split("\n").length;
+  const trialMode = new TrialMode();
   const draft: Draft = new Draft(view, {
     kind: "module",
     key,
@@ -94,6 +96,7 @@ export async function show(view: View): Promise<void> {
       names["/name"].value = parts.name ?? "";
       names["/namespace"].value = parts.namespace ?? "";
     },
+    showChecked: (checked) => trialMode.showChecked(checked),
     showFindings(all) {
       const ofSettings = all.filter(inSettings);
       settings.mark(ofSettings.map(({ tone, detail, position }) => ({ tone, text: detail, ...position })));
@@ -142,7 +145,7 @@ export async function show(view: View): Promise<void> {
       h(
         "div",
         { class: "stack" },
-        canWrite && tryPanel(draft, source, sample, onthrown),
+        canWrite && tryPanel(draft, source, trialMode, sample, onthrown),
         key &&
           stored && [
             about(stored.resource, references),

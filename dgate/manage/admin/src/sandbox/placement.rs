@@ -1,0 +1,92 @@
+//! Decides whether a trial runs its module as a plugin, and with which configuration.
+
+use crate::call::ApiResult;
+use crate::problem::ApiError;
+use dgate_api::messages::TrialMode;
+use dgate_js::JsModule;
+use dgate_model::resource::{Kind, Module, Spec, State};
+use serde_json::{Value as Json, json};
+use std::collections::BTreeSet;
+
+/// The caller's choices. A `config` comes with the mode `plugin`.
+pub(crate) struct ModeOptions {
+    pub(crate) mode: Option<TrialMode>,
+    pub(crate) config: Option<Json>,
+}
+
+/// Where a module runs in a route's stack. A route can list it in both ways.
+#[derive(Clone)]
+pub(super) struct Placement {
+    /// The `config` of each plugin entry, outermost first. Secrets stay references.
+    pub(super) configs: Vec<Json>,
+    pub(super) is_in_modules: bool,
+}
+
+impl Placement {
+    pub(super) fn mode(&self) -> TrialMode {
+        if self.configs.is_empty() {
+            TrialMode::Module
+        } else {
+            TrialMode::Plugin
+        }
+    }
+}
+
+impl ModeOptions {
+    /// `listed` is the module's placement on the matching route.
+    ///
+    /// # Errors
+    /// The module cannot run as a plugin, or the configuration does not match its schema.
+    pub(super) fn resolve(
+        self,
+        state: &State,
+        spec: &Module,
+        module: &JsModule,
+        listed: Option<&Placement>,
+    ) -> ApiResult<Placement> {
+        let is_plugin = match (self.mode, listed) {
+            (Some(mode), _) => mode == TrialMode::Plugin,
+            (None, Some(listed)) => return Ok(listed.clone()),
+            (None, None) => {
+                module.is_plugin_by_default() && !is_in_modules_of_any_route(state, spec)
+            }
+        };
+        let configs = match (self.config, listed) {
+            _ if !is_plugin => Vec::new(),
+            (None, Some(listed)) if !listed.configs.is_empty() => listed.configs.clone(),
+            (config, _) => vec![validated(module, &config.unwrap_or_else(|| json!({})))?],
+        };
+        Ok(Placement {
+            configs,
+            is_in_modules: !is_plugin,
+        })
+    }
+}
+
+fn is_in_modules_of_any_route(state: &State, module: &Module) -> bool {
+    let mut routes = state.of_kind_in(Kind::Route, &module.namespace);
+    routes.any(|(_, stored)| match &stored.spec {
+        Spec::Route(route) => route.modules.contains(&module.name),
+        _ => false,
+    })
+}
+
+fn validated(module: &JsModule, config: &Json) -> ApiResult<Json> {
+    let schema = module
+        .plugin_schema()
+        .map_err(|detail| ApiError::invalid_at("/module/source", detail))?;
+    let config = schema.with_defaults(config);
+    let mut errors = schema.validate(&config, "", &BTreeSet::new());
+    // A trial cannot read secrets, so it cannot validate a value that refers to one.
+    errors.retain(|error| {
+        let text = config.pointer(&error.pointer).and_then(Json::as_str);
+        dgate_ledger::secrets(text.unwrap_or_default())
+            .next()
+            .is_none()
+    });
+    if errors.is_empty() {
+        return Ok(config);
+    }
+    let errors = errors.into_iter().map(|error| error.below("/config"));
+    Err(ApiError::invalid(errors.collect()))
+}
