@@ -40,3 +40,17 @@ test(
   },
   { timeout: "1s" },
 );
+
+test("a declared credential reaches neither the upstream nor the log", async () => {
+  const source = `export const credentials = [{ header: "x-token", hide: true }, { query: "key", hide: true }];
+    export function authenticate(ctx) {
+      console.log(ctx.request.headers.get("x-token"), ctx.url.search, ctx.query.get("key"));
+      return { name: "partner" };
+    }`;
+  const service = upstream();
+  const gw = gateway({ modules: [{ name: "tokens", source }], plugins: ["module/tokens"], service });
+  await gw.fetch("/?key=top%2Fsecret&page=2", { headers: { "x-token": "Token abcdefgh" } });
+  expect(service.requests[0].headers.has("x-token")).toBe(false);
+  expect(new URL(service.requests[0].url).search).toBe("?page=2");
+  expect(gw.logs.map((record) => record.message)).toEqual(["Token <hidden> ?key=<hidden>&page=2 <hidden>"]);
+});

@@ -24,8 +24,9 @@
 //! ```
 
 use crate::consumer::{Consumers, Found};
+use crate::cookie;
 use crate::error::{Error, ErrorKind};
-use crate::exchange::{Exchange, Identity};
+use crate::exchange::{Authentication, Exchange, Identity};
 use http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 use serde_json::{Map, Value};
 use smallvec::SmallVec;
@@ -160,31 +161,23 @@ impl Access {
             };
             return Err(Error::new(ErrorKind::Forbidden).with_detail(detail));
         }
-        // The first recognised consumer stays. An anonymous one stays until a consumer is recognised.
-        if ctx.verified_consumer().is_some() || (!proven && ctx.identity().is_some()) {
-            if proven {
-                ctx.add_further_identity(identity);
-            }
-            return Ok(());
-        }
-        let Some((name, groups)) = header_values(&identity) else {
-            let name = &identity.name;
-            let cause =
-                format!("the name or the groups of consumer `{name}` are not valid in a header");
-            return Err(Error::new(ErrorKind::Internal).with_cause(cause));
+        let authentication = Authentication {
+            identity: Some(identity),
+            is_anonymous: !proven,
+            credential_id: credential,
+            ..Authentication::default()
         };
-        drop_all(headers, claims_identity);
-        headers.insert(X_CONSUMER_USERNAME, name.clone());
-        if let Some(groups) = groups {
-            headers.insert(X_CONSUMER_GROUPS, groups.clone());
+        // The first authenticated consumer takes precedence, and replaces an anonymous one.
+        let earlier = ctx.primary_authentication();
+        let kept = earlier.filter(|earlier| !earlier.is_anonymous || !proven);
+        match kept {
+            None => set_identity_headers(&authentication, headers)?,
+            Some(_) if headers.contains_key(X_CONSUMER_USERNAME) => {}
+            // An application may have set an identity that is not valid in a header.
+            Some(kept) => drop(set_identity_headers(kept, headers)),
         }
-        if let Some(credential) = credential {
-            headers.insert(X_CREDENTIAL_IDENTIFIER, credential);
-        }
-        if proven {
-            ctx.set_identity(identity);
-        } else {
-            ctx.set_anonymous_consumer(identity);
+        if proven || kept.is_none() {
+            ctx.record_authentication(authentication);
         }
         Ok(())
     }
@@ -196,6 +189,31 @@ impl Access {
             Error::new(ErrorKind::Internal).with_cause(cause)
         })
     }
+}
+
+/// Replaces all identity headers with those of the authentication's consumer.
+pub(crate) fn set_identity_headers(
+    authentication: &Authentication,
+    headers: &mut HeaderMap,
+) -> Result<(), Error> {
+    let Some(identity) = &authentication.identity else {
+        return Ok(());
+    };
+    let Some((name, groups)) = header_values(identity) else {
+        let name = &identity.name;
+        let cause =
+            format!("the name or the groups of consumer `{name}` are not valid in a header");
+        return Err(Error::new(ErrorKind::Internal).with_cause(cause));
+    };
+    drop_all(headers, claims_identity);
+    headers.insert(X_CONSUMER_USERNAME, name.clone());
+    if let Some(groups) = groups {
+        headers.insert(X_CONSUMER_GROUPS, groups.clone());
+    }
+    if let Some(credential_id) = &authentication.credential_id {
+        headers.insert(X_CREDENTIAL_IDENTIFIER, credential_id.clone());
+    }
+    Ok(())
 }
 
 /// The name and the groups of a consumer as header values. `None` if they are not valid in a header.
@@ -247,41 +265,121 @@ pub fn omits_claim(claims: &Map<String, Value>, name: &str) -> bool {
     is_distributed || name == "groups" && claims.contains_key("hasgroups")
 }
 
+/// The credential headers that plugins have removed. A call has its own list. The client request has
+/// another one, with the headers that were removed in the calls of request handlers.
+#[derive(Clone, Default)]
+struct HiddenHeaders(SmallVec<[(HeaderName, HeaderValue); 1]>);
+
+/// Like [`HiddenHeaders`], for single cookies in the form `name=value`.
+#[derive(Clone, Default)]
+struct HiddenCookies(SmallVec<[HeaderValue; 1]>);
+
+/// A call's URI before a plugin removed credentials from it.
+struct UriWithCredentials(Uri);
+
 /// Returns the values that the client sent in a credentials header, even if an outer plugin has
 /// removed the header.
 pub fn shown(ctx: &Exchange, headers: &HeaderMap, name: &HeaderName) -> SmallVec<[HeaderValue; 1]> {
-    let hidden = ctx.hidden_credentials();
-    let of_name = hidden.headers.iter().filter(|(hidden, _)| hidden == name);
-    let shown: SmallVec<_> = of_name.map(|(_, value)| value.clone()).collect();
+    let locals = ctx.locals();
+    let hidden = locals.get::<HiddenHeaders>().map_or(&[][..], |all| &all.0);
+    let of_name = hidden.iter().filter(|(hidden, _)| hidden == name);
+    let mut shown: SmallVec<[HeaderValue; 1]> = of_name.map(|(_, value)| value.clone()).collect();
     if shown.is_empty() {
-        headers.get_all(name).iter().cloned().collect()
-    } else {
-        shown
+        shown.extend(headers.get_all(name).iter().cloned());
     }
+    if name == header::COOKIE
+        && let Some(HiddenCookies(pairs)) = locals.get()
+    {
+        let restored = || pairs.iter().flat_map(cookie::in_line);
+        let others = shown
+            .iter()
+            .flat_map(cookie::in_line)
+            .filter(|other| restored().all(|hidden| hidden.name != other.name));
+        return cookie::join(others.chain(restored())).into_iter().collect();
+    }
+    shown
 }
 
 /// Removes a credentials header from a request. Inner authentication plugins can still read the
 /// client's original values with [`shown`].
 pub fn hide(ctx: &Exchange, headers: &mut HeaderMap, name: &HeaderName) {
-    let mut hidden = ctx.hidden_credentials();
+    let Ok(header::Entry::Occupied(entry)) = headers.try_entry(name) else {
+        return;
+    };
+    let mut locals = ctx.locals();
+    let HiddenHeaders(hidden) = locals.get_or_insert_default();
     // The client's values are hidden already, so the present ones were set for the upstream.
-    if hidden.headers.iter().any(|(hidden, _)| hidden == name) {
+    if hidden.iter().any(|(hidden, _)| hidden == name) {
         return;
     }
-    if let Ok(header::Entry::Occupied(entry)) = headers.try_entry(name) {
-        let (name, values) = entry.remove_entry_mult();
-        hidden
-            .headers
-            .extend(values.map(|value| (name.clone(), value)));
+    let (name, values) = entry.remove_entry_mult();
+    hidden.extend(values.map(|value| (name.clone(), value)));
+    if ctx.handler_depth() > 0 {
+        let mut request_locals = ctx.request_locals();
+        let HiddenHeaders(in_any_call) = request_locals.get_or_insert_default();
+        in_any_call.retain(|known| !hidden.contains(known));
+        in_any_call.extend(hidden.iter().cloned());
     }
+}
+
+/// Records cookies that the caller has removed, so that [`shown`] still includes them.
+pub(crate) fn record_hidden_cookies(ctx: &Exchange, pairs: &[HeaderValue]) {
+    let record = |HiddenCookies(hidden): &mut HiddenCookies| {
+        hidden.retain(|known| !pairs.contains(known));
+        hidden.extend(pairs.iter().cloned());
+    };
+    record(ctx.locals().get_or_insert_default());
+    if ctx.handler_depth() > 0 {
+        record(ctx.request_locals().get_or_insert_default());
+    }
+}
+
+fn remove_cookies(headers: &mut HeaderMap, pairs: &[HeaderValue]) {
+    let is_listed = |raw: &[u8]| pairs.iter().any(|pair| pair.as_bytes() == raw);
+    if !cookie::in_headers(headers).any(|cookie| is_listed(cookie.raw)) {
+        return;
+    }
+    let others = cookie::join(cookie::in_headers(headers).filter(|cookie| !is_listed(cookie.raw)));
+    match others {
+        Some(line) => headers.insert(header::COOKIE, line),
+        None => headers.remove(header::COOKIE),
+    };
 }
 
 /// Removes the credentials that an authentication plugin hid from another copy of the client's
 /// request.
 #[doc(hidden)]
 pub fn hide_again(ctx: &Exchange, headers: &mut HeaderMap) {
-    for (name, hidden) in &ctx.hidden_credentials().headers {
-        retain_values(headers, name, |value| value != hidden);
+    if let Some(HiddenCookies(pairs)) = ctx.locals().get() {
+        remove_cookies(headers, pairs);
+    }
+    if let Some(HiddenHeaders(all)) = ctx.locals().get() {
+        for (name, hidden) in all {
+            retain_values(headers, name, |value| value != hidden);
+        }
+    }
+}
+
+impl Exchange {
+    /// Removes the credentials that plugins hid in a handler's other calls, so that the key for one
+    /// service does not reach the next.
+    pub(crate) fn remove_credentials_of_other_calls(&self, headers: &mut HeaderMap) {
+        let cookies = self.request_locals().get::<HiddenCookies>().cloned();
+        if let Some(HiddenCookies(mut others)) = cookies {
+            if let Some(HiddenCookies(own)) = self.locals().get() {
+                others.retain(|pair| !own.contains(pair));
+            }
+            remove_cookies(headers, &others);
+        }
+        let Some(HiddenHeaders(mut others)) = self.request_locals().get().cloned() else {
+            return;
+        };
+        if let Some(HiddenHeaders(own)) = self.locals().get() {
+            others.retain(|credential| !own.contains(credential));
+        }
+        for (name, hidden) in &others {
+            retain_values(headers, name, |value| value != hidden);
+        }
     }
 }
 
@@ -304,7 +402,7 @@ pub fn retain_values(
 
 /// Returns the original request URI if a plugin has removed credentials from it.
 pub fn shown_target(ctx: &Exchange) -> Option<Uri> {
-    ctx.hidden_credentials().target.clone()
+    Some(ctx.locals().get::<UriWithCredentials>()?.0.clone())
 }
 
 /// Returns the path as the client sent it, which is also the form that the upstream receives.
@@ -319,7 +417,9 @@ pub fn shown_path<'a>(ctx: &'a Exchange, path: &'a str) -> &'a str {
 /// still returns the original URI.
 pub fn hide_in_target(ctx: &Exchange, target: &mut Uri, without: Uri) {
     let with = std::mem::replace(target, without);
-    ctx.hidden_credentials().target.get_or_insert(with);
+    if ctx.call_var::<UriWithCredentials>().is_none() {
+        ctx.set_call_var(UriWithCredentials(with));
+    }
 }
 
 /// Creates a 401 error with the given `WWW-Authenticate` challenge.

@@ -45,6 +45,14 @@ impl Names {
         entries.collect::<Result<_, _>>().map(Self)
     }
 
+    /// The names without a wildcard.
+    pub(crate) fn exact(&self) -> impl Iterator<Item = &HeaderName> {
+        self.0
+            .iter()
+            .filter(|entry| !entry.is_prefix)
+            .map(|entry| &entry.name)
+    }
+
     /// Whether the list has a name, in any spelling.
     pub(crate) fn contains(&self, name: &HeaderName) -> bool {
         let is_listed = self.0.iter().any(|entry| {

@@ -55,10 +55,17 @@ pub(crate) fn headers(
         return Err(Error::new(ErrorKind::BadRequest).with_detail(detail).into());
     }
     let mut headers = req.headers().clone();
-    // An earlier plugin may have hidden it from the upstream.
-    if !headers.contains_key(header::AUTHORIZATION) {
-        for value in shown(ctx, req.headers(), &header::AUTHORIZATION) {
-            headers.append(header::AUTHORIZATION, value);
+    // An earlier plugin may have hidden credentials from the upstream.
+    let usual = [header::AUTHORIZATION, header::COOKIE];
+    for name in usual
+        .iter()
+        .chain(allowed.into_iter().flat_map(Names::exact))
+    {
+        if name == header::COOKIE || !headers.contains_key(name) {
+            headers.remove(name);
+            for value in shown(ctx, req.headers(), name) {
+                headers.append(name, value);
+            }
         }
     }
     drop_all(&mut headers, |name| {

@@ -61,6 +61,14 @@ fn declare_part(
         } else {
             None
         };
+        if effect.is_some() && !copies_client_value(name, text) {
+            let behavior = if matches!(fact(name.clone()), Fact::Header(_)) {
+                Behavior::ComputesHeader(name.clone())
+            } else {
+                Behavior::ComputesQuery(name.clone())
+            };
+            setup.declare("", behavior);
+        }
         match effect {
             Some(effect) => setup.changes(fact(name.clone()), Vec::new(), effect),
             None => setup.sets_constant(fact(name.clone()), text, literal),
@@ -133,6 +141,41 @@ fn is_credential(header: &str) -> bool {
     ["authorization", "proxy-authorization", "cookie"]
         .iter()
         .any(|name| header.eq_ignore_ascii_case(name))
+}
+
+/// Whether a template is a single placeholder whose value `require_auth` attributes to the client.
+/// An authentication scheme or a cookie's name may precede the placeholder.
+fn copies_client_value(field: &str, template: &str) -> bool {
+    const NAMES: [&str; 5] = [
+        "client.ip",
+        "request.id",
+        "request.path",
+        "request.query",
+        "request.uri",
+    ];
+    const FAMILIES: [&str; 4] = [
+        "params.",
+        "request.cookie.",
+        "request.header.",
+        "request.query.",
+    ];
+    let mut value = template;
+    if is_credential(field)
+        && let Some((_, rest)) = template.split_once([' ', '='])
+    {
+        value = rest;
+    }
+    let Some(name) = value
+        .strip_prefix('{')
+        .and_then(|rest| rest.strip_suffix('}'))
+    else {
+        return false;
+    };
+    let is_path_parameter = !name.contains('.');
+    let is_from_client = is_path_parameter
+        || NAMES.contains(&name)
+        || FAMILIES.iter().any(|family| name.starts_with(family));
+    is_from_client && !name.contains('{')
 }
 
 /// `None` if a text has no placeholders.

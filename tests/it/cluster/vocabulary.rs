@@ -10,6 +10,7 @@ fn nothing_that_was_released_is_lost_and_new_fields_need_no_list() {
     let new: Vec<_> = current.beyond(&released).collect();
     for term in [
         "module.env.*.hyperdrive",
+        "route.allow_dot_segments",
         "route.modules[].env.*.hyperdrive",
         "service.request_buffer",
         "service.require_auth",

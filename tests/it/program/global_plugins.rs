@@ -182,3 +182,30 @@ async fn patterns_of_other_routers_get_a_warning() {
         assert!(warning.ends_with(meant), "{warning}");
     }
 }
+
+#[tokio::test]
+async fn a_worker_of_the_namespace_runs_before_middleware_that_responds() {
+    let source = "export default { fetch: (request, env, ctx) =>
+        request.headers.has('apikey') ? ctx.next() : new Response('', { status: 401 }) }";
+    let bundle = json!({
+        "namespaces": [{"name": "default", "plugins": ["module/auth"]}],
+        "modules": [{"name": "auth", "source": source}],
+    });
+    let responding =
+        axum::middleware::from_fn(|_: dgate::Request, _: axum::middleware::Next| async {
+            "stored"
+        });
+    let stack = dgate::Pipeline::builder()
+        .layer(dgate::layer::axum(responding))
+        .service(end());
+    let builder = DGate::builder()
+        .loaded(loaded(bundle, json!({})))
+        .global_plugins(true)
+        .route("/report", stack)
+        .route("/users/{id}", get(async |Path(id): Path<String>| id));
+    let gateway = TestGateway::serving(builder);
+    for (path, body) in [("/report", "stored"), ("/users/7", "7")] {
+        assert_eq!(status(&gateway, path).await, 401);
+        assert_eq!(with_key(&gateway, path, KEY).await.text(), body);
+    }
+}

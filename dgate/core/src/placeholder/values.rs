@@ -57,8 +57,8 @@ impl Reads {
         if self == Self::Nothing {
             return;
         }
-        let mut vars = ctx.vars();
-        let known = vars.get::<Arc<Head>>();
+        let mut locals = ctx.locals();
+        let known = locals.get::<Head>();
         if known.is_some_and(|head| self == Self::Target || head.headers.is_some()) {
             return;
         }
@@ -68,7 +68,7 @@ impl Reads {
             host: req.headers().get(header::HOST).cloned(),
             headers: (self == Self::Headers).then(|| req.headers().clone()),
         };
-        vars.insert(Arc::new(head));
+        locals.insert(head);
     }
 
     /// Wraps `inner` in a stack that first copies the required parts of each request.
@@ -82,7 +82,7 @@ impl Reads {
 
 /// Passes the target and the headers, as the client sent them, to `read`. `None` without [`Reads::Headers`].
 pub fn read_sent_head<T>(ctx: &Exchange, read: impl FnOnce(&Uri, &HeaderMap) -> T) -> Option<T> {
-    let head = ctx.vars().get::<Arc<Head>>().cloned()?;
+    let head = ctx.call_var::<Head>()?;
     Some(read(&head.uri, head.headers.as_ref()?))
 }
 
@@ -116,7 +116,7 @@ pub trait Locate: Send + Sync {
 
 /// Sets the source of `{client.country}` and `{client.asn}`.
 pub fn set_locator(ctx: &Exchange, locator: Arc<dyn Locate>) {
-    ctx.vars().insert(locator);
+    ctx.request_locals().insert(locator);
 }
 
 /// The names and raw values of percent-encoded path parameters. During a rollout, this covers both
@@ -126,8 +126,9 @@ struct Spellings(Vec<(String, String)>);
 
 /// Records how the client has written a path parameter. The exchange has only its decoded value.
 pub fn spell_parameter(ctx: &Exchange, name: &str, sent: &str) {
-    let mut vars = ctx.vars();
-    vars.get_or_insert_default::<Spellings>()
+    let mut locals = ctx.locals();
+    locals
+        .get_or_insert_default::<Spellings>()
         .0
         .push((name.to_owned(), sent.to_owned()));
 }
@@ -138,13 +139,13 @@ struct SentTarget(Uri);
 
 /// Records the target for `{request.sent_uri}`, before the router changes it.
 pub fn keep_sent_uri(ctx: &Exchange, uri: &Uri) {
-    ctx.vars().insert(SentTarget(uri.clone()));
+    ctx.locals().insert(SentTarget(uri.clone()));
 }
 
 /// Returns the original request URI if the router has rewritten it.
 pub fn replaced_uri(ctx: &Exchange) -> Option<Uri> {
-    let vars = ctx.vars();
-    vars.get::<SentTarget>().map(|sent| sent.0.clone())
+    let locals = ctx.locals();
+    locals.get::<SentTarget>().map(|sent| sent.0.clone())
 }
 
 /// The values of one exchange.
@@ -158,7 +159,7 @@ impl<'a> Values<'a> {
         let head = if reads == Reads::Nothing {
             None
         } else {
-            ctx.vars().get().cloned()
+            ctx.call_var()
         };
         Self { ctx, head }
     }
@@ -169,7 +170,8 @@ impl<'a> Values<'a> {
             .ctx
             .route()
             .map_or(&[][..], |route| &route.internals.parameters);
-        self.ctx.param(name).is_some() || route_parameters.iter().any(|known| known == name)
+        self.ctx.unchecked_param(name).is_some()
+            || route_parameters.iter().any(|known| known == name)
     }
 
     pub(super) fn has_normalized_path(&self) -> bool {
@@ -182,9 +184,9 @@ impl<'a> Values<'a> {
     pub(super) fn spelling(&self, name: &str) -> Option<Cow<'a, str>> {
         /// A value without a known spelling must not end the path or begin an escape.
         const SPECIAL: &AsciiSet = &CONTROLS.add(b'%').add(b'?').add(b'#');
-        let value = self.ctx.param(name)?;
-        let vars = self.ctx.vars();
-        let mut known = vars.get::<Spellings>().into_iter().flat_map(|all| &all.0);
+        let value = self.ctx.unchecked_param(name)?;
+        let locals = self.ctx.locals();
+        let mut known = locals.get::<Spellings>().into_iter().flat_map(|all| &all.0);
         let spells_value = |(known, sent): &&(String, String)| {
             known == name && percent_decode_str(sent).decode_utf8_lossy() == value
         };
@@ -203,7 +205,7 @@ impl<'a> Values<'a> {
         let ctx = self.ctx;
         let head = self.head.as_deref();
         let owned = |text: String| Some(text.into_bytes().into());
-        let locator = || ctx.vars().get::<Arc<dyn Locate>>().cloned();
+        let locator = || ctx.request_locals().get::<Arc<dyn Locate>>().cloned();
         let text = match name {
             Name::ClientIp => return owned(ctx.client_ip()?.to_string()),
             Name::ClientNode => match ctx.client_ip()? {
@@ -307,7 +309,7 @@ impl<'a> Values<'a> {
             Name::Query => head?.uri.query()?,
             Name::Uri => head?.uri.path_and_query()?.as_str(),
             Name::Consumer => &ctx.identity()?.name,
-            Name::Parameter(name) | Name::Bare(name) => ctx.param(name)?,
+            Name::Parameter(name) | Name::Bare(name) => ctx.unchecked_param(name)?,
         };
         Some(text.as_bytes().into())
     }

@@ -50,4 +50,9 @@ pub enum Behavior {
     /// earlier plugin in the same list [always responds](super::Setup::always_responds), unless that
     /// plugin rejects every request.
     TransformsResponses,
+    /// The plugin sets this header to a value that it computes, instead of copying one that the
+    /// client sent. The gateway warns if `require_auth` may take the value for a credential.
+    ComputesHeader(String),
+    /// Like `ComputesHeader`, for a query parameter.
+    ComputesQuery(String),
 }

@@ -39,6 +39,8 @@ pub enum Fact {
     TokenUsage,
     /// The cost of the tokens used by an LLM response.
     TokenCost,
+    /// One cookie, matched by its exact name. The `Cookie` header includes it.
+    Cookie(String),
 }
 
 impl Fact {
@@ -85,6 +87,7 @@ impl Fact {
                 matches(&own.to_ascii_lowercase(), &other.to_ascii_lowercase())
             }
             (Self::Query(own), Self::Query(other)) => matches(own, other),
+            (Self::Header(own), Self::Cookie(_)) => matches(&own.to_ascii_lowercase(), "cookie"),
             _ => self == other,
         }
     }

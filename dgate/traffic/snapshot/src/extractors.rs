@@ -10,6 +10,7 @@ use axum::Router;
 use axum::extract::{
     ConnectInfo, FromRequestParts, MatchedPath, NestedPath, OriginalUri, RawPathParams,
 };
+use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::{Extractors, Recipient};
 use dgate_core::pipeline::Answer;
 use dgate_core::{Body, BoxError, BoxFuture, Exchange, Pipeline, Request, Response};
@@ -187,11 +188,11 @@ impl RouteExtractors {
         if matches!(owner, Some(MatchOwner::Route(known, _)) if *known == address) {
             return;
         }
-        let Some(mut routed) = self.routed(ctx.params()) else {
+        let Some(mut routed) = self.routed(ctx.unchecked_params()) else {
             return;
         };
         let outer = OuterMatch::from_request(req);
-        if ctx.params().is_empty() {
+        if ctx.unchecked_params().is_empty() {
             // The parameters of an axum application around the gateway stay.
             std::mem::swap(req.extensions_mut(), &mut routed);
         }

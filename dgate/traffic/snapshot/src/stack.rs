@@ -12,7 +12,7 @@ use dgate_core::layer::{BodyLimitLayer, PingLayer, UpstreamPathLayer};
 use dgate_core::pipeline::Answer;
 use dgate_core::plugin::Plugged;
 use dgate_core::{BoxError, BoxFuture, Error, Exchange, Hooks, ModuleLayer, Pipeline};
-use dgate_core::{Request, Response, Upstream};
+use dgate_core::{Flow, HookLayer, HookSet, Next, Request, Response, Upstream};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use tower_layer::Layer;
@@ -142,6 +142,39 @@ pub(super) fn route(
         // the limit.
         _ => Pipeline::of(limit.without_length_check().layer(around(exclusive, stack))),
     }
+}
+
+/// Makes the deferred request handlers that may authenticate run before the stack of a route that
+/// is defined in code, because its middleware may respond. A cache stays at the end of that stack.
+pub(super) fn after_authenticating_handlers(stack: Pipeline) -> Pipeline {
+    /// A `HookLayer` runs those handlers before its own.
+    struct PassOn;
+    impl Hooks for PassOn {
+        fn points(&self) -> HookSet {
+            HookSet::REQUEST_HANDLER
+        }
+
+        fn name(&self) -> &str {
+            "route"
+        }
+
+        fn request_handler_with_next<'s, 'c, 'f>(
+            &'s self,
+            _: &'c Exchange,
+            req: Request,
+            next: Next,
+        ) -> futures_util::future::BoxFuture<'f, Flow<Response>>
+        where
+            's: 'f,
+            'c: 'f,
+            Self: 'f,
+        {
+            Box::pin(async move { Ok(next.run(req).await?) })
+        }
+    }
+    Pipeline::builder()
+        .layer(HookLayer::new(PassOn))
+        .service(stack)
 }
 
 /// Puts plugins around a stack, outermost first.

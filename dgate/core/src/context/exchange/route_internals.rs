@@ -24,6 +24,8 @@ pub struct RouteInternals {
     pub has_allowlist: bool,
     /// Whether the route has `normalize_path`.
     pub normalizes_path: bool,
+    /// Whether the route has `allow_dot_segments`.
+    pub allows_dot_segments: bool,
     /// The route's `trace_sample`, from 0 to 1.
     pub trace_sample: Option<f64>,
     /// The scope of the route's cached responses, if it has a cache.

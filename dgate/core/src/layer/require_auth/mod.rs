@@ -152,11 +152,13 @@ fn log_rejection(ctx: &Exchange, service: Option<&str>) {
     let Some(suppressed) = RATE.admit(namespace.as_deref()) else {
         return;
     };
+    let supplied = ctx.supplied_credential();
     tracing::warn!(
         namespace = namespace.as_deref(),
         route = ctx.route().map(|route| &*route.name),
         service,
-        supplied = ctx.supplied_field().as_deref(),
+        plugin = supplied.map(|credential| credential.plugin.as_str()),
+        supplied = supplied.map(|credential| credential.field.as_str()),
         exchange.id = ctx.id(),
         trace_id = ctx.trace_id(),
         suppressed = (suppressed > 0).then_some(suppressed),

@@ -37,6 +37,7 @@ pub(super) fn path(
     let rest = call
         .ctx
         .forwarded_path(uri.path(), call.stripped_bytes, base);
+    call.ctx.reject_unchecked_path(rest)?;
     join_target(uri, rest, base, target.last_slash(), rules.keep_query)
         .map_err(|error| Error::new(ErrorKind::Internal).with_cause(error.to_string()))
 }
@@ -71,8 +72,7 @@ pub(super) fn outgoing(
             header::AUTHORIZATION => has_login |= is_login(value),
             // This gateway never asks clients for these credentials, so an upstream did.
             header::PROXY_AUTHORIZATION if is_login(value) => has_login = true,
-            header::PROXY_AUTHORIZATION if ctx.vars().get::<PassProxyAuthorization>().is_some() => {
-            }
+            header::PROXY_AUTHORIZATION if has_mark::<PassProxyAuthorization>(ctx) => {}
             header::EXPECT if crate::content::signs_expect(&headers) => {}
             // The listener has already handled `Expect`.
             header::EXPECT | header::TRANSFER_ENCODING | header::PROXY_AUTHORIZATION => {
@@ -145,8 +145,12 @@ fn may_upgrade(ctx: &Exchange) -> bool {
     if ctx.wants_upgrade() {
         return true;
     }
-    let vars = ctx.vars();
-    vars.get::<SwitchedConnection>().is_some() || vars.get::<UnaskedUpgrade>().is_some()
+    has_mark::<SwitchedConnection>(ctx) || has_mark::<UnaskedUpgrade>(ctx)
+}
+
+/// Whether a plugin has set the mark for this call, or for the whole client request.
+fn has_mark<T: Send + Sync + 'static>(ctx: &Exchange) -> bool {
+    ctx.call_var::<T>().is_some() || ctx.vars().get::<T>().is_some()
 }
 
 /// Sets `X-Forwarded-Prefix` to the stripped prefix, appended to any prefix from a trusted proxy. A

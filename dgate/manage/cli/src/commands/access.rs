@@ -215,12 +215,14 @@ fn with_checks(item: &AccessItem) -> String {
     format!("{}: {}", item.access, checks.join(", "))
 }
 
-/// The upstream paths that `require_auth` closes on a route that is otherwise open.
+/// The request paths that `require_auth` closes on a route that is otherwise open.
 fn except(item: &AccessItem) -> String {
-    if item.require_auth.is_empty() || !matches!(item.access.as_str(), "everyone" | "code") {
+    // Gateways before 3.4 report only the upstream's paths.
+    let paths = item.protected_paths.as_ref().unwrap_or(&item.require_auth);
+    if paths.is_empty() || !matches!(item.access.as_str(), "everyone" | "code") {
         return String::new();
     }
-    format!(", except {}", first_of(&item.require_auth))
+    format!(", except {}", first_of(paths))
 }
 
 fn check(check: &AccessCheck) -> String {

@@ -13,6 +13,7 @@ use crate::engine::call::Call;
 use crate::engine::operation::{rejected, throw_dom};
 use crate::engine::raw::native::{NativeCall, Returned};
 use crate::engine::vm::{Vm, vm};
+use dgate_core::internal::ExchangeInternals;
 use rquickjs::class::Trace;
 use rquickjs::function::{Opt, This};
 use rquickjs::object::{Accessor, Property};
@@ -321,6 +322,7 @@ impl<'js> Context<'js> {
         if let Some(url) = &self.accessed().url {
             return Ok(url.clone());
         }
+        self.call().note_path_read();
         let href = self.href()?;
         let vm = vm(&ctx)?;
         let glue = vm.glue()?;
@@ -357,7 +359,8 @@ impl<'js> Context<'js> {
             return Ok(params.clone());
         }
         let object = Object::new(ctx)?;
-        for (name, value) in self.call().exchange().params() {
+        self.call().note_path_read();
+        for (name, value) in self.call().exchange().unchecked_params() {
             object.set(name.as_str(), value.as_str())?;
         }
         let params = object.into_value();

@@ -15,6 +15,7 @@ mod links;
 mod loads;
 mod old;
 mod own_names;
+mod plugin_warnings;
 pub(crate) mod private;
 pub(crate) mod releases;
 mod sent_request;
@@ -268,6 +269,7 @@ impl Engine {
             top_level: top_level::collect(members).into(),
             memory: memory.unwrap_or(usize::MAX),
             config_schemas: OnceLock::new(),
+            credentials: OnceLock::new(),
             test: None,
             natives: None,
             isolated: self
@@ -473,16 +475,6 @@ impl Modules {
             && self.0.warnings.iter().all(|warning| warning.module != name)
     }
 
-    /// An export of a module whose name resembles `authenticate`.
-    #[doc(hidden)]
-    pub fn misspelled_authenticate(&self, module: &str) -> Option<String> {
-        let mut exports = self.0.prepared.get(module)?.transpiled.exports.iter();
-        let similar = exports.find(|export| {
-            strsim::damerau_levenshtein(&export.name, Hook::Authenticate.name()) <= 3
-        })?;
-        Some(similar.name.clone())
-    }
-
     /// What to do about a module that exports no hook.
     #[doc(hidden)]
     pub fn hook_hint(&self, name: &str) -> String {
@@ -585,6 +577,7 @@ pub(super) fn test(modules: &[Module], memory: usize) -> Result<Code, Vec<Fault>
         top_level: Arc::default(),
         memory,
         config_schemas: OnceLock::new(),
+        credentials: OnceLock::new(),
         test: test.map(engine_name),
         natives: None,
         isolated: None,

@@ -39,6 +39,14 @@ enum Kind {
 
 /// The own names of a member of a group. The modules that it imports may get its `ctx`, so their code counts too.
 pub(super) fn for_module(member: &Prepared, group: &[Arc<Prepared>]) -> OwnNames {
+    find(&with_imports(member, group))
+}
+
+/// A module and the members of `group` that it imports, directly or indirectly.
+pub(super) fn with_imports<'a>(
+    member: &'a Prepared,
+    group: &'a [Arc<Prepared>],
+) -> Vec<&'a Prepared> {
     let mut reached = vec![member];
     let mut next = 0;
     while let Some(&importer) = reached.get(next) {
@@ -53,7 +61,7 @@ pub(super) fn for_module(member: &Prepared, group: &[Arc<Prepared>]) -> OwnNames
             }
         }
     }
-    find(&reached)
+    reached
 }
 
 fn find(modules: &[&Prepared]) -> OwnNames {

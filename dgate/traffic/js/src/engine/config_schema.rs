@@ -14,25 +14,23 @@ const MAX_DEPTH: usize = 32;
 
 /// An export with the name `configSchema`. It is compiled on first use, because it means nothing in a route's `modules`.
 pub(crate) struct ExportedSchema {
-    /// `None` if the value cannot be serialized.
-    text: Option<String>,
+    /// `null` if the value cannot be serialized.
+    json: Json,
     compiled: OnceLock<Result<ConfigSchema, String>>,
 }
 
 impl ExportedSchema {
-    pub(crate) fn new(text: Option<String>) -> Self {
+    pub(crate) fn new(json: Json) -> Self {
         Self {
-            text,
+            json,
             compiled: OnceLock::new(),
         }
     }
 
     /// The compiled schema, or the reason why it is invalid.
     pub(crate) fn compiled(&self) -> &Result<ConfigSchema, String> {
-        self.compiled.get_or_init(|| {
-            let text = self.text.as_deref().unwrap_or_default();
-            ConfigSchema::compile(serde_json::from_str(text).unwrap_or_default())
-        })
+        self.compiled
+            .get_or_init(|| ConfigSchema::compile(self.json.clone()))
     }
 }
 

@@ -13,6 +13,7 @@ use super::sockets::Sockets;
 use super::trace::SourceMaps;
 use super::warnings::Warnings;
 use dgate_core::internal::ExchangeInternals;
+use dgate_core::internal::plugin::redact_credentials;
 use dgate_core::internal::timeline::Exception;
 use dgate_core::log_limit::LogRateLimit;
 use dgate_core::{Exchange, Target};
@@ -156,8 +157,8 @@ impl ModuleInfo {
     }
 
     /// An exception as the cause of an error. It gets into traces, so it hides what the module's log lines hide.
-    pub(crate) fn exception(&self, thrown: &Thrown) -> Exception {
-        let hide = |text: &str| self.env.redact(text).into_owned();
+    pub(crate) fn exception(&self, exchange: &Exchange, thrown: &Thrown) -> Exception {
+        let hide = |text: &str| redact_credentials(exchange, self.env.redact(text)).into_owned();
         let stack = self.maps.stack(&thrown.stack) + &thrown.causes;
         Exception {
             name: hide(&thrown.name),
@@ -209,7 +210,7 @@ impl ModuleInfo {
     }
 
     fn write(&self, exchange: &Exchange, level: &str, text: &str, cause: Cause) {
-        let text = &*self.env.redact(text);
+        let text = &*redact_credentials(exchange, self.env.redact(text));
         if let Some(host_environment) = &self.services.host_environment {
             host_environment.log(LogRecord {
                 level: LogRecord::level_of(level),
@@ -264,9 +265,7 @@ impl ModuleInfo {
     ) {
         let text = match failure {
             Failure::Limit(limit) => {
-                if let Some(observer) = exchange.observer() {
-                    observer.module_limit();
-                }
+                exchange.notify_observers(|observer| observer.module_limit());
                 if !exchange.is_shadow() {
                     self.metrics.exceeded(*limit);
                 }

@@ -4,6 +4,7 @@
 //! stays free in modules that do not run as plugins.
 
 use super::glue::Glue;
+use dgate_core::internal::plugin::DeclaredCredential;
 use rquickjs::{JsLifetime, Object, Result};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -17,6 +18,8 @@ pub(crate) struct PluginEntry {
     pub(crate) config: String,
     /// Whether the module exports `authenticate`.
     pub(crate) authenticates: bool,
+    /// Where `authenticate` reads the credential, if the module declares that.
+    pub(crate) credentials: Vec<DeclaredCredential>,
 }
 
 /// The prototypes of `ctx` in one engine, by the address of their entry.

@@ -184,6 +184,7 @@ impl<'a> Change<'a> {
         for route in self.touched_entrances(Some(self.new)) {
             let before = self.old_entrance(route.name());
             require_auth::find_locked_out(&route, before.as_ref(), findings);
+            require_auth::find_stripped_prefixes(&route, findings);
             for part in route.skipped_parts() {
                 findings.note(route.key(), not_analyzed(&route, &part));
             }

@@ -1,5 +1,6 @@
 //! The table of who can use each route and stream, for the Admin API and for explanations.
 
+use super::require_auth::protected_client_paths;
 use super::streams;
 use super::version::Version;
 use crate::order::{Check, Level};
@@ -165,6 +166,10 @@ impl<'a> Listed<'a> {
         AccessItem {
             hosts: fields.hosts,
             paths: route.info.paths.clone(),
+            protected_paths: entrance
+                .as_ref()
+                .filter(|_| !prefixes.is_empty())
+                .map(protected_client_paths),
             require_auth: prefixes.into_iter().cloned().collect(),
             not_analyzed: entrance
                 .map(|route| route.not_analyzed())

@@ -65,6 +65,7 @@ impl Snapshot {
             require_auth::find_aliases(self, routes(), &mut findings);
             for route in routes() {
                 require_auth::find_locked_out(&route, None, &mut findings);
+                require_auth::find_stripped_prefixes(&route, &mut findings);
             }
             findings.finish()
         })

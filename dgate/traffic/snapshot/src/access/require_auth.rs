@@ -3,6 +3,7 @@
 
 use super::entrance::Entrance;
 use super::findings::{Finding, Findings, name_from};
+use super::rewrites::Rewrite;
 use super::samples::PathSamples;
 use super::version::{Probe, Version};
 use crate::Snapshot;
@@ -10,7 +11,7 @@ use crate::destination::{Address, Destination};
 use dgate_core::Upstream;
 use dgate_model::problem::Opening;
 use dgate_model::resource::Key;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// Whether two snapshots have the same services with the setting.
 pub(super) fn is_unchanged(old: &Snapshot, new: &Snapshot) -> bool {
@@ -242,4 +243,71 @@ pub(super) fn find_locked_out(
             findings.note(route.key(), detail);
         }
     }
+}
+
+/// Warns about a prefix that is written as the client's path, although the route strips its start.
+pub(super) fn find_stripped_prefixes(route: &Entrance<'_>, findings: &mut Findings) {
+    if !route.spec.strip_path || route.level.is_protected() {
+        return;
+    }
+    for service in &route.route.destinations {
+        for prefix in service.auth_prefixes() {
+            let Some(rest) = route
+                .route
+                .below_prefix(prefix.trim_end_matches(['*', '/']))
+            else {
+                continue;
+            };
+            let sent = if rest.is_empty() { "/" } else { rest };
+            if service.requires_auth_for(sent) {
+                continue;
+            }
+            let detail = format!(
+                "{}`{prefix}` is public although `require_auth` of service `{}` lists it, because `strip_path` \
+                 forwards it as `{sent}`: list `{sent}`, the path that the upstream receives",
+                route.version.introduction(),
+                service.name()
+            );
+            findings.note(route.key(), detail);
+        }
+    }
+}
+
+/// The prefixes that `require_auth` protects on a route, as clients send them. A prefix is omitted
+/// if the route's rewrite cannot be reversed.
+pub(super) fn protected_client_paths(route: &Entrance<'_>) -> Vec<String> {
+    let is_rewritten = route.spec.strip_path || route.spec.upstream_path.is_some();
+    let mut paths = BTreeSet::new();
+    for service in &route.route.destinations {
+        let prefixes = service.auth_prefixes();
+        if prefixes.is_empty() || !is_rewritten && !service.has_base_path() {
+            paths.extend(prefixes.iter().cloned());
+            continue;
+        }
+        for rewrite in route.rewrites_to(service) {
+            if service.requires_auth_for_url(rewrite.sent.literal_prefix()) {
+                paths.insert(rewrite.received.as_str().to_owned());
+                continue;
+            }
+            for prefix in prefixes {
+                let prefix = prefix.trim_end_matches(['*', '/']);
+                paths.extend(client_path(&rewrite, prefix));
+                paths.extend(client_path(
+                    &rewrite,
+                    &format!("{}{prefix}", rewrite.base_path),
+                ));
+            }
+        }
+    }
+    paths.into_iter().collect()
+}
+
+/// The request path that leads to a prefix on the upstream server, if the route can reach it.
+fn client_path(rewrite: &Rewrite<'_>, prefix: &str) -> Option<String> {
+    let covered = PathSamples::new(&format!("{prefix}/**"))?;
+    let reachable = PathSamples::new(rewrite.sent.as_str())?;
+    if reachable.shared_with(&covered).is_empty() {
+        return None;
+    }
+    rewrite.request_for(prefix)
 }

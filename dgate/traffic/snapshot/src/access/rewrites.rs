@@ -8,9 +8,9 @@ use std::collections::HashMap;
 
 /// What a route does with the requests for one of its paths.
 pub(super) struct Rewrite<'a> {
-    received: &'a Pattern,
+    pub(super) received: &'a Pattern,
     /// The path in the endpoint's URL.
-    base_path: &'a str,
+    pub(super) base_path: &'a str,
     /// The paths that its destination gets, including the base path.
     pub(super) sent: Pattern,
     /// What it removes from the start of a path, and what it adds there. `None` if it builds the path from parameters.

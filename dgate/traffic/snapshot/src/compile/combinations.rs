@@ -2,7 +2,7 @@
 //! compiled again. A plugin gets one warning for all routes of a namespace that have the same problem.
 
 use super::super::order::{
-    Checks, Member, PluginProblem, find_plugin_problems, find_supplied_constants,
+    Checks, Member, PluginProblem, find_plugin_problems, find_supplied_values,
 };
 use super::{Compilation, CompiledRoute, ListedPlugin, Snapshot, Warning, overruled};
 use dgate_core::hook::HookSet;
@@ -98,7 +98,7 @@ impl Compilation<'_> {
         let members = route.order.arrange(&self.members(&key.namespace, &listed));
         let mut problems = find_plugin_problems(&members, self.compiler.has_program_layers);
         if route.info.may_require_auth && !route.info.internals.has_allowlist {
-            problems.extend(find_supplied_constants(&members));
+            problems.extend(find_supplied_values(&members));
         }
         if let Some(Spec::Route(spec)) = self.state.get(key).map(|stored| &stored.spec) {
             problems.extend(overruled::plugin_problems(self.state, spec, &members));

@@ -68,12 +68,15 @@ impl Compilation<'_> {
         revealed: &ConfigWithSecrets,
     ) -> Option<PluginArtifact> {
         use crate::order::Settings;
+        use dgate_core::internal::plugin::DeclaredCredential;
         use dgate_core::plugin::{Fact, Login, Plugged, Setup};
         use dgate_model::resource::masks::{is_mask, marked_fields};
 
         let modules = self.artifacts.modules.get(&owner.namespace)?;
         let module = modules.compiled.get(usage.module()?)?;
-        let misspelling = modules.compiled.misspelled_authenticate(usage.module()?);
+        let misspelling = modules.compiled.unused_authenticate(usage.module()?);
+        let reads_consumer = modules.compiled.modifier_reads_consumer(usage.module()?);
+        let sets_fields = modules.compiled.modifier_sets_fields(usage.module()?);
         let schema = match module.plugin_schema() {
             Ok(schema) => schema,
             Err(detail) => {
@@ -106,24 +109,39 @@ impl Compilation<'_> {
             return None;
         }
         if module.exports_authenticate() {
-            // Like the service behind `forward-auth`, the module may read any part of the request.
-            let mut login = Login::new(vec![Fact::header(http::header::AUTHORIZATION)]);
-            login.is_delegated = true;
+            let declared = module
+                .declared_credentials(&config)
+                .unwrap_or_else(|detail| {
+                    setup.warn("", detail);
+                    None
+                });
+            let login = match declared {
+                Some(credentials) => DeclaredCredential::login(&credentials),
+                None => {
+                    // Like the service behind `forward-auth`, the module may read any part of the request.
+                    let mut login = Login::new(vec![Fact::header(http::header::AUTHORIZATION)]);
+                    login.is_delegated = true;
+                    login
+                }
+            };
             setup.authenticates(login);
             setup.provides(Fact::Consumer);
-        } else if let Some(export) = misspelling {
-            let detail = format!(
-                "it does not authenticate requests, because the export `{export}` is not a function named `authenticate`"
-            );
+        } else if let Some(reason) = misspelling {
+            let detail = format!("it does not authenticate requests, because {reason}");
             setup.warn("", detail);
+        }
+        let mut settings =
+            Settings::for_module(&config, !secret_fields.is_empty(), module.hooks_of_code());
+        if module
+            .hooks_of_code()
+            .contains(dgate_core::HookSet::REQUEST_MODIFIER)
+        {
+            settings.modifier_reads_consumer = reads_consumer;
+            settings.modifier_sets_fields = sets_fields;
         }
         Some(PluginArtifact {
             usage: usage.clone(),
-            settings: Settings::for_module(
-                &config,
-                !secret_fields.is_empty(),
-                module.hooks_of_code(),
-            ),
+            settings,
             plugged: Plugged {
                 hooks: Arc::new(module.with_config(&config)),
                 layer: None,

@@ -50,6 +50,16 @@ pub(super) struct ProgramArtifacts {
     pub(super) notices: Vec<(Warning, String)>,
 }
 
+impl ProgramArtifacts {
+    /// Whether one of the namespace's `module/NAME` entries has a request handler.
+    fn has_module_handler(&self) -> bool {
+        self.plugins.iter().any(|plugin| {
+            plugin.hooks.name().starts_with(PluginUse::MODULE_PREFIX)
+                && plugin.hooks.points().contains(HookSet::REQUEST_HANDLER)
+        })
+    }
+}
+
 impl Compiler {
     /// Adds a route defined in code that bypasses the global plugins. DGate warns about the route
     /// if any global plugins are configured.
@@ -213,7 +223,9 @@ impl Compilation<'_> {
             let entry = self.compiler.registry.get(handler.name);
             let is_cache = entry.is_some_and(|entry| entry.cache_role() == CacheRole::Stores);
             let has_handler = plugin.hooks.points().contains(HookSet::REQUEST_HANDLER);
-            if has_handler && (is_cache || handler.may_authenticate) {
+            let runs_first =
+                handler.may_authenticate && self.artifacts.program.has_module_handler();
+            if has_handler && !runs_first && (is_cache || handler.may_authenticate) {
                 handler.check_route(route.name(), &route.stack, &route.ambiguity_warning);
             }
         }
@@ -337,8 +349,16 @@ impl Compilation<'_> {
 
         let exclusive_plugins = order.exclusive_plugins().to_vec();
         let limit = BodyLimitLayer::of_route(None);
-        let inner = route.stack.clone();
-        let with_plugins = stack::route(&order.steps(), exclusive_plugins.len(), limit, inner);
+        let mut inner = route.stack.clone();
+        if inputs.has_module_handler() {
+            inner = stack::after_authenticating_handlers(inner);
+        }
+        let with_plugins = stack::route(
+            &order.steps(),
+            exclusive_plugins.len(),
+            limit,
+            inner.clone(),
+        );
         let mut outer = self.outer_layers(owners);
         if compares_credentials {
             outer.reads = Reads::Headers;
@@ -347,7 +367,7 @@ impl Compilation<'_> {
         let wants_consumers = order.authenticates() || entries().any(|entry| entry.consumers());
         let compiled = CompiledRoute {
             order,
-            inside_plugins: route.stack.clone(),
+            inside_plugins: inner,
             latest: wants_consumers.then(Arc::default),
             exclusive_plugins,
             ignores_preflights,

@@ -553,6 +553,7 @@ impl Compilation<'_> {
         info.service = service_name;
         info.internals.prefixes = prefixes;
         info.internals.normalizes_path = spec.normalize_path;
+        info.internals.allows_dot_segments = spec.allow_dot_segments;
         info.notes_dropped_parameters =
             may_leave_cache_key(&self.compiler.registry, &running, &lists);
         info.internals.is_candidate = self.live.is_some();

@@ -42,6 +42,10 @@ pub(crate) struct Settings {
     pub(crate) has_secrets: bool,
     /// For a `module/NAME` entry, the hooks that the module exports.
     pub(crate) module_hooks: Option<HookSet>,
+    /// Whether a module's `requestModifier` appears to read `ctx.consumer`. Only for warnings.
+    pub(crate) modifier_reads_consumer: bool,
+    /// Whether a module's `requestModifier` appears to set a header or parameter. Only for warnings.
+    pub(crate) modifier_sets_fields: bool,
 }
 
 impl Settings {
@@ -54,7 +58,7 @@ impl Settings {
         Self {
             digest: hasher.finish(),
             has_secrets,
-            module_hooks: None,
+            ..Self::default()
         }
     }
 
@@ -71,6 +75,7 @@ impl Settings {
             digest: hasher.finish(),
             has_secrets,
             module_hooks: Some(hooks),
+            ..Self::default()
         }
     }
 }
@@ -220,7 +225,16 @@ impl<'a> Member<'a> {
 
     /// Whether it removes a credential from the request. Later logins still find it.
     pub(super) fn hides(&self, fact: &Fact) -> bool {
-        self.login.is_some_and(|login| login.hides_credentials) && self.has_credential(fact)
+        let Some(login) = self.login.filter(|login| login.hides_credentials) else {
+            return false;
+        };
+        login.credentials.iter().any(|credential| {
+            // Hiding one cookie leaves the rest of the header.
+            if matches!(credential, Fact::Cookie(_)) {
+                return credential == fact;
+            }
+            credential.overlaps(fact)
+        })
     }
 
     /// Whether it may set something for the upstream. What a login sets is about the client.

@@ -16,12 +16,12 @@ pub(crate) use hidden_client::{note_credentials, note_intended};
 pub(crate) use late_headers::watch_limited_headers;
 pub(crate) use member::{Listing, Member, Settings};
 pub(crate) use plugin_problems::{PluginProblem, find_plugin_problems};
-pub(crate) use supplied_credentials::find_supplied_constants;
+pub(crate) use supplied_credentials::find_supplied_values;
 
 use constants::{Constant, constants_for};
 use dgate_core::consumer::Consumers;
 use dgate_core::hook::HookSet;
-use dgate_core::internal::hook::{plugin_with_whole_responses, with_late_hooks};
+use dgate_core::internal::hook::plugin_with_whole_responses;
 use dgate_core::plugin::{LoginWatch, Plugged};
 use dgate_core::{Pipeline, Registry};
 use dgate_model::config::PluginUse;
@@ -66,24 +66,19 @@ pub(crate) struct Step<'a> {
 
 impl Layer<Pipeline> for Step<'_> {
     type Service = Pipeline;
-    fn layer(&self, stack: Pipeline) -> Pipeline {
-        self.around(stack, |plugin, inner| plugin.layer(inner))
-    }
-}
 
-impl Step<'_> {
-    fn around(&self, mut stack: Pipeline, add: fn(&Plugged, Pipeline) -> Pipeline) -> Pipeline {
+    fn layer(&self, mut stack: Pipeline) -> Pipeline {
         for watch in &self.watches {
             stack = watch.after.layer(stack);
         }
         stack = if self.is_module {
             plugin_with_whole_responses(
                 self.plugin.hooks.clone(),
-                |inner| add(self.plugin, inner),
+                |inner| self.plugin.layer(inner),
                 stack,
             )
         } else {
-            add(self.plugin, stack)
+            self.plugin.layer(stack)
         };
         for watch in &self.watches {
             stack = watch.before.layer(stack);
@@ -236,16 +231,11 @@ impl Order {
 
     /// Puts the plugins around a service that a handler has chosen.
     pub(crate) fn around_service(&self, service: Pipeline) -> Pipeline {
-        let hooks: Vec<_> = self
-            .plugins
+        let steps = self.steps();
+        steps
             .iter()
-            .map(|plugin| plugin.hooks.clone())
-            .collect();
-        let mut stack = with_late_hooks(&hooks, service);
-        for step in self.steps().iter().rev() {
-            stack = step.around(stack, Plugged::layer_without_late_hooks);
-        }
-        stack
+            .rev()
+            .fold(service, |inner, step| step.layer(inner))
     }
 
     /// Where a moved plugin runs, and why.

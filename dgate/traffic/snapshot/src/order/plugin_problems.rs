@@ -80,7 +80,10 @@ pub(crate) fn find_plugin_problems(
                 .inputs()
                 .find_map(|input| hidden_input(earlier, member, input)),
         );
-        problems.extend(module_before_authentication(running, member));
+        problems.extend(
+            module_before_authentication(running, member)
+                .or_else(|| consumer_read_too_early(running, position)),
+        );
         problems.extend(forgeable_placeholder(running, member));
         let mut inputs = member
             .role
@@ -156,6 +159,20 @@ fn module_before_authentication(
     Some(PluginProblem::new(member, "", &detail))
 }
 
+/// A module whose rule about the consumer never applies, because no plugin has identified one yet.
+fn consumer_read_too_early(running: &[Member<'_>], position: usize) -> Option<PluginProblem> {
+    let member = &running[position];
+    let provider = running.iter().position(|other| other.sets_consumer)?;
+    if !member.settings.modifier_reads_consumer || provider <= position {
+        return None;
+    }
+    let name = running[provider].name();
+    let detail = format!(
+        "`ctx.consumer` is undefined in its `requestModifier`, which runs before `{name}` authenticates the request: use `requestHandler`, or list the module after `{name}`"
+    );
+    Some(PluginProblem::new(member, "", &detail))
+}
+
 /// A credential that an earlier login has removed.
 fn hidden_input(
     earlier: &[Member<'_>],
@@ -169,8 +186,13 @@ fn hidden_input(
     if !last.hides(fact) || !last.requires_login() || input.dependence == Dependence::ReadsShown {
         return None;
     }
+    let setting = if last.is_module() {
+        "hide"
+    } else {
+        "hide_credentials"
+    };
     let detail = format!(
-        "{} never finds the credential, because `{}` has removed it: set `hide_credentials: false` there",
+        "{} never finds the credential, because `{}` has removed it: set `{setting}: false` there",
         subject(input),
         last.name()
     );

@@ -39,6 +39,9 @@ pub struct AccessItem {
     /// The path prefixes for which its services reject unauthenticated requests. `/` stands for all paths.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub require_auth: Vec<String>,
+    /// The paths that `require_auth` protects, as clients send them to this route.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub protected_paths: Option<Vec<String>>,
 }
 
 /// An access control check on a route or stream.

@@ -86,6 +86,10 @@ pub struct Route {
     /// slashes, unnecessary escapes and a bare `?`, and decodes `%2F` to a slash.
     #[serde(default, skip_serializing_if = "is_default")]
     pub normalize_path: bool,
+    /// Forwards a path with `..` segments even if a hook has read the resolved path, instead of responding with 400.
+    /// For object stores whose keys contain `..`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub allow_dot_segments: bool,
     /// Forwards the client's `Host` header to the upstream. Overrides the service's setting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preserve_host: Option<bool>,

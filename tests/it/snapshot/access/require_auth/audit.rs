@@ -116,3 +116,31 @@ async fn a_route_that_cannot_satisfy_it_gets_a_warning() {
         assert_eq!(explain().await["response"]["status"], 403);
     }
 }
+
+#[tokio::test]
+async fn protected_paths_are_those_that_clients_send() {
+    let world = World::new();
+    let stripping = open("way", "/shop/**", json!({"strip_path": true}));
+    let rewriting = open(
+        "way",
+        "/shop/{*rest}",
+        json!({"upstream_path": "/v2/{rest}"}),
+    );
+    for (route, prefix, protected, warns) in [
+        (&stripping, "/admin", Some("/shop/admin"), false),
+        (&stripping, "/shop/admin", Some("/shop/shop/admin"), true),
+        (&rewriting, "/v2/admin/**", Some("/shop/admin"), false),
+        (&rewriting, "/v1/admin", None, false),
+    ] {
+        let bundle = world.requiring(json!([prefix]), json!([route]));
+        let text = world.try_set(bundle).await.text();
+        assert_eq!(text.contains("forwards it as `/admin`"), warns, "{text}");
+        assert_eq!(
+            world.item("way")["protected_paths"],
+            json!(Vec::from_iter(protected))
+        );
+        if let Some(path) = protected {
+            assert_eq!(world.status_of(path).await, 403, "{path}");
+        }
+    }
+}

@@ -29,6 +29,7 @@ use super::raw::promises::address;
 use super::raw::{Memory, MemoryCharge};
 use super::states::States;
 use super::trace::SourceMaps;
+use dgate_core::internal::plugin::redact_credentials;
 use futures_util::future::{AbortHandle, BoxFuture};
 use labels::Labels;
 use outliving::Parked;
@@ -632,7 +633,7 @@ impl<'js> Vm<'js> {
         self.contexts.borrow_mut().remove(id);
     }
 
-    /// Removes the secrets of the engine's namespace from a string.
+    /// Removes the secrets of the engine's namespace, and the request's credentials, from a string.
     pub(crate) fn without_secrets<'t>(&self, text: &'t str) -> Cow<'t, str> {
         // A dry run shows the errors of loading, so a module without secrets must not be able to test guesses with them.
         let mut secrets = self
@@ -642,9 +643,13 @@ impl<'js> Vm<'js> {
         if self.current.borrow().is_none() && secrets.next().is_none() {
             return Cow::Borrowed(text);
         }
-        match self.top_level.first() {
+        let text = match self.top_level.first() {
             Some(module) => module.env.redact(text),
             None => Cow::Borrowed(text),
+        };
+        match &*self.current.borrow() {
+            Some(call) => redact_credentials(&call.exchange(), text),
+            None => text,
         }
     }
 }

@@ -26,7 +26,7 @@ export interface Access {
   to: string[];
   checks: { name: string; origin: string; allow?: string[]; deny?: string[] }[];
   warnings: SideDoor[];
-  require_auth?: string[];
+  protected_paths?: string[];
   not_analyzed?: string[];
 }
 
@@ -70,7 +70,7 @@ function described(doors: SideDoor[], title: (door: SideDoor) => Child): Child {
 
 /** `bypasses` are the side doors of other routes and streams that lead around this one. */
 export function accessPanel(item: Access, bypasses: SideDoor[] = []): HTMLElement {
-  const { access, checks, warnings, require_auth, not_analyzed } = item;
+  const { access, checks, warnings, protected_paths, not_analyzed } = item;
   const items = checks.map(({ name, origin, allow, deny }) => {
     const lists = [allow && `allows ${allow.join(", ")}`, deny && `denies ${deny.join(", ")}`].filter(Boolean);
     return h("li", {}, h("code", {}, name), " ", badge(origin), " ", h("span", { class: "muted" }, lists.join("; ")));
@@ -83,7 +83,7 @@ export function accessPanel(item: Access, bypasses: SideDoor[] = []): HTMLElemen
       { class: "body stack doors" },
       accessLine(access),
       items.length > 0 && h("ol", { "aria-label": "Checks" }, items),
-      require_auth && h("p", {}, `The service requires authentication for ${require_auth.join(", ")}`),
+      protected_paths?.[0] && h("p", {}, `The service requires authentication for ${protected_paths.join(", ")}`),
       not_analyzed && h("p", { class: "muted" }, sentence(`not analyzed: ${not_analyzed.join("; ")}`)),
       described(warnings, ({ around }) => `Bypasses ${around}`),
       described(bypasses, (door) => ["Bypassed through ", link(door)]),

@@ -1,0 +1,258 @@
+//! The state of one pass through a stack.
+//!
+//! Calls form a tree. State moves through it in two directions, and never between siblings:
+//!
+//! - A new call **inherits** what its parent has established itself.
+//! - A call **reports** its results to its ancestors, so that outer hooks and the log can read
+//!   them. It does so immediately, because the client may disconnect before the call returns.
+//!   Reported values are not inherited.
+
+use super::authentication::AuthenticationRecord;
+use super::original_path::OriginalPath;
+use super::rare::RarelySet;
+use super::route::Routing;
+use super::{ClientRequest, Exchange, Fallbacks, Inner, Locals};
+use crate::body::Request;
+use crate::target::Target;
+use parking_lot::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// How many reported routes or authentications a call keeps. They cannot be freed earlier than the
+/// call, and a handler can make any number of calls.
+pub(super) const MAX_REPORTS: usize = 64;
+
+/// A call's position in the tree.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a request with one call needs only one allocation"
+)]
+pub(super) enum Scope {
+    Root(ClientRequest),
+    Child { parent: Exchange },
+}
+
+#[derive(Default)]
+pub(super) struct CallState {
+    pub(super) routing: Routing,
+    pub(super) original_path: OnceLock<Arc<OriginalPath>>,
+    /// See [`Exchange::set_path_checked`].
+    pub(super) is_path_checked: AtomicBool,
+    pub(super) authentication: AuthenticationRecord,
+    pub(super) target: RarelySet<Target>,
+    pub(super) locals: Mutex<Locals>,
+    /// The attempt number that new calls start with.
+    attempt: AtomicU32,
+    /// The number of request handlers whose `Next` has led to this call.
+    handler_depth: u16,
+    /// See [`Exchange::detach_client`].
+    pub(super) is_detached: AtomicBool,
+    pub(super) results: Results,
+}
+
+/// What a call and its descendants have done. A new call starts without results.
+#[derive(Default)]
+pub(super) struct Results {
+    attempt: AtomicU32,
+    /// How often the end of a stack has started deferred request handlers.
+    handler_runs: AtomicU32,
+    has_reached_handler: AtomicBool,
+    has_reached_upstream: AtomicBool,
+    /// Whether a hook has had the chance to select the upstream.
+    pub(super) has_selector: AtomicBool,
+    /// The discriminant of the cache result plus 1, or 0 without a result.
+    pub(super) cache_result: AtomicU8,
+    pub(super) rare: RarelySet<RareResults>,
+}
+
+/// The results that most calls do not have.
+#[derive(Clone, Default)]
+pub(super) struct RareResults {
+    queue_time: Duration,
+    pub(super) fallbacks: Fallbacks,
+    pub(super) chosen_service: Option<Arc<str>>,
+}
+
+impl Exchange {
+    /// Starts another pass through a stack for the same client request, and returns its exchange.
+    /// An exchange in the extensions of `req` is replaced with the new one.
+    ///
+    /// [`Next::run`](crate::Next::run) and the `Service` implementation of a
+    /// [`Pipeline`](crate::Pipeline) do this themselves. Call it only if you pass several requests
+    /// to [`Pipeline::answer`](crate::Pipeline::answer).
+    ///
+    /// | State | Scope |
+    /// | --- | --- |
+    /// | ID, client, start time, log fields, [`vars`](Self::vars), [`state`](Self::state) | shared by all calls |
+    /// | route, parameters, consumer | inherited; the parent also sees what the call establishes, but its other calls do not |
+    /// | selected upstream, [call variables](Self::set_call_var) | inherited; changes stay in the call |
+    ///
+    /// ```
+    /// use dgate_core::{Exchange, Request};
+    ///
+    /// let ctx = Exchange::new(Default::default());
+    /// ctx.new_call(&mut Request::default()).set_verified();
+    /// assert!(ctx.is_verified());
+    /// assert!(!ctx.new_call(&mut Request::default()).is_verified());
+    /// ```
+    pub fn new_call(&self, req: &mut Request) -> Self {
+        self.child(self.handler_depth(), req)
+    }
+
+    /// Starts a call on behalf of a request handler.
+    pub(crate) fn new_handler_call(&self, req: &mut Request) -> Self {
+        self.child(self.handler_depth().saturating_add(1), req)
+    }
+
+    /// Starts a call for a request that arrives from a tower layer, which may send more than one.
+    pub(crate) fn enter_from_layer(req: &mut Request) {
+        if let Some(parent) = Self::of(req).cloned() {
+            parent.new_call(req);
+        }
+    }
+
+    fn child(&self, handler_depth: u16, req: &mut Request) -> Self {
+        self.supersede_last_error();
+        let parent = &self.0.call;
+        let attempt = parent.attempt.load(Relaxed);
+        let child = Self(Arc::new(Inner {
+            call: CallState {
+                routing: Routing::default(),
+                original_path: parent.original_path.clone(),
+                is_path_checked: parent.is_path_checked.load(Relaxed).into(),
+                authentication: parent.authentication.inherit(),
+                target: parent.target.clone(),
+                locals: Mutex::new(self.locals().clone()),
+                attempt: attempt.into(),
+                handler_depth,
+                is_detached: AtomicBool::new(false),
+                results: Results {
+                    attempt: attempt.into(),
+                    ..Results::default()
+                },
+            },
+            scope: Scope::Child {
+                parent: self.clone(),
+            },
+        }));
+        if let Some(attached) = req.extensions_mut().get_mut::<Self>() {
+            attached.clone_from(&child);
+        }
+        child
+    }
+
+    #[inline]
+    pub(super) fn request(&self) -> &ClientRequest {
+        let mut call = self;
+        loop {
+            match &call.0.scope {
+                Scope::Root(request) => return request,
+                Scope::Child { parent } => call = parent,
+            }
+        }
+    }
+
+    /// The client request of a new exchange that has not been cloned yet.
+    pub(super) fn request_mut(&mut self) -> Option<&mut ClientRequest> {
+        match &mut Arc::get_mut(&mut self.0)?.scope {
+            Scope::Root(request) => Some(request),
+            Scope::Child { .. } => None,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn parent(&self) -> Option<&Self> {
+        match &self.0.scope {
+            Scope::Root(_) => None,
+            Scope::Child { parent } => Some(parent),
+        }
+    }
+
+    /// The parent, its parent, and so on.
+    #[inline]
+    pub(super) fn ancestors(&self) -> impl Iterator<Item = &Self> {
+        std::iter::successors(self.parent(), |call| call.parent())
+    }
+
+    /// The outermost call, to which all others report.
+    #[inline]
+    pub(crate) fn root(&self) -> &Self {
+        self.ancestors().last().unwrap_or(self)
+    }
+
+    /// The state of this call, followed by the state of its ancestors.
+    #[inline]
+    pub(super) fn lineage(&self) -> impl Iterator<Item = &CallState> {
+        std::iter::successors(Some(self), |call| call.parent()).map(|call| &call.0.call)
+    }
+
+    /// Updates the results of this call and its ancestors.
+    #[inline]
+    pub(super) fn report(&self, update: impl Fn(&Results)) {
+        for call in self.lineage() {
+            update(&call.results);
+        }
+    }
+
+    pub(super) fn report_rare(&self, update: impl Fn(&mut RareResults)) {
+        self.report(|results| results.rare.update(&update));
+    }
+
+    pub(crate) fn handler_depth(&self) -> u16 {
+        self.0.call.handler_depth
+    }
+
+    /// Returns the number of the current upstream attempt, starting at 0.
+    pub fn attempt(&self) -> u32 {
+        self.0.call.results.attempt.load(Relaxed)
+    }
+
+    /// Sets the number of the current attempt.
+    pub fn set_attempt(&self, attempt: u32) {
+        self.0.call.attempt.store(attempt, Relaxed);
+        self.report(|results| results.attempt.store(attempt, Relaxed));
+    }
+
+    /// Whether the request has passed all request modifiers and reached a request handler or the
+    /// service.
+    pub fn has_reached_handler(&self) -> bool {
+        self.0.call.results.has_reached_handler.load(Relaxed)
+    }
+
+    #[inline]
+    pub(crate) fn set_reached_handler(&self) {
+        self.report(|results| results.has_reached_handler.store(true, Relaxed));
+    }
+
+    /// Whether an attempt to send the request to an upstream has started.
+    pub fn has_reached_upstream(&self) -> bool {
+        self.0.call.results.has_reached_upstream.load(Relaxed)
+    }
+
+    #[inline]
+    pub(crate) fn set_reached_upstream(&self) {
+        self.report(|results| results.has_reached_upstream.store(true, Relaxed));
+    }
+
+    /// How often the end of a stack has started deferred request handlers for this call.
+    pub(crate) fn handler_runs(&self) -> u32 {
+        self.0.call.results.handler_runs.load(Relaxed)
+    }
+
+    pub(crate) fn count_handler_run(&self) {
+        self.report(|results| {
+            results.handler_runs.fetch_add(1, Relaxed);
+        });
+    }
+
+    /// The time that the call has waited for concurrency limits.
+    pub(crate) fn queue_time(&self) -> Duration {
+        let results = self.0.call.results.rare.cloned();
+        results.map_or(Duration::ZERO, |results| results.queue_time)
+    }
+
+    pub(crate) fn add_queue_time(&self, time: Duration) {
+        self.report_rare(|results| results.queue_time += time);
+    }
+}

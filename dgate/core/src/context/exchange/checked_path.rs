@@ -1,0 +1,71 @@
+//! Rejects a path that means one thing to a hook, and may mean another to the upstream.
+//!
+//! Hooks see `/u/bob/../ann` as `/u/ann`. The upstream receives the original, in which frameworks
+//! such as Express find the parameter `bob`.
+
+use super::Exchange;
+use crate::error::{Error, ErrorKind};
+use crate::log_limit::NamespaceRateLimit;
+use percent_encoding::percent_decode_str;
+use std::sync::atomic::Ordering::Relaxed;
+
+const CAUSE: &str = "a hook read the resolved path, but the upstream would receive its `..` segments: \
+    set `normalize_path` or `allow_dot_segments` on the route to forward such paths";
+
+impl Exchange {
+    /// Records that a hook has read the resolved path or its parameters.
+    #[inline]
+    pub(crate) fn set_path_checked(&self) {
+        self.0.call.is_path_checked.store(true, Relaxed);
+    }
+
+    /// Fails if a hook has read the resolved path, and `forwarded` still contains a `..` segment.
+    #[inline]
+    pub(crate) fn reject_unchecked_path(&self, forwarded: &str) -> Result<(), Error> {
+        if !self.0.call.is_path_checked.load(Relaxed) || !has_parent_segment(forwarded) {
+            return Ok(());
+        }
+        if self
+            .route()
+            .is_some_and(|route| route.internals.allows_dot_segments)
+        {
+            return Ok(());
+        }
+        Err(rejection(self))
+    }
+
+    /// Like [`Self::param`], for code that makes no access decision.
+    pub(crate) fn unchecked_param(&self, name: &str) -> Option<&str> {
+        let (_, value) = self
+            .unchecked_params()
+            .iter()
+            .find(|(known, _)| known == name)?;
+        Some(value)
+    }
+}
+
+/// A backslash separates segments too, because `URL` in a module reads it as a slash.
+fn has_parent_segment(path: &str) -> bool {
+    path.split(['/', '\\'])
+        .any(|segment| percent_decode_str(segment).eq(*b".."))
+}
+
+/// Other 400 responses are logged at debug level, but this one may need a setting.
+#[cold]
+fn rejection(ctx: &Exchange) -> Error {
+    static RATE: NamespaceRateLimit<5> = NamespaceRateLimit::new();
+    let namespace = ctx.namespace();
+    if let Some(suppressed) = RATE.admit(namespace.as_deref()) {
+        tracing::warn!(
+            namespace = namespace.as_deref(),
+            route = ctx.route().map(|route| &*route.name),
+            exchange.id = ctx.id(),
+            reason = CAUSE,
+            suppressed = (suppressed > 0).then_some(suppressed),
+            "rejected a path with dot segments"
+        );
+    }
+    Error::new(ErrorKind::BadRequest)
+        .with_detail("the path is ambiguous: send it without `..` segments")
+        .with_cause(CAUSE)
+}

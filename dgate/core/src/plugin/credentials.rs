@@ -1,0 +1,270 @@
+//! The credentials that an authentication module declares.
+//!
+//! A native plugin calls [`shown`] and [`hide`] itself. A module sees
+//! only its request, so the gateway puts hidden credentials back for the duration of the hook.
+
+use super::role::{Fact, Login};
+use crate::authenticate::{hide, hide_in_target, record_hidden_cookies, shown, shown_target};
+use crate::body::Request;
+use crate::error::{Error, ErrorKind};
+use crate::exchange::Exchange;
+use crate::{cookie, query};
+use http::header::COOKIE;
+use http::{HeaderName, HeaderValue, Uri};
+use smallvec::SmallVec;
+use std::borrow::Cow;
+
+/// Shorter values would match ordinary text.
+const MIN_REDACTED_BYTES: usize = 6;
+
+/// Bounds the work per log line, because a client can repeat a parameter.
+const MAX_REDACTED_VALUES: usize = 32;
+
+/// Header values, or the undecoded `name=value` pairs of a query parameter or cookie.
+type RawValues = SmallVec<[HeaderValue; 1]>;
+
+/// Where a client sends a credential.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CredentialLocation {
+    /// A request header.
+    Header(HeaderName),
+    /// A query parameter, by its decoded name.
+    Query(String),
+    /// A cookie.
+    Cookie(String),
+}
+
+/// One item of a module's `credentials` export, with the entry's configuration applied.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeclaredCredential {
+    /// Where the module reads the credential.
+    pub location: CredentialLocation,
+    /// Whether the upstream must not receive the credential.
+    pub hide: bool,
+}
+
+impl DeclaredCredential {
+    /// Describes a plugin with these credentials to the route compiler.
+    pub fn login(all: &[Self]) -> Login {
+        let facts = all.iter().map(|credential| match &credential.location {
+            CredentialLocation::Header(name) => Fact::header(name),
+            CredentialLocation::Query(name) => Fact::query(name),
+            CredentialLocation::Cookie(name) => Fact::Cookie(name.clone()),
+        });
+        let mut login = Login::new(facts.collect());
+        login.hides_credentials = all.iter().all(|credential| credential.hide);
+        login
+    }
+
+    /// Puts the credential back into the request if an earlier plugin has hidden it, and registers
+    /// its value for [`redact_credentials`].
+    ///
+    /// # Errors
+    /// The request target would become too long.
+    pub fn reveal(
+        &self,
+        ctx: &Exchange,
+        req: &mut Request,
+    ) -> Result<RevealedCredential<'_>, Error> {
+        let current = self.location.read(req);
+        let values = self.location.read_including_hidden(ctx, req);
+        let target = req.uri().clone();
+        let mut displaced = None;
+        if values != current {
+            self.location.write(req, &values)?;
+            displaced = Some(current);
+        }
+        for value in &values {
+            self.register_for_redaction(ctx, value);
+        }
+        Ok(RevealedCredential {
+            declared: self,
+            values,
+            displaced,
+            target,
+        })
+    }
+
+    fn register_for_redaction(&self, ctx: &Exchange, raw: &HeaderValue) {
+        let value = RedactedValue {
+            raw: raw.clone(),
+            is_pair: !matches!(self.location, CredentialLocation::Header(_)),
+        };
+        let mut locals = ctx.request_locals();
+        let RedactedValues(known) = locals.get_or_insert_default();
+        if known.len() < MAX_REDACTED_VALUES && !known.contains(&value) {
+            known.push(value);
+        }
+    }
+}
+
+/// A credential that is in the request while a module's `authenticate` runs.
+pub struct RevealedCredential<'a> {
+    declared: &'a DeclaredCredential,
+    values: RawValues,
+    /// What was in the credential's location, if the credential was hidden.
+    displaced: Option<RawValues>,
+    /// The request target before the hook.
+    target: Uri,
+}
+
+impl RevealedCredential<'_> {
+    /// Removes the credential if this plugin or an earlier one hides it. A different value that the
+    /// hook has set is meant for the upstream, and stays.
+    ///
+    /// # Errors
+    /// The request target would become too long.
+    pub fn conceal(mut self, ctx: &Exchange, req: &mut Request) -> Result<(), Error> {
+        let location = &self.declared.location;
+        let hides = self.declared.hide && !self.values.is_empty();
+        if !hides && self.displaced.is_none() {
+            return Ok(());
+        }
+        let mut remaining = location.read(req);
+        // A hook that rebuilds the request may join repeated values or encode them differently.
+        let has_replacement =
+            matches!((&*remaining, &*self.values), ([new], [old]) if !location.is_same(new, old));
+        if !has_replacement {
+            remaining = self.displaced.clone().unwrap_or_default();
+        }
+        if self.displaced.is_none() {
+            match location {
+                CredentialLocation::Header(name) => {
+                    // The hook may have removed or replaced the header.
+                    location.write(req, &self.values)?;
+                    hide(ctx, req.headers_mut(), name);
+                }
+                CredentialLocation::Query(_) => {
+                    hide_in_target(ctx, &mut self.target, req.uri().clone())
+                }
+                CredentialLocation::Cookie(_) => record_hidden_cookies(ctx, &self.values),
+            }
+        }
+        location.write(req, &remaining)
+    }
+}
+
+impl CredentialLocation {
+    fn read(&self, req: &Request) -> RawValues {
+        match self {
+            Self::Header(name) => req.headers().get_all(name).iter().cloned().collect(),
+            Self::Query(name) => parameters_named(req.uri(), name),
+            Self::Cookie(name) => cookies_named(req.headers().get_all(COOKIE), name),
+        }
+    }
+
+    fn read_including_hidden(&self, ctx: &Exchange, req: &Request) -> RawValues {
+        match self {
+            Self::Header(name) => shown(ctx, req.headers(), name),
+            Self::Query(name) => {
+                parameters_named(shown_target(ctx).as_ref().unwrap_or(req.uri()), name)
+            }
+            Self::Cookie(name) => cookies_named(&shown(ctx, req.headers(), &COOKIE), name),
+        }
+    }
+
+    /// Whether `new` still carries the credential `old`.
+    fn is_same(&self, new: &HeaderValue, old: &HeaderValue) -> bool {
+        if !matches!(self, Self::Query(_)) {
+            return new == old;
+        }
+        query::decode(&text(new)) == query::decode(&text(old))
+    }
+
+    /// Replaces the values in this location. Other parameters and cookies keep their spelling.
+    fn write(&self, req: &mut Request, values: &[HeaderValue]) -> Result<(), Error> {
+        match self {
+            Self::Header(name) => {
+                req.headers_mut().remove(name);
+                for value in values {
+                    req.headers_mut().append(name, value.clone());
+                }
+            }
+            Self::Query(name) => {
+                *req.uri_mut() = with_parameters(req.uri(), name, values).map_err(|error| {
+                    Error::new(ErrorKind::BadRequest).with_cause(error.to_string())
+                })?;
+            }
+            Self::Cookie(name) => {
+                let others = cookie::in_headers(req.headers())
+                    .filter(|cookie| cookie.name != name.as_bytes());
+                let line = cookie::join(others.chain(values.iter().flat_map(cookie::in_line)));
+                match line {
+                    Some(line) => req.headers_mut().insert(COOKIE, line),
+                    None => req.headers_mut().remove(COOKIE),
+                };
+            }
+        }
+        Ok(())
+    }
+}
+
+fn text(value: &HeaderValue) -> Cow<'_, str> {
+    String::from_utf8_lossy(value.as_bytes())
+}
+
+fn parameters_named(target: &Uri, name: &str) -> RawValues {
+    query::parameters(target.query().unwrap_or_default())
+        .filter(|parameter| parameter.name() == name)
+        .filter_map(|parameter| HeaderValue::from_bytes(parameter.raw.as_bytes()).ok())
+        .collect()
+}
+
+fn cookies_named<'a>(lines: impl IntoIterator<Item = &'a HeaderValue>, name: &str) -> RawValues {
+    lines
+        .into_iter()
+        .flat_map(cookie::in_line)
+        .filter(|cookie| cookie.name == name.as_bytes())
+        .filter_map(|cookie| HeaderValue::from_bytes(cookie.raw).ok())
+        .collect()
+}
+
+fn with_parameters(target: &Uri, name: &str, pairs: &[HeaderValue]) -> Result<Uri, http::Error> {
+    let current = target
+        .query()
+        .into_iter()
+        .flat_map(query::parameters_with_empty);
+    let all: Vec<_> = current
+        .filter(|parameter| parameter.name() != name)
+        .map(|parameter| Cow::Borrowed(parameter.raw))
+        .chain(pairs.iter().map(text))
+        .collect();
+    let path_and_query = match all.join("&").as_str() {
+        "" => target.path().to_owned(),
+        query => format!("{}?{query}", target.path()),
+    };
+    let mut parts = target.clone().into_parts();
+    parts.path_and_query = Some(path_and_query.parse()?);
+    Ok(Uri::from_parts(parts)?)
+}
+
+/// The declared credentials of a client request.
+#[derive(Clone, Default)]
+struct RedactedValues(SmallVec<[RedactedValue; 1]>);
+
+#[derive(Clone, PartialEq)]
+struct RedactedValue {
+    raw: HeaderValue,
+    /// Whether the secret follows `name=` instead of an optional scheme such as `Bearer`.
+    is_pair: bool,
+}
+
+/// Replaces the values of a request's declared credentials with `<hidden>`.
+pub fn redact_credentials<'t>(ctx: &Exchange, mut message: Cow<'t, str>) -> Cow<'t, str> {
+    let Some(RedactedValues(values)) = ctx.request_locals().get::<RedactedValues>().cloned() else {
+        return message;
+    };
+    for value in &values {
+        let raw = text(&value.raw);
+        let separator = if value.is_pair { '=' } else { ' ' };
+        let secret = raw.split_once(separator).map_or(&*raw, |(_, rest)| rest);
+        let secret = secret.trim_matches([' ', '"']);
+        let decoded = query::decode(secret);
+        for spelling in [secret, &*decoded] {
+            if spelling.len() >= MIN_REDACTED_BYTES && message.contains(spelling) {
+                message = message.replace(spelling, "<hidden>").into();
+            }
+        }
+    }
+    message
+}

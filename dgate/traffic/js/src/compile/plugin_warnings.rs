@@ -1,0 +1,77 @@
+//! Finds likely mistakes in the syntax tree of a module that is listed as a plugin. The results
+//! only cause warnings, because a syntax tree cannot show everything that code does.
+
+use super::own_names::with_imports;
+use super::{Modules, Prepared};
+use crate::engine::code::Hook;
+use dgate_typescript::DefaultExport;
+
+// For inner crates only.
+#[doc(hidden)]
+impl Modules {
+    /// For a module without `authenticate`, explains why a function that resembles it is not called.
+    pub fn unused_authenticate(&self, module: &str) -> Option<String> {
+        let code = &self.0.prepared.get(module)?.transpiled;
+        let mut exported: Vec<_> = code.exports.iter().map(|export| &export.name).collect();
+        if let Some(DefaultExport::Object { properties, .. }) = &code.default_export {
+            exported.extend(properties.iter().map(|property| &property.name));
+        }
+        if let Some(name) = exported.iter().find(|name| resembles_authenticate(name)) {
+            return Some(format!(
+                "the export `{name}` is not a function named `authenticate`"
+            ));
+        }
+        let mut unused = code.functions.iter().filter(|function| !function.is_used);
+        let function = unused.find(|function| resembles_authenticate(&function.name))?;
+        Some(format!(
+            "the function `{}` is not exported: write `export function authenticate`",
+            function.name
+        ))
+    }
+
+    /// Whether the module's `requestModifier` appears to read `ctx.consumer`.
+    pub fn modifier_reads_consumer(&self, module: &str) -> bool {
+        match self.properties_used_by_modifier(module) {
+            Some(used) => used.iter().any(|name| name == "consumer"),
+            None => self.any_code(module, |code| code.accesses("consumer")),
+        }
+    }
+
+    /// Whether the module's `requestModifier` appears to set a header or a query parameter.
+    pub fn modifier_sets_fields(&self, module: &str) -> bool {
+        if let Some(used) = self.properties_used_by_modifier(module)
+            && !used.iter().any(|name| name == "request" || name == "url")
+        {
+            return false;
+        }
+        self.any_code(module, |code| {
+            code.is_v1()
+                || code.accesses("set")
+                || code.accesses("append")
+                || code.uses("Request").next().is_some()
+        })
+    }
+
+    /// The properties of `ctx` that `requestModifier` uses, or `None` if it may use any.
+    fn properties_used_by_modifier(&self, module: &str) -> Option<&[String]> {
+        let mut functions = self.0.prepared.get(module)?.transpiled.functions.iter();
+        let modifier = functions.find(|function| function.name == Hook::RequestModifier.name())?;
+        modifier.first.as_deref()
+    }
+
+    /// Whether `test` holds for a module or for one that it imports.
+    fn any_code(&self, module: &str, test: impl Fn(&Prepared) -> bool) -> bool {
+        let Some(member) = self.0.prepared.get(module) else {
+            return false;
+        };
+        if super::specifiers(&member.transpiled).all(|import| !import.starts_with("./")) {
+            return test(member);
+        }
+        let all: Vec<_> = self.0.prepared.values().cloned().collect();
+        with_imports(member, &all).into_iter().any(test)
+    }
+}
+
+fn resembles_authenticate(name: &str) -> bool {
+    strsim::damerau_levenshtein(&name.to_lowercase(), Hook::Authenticate.name()) <= 3
+}

@@ -1,0 +1,117 @@
+//! Tests of paths with `..` segments on routes whose hooks read the resolved path.
+
+use super::{bundle, start};
+use crate::tables::responds;
+use dgate::hook::RequestModifierLayer;
+use dgate::{DGate, Exchange, Flow, Pipeline, Request, Upstream};
+use dgate_tests::gateway::TestGateway;
+use dgate_tests::upstream::TestUpstream;
+use serde_json::{Value, json};
+
+const READS_PARAMETER: &str = "export function requestModifier(ctx) { ctx.params.id }";
+
+fn users(upstream: &TestUpstream, source: &str) -> Value {
+    let mut resources = bundle(upstream, source, json!(["module/m"]));
+    resources["routes"][0]["paths"] = json!(["/u/{id}/**"]);
+    resources
+}
+
+#[tokio::test]
+async fn only_reading_the_path_before_forwarding_counts() {
+    let upstream = TestUpstream::echo();
+    let gateway = start(json!({}));
+    for (hook, status) in [
+        ("requestModifier(ctx) { ctx.params.id }", 400),
+        ("requestModifier(ctx) { ctx.url.pathname }", 400),
+        ("requestModifier(ctx) { ctx.request.clone().url }", 400),
+        ("fetchUpstream(ctx) { ctx.params.id }", 400),
+        (
+            "fetch(request, env, ctx) { request.url; return ctx.next() }",
+            400,
+        ),
+        (
+            "fetch(request, env, ctx) { return ctx.next(new Request(request)) }",
+            200,
+        ),
+        (
+            "requestModifier(ctx) { ctx.query.get('a'); new Request('http://b/').url }",
+            200,
+        ),
+        ("responseModifier(ctx) { ctx.url; ctx.params }", 200),
+        (
+            "async requestHandler(ctx) { const response = await ctx.next(); ctx.url; return response }",
+            200,
+        ),
+    ] {
+        gateway
+            .apply(users(&upstream, &format!("export default {{ {hook} }}")))
+            .await;
+        let before = upstream.requests().len();
+        responds(&gateway, json!([["GET /u/bob/../ann/x", status, {}, hook]])).await;
+        assert_eq!(upstream.requests().len() > before, status == 200, "{hook}");
+    }
+}
+
+#[tokio::test]
+async fn every_resolved_spelling_is_rejected_without_opening_the_circuit() {
+    let upstream = TestUpstream::echo();
+    let mut resources = users(
+        &upstream,
+        "export function requestModifier(ctx) { ctx.url }",
+    );
+    resources["services"][0]["circuit_breaker"] = json!({"consecutive_failures": 1});
+    let rows = json!([
+        ["GET /u/bob/%2e%2E/ann/x", 400],
+        ["GET /u/bob/.%2e/ann/x", 400],
+        ["GET /u/ann/x/y/..", 400],
+        ["GET /u/ann/x\\..\\y", 400],
+        ["GET /u/ann/./x", 200],
+        ["GET /u/ann/a..b/...?c=/../", 200],
+        ["GET /u/ann/a//https%3A%2F%2Fb", 200],
+    ]);
+    responds(&start(resources), rows).await;
+}
+
+#[tokio::test]
+async fn a_route_can_allow_or_resolve_the_segments() {
+    let upstream = TestUpstream::echo();
+    let gateway = start(json!({}));
+    for (field, path) in [
+        ("allow_dot_segments", "/u/bob/../ann/x"),
+        ("normalize_path", "/u/ann/x"),
+    ] {
+        let mut resources = users(&upstream, READS_PARAMETER);
+        resources["routes"][0][field] = true.into();
+        gateway.apply(resources).await;
+        responds(&gateway, json!([["GET /u/bob/../ann/x", 200]])).await;
+        assert_eq!(upstream.requests().pop().unwrap().path(), path);
+    }
+}
+
+#[tokio::test]
+async fn a_rust_hook_that_reads_a_parameter_counts() {
+    async fn check(ctx: Exchange, req: Request) -> Flow<Request> {
+        if req.headers().contains_key("x-check") {
+            assert_eq!(ctx.param("id"), Some("ann"));
+        }
+        Ok(req)
+    }
+    let upstream = TestUpstream::echo();
+    let stack = Pipeline::builder()
+        .layer(RequestModifierLayer::from_fn(check))
+        .service(
+            Upstream::builder()
+                .endpoint(upstream.url())
+                .build()
+                .unwrap(),
+        );
+    let gateway = TestGateway::serving(DGate::builder().route("/u/{id}/**", stack));
+    responds(
+        &gateway,
+        json!([
+            ["GET /u/bob/../ann/x", 200],
+            ["GET /u/bob/../ann/x\nx-check: 1", 400]
+        ]),
+    )
+    .await;
+}

@@ -1,0 +1,283 @@
+//! Tests of the `credentials` export, and of the warnings about a module's position.
+
+use super::{assert_contains, bundle, plugin, push, start};
+use crate::tables::{responds, send};
+use dgate_tests::upstream::TestUpstream;
+use serde_json::{Value, json};
+
+/// Accepts the token `good-token` in a header, a query parameter or a cookie.
+const CHECK: &str = "export function authenticate({ request: { headers }, query }) {
+  const cookie = /token=([^;]*)/.exec(headers.get('cookie'))?.[1];
+  return [headers.get('x-token'), query.get('token'), cookie].includes('good-token') && { name: 'partner' };
+}\n";
+
+const DECLARED: &str = "const hide = { config: 'hide' };
+export const credentials = [{ header: 'X-Token', hide }, { query: 'token', hide }, { cookie: 'token', hide }];\n";
+
+fn hiding() -> Value {
+    plugin("module/m", json!({"hide": true}))
+}
+
+fn transform(config: Value) -> Value {
+    plugin("request-transform", config)
+}
+
+fn protected(upstream: &TestUpstream, source: &str, plugins: Value) -> Value {
+    let mut resources = bundle(upstream, source, plugins);
+    resources["services"][0]["require_auth"] = true.into();
+    resources
+}
+
+fn declaring(upstream: &TestUpstream, plugins: Value) -> Value {
+    protected(upstream, &[DECLARED, CHECK].concat(), plugins)
+}
+
+#[tokio::test]
+async fn a_hidden_credential_reaches_later_checks_but_not_the_upstream() {
+    let upstream = TestUpstream::echo();
+    let checker = TestUpstream::echo();
+    let forward = plugin(
+        "forward-auth",
+        json!({"address": checker.url(), "request_headers": ["cookie", "x-token"]}),
+    );
+    let gateway = start(declaring(
+        &upstream,
+        json!([hiding(), "module/m", hiding(), forward]),
+    ));
+    for (request, target, cookie) in [
+        ("GET /?\nx-token: good-token", "/?", None),
+        ("GET /?token=good-token", "/", None),
+        (
+            "GET /?a=%7e&t%6fken=good-token&&tokens&token=2",
+            "/?a=%7e&&tokens",
+            None,
+        ),
+        ("GET /\ncookie: token=good-token", "/", None),
+        (
+            "GET /\ncookie: a=1; token=good-token; b=2\nx-token: other",
+            "/",
+            Some("a=1; b=2"),
+        ),
+    ] {
+        responds(&gateway, json!([[request, 200]])).await;
+        let sent = upstream.requests().pop().unwrap();
+        assert_eq!(sent.uri.to_string(), target);
+        assert_eq!(sent.header("cookie"), cookie);
+        assert_eq!(sent.header("x-token"), None);
+    }
+    let checked = checker.requests().pop().unwrap();
+    assert_eq!(checked.header("cookie"), Some("a=1; b=2; token=good-token"));
+    assert_eq!(checked.header("x-token"), Some("other"));
+
+    gateway
+        .apply(declaring(&upstream, json!(["module/m"])))
+        .await;
+    responds(&gateway, json!([["GET /\nx-token: good-token", 200]])).await;
+    assert_eq!(
+        upstream.requests().pop().unwrap().header("x-token"),
+        Some("good-token")
+    );
+}
+
+#[tokio::test]
+async fn the_upstreams_own_token_survives_authentication() {
+    let upstream = TestUpstream::echo();
+    let set = transform(json!({"set": {"headers": {"x-token": "internal"}}}));
+    let mut on_service = declaring(&upstream, json!([hiding()]));
+    on_service["services"][0]["plugins"] = json!([set]);
+    let exchanging = [DECLARED, "export function authenticate(ctx) { ctx.request.headers.set('x-token', 'internal'); return 'ann' }"].concat();
+    let gateway = start(json!({}));
+    for resources in [
+        on_service,
+        declaring(&upstream, json!([hiding(), set, hiding()])),
+        protected(&upstream, &exchanging, json!([hiding()])),
+    ] {
+        gateway.apply(resources).await;
+        responds(&gateway, json!([["GET /\nx-token: good-token", 200]])).await;
+        assert_eq!(
+            upstream.requests().pop().unwrap().header("x-token"),
+            Some("internal")
+        );
+    }
+}
+
+#[tokio::test]
+async fn only_a_supplied_value_in_a_declared_location_fails_require_auth() {
+    let upstream = TestUpstream::echo();
+    let gateway = start(json!({}));
+    for (added, status) in [
+        (json!({"headers": {"x-token": "good-token"}}), 403),
+        (json!({"headers": {"cookie": "token=good-token"}}), 403),
+        (json!({"query": {"token": "good-token"}}), 403),
+        (
+            json!({"headers": {"x-other": "b", "cookie": "a=b"}, "query": {"a": "b"}}),
+            401,
+        ),
+    ] {
+        let plugins = json!([transform(json!({"add": added})), hiding(), "module/m"]);
+        gateway.apply(declaring(&upstream, plugins)).await;
+        responds(
+            &gateway,
+            json!([["GET /", status], ["GET /\nx-token: good-token", 200]]),
+        )
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn a_supplied_key_stays_marked_after_it_is_hidden() {
+    let upstream = TestUpstream::echo();
+    let default_key = transform(json!({"add": {"headers": {"apikey": "key-of-ann-0123456789"}}}));
+    let gateway = start(json!({}));
+    for (declaration, result) in [
+        ("", "ctx.consumer.name"),
+        ("", "({ name: `user-${ctx.consumer.name}` })"),
+        (DECLARED, "ctx.consumer.name"),
+        (DECLARED, "({ name: ctx.consumer.name })"),
+    ] {
+        let source = format!("{declaration}export const authenticate = (ctx) => {result}");
+        gateway
+            .apply(protected(
+                &upstream,
+                &source,
+                json!([default_key, "key-auth", "module/m"]),
+            ))
+            .await;
+        let rows = json!([
+            ["GET /", 403],
+            ["GET /\nx-token: junk", 403],
+            ["GET /\napikey: key-of-ann-0123456789", 200]
+        ]);
+        responds(&gateway, rows).await;
+    }
+}
+
+#[tokio::test]
+async fn an_export_of_another_shape_is_ignored_with_a_warning() {
+    let upstream = TestUpstream::echo();
+    let gateway = start(json!({}));
+    for (export, warning) in [
+        ("{ password: 'hunter22' }", "expected a list"),
+        ("[1n]", "expected a list"),
+        ("['hunter22']", "`credentials[0]`: expected exactly one"),
+        ("[{ header: 'a', hidden: true }]", "expected exactly one"),
+        ("[{ header: 'a b' }]", "`header` must be a valid name"),
+        ("[{ query: 'a', hide: 'yes' }]", "`hide` must be a boolean"),
+        ("[{ header: { config: 'name' } }]", "sets none of its names"),
+        (
+            "[{ header: { config: 'nmae' } }], configSchema = { properties: {} }",
+            "no property `nmae`",
+        ),
+    ] {
+        let source = format!("{CHECK}export const credentials = {export};");
+        let result = gateway
+            .apply(protected(&upstream, &source, json!(["module/m"])))
+            .await;
+        let warnings = result["warnings"].to_string();
+        assert_contains(&warnings, warning);
+        assert!(!warnings.contains("hunter22"));
+        responds(
+            &gateway,
+            json!([["GET /", 401], ["GET /?token=good-token", 200]]),
+        )
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn explain_names_the_configured_locations() {
+    let upstream = TestUpstream::echo();
+    let declaration = "export const credentials = ['header', 'query'].map((kind) => ({ [kind]: { config: kind }, hide: true }));";
+    let entry = plugin("module/m", json!({"header": "X-Token"}));
+    let gateway = start(protected(
+        &upstream,
+        &[CHECK, declaration].concat(),
+        json!([entry]),
+    ));
+    let report = gateway
+        .admin("POST", "/api/v1/explain", Some(json!({"url": "/"})))
+        .await;
+    assert_contains(&report.text(), "from the header `x-token`, and hides it");
+}
+
+#[tokio::test]
+async fn a_write_warns_if_an_earlier_plugin_can_cause_the_403() {
+    let upstream = TestUpstream::echo();
+    let gateway = start(json!({}));
+    let template =
+        |text: &str| transform(json!({"placeholders": true, "set": {"headers": {"x-a": text}}}));
+    let module = || json!("module/early");
+    for (earlier, code, warns, status) in [
+        (template("{request.uri}"), "", false, 200),
+        (template("{request.header.x-twice}"), "", false, 200),
+        (
+            template("https://{request.host}{request.uri}"),
+            "",
+            true,
+            403,
+        ),
+        (module(), "ctx.request.headers.delete('x-a')", false, 200),
+        (module(), "ctx.request.headers.set('x-a', 'b')", true, 403),
+        (
+            module(),
+            "return new Request(ctx.request, { headers: [...ctx.request.headers] })",
+            true,
+            200,
+        ),
+    ] {
+        let mut resources = protected(&upstream, CHECK, json!([earlier, "module/m"]));
+        let source = format!("export function requestModifier(ctx) {{ {code} }}");
+        push(
+            &mut resources["modules"],
+            json!({"name": "early", "source": source}),
+        );
+        let result = gateway.apply(resources).await.to_string();
+        assert_eq!(
+            result.contains("or export `credentials`"),
+            warns,
+            "{earlier} {code}: {result}"
+        );
+        let reply = send(&gateway, "GET /?token=good-token\nx-twice: 1\nx-twice: 2").await;
+        assert_eq!(reply.status, status, "{earlier} {code}");
+    }
+}
+
+#[tokio::test]
+async fn a_write_warns_about_a_check_that_never_applies() {
+    let upstream = TestUpstream::echo();
+    let gateway = start(json!({}));
+    for (source, warning) in [
+        (
+            "export default { authenicate() {}, responseModifier() {} }",
+            Some("`authenicate` is not a function named"),
+        ),
+        (
+            "function authenticate() {} export function responseModifier() {}",
+            Some("is not exported"),
+        ),
+        (
+            "function authenticate() {} export function requestModifier() { authenticate() }",
+            None,
+        ),
+        (
+            "export function requestModifier({ consumer }) { log(consumer) }",
+            Some("`ctx.consumer` is undefined"),
+        ),
+        (
+            "export default { requestModifier(ctx) { log(ctx.consumer) } }",
+            Some("`ctx.consumer` is undefined"),
+        ),
+        (
+            "export function requestModifier() {} export const requestHandler = (ctx) => ctx.consumer",
+            None,
+        ),
+    ] {
+        let mut resources = bundle(&upstream, source, json!(["key-auth"]));
+        resources["namespaces"][0]["plugins"] = json!(["module/m"]);
+        let warnings = gateway.apply(resources).await["warnings"].to_string();
+        match warning {
+            Some(warning) => assert_contains(&warnings, warning),
+            None => assert!(!warnings.contains("module/m"), "{source}: {warnings}"),
+        }
+    }
+}
