@@ -167,6 +167,7 @@ impl CacheableRequest {
         let deviations = (
             ctx.diverting_rollout(),
             ctx.chosen_service(),
+            ctx.target().map(|target| target.to_string()),
             choice.map(|choice| choice.version),
             rewritten_host,
             rewritten_target,
@@ -178,7 +179,7 @@ impl CacheableRequest {
         );
         let origin = match deviations {
             // The usual case needs no hash, which is the largest cost of a hit.
-            (None, None, None, None, None, None, None, false) => route as CacheKey,
+            (None, None, None, None, None, None, None, None, false) => route as CacheKey,
             _ => shared.seed.key((route, deviations)),
         };
         Self {

@@ -64,7 +64,7 @@ pub(crate) fn without_dropped_parameters(ctx: &Exchange, target: &Uri) -> Option
     format!("{}?{}", target.path(), kept.join("&")).parse().ok()
 }
 
-/// The service around all plugins, which puts a [`ClientRequest`] into the exchange.
+/// The service around all plugins, which puts a [`ClientRequest`] into the call.
 pub(crate) struct RecordRequest {
     pub(crate) shared: Arc<Shared>,
     pub(crate) inner: Pipeline,
@@ -77,7 +77,7 @@ impl Answer for RecordRequest {
 
     fn answer_in(&self, ctx: Exchange, req: Request) -> BoxFuture<Result<Response, BoxError>> {
         let client_request = ClientRequest::new(&self.shared, &ctx, &req);
-        ctx.vars().insert(client_request);
+        ctx.set_call_var(client_request);
         self.inner.answer_in(ctx, req)
     }
 }

@@ -13,7 +13,6 @@ use crate::client_request::ClientRequest;
 use crate::lookup::{self, Surroundings};
 use crate::review::Review;
 use crate::verdict::CallResult;
-use dgate_core::exchange::ServiceChoice;
 use dgate_core::{BoxError, BoxFuture, Exchange, Next, Request, Response};
 use std::sync::Arc;
 
@@ -21,16 +20,11 @@ use std::sync::Arc;
 pub(crate) fn answer(
     shared: Arc<Shared>,
     ctx: Exchange,
-    mut client_request: ClientRequest,
+    client_request: ClientRequest,
     caller: Option<Arc<Review>>,
     req: Request,
     next: Next,
 ) -> BoxFuture<Result<Response, BoxError>> {
-    // A hit would skip the logins and limits of the service that a handler has chosen.
-    let choice = req.extensions().get::<ServiceChoice>();
-    if choice.is_some_and(|choice| choice.awaits_plugins) {
-        client_request.sender = None;
-    }
     Box::pin(async move {
         let handlers = Handlers {
             client_request: client_request.clone(),

@@ -91,15 +91,19 @@ impl Plugin for Cache {
     }
 
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
-        if let Some(client_request) = ctx.vars().get_mut::<ClientRequest>() {
+        if let Some(recorded) = ctx.call_var::<ClientRequest>()
+            && recorded.target != *req.uri()
+        {
+            let mut client_request = Arc::unwrap_or_clone(recorded);
             client_request.target = req.uri().clone();
+            ctx.set_call_var(client_request);
         }
         Ok(Guard::Passed)
     }
 
     /// A handler runs after all request modifiers, so no order of plugins lets a stored response bypass authentication.
     async fn request_handler(&self, ctx: &Exchange, req: Request, next: Next) -> Flow<Response> {
-        let client_request = ctx.vars().get::<ClientRequest>().cloned();
+        let client_request = ctx.call_var::<ClientRequest>().map(Arc::unwrap_or_clone);
         let client_request =
             client_request.unwrap_or_else(|| ClientRequest::new(&self.shared, ctx, &req));
         if !client_request.belongs_to(&self.shared) {

@@ -30,6 +30,10 @@ impl CacheableRequest {
 
     /// Whether what has happened since the lookup still allows to store the response.
     pub(crate) fn may_store(&self, status: StatusCode) -> bool {
+        // A layer inside the cache may have selected the upstream.
+        if !self.shared.policy.covers_upstream(&self.ctx) {
+            return false;
+        }
         let has_become_personal = match self.client {
             SenderKind::Anonymous | SenderKind::WithCookies => self.ctx.is_personal(),
             SenderKind::Authenticated => false,

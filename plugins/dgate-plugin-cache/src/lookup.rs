@@ -10,7 +10,7 @@ use crate::flights::{FailedRequest, Failure, FlightRole, FlightWaiter};
 use crate::outage::StaleFallback;
 use crate::vary::CacheKey;
 use dgate_core::content::is_signed;
-use dgate_core::exchange::{CacheResult, MissEnd};
+use dgate_core::exchange::{CacheResult, MissEnd, ServiceChoice};
 use dgate_core::upstream::HoldCookies;
 use dgate_core::{BoxError, Error, ErrorKind, Exchange, Next, Request, Response};
 use http::{HeaderMap, HeaderValue, Uri, header};
@@ -70,7 +70,9 @@ pub(crate) async fn answer(
         .await;
     }
     let directives = Directives::from_headers(req.headers());
-    if directives.no_store {
+    // A hit would skip the authentication and limits of the service that a handler has chosen.
+    let choice = req.extensions().get::<ServiceChoice>();
+    if directives.no_store || choice.is_some_and(|choice| choice.awaits_plugins) {
         return Box::pin(bypass(
             shared,
             ctx,

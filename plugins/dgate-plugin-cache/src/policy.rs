@@ -196,8 +196,7 @@ impl Policy {
         if has_body {
             return None;
         }
-        // The upstream that a hook chooses is not part of the key, unless it follows from the configured headers.
-        if self.vary_headers.is_empty() && ctx.has_fetch_upstream() {
+        if !self.covers_upstream(ctx) {
             return None;
         }
         let was_sent = |name: &HeaderName| !shown(ctx, headers, name).is_empty();
@@ -208,6 +207,12 @@ impl Policy {
             return Some(SenderKind::Authenticated);
         }
         Some(sender)
+    }
+
+    /// Whether the key determines the upstream. If a hook selects the upstream, `vary_headers` must
+    /// list the headers that the hook uses.
+    pub(crate) fn covers_upstream(&self, ctx: &Exchange) -> bool {
+        !self.vary_headers.is_empty() || !ctx.has_fetch_upstream()
     }
 
     /// Whether the configuration says which cookies matter.

@@ -2,6 +2,7 @@
 
 use dgate_core::exchange::CacheResult;
 use dgate_core::metrics::Counter;
+use dgate_core::reply::is_relayed_error;
 use dgate_core::{Exchange, Response, Setup};
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 
@@ -79,7 +80,9 @@ impl Reporter {
     ) -> Response {
         ctx.set_cache_result(result);
         self.0[result as usize].add(1);
-        response.headers_mut().append(CACHE_STATUS, value);
+        if !is_relayed_error(&response) {
+            response.headers_mut().append(CACHE_STATUS, value);
+        }
         response
     }
 }

@@ -27,10 +27,12 @@ pub use config::{CompressConfig, Encoding, Levels};
 use dgate_core::content::{Encodings, is_signed, is_stream};
 use dgate_core::pipeline::{Answer, Inner};
 use dgate_core::plugin::CacheRole;
+use dgate_core::reply::{PROBLEM_JSON, is_early, is_relayed_error};
 use dgate_core::{
     BoxError, BoxFuture, Exchange, FieldError, Flow, Guard, Pipeline, PipelineLayer, Plugin,
     Request, Response, Setup, plugin,
 };
+use http::header::CONTENT_TYPE;
 use rules::Rules;
 use std::sync::Arc;
 use tower_layer::Layer;
@@ -102,14 +104,23 @@ struct Compress {
     inner: Pipeline,
 }
 
-/// The instance that decides about a response: the innermost one.
+/// Tells an instance in an outer call that the innermost one has decided about the response.
 #[derive(Clone)]
+struct Decided;
+
+/// The address of the innermost instance that a call has entered.
 struct Innermost(usize);
 
 fn is_innermost(ctx: &Exchange, rules: &Arc<Rules>) -> bool {
-    ctx.vars()
-        .get::<Innermost>()
+    ctx.call_var::<Innermost>()
         .is_some_and(|innermost| innermost.0 == Arc::as_ptr(rules).addr())
+}
+
+/// Whether the response stands for an error. It stays unchanged, as the error would, unless it has
+/// become an error page.
+fn is_plain_error(response: &Response) -> bool {
+    is_relayed_error(response)
+        || is_early(response) && response.headers().get(CONTENT_TYPE) == Some(&PROBLEM_JSON)
 }
 
 impl Answer for Compress {
@@ -122,19 +133,25 @@ impl Answer for Compress {
         if is_signed(&req) {
             return self.inner.answer_in(ctx, req);
         }
-        ctx.vars().insert(Innermost(Arc::as_ptr(&rules).addr()));
+        let is_nested = ctx.call_var::<Innermost>().is_some();
+        ctx.set_call_var(Innermost(Arc::as_ptr(&rules).addr()));
         Encodings::announce(&ctx, rules.is_enabled());
-        if !rules.is_enabled() {
-            return self.inner.answer_in(ctx, req);
-        }
         let request_info = rules.request_info(&req);
-        if !self.layer.has_guard {
+        if rules.is_enabled() && !self.layer.has_guard {
             rules.prepare_request(&ctx, &mut req);
         }
         let answer = self.inner.answer_in(ctx.clone(), req);
         Box::pin(async move {
             let mut response = answer.await?;
-            if !is_innermost(&ctx, &rules) {
+            let is_decided =
+                !is_innermost(&ctx, &rules) || response.extensions().get::<Decided>().is_some();
+            if is_decided || is_plain_error(&response) {
+                return Ok(response);
+            }
+            if is_nested {
+                response.extensions_mut().insert(Decided);
+            }
+            if !rules.is_enabled() {
                 return Ok(response);
             }
             match rules.prepare(&request_info, &mut response) {

@@ -193,6 +193,7 @@ impl<S: Inner> Service<Request> for ConcurrencyLimit<S> {
 fn refusal(limit: u32) -> Error {
     // It is unknown when a place will be free. One second is longer than most requests, but short for a client.
     Error::new(ErrorKind::Overloaded)
+        .with_plugin("concurrency-limit")
         .with_detail(format!(
             "{limit} requests are in flight already, which is the limit"
         ))

@@ -25,8 +25,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use set_headers::SetHeaders;
 use std::collections::BTreeMap;
-use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, LazyLock};
 use tokio::time::{Instant, timeout_at};
 use tower::ServiceExt;
 
@@ -170,9 +170,14 @@ pub struct ForwardAuth {
     namespace: Option<String>,
 }
 
-/// The headers that the response of an exchange still has to get.
-#[derive(Clone, Default)]
-struct ClientHeaders(Vec<(HeaderName, HeaderValue)>);
+/// A call variable with the headers that one instance has for the client.
+struct ClientHeaders {
+    /// The address of the instance.
+    instance: usize,
+    headers: Vec<(HeaderName, HeaderValue)>,
+    is_taken: AtomicBool,
+    outer: Option<Arc<ClientHeaders>>,
+}
 
 #[plugin]
 impl Plugin for ForwardAuth {
@@ -277,29 +282,37 @@ impl Plugin for ForwardAuth {
         }
         let for_client: Vec<_> = self.client_headers.select(&head.headers).collect();
         if !for_client.is_empty() {
-            ctx.vars()
-                .get_or_insert_default::<ClientHeaders>()
-                .0
-                .extend(for_client);
-            dgate_core::reply::complete_handled(ctx, add_for_client);
+            ctx.set_call_var(ClientHeaders {
+                instance: self.instance(),
+                headers: for_client,
+                is_taken: AtomicBool::new(false),
+                outer: ctx.call_var(),
+            });
+            dgate_core::reply::complete_handled(ctx, |ctx, res| {
+                add_for_client(take_for_client(ctx, None), res)
+            });
         }
         discard(body, deadline).await;
         Ok(req)
     }
 
     async fn response_modifier(&self, ctx: &Exchange, mut res: Response) -> Flow<Response> {
-        add_for_client(ctx, &mut res);
+        add_for_client(take_for_client(ctx, Some(self.instance())), &mut res);
         Ok(res)
     }
 
     /// A renewed session must reach the client even if the upstream fails.
     async fn error_handler(&self, ctx: &Exchange, err: Error) -> Result<Response, Error> {
-        let added = take_for_client(ctx).into_iter();
+        let added = take_for_client(ctx, Some(self.instance())).into_iter();
         Err(added.fold(err, |err, (name, value)| err.with_header(name, value)))
     }
 }
 
 impl ForwardAuth {
+    fn instance(&self) -> usize {
+        std::ptr::from_ref(self).addr()
+    }
+
     async fn call_service(
         &self,
         ctx: &Exchange,
@@ -353,8 +366,7 @@ async fn discard(body: Body, deadline: Instant) {
     let _ = timeout_at(deadline, Limited::new(body, MAX_DISCARDED).collect()).await;
 }
 
-fn add_for_client(ctx: &Exchange, res: &mut Response) {
-    let added = take_for_client(ctx);
+fn add_for_client(added: Vec<(HeaderName, HeaderValue)>, res: &mut Response) {
     for (name, _) in added.iter().filter(|(name, _)| name != header::SET_COOKIE) {
         res.headers_mut().remove(name);
     }
@@ -363,8 +375,17 @@ fn add_for_client(ctx: &Exchange, res: &mut Response) {
     }
 }
 
-fn take_for_client(ctx: &Exchange) -> Vec<(HeaderName, HeaderValue)> {
-    ctx.vars().remove::<ClientHeaders>().unwrap_or_default().0
+/// Takes the headers of one instance, or of all instances that the call has passed.
+fn take_for_client(ctx: &Exchange, instance: Option<usize>) -> Vec<(HeaderName, HeaderValue)> {
+    let innermost = ctx.call_var::<ClientHeaders>();
+    let mut taken = Vec::new();
+    for one in std::iter::successors(innermost.as_deref(), |inner| inner.outer.as_deref()) {
+        let is_wanted = instance.is_none_or(|instance| instance == one.instance);
+        if is_wanted && !one.is_taken.swap(true, Relaxed) {
+            taken.extend_from_slice(&one.headers);
+        }
+    }
+    taken
 }
 
 /// The name for the detection of loops. It differs from that of the gateway, because the service may be behind this gateway.

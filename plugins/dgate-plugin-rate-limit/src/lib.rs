@@ -35,6 +35,7 @@ use budget::{Budget, Budgeted, View};
 use counter::Counter;
 use dgate_core::pipeline::{Answer, Inner};
 use dgate_core::plugin::{CacheRole, Fact};
+use dgate_core::reply::is_relayed_error;
 use dgate_core::units::Duration;
 use dgate_core::{
     BoxError, BoxFuture, Error, ErrorKind, Exchange, FieldError, Key, Pipeline, PipelineLayer,
@@ -295,6 +296,9 @@ impl RateLimit {
         let reserve = self.reserve;
         Box::pin(async move {
             let mut response = answer.await?;
+            if is_relayed_error(&response) {
+                return Ok(response);
+            }
             let headers = response.headers_mut();
             limiter.write_headers(verdict, reserve, |name, value| {
                 headers.append(name, value);
@@ -312,6 +316,7 @@ impl Limiter {
             self.limit, self.window
         );
         let mut error = Error::new(ErrorKind::RateLimited)
+            .with_plugin("rate-limit")
             .with_status(self.status)
             .with_detail(detail)
             .with_header(header::RETRY_AFTER, wait.into());

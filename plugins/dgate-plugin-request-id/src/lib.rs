@@ -101,15 +101,15 @@ impl Plugin for RequestId {
             }
         };
         req.headers_mut().insert(self.name.clone(), id.clone());
-        let mut vars = ctx.vars();
-        let Ids(ids) = vars.get_or_insert_default();
+        let Ids(mut ids) = ctx.call_var().as_deref().cloned().unwrap_or_default();
         ids.push((self.name.clone(), id));
+        ctx.set_call_var(Ids(ids));
         Ok(Guard::Passed)
     }
 
     async fn response_modifier(&self, ctx: &Exchange, mut res: Response) -> Flow<Response> {
         if self.echo {
-            let recorded = ctx.vars().get::<Ids>().and_then(|ids| ids.get(&self.name));
+            let recorded = ctx.call_var::<Ids>().and_then(|ids| ids.get(&self.name));
             let id = recorded.unwrap_or_else(|| ctx.id_value().clone());
             res.headers_mut().insert(self.name.clone(), id);
         }

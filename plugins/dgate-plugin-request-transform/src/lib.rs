@@ -243,7 +243,7 @@ impl Plugin for RequestTransform {
         }
         self.headers.apply_for(ctx, &mut head.headers, false);
         if self.sets_proxy_authorization {
-            ctx.vars().insert(PassProxyAuthorization);
+            ctx.set_call_var(PassProxyAuthorization);
         }
         if let Some(source) = self.credential_source {
             let mut vars = ctx.vars();
@@ -287,5 +287,5 @@ impl RequestTransform {
 fn offer_websocket(ctx: &Exchange, headers: &mut HeaderMap) {
     headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
     headers.append(header::CONNECTION, HeaderValue::from_static("upgrade"));
-    ctx.vars().insert(UnaskedUpgrade);
+    ctx.set_call_var(UnaskedUpgrade);
 }

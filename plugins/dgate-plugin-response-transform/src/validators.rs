@@ -29,14 +29,17 @@ pub(crate) struct ClientTags {
 
 impl ClientTags {
     pub(crate) fn keep(ctx: &Exchange, req: &Request, instance: usize) {
-        if req.method().is_safe() && req.headers().contains_key(IF_NONE_MATCH) {
+        if req.method().is_safe()
+            && req.headers().contains_key(IF_NONE_MATCH)
+            && ctx.call_var::<Self>().is_none()
+        {
             let lines = req
                 .headers()
                 .get_all(IF_NONE_MATCH)
                 .iter()
                 .cloned()
                 .collect();
-            ctx.vars().get_or_insert(Self { lines, instance });
+            ctx.set_call_var(Self { lines, instance });
         }
     }
 
@@ -45,7 +48,7 @@ impl ClientTags {
         let Some(tag) = res.headers().get(ETAG) else {
             return;
         };
-        let is_known = ctx.vars().get::<Self>().is_some_and(|known| {
+        let is_known = ctx.call_var::<Self>().is_some_and(|known| {
             known.instance == instance
                 && known
                     .lines

@@ -20,6 +20,7 @@ pub use config::{Backend, Conditions, HeaderChanges, Rule, Sticky, TrafficSplitC
 use dgate_core::matcher::{Matchers, condition_warnings};
 use dgate_core::metrics::Counter;
 use dgate_core::plugin::{Behavior, CacheRole, Fact, ServiceRef};
+use dgate_core::reply::is_relayed_error;
 use dgate_core::transform::HeaderOperations;
 use dgate_core::{
     BoxError, Error, ErrorKind, Exchange, FieldError, Flow, Guard, Next, Plugin, Request, Response,
@@ -224,7 +225,7 @@ impl Plugin for TrafficSplit {
                 Destination::Service(service) => service.choose(ctx),
                 Destination::Status(_) => ctx.choose_no_service(),
             }
-            ctx.vars().insert(Choice(counted.clone()));
+            ctx.set_call_var(Choice(counted.clone()));
         }
         Ok(Guard::Passed)
     }
@@ -235,7 +236,7 @@ impl Plugin for TrafficSplit {
         mut req: Request,
         mut next: Next,
     ) -> Flow<Response> {
-        let choice = ctx.vars().get::<Choice>().cloned();
+        let choice = ctx.call_var::<Choice>().map(Arc::unwrap_or_clone);
         let Some(Choice(counted)) = choice.filter(|choice| self.owns(&choice.0)) else {
             return Ok(next.run(req).await?);
         };
@@ -263,7 +264,9 @@ impl Plugin for TrafficSplit {
             changes.apply(req.headers_mut());
         }
         let mut response = next.run(req).await?;
-        if let Some(changes) = &counted.response_headers {
+        if let Some(changes) = &counted.response_headers
+            && !is_relayed_error(&response)
+        {
             let is_not_modified = response.status() == StatusCode::NOT_MODIFIED;
             changes.apply_for(ctx, response.headers_mut(), is_not_modified);
         }

@@ -3,6 +3,7 @@
 
 mod attempts;
 mod builder;
+mod calls;
 mod config;
 mod daily_loop;
 mod dev;

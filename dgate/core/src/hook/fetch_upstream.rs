@@ -1,5 +1,7 @@
-//! `fetch_upstream`: chooses the target of an attempt. Inside a [`RetryLayer`](crate::layer::RetryLayer) it runs before
-//! each attempt; `ctx.attempt()` starts at 0.
+//! `fetch_upstream`: selects the target of a call's attempts.
+//!
+//! A selection is state of the call: either a fixed target, or hooks that the upstream asks before
+//! each attempt. It therefore lasts through retries and ends with the call.
 //!
 //! ```
 //! use dgate_core::{Exchange, Flow, Target, hook::FetchUpstreamLayer};
@@ -16,7 +18,7 @@ use super::{Flow, HookSet, Hooks};
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::exchange::Exchange;
 use crate::pipeline::Pipeline;
-use crate::pipeline::step::{Call, Step, TowerStep};
+use crate::pipeline::step::{Call, Step};
 use crate::target::Target;
 use http::HeaderMap;
 use http::request::Parts;
@@ -24,7 +26,9 @@ use std::mem::replace;
 use std::sync::Arc;
 
 hook_layer! {
-    /// Runs a `fetch_upstream` hook to select the target of each upstream attempt.
+    /// Runs a `fetch_upstream` hook at its position in a stack. The selected target applies to all
+    /// attempts inside the layer. To select again for each attempt, put the layer inside a
+    /// [`RetryLayer`](crate::layer::RetryLayer).
     FetchUpstreamLayer,
     /// The service created by [`FetchUpstreamLayer`].
     FetchUpstream,
@@ -47,31 +51,66 @@ impl FetchUpstreamLayer {
     }
 }
 
-/// Calls the hook once per request, before the request reaches `service`.
-pub(super) fn in_front_of(hooks: Arc<dyn Hooks>, service: Pipeline) -> Pipeline {
-    service.layer(FetchUpstreamLayer(hooks))
-}
-
-/// The `fetch_upstream` hooks in the variables of an exchange, in the order listed.
+/// The `fetch_upstream` hooks of a call, in the order in which they are asked.
 #[derive(Clone, Default)]
-struct RecordedHooks(Vec<Arc<dyn Hooks>>);
+struct RecordedHooks {
+    hooks: Vec<Arc<dyn Hooks>>,
+    /// The index for the next hook.
+    position: usize,
+}
 
 /// Records a hook for each attempt at the upstream.
 pub(super) fn record(ctx: &Exchange, hooks: &Arc<dyn Hooks>) {
-    let mut vars = ctx.vars();
-    let RecordedHooks(recorded) = vars.get_or_insert_default::<RecordedHooks>();
-    // An outer retry or handler may send the request through the same layer again.
-    if !recorded.iter().any(|known| Arc::ptr_eq(known, hooks)) {
-        recorded.push(hooks.clone());
-    }
     ctx.note_recorded_hook();
+    ctx.report_upstream_selector();
+    let mut locals = ctx.locals();
+    let recorded = locals.get_or_insert_default::<RecordedHooks>();
+    // An application's `Answer` may send one call through the same layer again.
+    if !recorded.hooks.iter().any(|known| Arc::ptr_eq(known, hooks)) {
+        recorded.hooks.insert(recorded.position, hooks.clone());
+        recorded.position += 1;
+    }
+}
+
+/// Prepares a call for a service that a handler has chosen. That service's hooks take precedence
+/// over the route's. A fixed target and the hooks of other services no longer apply.
+///
+/// `is_nested` says that the handler is itself a plugin of a chosen service.
+pub fn enter_chosen_service(
+    ctx: &Exchange,
+    is_nested: bool,
+    is_plugin_of_own_service: impl Fn(&str) -> bool,
+) {
+    ctx.take_target();
+    if let Some(recorded) = ctx.locals().get_mut::<RecordedHooks>() {
+        if is_nested {
+            recorded.hooks.drain(..recorded.position);
+        }
+        recorded
+            .hooks
+            .retain(|hooks| !is_plugin_of_own_service(hooks.name()));
+        recorded.position = 0;
+    }
 }
 
 impl Exchange {
-    /// Returns whether a `fetch_upstream` hook will be called to select the upstream. The result is
-    /// reliable once request handlers start running.
+    /// Returns whether a hook or a layer selects the upstream for this call. Check it before a
+    /// cache lookup, and again before storing the response, because it covers inner layers only
+    /// after they have run.
     pub fn has_fetch_upstream(&self) -> bool {
-        self.has_recorded_hook() && self.vars().get::<RecordedHooks>().is_some()
+        if self.has_reported_selector() || self.has_target() {
+            return true;
+        }
+        let locals = self.locals();
+        locals
+            .get::<RecordedHooks>()
+            .is_some_and(|recorded| !recorded.hooks.is_empty())
+    }
+
+    /// Leaves the choice of an endpoint to the load balancer.
+    pub(crate) fn clear_upstream_selection(&self) {
+        self.take_target();
+        self.locals().remove::<RecordedHooks>();
     }
 }
 
@@ -85,28 +124,39 @@ impl Hooks for NoHooks {
 
 fn answer(
     hooks: Arc<dyn Hooks>,
-    mut inner: Pipeline,
+    inner: Pipeline,
     mut req: Request,
 ) -> BoxFuture<Result<Response, BoxError>> {
-    let mut call = Call::new(Exchange::ensure(&mut req), req);
+    let ctx = Exchange::ensure(&mut req);
+    // An outer cache must know even if the hook selects nothing, because a hit would skip the hook.
+    if let Some(outer) = ctx.parent() {
+        outer.report_upstream_selector();
+    }
+    let mut call = Call::new(ctx, req);
     Box::pin(async move {
-        match choose_target(vec![hooks], &mut call, &mut None).await {
-            Some(result) => result,
-            None => TowerStep.run(&mut call, &mut inner).await,
+        if let Some(result) = choose_target(&[hooks], &mut call, &mut None).await {
+            return result;
         }
+        if let Some(target) = call.target {
+            call.ctx.set_target(Some(*target));
+        }
+        let req = Request::from_parts(call.head, call.body.take());
+        inner.answer(req).await
     })
 }
 
-/// In an upstream's stack, the hooks come from the exchange. A target that is already set is kept.
+/// Applies the call's selection to an attempt.
 impl<X: Send, S: Step<X>> Step<X> for FetchUpstream<S> {
     async fn run(&self, call: &mut Call, state: &mut X) -> Result<Response, BoxError> {
         let mut original_headers = None;
-        if call.ctx.has_recorded_hook() && !call.ctx.has_target() {
-            let RecordedHooks(hooks) = call.ctx.vars().get().cloned().unwrap_or_default();
-            if let Some(result) = choose_target(hooks, call, &mut original_headers).await {
-                restore_headers(call, original_headers);
-                return result;
-            }
+        if call.ctx.has_target() {
+            call.target = call.ctx.target().map(Box::new);
+        } else if call.ctx.has_recorded_hook()
+            && let Some(recorded) = call.ctx.call_var::<RecordedHooks>()
+            && let Some(result) = choose_target(&recorded.hooks, call, &mut original_headers).await
+        {
+            restore_headers(call, original_headers);
+            return result;
         }
         let result = self.0.inner.run(call, state).await;
         restore_headers(call, original_headers);
@@ -124,7 +174,7 @@ fn restore_headers(call: &mut Call, original_headers: Option<Box<HeaderMap>>) {
 /// Sets the first target that a hook returns. If a hook responds or fails, returns that as the
 /// attempt's result. If a hook replaces the headers, the originals are saved in `original_headers`.
 async fn choose_target(
-    hooks: Vec<Arc<dyn Hooks>>,
+    hooks: &[Arc<dyn Hooks>],
     call: &mut Call,
     original_headers: &mut Option<Box<HeaderMap>>,
 ) -> Option<Result<Response, BoxError>> {
@@ -135,12 +185,12 @@ async fn choose_target(
             original_headers.get_or_insert_with(|| Box::new(replaced));
         }
         match chosen {
-            Ok(None) => call.ctx.set_target(None),
-            Ok(target) => {
-                call.ctx.set_target(target);
+            Ok(None) => {}
+            Ok(Some(target)) => {
+                call.target = Some(Box::new(target));
                 break;
             }
-            Err(interrupt) => return Some(interrupt.into_result(&*hooks, "fetch_upstream")),
+            Err(interrupt) => return Some(interrupt.into_result(&**hooks, "fetch_upstream")),
         }
     }
     None

@@ -20,6 +20,9 @@ pub trait InPlaceModifiers: Send + Sync {
     /// Starts the request modifier.
     fn modify_request<'a>(&'a self, ctx: &'a Exchange, req: &'a mut Request) -> Modification<'a>;
 
+    /// Shows the request to hooks that run without their request modifier.
+    fn note_request(&self, ctx: &Exchange, req: &mut Request);
+
     /// Starts the response modifier.
     fn modify_response<'a>(&'a self, ctx: &'a Exchange, res: &'a mut Response) -> Modification<'a>;
 }

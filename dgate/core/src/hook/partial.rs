@@ -20,7 +20,7 @@ const WRONG_LENGTH: &str = "the body of a 206 does not fit its Content-Range: a 
 
 type Resend = Box<dyn FnOnce(Request) -> BoxFuture<Result<Response, BoxError>> + Send>;
 
-/// A request for a range, which can be repeated once. The exchange has only weak references to it.
+/// A request for a range, which can be repeated once. Calls have only weak references to it.
 #[derive(Default)]
 pub(super) struct RangeRequest {
     /// How to repeat the request, and its head.
@@ -39,7 +39,7 @@ impl RangeRequest {
 
     /// Makes this the request that [`ask_for_whole_response`] applies to.
     pub(super) fn make_current(self: &Arc<Self>, ctx: &Exchange) {
-        ctx.vars().insert(Arc::downgrade(self));
+        ctx.locals().insert(Arc::downgrade(self));
     }
 
     /// Saves a copy of the request if it is safe to repeat.
@@ -88,10 +88,10 @@ pub fn is_repeated(req: &Request) -> bool {
 impl Handler for Weak<RangeRequest> {
     fn call(self: Arc<Self>, next: Next, req: Request) -> BoxFuture<Result<Response, BoxError>> {
         let Some(request) = self.upgrade() else {
-            return next.run(req);
+            return next.forward(req);
         };
         let rest = next.clone();
-        next.run(request.remember(req, Box::new(move |req: Request| rest.run(req))))
+        next.forward(request.remember(req, Box::new(move |req: Request| rest.forward(req))))
     }
 }
 
@@ -111,7 +111,7 @@ pub(super) fn is_empty(body: &Body) -> bool {
 /// whether that is possible.
 pub fn ask_for_whole_response(ctx: &Exchange) -> bool {
     let request = ctx
-        .vars()
+        .locals()
         .get::<Weak<RangeRequest>>()
         .and_then(Weak::upgrade);
     let Some(request) = request else {

@@ -16,12 +16,13 @@
 //! ```
 
 use super::single::hook_layer;
-use super::{Flow, Hooks, partial, prepare};
+use super::{Flow, Hooks, Interrupt, partial, prepare};
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
-use crate::pipeline::next::{self, Handler, HiddenHandlers, Next};
+use crate::pipeline::next::{self, Handler, Next};
 use crate::pipeline::{Answer, Pipeline};
+use crate::reply::adopt_response;
 use http::StatusCode;
 use std::future::{Future, ready};
 use std::sync::Arc;
@@ -62,14 +63,16 @@ pub(super) fn handler_of(hooks: Arc<dyn Hooks>) -> Arc<dyn Handler> {
 impl Handler for Arc<dyn Hooks> {
     fn call(
         self: Arc<Self>,
-        next: Next,
+        mut next: Next,
         mut req: Request,
     ) -> BoxFuture<Result<Response, BoxError>> {
+        if self.sees_extensions() {
+            next.leave_pending_handlers(&mut req);
+        }
         let ctx = next.exchange().clone();
         ctx.set_reached_handler();
         prepare(&**self, &ctx, &mut req);
         Box::pin(async move {
-            let _hiding = HiddenHandlers::begin(&ctx);
             let flow = self.request_handler_with_next(&ctx, req, next).await;
             match flow {
                 // Handlers such as `cache` forward the upstream's response even if it is
@@ -79,8 +82,15 @@ impl Handler for Arc<dyn Hooks> {
                 {
                     partial::check(&ctx, part, self.name(), "request_handler")
                 }
-                Ok(response) => Ok(response),
-                Err(interrupt) => interrupt.into_result(&**self, "request_handler"),
+                Ok(mut response) => {
+                    adopt_response(&ctx, &mut response);
+                    Ok(response)
+                }
+                Err(Interrupt::Reply(response)) => Ok(*response),
+                // The error may be one that the handler passes on, so it does not get the handler's name.
+                Err(Interrupt::Fail(error)) => {
+                    Err(Error::module(error, self.name(), "request_handler").into())
+                }
             }
         })
     }

@@ -71,7 +71,8 @@ macro_rules! hook_layer {
                 self.0.inner.poll_ready(cx).map_err(Into::into)
             }
 
-            fn call(&mut self, req: crate::body::Request) -> Self::Future {
+            fn call(&mut self, mut req: crate::body::Request) -> Self::Future {
+                crate::exchange::Exchange::enter_from_layer(&mut req);
                 ($answer)(self.0.hooks.clone(), self.0.inner_for_request(), req)
             }
         }

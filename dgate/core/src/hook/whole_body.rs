@@ -31,9 +31,7 @@ pub fn require_whole_body(
         // On a write, conditional headers are preconditions and must be preserved.
         return;
     }
-    if !next::record_first(ctx, Arc::new(WholeBody { is_changed })) {
-        ask_for_all(req.headers_mut());
-    }
+    next::record_first(ctx, Arc::new(WholeBody { is_changed }));
 }
 
 fn ask_for_all(headers: &mut HeaderMap) {
@@ -70,22 +68,24 @@ impl<F: Fn(&Response) -> bool + Send + Sync + 'static> Handler for WholeBody<F> 
         ask_for_all(&mut head_for_all.headers);
         if !is_empty(&body) {
             // A body can be sent only once.
-            return next.run(Request::from_parts(head_for_all, body));
+            return next.forward(Request::from_parts(head_for_all, body));
         }
         Box::pin(async move {
-            let first = next.run(Request::from_parts(head.clone(), body)).await?;
+            let first = next
+                .forward(Request::from_parts(head.clone(), body))
+                .await?;
             if !self.may_be_wrong(&first) {
                 return Ok(first);
             }
             let first = drop_body(first);
             let whole = next
-                .run(Request::from_parts(head_for_all, Body::empty()))
+                .forward(Request::from_parts(head_for_all, Body::empty()))
                 .await?;
             let is_changed = (self.is_changed)(&whole);
             if has_several_ranges(&first) && whole.status() == StatusCode::OK && !is_changed {
                 // The ranges were right after all, and the whole body may be a large file.
                 drop(whole);
-                return next.run(Request::from_parts(head, Body::empty())).await;
+                return next.forward(Request::from_parts(head, Body::empty())).await;
             }
             if first.status() == StatusCode::PARTIAL_CONTENT || is_changed {
                 return Ok(whole);

@@ -109,17 +109,17 @@ impl Answer for Repeatable {
         };
         let inner = self.0.clone();
         let exchange = ctx.clone();
-        let req = request.remember(
+        let mut req = request.remember(
             req,
-            Box::new(move |req: Request| inner.answer_in(exchange, req)),
+            Box::new(move |mut req: Request| inner.answer_in(exchange.new_call(&mut req), req)),
         );
-        let part = self.0.answer_in(ctx.clone(), req);
+        let part = self.0.answer_in(ctx.new_call(&mut req), req);
         Box::pin(async move {
             let part = part.await;
             if !part.as_ref().is_ok_and(|part| part.status().is_success()) {
                 request.mark_failed();
             }
-            // Not earlier, because modules further in have range requests of their own.
+            // Not earlier, because the inner call must not inherit it.
             request.make_current(&ctx);
             part
         })

@@ -63,7 +63,8 @@ impl Service<Request> for Carrying {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, req: Request) -> Self::Future {
+    fn call(&mut self, mut req: Request) -> Self::Future {
+        Exchange::enter_from_layer(&mut req);
         let ctx = Exchange::of(&req).cloned();
         let ctx = ctx.unwrap_or_else(|| Exchange::new(Client::default()));
         let answer = catch_panic(|| self.0.answer(req));

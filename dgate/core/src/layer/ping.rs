@@ -126,12 +126,12 @@ impl Answer for Ping {
             let identity = HeaderValue::from_static("identity");
             req.headers_mut().insert(header::ACCEPT_ENCODING, identity);
         }
-        if req.method() == Method::HEAD || ctx.vars().get::<HasOuterLayer>().is_some() {
+        if req.method() == Method::HEAD || ctx.locals().get::<HasOuterLayer>().is_some() {
             return self.inner.answer_in(ctx, req);
         }
         // Nothing is inside the layer of an upstream, and a retry further out may pass it again.
         if !self.layer.asks_for_plain_streams {
-            ctx.vars().insert(HasOuterLayer);
+            ctx.locals().insert(HasOuterLayer);
         }
         let answer = self.inner.answer_in(ctx.clone(), req);
         let intervals = self.layer.intervals.clone();

@@ -68,7 +68,8 @@ where
     }
 
     fn call(&mut self, req: http::Request<B>) -> Self::Future {
-        let req = req.map(boxed);
+        let mut req = req.map(boxed);
+        Exchange::enter_from_layer(&mut req);
         match &mut self.readiness {
             Some(readiness) => readiness.call_reserved(&self.stack, req),
             None => self.stack.answer(req),
@@ -122,7 +123,7 @@ impl<S: Inner> Readiness for Instance<S> {
             end: self.end.clone(),
         });
         Exchange::ensure(&mut req)
-            .vars()
+            .locals()
             .get_or_insert_default::<Reservations<S>>()
             .push(Arc::downgrade(&reservation));
         let response = stack.answer(req);
@@ -153,7 +154,7 @@ struct InnerService<S> {
 
 impl<S: Inner> InnerService<S> {
     fn take_reserved(&self, ctx: &Exchange) -> Option<S> {
-        ctx.vars()
+        ctx.locals()
             .get::<Reservations<S>>()?
             .iter()
             .filter_map(Weak::upgrade)

@@ -158,6 +158,10 @@ impl Pipeline {
 
     /// Boxes a service for one request. The first call goes to the instance that was polled for readiness.
     pub(crate) fn from_polled<S: Inner>(service: &mut S, guess: Guess) -> Self {
+        let any: &dyn Any = service;
+        if let Some(pipeline) = any.downcast_ref::<Self>() {
+            return pipeline.clone();
+        }
         let polled = Mutex::new(foreign::take_polled(service));
         guess.into_pipeline(foreign::Polled(polled, guess.recipient))
     }
@@ -250,7 +254,8 @@ impl Pipeline {
         Self::from_parts(outline, lost::Arming { layer, is_armed })
     }
 
-    /// Handles a request. Like [`Service::call`], but does not require `&mut` access.
+    /// Handles a request. Like [`Service::call`], but does not require `&mut` access, and continues
+    /// the request's call instead of starting a [new one](Exchange::new_call).
     pub fn answer(&self, req: Request) -> BoxFuture<Result<Response, BoxError>> {
         self.node.answer.answer(req)
     }
@@ -276,7 +281,9 @@ where
     }
 
     fn call(&mut self, req: http::Request<B>) -> Self::Future {
-        self.node.answer.answer(req.map(boxed))
+        let mut req = req.map(boxed);
+        Exchange::enter_from_layer(&mut req);
+        self.answer(req)
     }
 }
 

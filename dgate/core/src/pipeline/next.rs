@@ -1,10 +1,11 @@
 //! Request handlers, and the [`Next`] through which they call the rest of a stack.
 //!
 //! A `HookLayer` calls its handler [in place](call_in_place). A configured route defers its handlers so that all request
-//! modifiers run first: each layer [records](record) its handler in the exchange, and the end of the stack calls them.
+//! modifiers run first: each layer [records](record) its handler in the call, and the end of the stack calls them.
 
 use super::handler_report::HandlerReport;
 use super::{Answer, Pipeline};
+use crate::authenticate::set_identity_headers;
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::exchange::Exchange;
 use smallvec::SmallVec;
@@ -13,7 +14,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 /// A request handler, without the other hooks.
 pub(crate) trait Handler: Send + Sync + 'static {
-    /// Calls the handler, within a [`HiddenHandlers`].
+    /// Calls the handler.
     fn call(self: Arc<Self>, next: Next, req: Request) -> BoxFuture<Result<Response, BoxError>>;
 
     /// Whether it may contain a login. That is so unless its plugin says otherwise.
@@ -69,34 +70,43 @@ pub struct Next {
 
 impl Next {
     /// Sends a request through the rest of the route. This method may be called more than once,
-    /// even after the handler has responded.
+    /// even after the handler has responded. Each request is a [new call](Exchange::new_call). A
+    /// request without any headers gets the consumer's identity headers.
     ///
     /// # Errors
     /// Returns any error from a later handler or the service, or
     /// [`NoRoute`](crate::ErrorKind::NoRoute) if neither exists.
-    pub fn run(&self, req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        let Self {
-            ctx,
-            mut handlers,
-            service,
-        } = self.clone();
-        if !handlers.is_empty() {
-            let first = handlers.remove(0);
-            let rest = Self {
-                ctx,
-                handlers,
-                service,
-            };
-            if let Some(handler_report) = rest.handler_report() {
-                handler_report.was_called.store(true, Relaxed);
-            }
-            return first.call(rest, req);
+    pub fn run(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        self.run_in(self.ctx.new_handler_call(&mut req), req)
+    }
+
+    /// Like [`Self::run`], for the gateway's own handlers, which return the response that they get.
+    pub(crate) fn forward(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        self.run_in(self.ctx.new_call(&mut req), req)
+    }
+
+    fn run_in(&self, ctx: Exchange, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        ctx.locals().remove::<PendingHandlers>();
+        if req.headers().is_empty()
+            && let Some(authentication) = ctx.primary_authentication()
+        {
+            // An application may have set an identity that is not valid in a header.
+            let _ = set_identity_headers(authentication, req.headers_mut());
         }
-        Box::pin(async move {
-            // The handler may have returned already.
-            let _hiding = HiddenHandlers::begin(&ctx);
-            service.answer_in(ctx.clone(), req).await
-        })
+        let service = self.service.clone();
+        let Some((first, handlers)) = self.handlers.split_first() else {
+            // A handler may create the future long before it wants the request to start.
+            return Box::pin(async move { service.answer_in(ctx, req).await });
+        };
+        let rest = Self {
+            ctx,
+            handlers: handlers.to_vec(),
+            service,
+        };
+        if let Some(handler_report) = rest.handler_report() {
+            handler_report.was_called.store(true, Relaxed);
+        }
+        first.clone().call(rest, req)
     }
 
     /// Replaces the service at the end of the stack, keeping the remaining request handlers.
@@ -117,17 +127,7 @@ impl Next {
     /// Returns whether any of the route's request handlers, or any module's request modifier, may
     /// perform authentication.
     pub fn route_may_have_login(&self) -> bool {
-        if self.ctx.has_passed_module() {
-            return true;
-        }
-        let mut locals = self.ctx.locals();
-        let Some(recorded) = locals.get_mut::<RecordedHandlers>() else {
-            return false;
-        };
-        recorded
-            .handlers
-            .iter()
-            .any(|entry| entry.handler.may_have_login())
+        self.ctx.has_passed_module()
     }
 
     /// Inserts `wrapper` after the first request handler that may perform authentication, to
@@ -177,6 +177,15 @@ impl Next {
         &self.ctx
     }
 
+    /// Moves to a call without pending handlers. A handler needs that if it can pass its request to
+    /// a stack of its own, whose end would otherwise call the handler again.
+    pub(crate) fn leave_pending_handlers(&mut self, req: &mut Request) {
+        if has_pending(&self.ctx) {
+            self.ctx = self.ctx.new_call(req);
+            self.ctx.locals().remove::<PendingHandlers>();
+        }
+    }
+
     /// What follows the last handler.
     fn new(ctx: Exchange, service: Pipeline) -> Self {
         Self {
@@ -215,81 +224,31 @@ where
     }
 }
 
-/// The handlers of an exchange, in the order listed.
+/// The handlers that wait for the end of a call's stack, in the order listed. Running them does not
+/// remove them, so a layer that repeats the request cannot skip one.
 #[derive(Clone, Default)]
-struct RecordedHandlers {
-    handlers: SmallVec<[RecordedHandler; 2]>,
-    /// The number of handlers before the first [`HiddenHandlers`] began. Later ones belong to the stacks of handlers.
-    outermost: usize,
-    /// How often the end of a stack has called them.
-    calls: u32,
-}
-
-#[derive(Clone)]
-struct RecordedHandler {
-    handler: Arc<dyn Handler>,
-    /// The number of calls in progress from which it is hidden.
-    hidden_from: u32,
-}
-
-impl RecordedHandler {
-    fn new(handler: Arc<dyn Handler>) -> Self {
-        Self {
-            handler,
-            hidden_from: 0,
-        }
-    }
-}
-
-impl RecordedHandlers {
-    fn from_first(handler: Arc<dyn Handler>) -> Self {
-        let mut recorded = Self::default();
-        recorded.handlers.push(RecordedHandler::new(handler));
-        recorded
-    }
-
-    fn visible(&self) -> impl Iterator<Item = &Arc<dyn Handler>> {
-        self.handlers
-            .iter()
-            .filter(|entry| entry.hidden_from == 0)
-            .map(|entry| &entry.handler)
-    }
-
-    fn is_running(&self) -> bool {
-        self.handlers
-            .first()
-            .is_some_and(|entry| entry.hidden_from > 0)
-    }
-}
+struct PendingHandlers(SmallVec<[Arc<dyn Handler>; 2]>);
 
 /// Records a handler for the end of the stack.
 pub(crate) fn record(ctx: &Exchange, handler: &Arc<dyn Handler>) {
     ctx.note_recorded_hook();
+    if handler.may_have_login() {
+        ctx.set_passed_module();
+    }
     let mut locals = ctx.locals();
-    let Some(recorded) = locals.get_mut::<RecordedHandlers>() else {
-        return locals.insert(RecordedHandlers::from_first(handler.clone()));
-    };
-    // A retry further out passes the same layer again.
-    if !recorded.visible().any(|known| Arc::ptr_eq(known, handler)) {
-        recorded
-            .handlers
-            .push(RecordedHandler::new(handler.clone()));
+    let PendingHandlers(pending) = locals.get_or_insert_default();
+    // An application's `Answer` may send one call through the same layer again.
+    if !pending.iter().any(|known| Arc::ptr_eq(known, handler)) {
+        pending.push(handler.clone());
     }
 }
 
-/// Records a handler in front of all others, unless this is the stack of a running handler. Returns whether it has.
-pub(crate) fn record_first(ctx: &Exchange, handler: Arc<dyn Handler>) -> bool {
+/// Records a handler in front of all others.
+pub(crate) fn record_first(ctx: &Exchange, handler: Arc<dyn Handler>) {
     ctx.note_recorded_hook();
     let mut locals = ctx.locals();
-    let Some(recorded) = locals.get_mut::<RecordedHandlers>() else {
-        locals.insert(RecordedHandlers::from_first(handler));
-        return true;
-    };
-    if recorded.is_running() {
-        return false;
-    }
-    recorded.handlers.insert(0, RecordedHandler::new(handler));
-    true
+    let PendingHandlers(pending) = locals.get_or_insert_default();
+    pending.insert(0, handler);
 }
 
 /// The first recorded handler, and what follows it up to `service`.
@@ -297,95 +256,33 @@ pub(crate) fn recorded(ctx: &Exchange, service: &Pipeline) -> Option<(Arc<dyn Ha
     if !ctx.has_recorded_hook() {
         return None;
     }
-    let mut locals = ctx.locals();
-    let recorded = locals.get_mut::<RecordedHandlers>()?;
-    let mut visible = recorded.visible().cloned();
-    let first = visible.next()?;
+    let locals = ctx.locals();
+    let PendingHandlers(pending) = locals.get()?;
+    let (first, rest) = pending.split_first()?;
     let next = Next {
-        handlers: visible.collect(),
+        handlers: rest.to_vec(),
         ctx: ctx.clone(),
         service: service.clone(),
     };
-    recorded.calls = recorded.calls.wrapping_add(1);
-    Some((first, next))
+    ctx.count_handler_run();
+    Some((first.clone(), next))
 }
 
-/// How often [`recorded`] has returned a handler. `None` if no handler waits for a call.
+fn has_pending(ctx: &Exchange) -> bool {
+    ctx.has_recorded_hook() && ctx.locals().get::<PendingHandlers>().is_some()
+}
+
+/// How often [`recorded`] has returned a handler. `None` if no handler is pending.
 pub(super) fn count_of_calls(ctx: &Exchange) -> Option<u32> {
-    if !ctx.has_recorded_hook() {
-        return None;
-    }
-    let mut locals = ctx.locals();
-    let recorded = locals.get_mut::<RecordedHandlers>()?;
-    let has_handler = recorded.visible().next().is_some();
-    has_handler.then_some(recorded.calls)
-}
-
-/// Hides the recorded handlers while one runs. It may pass the request to another stack, which would call it again.
-/// Calls through a [`Next`] can overlap, and end in any order.
-pub(crate) struct HiddenHandlers<'a> {
-    ctx: &'a Exchange,
-    count: usize,
-}
-
-impl<'a> HiddenHandlers<'a> {
-    pub(crate) fn begin(ctx: &'a Exchange) -> Option<Self> {
-        let mut locals = ctx.locals();
-        let recorded = locals.get_mut::<RecordedHandlers>()?;
-        let count = recorded.handlers.len();
-        if !recorded.is_running() {
-            recorded.outermost = count;
-        }
-        for entry in &mut recorded.handlers {
-            entry.hidden_from += 1;
-        }
-        Some(Self { ctx, count })
-    }
-}
-
-impl Drop for HiddenHandlers<'_> {
-    fn drop(&mut self) {
-        let mut locals = self.ctx.locals();
-        let Some(recorded) = locals.get_mut::<RecordedHandlers>() else {
-            return;
-        };
-        for entry in recorded.handlers.iter_mut().take(self.count) {
-            entry.hidden_from = entry.hidden_from.saturating_sub(1);
-        }
-        if !recorded.is_running() {
-            recorded.handlers.truncate(recorded.outermost);
-        }
-    }
-}
-
-/// Handlers in front of a service, which the exchange does not record.
-pub(crate) struct FixedHandlers {
-    pub(crate) handlers: Vec<Arc<dyn Handler>>,
-    pub(crate) service: Pipeline,
-}
-
-impl Answer for FixedHandlers {
-    fn answer(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        self.answer_in(Exchange::ensure(&mut req), req)
-    }
-
-    fn answer_in(&self, ctx: Exchange, req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        let next = Next {
-            ctx,
-            handlers: self.handlers.clone(),
-            service: self.service.clone(),
-        };
-        next.run(req)
-    }
+    has_pending(ctx).then(|| ctx.handler_runs())
 }
 
 /// Whether a recorded handler that may authenticate the request has yet to run.
 pub(super) fn awaits_authentication(ctx: &Exchange) -> bool {
     ctx.has_recorded_hook()
-        && ctx
-            .locals()
-            .get_mut::<RecordedHandlers>()
-            .is_some_and(|recorded| recorded.visible().any(|handler| handler.may_have_login()))
+        && ctx.locals().get().is_some_and(|PendingHandlers(pending)| {
+            pending.iter().any(|handler| handler.may_have_login())
+        })
 }
 
 /// Calls a handler immediately, with `inner` as its [`Next`].
@@ -403,39 +300,22 @@ pub(crate) fn call_in_place(
     }
     // Makes the gateway report a client that disconnects while the handler runs.
     ctx.note_recorded_hook();
-    let defers_handlers = inner.outline().defers_handlers;
-    let mut next = Next::new(ctx, inner);
-    if let Some((first, rest)) = recorded(&next.ctx, &next.service) {
-        let all = std::iter::once(first).chain(rest.handlers);
-        let (deferred, immediate): (Vec<_>, Vec<_>) = all.partition(|outer| outer.stays_deferred());
-        next.handlers = immediate;
-        next.service = Pipeline::of(DeferAgain {
-            deferred,
-            inner: rest.service,
-        });
+    let Some((first, rest)) = recorded(&ctx, &inner) else {
+        return handler.call(Next::new(ctx, inner), req);
+    };
+    let all = std::iter::once(first).chain(rest.handlers);
+    let (deferred, mut handlers): (Vec<_>, Vec<_>) = all.partition(|outer| outer.stays_deferred());
+    handlers.push(handler);
+    let service = Pipeline::of(DeferAgain { deferred, inner });
+    Next {
+        ctx,
+        handlers,
+        service,
     }
-    next.handlers.push(handler);
-    if defers_handlers {
-        next.handlers.push(Arc::new(OneAtATime::default()));
-    }
-    next.run(req)
+    .forward(req)
 }
 
-/// Serializes a handler's calls to a stack that defers handlers. Concurrent calls share one exchange, so each would hide
-/// the handlers that the other has recorded, and could skip their authentication.
-#[derive(Default)]
-struct OneAtATime(tokio::sync::Mutex<()>);
-
-impl Handler for OneAtATime {
-    fn call(self: Arc<Self>, next: Next, req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        Box::pin(async move {
-            let _turn = self.0.lock().await;
-            next.run(req).await
-        })
-    }
-}
-
-/// Records handlers for the end of `inner`, while a running handler hides their original entries.
+/// Records handlers for the end of `inner`, because a handler's call starts without any.
 struct DeferAgain {
     deferred: Vec<Arc<dyn Handler>>,
     inner: Pipeline,

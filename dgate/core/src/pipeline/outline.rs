@@ -11,8 +11,6 @@ pub(crate) struct Outline {
     pub(crate) end: End,
     /// Whether the stack contains a tower layer other than a hook layer.
     pub(crate) has_tower_layer: bool,
-    /// Whether the stack may record request handlers in the exchange.
-    pub(crate) defers_handlers: bool,
     /// The name of the outermost plugin that declares authentication or access control.
     pub(crate) authentication: Option<&'static str>,
 }
@@ -37,7 +35,6 @@ impl From<End> for Outline {
     fn from(end: End) -> Self {
         Self {
             end,
-            defers_handlers: end == End::Router,
             ..Self::default()
         }
     }
@@ -59,7 +56,6 @@ impl Outline {
                 self.end
             },
             has_tower_layer: self.has_tower_layer || inner.has_tower_layer,
-            defers_handlers: self.defers_handlers || inner.defers_handlers,
             authentication: self.authentication.or(inner.authentication),
         }
     }

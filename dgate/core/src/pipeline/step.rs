@@ -9,6 +9,7 @@ use super::{Inner, call_when_ready};
 use crate::body::{BoxError, BoxFuture, Request, RequestBody, Response, Upload};
 use crate::exchange::Exchange;
 use crate::grpc::{Deadline, Variant};
+use crate::target::Target;
 use futures_util::future::Either;
 use http::request::Parts;
 use std::mem::replace;
@@ -27,6 +28,8 @@ pub(crate) struct Call {
     pub(crate) is_grpc: bool,
     /// The number of bytes at the start of the path that the upstream does not get.
     pub(crate) stripped_bytes: usize,
+    /// The target that replaces the load balancer's choice for the next attempt.
+    pub(crate) target: Option<Box<Target>>,
 }
 
 impl Call {
@@ -41,6 +44,7 @@ impl Call {
             is_retried: false,
             is_grpc,
             stripped_bytes: 0,
+            target: None,
         }
     }
 

@@ -3,7 +3,7 @@
 use super::setup::{Declarations, Setup};
 use super::{CacheRole, FieldError, Plugged, Plugin};
 use crate::body::{BoxError, BoxFuture, Request, Response};
-use crate::hook::{HookLayer, HookSet, ModuleLayer, PluginParts};
+use crate::hook::{HookLayer, ModuleLayer, PluginParts};
 use crate::pipeline::{Answer, Pipeline, PipelineLayer};
 use tower_layer::{Layer, layer_fn};
 
@@ -43,7 +43,6 @@ pub fn layer<P: Plugin>(config: P::Config) -> Result<PipelineLayer, BoxError> {
         hooks.check_position(&inner);
         let mut outline = inner.outline().behind(authentication::<P>(&declared));
         outline.has_tower_layer |= plugin.layer.is_some();
-        outline.defers_handlers |= P::HOOKS.contains(HookSet::REQUEST_HANDLER);
         with_declared_layers(&declared, plugin.layer(inner)).with_outline(outline)
     })))
 }

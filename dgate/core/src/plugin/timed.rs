@@ -19,7 +19,7 @@ pub(super) fn around(layer: &PipelineLayer, plugin: Arc<dyn Hooks>, inner: Pipel
     Pipeline::of(Entrance { layer, plugin })
 }
 
-/// The span of the layer that has the request, in the variables of the exchange. The future of that layer owns it.
+/// The span of the layer that has the request, in the locals of the call. The future of that layer owns it.
 #[derive(Clone)]
 struct Inside(Weak<Mutex<Option<Timing>>>);
 
@@ -32,7 +32,7 @@ impl Entrance {
     #[cold]
     fn timed(&self, ctx: Exchange, req: Request) -> ResponseFuture {
         let timing = Arc::new(Mutex::new(ctx.start_span("plugin", self.plugin.name())));
-        ctx.vars().insert(Inside(Arc::downgrade(&timing)));
+        ctx.locals().insert(Inside(Arc::downgrade(&timing)));
         let answer = self.layer.answer_in(ctx, req);
         Box::pin(async move {
             let result = answer.await;
@@ -70,7 +70,7 @@ struct Exit(Pipeline);
 
 #[cold]
 fn leave(ctx: &Exchange) {
-    let inside = ctx.vars().remove::<Inside>();
+    let inside = ctx.locals().remove::<Inside>();
     let timing = inside.and_then(|inside| inside.0.upgrade()?.lock().take());
     timing.into_iter().for_each(Timing::end);
 }

@@ -1,16 +1,21 @@
 //! Turns errors into responses before the outermost layer does, so that CORS, compression and metrics cover them.
 //!
-//! The typed error remains in the exchange, where the access log, error handlers and retries can
-//! retrieve it.
+//! The response carries the typed error in its extensions, where the access log, error handlers and
+//! retries can retrieve it.
 
-use super::{problem, problem_exposed};
+use super::{Ending, problem, problem_exposed};
 use crate::body::{BoxError, Response};
 use crate::error::Error;
-use crate::exchange::Exchange;
+use crate::exchange::{ErrorSlot, Exchange};
+use std::sync::Arc;
 
-/// Marks the response for the error in the exchange.
-#[derive(Clone, Copy)]
-struct Early;
+/// Marks a response that was generated from an error.
+#[derive(Clone)]
+struct Early {
+    slot: Arc<ErrorSlot>,
+    /// See [`is_relayed_error`].
+    is_relayed: bool,
+}
 
 /// Converts an error to a response immediately, and saves the error to be logged when the exchange
 /// ends. If `exposed` is true, uses [`problem_exposed`].
@@ -21,8 +26,18 @@ pub fn respond_early(ctx: &Exchange, error: BoxError, exposed: bool) -> Response
     } else {
         problem(&error, ctx.id())
     };
-    response.extensions_mut().insert(Early);
-    ctx.set_failure(error);
+    response
+        .extensions_mut()
+        .insert(Ending::from_error(ctx, &error));
+    let slot = ErrorSlot::new(error);
+    // A request handler may discard the responses to its calls.
+    if ctx.handler_depth() == 0 {
+        ctx.set_last_error(slot.clone());
+    }
+    response.extensions_mut().insert(Early {
+        slot,
+        is_relayed: false,
+    });
     response
 }
 
@@ -33,15 +48,17 @@ struct Exposed;
 /// Makes the responses of an `OnResponseLayer` include the errors of modules.
 #[doc(hidden)]
 pub fn expose_module_errors(ctx: &Exchange) {
-    ctx.vars().insert(Exposed);
+    ctx.request_locals().insert(Exposed);
 }
 
 /// The response of a stack. An error becomes the response that the gateway would send for it.
 pub(crate) fn respond(ctx: &Exchange, result: Result<Response, BoxError>) -> Response {
-    result.unwrap_or_else(|error| {
-        let exposed = ctx.vars().get::<Exposed>().is_some();
+    let mut response = result.unwrap_or_else(|error| {
+        let exposed = ctx.request_locals().get::<Exposed>().is_some();
         respond_early(ctx, error, exposed)
-    })
+    });
+    set_relayed(&mut response, false);
+    response
 }
 
 /// Marks the response of an error handler.
@@ -51,23 +68,52 @@ struct Handled;
 /// A callback that adds data that every response must carry, such as a renewed session cookie.
 type Completion = fn(&Exchange, &mut Response);
 
+/// The callbacks, each with the handler depth of the call that registered it.
 #[derive(Clone, Default)]
-struct Completions(Vec<Completion>);
+struct Completions(Vec<(u16, Completion)>);
 
 /// Registers a callback that runs if an error handler produces this exchange's response. Such
 /// responses bypass response modifiers.
 pub fn complete_handled(ctx: &Exchange, completion: Completion) {
-    let mut vars = ctx.vars();
-    let Completions(all) = vars.get_or_insert_default::<Completions>();
-    all.push(completion);
+    let mut locals = ctx.request_locals();
+    let Completions(all) = locals.get_or_insert_default();
+    all.push((ctx.handler_depth(), completion));
 }
 
-/// Finishes the response of an error handler.
-pub(crate) fn mark_handled(ctx: &Exchange, response: &mut Response) {
+/// Finishes the response of an error handler. `ending` describes the error that it replaces.
+pub(crate) fn mark_handled(ctx: &Exchange, response: &mut Response, ending: Ending) {
     response.extensions_mut().insert(Handled);
-    let Completions(all) = ctx.vars().remove().unwrap_or_default();
-    for completion in all {
+    response.extensions_mut().insert(ending);
+    run_completions(ctx, response);
+}
+
+/// Callbacks from outside a request handler wait until the handler returns the response, because it
+/// may return a different one.
+fn run_completions(ctx: &Exchange, response: &mut Response) {
+    let due: Vec<_> = match ctx.request_locals().get_mut() {
+        Some(Completions(all)) => all
+            .extract_if(.., |(depth, _)| *depth >= ctx.handler_depth())
+            .collect(),
+        None => return,
+    };
+    for (_, completion) in due {
         completion(ctx, response);
+    }
+}
+
+/// Makes a response that a request handler returns the result of the handler's own call.
+#[inline]
+pub(crate) fn adopt_response(ctx: &Exchange, response: &mut Response) {
+    if response.extensions().is_empty() {
+        return;
+    }
+    if response.extensions().get::<Handled>().is_some() {
+        run_completions(ctx, response);
+    }
+    if ctx.handler_depth() == 0
+        && let Some(early) = response.extensions().get::<Early>()
+    {
+        ctx.set_last_error(early.slot.clone());
     }
 }
 
@@ -82,10 +128,38 @@ pub fn is_early(response: &Response) -> bool {
     response.extensions().get::<Early>().is_some()
 }
 
-/// Takes the typed error from which a response was generated.
-pub(crate) fn take_error(ctx: &Exchange, response: &Response) -> Option<Error> {
-    if !is_early(response) {
-        return None;
+/// Returns whether this is an error that a module received from `ctx.next` as a response, and passed
+/// on. A layer that leaves errors unchanged should also leave this response unchanged, so that the
+/// module makes no difference.
+pub fn is_relayed_error(response: &Response) -> bool {
+    let early = response.extensions().get::<Early>();
+    early.is_some_and(|early| early.is_relayed)
+}
+
+/// Sets [`is_relayed_error`], if the response was generated from an error.
+pub fn set_relayed(response: &mut Response, is_relayed: bool) {
+    if let Some(early) = response.extensions_mut().get_mut::<Early>() {
+        early.is_relayed = is_relayed;
     }
-    ctx.take_failure()
+}
+
+/// Makes this an ordinary response, which response modifiers see.
+pub fn remove_error_marks(response: &mut Response) {
+    let extensions = response.extensions_mut();
+    extensions.remove::<Early>();
+    extensions.remove::<Handled>();
+    extensions.remove::<Ending>();
+}
+
+/// Takes the typed error from which a response was generated.
+#[inline]
+pub(crate) fn take_error(response: &Response) -> Option<Error> {
+    response.extensions().get::<Early>()?.slot.take()
+}
+
+/// Puts back the error that [`take_error`] returned.
+pub(crate) fn restore_error(response: &Response, error: Error) {
+    if let Some(early) = response.extensions().get::<Early>() {
+        *early.slot.error.lock() = Some(error);
+    }
 }

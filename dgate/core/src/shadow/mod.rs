@@ -22,6 +22,7 @@ use crate::error::{Error, ErrorKind, Origin, catch_panic, panic_to_error};
 use crate::exchange::{Connection, Exchange};
 use crate::log_limit::NamespaceRateLimit;
 use crate::pipeline::Pipeline;
+use crate::reply::take_error;
 use http::{HeaderValue, Method, header};
 use http_body::Body as _;
 use http_body_util::BodyExt;
@@ -253,12 +254,13 @@ async fn send(
     let mut outcome = Outcome::new(copies, ctx, is_head, &result, begun.elapsed());
     let failure = match result {
         Err(error) => Some(error),
-        Ok(_) if outcome.is_bodiless => ctx.take_failure(),
+        Ok(response) if outcome.is_bodiless => take_error(&response),
         Ok(_) if outcome.is_stream() => {
             outcome.forget_body();
             None
         }
         Ok(response) => {
+            let error = take_error(&response);
             let mut body = response.into_body();
             let read = panic_to_error(async {
                 while outcome.body().is_some()
@@ -284,7 +286,7 @@ async fn send(
             broken
                 .iter()
                 .for_each(|error| outcome.note_body_failure(error.kind()));
-            broken.or_else(|| ctx.take_failure())
+            broken.or(error)
         }
     };
     static RATE: NamespaceRateLimit<100> = NamespaceRateLimit::new();

@@ -7,7 +7,7 @@ use crate::content::is_stream;
 use crate::error::{Error, ErrorKind};
 use crate::exchange::{CacheResult, Exchange, Observer};
 use crate::metrics::RouteMetrics;
-use crate::reply::{problem, take_error};
+use crate::reply::{problem, restore_error, take_error};
 use futures_util::FutureExt;
 use http::{HeaderMap, StatusCode, header};
 use http_body_util::BodyExt;
@@ -74,9 +74,11 @@ impl Outcome {
         match result {
             Ok(response) => {
                 // A layer has turned this error into the response. The access record still needs it.
-                let error = take_error(ctx, response);
+                let error = take_error(response);
                 let outcome = new(response, error.as_ref().map(Error::kind));
-                error.into_iter().for_each(|error| ctx.set_failure(error));
+                if let Some(error) = error {
+                    restore_error(response, error);
+                }
                 outcome
             }
             Err(error) => {
@@ -151,7 +153,7 @@ pub(super) struct ShadowObserver {
 impl ShadowObserver {
     pub(super) fn from_exchange(ctx: &Exchange) -> Self {
         let observer = Self::default();
-        ctx.set_observer(observer.clone());
+        ctx.set_rollout_observer(Box::new(observer.clone()));
         observer
     }
 

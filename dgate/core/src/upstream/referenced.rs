@@ -2,7 +2,7 @@
 //! changes of the service, and the candidate of a rollout gets its own version.
 
 use super::Upstream;
-use crate::exchange::{ChosenService, Exchange};
+use crate::exchange::Exchange;
 use crate::pipeline::Pipeline;
 use crate::plugin::ServiceRef;
 use std::collections::BTreeMap;
@@ -40,6 +40,6 @@ impl ServiceRef {
     /// separately. Call this before the request handlers run, then use
     /// [`Next::with_service`](crate::Next::with_service) to send the request.
     pub fn choose(&self, ctx: &Exchange) {
-        ctx.vars().insert(ChosenService(self.name.clone()));
+        ctx.set_chosen_service(self.name.clone());
     }
 }

@@ -3,6 +3,7 @@
 
 use super::{Edge, ingress};
 use dgate_core::error::catch_panic;
+use dgate_core::internal::reply::set_relayed;
 use dgate_core::pipeline::Answer;
 use dgate_core::reply::respond_early;
 use dgate_core::{BoxError, BoxFuture, Exchange, Pipeline, PipelineLayer, Request, Response};
@@ -48,7 +49,8 @@ impl Answer for ErrorsToResponses {
                 Ok(Poll::Ready(result)) => result,
                 Err(panic) => Err(panic.into()),
             };
-            let response = result.unwrap_or_else(|error| respond_early(&ctx, error, exposed));
+            let mut response = result.unwrap_or_else(|error| respond_early(&ctx, error, exposed));
+            set_relayed(&mut response, false);
             Poll::Ready(Ok(response))
         }))
     }
@@ -59,7 +61,8 @@ struct Router(Arc<Edge>);
 
 impl Answer for Router {
     fn answer(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        let ctx = Exchange::ensure(&mut req);
+        // A layer may route one client request several times.
+        let ctx = Exchange::ensure(&mut req).new_call(&mut req);
         let max_body = self.0.settings.load().max_body;
         let host = ingress::host_of(&req);
         match self.0.route(&ctx, &mut req, host.as_ref(), max_body) {

@@ -6,6 +6,7 @@ use super::accounts::AccountRef;
 use super::allowance::Allowance;
 use crate::gcra::{SHARDS, Verdict};
 use crate::lease::{Decision, Leases};
+use dgate_core::reply::{EndedBy, Ending};
 use dgate_core::{BoxError, BoxFuture, ErrorKind, Exchange, Response};
 use http::StatusCode;
 use parking_lot::{Mutex, MutexGuard};
@@ -32,17 +33,57 @@ impl OpenHolds {
 
 /// In the variables of an exchange: the accounts in which it counts already, and through which entries.
 #[derive(Clone, Default)]
-struct CountedIn(Vec<(u128, Arc<Budget>)>);
+struct CountedIn(Vec<Counted>);
+
+#[derive(Clone)]
+struct Counted {
+    key: u128,
+    budget: Arc<Budget>,
+    is_charged: bool,
+}
+
+impl Counted {
+    fn belongs_to(&self, key: u128, budget: &Arc<Budget>) -> bool {
+        self.key == key && Arc::ptr_eq(&self.budget, budget)
+    }
+}
 
 impl CountedIn {
     /// Entries that share an account count a request once. A window also counts each call that a module repeats.
     fn covers(&self, key: u128, budget: &Arc<Budget>) -> bool {
         let is_quota = budget.config.period.is_some();
-        self.0.iter().any(|(known, entry)| {
+        self.0.iter().any(|counted| {
             // Layers that were created outside a gateway have the same keys, but separate accounts.
-            let is_same_account = *known == key && Arc::ptr_eq(&entry.holds, &budget.holds);
-            is_same_account && (is_quota || !Arc::ptr_eq(entry, budget))
+            let is_same_account =
+                counted.key == key && Arc::ptr_eq(&counted.budget.holds, &budget.holds);
+            is_same_account && (is_quota || !Arc::ptr_eq(&counted.budget, budget))
         })
+    }
+
+    /// The number of this entry's holds that concurrent calls still have open.
+    fn open_holds(&self, key: u128, budget: &Arc<Budget>) -> usize {
+        self.0
+            .iter()
+            .filter(|one| one.belongs_to(key, budget) && !one.is_charged)
+            .count()
+    }
+
+    /// Closes one of the entry's holds, and returns whether another one was charged before.
+    fn close(&mut self, key: u128, budget: &Arc<Budget>, is_charged: bool) -> bool {
+        let was_charged = self
+            .0
+            .iter()
+            .any(|one| one.belongs_to(key, budget) && one.is_charged);
+        let open = self
+            .0
+            .iter()
+            .position(|one| one.belongs_to(key, budget) && !one.is_charged);
+        match open {
+            Some(position) if is_charged => self.0[position].is_charged = true,
+            Some(position) => drop(self.0.remove(position)),
+            None => {}
+        }
+        was_charged
     }
 }
 
@@ -74,7 +115,12 @@ impl Hold {
             spent += f64::from(*open.get());
         }
         if counted.covers(account.key, budget) {
-            return (allowance.verdict((spent - 1.0).max(0.0), 1.0), None);
+            let open_holds = counted.open_holds(account.key, budget);
+            if open_holds == 0 {
+                return (allowance.verdict((spent - 1.0).max(0.0), 1.0), None);
+            }
+            // The concurrent calls may be rejected, so this one needs a hold too. Only one is charged.
+            spent = (spent - open_holds as f64).max(0.0);
         }
         let verdict = allowance.verdict(spent, 1.0);
         let bills_overage = budget.config.period.is_some() && !budget.config.enforce;
@@ -83,7 +129,11 @@ impl Hold {
         }
         *entry.or_default() += 1;
         drop(holds);
-        counted.0.push((account.key, budget.clone()));
+        counted.0.push(Counted {
+            key: account.key,
+            budget: budget.clone(),
+            is_charged: false,
+        });
         let hold = Self {
             budget: budget.clone(),
             ctx: ctx.clone(),
@@ -158,6 +208,12 @@ impl Hold {
         }
         let key = self.account.key;
         let book = &self.budget.book;
+        let was_charged = self.ctx.vars().get_or_insert_default::<CountedIn>().close(
+            key,
+            &self.budget,
+            is_charged,
+        );
+        let is_charged = is_charged && !(was_charged && self.is_quota());
         let mut holds = self.budget.holds.shard(key);
         if is_charged {
             book.charge(self.account, 1.0, self.limit, &|| book.owner(&self.ctx));
@@ -174,9 +230,6 @@ impl Hold {
         }
         if let Some((leases, lease_key)) = &self.lease {
             leases.release(*lease_key);
-        }
-        if let Some(counted) = self.ctx.vars().get_mut::<CountedIn>() {
-            counted.0.retain(|(known, _)| *known != key);
         }
     }
 }
@@ -202,24 +255,25 @@ enum Rejection {
 impl Rejection {
     /// `None` if the request was served, even if that failed.
     fn from_outcome(outcome: &Outcome, ctx: &Exchange) -> Option<Self> {
-        let is_handled = ctx.has_reached_handler();
-        match outcome {
-            Ok(response) if is_handled || response.status().is_success() => None,
-            Ok(response) => Some(match response.status() {
-                StatusCode::TOO_MANY_REQUESTS => Self::Limit,
-                StatusCode::UNAUTHORIZED => Self::Authentication,
-                _ => Self::Other,
-            }),
-            Err(error) => match ErrorKind::of(&**error) {
-                Some(ErrorKind::RateLimited | ErrorKind::Overloaded) => Some(Self::Limit),
-                Some(ErrorKind::Unauthorized) => Some(Self::Authentication),
-                None | Some(ErrorKind::Module | ErrorKind::ModuleLimit | ErrorKind::NoFile)
-                    if is_handled =>
-                {
-                    None
-                }
-                _ => Some(Self::Other),
-            },
+        let ending = Ending::from_result(ctx, outcome);
+        let status = outcome.as_ref().ok().map(Response::status);
+        if matches!(ending.by, EndedBy::Upstream | EndedBy::Handler)
+            || status.is_some_and(|status| status.is_success())
+        {
+            return None;
         }
+        // A plugin that sends its own response gives no reason other than the status.
+        Some(match (ending.error, status) {
+            (Some(ErrorKind::RateLimited | ErrorKind::Overloaded), _)
+            | (None, Some(StatusCode::TOO_MANY_REQUESTS)) => Self::Limit,
+            (Some(ErrorKind::Unauthorized), _) | (None, Some(StatusCode::UNAUTHORIZED)) => {
+                Self::Authentication
+            }
+            // The work was done if a module fails while it processes a handler's response.
+            (Some(ErrorKind::Module | ErrorKind::ModuleLimit), _) if ctx.has_reached_handler() => {
+                return None;
+            }
+            _ => Self::Other,
+        })
     }
 }

@@ -122,6 +122,7 @@ impl Budget {
             headers.insert(SHOULD_RETRY, HeaderValue::from_static("false"));
         }
         let mut error = Error::new(ErrorKind::RateLimited)
+            .with_plugin("rate-limit")
             .with_status(self.status)
             .with_detail(format!("{reached}: {advice}"));
         for (name, value) in &headers {

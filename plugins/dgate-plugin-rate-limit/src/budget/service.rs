@@ -11,6 +11,7 @@ use dgate_core::consumer::IdentitySource;
 use dgate_core::exchange::{TokenUsage, UsagePayer};
 use dgate_core::pipeline::Answer;
 use dgate_core::quota::AccountOwner;
+use dgate_core::reply::is_relayed_error;
 use dgate_core::{BoxError, BoxFuture, Error, ErrorKind, Exchange, Pipeline, Request, Response};
 use std::sync::Arc;
 
@@ -177,7 +178,9 @@ impl Budgeted {
                 Some(hold) => hold.settle(pending).await?,
                 None => pending.await?,
             };
-            budget.add_headers(allowance, verdict, &mut response);
+            if !is_relayed_error(&response) {
+                budget.add_headers(allowance, verdict, &mut response);
+            }
             Ok(response)
         })
     }

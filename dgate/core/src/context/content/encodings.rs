@@ -31,26 +31,26 @@ impl Encodings {
 
     /// Tells inner layers whether an outer layer will compress the response.
     pub fn announce(ctx: &Exchange, compresses: bool) {
-        ctx.vars().insert(Announced(compresses));
+        ctx.locals().insert(Announced(compresses));
     }
 
     /// Returns whether an outer layer will compress the response, in which case a cache needs to
     /// store only the uncompressed body.
     pub fn is_announced(ctx: &Exchange) -> bool {
-        ctx.vars()
+        ctx.locals()
             .get::<Announced>()
             .is_some_and(|announced| announced.0)
     }
 
     /// Makes the cached body and its compressed variants available to outer layers.
     pub fn offer(self: Arc<Self>, ctx: &Exchange) {
-        ctx.vars().insert(self);
+        ctx.request_locals().insert(self);
     }
 
     /// Takes the compressed variants that a cache offered for this exchange. Returns `None` if
     /// there are none, or if `body` is no longer the cached body.
     pub fn of(ctx: &Exchange, body: &Bytes) -> Option<Arc<Self>> {
-        let offered = ctx.vars().remove::<Arc<Self>>()?;
+        let offered = ctx.request_locals().remove::<Arc<Self>>()?;
         std::ptr::eq(&*offered.plain, &**body).then_some(offered)
     }
 

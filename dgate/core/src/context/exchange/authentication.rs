@@ -2,8 +2,7 @@
 //! headers and the log all read it through the methods here.
 
 use super::append_list::AppendList;
-use super::call::MAX_REPORTS;
-use super::{Exchange, Identity};
+use super::{Exchange, Identity, MAX_REPORTS};
 use http::HeaderValue;
 use std::sync::Arc;
 

@@ -92,8 +92,9 @@ impl Exchange {
         if self
             .route()
             .is_some_and(|route| route.notes_dropped_parameters)
+// The caller may hold the guard. The parameter then stays in the key, which is safe.
+&& let Some(mut vars) = self.request().vars.try_lock()
         {
-            let mut vars = self.vars();
             let DroppedParameters(names) = vars.get_or_insert_default();
             names.insert(name.to_owned());
         }
@@ -103,31 +104,47 @@ impl Exchange {
     /// request reached a cache.
     #[inline]
     pub fn cache_result(&self) -> Option<CacheResult> {
-        let number = self.0.notes.cache_result.load(Relaxed).checked_sub(1)?;
+        let number = self
+            .0
+            .call
+            .results
+            .cache_result
+            .load(Relaxed)
+            .checked_sub(1)?;
         CacheResult::ALL.get(usize::from(number)).copied()
     }
 
     /// Sets [`Self::cache_result`].
     #[inline]
     pub fn set_cache_result(&self, result: CacheResult) {
-        self.0.notes.cache_result.store(result as u8 + 1, Relaxed);
+        self.report(|results| results.cache_result.store(result as u8 + 1, Relaxed));
     }
 
-    /// Returns the number of circuit breaker fallback responses in this exchange so far.
+    /// Returns the number of circuit breaker fallback responses in this call so far.
     pub fn fallbacks(&self) -> Fallbacks {
-        self.vars().get().copied().unwrap_or_default()
+        self.0
+            .call
+            .results
+            .rare
+            .cloned()
+            .unwrap_or_default()
+            .fallbacks
+    }
+
+    pub(crate) fn count_fallback(&self, count: impl Fn(&mut Fallbacks)) {
+        self.report_rare(|results| count(&mut results.fallbacks));
     }
 
     /// Returns the next deadline for receiving the response headers, if a timeout is running.
     pub fn response_deadline(&self) -> Option<ResponseDeadline> {
-        let deadline: ResponseDeadline = *self.vars().get()?;
+        let deadline: ResponseDeadline = *self.locals().get()?;
         (Instant::now() < deadline.at).then_some(deadline)
     }
 
     /// The length of the timeout for the whole response head, if that has run out.
     #[cold]
     pub(crate) fn expired_timeout(&self) -> Option<Duration> {
-        let deadline = *self.vars().get::<ResponseDeadline>()?;
+        let deadline = *self.locals().get::<ResponseDeadline>()?;
         (deadline.at <= Instant::now()).then_some(deadline.limit)
     }
 
@@ -137,7 +154,7 @@ impl Exchange {
             return;
         };
         if self.response_deadline().is_none_or(|known| at < known.at) {
-            self.vars().insert(ResponseDeadline { at, limit });
+            self.locals().insert(ResponseDeadline { at, limit });
         }
     }
 }

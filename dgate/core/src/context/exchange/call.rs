@@ -19,10 +19,6 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// How many reported routes or authentications a call keeps. They cannot be freed earlier than the
-/// call, and a handler can make any number of calls.
-pub(super) const MAX_REPORTS: usize = 64;
-
 /// A call's position in the tree.
 #[expect(
     clippy::large_enum_variant,

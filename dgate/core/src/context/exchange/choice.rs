@@ -36,7 +36,7 @@ impl ServiceChoice {
 impl Exchange {
     /// Records the service to which a handler has last passed a request. `None` stands for that of the route.
     pub(crate) fn note_service_choice(&self, choice: Option<ServiceChoice>) {
-        self.0.service_choice.set(choice);
+        self.request().notes.service_choice.set(choice);
     }
 
     /// `timeouts.idle` of the route, or else of the service that was last called. `None` without a route.
@@ -50,6 +50,6 @@ impl Exchange {
     /// What [`Self::note_service_choice`] has recorded.
     #[inline]
     pub(crate) fn service_choice(&self) -> Option<ServiceChoice> {
-        self.0.service_choice.cloned()
+        self.request().notes.service_choice.cloned()
     }
 }

@@ -54,12 +54,12 @@ impl Exchange {
     /// A random ID that the client cannot choose. It equals [`Self::id`] unless the request arrived with an ID. Copies of
     /// the request share it, so it is suitable for random decisions that a rollout's shadow traffic must repeat.
     pub fn generated_id(&self) -> &HeaderValue {
-        self.0.id.generated()
+        self.request().id.generated()
     }
 
     /// Makes [`Self::generated_id`] the request ID in logs, error responses and hooks. It does not change any header.
     pub fn use_generated_id(&self) {
-        self.0.id.uses_substitute.store(true, Relaxed);
+        self.request().id.uses_substitute.store(true, Relaxed);
         if let Some(observer) = self.observer() {
             observer.id_replaced(self.id_value());
         }

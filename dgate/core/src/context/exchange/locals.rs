@@ -1,55 +1,92 @@
-//! What the gateway keeps between the hooks of one exchange, by type.
+//! Typed values that belong to a call, or that the gateway keeps for a client request.
 //!
-//! Every request with a module has one or two such values. [`Exchange::vars`] would create a hash table for them.
+//! They are separate from [`Exchange::vars`], because an application may hold that guard while it
+//! calls the gateway, and because a hash table costs too much for one or two values.
 
 use super::Exchange;
 use parking_lot::MutexGuard;
 use smallvec::SmallVec;
 use std::any::Any;
+use std::sync::Arc;
 
-/// A small type map that holds at most one value of each type.
-#[derive(Default)]
-pub struct Locals(SmallVec<[Box<dyn Local>; 2]>);
-
-trait Local: Any + Send + Sync {
-    fn clone_box(&self) -> Box<dyn Local>;
-}
-
-impl<T: Any + Clone + Send + Sync> Local for T {
-    fn clone_box(&self) -> Box<dyn Local> {
-        Box::new(self.clone())
-    }
-}
+/// A small copy-on-write type map that holds at most one value of each type.
+#[derive(Clone, Default)]
+pub struct Locals(SmallVec<[Arc<dyn Any + Send + Sync>; 3]>);
 
 impl Locals {
     /// The value of this type.
     #[inline]
-    pub fn get_mut<T: Any>(&mut self) -> Option<&mut T> {
-        self.0
-            .iter_mut()
-            .find_map(|value| (&mut **value as &mut dyn Any).downcast_mut())
+    pub fn get<T: Any>(&self) -> Option<&T> {
+        self.0.iter().find_map(|value| value.downcast_ref())
+    }
+
+    /// The value of this type, which is copied first if another map shares it.
+    #[inline]
+    pub fn get_mut<T: Any + Clone + Send + Sync>(&mut self) -> Option<&mut T> {
+        let value = self.0.iter_mut().find(|value| value.is::<T>())?;
+        if Arc::strong_count(value) > 1 || Arc::weak_count(value) > 0 {
+            *value = Arc::new(value.downcast_ref::<T>()?.clone());
+        }
+        Arc::get_mut(value)?.downcast_mut()
+    }
+
+    /// Like [`Self::get_mut`], but inserts the default value if there is none.
+    #[inline]
+    pub fn get_or_insert_default<T: Any + Clone + Default + Send + Sync>(&mut self) -> &mut T {
+        if self.get::<T>().is_none() {
+            self.0.push(Arc::new(T::default()));
+        }
+        self.get_mut()
+            .expect("the value exists or was just inserted")
     }
 
     /// Sets or replaces the value of this type.
     #[inline]
-    pub fn insert<T: Any + Clone + Send + Sync>(&mut self, value: T) {
-        match self.get_mut() {
-            Some(known) => *known = value,
-            None => self.0.push(Box::new(value)),
+    pub fn insert<T: Any + Send + Sync>(&mut self, value: T) {
+        match self.0.iter_mut().find(|known| known.is::<T>()) {
+            Some(known) => *known = Arc::new(value),
+            None => self.0.push(Arc::new(value)),
         }
     }
 
-    /// The values for a shadow copy of the exchange.
-    pub(super) fn copy(&self) -> Self {
-        Self(self.0.iter().map(|value| (**value).clone_box()).collect())
+    /// Removes and returns the value of this type.
+    pub fn remove<T: Any + Clone + Send + Sync>(&mut self) -> Option<T> {
+        let position = self.0.iter().position(|value| value.is::<T>())?;
+        let value = self.0.swap_remove(position).downcast().ok()?;
+        Some(Arc::unwrap_or_clone(value))
     }
 }
 
 impl Exchange {
-    /// Hold the guard only briefly.
+    /// Stores a value for this [call](Self::new_call) and for the calls that it starts later,
+    /// replacing any value of the same type.
+    ///
+    /// Use it to pass a value from a plugin's `guard` or `request_modifier` to its later hooks.
+    /// Unlike a value in [`Self::vars`], it cannot be overwritten by a concurrent call of the same
+    /// client request. A request handler may have a call of its own, so its values only travel inward.
+    #[inline]
+    pub fn set_call_var<T: Any + Send + Sync>(&self, value: T) {
+        self.locals().insert(value);
+    }
+
+    /// Returns the value of this type that the call has [set](Self::set_call_var) or inherited.
+    #[inline]
+    pub fn call_var<T: Any + Send + Sync>(&self) -> Option<Arc<T>> {
+        let locals = self.locals();
+        let value = locals.0.iter().find(|value| value.is::<T>())?;
+        value.clone().downcast().ok()
+    }
+
+    /// The values of this call. Hold the guard only briefly.
     #[inline]
     pub(crate) fn locals(&self) -> MutexGuard<'_, Locals> {
-        self.0.locals.lock()
+        self.0.call.locals.lock()
+    }
+
+    /// The gateway's values for the whole client request. Hold the guard only briefly.
+    #[inline]
+    pub(crate) fn request_locals(&self) -> MutexGuard<'_, Locals> {
+        self.request().locals.lock()
     }
 }
 
@@ -58,15 +95,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keeps_one_value_of_each_type() {
+    fn a_copy_keeps_its_values_when_the_original_changes() {
         let mut locals = Locals::default();
         locals.insert(1_u8);
         locals.insert("text");
-        let mut copy = locals.copy();
-        locals.insert(2_u8);
-        assert_eq!(locals.get_mut(), Some(&mut 2_u8));
-        assert_eq!(locals.get_mut::<u16>(), None);
-        assert_eq!(copy.get_mut(), Some(&mut 1_u8));
-        assert_eq!(copy.get_mut(), Some(&mut "text"));
+        let copy = locals.clone();
+        *locals.get_or_insert_default::<u8>() += 1;
+        assert_eq!(locals.remove(), Some("text"));
+        assert_eq!(locals.get(), Some(&2_u8));
+        assert_eq!(locals.get::<&str>(), None);
+        assert_eq!(copy.get(), Some(&1_u8));
+        assert_eq!(copy.get(), Some(&"text"));
     }
 }

@@ -55,23 +55,29 @@ pub(crate) use log_fields::LogFields;
 pub(crate) use notes::{Destination, LastAttempt};
 pub use observer::Observer;
 pub(crate) use origin::{is_origin_header, is_spelling_of};
-pub use route::{Params, RouteInfo};
 pub(crate) use route_internals::Extractors;
 pub(crate) use trace_headers::carries_trace;
 pub use usage::{TokenUsage, UsageMeter, UsagePayer};
 
 use crate::body::Request;
+use crate::consumer::Consumers;
 pub use crate::consumer::identity::Identity;
+use crate::metrics::RouteMetrics;
 use call::{CallState, Scope};
 use http::HeaderValue;
 use hyper::upgrade::OnUpgrade;
 use parking_lot::Mutex;
 use rare::RarelySet;
+use route_internals::RouteInternals;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::sync::watch;
+
+/// How many reported routes or authentications a call keeps. They cannot be freed earlier than the
+/// call, and a handler can make any number of calls.
+const MAX_REPORTS: usize = 64;
 
 /// The context of one request and its response, passed to hooks as `ctx`. Cloning only increments a
 /// reference count.
@@ -131,6 +137,78 @@ struct ClientRequest {
     locals: Mutex<Locals>,
     state: Mutex<serde_json::Map<String, serde_json::Value>>,
 }
+
+/// Information about the route that matched a request.
+#[non_exhaustive]
+#[derive(Debug, Default)]
+pub struct RouteInfo {
+    /// Name of the namespace.
+    pub namespace: Arc<str>,
+    /// Tags of the namespace.
+    pub namespace_tags: Vec<String>,
+    /// Name of the route.
+    pub name: Arc<str>,
+    /// Tags of the route.
+    pub tags: Vec<String>,
+    /// Path patterns of the route, as configured.
+    pub paths: Vec<String>,
+    /// Name of the service, if there is one.
+    pub service: Option<Arc<str>>,
+    /// Tags of the service.
+    pub service_tags: Vec<String>,
+    /// URLs of the service, as configured.
+    pub service_urls: Vec<String>,
+    /// The subset of `service_urls` that are backup endpoints.
+    pub service_backups: Vec<String>,
+    /// The name of the service's sticky session cookie, which is not forwarded to endpoints.
+    pub sticky_cookie: Option<String>,
+    /// Whether plugins should record [`DroppedParameters`] for a cache on this route.
+    pub notes_dropped_parameters: bool,
+    /// Whether the route can forward to a service that sets `require_auth`. If so, a cache must
+    /// store responses to [verified](Exchange::is_verified) requests separately from other
+    /// responses.
+    pub may_require_auth: bool,
+    /// The route's `max_body` setting in bytes, if set. `u64::MAX` represents `none` (unlimited).
+    pub max_body: Option<u64>,
+    /// The route's metrics.
+    pub metrics: RouteMetrics,
+    /// The consumers of the namespace, if there are any and a plugin of the route needs them
+    /// ([`Plugin::CONSUMERS`](crate::Plugin::CONSUMERS)).
+    pub consumers: Option<Arc<Consumers>>,
+    /// The timeout for each frame while buffering a request body (`timeouts.request`), or `None`
+    /// for no limit.
+    pub body_timeout: Option<Duration>,
+    /// The idle timeout for response bodies (`timeouts.idle`), or `None` for no limit.
+    pub idle_timeout: Option<Duration>,
+    #[doc(hidden)]
+    pub internals: RouteInternals,
+}
+
+impl RouteInfo {
+    /// A copy with other consumers and the same counters.
+    #[doc(hidden)]
+    pub fn with_consumers(&self, consumers: Option<Arc<Consumers>>) -> Self {
+        Self {
+            namespace: self.namespace.clone(),
+            namespace_tags: self.namespace_tags.clone(),
+            name: self.name.clone(),
+            tags: self.tags.clone(),
+            paths: self.paths.clone(),
+            service: self.service.clone(),
+            service_tags: self.service_tags.clone(),
+            service_urls: self.service_urls.clone(),
+            service_backups: self.service_backups.clone(),
+            sticky_cookie: self.sticky_cookie.clone(),
+            metrics: self.metrics.share(),
+            internals: self.internals.clone(),
+            consumers,
+            ..*self
+        }
+    }
+}
+
+/// Path parameters, percent-decoded, in the order of the pattern.
+pub type Params = Vec<(String, String)>;
 
 impl Exchange {
     /// Creates an exchange with a random request ID and the current time as its start time.

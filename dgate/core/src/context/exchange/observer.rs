@@ -1,8 +1,10 @@
-//! The interface through which a rollout follows the exchanges that it has assigned to a version.
+//! Observers, through which rollouts and applications follow a client request.
 
+use super::Exchange;
 use crate::body::Response;
 use crate::error::ErrorKind;
 use crate::metrics::RouteMetrics;
+use std::sync::OnceLock;
 use std::sync::atomic::AtomicU32;
 
 /// Receives lifecycle events for one exchange. Register it with
@@ -35,4 +37,72 @@ pub trait Observer: Send + Sync + 'static {
     /// The exchange now appears in the log under this ID.
     #[doc(hidden)]
     fn id_replaced(&self, _id: &http::HeaderValue) {}
+}
+
+/// A rollout has its own slot, so that an application cannot disable automatic rollback.
+#[derive(Default)]
+pub(super) struct Observers {
+    rollout: OnceLock<Box<dyn Observer>>,
+    application: OnceLock<Box<dyn Observer>>,
+}
+
+impl Observers {
+    fn iter(&self) -> impl Iterator<Item = &dyn Observer> {
+        let all = self.rollout.get().into_iter().chain(self.application.get());
+        all.map(|observer| &**observer)
+    }
+}
+
+impl Exchange {
+    /// Sets the application's observer, unless it already has one. Rollouts are not affected.
+    pub fn set_observer(&self, observer: impl Observer) {
+        let observers = self.request().observers.get_or_init(Box::default);
+        let _ = observers.application.set(Box::new(observer));
+    }
+
+    /// Returns the observer that records this exchange for a rollout, or else the application's.
+    #[inline]
+    pub fn observer(&self) -> Option<&dyn Observer> {
+        self.request().observers.get()?.iter().next()
+    }
+
+    pub(crate) fn set_rollout_observer(&self, observer: Box<dyn Observer>) {
+        let observers = self.request().observers.get_or_init(Box::default);
+        let _ = observers.rollout.set(observer);
+    }
+
+    pub(crate) fn has_rollout_observer(&self) -> bool {
+        let observers = self.request().observers.get();
+        observers.is_some_and(|observers| observers.rollout.get().is_some())
+    }
+
+    #[inline]
+    pub(crate) fn notify_observers(&self, notify: impl FnMut(&dyn Observer)) {
+        if let Some(observers) = self.request().observers.get() {
+            observers.iter().for_each(notify);
+        }
+    }
+
+    /// Tells a rollout that the client has caused the failure of this exchange.
+    pub(crate) fn blame_client(&self) {
+        if let Some(observer) = self.observer() {
+            observer.client_caused_failure();
+        }
+    }
+    /// Returns whether this request is served by a rollout's candidate (canary) configuration.
+    pub fn is_candidate(&self) -> bool {
+        self.observer()
+            .is_some_and(|observer| observer.candidate().is_some())
+    }
+
+    /// The counters of the route. The candidate of a rollout has its own, and a copy has none.
+    pub(crate) fn route_metrics(&self) -> Option<&RouteMetrics> {
+        if self.is_shadow() {
+            return None;
+        }
+        match self.observer().and_then(|observer| observer.candidate()) {
+            Some((_, metrics)) => Some(metrics),
+            None => self.route().map(|route| &route.metrics),
+        }
+    }
 }

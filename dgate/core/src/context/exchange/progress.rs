@@ -22,12 +22,12 @@ pub(super) struct Progress {
 impl Exchange {
     /// Promises a call of [`Self::set_ended`]. It comes before any hook.
     pub(crate) fn set_begun(&self) {
-        self.0.progress.flags.store(BEGUN, Relaxed);
+        self.request().progress.flags.store(BEGUN, Relaxed);
     }
 
     /// Records that the response is complete, or that nobody waits for it any more.
     pub(crate) fn set_ended(&self) {
-        let progress = &self.0.progress;
+        let progress = &self.request().progress;
         if progress.flags.fetch_or(ENDED, AcqRel) & AWAITED != 0
             && let Some(end) = progress.end.get()
         {
@@ -37,17 +37,17 @@ impl Exchange {
 
     /// Whether [`Self::ended`] will return. It does not in a stack without DGate's outer layers.
     pub(crate) fn reports_its_end(&self) -> bool {
-        self.0.progress.flags.load(Relaxed) & BEGUN != 0
+        self.request().progress.flags.load(Relaxed) & BEGUN != 0
     }
 
     /// Whether the response is complete, or the client has left.
     pub(crate) fn has_ended(&self) -> bool {
-        self.0.progress.flags.load(Acquire) & ENDED != 0
+        self.request().progress.flags.load(Acquire) & ENDED != 0
     }
 
     /// Waits until the exchange [has ended](Self::has_ended).
     pub(crate) async fn ended(&self) {
-        let progress = &self.0.progress;
+        let progress = &self.request().progress;
         let notified = progress.end.get_or_init(Box::default).notified();
         if progress.flags.fetch_or(AWAITED, AcqRel) & ENDED == 0 {
             notified.await;

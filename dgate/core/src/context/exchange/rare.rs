@@ -17,6 +17,18 @@ impl<T> RarelySet<T> {
         }
     }
 
+    pub(super) fn update(&self, update: impl FnOnce(&mut T))
+    where
+        T: Default,
+    {
+        update(
+            self.0
+                .get_or_init(Box::default)
+                .lock()
+                .get_or_insert_default(),
+        );
+    }
+
     pub(super) fn is_some(&self) -> bool {
         self.0.get().is_some_and(|value| value.lock().is_some())
     }
@@ -30,5 +42,19 @@ impl<T> RarelySet<T> {
         T: Clone,
     {
         self.0.get()?.lock().clone()
+    }
+}
+
+impl<T> Default for RarelySet<T> {
+    fn default() -> Self {
+        Self::none()
+    }
+}
+
+impl<T: Clone> Clone for RarelySet<T> {
+    fn clone(&self) -> Self {
+        let copy = Self::none();
+        copy.set(self.cloned());
+        copy
     }
 }

@@ -14,7 +14,7 @@ impl Exchange {
 
     #[inline]
     pub(crate) fn recording(&self) -> Option<&Recording> {
-        self.0.notes.recording.as_deref()
+        self.request().notes.recording.as_deref()
     }
 
     /// Present if the gateway exports traces.
@@ -30,8 +30,8 @@ impl Exchange {
 
     /// Sets the recording of a new exchange.
     pub(crate) fn with_recording(mut self, recording: Recording) -> Self {
-        if let Some(inner) = Arc::get_mut(&mut self.0) {
-            inner.notes.recording = Some(Box::new(recording));
+        if let Some(request) = self.request_mut() {
+            request.notes.recording = Some(Box::new(recording));
         }
         self
     }

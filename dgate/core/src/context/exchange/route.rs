@@ -1,85 +1,8 @@
 //! The route of a call, and its path parameters.
 
-use super::Exchange;
 use super::append_list::AppendList;
-use super::call::MAX_REPORTS;
-use super::route_internals::RouteInternals;
-use crate::consumer::Consumers;
-use crate::metrics::RouteMetrics;
+use super::{Exchange, MAX_REPORTS, Params, RouteInfo};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
-
-/// Information about the route that matched a request.
-#[non_exhaustive]
-#[derive(Debug, Default)]
-pub struct RouteInfo {
-    /// Name of the namespace.
-    pub namespace: Arc<str>,
-    /// Tags of the namespace.
-    pub namespace_tags: Vec<String>,
-    /// Name of the route.
-    pub name: Arc<str>,
-    /// Tags of the route.
-    pub tags: Vec<String>,
-    /// Path patterns of the route, as configured.
-    pub paths: Vec<String>,
-    /// Name of the service, if there is one.
-    pub service: Option<Arc<str>>,
-    /// Tags of the service.
-    pub service_tags: Vec<String>,
-    /// URLs of the service, as configured.
-    pub service_urls: Vec<String>,
-    /// The subset of `service_urls` that are backup endpoints.
-    pub service_backups: Vec<String>,
-    /// The name of the service's sticky session cookie, which is not forwarded to endpoints.
-    pub sticky_cookie: Option<String>,
-    /// Whether plugins should record [`DroppedParameters`] for a cache on this route.
-    pub notes_dropped_parameters: bool,
-    /// Whether the route can forward to a service that sets `require_auth`. If so, a cache must
-    /// store responses to [verified](Exchange::is_verified) requests separately from other
-    /// responses.
-    pub may_require_auth: bool,
-    /// The route's `max_body` setting in bytes, if set. `u64::MAX` represents `none` (unlimited).
-    pub max_body: Option<u64>,
-    /// The route's metrics.
-    pub metrics: RouteMetrics,
-    /// The consumers of the namespace, if there are any and a plugin of the route needs them
-    /// ([`Plugin::CONSUMERS`](crate::Plugin::CONSUMERS)).
-    pub consumers: Option<Arc<Consumers>>,
-    /// The timeout for each frame while buffering a request body (`timeouts.request`), or `None`
-    /// for no limit.
-    pub body_timeout: Option<Duration>,
-    /// The idle timeout for response bodies (`timeouts.idle`), or `None` for no limit.
-    pub idle_timeout: Option<Duration>,
-    #[doc(hidden)]
-    pub internals: RouteInternals,
-}
-
-impl RouteInfo {
-    /// A copy with other consumers and the same counters.
-    #[doc(hidden)]
-    pub fn with_consumers(&self, consumers: Option<Arc<Consumers>>) -> Self {
-        Self {
-            namespace: self.namespace.clone(),
-            namespace_tags: self.namespace_tags.clone(),
-            name: self.name.clone(),
-            tags: self.tags.clone(),
-            paths: self.paths.clone(),
-            service: self.service.clone(),
-            service_tags: self.service_tags.clone(),
-            service_urls: self.service_urls.clone(),
-            service_backups: self.service_backups.clone(),
-            sticky_cookie: self.sticky_cookie.clone(),
-            metrics: self.metrics.share(),
-            internals: self.internals.clone(),
-            consumers,
-            ..*self
-        }
-    }
-}
-
-/// Path parameters, percent-decoded, in the order of the pattern.
-pub type Params = Vec<(String, String)>;
 
 /// The routing state of one call.
 #[derive(Default)]

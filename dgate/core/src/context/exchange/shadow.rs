@@ -2,7 +2,6 @@
 
 use super::{Client, Exchange};
 use http::{HeaderMap, HeaderName, HeaderValue};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Instant;
 use tokio::sync::watch;
@@ -41,28 +40,28 @@ impl Exchange {
     /// ```
     #[inline]
     pub fn is_shadow(&self) -> bool {
-        self.0.shadow.get().is_some()
+        self.request().shadow.get().is_some()
     }
 
     /// Discards a shadow request's result, so that it counts as neither a success nor a failure.
     /// Call this when a plugin rejects a shadow request to avoid a side effect. Has no effect on
     /// other requests.
     pub fn discard_shadow(&self) {
-        if let Some(shadow) = self.0.shadow.get() {
+        if let Some(shadow) = self.request().shadow.get() {
             shadow.discarded.store(true, Relaxed);
         }
     }
 
     /// Whether this is a copy whose result was discarded.
     pub(crate) fn is_discarded(&self) -> bool {
-        let shadow = self.0.shadow.get();
+        let shadow = self.request().shadow.get();
         shadow.is_some_and(|shadow| shadow.discarded.load(Relaxed))
     }
 
     /// Sets `X-DGate-Shadow` if this is a copy.
     #[inline]
     pub(crate) fn mark_shadow(&self, headers: &mut HeaderMap) {
-        if let Some(shadow) = self.0.shadow.get() {
+        if let Some(shadow) = self.request().shadow.get() {
             // Fails only if the map is full.
             let _ = headers.try_insert(X_DGATE_SHADOW, shadow.mark.clone());
         }
@@ -70,13 +69,13 @@ impl Exchange {
 
     /// Registers work that continues after the response, if this is a copy.
     pub(crate) fn shadow_background(&self) -> Option<Background> {
-        let _running = self.0.shadow.get()?.background.subscribe();
+        let _running = self.request().shadow.get()?.background.subscribe();
         Some(Background { _running })
     }
 
     /// Waits until no [`Background`] is left.
     pub(crate) async fn background_ended(&self) {
-        if let Some(shadow) = self.0.shadow.get() {
+        if let Some(shadow) = self.request().shadow.get() {
             shadow.background.closed().await;
         }
     }
@@ -85,16 +84,18 @@ impl Exchange {
     pub(crate) fn bare_copy(&self, mark: HeaderValue) -> Self {
         let client = Client {
             connection: None,
-            ..self.0.client.clone()
+            ..self.request().client.clone()
         };
-        let mut copy = Self::with_trace(self.0.id.for_copy(), client, self.trace_id_bytes());
+        let mut copy =
+            Self::with_trace(self.request().id.for_copy(), client, self.trace_id_bytes());
+        copy.0
+            .call
+            .authentication
+            .copy_from(&self.0.call.authentication);
         if self.is_verified() {
             copy.set_verified();
         }
-        let from = &self.0;
         let to = copy.unshared();
-        to.identity = from.identity.clone();
-        to.guest = from.guest.clone();
         to.shadow = Box::new(Shadow {
             mark,
             discarded: AtomicBool::new(false),
@@ -107,17 +108,18 @@ impl Exchange {
     /// Like [`Self::bare_copy`], with what layers in front of the router have stored.
     pub(crate) fn copy(&self, mark: HeaderValue) -> Self {
         let mut copy = self.bare_copy(mark);
-        let from = &self.0;
+        copy.0.call.target.set(self.target());
+        *copy.locals() = self.locals().clone();
+        let from = self.request();
         let to = copy.unshared();
         to.revision = from.revision.load(Relaxed).into();
         to.hooked = from.hooked.load(Relaxed).into();
         to.max_buffered_body = from.max_buffered_body.load(Relaxed).into();
         to.buffer_limit_is_fixed = from.buffer_limit_is_fixed.load(Relaxed).into();
         to.max_body = from.max_body.load(Relaxed).into();
-        to.hidden = from.hidden.lock().clone().into();
-        to.target.set(from.target.cloned());
+        to.is_personal = from.is_personal.load(Relaxed).into();
         to.vars = from.vars.lock().clone().into();
-        to.locals = from.locals.lock().copy().into();
+        to.locals = from.locals.lock().clone().into();
         to.state = from.state.lock().clone().into();
         copy
     }
@@ -127,7 +129,8 @@ impl Exchange {
         self.unshared().started = Instant::now();
     }
 
-    fn unshared(&mut self) -> &mut super::Inner {
-        Arc::get_mut(&mut self.0).expect("a copy is not cloned before it starts")
+    fn unshared(&mut self) -> &mut super::ClientRequest {
+        self.request_mut()
+            .expect("a copy is not cloned before it starts")
     }
 }

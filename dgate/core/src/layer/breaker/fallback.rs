@@ -3,7 +3,6 @@
 use super::config::FallbackConfig;
 use crate::body::{Body, BoxError, Lender, Request, RequestBody, Response};
 use crate::error::{Error, ErrorKind};
-use crate::exchange::Fallbacks;
 use crate::grpc::Substitute;
 use crate::pipeline::Pipeline;
 use crate::pipeline::step::{Call, Step};
@@ -82,15 +81,20 @@ impl<X: Send, S: Step<X>> Step<X> for Fallback<S> {
                         .insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
                 }
                 response.extensions_mut().insert(Substitute);
-                call.ctx.vars().get_or_insert_default::<Fallbacks>().fixed += 1;
+                call.ctx.count_fallback(|counts| counts.fixed += 1);
                 Ok(response)
             }
             FallbackLayer::Service(other) => {
-                call.ctx.vars().get_or_insert_default::<Fallbacks>().service += 1;
+                call.ctx.count_fallback(|counts| counts.service += 1);
                 // This returns a body that nobody has read.
                 call.body = RequestBody::Gone;
                 let answer = match copy.and_then(|copy| copy.into_request()) {
-                    Some(req) => other.answer_in(call.ctx.clone(), req),
+                    Some(mut req) => {
+                        let ctx = call.ctx.new_call(&mut req);
+                        // The selection was made for the service whose circuit is open.
+                        ctx.clear_upstream_selection();
+                        other.answer_in(ctx, req)
+                    }
                     None => return Err(error),
                 };
                 answer.await

@@ -26,7 +26,7 @@ use crate::exchange::Exchange;
 use crate::pipeline::Inner;
 use crate::pipeline::outcome::Judge;
 use crate::pipeline::step::{self, Call, SingleAttempt, Step, TowerStep};
-use crate::reply::take_error;
+use crate::reply::{restore_error, take_error};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -150,9 +150,9 @@ impl PendingCall {
             Err(error) => return permit.record(&self.judge.error(call, error)),
         };
         // An adapter has turned the error into a response, whose status does not say who caused it.
-        if let Some(mut error) = take_error(&call.ctx, response) {
+        if let Some(mut error) = take_error(response) {
             permit.record(&self.judge.error(call, &mut error));
-            return call.ctx.set_failure(error);
+            return restore_error(response, error);
         }
         let at_head = self.judge.response(call, response, Instant::now());
         if !at_head.depends_on_body(response) {

@@ -22,7 +22,7 @@ use crate::pipeline::Inner;
 use crate::pipeline::outcome::status_of;
 use crate::pipeline::step::{self, Call, SingleAttempt, Step, TowerStep};
 use crate::pipeline::timer::{Timer, run_within};
-use crate::reply::take_error;
+use crate::reply::{restore_error, take_error};
 use crate::retry_after;
 use http::Method;
 use std::sync::Arc;
@@ -135,7 +135,7 @@ impl<X: Send, S: Step<X>> Step<X> for Retry<S> {
             let pause = {
                 let mut error_response = None;
                 let mut result = match self.inner.run(call, state).await {
-                    Ok(response) => match take_error(&call.ctx, &response) {
+                    Ok(response) => match take_error(&response) {
                         Some(error) => {
                             error_response = Some(Box::new(response));
                             Err(error)
@@ -158,7 +158,7 @@ impl<X: Send, S: Step<X>> Step<X> for Retry<S> {
                                 return Err(BoxError::from(error));
                             };
                             // Keeps the headers that inner middleware has added.
-                            call.ctx.set_failure(error);
+                            restore_error(&response, error);
                             Ok(*response)
                         });
                     }

@@ -43,15 +43,15 @@ pub struct HoldCookies;
 struct HeldCookies(Vec<(Arc<str>, HeaderValue)>);
 
 impl HoldCookies {
-    /// Starts withholding sticky session cookies from this exchange's responses, including
+    /// Starts withholding sticky session cookies from this call's responses, including
     /// responses to background requests.
     pub fn begin(ctx: &Exchange) {
-        ctx.vars().insert(Self);
+        ctx.locals().insert(Self);
     }
 
     /// Adds the withheld sticky session cookies to the client's response headers.
     pub fn release(ctx: &Exchange, headers: &mut HeaderMap) {
-        let held = ctx.vars().remove::<HeldCookies>();
+        let held = ctx.request_locals().remove::<HeldCookies>();
         for (_, cookie) in held.unwrap_or_default().0 {
             add_cookie(headers, cookie);
         }
@@ -113,8 +113,8 @@ impl Sticky {
             Some(line) => headers.insert(COOKIE, line),
             None => headers.remove(COOKIE),
         };
-        let mut vars = ctx.vars();
-        let SentDigests(sent) = vars.get_or_insert_default::<SentDigests>();
+        let mut locals = ctx.locals();
+        let SentDigests(sent) = locals.get_or_insert_default::<SentDigests>();
         sent.retain(|(name, _)| *name != self.name);
         sent.push((self.name.clone(), digests));
     }
@@ -140,19 +140,19 @@ impl Sticky {
         let Ok(cookie) = HeaderValue::try_from(text) else {
             return;
         };
-        let mut vars = ctx.vars();
-        if vars.get::<HoldCookies>().is_none() {
+        if ctx.locals().get::<HoldCookies>().is_none() {
             add_cookie(headers, cookie);
             return;
         }
-        let HeldCookies(held) = vars.get_or_insert_default::<HeldCookies>();
+        let mut locals = ctx.request_locals();
+        let HeldCookies(held) = locals.get_or_insert_default::<HeldCookies>();
         held.retain(|(other, _)| other != name);
         held.push((name.clone(), cookie));
     }
 
     fn sent(&self, ctx: &Exchange) -> Digests {
-        let vars = ctx.vars();
-        let all = vars
+        let locals = ctx.locals();
+        let all = locals
             .get::<SentDigests>()
             .map_or(&[][..], |sent| &sent.0[..]);
         let own = all.iter().find(|(name, _)| *name == self.name);

@@ -1,6 +1,7 @@
 //! `request.cf` and `ctx.client.cf`: the place, the network and the protocol of the client, in the form of Workers.
 
 use dgate_core::Exchange;
+use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::placeholder::Locate;
 use http::{HeaderName, Version};
 use rquickjs::{Ctx, Object, Result};
@@ -12,7 +13,7 @@ pub(crate) const CONNECTING_IP: HeaderName = HeaderName::from_static("cf-connect
 pub(super) fn object<'js>(ctx: &Ctx<'js>, exchange: &Exchange) -> Result<Object<'js>> {
     let object = Object::new(ctx.clone())?;
     let client = exchange.client();
-    let locator = exchange.vars().get::<Arc<dyn Locate>>().cloned();
+    let locator = exchange.request_locals().get::<Arc<dyn Locate>>().cloned();
     if let Some(locator) = locator
         && let Some(ip) = client.ip
     {

@@ -8,7 +8,10 @@ use super::framing::{is_framing, remove_framing, set_header, upgrade};
 use super::headers::replace_map;
 use super::tape::BodySource;
 use super::validators::{Validators, lists};
+use crate::engine::call::Call;
+use crate::engine::meta::ModuleInfo;
 use crate::engine::vm::Vm;
+use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::hook::ask_for_whole_response;
 use dgate_core::{Exchange, Response};
 use http::header::{
@@ -79,6 +82,7 @@ impl Negotiation {
     pub(crate) fn with_response(
         mut self,
         exchange: &Exchange,
+        module: &ModuleInfo,
         status: StatusCode,
         headers: &HeaderMap,
     ) -> Self {
@@ -87,7 +91,7 @@ impl Negotiation {
         if !validators.is_empty() {
             self.original_validators = Some(Box::new(validators));
         }
-        Received::status(exchange, status, headers);
+        Received::status(exchange, module, status, headers);
         self
     }
 
@@ -109,7 +113,11 @@ impl Negotiation {
     }
 }
 
-/// What the modules of an exchange have received, and may copy to a new response.
+/// The [`Received`] values of a call, by the address of their module.
+#[derive(Clone, Default)]
+struct ReceivedByModule(Vec<(usize, Received)>);
+
+/// What one module has received in one call, and may copy to a new response.
 #[derive(Clone, Default)]
 pub(crate) struct Received {
     /// Those of responses to `fetch`.
@@ -137,24 +145,24 @@ struct EncodedResponse {
 impl Received {
     /// Records a response to `ctx.next`, whose request had this `Accept-Encoding`.
     pub(super) fn passed_on(
-        exchange: &Exchange,
+        call: &Call,
         accept_encoding: Option<HeaderValue>,
         response: &Response,
     ) {
-        Self::fetched(exchange, response);
+        Self::fetched(call, response);
         let headers = response.headers();
         if !headers.contains_key(CONTENT_ENCODING) {
             return;
         }
-        let mut vars = exchange.vars();
-        vars.get_or_insert_default::<Self>()
-            .encoded
-            .push(EncodedResponse {
-                accept_encoding,
-                status: response.status(),
-                coding: Coding::from_headers(headers),
-                lines: headers.get_all(CONTENT_ENCODING).iter().cloned().collect(),
-            });
+        let encoded = EncodedResponse {
+            accept_encoding,
+            status: response.status(),
+            coding: Coding::from_headers(headers),
+            lines: headers.get_all(CONTENT_ENCODING).iter().cloned().collect(),
+        };
+        Self::update(&call.exchange(), &call.module, |received| {
+            received.encoded.push(encoded)
+        });
     }
 
     /// The `Content-Encoding` of a matching response to `ctx.next`. `None` if a module negotiated for itself, because the
@@ -177,24 +185,28 @@ impl Received {
     }
 
     /// Records a response to `fetch`.
-    pub(crate) fn fetched(exchange: &Exchange, response: &Response) {
-        Self::status(exchange, response.status(), response.headers());
+    pub(crate) fn fetched(call: &Call, response: &Response) {
+        let exchange = call.exchange();
+        Self::status(
+            &exchange,
+            &call.module,
+            response.status(),
+            response.headers(),
+        );
         let validators = Validators::from_headers(response.headers());
         if !validators.is_empty() {
-            let mut vars = exchange.vars();
-            vars.get_or_insert_default::<Self>()
-                .validators
-                .push(validators);
+            Self::update(&exchange, &call.module, |received| {
+                received.validators.push(validators)
+            });
         }
     }
 
     /// Gives a failed hook the whole response if it has had a part, which is no valid JSON, for example.
-    pub(crate) fn after_failure(exchange: &Exchange) {
-        let has_part = exchange
-            .vars()
-            .get::<Self>()
-            .is_some_and(|received| !received.ranges.is_empty());
-        if has_part {
+    pub(crate) fn after_failure(exchange: &Exchange, module: &ModuleInfo) {
+        let has_part = Self::read(exchange, module, |received| {
+            Some(!received.ranges.is_empty())
+        });
+        if has_part == Some(true) {
             ask_for_whole_response(exchange);
         }
     }
@@ -214,28 +226,22 @@ impl Received {
         self.ranges.contains(&headers.get(CONTENT_RANGE).cloned())
     }
 
-    fn status(exchange: &Exchange, status: StatusCode, headers: &HeaderMap) {
+    fn status(exchange: &Exchange, module: &ModuleInfo, status: StatusCode, headers: &HeaderMap) {
         if status == StatusCode::PARTIAL_CONTENT {
             let range = headers.get(CONTENT_RANGE).cloned();
-            exchange
-                .vars()
-                .get_or_insert_default::<Self>()
-                .ranges
-                .push(range);
+            Self::update(exchange, module, |received| received.ranges.push(range));
         }
         if is_bodiless(status.as_u16()) {
-            let mut vars = exchange.vars();
-            let received = vars.get_or_insert_default::<Self>();
-            match status {
+            Self::update(exchange, module, |received| match status {
                 StatusCode::SWITCHING_PROTOCOLS => {
                     received.protocol = headers.get(UPGRADE).cloned()
                 }
                 _ => received.bodiless = Some(status.as_u16()),
-            }
+            });
         }
     }
 
-    /// Whether the current exchange has received this status, which has no body.
+    /// Whether the current module has received this status, which has no body.
     pub(super) fn has_status(vm: &Vm<'_>, status: u16) -> bool {
         let has = |received: &Self| match status {
             101 => Some(received.protocol.is_some()),
@@ -246,8 +252,32 @@ impl Received {
 
     fn with<T>(vm: &Vm<'_>, read: impl FnOnce(&Self) -> Option<T>) -> Option<T> {
         let current = vm.current.borrow();
-        let exchange = current.as_ref()?.exchange();
-        read(exchange.vars().get::<Self>()?)
+        let call = current.as_ref()?;
+        Self::read(&call.exchange(), &call.module, read)
+    }
+
+    fn read<T>(
+        exchange: &Exchange,
+        module: &ModuleInfo,
+        read: impl FnOnce(&Self) -> Option<T>,
+    ) -> Option<T> {
+        let address = std::ptr::from_ref(module).addr();
+        let locals = exchange.locals();
+        let ReceivedByModule(all) = locals.get()?;
+        let (_, received) = all.iter().find(|(owner, _)| *owner == address)?;
+        read(received)
+    }
+
+    fn update(exchange: &Exchange, module: &ModuleInfo, update: impl FnOnce(&mut Self)) {
+        let address = std::ptr::from_ref(module).addr();
+        let mut locals = exchange.locals();
+        let ReceivedByModule(all) = locals.get_or_insert_default();
+        if let Some((_, received)) = all.iter_mut().find(|(owner, _)| *owner == address) {
+            return update(received);
+        }
+        let mut received = Self::default();
+        update(&mut received);
+        all.push((address, received));
     }
 }
 
@@ -320,7 +350,7 @@ fn restore_coding(
     body: &OutBody<'_>,
 ) {
     match body {
-        OutBody::Native(cursor) if cursor.source() == BodySource::Service => {
+        OutBody::Native(cursor) if matches!(cursor.source(), BodySource::Service(_)) => {
             let coding = cursor.coding();
             if coding.is_none() || headers.contains_key(CONTENT_ENCODING) {
                 return;
@@ -359,6 +389,25 @@ fn vary_by_coding(headers: &mut HeaderMap) {
     }
 }
 
+/// If this is the unchanged body of a `ctx.next` call, records that and returns the call's status.
+fn note_returned_body(vm: &Vm<'_>, body: &OutBody<'_>) -> Option<StatusCode> {
+    let OutBody::Native(cursor) = body else {
+        return None;
+    };
+    let BodySource::Service(number) = cursor.source() else {
+        return None;
+    };
+    let current = vm.current.borrow();
+    let mut pass_on = current.as_ref()?.pass_on.lock();
+    let progress = pass_on.as_mut()?.progress.as_mut()?;
+    progress.returned_body = Some(number);
+    let result = progress
+        .results
+        .iter()
+        .find(|result| result.number == number)?;
+    Some(result.status)
+}
+
 /// Builds a response that a module has made or fetched.
 pub(super) fn response<'js>(
     ctx: &Ctx<'js>,
@@ -368,6 +417,7 @@ pub(super) fn response<'js>(
     mut headers: HeaderMap,
     mut body: OutBody<'js>,
 ) -> Result<Response> {
+    let source_status = note_returned_body(vm, &body);
     let client_has_body = match &body {
         _ if !status.is_success() => false,
         OutBody::Bytes(bytes) => negotiation.revalidate(vm, &mut headers, Some(bytes)),
@@ -412,6 +462,7 @@ pub(super) fn response<'js>(
     let is_changed_part =
         |received: &Received| Some(received.is_changed_part(status, &headers, &body));
     if !negotiation.is_head
+        && source_status != Some(StatusCode::OK)
         && Received::with(vm, is_changed_part) == Some(true)
         && let Some(call) = &*vm.current.borrow()
     {

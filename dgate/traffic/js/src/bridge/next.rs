@@ -9,23 +9,25 @@ use super::operation::{self, Answer, ServiceAnswer};
 use super::request::{ReplacementRequest, Request};
 use super::validators::restore_if_match;
 use crate::engine::call::{Call, Wait};
+use crate::engine::meta::ModuleInfo;
 use crate::engine::operation::{Outcome, throw_dom};
-use crate::engine::pass_on::PassOn;
+use crate::engine::pass_on::{CallResult, PassOn};
 use crate::engine::text::Text;
 use crate::engine::vm::Vm;
 use crate::engine::waits::Awaited;
 use dgate_core::content::is_signed;
 use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::pipeline::{ChoiceError, FoundService};
+use dgate_core::internal::reply::{remove_error_marks, set_relayed};
 use dgate_core::layer::trace::TRACEPARENT;
 use dgate_core::reply::{problem, respond_early};
-use dgate_core::{Error, Next, Response};
+use dgate_core::{Error, Exchange, Next, Response};
 use futures_util::FutureExt;
 use http::header::{ACCEPT_ENCODING, CONTENT_TYPE, HeaderMap};
 use http::request::Parts;
+use http_body::Body as _;
 use parking_lot::MappedMutexGuard;
 use rquickjs::{Class, Ctx, Exception, FromJs, Object, Promise, Result, Value};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -58,9 +60,29 @@ const OPTIONS: [&str; 20] = [
     "url",
 ];
 
-/// The request heads for `ctx.passThroughOnException()` by the name of the module, in the variables of the exchange.
-#[derive(Clone, Default)]
-pub(crate) struct PassThrough(pub(crate) BTreeMap<Arc<str>, Parts>);
+/// The request for `ctx.passThroughOnException()`, in the locals of the handler's call.
+#[derive(Clone)]
+pub(crate) struct PassThrough {
+    module: Arc<str>,
+    head: Parts,
+    writes_before: Option<SentWrites>,
+}
+
+/// How many non-idempotent requests the modules of a client request have passed on.
+#[derive(Clone, Copy, Default, PartialEq)]
+struct SentWrites(u64);
+
+impl PassThrough {
+    /// The request head, unless sending it could repeat a write.
+    pub(crate) fn take(exchange: &Exchange, module: &ModuleInfo) -> Option<Parts> {
+        let saved = exchange.locals().remove::<Self>()?;
+        let writes = exchange.request_locals().get().copied();
+        if saved.module != module.name || saved.writes_before != writes {
+            return None;
+        }
+        Some(saved.head)
+    }
+}
 
 fn pass_on<'a>(ctx: &Ctx<'_>, call: &'a Call, what: &str) -> Result<MappedMutexGuard<'a, PassOn>> {
     let found = parking_lot::MutexGuard::try_map(call.pass_on.lock(), Option::as_mut).ok();
@@ -178,7 +200,7 @@ pub(super) fn begin<'js>(
 ) -> Result<Promise<'js>> {
     operation::begin(ctx, vm, request.signal_if_any(), || {
         let current = vm.call(ctx, "ctx.next")?;
-        let mut next = count_call(ctx, &call)?;
+        let (mut next, number) = count_call(ctx, &call)?;
         let url = request.href();
         let original = original.ok_or(rquickjs::Error::Unknown)?;
         // A copy may go on as it came.
@@ -196,16 +218,18 @@ pub(super) fn begin<'js>(
         let choice = request.extensions().get().cloned();
         call.exchange().note_service_choice(choice);
         if !request.method().is_idempotent() {
-            // The service must not get it twice.
-            call.exchange().vars().remove::<PassThrough>();
+            let exchange = call.exchange();
+            let mut locals = exchange.request_locals();
+            locals.get_or_insert_default::<SentWrites>().0 += 1;
         }
         let wait = Wait::begin(&current, Awaited::Next);
-        let work = run(call, next, request, url).inspect(move |_| drop(wait));
+        let work = run(call, next, number, request, url).inspect(move |_| drop(wait));
         Ok((current, work))
     })
 }
 
-fn count_call(ctx: &Ctx<'_>, call: &Call) -> Result<Next> {
+/// Returns the rest of the route, and the number of the new call.
+fn count_call(ctx: &Ctx<'_>, call: &Call) -> Result<(Next, u32)> {
     let (next, calls) = {
         let mut pass_on = pass_on(ctx, call, "ctx.next")?;
         let progress = pass_on.progress.get_or_insert_default();
@@ -220,7 +244,7 @@ fn count_call(ctx: &Ctx<'_>, call: &Call) -> Result<Next> {
         );
         return Err(Exception::throw_type(ctx, &message));
     }
-    Ok(next)
+    Ok((next, calls))
 }
 
 /// The request with what JavaScript cannot carry.
@@ -267,6 +291,7 @@ fn restore_connecting_ip(pass_on: &PassOn, headers: &mut HeaderMap) {
 async fn run(
     call: Arc<Call>,
     next: Next,
+    number: u32,
     mut request: dgate_core::Request,
     url: String,
 ) -> Outcome {
@@ -274,7 +299,7 @@ async fn run(
     if offers_unsupported(request.headers()) && !is_signed(&request) {
         narrow_accept_encoding(request.headers_mut());
     }
-    let (response, carried) = match next.run_module_call(request).await {
+    let (response, marks) = match next.run_module_call(request).await {
         Ok(mut response) => {
             let extensions = std::mem::take(response.extensions_mut());
             (response, Ok(extensions))
@@ -291,39 +316,73 @@ async fn run(
             (problem(&error, exchange.id()), Err(error))
         }
     };
-    Received::passed_on(&call.exchange(), accept_encoding, &response);
+    Received::passed_on(&call, accept_encoding, &response);
     if let Some(pass_on) = &mut *call.pass_on.lock() {
-        pass_on.progress.get_or_insert_default().last = Some((response.status(), carried));
+        let progress = pass_on.progress.get_or_insert_default();
+        progress.results.push(CallResult {
+            number,
+            status: response.status(),
+            has_body: !response.body().is_end_stream(),
+            marks,
+        });
     }
-    Outcome::Object(Box::new(ServiceAnswer(Answer {
+    let answer = Answer {
         response,
         url,
         redirected: false,
-    })))
+    };
+    Outcome::Object(Box::new(ServiceAnswer {
+        answer,
+        call_number: number,
+    }))
 }
 
-/// Gives the response of a handler the marks of the one that it has passed on. An error is then logged, and handled, as
-/// it is without the handler.
+/// Gives a handler's response the marks of the call that it comes from. An error is then logged and
+/// handled as it is without the handler.
+///
+/// Error marks disable response modifiers, so they follow the error's own body and never pass to a
+/// response that may contain another call's data.
 pub(crate) fn restore(call: &Call, response: &mut Response) {
-    let last = call
-        .pass_on
-        .lock()
-        .as_mut()
-        .and_then(|pass_on| pass_on.progress.as_mut()?.last.take());
+    let Some((result, is_same_content)) = take_source_of(call, response) else {
+        return;
+    };
+    match result.marks {
+        Ok(extensions) => {
+            *response.extensions_mut() = extensions;
+            if !is_same_content {
+                remove_error_marks(response);
+            }
+        }
+        Err(error) if is_same_content => {
+            let (head, _) = respond_early(&call.exchange(), error.into(), false).into_parts();
+            *response.extensions_mut() = head.extensions;
+        }
+        Err(_) => return,
+    }
+    set_relayed(response, true);
+}
+
+/// Finds the call that a response comes from, and whether the response still has only its content.
+fn take_source_of(call: &Call, response: &Response) -> Option<(CallResult, bool)> {
+    let mut pass_on = call.pass_on.lock();
+    let progress = pass_on.as_mut()?.progress.as_mut()?;
+    let mut results = std::mem::take(&mut progress.results);
     let is_problem = response
         .headers()
         .get(CONTENT_TYPE)
         .is_some_and(|kind| kind == "application/problem+json");
-    *response.extensions_mut() = match last.filter(|(status, _)| *status == response.status()) {
-        Some((_, Ok(extensions))) => extensions,
-        Some((_, Err(error))) if is_problem => {
-            respond_early(&call.exchange(), error.into(), false)
-                .into_parts()
-                .0
-                .extensions
-        }
-        _ => return,
-    };
+    // A handler may add a field to a problem document, or translate it.
+    let is_edited_problem = is_problem && results.len() == 1;
+    results.retain(|result| result.status == response.status());
+    if let Some(number) = progress.returned_body {
+        let result = results.into_iter().find(|result| result.number == number)?;
+        return Some((result, true));
+    }
+    let is_empty = response.body().is_end_stream();
+    if is_empty && let Some(position) = results.iter().rposition(|result| !result.has_body) {
+        return Some((results.swap_remove(position), true));
+    }
+    Some((results.pop()?, is_edited_problem))
 }
 
 /// `ctx.passThroughOnException()`
@@ -353,13 +412,14 @@ pub(super) fn pass_through<'js>(
             .into_parts()
             .0;
         // The extensions may contain the exchange, which would then never be dropped.
-        head.extensions.remove::<dgate_core::Exchange>();
+        head.extensions.remove::<Exchange>();
         let exchange = call.exchange();
-        exchange
-            .vars()
-            .get_or_insert_default::<PassThrough>()
-            .0
-            .insert(call.module.name.clone(), head);
+        let writes_before = exchange.request_locals().get().copied();
+        exchange.set_call_var(PassThrough {
+            module: call.module.name.clone(),
+            head,
+            writes_before,
+        });
     }
     Ok(())
 }

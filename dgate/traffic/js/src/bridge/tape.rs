@@ -63,8 +63,8 @@ pub(crate) enum BodySource {
     Response,
     /// The response to a `fetch`.
     Fetched,
-    /// The response to `ctx.next`.
-    Service,
+    /// The response to the handler's `ctx.next` call with this number.
+    Service(u32),
     /// Bytes of the module.
     Made,
 }
@@ -260,7 +260,7 @@ impl Cursor {
                 length: 0,
                 keep: !matches!(
                     side,
-                    BodySource::Fetched | BodySource::Service | BodySource::Made
+                    BodySource::Fetched | BodySource::Service(_) | BodySource::Made
                 ),
                 share: None,
                 waiting: Vec::new(),

@@ -2,6 +2,7 @@
 
 use dgate_core::{Error, Next};
 use http::{Extensions, HeaderValue, StatusCode, Version};
+use smallvec::SmallVec;
 
 /// What a running request handler needs to pass a request on. It refers to the exchange and to the module, so it is
 /// dropped when the invocation ends, also if a global keeps `ctx`.
@@ -22,6 +23,16 @@ pub(crate) struct PassOnProgress {
     pub(crate) connecting_ip: Option<HeaderValue>,
     /// The gateway's `traceparent`, if the handler does not see it.
     pub(crate) hidden_traceparent: Option<HeaderValue>,
-    /// The status of the last response, and what JavaScript cannot carry of it.
-    pub(crate) last: Option<(StatusCode, Result<Extensions, Error>)>,
+    /// The calls that have responded, in that order.
+    pub(crate) results: SmallVec<[CallResult; 1]>,
+    /// The number of the call whose unchanged body the handler returns.
+    pub(crate) returned_body: Option<u32>,
+}
+
+/// What a JavaScript `Response` cannot carry of a call's result.
+pub(crate) struct CallResult {
+    pub(crate) number: u32,
+    pub(crate) status: StatusCode,
+    pub(crate) has_body: bool,
+    pub(crate) marks: Result<Extensions, Error>,
 }

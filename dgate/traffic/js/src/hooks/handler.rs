@@ -77,18 +77,14 @@ impl JsModule {
         backup: BodyBackup,
         next: Option<Box<Next>>,
     ) -> Flow<Response> {
-        Received::after_failure(ctx);
+        Received::after_failure(ctx, &self.0.meta);
         let Some(next) = next else {
             return Err(error.into());
         };
         if error.kind() != ErrorKind::Module || backup.is_touched() {
             return Err(error.into());
         }
-        let head = ctx
-            .vars()
-            .get_mut::<PassThrough>()
-            .and_then(|heads| heads.0.remove(&self.0.meta.name));
-        let Some(head) = head else {
+        let Some(head) = PassThrough::take(ctx, &self.0.meta) else {
             return Err(error.into());
         };
         let Some(body) = backup.take() else {

@@ -15,8 +15,11 @@ pub(crate) use undo::{record_changes, record_handler_changes};
 use super::order::Order;
 use super::stack::OuterLayers;
 use super::upstream;
+use crate::on_request::on_request;
 use dgate_core::authenticate::hide_again;
 use dgate_core::exchange::ServiceChoice;
+use dgate_core::internal::ExchangeInternals;
+use dgate_core::internal::hook::enter_chosen_service;
 use dgate_core::internal::pipeline::{FoundService, ServiceFinder};
 use dgate_core::pipeline::Answer;
 use dgate_core::{
@@ -25,6 +28,7 @@ use dgate_core::{
 use dgate_model::resource::{Route, Service, Spec, Stored};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use tower_layer::Layer;
 
 /// Maximum number of chosen services inside each other. The module plugins of a service can choose another one.
 const MAX_DEPTH: u8 = 4;
@@ -86,10 +90,14 @@ pub(crate) fn finder(
             return Some(FoundService { choice, stack });
         }
         choice.awaits_plugins = !service.order.plugins().is_empty();
+        // After the service's plugins, which may need the same credential.
+        stack = on_request(|ctx, req| ctx.remove_credentials_of_other_calls(req.headers_mut()))
+            .layer(stack);
         stack = service.outer.around(service.order.around_service(stack));
         let changes_body = |own: &&str| services.get(*own).is_some_and(|own| own.changes_body);
         let entrance = Entrance {
             body_changed_by: own_name.filter(changes_body).map(str::to_owned),
+            own_service: own_name.and_then(|own| services.get(own)).cloned(),
             inner: stack,
         };
         let stack = Pipeline::of(entrance);
@@ -101,6 +109,7 @@ pub(crate) fn finder(
 struct Entrance {
     /// The route's own service, if its plugins change bodies.
     body_changed_by: Option<String>,
+    own_service: Option<Arc<ChoosableService>>,
     inner: Pipeline,
 }
 
@@ -126,9 +135,14 @@ impl Answer for Entrance {
             let error = Error::new(ErrorKind::Internal).with_cause(cause);
             return Box::pin(std::future::ready(Err(error.into())));
         }
+        let is_nested = *depth > 1;
         undo::undo_changes(&ctx, &mut req);
-        // A login of the service in an earlier call has hidden them in that copy only.
+        // Undoing a transform may have restored a hidden credential.
         hide_again(&ctx, req.headers_mut());
+        enter_chosen_service(&ctx, is_nested, |name| {
+            let mut plugins = self.own_service.iter().flat_map(|own| own.order.plugins());
+            plugins.any(|plugin| plugin.hooks.name() == name)
+        });
         if let Some(choice) = req.extensions_mut().get_mut::<ServiceChoice>() {
             choice.awaits_plugins = false;
         }

@@ -6,6 +6,7 @@
 use crate::on_request::on_request;
 use dgate_core::authenticate::retain_values;
 use dgate_core::exchange::ServiceChoice;
+use dgate_core::internal::ExchangeInternals;
 use dgate_core::plugin::LoginWatch;
 use dgate_core::{
     Exchange, Flow, HookSet, Hooks, ModuleLayer, Next, PipelineLayer, Request, Response, query,
@@ -22,7 +23,7 @@ struct Head {
     query: String,
 }
 
-/// In the variables of an exchange, while a plugin runs.
+/// In the locals of a call, while a plugin runs.
 #[derive(Clone)]
 struct BeforePlugin(Head);
 
@@ -32,7 +33,7 @@ struct Change {
     after: Head,
 }
 
-/// In the variables of an exchange, in the order of the plugins.
+/// In the locals of a call, in the order of the plugins.
 #[derive(Clone, Default)]
 struct Changes(Vec<Change>);
 
@@ -48,13 +49,13 @@ impl From<&Request> for Head {
 /// The layers around a plugin that record its changes.
 pub(crate) fn record_changes() -> LoginWatch {
     let before = on_request(|ctx, req| {
-        ctx.vars().insert(BeforePlugin(Head::from(&*req)));
+        ctx.locals().insert(BeforePlugin(Head::from(&*req)));
     });
     let after = on_request(|ctx, req| {
-        let mut vars = ctx.vars();
-        if let Some(BeforePlugin(before)) = vars.remove() {
+        let mut locals = ctx.locals();
+        if let Some(BeforePlugin(before)) = locals.remove() {
             let after = Head::from(&*req);
-            let Changes(changes) = vars.get_or_insert_default();
+            let Changes(changes) = locals.get_or_insert_default();
             changes.push(Change { before, after });
         }
     });
@@ -84,8 +85,8 @@ pub(crate) fn record_handler_changes() -> LoginWatch {
         if !before.has_choice && req.extensions().get::<ServiceChoice>().is_some() {
             return;
         }
-        let mut vars = ctx.vars();
-        let Changes(changes) = vars.get_or_insert_default();
+        let mut locals = ctx.locals();
+        let Changes(changes) = locals.get_or_insert_default();
         changes.push(Change {
             before: before.head,
             after: Head::from(&*req),
@@ -129,7 +130,7 @@ impl Hooks for HandlerStep {
 
 /// Takes back the recorded changes. Values that a module has set stay.
 pub(super) fn undo_changes(ctx: &Exchange, req: &mut Request) {
-    let Some(Changes(changes)) = ctx.vars().get().cloned() else {
+    let Some(Changes(changes)) = ctx.locals().get().cloned() else {
         return;
     };
     for change in changes.iter().rev() {

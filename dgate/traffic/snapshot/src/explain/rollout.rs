@@ -7,6 +7,7 @@ use super::super::{Resolved, Site, Snapshot};
 use super::{RequestToExplain, copy_of};
 use dgate_api::explanation::{ExplainedRollout, Explanation};
 use dgate_core::exchange::Observer;
+use dgate_core::internal::ExchangeInternals;
 use dgate_core::metrics::RouteMetrics;
 use dgate_core::upstream::HashKey;
 use dgate_core::{Error, ErrorKind, Exchange, Request, Response};
@@ -73,7 +74,7 @@ impl Snapshot {
         let share = split.rollout.share();
         let candidate = Site::new(self.artifacts_of(Some(id)).table(live.namespace())?.clone());
         let ctx = Exchange::new(inquiry.ctx.client().clone());
-        ctx.set_observer(Uncounted);
+        ctx.set_rollout_observer(Box::new(Uncounted));
         ctx.vars().insert(Uncounted);
         let route_in =
             |site: &Site| Routing::new(site.find_route(None, &ctx, req).map(|(found, _)| found));

@@ -85,8 +85,8 @@ impl Hooks for BeforeModules {
 
 impl AfterModules {
     fn compare(&self, ctx: &Exchange, req: &Request) {
-        let mut locals = ctx.locals();
-        let Some(CountedValues(values)) = locals.get_mut() else {
+        let locals = ctx.locals();
+        let Some(CountedValues(values)) = locals.get() else {
             return;
         };
         for (limit, counted) in self.limits.iter().zip(values) {

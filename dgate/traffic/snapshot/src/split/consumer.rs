@@ -22,7 +22,7 @@ use std::sync::Arc;
 /// two versions overlap, so the first one creates the stack.
 pub(super) type Forks = ArcSwap<BTreeMap<(usize, usize, Option<u64>), Arc<CompiledRoute>>>;
 
-/// In the variables of an exchange, from the router to the fork.
+/// In the locals of a call, from the router to the fork.
 #[derive(Clone)]
 struct Undecided {
     split: Arc<Split>,
@@ -87,7 +87,7 @@ impl Split {
             route
         });
         let split = self.clone();
-        ctx.vars().insert(Undecided { split, params });
+        ctx.locals().insert(Undecided { split, params });
         Some(Resolved::Route(forked, live_params))
     }
 }
@@ -145,7 +145,7 @@ impl Answer for Fork {
     }
 
     fn answer_in(&self, ctx: Exchange, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        let undecided = ctx.vars().get::<Undecided>().cloned();
+        let undecided = ctx.locals().get::<Undecided>().cloned();
         let mut branch = &self.live;
         // The login has checked the consumer's `routes` only for the live route, and the candidate may have another name.
         let candidate_name = &self.candidate.route.info.name;

@@ -4,6 +4,7 @@ use super::counters::{CountedRequest, Ticket};
 use super::pairing::{FaultRule, Pair};
 use super::{CompiledRoute, Split, address, grpc, stopwatch};
 use dgate_core::exchange::Observer;
+use dgate_core::internal::ExchangeInternals;
 use dgate_core::metrics::RouteMetrics;
 use dgate_core::shadow::Outcome;
 use dgate_core::{ErrorKind, Exchange, Request, Response};
@@ -64,7 +65,7 @@ impl Split {
         candidate: Option<&Arc<CompiledRoute>>,
     ) {
         // A layer that repeats the request routes it again.
-        if ctx.observer().is_some() {
+        if ctx.has_rollout_observer() {
             return;
         }
         let Some(Pair { route: key, rule }) = self.pairing.pair(live, candidate) else {
@@ -87,7 +88,7 @@ impl Split {
             cache_misses: has_cache.then(AtomicU32::default),
         });
         stopwatch::attach(req, &request);
-        ctx.set_observer(RolloutObserver(Arc::new(ObservedRequest {
+        let observer = RolloutObserver(Arc::new(ObservedRequest {
             split: self.clone(),
             ticket: self.counters.begin(request.clone()),
             request,
@@ -100,7 +101,8 @@ impl Split {
             finished: AtomicBool::new(false),
             failed: AtomicBool::new(false),
             limited: AtomicBool::new(false),
-        })));
+        }));
+        ctx.set_rollout_observer(Box::new(observer));
     }
 
     /// Returns whether the live route has a cache.

@@ -7,6 +7,7 @@ mod names;
 
 use super::{CompiledRoute, Resolved, Split, address};
 use crate::{no_route, wrong_method};
+use dgate_core::internal::ExchangeInternals;
 use dgate_core::shadow::{Copies, Destination, Outcome, Owner, PreparedCopy};
 use dgate_core::{BoxFuture, Error, Exchange, Pipeline, Request};
 use dgate_model::resource::rollout::Step;
@@ -88,7 +89,7 @@ impl Split {
             && !self.is_suspended()
             && !self.is_previewed(req)
             // A layer that repeats the request routes it again.
-            && ctx.observer().is_none();
+            && !ctx.has_rollout_observer();
         if !is_copied {
             return None;
         }

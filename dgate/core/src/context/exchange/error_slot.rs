@@ -1,0 +1,51 @@
+//! Holds the typed error behind an error response.
+//!
+//! The response carries the slot in its extensions. The client request refers to the latest slot
+//! too, so that the error is logged even if an application's layer replaces the response.
+
+use super::Exchange;
+use crate::error::Error;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+pub(crate) struct ErrorSlot {
+    /// Empty while an error handler or a retry has the error.
+    pub(crate) error: Mutex<Option<Error>>,
+    is_superseded: AtomicBool,
+}
+
+impl ErrorSlot {
+    pub(crate) fn new(error: Error) -> Arc<Self> {
+        Arc::new(Self {
+            error: Mutex::new(Some(error)),
+            is_superseded: AtomicBool::new(false),
+        })
+    }
+
+    pub(crate) fn take(&self) -> Option<Error> {
+        self.error.lock().take()
+    }
+
+    /// Whether another call started after the error, so that another response may be its result.
+    pub(crate) fn is_superseded(&self) -> bool {
+        self.is_superseded.load(Relaxed)
+    }
+}
+
+impl Exchange {
+    pub(crate) fn set_last_error(&self, slot: Arc<ErrorSlot>) {
+        self.request().notes.last_error.set(Some(slot));
+    }
+
+    #[inline]
+    pub(crate) fn last_error(&self) -> Option<Arc<ErrorSlot>> {
+        self.request().notes.last_error.cloned()
+    }
+
+    pub(super) fn supersede_last_error(&self) {
+        if let Some(slot) = self.last_error() {
+            slot.is_superseded.store(true, Relaxed);
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! The upstream or service that has been selected for a call in place of the route's default.
+
+use super::Exchange;
+use crate::target::Target;
+use http::HeaderMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// The request headers for the next attempt.
+#[derive(Clone)]
+struct AttemptHeaders(HeaderMap);
+
+/// The service that replaces the route's service.
+struct ChosenService(Arc<str>);
+
+impl Exchange {
+    /// Sets the target of this [call](Self::new_call)'s upstream attempts, including retries. It
+    /// takes precedence over `fetch_upstream` hooks of modules and plugins, and over the load
+    /// balancer.
+    ///
+    /// A layer inside a cache must call this for every request, with `None` for the default upstream,
+    /// so that the cache stores no response whose hit would skip the layer.
+    pub fn set_target(&self, target: Option<Target>) {
+        self.report_upstream_selector();
+        self.0.call.target.set(target);
+    }
+
+    /// Removes and returns the target that was set for this call.
+    pub fn take_target(&self) -> Option<Target> {
+        self.0.call.target.take()
+    }
+
+    /// Returns the target that was set for this call.
+    pub fn target(&self) -> Option<Target> {
+        self.0.call.target.cloned()
+    }
+
+    pub(crate) fn has_target(&self) -> bool {
+        self.0.call.target.is_some()
+    }
+
+    /// Tells outer caches that the upstream may depend on the request.
+    pub(crate) fn report_upstream_selector(&self) {
+        self.report(|results| results.has_selector.store(true, Relaxed));
+    }
+
+    /// Whether this call or a descendant has used [`Self::report_upstream_selector`].
+    pub(crate) fn has_reported_selector(&self) -> bool {
+        self.0.call.results.has_selector.load(Relaxed)
+    }
+
+    /// Replaces the request headers for one attempt. Call it in `fetch_upstream`.
+    pub fn set_attempt_headers(&self, headers: HeaderMap) {
+        self.set_call_var(AttemptHeaders(headers));
+    }
+
+    /// Takes the headers that a `fetch_upstream` hook has set.
+    pub(crate) fn take_attempt_headers(&self) -> Option<HeaderMap> {
+        self.locals().remove::<AttemptHeaders>().map(|set| set.0)
+    }
+
+    /// Returns the name of the service that a plugin [selected](crate::plugin::ServiceRef::choose)
+    /// in place of the route's service, if any.
+    pub fn chosen_service(&self) -> Option<Arc<str>> {
+        let results = self.0.call.results.rare.cloned();
+        let reported = results.and_then(|results| results.chosen_service);
+        reported.or_else(|| Some(self.locals().get::<ChosenService>()?.0.clone()))
+    }
+
+    /// Records that the request will not be sent to any service, so that a cache does not serve a
+    /// stored response. The selected service name becomes an empty string.
+    pub fn choose_no_service(&self) {
+        self.set_chosen_service("".into());
+    }
+
+    pub(crate) fn set_chosen_service(&self, name: Arc<str>) {
+        self.report_rare(|results| results.chosen_service = Some(name.clone()));
+        self.set_call_var(ChosenService(name));
+    }
+}

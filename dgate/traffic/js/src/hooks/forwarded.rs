@@ -1,0 +1,74 @@
+//! The request that a module's response modifier and error handler see: the one that this module
+//! forwarded in this call. Inner modules and concurrent calls cannot change it.
+
+use super::JsModule;
+use super::arguments::incoming;
+use crate::bridge::incoming::Incoming;
+use crate::bridge::message::{Negotiation, NotableHeaders};
+use dgate_core::internal::ExchangeInternals;
+use dgate_core::{Exchange, Request};
+use http_body::Body as _;
+use smallvec::SmallVec;
+use std::sync::Arc;
+
+#[derive(Clone, Default)]
+pub(super) struct ForwardedHead {
+    /// The request without its body. `None` if the module cannot use it, because the copy costs a
+    /// third as much as a hook.
+    pub(super) request: Option<Incoming>,
+    pub(super) negotiation: Negotiation,
+}
+
+/// The heads in a call, by the address of their module.
+#[derive(Clone, Default)]
+struct ForwardedHeads(SmallVec<[(usize, ForwardedHead); 2]>);
+
+impl JsModule {
+    /// `may_be_used` says whether the later hooks may use `ctx.request`.
+    pub(super) fn keep_head(
+        &self,
+        ctx: &Exchange,
+        req: &Request,
+        notable: NotableHeaders,
+        may_be_used: bool,
+    ) {
+        let mut head = ForwardedHead {
+            request: None,
+            negotiation: Negotiation::new(req.method(), req.headers(), notable),
+        };
+        // A response with a `webSocket` needs the headers of the handshake.
+        if may_be_used || notable.has_upgrade {
+            let mut copy = incoming(ctx, req.method(), req.uri(), req.headers().clone(), None);
+            copy.body_gone = !req.body().is_end_stream();
+            head.request = Some(copy);
+        }
+        let mut locals = ctx.locals();
+        let ForwardedHeads(heads) = locals.get_or_insert_default();
+        match heads
+            .iter_mut()
+            .find(|(module, _)| *module == self.address())
+        {
+            Some((_, earlier)) => *earlier = head,
+            None => heads.push((self.address(), head)),
+        }
+    }
+
+    #[inline]
+    pub(super) fn kept_head(&self, ctx: &Exchange) -> ForwardedHead {
+        let locals = ctx.locals();
+        let Some(ForwardedHeads(heads)) = locals.get() else {
+            return ForwardedHead::default();
+        };
+        let own = heads.iter().find(|(module, _)| *module == self.address());
+        own.map(|(_, head)| head.clone()).unwrap_or_default()
+    }
+
+    /// A copy that keeps its own head, so that one module can appear twice in a stack.
+    pub(super) fn for_new_position(&self) -> Self {
+        Self(Arc::new(super::Inner::clone(&self.0)))
+    }
+
+    fn address(&self) -> usize {
+        Arc::as_ptr(&self.0).addr()
+    }
+}

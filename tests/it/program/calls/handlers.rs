@@ -1,0 +1,157 @@
+//! The calls of a module's request handler on a configured route.
+
+use super::{ANN, Backend, configured, get};
+use axum::middleware::{Next, from_fn};
+use dgate::reply::Ending;
+use dgate::{DGate, Exchange, Request, Response};
+use dgate_tests::process::Reserved;
+use serde_json::{Value, json};
+
+const TO_OTHER: &str = "return ctx.next(ctx.request, { service: 'other' });";
+
+async fn show_ending(req: Request, next: Next) -> Response {
+    let ctx = Exchange::of(&req).unwrap().clone();
+    let result = Ok(next.run(req).await);
+    let Ending { by, error, .. } = Ending::from_result(&ctx, &result);
+    let mut response = result.unwrap();
+    response
+        .headers_mut()
+        .insert("x-ending", format!("{by:?} {error:?}").parse().unwrap());
+    response
+}
+
+/// One route to `app`, whose `module/handler` has this body, and a second service.
+async fn start(app: &Backend, handler: &str, plugins: Value, mut other: Value) -> DGate {
+    other["name"] = "other".into();
+    let resources = json!({
+        "modules": [
+            {"name": "handler", "source": format!("export async function requestHandler(ctx) {{ {handler} }}")},
+            {"name": "check", "source": "export async function requestModifier(ctx) {
+                const isDenied = ctx.url.pathname === '/denied';
+                await scheduler.wait(isDenied ? 1 : 5);
+                if (isDenied) return new Response(null, { status: 403 });
+            }"},
+            {"name": "rescue", "source": "export const errorHandler = () => Response.json({ items: [] });"},
+        ],
+        "services": [{"name": "app", "urls": [app.url]}, other],
+        "routes": [{"name": "all", "paths": ["/**"], "service": "app", "plugins": plugins}],
+    });
+    let builder = configured(resources).layer(dgate::layer::axum(from_fn(show_ending)));
+    builder.build().await.unwrap()
+}
+
+#[tokio::test]
+async fn a_rescued_call_does_not_exempt_a_merged_response_from_redaction() {
+    let app = Backend::start("app").await;
+    let dead = Reserved::any();
+    let handler = "
+        const user = await ctx.next();
+        const orders = await ctx.next(ctx.request, { service: 'other' });
+        if (ctx.url.pathname === '/user') return user;
+        const merged = { ...(await user.json()), ...(await orders.json()) };
+        return Response.json(merged, ctx.url.pathname === '/init' ? orders : undefined);";
+    let plugins = json!([{"name": "response-transform", "config": {"remove": {"json": ["/password"]}}}, "module/handler"]);
+    let other = json!({"urls": [format!("http://{}", dead.addr())], "plugins": ["module/rescue"]});
+    let gateway = start(&app, handler, plugins, other).await;
+    for path in ["/user", "/merged", "/init"] {
+        let body = get(&gateway, path, &[]).await.into_body();
+        assert_eq!(body["backend"], "app");
+        assert_eq!(body.get("password"), None, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn a_cache_after_a_handler_does_not_skip_the_chosen_services_plugins() {
+    let app = Backend::start("app").await;
+    let limit = json!({"name": "rate-limit", "config": {"limit": 1, "window": "1h"}});
+    let other = json!({"urls": [app.url], "plugins": [limit]});
+    let gateway = start(&app, TO_OTHER, json!(["module/handler", "cache"]), other).await;
+    assert_eq!(get(&gateway, "/", &[]).await.status(), 200);
+    assert_eq!(get(&gateway, "/", &[]).await.status(), 429);
+}
+
+#[tokio::test]
+async fn a_request_carries_the_identity_unless_the_module_lists_its_headers() {
+    let app = Backend::start("app").await;
+    let handler = "
+        await ctx.next(new Request(ctx.url));
+        await ctx.next(ctx.url.href, { method: 'POST', body: 'text' });
+        await ctx.next(new Request(ctx.url, { headers: {} }));
+        ctx.request.headers.delete('x-consumer-username');
+        return ctx.next();";
+    let gateway = start(
+        &app,
+        handler,
+        json!(["key-auth", "module/handler"]),
+        json!({"urls": [app.url]}),
+    )
+    .await;
+    get(&gateway, "/", &[ANN]).await;
+    assert_eq!(
+        app.take_values("x-consumer-username"),
+        ["ann", "ann", "", ""]
+    );
+}
+
+#[tokio::test]
+async fn a_passed_on_rejection_keeps_its_ending_and_is_not_charged() {
+    let app = Backend::start("app").await;
+    let quota =
+        json!({"name": "rate-limit", "config": {"limit": 2, "period": "month", "by": "consumer"}});
+    let acl = json!({"name": "acl", "config": {"allow": ["staff"]}});
+    let handler = format!(
+        "if (ctx.url.pathname === '/own') return 'own'; if (ctx.url.pathname === '/app') return ctx.next(); {TO_OTHER}"
+    );
+    let other = json!({"urls": [app.url], "plugins": [acl]});
+    let gateway = start(
+        &app,
+        &handler,
+        json!(["key-auth", quota, "module/handler"]),
+        other,
+    )
+    .await;
+    for (path, ending) in [
+        ("/other", r#"Plugin("acl") Some(Forbidden)"#),
+        ("/own", "Handler None"),
+        ("/app", "Upstream None"),
+        ("/app", r#"Plugin("rate-limit") Some(RateLimited)"#),
+    ] {
+        assert_eq!(
+            get(&gateway, path, &[ANN]).await.headers()["x-ending"],
+            ending
+        );
+    }
+}
+
+#[tokio::test]
+async fn parallel_calls_are_charged_once_even_if_the_first_is_rejected() {
+    let app = Backend::start("app").await;
+    let quota =
+        json!({"name": "rate-limit", "config": {"limit": 2, "period": "month", "by": "consumer"}});
+    let handler = "
+        const call = (path) => ctx.next(new Request(new URL(path, ctx.url)), { service: 'other' });
+        return (await Promise.all(['/denied', '/a', '/b'].map(call)))[2];";
+    let other = json!({"urls": [app.url], "plugins": [quota, "module/check"]});
+    let gateway = start(&app, handler, json!(["key-auth", "module/handler"]), other).await;
+    for status in [200, 200, 429] {
+        assert_eq!(get(&gateway, "/", &[ANN]).await.status(), status);
+    }
+}
+
+#[tokio::test]
+async fn a_partial_response_to_a_side_call_does_not_repeat_the_request() {
+    let app = Backend::start("app").await;
+    let handler = "await (await ctx.next()).text(); return ctx.next(new Request(ctx.url));";
+    let gateway = start(
+        &app,
+        handler,
+        json!(["module/handler"]),
+        json!({"urls": [app.url]}),
+    )
+    .await;
+    assert_eq!(
+        get(&gateway, "/", &[("range", "bytes=0-9")]).await.status(),
+        200
+    );
+    assert_eq!(app.take_values("range"), ["bytes=0-9", ""]);
+}

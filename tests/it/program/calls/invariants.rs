@@ -1,0 +1,307 @@
+//! Checks the four invariants of `docs/architecture.md` on seeded random chains of plugins, both on
+//! configured routes and in stacks built in Rust.
+
+use super::super::around;
+use super::{ANN, BOB, Backend, Seen, configured, get, stable_headers};
+use dgate::authenticate::{Access, Proof, hide};
+use dgate::consumer::{Consumer, Consumers, Credential};
+use dgate::hook::RequestModifierLayer;
+use dgate::js::JsModule;
+use dgate::{DGate, Exchange, Flow, PipelineLayer, Request, Upstream};
+use fastrand::Rng;
+use http::{HeaderName, HeaderValue};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+const CHAINS: u64 = 16;
+
+type Module = (&'static str, &'static str);
+
+/// Modules that change messages or make several calls.
+const ACTIVE: [Module; 6] = [
+    (
+        "rewrite",
+        "export const requestModifier = (ctx) => new Request(new URL('/v2' + ctx.url.pathname, ctx.url), ctx.request);",
+    ),
+    (
+        "redact",
+        "export async function responseModifier({ response }) {
+        if (!response.ok) return;
+        const { password, ...rest } = await response.json();
+        return Response.json(rest, response);
+    }",
+    ),
+    (
+        "errors",
+        "export const errorHandler = (ctx, error) => Response.json({ path: ctx.url.pathname }, { status: error.status });",
+    ),
+    (
+        "twice",
+        "export async function requestHandler(ctx) { await (await ctx.next()).text(); return ctx.next(); }",
+    ),
+    (
+        "fresh",
+        "export async function requestHandler(ctx) {
+        const response = await ctx.next();
+        await (await ctx.next(new Request(new URL('/fresh', ctx.url)))).text();
+        return response;
+    }",
+    ),
+    (
+        "parallel",
+        "export async function requestHandler(ctx) {
+        const side = new Request(new URL('/side', ctx.url), ctx.request);
+        const [main, extra] = await Promise.all([ctx.next(), ctx.next(side)]);
+        await extra.text();
+        return main;
+    }",
+    ),
+];
+
+/// Modules that do nothing.
+const IDLE: [Module; 4] = [
+    (
+        "empty",
+        "export function responseModifier() {} export function errorHandler() {} export function fetchUpstream() {}",
+    ),
+    (
+        "pause",
+        "export async function requestModifier() { await scheduler.wait(1); }",
+    ),
+    (
+        "copy",
+        "export const responseModifier = ({ response }) => new Response(response.body, response);",
+    ),
+    ("next", "export const requestHandler = (ctx) => ctx.next();"),
+];
+
+/// Shows the path that a response modifier sees.
+const WITNESS: Module = (
+    "witness",
+    "export function responseModifier(ctx) { ctx.response.headers.set('x-seen', ctx.url.pathname); }",
+);
+
+/// The counterpart of [`NATIVE_AUTH`].
+const MODULE_AUTH: Module = (
+    "auth",
+    "export const credentials = [{ header: 'apikey', hide: true }];
+    export function authenticate(ctx) {
+        const name = ctx.request.headers.get('apikey')?.split('-')[3];
+        return name && { name };
+    }",
+);
+
+const NATIVE_AUTH: &str = "key-auth";
+
+type Chain = Vec<&'static str>;
+
+fn modules() -> impl Iterator<Item = Module> {
+    ACTIVE.into_iter().chain(IDLE).chain([WITNESS, MODULE_AUTH])
+}
+
+/// A chain, the same with an idle module, and the same with authentication in a module.
+fn variants(seed: u64) -> [Chain; 3] {
+    let mut rng = Rng::with_seed(seed);
+    let mut chain = Vec::from(ACTIVE.map(|(name, _)| name));
+    rng.shuffle(&mut chain);
+    chain.truncate(3);
+    chain.extend([WITNESS.0, NATIVE_AUTH]);
+    rng.shuffle(&mut chain);
+    let mut with_idle = chain.clone();
+    with_idle.insert(rng.usize(..=chain.len()), rng.choice(IDLE).unwrap().0);
+    let swapped = chain
+        .iter()
+        .map(|&name| {
+            if name == NATIVE_AUTH {
+                MODULE_AUTH.0
+            } else {
+                name
+            }
+        })
+        .collect();
+    [chain, with_idle, swapped]
+}
+
+fn host(seed: u64, variant: usize) -> String {
+    format!("chain-{seed}-{variant}.test")
+}
+
+/// What the client and the backend get for one request.
+#[derive(Debug, PartialEq)]
+struct Observation {
+    status: u16,
+    headers: BTreeMap<String, String>,
+    body: Value,
+    forwarded: Vec<Seen>,
+}
+
+async fn observe(
+    gateway: &DGate,
+    app: &Backend,
+    host: &str,
+    headers: &[(&'static str, &str)],
+) -> Observation {
+    let (head, mut body) = get(gateway, &format!("http://{host}/page"), headers)
+        .await
+        .into_parts();
+    if let Some(problem) = body.as_object_mut() {
+        problem.remove("request_id");
+    }
+    let mut forwarded = app.take_requests();
+    for seen in &mut forwarded {
+        // Only a native plugin knows the credential, and each gateway has its own name.
+        seen.headers
+            .retain(|name, _| !matches!(&**name, "x-credential-identifier" | "via" | "cdn-loop"));
+    }
+    forwarded.sort();
+    let mut headers = stable_headers(&head.headers);
+    headers.remove("via");
+    Observation {
+        status: head.status.as_u16(),
+        headers,
+        body,
+        forwarded,
+    }
+}
+
+/// Sends one request to the three variants. `user` is empty for an unauthenticated client.
+async fn check(
+    seed: u64,
+    gateways: [&DGate; 3],
+    app: &Backend,
+    user: &str,
+    headers: &[(&'static str, &str)],
+) {
+    let chains = variants(seed);
+    let case = format!("seed {seed}: {:?} with {headers:?}", chains[1]);
+    let plain = observe(gateways[0], app, &host(seed, 0), headers).await;
+    let with_idle = observe(gateways[1], app, &host(seed, 1), headers).await;
+    let swapped = observe(gateways[2], app, &host(seed, 2), headers).await;
+
+    assert_eq!(with_idle, plain, "an idle plugin changes nothing, {case}");
+    assert_eq!(
+        swapped.status, plain.status,
+        "a module equals a native plugin, {case}"
+    );
+    assert_eq!(
+        swapped.forwarded, plain.forwarded,
+        "a module equals a native plugin, {case}"
+    );
+    if user.is_empty() {
+        assert_eq!((plain.status, plain.forwarded.len()), (401, 0), "{case}");
+        return;
+    }
+
+    assert!(matches!(plain.status, 200 | 206), "{plain:?}, {case}");
+    let mut outside_witness = chains[0].iter().take_while(|&&name| name != WITNESS.0);
+    let path = if outside_witness.any(|&name| name == "rewrite") {
+        "/v2/page"
+    } else {
+        "/page"
+    };
+    assert_eq!(
+        plain.headers["x-seen"], path,
+        "a call has its own request, {case}"
+    );
+    for seen in &plain.forwarded {
+        let consumer = seen.headers.get("x-consumer-username").map(String::as_str);
+        assert_eq!(
+            consumer,
+            Some(user),
+            "every call carries the identity, {case}"
+        );
+        assert!(!seen.headers.contains_key("apikey"), "{case}");
+    }
+}
+
+#[tokio::test]
+async fn the_invariants_hold_on_configured_routes() {
+    let app = Backend::start("app").await;
+    let mut routes = Vec::new();
+    for seed in 0..CHAINS {
+        for (variant, chain) in variants(seed).into_iter().enumerate() {
+            let entry = |name| {
+                if name == NATIVE_AUTH {
+                    NATIVE_AUTH.to_owned()
+                } else {
+                    format!("module/{name}")
+                }
+            };
+            routes.push(json!({
+                "name": format!("chain-{seed}-{variant}"),
+                "hosts": [host(seed, variant)],
+                "paths": ["/**"],
+                "service": "app",
+                "plugins": Vec::from_iter(chain.into_iter().map(entry)),
+            }));
+        }
+    }
+    let resources = json!({
+        "modules": Vec::from_iter(modules().map(|(name, source)| json!({"name": name, "source": source}))),
+        "services": [{"name": "app", "urls": [app.url]}],
+        "routes": routes,
+    });
+    let gateway = configured(resources).build().await.unwrap();
+    for seed in 0..CHAINS {
+        check(seed, [&gateway; 3], &app, "ann", &[ANN]).await;
+        check(
+            seed,
+            [&gateway; 3],
+            &app,
+            "bob",
+            &[BOB, ("range", "bytes=0-9")],
+        )
+        .await;
+        check(seed, [&gateway; 3], &app, "", &[]).await;
+    }
+}
+
+async fn native_auth(ctx: Exchange, mut req: Request) -> Flow<Request> {
+    let consumers = Consumers::new(vec![Consumer::new(
+        "ann",
+        vec![Credential::Key(ANN.1.into())],
+    )])
+    .unwrap();
+    let found = req
+        .headers()
+        .get("apikey")
+        .and_then(|key| consumers.by_key(key));
+    let proof = found.map_or(Proof::Missing, Proof::from);
+    Access::new(HeaderValue::from_static("Key")).admit(&ctx, req.headers_mut(), proof)?;
+    hide(&ctx, req.headers_mut(), &HeaderName::from_static("apikey"));
+    Ok(req)
+}
+
+#[tokio::test]
+async fn the_invariants_hold_in_rust_stacks() {
+    let app = Backend::start("app").await;
+    let upstream = Upstream::builder()
+        .endpoint(&app.url)
+        .build()
+        .unwrap()
+        .pipeline();
+    let mut layers = BTreeMap::new();
+    layers.insert(
+        NATIVE_AUTH,
+        PipelineLayer::new(RequestModifierLayer::from_fn(native_auth)),
+    );
+    for (name, source) in modules() {
+        let module = serde_json::from_value(json!({"name": name, "source": source})).unwrap();
+        layers.insert(
+            name,
+            PipelineLayer::new(JsModule::compile(name, &[module]).unwrap()),
+        );
+    }
+    for seed in 0..CHAINS {
+        let mut gateways = Vec::new();
+        for chain in variants(seed) {
+            let stack = chain.iter().rev().fold(upstream.clone(), |inner, name| {
+                inner.layer(layers[name].clone())
+            });
+            gateways.push(around(stack).build().await.unwrap());
+        }
+        let gateways = [&gateways[0], &gateways[1], &gateways[2]];
+        check(seed, gateways, &app, "ann", &[ANN]).await;
+        check(seed, gateways, &app, "", &[]).await;
+    }
+}

@@ -1,0 +1,147 @@
+//! An application's layer that calls the router twice.
+
+use super::{ANN, Backend, configured, get};
+use axum::middleware::{Next, from_fn};
+use dgate::exchange::Observer;
+use dgate::metrics::RouteMetrics;
+use dgate::{Body, DGate, ErrorKind, Exchange, Request, Response};
+use dgate_tests::client;
+use dgate_tests::gateway::{TestGateway, proxy_to};
+use serde_json::json;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
+use tower::util::MapRequestLayer;
+
+/// Sends the request and a copy to the path in `x-then`, and returns the copy's response.
+async fn twice(req: Request, next: Next) -> Response {
+    let ctx = Exchange::of(&req).unwrap().clone();
+    let (mut head, _) = req.into_parts();
+    let first = next
+        .clone()
+        .run(Request::from_parts(head.clone(), Body::empty()));
+    head.uri = head.headers["x-then"].as_bytes().try_into().unwrap();
+    let is_concurrent = head.headers["x-concurrent"] == "true";
+    let second = next.run(Request::from_parts(head, Body::empty()));
+    let mut response = if is_concurrent {
+        tokio::join!(first, second).1
+    } else {
+        first.await;
+        second.await
+    };
+    let route = ctx.route().unwrap().name.parse().unwrap();
+    response.headers_mut().insert("x-route", route);
+    response
+}
+
+#[tokio::test]
+async fn the_second_route_inherits_nothing_from_the_first() {
+    let app = Backend::start("app").await;
+    let tenant = Backend::start("tenant").await;
+    let resources = json!({
+        "consumers": [{"name": "ann", "routes": ["orders", "invoices"], "credentials": [{"key": ANN.1}]}],
+        "modules": [
+            {"name": "deny", "source": "export default { fetch: () => new Response('', { status: 401 }) }"},
+            {"name": "pass", "source": "export default { fetch: (request, _, ctx) => ctx.next() }"},
+            {"name": "pause", "source": "export async function requestModifier() { await scheduler.wait(1); }"},
+            {"name": "tenant", "source": format!("export const fetchUpstream = () => '{}';", tenant.url)},
+        ],
+        "services": [
+            {"name": "app", "urls": [app.url]},
+            {"name": "tenant", "urls": [tenant.url]},
+            {"name": "internal", "urls": [app.url], "require_auth": true},
+        ],
+        "routes": [
+            {"name": "new", "paths": ["/new/{id}"], "service": "app"},
+            {"name": "old", "paths": ["/old/{id}"], "service": "app", "upstream_path": "/v1/{id}"},
+            {"name": "orders", "paths": ["/orders"], "service": "app", "plugins": ["key-auth"]},
+            {"name": "invoices", "paths": ["/invoices"], "service": "app", "plugins": ["key-auth"]},
+            {"name": "billing", "paths": ["/billing"], "service": "app", "plugins": ["key-auth"]},
+            {"name": "internal", "paths": ["/internal"], "service": "internal"},
+            {"name": "report", "paths": ["/report"], "service": "app", "plugins": ["module/pass"]},
+            {"name": "private", "paths": ["/private"], "service": "app", "plugins": ["module/deny", "module/pause"]},
+            {"name": "tenant", "paths": ["/tenant"], "service": "tenant", "plugins": ["module/tenant"]},
+        ],
+    });
+    let builder = configured(resources).layer(dgate::layer::axum(from_fn(twice)));
+    let gateway = builder.build().await.unwrap();
+    for is_concurrent in ["false", "true"] {
+        let both = async |first: &str, second: &str| {
+            get(
+                &gateway,
+                first,
+                &[ANN, ("x-then", second), ("x-concurrent", is_concurrent)],
+            )
+            .await
+        };
+        let old = both("/new/1", "/old/2").await;
+        assert_eq!(old.body()["path"], "/v1/2");
+        assert_eq!(old.headers()["x-route"], "old");
+        assert_eq!(both("/orders", "/billing").await.status(), 403);
+        assert_eq!(both("/orders", "/internal").await.status(), 403);
+        assert_eq!(both("/report", "/private").await.status(), 401);
+        assert_eq!(both("/private", "/report").await.status(), 200);
+        assert_eq!(both("/tenant", "/new/1").await.body()["backend"], "app");
+        app.take_requests();
+        assert_eq!(both("/orders", "/invoices").await.body()["consumer"], "ann");
+        assert_eq!(app.take_values("apikey"), ["", ""]);
+    }
+}
+
+#[derive(Clone, Default)]
+struct CountResponses(Arc<AtomicU32>);
+
+impl Observer for CountResponses {
+    fn responded(&self, _: &mut Response, _: Option<ErrorKind>) {
+        self.0.fetch_add(1, SeqCst);
+    }
+    fn module_limit(&self) {}
+    fn ended(&self, _: Option<ErrorKind>) {}
+    fn candidate(&self) -> Option<(u64, &RouteMetrics)> {
+        None
+    }
+}
+
+#[tokio::test]
+async fn a_rollout_and_the_application_both_observe_a_request() {
+    let live = Backend::start("live").await;
+    let candidate = Backend::start("candidate").await;
+    let responses = CountResponses::default();
+    let observer = responses.clone();
+    let observe = MapRequestLayer::new(move |mut req: Request| {
+        Exchange::ensure(&mut req).set_observer(observer.clone());
+        req
+    });
+    let gateway = TestGateway::serving(DGate::builder().layer(observe));
+    gateway.apply(proxy_to(&live.url)).await;
+    let changes = json!({"services": proxy_to(&candidate.url)["services"]});
+    let rollout = json!({"namespace": "default", "changes": changes, "steps": ["50%"], "interval": "10m", "sticky": "none"});
+    gateway
+        .admin("POST", "/api/v1/rollout", Some(rollout))
+        .await;
+    let mut marked = 0;
+    for _ in 0..40 {
+        let reply = client::get(gateway.addr(), "/").await;
+        marked += usize::from(reply.header("x-dgate-rollout").is_some());
+    }
+    assert_ne!(marked, 0);
+    assert_eq!(marked, candidate.take_requests().len());
+    assert_eq!(responses.0.load(SeqCst), 40);
+}
+
+#[test]
+fn the_exchange_works_while_its_variables_are_borrowed() {
+    let ctx = Exchange::new(Default::default());
+    let _vars = ctx.vars();
+    ctx.set_personal();
+    ctx.choose_no_service();
+    ctx.set_attempt_headers(Default::default());
+    ctx.set_identity(dgate::exchange::Identity::default());
+    ctx.set_call_var(7_u8);
+    dgate::reply::complete_handled(&ctx, |_, _| {});
+    assert!(ctx.is_personal() && ctx.consumer_key().is_none());
+    assert!(ctx.namespace().is_none() && ctx.response_deadline().is_none());
+    assert!(ctx.id_headers().is_empty() && !ctx.has_fetch_upstream());
+    assert_eq!(ctx.fallbacks().fixed, 0);
+    assert_eq!(ctx.chosen_service().as_deref(), Some(""));
+    assert_eq!(ctx.call_var(), Some(Arc::new(7_u8)));
+}
