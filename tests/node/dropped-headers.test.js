@@ -11,6 +11,8 @@ after(() => Promise.all([gateway.close(), upstream.close()]));
 
 const set = (name) => `ctx.request.headers.set("${name}", "private")`;
 const COPY = "new Request(ctx.request, { headers: [...ctx.request.headers] })";
+const put = (body) =>
+  `ctx.next(ctx.request, { method: "PUT", body: "${body}", headers: { "content-length": "${body.length}" } })`;
 const HIDDEN = { hide_client: true };
 
 /** The hook, its code, the expected warning, and the service's settings. */
@@ -34,6 +36,7 @@ const CASES = [
   ["fetchUpstream", set("host"), /`host`/],
   ["requestHandler", `return ctx.next(ctx.request, { headers: { host: "private" } })`, /`host`/],
   ["requestHandler", `${set("cookie")}; return ctx.next()`, /`cookie`/, HIDDEN],
+  ["requestHandler", `return Promise.all([${put("a")}, ${put("bc")}]).then(([first]) => first)`, null],
   ["requestHandler", `return ctx.next(${COPY})`, null, HIDDEN],
   ["requestHandler", `return fetch(ctx.service.urls[0], { headers: { host: "private" } })`, /fetch ignores/],
   ["requestHandler", "return fetch(ctx.service.urls[0], ctx.request)", null],

@@ -102,6 +102,18 @@ test("`module run` recognizes a plugin", (t) => {
   assert.match(dgate("module", "run", "m.ts", "--no-plugin").stdout, /undefined undefined$/);
 });
 
+test("`module run` and `dev` do not call a helper named `authenticate` as a hook", async (t) => {
+  const { run, dgate, dev } = project(t, {
+    "helper.ts": `export const authenticate = (name) => name.toUpperCase();
+      export const requestHandler = () => authenticate("ann");`,
+    "declared.ts": `export const credentials = []; ${AUTHENTICATE}${REPORT}`,
+  });
+  assert.equal(run("helper.ts"), "ANN");
+  assert.match(dgate("module", "run", "helper.ts").stderr, /hint: add --plugin/);
+  assert.equal(run("declared.ts"), "ann undefined");
+  await (await dev()).says("/helper", "ANN");
+});
+
 test("`dev` runs plugins, but not the `authenticate` function of a library", async (t) => {
   const upstream = await world.application();
   t.after(upstream.close);

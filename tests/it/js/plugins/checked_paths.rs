@@ -53,6 +53,28 @@ async fn only_reading_the_path_before_forwarding_counts() {
 }
 
 #[tokio::test]
+async fn a_v1_module_counts_only_if_it_reads_the_path() {
+    let upstream = TestUpstream::echo();
+    let gateway = start(json!({}));
+    for (code, status) in [
+        ("ctx.request().headers.set('x-a', 'b')", 200),
+        ("ctx.setHeader('x-a', ctx.request.method)", 200),
+        ("ctx.request().path", 400),
+        ("ctx.request.path", 400),
+        ("ctx.params.id", 400),
+        ("ctx.pathParam('id')", 400),
+    ] {
+        let source = format!("export function requestModifier(ctx) {{ {code} }}");
+        let mut resources = users(&upstream, &source);
+        resources["modules"][0]["api"] = "v1".into();
+        resources["routes"][0]["plugins"] = json!([]);
+        resources["routes"][0]["modules"] = json!(["m"]);
+        gateway.apply(resources).await;
+        responds(&gateway, json!([["GET /u/bob/../ann/x", status, {}, code]])).await;
+    }
+}
+
+#[tokio::test]
 async fn every_resolved_spelling_is_rejected_without_opening_the_circuit() {
     let upstream = TestUpstream::echo();
     let mut resources = users(

@@ -54,6 +54,11 @@ async fn a_hidden_credential_reaches_later_checks_but_not_the_upstream() {
         ),
         ("GET /\ncookie: token=good-token", "/", None),
         (
+            "GET /\ncookie: token=good-token\ncookie: a=1",
+            "/",
+            Some("a=1"),
+        ),
+        (
             "GET /\ncookie: a=1; token=good-token; b=2\nx-token: other",
             "/",
             Some("a=1; b=2"),

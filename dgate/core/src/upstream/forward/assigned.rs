@@ -5,8 +5,9 @@
 use super::ForwardLayer;
 use super::hidden_client::describes_client;
 use crate::authenticate::claims_identity;
+use crate::body::Request;
 use crate::exchange::Exchange;
-use http::{HeaderMap, HeaderName, HeaderValue, header};
+use http::{Extensions, HeaderMap, HeaderName, HeaderValue, header};
 use std::sync::Arc;
 
 /// Maximum number of headers that wait for the check.
@@ -35,7 +36,7 @@ impl AssignedHeader {
             || claims_identity(name)
     }
 
-    /// Warns `author` later, if the gateway drops the header from the next upstream request.
+    /// Warns `author` later, if the gateway drops the header from this call's upstream request.
     pub fn watch(
         ctx: &Exchange,
         name: &HeaderName,
@@ -47,26 +48,52 @@ impl AssignedHeader {
             value: value.clone(),
             author,
         };
-        let mut locals = ctx.request_locals();
-        match locals.get_mut::<Vec<Self>>() {
-            Some(all) if all.len() < MAX_HEADERS => all.push(assigned),
-            Some(_) => {}
-            None => locals.insert(vec![assigned]),
+        let mut locals = ctx.locals();
+        let WatchedHeaders(all) = locals.get_or_insert_default();
+        if all.len() < MAX_HEADERS {
+            all.push(assigned);
+        }
+    }
+
+    /// The number of headers that this call watches.
+    #[inline]
+    pub fn count(ctx: &Exchange) -> usize {
+        let locals = ctx.locals();
+        locals.get::<WatchedHeaders>().map_or(0, |all| all.0.len())
+    }
+
+    /// Moves the headers that were added since [`Self::count`] to one of a handler's requests, so
+    /// that its other requests do not inherit them.
+    pub fn move_to_request(ctx: &Exchange, count_before: usize, req: &mut Request) {
+        if let Some(WatchedHeaders(all)) = ctx.locals().get_mut()
+            && all.len() > count_before
+        {
+            let WatchedHeaders(own) = req.extensions_mut().get_or_insert_default();
+            own.extend(all.drain(count_before..));
         }
     }
 }
 
+/// The headers that wait for the check, in a call's locals or a request's extensions.
+#[derive(Clone, Default)]
+struct WatchedHeaders(Vec<AssignedHeader>);
+
 /// Reports the watched headers that are missing in `sent`.
-pub(super) fn report_dropped(ctx: &Exchange, sent: &HeaderMap, rules: &ForwardLayer) {
-    let watched = ctx
-        .request_locals()
-        .get_mut::<Vec<AssignedHeader>>()
-        .map(std::mem::take);
+pub(super) fn report_dropped(
+    ctx: &Exchange,
+    extensions: &Extensions,
+    sent: &HeaderMap,
+    rules: &ForwardLayer,
+) {
+    let WatchedHeaders(mut watched) = ctx.locals().remove().unwrap_or_default();
+    if let Some(WatchedHeaders(own)) = extensions.get() {
+        watched.extend_from_slice(own);
+    }
     for AssignedHeader {
         name,
         value,
         author,
-    } in watched.unwrap_or_default()
+    } in watched
     {
         let mut lines = sent.get_all(&name).iter();
         if !lines.any(|line| line.as_bytes().eq_ignore_ascii_case(value.as_bytes()))

@@ -79,7 +79,7 @@ impl ForwardLayer {
             timing.propagate(&mut request.headers);
         }
         if call.ctx.has_passed_module() || call.ctx.has_recorded_hook() {
-            assigned::report_dropped(&call.ctx, &request.headers, self);
+            assigned::report_dropped(&call.ctx, &call.head.extensions, &request.headers, self);
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use crate::engine::raw::native::{NativeCall, Returned};
 use crate::engine::raw::with_bytes;
 use crate::engine::text::coerced;
 use crate::engine::vm::vm;
-use http::header::{CONTENT_ENCODING, HeaderMap, HeaderName, HeaderValue, SET_COOKIE};
+use http::header::{CONTENT_ENCODING, COOKIE, HeaderMap, HeaderName, HeaderValue, SET_COOKIE};
 use rquickjs::class::Trace;
 use rquickjs::function::{Func, Opt};
 use rquickjs::{
@@ -100,7 +100,7 @@ impl Headers {
         Ok(Returned::UNDEFINED)
     }
 
-    /// `get(name)`: the values of a name joined by `, `, or null.
+    /// `get(name)`: the joined values of a name, or null.
     fn get<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
         let [name] = call.arguments()?;
         let this = call.this::<Self>()?;
@@ -257,9 +257,11 @@ fn joined<'js>(ctx: &Ctx<'js>, map: &HeaderMap, name: &HeaderName) -> Result<Val
             Err(_) => decode(first).into_js(ctx),
         };
     };
+    // A comma would become part of the preceding cookie's value (RFC 6265 §4.2.1).
+    let separator = if name == COOKIE { "; " } else { ", " };
     let mut all = decode(first);
     for value in std::iter::once(second).chain(values) {
-        all.push_str(", ");
+        all.push_str(separator);
         all.push_str(&decode(value));
     }
     all.into_js(ctx)

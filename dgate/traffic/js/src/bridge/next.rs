@@ -19,6 +19,7 @@ use dgate_core::content::is_signed;
 use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::pipeline::{ChoiceError, FoundService};
 use dgate_core::internal::reply::{remove_error_marks, set_relayed};
+use dgate_core::internal::upstream::AssignedHeader;
 use dgate_core::layer::trace::TRACEPARENT;
 use dgate_core::reply::{problem, respond_early};
 use dgate_core::{Error, Exchange, Next, Response};
@@ -207,9 +208,11 @@ pub(super) fn begin<'js>(
         if request.method != original.try_borrow()?.method {
             call.may_send(ctx, &request.method)?;
         }
+        let watched_before = AssignedHeader::count(&current.exchange());
         let sent = request.pass_on(ctx, vm, &*original.try_borrow()?)?;
         let is_fetch = original.try_borrow()?.handled.is_some();
         let mut request = build_request(&*pass_on(ctx, &call, "ctx.next")?, sent, is_fetch);
+        AssignedHeader::move_to_request(&current.exchange(), watched_before, &mut request);
         restore_if_match(request.headers_mut());
         if let Some(service) = service {
             next = next.choose_service(service, &mut request);

@@ -55,12 +55,22 @@ impl JsModule {
         exports.is_some_and(|exports| exports.authenticate)
     }
 
-    /// Whether development tools run the module as a plugin if nothing else selects a mode.
+    /// Whether a trial runs the module as a plugin if nothing else selects a mode.
     pub fn is_plugin_by_default(&self) -> bool {
         let has_schema = self.0.group.config_schema(self.0.meta.index).is_some();
         self.exports_authenticate()
             || self.exports_request_complete()
             || has_schema && self.plugin_schema().is_ok()
+    }
+
+    /// Whether `dgate dev` and `dgate module run` select plugin mode. Beside another hook, a function
+    /// named `authenticate` or `requestComplete` may be only a helper.
+    pub fn is_unambiguous_plugin(&self) -> bool {
+        let (group, index) = (&self.0.group, self.0.meta.index);
+        self.is_plugin_by_default()
+            && (self.exports() == HookSet::NONE
+                || group.config_schema(index).is_some()
+                || matches!(self.declared_credentials(&Json::Null), Ok(Some(_))))
     }
 
     /// The names of the hooks that the module runs as a plugin.

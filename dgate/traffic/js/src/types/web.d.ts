@@ -17,7 +17,7 @@ type HeadersInit =
 interface Headers {
   append(name: string, value: string): void;
   delete(name: string): void;
-  /** All values of the header, joined by ", ", or null. */
+  /** All values of the header, joined by ", " ("; " for `Cookie`), or null. */
   get(name: string): string | null;
   /** All values of `Set-Cookie`. */
   getSetCookie(): string[];

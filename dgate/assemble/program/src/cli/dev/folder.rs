@@ -312,7 +312,7 @@ fn reason_to_skip(found: &ModuleFiles, name: &str, family: &BTreeSet<String>) ->
     match compile_alone(modules) {
         Ok(compiled) => {
             let module = compiled.get(name)?;
-            let has_hook = module.exports() != HookSet::NONE || module.is_plugin_by_default();
+            let has_hook = module.exports() != HookSet::NONE || module.is_unambiguous_plugin();
             (!has_hook).then(|| "it exports no hook".to_owned())
         }
         Err(faults) => lines(&to_problems(found, faults)).into_iter().next(),
@@ -349,7 +349,7 @@ fn routes(
         let paths = [format!("/{name}/**")];
         let entry = format!("module/{name}");
         // In a library, `authenticate` is an ordinary function.
-        if !module.is_plugin_by_default() || is_imported(found, name) {
+        if !module.is_unambiguous_plugin() || is_imported(found, name) {
             if is_handler {
                 routes.push(json!({"name": name, "paths": paths, "modules": [name]}));
             } else {

@@ -51,7 +51,7 @@ pub(in crate::cli) struct Run {
     #[arg(short, long, value_name = "PATTERN", default_value = "/**")]
     path: String,
     /// Run the module as the plugin module/NAME, which calls `authenticate` and sets `ctx.config`. This is
-    /// the default if it exports `authenticate`, `configSchema` or `requestComplete`
+    /// the default if it exports `configSchema` or `credentials`, or has only plugin hooks
     #[arg(long, conflicts_with = "scheduled")]
     plugin: bool,
     /// Run the module as an entry of a route's `modules`, regardless of its exports
@@ -252,8 +252,12 @@ impl Run {
             let is_worker = sources.project(name).and_then(Project::source).is_some();
             let key = Key::new(Kind::Module, "default", name);
             let module = gateway.control().snapshot().load().module(&key);
-            if !self.no_plugin && !is_worker {
-                self.plugin |= module.is_some_and(|module| module.is_plugin_by_default());
+            let has_mode = self.plugin || self.no_plugin || self.config.is_some();
+            if let Some(module) = module.filter(|_| !has_mode && !is_worker) {
+                self.plugin = module.is_unambiguous_plugin();
+                if !self.plugin && module.is_plugin_by_default() {
+                    eprintln!("hint: add --plugin to run `authenticate` and `requestComplete`");
+                }
             }
             bundle["routes"] = json!([self.route(name)]);
             apply(&gateway, &bundle, &files)?;

@@ -1,7 +1,7 @@
 // Makes today's hooks from those of a module with `api: v1`. Their `ctx` has the shapes of both old versions.
 import { natives } from "dgate:idl";
 import { methodsOf, type Plain } from "dgate:v1/fields";
-import { requestOf, upstreamOf, writerOf } from "dgate:v1/messages";
+import { defineLazy, requestOf, upstreamOf, writerOf } from "dgate:v1/messages";
 import { collection } from "dgate:v1/state";
 import { wildcard } from "dgate:v1/wildcard";
 import type { Context, GatewayError } from "dgate";
@@ -103,7 +103,6 @@ export function adapt(
       route: named(ctx.route),
       service: named(ctx.service),
       namespace: named(ctx.namespace),
-      params: ctx.params,
       pathParams: () => pathParams(ctx),
       pathParam: (name: string) => (name === "*" ? pathParams(ctx) : ctx.params)[name] || (isFirst ? "" : null),
       query: () => request.shape().query,
@@ -128,6 +127,7 @@ export function adapt(
       hashString,
       ...stored.methods,
     };
+    defineLazy(old, "params", () => ctx.params);
     Object.defineProperty(old, "env", { get: () => ctx.env });
     const result = await hook(old, given.second);
     await stored.store();

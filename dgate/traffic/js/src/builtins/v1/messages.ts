@@ -1,9 +1,12 @@
 // The request, the upstream's response and the module's own response. Each has the shapes of both old versions, and
 // a function that converts it back after the hook.
+import { natives } from "dgate:idl";
 import { applyChanges, cookie, cookiesOf, methodsOf, type Plain, plainOf } from "dgate:v1/fields";
 import type { Context } from "dgate";
 
 type Data = string | BufferSource;
+
+const native = natives<{ uncheckedUrl(request: Request): string }>("dgate:v1/messages");
 
 const UNREAD = "this body is not available here: read that of the request in requestModifier or requestHandler";
 
@@ -48,15 +51,27 @@ function bodyOf(headers: Headers, bytes: ArrayBuffer | null | undefined) {
   return body;
 }
 
+/** Adds a writable property that is computed on first use, because reading the path makes `..` an error. */
+export function defineLazy(object: object, name: string, compute: () => unknown): void {
+  function set(value: unknown) {
+    Reflect.defineProperty(object, name, { value, writable: true });
+    return value;
+  }
+  Object.defineProperty(object, name, { get: () => set(compute()), set, enumerable: true, configurable: true });
+}
+
+const decodePath = (path: string) =>
+  path.replace(/(%[\da-f]{2})+/gi, (run) => new URLSearchParams(`a=${run}`).get("a") ?? run);
+
 export function requestOf(ctx: Context, bytes: ArrayBuffer | null | undefined) {
   const { request } = ctx;
   const { method, headers } = request;
-  const url = new URL(request.url);
+  const url = new URL(native.uncheckedUrl(request));
   const { href } = url;
   const body = bodyOf(headers, bytes);
   const first = {
     method,
-    path: url.pathname.replace(/(%[\da-f]{2})+/gi, (run) => new URLSearchParams(`a=${run}`).get("a") ?? run),
+    path: url.pathname,
     host: headers.get("host") ?? url.host,
     headers: methodsOf(headers),
     query: methodsOf(new URLSearchParams(url.search)),
@@ -81,11 +96,15 @@ export function requestOf(ctx: Context, bytes: ArrayBuffer | null | undefined) {
   });
   const shape = Object.assign(() => first, before, { query: watched, headers: { ...before.headers } });
   Object.defineProperties(shape, { body: body.property, toJSON: { value: () => ({ ...shape }) } });
+  const checkedPath = () => new URL(request.url).pathname;
+  defineLazy(first, "path", () => decodePath(checkedPath()));
+  defineLazy(shape, "path", checkedPath);
   function finish(): Request | undefined {
     applyChanges(headers, before.headers, shape.headers);
     if (shape.query !== watched) Object.keys(before.query).forEach(dropRepeats);
     applyChanges(url.searchParams, before.query, shape.query === watched ? query : shape.query);
-    if (shape.path !== before.path) url.pathname = shape.path;
+    const path = Object.getOwnPropertyDescriptor(shape, "path")?.value ?? before.path;
+    if (path !== before.path) url.pathname = path;
     const moved = url.href === href ? undefined : new Request(url, request);
     if (shape.method === method && body.written === undefined) return moved;
     return new Request(moved ?? request, { method: shape.method, body: body.written });

@@ -4,9 +4,10 @@
 use super::builtin::Builtin;
 use super::state;
 use crate::bridge::headers;
+use crate::bridge::request::Request;
 use crate::engine::code::OldCode;
 use rquickjs::function::Func;
-use rquickjs::{Ctx, Function, Object, Result, Value};
+use rquickjs::{Class, Ctx, Function, Object, Result, Value};
 
 /// The export in which a module offers the hooks that it only declares.
 pub(crate) const DECLARED: &str = "__dgateHooks";
@@ -16,7 +17,7 @@ pub(super) const PARTS: &[Builtin] = &[
     part!("v1/wildcard"),
     part!("v1/hooks").natives(&[state::install_document]),
     part!("v1/fields").natives(&[install]),
-    part!("v1/messages"),
+    part!("v1/messages").natives(&[install_messages]),
     part!("v1/crypto"),
     part!("v1/dgate"),
     part!("v1/http"),
@@ -34,6 +35,15 @@ const IMPORTS: [(&str, &str); 5] = [
 
 fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("values", Func::from(headers::values))
+}
+
+fn install_messages<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
+    native.set("uncheckedUrl", Func::from(unchecked_url))
+}
+
+/// Like `request.url`, but does not count as the module's check of the path.
+fn unchecked_url<'js>(request: Class<'js, Request<'js>>) -> Result<String> {
+    Ok(request.try_borrow()?.href())
 }
 
 /// The built-in module that an old module gets for this import, if it is not today's.
