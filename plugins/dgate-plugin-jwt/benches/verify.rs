@@ -6,7 +6,7 @@
 #![allow(clippy::unwrap_used, reason = "in a benchmark the panic is the report")]
 #![allow(dead_code, reason = "the support module is shared with the tests")]
 
-#[path = "../tests/support/mod.rs"]
+#[path = "../tests/jwt/support.rs"]
 mod support;
 
 use criterion::{BatchSize, Criterion, criterion_group, criterion_main};

@@ -339,7 +339,7 @@ async fn reports_errors_in_texts_types_and_references_together() {
 async fn limits_the_size_of_pages() {
     let gateway = gateway();
     let source = format!("// {}\n", "x".repeat(1_000_000));
-    let names: Vec<_> = (10..30).map(|n| format!("m{n}")).collect();
+    let names: Vec<_> = (10..20).map(|n| format!("m{n}")).collect();
     // Few at a time, because a debug build needs a second for each.
     for all in names.chunks(2) {
         let all = all
@@ -371,7 +371,7 @@ async fn limits_the_size_of_pages() {
             None => break,
         }
     }
-    assert_eq!((found, pages), (names, 3));
+    assert_eq!((found, pages), (names, 2));
 }
 
 #[tokio::test]

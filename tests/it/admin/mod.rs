@@ -15,6 +15,7 @@ mod owners;
 mod pages;
 mod plugin_secrets;
 mod query;
+mod request_lines;
 mod revisions;
 mod roles;
 mod scheduled_backups;

@@ -14,7 +14,9 @@ async fn cpu_limit_holds_between_native_calls() {
             "const text = JSON.stringify('x'.repeat(4 << 20));
             export const requestHandler = () => {{ for (let i = 0; i < 2000; i++) {call}; return 'all'; }};"
         );
-        let gateway = gateway(&[("m", &source, json!({"limits": {"cpu": "50ms"}}))], None);
+        let resources = bundle(&[("m", &source, json!({"limits": {"cpu": "50ms"}}))], None);
+        // A process, so that `just check-arm64` can emulate it.
+        let gateway = Process::start(json!({"resources": resources}));
         problem(&get(gateway.addr(), "/m/").await, 500, "module_limit");
     }
 }
@@ -27,7 +29,7 @@ async fn promises_do_not_outlast_the_cpu_limit() {
             if (ctx.query.has('count')) return begun - ended;
             for (let i = 0; i < 2000; i++) { begun++; new Promise((r) => { JSON.parse(text); r(); ended++; }); }
         };";
-    let gateway = gateway(&[("m", source, json!({}))], None);
+    let gateway = gateway(&[("m", source, json!({"limits": {"cpu": "500ms"}}))], None);
     problem(&get(gateway.addr(), "/m/").await, 500, "module_limit");
     let interrupted = get(gateway.addr(), "/m/?count").await.json();
     assert!(interrupted.as_u64().unwrap() <= 1, "{interrupted}");

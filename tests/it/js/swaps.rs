@@ -11,9 +11,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 fn source(n: usize) -> String {
-    // Large enough that memory leaks would be noticeable.
+    // Large enough that memory leaks would be noticeable. Repeating a longer string is faster.
     format!(
-        "const table = Array.from({{ length: 20000 }}, (_, i) => ({{ i, text: 'v' + i }}));
+        "const table = Array.from({{ length: 200 }}, (_, i) => ({{ i, text: 'v'.repeat(200).repeat(60) }}));
         export const requestHandler = async (ctx) => {{ const seen = {n}; await null; return `${{seen}} ${{table.length}}`; }};"
     )
 }
@@ -39,7 +39,7 @@ async fn updates_under_load_fail_no_request_and_leak_no_memory() {
                 assert_eq!(answer.status, 200, "{}", answer.text());
                 let text = answer.text();
                 let (n, length) = text.split_once(' ').unwrap();
-                assert_eq!(length, "20000");
+                assert_eq!(length, "200");
                 // Every later request sees an acknowledged update.
                 assert!(n.parse::<usize>().unwrap() >= least, "{n} after {least}");
                 answered.fetch_add(1, Relaxed);

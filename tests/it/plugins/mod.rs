@@ -1,4 +1,4 @@
-//! Tests of the native plugins in a whole gateway. Each crate in `plugins/` also tests its plugin alone.
+//! Tests of the native plugins in a whole gateway. `tests/plugins` tests them without one.
 
 mod authentication;
 mod body_validation;

@@ -80,7 +80,7 @@ pub async fn get(addr: SocketAddr, path: &str) -> Reply {
     .await
 }
 
-/// Calls `done` every 5 ms until it returns true.
+/// Calls `done` until it returns true, at intervals that grow from 5 to 50 ms.
 ///
 /// # Panics
 /// With `what` if this takes longer than `within`.
@@ -91,7 +91,10 @@ pub async fn poll_until(within: Duration, what: &str, mut done: impl AsyncFnMut(
             start.elapsed() < within,
             "waited {within:?} in vain for {what}"
         );
-        tokio::time::sleep(Duration::from_millis(5)).await;
+        // Most checks are requests to a debug build, so frequent ones would keep a core busy.
+        let pause =
+            (start.elapsed() / 8).clamp(Duration::from_millis(5), Duration::from_millis(50));
+        tokio::time::sleep(pause).await;
     }
 }
 

@@ -23,6 +23,7 @@
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -37,6 +38,8 @@ pub struct RawUpstream {
     log: Arc<Mutex<Vec<Record>>>,
 }
 
+type RunningScript = Pin<Box<dyn Future<Output = io::Result<()>> + Send>>;
+
 impl RawUpstream {
     /// Runs `script` for each connection. Afterwards, the connection is closed as if the process had ended: with a
     /// reset if there are unread bytes. Errors are stored in [`failures`](Self::failures) and not raised, because tests
@@ -46,6 +49,11 @@ impl RawUpstream {
         F: Fn(RawConn) -> Fut + Send + 'static,
         Fut: Future<Output = io::Result<()>> + Send + 'static,
     {
+        Self::start_boxed(Box::new(move |conn| Box::pin(script(conn))))
+    }
+
+    /// Not generic, so that the thread, runtime and task code is compiled once for all scripts.
+    fn start_boxed(script: Box<dyn Fn(RawConn) -> RunningScript + Send>) -> Self {
         let log = Arc::new(Mutex::new(Vec::<Record>::new()));
         let origin = Origin::start(FREE_PORT, {
             let log = log.clone();

@@ -84,23 +84,3 @@ impl<Q: Serialize + Default> Endpoint<Q> {
         self.line(&[], query)
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use crate::endpoints::{APPLY, GET_RESOURCE};
-    use crate::messages::ApplyQuery;
-
-    #[test]
-    fn encodes_values_and_leaves_out_defaults() {
-        let document = GET_RESOURCE.line_with_path(&["document", "n", "c", "a/b@c d%"]);
-        assert_eq!(document.path, "/api/v1/document/n/c/a%2Fb%40c%20d%25");
-        assert_eq!(APPLY.line_with_path(&[]).path, "/api/v1/apply");
-        let query = ApplyQuery {
-            prune: true,
-            message: Some("a&b".to_owned()),
-            ..ApplyQuery::default()
-        };
-        let path = APPLY.line_with_query(&query).path;
-        assert_eq!(path, "/api/v1/apply?message=a%26b&prune=true");
-    }
-}

@@ -1,7 +1,5 @@
 //! Tests `key-auth` in a pipeline: which requests are accepted, and what the upstream gets.
 
-#![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
-
 use dgate_core::consumer::{Consumer, Consumers, Credential};
 use dgate_core::{Body, BoxError, BoxFuture, Error, FieldError, ModuleLayer, Pipeline, Registry};
 use dgate_core::{Request, Response, Setup, pipeline::Answer};

@@ -1,10 +1,6 @@
 //! Tests `jwt` with the key set of an issuer on a real listener: which keys are accepted, and when they are fetched.
 
-#![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
-#![allow(dead_code, reason = "each test uses a part of the support")]
-
-mod support;
-
+use crate::support::{Signer, b64, bear, good, mac, plugin, reason, stack};
 use axum::extract::State;
 use axum::response::IntoResponse;
 use dgate_core::{Body, Error, ErrorKind, Exchange, Pipeline, exchange::Client};
@@ -15,7 +11,6 @@ use serde_json::{Value, json};
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use support::{Signer, b64, bear, good, mac, plugin, reason, stack};
 use tokio::sync::Notify;
 use tower::ServiceExt;
 
@@ -546,7 +541,7 @@ async fn responds_with_503_without_any_keys() {
     let closed = tokio::net::TcpSocket::new_v4().unwrap();
     closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let url = format!("http://{}/", closed.local_addr().unwrap());
-    let nowhere = support::stack(plugin(json!({"jwks_uri": url, "issuer": "them"})));
+    let nowhere = crate::support::stack(plugin(json!({"jwks_uri": url, "issuer": "them"})));
     unavailable(bear(&nowhere, &token).await);
 }
 

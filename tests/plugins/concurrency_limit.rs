@@ -1,7 +1,5 @@
 //! Tests of `concurrency-limit` through the public API, with paused time.
 
-#![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
-
 use dgate_core::exchange::Client;
 use dgate_core::{Body, BoxError, Error, Exchange, Pipeline, Registry, Request, Response, Setup};
 use dgate_plugin_concurrency_limit::ConcurrencyLimitLayer;

@@ -1,7 +1,5 @@
 //! Tests of `acl` in a pipeline.
 
-#![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
-
 use dgate_core::exchange::{Client, Identity};
 use dgate_core::plugin::Plugged;
 use dgate_core::{Body, BoxError, Error, Exchange, FieldError, Pipeline, Registry, Request, Setup};

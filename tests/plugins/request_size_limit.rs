@@ -1,7 +1,5 @@
 //! Tests of `request-size-limit` in a pipeline.
 
-#![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
-
 use dgate_core::{Body, BoxError, Error, Pipeline, Registry, Request, Response, Setup};
 use dgate_plugin_request_size_limit::RequestSizeLimit;
 use http::header;

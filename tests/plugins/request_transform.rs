@@ -1,7 +1,5 @@
 //! Tests of `request-transform` in a pipeline.
 
-#![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
-
 use dgate_core::{
     Body, BoxError, Error, FieldError, ModuleLayer, Pipeline, Registry, Request, Response, Setup,
 };

@@ -1,7 +1,5 @@
 //! Tests of `rate-limit` through the public API: as a layer with paused time, and as an entry of a registry.
 
-#![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
-
 use dgate_core::exchange::{Client, Identity};
 use dgate_core::{Body, Error, Exchange, FieldError, Pipeline, Registry, Response, Setup};
 use dgate_plugin_rate_limit::gcra::{Buckets, Rate};

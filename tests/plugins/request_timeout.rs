@@ -1,7 +1,5 @@
 //! Tests of `request-timeout` with paused time.
 
-#![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
-
 use dgate_core::{Body, BoxError, Error, FieldError, Pipeline, Registry, Request, Response, Setup};
 use dgate_plugin_request_timeout::RequestTimeoutLayer;
 use http_body_util::BodyExt;

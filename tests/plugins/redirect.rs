@@ -1,7 +1,5 @@
 //! Tests of `redirect` in a pipeline.
 
-#![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
-
 use dgate_core::plugin::Plugged;
 use dgate_core::{
     Body, BoxError, FieldError, HookSet, ModuleLayer, Pipeline, Registry, Request, Response, Setup,

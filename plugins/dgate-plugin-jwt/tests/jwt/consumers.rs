@@ -1,15 +1,10 @@
 //! Tests `jwt` with keys of consumers through the public API: valid tokens of every algorithm, and forged ones.
 
-#![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
-#![allow(dead_code, reason = "each test uses a part of the support")]
-
-mod support;
-
+use crate::support::{Signer, b64, bear, challenge, good, in_seconds, mac, of_ann, reason, send};
 use dgate_core::consumer::JwtCredential;
 use dgate_core::{FieldError, Plugin, Setup};
 use dgate_plugin_jwt::{Algorithm, Jwt, JwtConfig, check};
 use serde_json::{Value, json};
-use support::{Signer, b64, bear, challenge, good, in_seconds, mac, of_ann, reason, send};
 
 const CLAIM: &str = "them";
 

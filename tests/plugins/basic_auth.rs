@@ -1,7 +1,5 @@
 //! Tests `basic-auth` in a pipeline: which requests are accepted, and what the upstream gets.
 
-#![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
-
 use data_encoding::BASE64;
 use dgate_core::consumer::{BasicCredential, Consumer, Consumers, Credential};
 use dgate_core::{Body, BoxError, BoxFuture, Error, FieldError, ModuleLayer, Pipeline, Registry};
