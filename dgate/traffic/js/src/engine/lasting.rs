@@ -6,7 +6,10 @@
 use super::call::Call;
 use super::meta::ModuleInfo;
 use parking_lot::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{
+    AtomicBool, AtomicU64,
+    Ordering::{Relaxed, SeqCst},
+};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
@@ -88,11 +91,12 @@ impl Lasting {
 
     /// Sends new requests to another engine. Returns false if that has happened before.
     pub(crate) fn retire(&self) -> bool {
-        !self.is_retired.swap(true, Relaxed)
+        // `Slot::remove_awaited` explains the ordering.
+        !self.is_retired.swap(true, SeqCst)
     }
 
     pub(crate) fn is_retired(&self) -> bool {
-        self.is_retired.load(Relaxed)
+        self.is_retired.load(SeqCst)
     }
 
     /// Asks for a replacement of the engine. Returns false if it needs none, or has asked before.

@@ -19,7 +19,7 @@ use dgate_core::internal::ExchangeInternals;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::task::{Poll, ready};
 use std::time::Duration;
 
@@ -74,7 +74,7 @@ impl Invocation {
 
     /// Moves the remaining operations into a new invocation.
     pub(super) fn split_off_remaining(&mut self) -> Self {
-        self.slot.occupancy.in_background.fetch_add(1, Relaxed);
+        self.slot.occupancy.in_background.fetch_add(1, SeqCst);
         if self.call.background.load(Relaxed) > 0 || self.lives_with_request() {
             self.shadow_work = self.call.exchange().shadow_background();
         }
@@ -108,7 +108,7 @@ impl Invocation {
                     }
                     self.shadow_work = None;
                     self.leave();
-                    if !self.may_be_shared() || occupancy.awaited.load(Relaxed) == 0 {
+                    if !self.may_be_shared() || occupancy.awaited.load(SeqCst) == 0 {
                         return Poll::Ready(Ok(false));
                     }
                     ready!(none_awaited.as_mut().poll(cx));
