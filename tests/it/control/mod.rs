@@ -12,6 +12,8 @@ mod incremental;
 #[cfg(target_os = "linux")]
 mod large;
 mod modules;
+#[cfg(target_os = "linux")]
+mod releases;
 mod restart;
 mod restorable;
 mod rollouts;

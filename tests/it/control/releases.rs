@@ -1,0 +1,300 @@
+//! Tests that the binary opens the storage, backups and clusters of every earlier release.
+//! `tests/data/README.md` describes the archives, and `upgrade.rs` tests the oldest one.
+
+use dgate_tests::client::{self, DEADLINE, poll_until};
+use dgate_tests::gateway::call;
+use dgate_tests::process::{Place, Process};
+use serde_json::{Value, json};
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+use tempfile::TempDir;
+use tokio::net::TcpSocket;
+
+struct Release {
+    archive: &'static str,
+    /// The storage directories in `single`, which all contain the same state.
+    storages: &'static [&'static str],
+    nodes: usize,
+    /// The export that matches the backup.
+    backup_export: &'static str,
+    /// How many of that export's documents the backup contains, if not all.
+    backup_documents: Option<usize>,
+    /// A request that needs encrypted values, which the Admin API does not show.
+    request: &'static str,
+    /// A part of the response body.
+    response: &'static str,
+}
+
+const RELEASES: [Release; 5] = [
+    Release {
+        archive: "format-2",
+        storages: &["data"],
+        nodes: 3,
+        backup_export: "export.json",
+        backup_documents: None,
+        request: "GET /who HTTP/1.1\r\nHost: shop.test\r\napikey: ann-key-0123456789\r\n\r\n",
+        response: "s3cret-after-rotation",
+    },
+    Release {
+        archive: "format-3",
+        storages: &["data"],
+        nodes: 3,
+        backup_export: "export.json",
+        backup_documents: None,
+        request: "GET /env HTTP/1.1\r\nHost: www.shop.test\r\n\r\n",
+        response: r#""token":"rotated""#,
+    },
+    Release {
+        archive: "format-4",
+        storages: &["data"],
+        nodes: 3,
+        backup_export: "export.json",
+        backup_documents: None,
+        request: "GET /api HTTP/1.1\r\nHost: site.test\r\n\r\n",
+        response: r#""token":"deployed-secret""#,
+    },
+    Release {
+        archive: "format-5",
+        storages: &["data", "torn"],
+        nodes: 4,
+        backup_export: "export.json",
+        backup_documents: Some(10),
+        request: "GET /set HTTP/1.1\r\nHost: x.test\r\n\r\n",
+        response: "x-token: made-up-token",
+    },
+    Release {
+        archive: "format-6",
+        storages: &["data", "clean"],
+        nodes: 3,
+        backup_export: "backup.json",
+        backup_documents: None,
+        request: "GET /partner HTTP/1.1\r\nHost: x.test\r\nx-token: a-made-up-token\r\n\r\n",
+        response: "x-consumer-username: acme",
+    },
+];
+
+const ADMIN_KEY: &str = "ops-key-0123456789";
+
+/// The upstream that the requests in [`RELEASES`] reach.
+const UPSTREAM: &str = "127.0.5.1:19091";
+
+/// Other upstreams, webhooks and certificate authorities that the stored resources name.
+const CLOSED_PORTS: [&str; 8] = [
+    "127.0.0.1:19092",
+    "127.0.0.1:25900",
+    "127.0.0.1:25901",
+    "127.0.0.1:25902",
+    "127.0.0.1:25903",
+    "127.0.0.1:25904",
+    "127.0.3.1:19091",
+    "127.0.4.1:19091",
+];
+
+#[tokio::test]
+async fn opens_the_storage_of_each_release() {
+    let _addresses = StoredAddresses::reserve();
+    for release in &RELEASES {
+        let unpacked = release.unpack();
+        let folder = unpacked.path().join("single");
+        for storage in release.storages {
+            let gateway = serve(&folder, storage);
+            assert_recorded_state(&gateway, &folder).await;
+            release.assert_serves(&gateway).await;
+            assert!(accepts_a_write(&gateway).await);
+        }
+    }
+}
+
+#[tokio::test]
+async fn restores_the_backup_of_each_release() {
+    let _addresses = StoredAddresses::reserve();
+    for release in &RELEASES {
+        let unpacked = release.unpack();
+        let folder = unpacked.path().join("single");
+        let gateway = serve(&folder, "restored");
+        let output = Place::new()
+            .variable(
+                "DGATE_ADMIN_API",
+                &format!("http://{}", gateway.admin_addr()),
+            )
+            .variable("DGATE_ADMIN_KEY", ADMIN_KEY)
+            .run(&[
+                "restore",
+                folder.join("gate.backup").to_str().unwrap(),
+                // The configuration file creates a route that was deleted before the backup.
+                "--prune",
+                "--passphrase-file",
+                folder.join("passphrase.txt").to_str().unwrap(),
+            ]);
+        assert_eq!(output.code, Some(0), "{output:?}");
+
+        let mut export = read_json(folder.join(release.backup_export));
+        if let Some(count) = release.backup_documents {
+            export["documents"].as_array_mut().unwrap().truncate(count);
+        }
+        assert_contains(&get(&gateway, "/api/v1/export").await, &export, "export");
+        release.assert_serves(&gateway).await;
+    }
+}
+
+#[tokio::test]
+async fn resumes_the_cluster_of_each_release() {
+    let _addresses = StoredAddresses::reserve();
+    for release in &RELEASES {
+        let unpacked = release.unpack();
+        let folder = unpacked.path().join("cluster");
+        let nodes: Vec<Process> = (1..=release.nodes)
+            .map(|number| serve(&folder.join(format!("node{number}")), "data"))
+            .collect();
+        // Node 3 was stopped first, so it needs entries from the old logs of the other nodes.
+        let lagging = &nodes[2];
+        poll_until(DEADLINE, "the same state on all nodes", async || {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            has_converged(&get(lagging, "/api/v1/cluster").await, release.nodes)
+        })
+        .await;
+        poll_until(DEADLINE, "a consistent read", async || {
+            get(lagging, "/api/v1/namespace?consistent=true").await["items"].is_array()
+        })
+        .await;
+        assert_recorded_state(lagging, &folder).await;
+        poll_until(DEADLINE, "a write", async || accepts_a_write(lagging).await).await;
+    }
+}
+
+impl Release {
+    fn unpack(&self) -> TempDir {
+        let folder = TempDir::with_prefix(self.archive).unwrap();
+        let archive = format!(
+            "{}/data/{}.tar.gz",
+            env!("CARGO_MANIFEST_DIR"),
+            self.archive
+        );
+        let tar = Command::new("tar")
+            .args(["-xzf", &archive, "-C"])
+            .arg(folder.path())
+            .status();
+        assert!(tar.unwrap().success());
+        folder
+    }
+
+    async fn assert_serves(&self, gateway: &Process) {
+        let body = client::ask(gateway.addr(), self.request).await.text();
+        assert!(body.contains(self.response), "{}: {body}", self.archive);
+    }
+}
+
+/// Exclusive use of the fixed addresses in the archives, so that a gateway reaches neither another
+/// test's cluster nor an unrelated server.
+struct StoredAddresses {
+    _closed_ports: [TcpSocket; 8],
+}
+
+impl StoredAddresses {
+    fn reserve() -> Self {
+        // The upstream listens until the process exits, so the lock must last as long.
+        let lock = File::open(concat!(env!("CARGO_MANIFEST_DIR"), "/data/README.md")).unwrap();
+        lock.lock().unwrap();
+        std::mem::forget(lock);
+
+        let listener = bind(UPSTREAM).listen(64).unwrap();
+        let upstream = axum::Router::new().fallback(echo_headers);
+        tokio::spawn(async move { axum::serve(listener, upstream).await });
+        Self {
+            _closed_ports: CLOSED_PORTS.map(bind),
+        }
+    }
+}
+
+fn bind(address: &str) -> TcpSocket {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    if let Err(error) = socket.bind(address.parse().unwrap()) {
+        panic!("the stored resources need {address}: {error}");
+    }
+    socket
+}
+
+async fn echo_headers(headers: http::HeaderMap) -> String {
+    let lines = headers
+        .iter()
+        .map(|(name, value)| format!("{name}: {}\n", value.as_bytes().escape_ascii()));
+    lines.collect()
+}
+
+/// Starts a gateway with the release's configuration file, on free ports.
+fn serve(folder: &Path, storage: &str) -> Process {
+    let config = folder.join("dgate.yaml");
+    let storage = folder.join(storage);
+    println!("opening {}", storage.display());
+    Place::new()
+        .variable("DGATE_PROXY__LISTEN", "127.0.0.1:0")
+        .variable("DGATE_PROXY__TLS__LISTEN", "127.0.0.1:0")
+        .variable("DGATE_PROXY__WORKERS", "1")
+        .variable("DGATE_ADMIN__LISTEN", "127.0.0.1:0")
+        .variable("DGATE_LOG__LEVEL", "info")
+        .variable("DGATE_LOG__FORMAT", "json")
+        .variable("DGATE_STORAGE__PATH", storage.to_str().unwrap())
+        .serve(&["-c", config.to_str().unwrap()])
+}
+
+async fn get(gateway: &Process, path: &str) -> Value {
+    let headers = [("x-dgate-key", ADMIN_KEY)];
+    call(gateway.admin_addr(), "GET", path, &headers, None)
+        .await
+        .json()
+}
+
+async fn accepts_a_write(gateway: &Process) -> bool {
+    let headers = [("x-dgate-key", ADMIN_KEY)];
+    let path = "/api/v1/namespace/upgraded";
+    let response = call(gateway.admin_addr(), "PUT", path, &headers, Some(json!({}))).await;
+    response.status == 200 || response.status == 201
+}
+
+fn has_converged(status: &Value, node_count: usize) -> bool {
+    let Some(nodes) = status["nodes"].as_array() else {
+        return false;
+    };
+    nodes.len() == node_count
+        && nodes
+            .iter()
+            .all(|node| node["reachable"] == true && node["state_hash"] == nodes[0]["state_hash"])
+}
+
+/// Compares the Admin API's responses with the responses that the release gave.
+async fn assert_recorded_state(gateway: &Process, folder: &Path) {
+    let export = read_json(folder.join("export.json"));
+    assert_contains(&get(gateway, "/api/v1/export").await, &export, "export");
+    let groups = read_json(folder.join("answers.json"));
+    for responses in groups.as_object().unwrap().values() {
+        for (path, recorded) in responses.as_object().unwrap() {
+            assert_contains(&get(gateway, path).await, recorded, path);
+        }
+    }
+}
+
+/// Asserts equality, except that a later release may add fields to objects.
+fn assert_contains(actual: &Value, recorded: &Value, path: &str) {
+    match (actual, recorded) {
+        (Value::Object(actual), Value::Object(recorded)) => {
+            for (name, value) in recorded {
+                assert!(actual.contains_key(name), "{path} lacks `{name}`");
+                assert_contains(&actual[name], value, &format!("{path}/{name}"));
+            }
+        }
+        (Value::Array(actual), Value::Array(recorded)) => {
+            assert_eq!(actual.len(), recorded.len(), "the length of {path}");
+            for (index, value) in recorded.iter().enumerate() {
+                assert_contains(&actual[index], value, &format!("{path}/{index}"));
+            }
+        }
+        _ => assert_eq!(actual, recorded, "{path}"),
+    }
+}
+
+fn read_json(path: PathBuf) -> Value {
+    serde_json::from_slice(&fs::read(path).unwrap()).unwrap()
+}
