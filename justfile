@@ -168,6 +168,35 @@ publish TAG FOLDER REPOSITORY: (check-tag TAG)
 check-install: binary
     dgate/dist/test "${CARGO_TARGET_DIR:-target}/debug/dgate"
 
+# Run tests/run with all simulation seeds, then a rolling upgrade from the release PREVIOUS (a tag or commit)
+check-release PREVIOUS:
+    #!/usr/bin/env bash
+    set -euo pipefail
+    target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+    commit=$(git rev-parse --verify {{ quote(PREVIOUS + "^{commit}") }})
+    if [ -n "${DGATE_PREVIOUS_BIN:-}" ]; then
+        echo "using DGATE_PREVIOUS_BIN instead of building $commit"
+    else
+        previous=$target/previous/$commit
+        mkdir -p "$previous"
+        git archive "$commit" | tar -x -C "$previous"
+        # In a shared target directory, cargo could mistake one release's crates for the other's.
+        (cd "$previous" && CARGO_INCREMENTAL=0 cargo build --locked -p dgate --bin dgate --target-dir target)
+        DGATE_PREVIOUS_BIN=$previous/target/debug/dgate
+    fi
+    DGATE_PREVIOUS_BIN=$(realpath "$DGATE_PREVIOUS_BIN")
+    export DGATE_PREVIOUS_BIN DGATE_BIN=$target/debug/dgate
+    status=0
+    DGATE_FULL_TESTS=1 tests/run || status=1
+    if cmp --silent "$DGATE_PREVIOUS_BIN" "$DGATE_BIN"; then echo "the previous binary is the current one" >&2; exit 1; fi
+    cargo nextest run --workspace --locked --tests --profile rust --ignore-default-filter --no-tests fail \
+        --status-level pass --run-ignored only cluster::faults::a_rolling_upgrade_
+    exit $status
+
+# Cross-compile for ARM64 Linux, and test the architecture-dependent parts under QEMU
+check-arm64:
+    tests/arm64/run
+
 # Check on Linux that everything compiles for macOS. It needs the target aarch64-apple-darwin and `pip install ziglang`
 check-macos:
     CC_aarch64_apple_darwin=$PWD/dgate/dist/macos-cc cargo check --workspace --all-targets --locked --target aarch64-apple-darwin
@@ -198,14 +227,7 @@ check-docs:
     set -euo pipefail
     wrong=0
     say() { echo "$1" >&2; wrong=1; }
-    for page in *.md .github/*.md docs/*.md docs/*/*.md plugins/*/README.md; do
-        # Ignores code blocks and spans.
-        links=$(sed -e '/^ *```/,/^ *```/d' -e 's/`[^`]*`//g' "$page" | grep -oE '\]\([^) ]+' | cut -c3- || true)
-        for link in $links; do
-            case $link in http://* | https://* | mailto:* | '#'*) continue ;; esac
-            [ -e "$(dirname "$page")/${link%%#*}" ] || say "$page: broken link $link"
-        done
-    done
+    dgate/dist/check-links *.md .github/*.md docs/*.md docs/*/*.md plugins/*/README.md || wrong=1
     for page in docs/*.md docs/*/*.md; do
         name=${page#docs/}
         [ "$name" = SUMMARY.md ] || grep -qF "($name)" docs/SUMMARY.md || say "$page: not in docs/SUMMARY.md"
@@ -334,14 +356,13 @@ install: binary
 image: binary
     dgate/dist/test "${CARGO_TARGET_DIR:-target}/debug/dgate" image
 
-# Test the module API, npm packages, logins, HTTP caching, monitoring, the dashboard and generated clients
+# Test npm packages, logins, HTTP caching, monitoring, the dashboard and generated clients
 [group('verify')]
 node: binary
     [ tests/node/node_modules -nt tests/node/package-lock.json ] || npm --prefix tests/node ci --no-audit --no-fund --ignore-scripts
     npm --prefix tests/node/clients ci --no-audit --no-fund --ignore-scripts
     tests/node/node_modules/.bin/esbuild tests/compare/compare.test.ts --bundle --platform=node --format=esm --log-level=warning \
         | node --input-type=module --test-reporter=spec
-    "${CARGO_TARGET_DIR:-target}/debug/dgate" module test tests/modules
     DGATE_BIN=$(realpath "${CARGO_TARGET_DIR:-target}/debug/dgate") npm --prefix tests/node test
 
 # Run a sample of the tests of modules under valgrind's memcheck. `just memcheck all` runs all
@@ -355,7 +376,7 @@ python: binary
     #!/usr/bin/env bash
     set -euo pipefail
     export PYTHONPATH=$PWD/target/ci-tools/python PYTHONDONTWRITEBYTECODE=1
-    DGATE_BIN=$(realpath "${CARGO_TARGET_DIR:-target}/debug/dgate") python3 -m pytest -q -p no:cacheprovider tests/python
+    DGATE_BIN=$(realpath "${CARGO_TARGET_DIR:-target}/debug/dgate") python3 -m pytest -q -rs -p no:cacheprovider tests/python
 
 # Test the Helm chart and its controller. It needs root, and Helm, kube-apiserver and etcd (see .ci/run)
 [group('verify')]
@@ -367,10 +388,12 @@ kubernetes: binary
 [group('verify')]
 programs: binary
     DGATE_BIN=$(realpath "${CARGO_TARGET_DIR:-target}/debug/dgate") \
-        cargo nextest run --workspace --locked --tests --profile rust --ignore-default-filter -E 'not default()' \
+        cargo nextest run --workspace --locked --tests --profile rust --ignore-default-filter \
+        -E 'not (default() | test(cluster::faults::a_rolling_upgrade_))' \
         --run-ignored "$(unshare --net true 2>/dev/null && echo all || echo default)"
+    @unshare --net true 2>/dev/null || echo "SKIPPED: tests of network partitions and of DNS on port 53: they need root"
 
-# Run the test command of the README: all other Rust tests, and the examples in the API documentation
+# Run the test command of the README: all other Rust tests, the module API tests, and the examples in the API documentation
 [group('verify')]
 rust:
     tests/run

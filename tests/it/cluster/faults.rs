@@ -99,10 +99,21 @@ fn stays_linearizable_through_kills_pauses_and_partitions() {
     });
 }
 
-/// Without `DGATE_PREVIOUS_BIN`, both releases are the same.
 #[test]
+fn a_rolling_restart_loses_no_request_and_no_write() {
+    replace_each_node(None);
+}
+
+#[test]
+#[ignore = "needs the previous release: run `just check-release`"]
 fn a_rolling_upgrade_loses_no_request_and_no_write() {
-    let previous = std::env::var_os("DGATE_PREVIOUS_BIN").map(std::path::PathBuf::from);
+    let previous = std::env::var_os("DGATE_PREVIOUS_BIN")
+        .expect("DGATE_PREVIOUS_BIN is the absolute path of the previous release's binary");
+    replace_each_node(Some(previous.into()));
+}
+
+/// Restarts three nodes in turn under load. They begin with the `previous` binary, if there is one.
+fn replace_each_node(previous: Option<std::path::PathBuf>) {
     let addresses = three_addresses();
     let place = |id: usize| {
         configured(

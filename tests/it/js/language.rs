@@ -2,6 +2,7 @@
 
 use super::{gateway, problem};
 use dgate_tests::client::{Reply, get};
+use dgate_tests::process::Process;
 use serde_json::{Value, json};
 
 /// What the body of a function returns, in both languages.
@@ -155,7 +156,9 @@ async fn recursion_is_deep_in_every_isolation() {
         export const requestHandler = (ctx) => [early, depth(ctx.query.has('endless') ? -1 : 5000)];";
     for isolation in ["shared", "request", "thread"] {
         let fields = json!({"isolation": isolation, "limits": {"cpu": "10s"}});
-        let gateway = gateway(&[("m", source, fields)], None);
+        let resources = super::bundle(&[("m", source, fields)], None);
+        // A process, so that `just check-arm64` can emulate it.
+        let gateway = Process::start(json!({"resources": resources}));
         problem(
             &get(gateway.addr(), "/m/?endless").await,
             500,
