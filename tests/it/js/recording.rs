@@ -76,6 +76,14 @@ async fn gauges_survive_a_change_and_new_buckets_restart_a_histogram() {
         "observed_cart_count{…} 3",
     ];
     assert_eq!(samples().await, expected);
+
+    let candidate = bundle(&[("carts", &source("[200]"), json!({}))], None);
+    let rollout = json!({"namespace": "default", "changes": {"modules": candidate["modules"]}, "steps": ["99%"], "interval": "10m"});
+    let started = gateway
+        .admin("POST", "/api/v1/rollout", Some(rollout))
+        .await;
+    assert!(started.status < 300, "{}", started.text());
+    assert_eq!(samples().await[1], "observed_cart_bucket{…,le=11} 4");
 }
 
 #[tokio::test]

@@ -97,9 +97,13 @@ fn record(
     }
     let module = &call.module;
     let series = CustomSeries { kind, name, labels };
-    let recording = module
-        .metrics
-        .record_custom(&series, measurement, module.revision);
+    // A candidate may be rolled back, so it must not replace the live version's buckets.
+    let revision = if exchange.is_candidate() {
+        0
+    } else {
+        module.revision
+    };
+    let recording = module.metrics.record_custom(&series, measurement, revision);
     if let Some(warning) = &recording.warning {
         module.log(&exchange, "warn", &format!("{function}: {warning}"));
     }

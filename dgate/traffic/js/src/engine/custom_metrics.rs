@@ -99,7 +99,7 @@ impl CustomMetrics {
     ) -> Recording {
         let registry = self.registry.read();
         if !registry.is_outdated(series, measurement, revision)
-            && let Some(recording) = self.record_or_drop(&registry, series, measurement)
+            && let Some(recording) = self.record_or_drop(&registry, series, measurement, revision)
         {
             return recording;
         }
@@ -109,11 +109,11 @@ impl CustomMetrics {
         if registry.is_outdated(series, measurement, revision) {
             registry.remove_histogram(&series.name);
         }
-        if let Some(recording) = self.record_or_drop(&registry, series, measurement) {
+        if let Some(recording) = self.record_or_drop(&registry, series, measurement, revision) {
             return recording;
         }
         let handle = registry.register(series, measurement, revision, module_labels());
-        let recording = registry.apply(&handle, series, measurement);
+        let recording = registry.apply(&handle, series, measurement, revision);
         registry.handles.insert(series.clone(), handle);
         recording
     }
@@ -124,9 +124,10 @@ impl CustomMetrics {
         registry: &Registry,
         series: &CustomSeries,
         measurement: Measurement<'_>,
+        revision: u64,
     ) -> Option<Recording> {
         if let Some(handle) = registry.handles.get(series) {
-            return Some(registry.apply(handle, series, measurement));
+            return Some(registry.apply(handle, series, measurement, revision));
         }
         if registry.handles.len() < MAX_SERIES {
             return None;
@@ -216,6 +217,7 @@ impl Registry {
         handle: &Handle,
         series: &CustomSeries,
         measurement: Measurement<'_>,
+        revision: u64,
     ) -> Recording {
         match (handle, measurement) {
             (Handle::Counter(counter), Measurement::Count(by)) => counter.increment(by),
@@ -228,6 +230,7 @@ impl Registry {
         }
         let mut warning = None;
         if let Some(layout) = self.conflicting_layout(series, measurement)
+            && layout.revision == revision
             && !layout.has_warned.swap(true, Relaxed)
         {
             warning = Some(format!(
