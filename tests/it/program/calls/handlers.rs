@@ -3,7 +3,7 @@
 use super::{ANN, Backend, configured, get};
 use axum::middleware::{Next, from_fn};
 use dgate::reply::Ending;
-use dgate::{DGate, Exchange, Request, Response};
+use dgate::{Body, DGate, Exchange, Request, Response};
 use dgate_tests::process::Reserved;
 use serde_json::{Value, json};
 
@@ -11,9 +11,10 @@ const TO_OTHER: &str = "return ctx.next(ctx.request, { service: 'other' });";
 
 async fn show_ending(req: Request, next: Next) -> Response {
     let ctx = Exchange::of(&req).unwrap().clone();
-    let result = Ok(next.run(req).await);
+    let (head, body) = next.run(req).await.into_parts();
+    let result = Ok(Response::from_parts(head.clone(), Body::empty()));
     let Ending { by, error, .. } = Ending::from_result(&ctx, &result);
-    let mut response = result.unwrap();
+    let mut response = Response::from_parts(head, body);
     response
         .headers_mut()
         .insert("x-ending", format!("{by:?} {error:?}").parse().unwrap());
@@ -112,6 +113,7 @@ async fn a_passed_on_rejection_keeps_its_ending_and_is_not_charged() {
     .await;
     for (path, ending) in [
         ("/other", r#"Plugin("acl") Some(Forbidden)"#),
+        ("/x/../app", "Gateway Some(BadRequest)"),
         ("/own", "Handler None"),
         ("/app", "Upstream None"),
         ("/app", r#"Plugin("rate-limit") Some(RateLimited)"#),

@@ -19,10 +19,14 @@ impl Exchange {
         self.0.call.is_path_checked.store(true, Relaxed);
     }
 
-    /// Fails if a hook has read the resolved path, and `forwarded` still contains a `..` segment.
     #[inline]
-    pub(crate) fn reject_unchecked_path(&self, forwarded: &str) -> Result<(), Error> {
-        if !self.0.call.is_path_checked.load(Relaxed) || !has_parent_segment(forwarded) {
+    pub(crate) fn is_path_checked(&self) -> bool {
+        self.0.call.is_path_checked.load(Relaxed)
+    }
+
+    /// Fails if `forwarded` still contains a `..` segment, unless the route allows that.
+    pub(crate) fn reject_parent_segments(&self, forwarded: &str) -> Result<(), Error> {
+        if !has_parent_segment(forwarded) {
             return Ok(());
         }
         if self

@@ -223,11 +223,13 @@ impl Exchange {
 
     /// Like [`Self::with_id`], with the id of a trace.
     pub(crate) fn with_trace(id: ExchangeId, client: Client, trace: Option<[u8; 32]>) -> Self {
-        Self(Arc::new(Inner {
+        let started = Instant::now();
+        // `new_cyclic` allocates first, so the large value is written in place instead of being copied.
+        Self(Arc::new_cyclic(|_| Inner {
             call: CallState::default(),
             scope: Scope::Root(ClientRequest {
                 id,
-                started: Instant::now(),
+                started,
                 client,
                 revision: AtomicU64::new(0),
                 hooked: AtomicBool::new(false),

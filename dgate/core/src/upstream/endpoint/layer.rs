@@ -176,6 +176,13 @@ impl BalanceLayer {
             ProxyProtocol::None => endpoint,
             _ => endpoint.for_client(ctx.client()),
         };
+        // Before the attempt starts, so that neither a quota nor the endpoint counts the request.
+        if ctx.is_path_checked() {
+            let base_path = endpoint.peer.target.base_path();
+            let forwarded =
+                ctx.forwarded_path(call.head.uri.path(), call.stripped_bytes, base_path);
+            ctx.reject_parent_segments(forwarded)?;
+        }
         let has_alternatives = set.list.len() > 1;
         if last.is_some() {
             call.upload.end_wait();

@@ -37,7 +37,6 @@ pub(super) fn path(
     let rest = call
         .ctx
         .forwarded_path(uri.path(), call.stripped_bytes, base);
-    call.ctx.reject_unchecked_path(rest)?;
     join_target(uri, rest, base, target.last_slash(), rules.keep_query)
         .map_err(|error| Error::new(ErrorKind::Internal).with_cause(error.to_string()))
 }

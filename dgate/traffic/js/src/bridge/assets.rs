@@ -54,7 +54,7 @@ fn fetch(call: &Call, site: &Site, mut sent: Outgoing<'_>) -> Outcome {
         });
         let is_followed = response.status().is_redirection() && sent.redirect != Redirect::Manual;
         let Some(location) = response.headers().get(LOCATION).filter(|_| is_followed) else {
-            Received::fetched(&call, &response);
+            Received::fetched(call, &response);
             return Outcome::Object(Box::new(Answer {
                 response,
                 url: sent.url.into(),
