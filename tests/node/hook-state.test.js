@@ -110,14 +110,14 @@ test("header strings that are built for each request keep their own text", async
   }
 });
 
-test("a response modifier sees the changes of a module that does not use the sent request", async (t) => {
+test("a response modifier sees the request that its own module forwarded", async (t) => {
   const { h1 } = await proxyTo(t, await upstream(t, "http", echoHeaders), {
     outer: `export const responseModifier = (ctx) => ctx.response.headers.set("x-seen", ctx.request.headers.get("x-tag"));`,
     inner: `export const requestModifier = (ctx) => ctx.request.headers.set("x-tag", "inner");
       export const responseModifier = (ctx) => ctx.response.headers.set("x-inner", "1");`,
   });
   const { headers } = await finish(h1("GET", "/", { "x-tag": "client" }));
-  assert.deepEqual([headers["x-seen"], headers["x-inner"]], ["inner", "1"]);
+  assert.deepEqual([headers["x-seen"], headers["x-inner"]], ["client", "1"]);
 });
 
 test("a response modifier gets the request, however its source reaches it", async (t) => {
