@@ -10,6 +10,7 @@ import { createInterface } from "node:readline";
 import { after, test } from "node:test";
 import { exportJWK, generateKeyPair, SignJWT } from "jose";
 import { project } from "./project.js";
+import { lambda, policyAgent } from "./recipe-servers.js";
 import { binary, listen } from "./world.js";
 
 /** The sections of a page with their code blocks. A block has a `file` if the line before it is "`NAME`:". */
@@ -47,9 +48,9 @@ async function echo(source, name) {
   return port;
 }
 
-/** The port of a server that fails each request. A closed port could be taken by another test. */
-async function brokenServer() {
-  const { server, close } = await listen((request) => request.socket.destroy());
+/** Starts a server, and returns its port. */
+async function serve(handler) {
+  const { server, close } = await listen(handler);
   after(close);
   return server.address().port;
 }
@@ -78,10 +79,13 @@ async function identityProvider() {
 const [introduction, ...recipes] = sections("recipes.md");
 const concepts = sections("concepts.md").find(({ title }) => title === "A complete example");
 const provider = await identityProvider();
+const awsServers = { ":3000": `:${await serve(lambda)}` };
 const servers = {
   ":3000": `:${await echo(introduction.blocks[0].code, "blue")}`,
   ":3001": `:${await echo(introduction.blocks[0].code, "green")}`,
-  ":3009": `:${await brokenServer()}`,
+  // A closed port could be taken by another test.
+  ":3009": `:${await serve((request) => request.socket.destroy())}`,
+  ":8181": `:${await serve(policyAgent)}`,
   "https://id.example.com": provider.url,
 };
 
@@ -94,7 +98,8 @@ function shell(t, folder, commands, variables = {}) {
   const listeners = { DGATE_PROXY__LISTEN: "127.0.0.1:0", DGATE_ADMIN__LISTEN: "127.0.0.1:0" };
   const env = { ...folder.env, ...listeners, ...variables, BINARY: binary, TOKEN: provider.token };
   const options = { cwd: folder.root, env, detached: true, stdio: ["ignore", "pipe", "pipe"] };
-  const child = spawn("bash", ["-e", "-c", `dgate() { exec "$BINARY" "$@"; }\n${commands}`], options);
+  // The packages are linked instead of installed.
+  const child = spawn("bash", ["-e", "-c", `dgate() { "$BINARY" "$@"; }\nnpm() { :; }\n${commands}`], options);
   t.after(() => child.exitCode === null && process.kill(-child.pid, "SIGKILL"));
   return child;
 }
@@ -121,9 +126,10 @@ test("the page has its recipes", () => assert.ok(recipes.length >= 15));
 for (const { title, blocks } of [concepts, ...recipes]) {
   test(title, async (t) => {
     const code = (language) => blocks.find((block) => block.language === language)?.code;
-    const files = { "dgate.yaml": withAddresses(code("yaml"), { ...servers, ":8443": ":0" }) };
+    const upstreams = title.includes("SigV4") ? awsServers : servers;
+    const files = { "dgate.yaml": withAddresses(code("yaml"), { ...upstreams, ":8443": ":0" }) };
     for (const block of blocks.filter(({ file }) => file)) files[block.file] = block.code;
-    const folder = project(t, files, []);
+    const folder = project(t, files, [".bin", "aws4fetch"]);
     const addresses = { ...servers, ...(await listening(shell(t, folder, code("sh") ?? "dgate serve"))) };
 
     const sessions = blocks.filter(({ language }) => language === "console");

@@ -1,0 +1,30 @@
+// Request handlers that stand in for AWS and for Open Policy Agent in recipes.test.js.
+
+import { createHash, createHmac } from "node:crypto";
+import { buffer, json } from "node:stream/consumers";
+
+const sha256 = (data) => createHash("sha256").update(data).digest("hex");
+const hmac = (key, data) => createHmac("sha256", key).update(data).digest();
+
+/** Responds like the echo server, but only if the request has a valid Signature Version 4. */
+export async function lambda(request, response) {
+  const { headers, method } = request;
+  const [, names = "", signature] = /SignedHeaders=(.*), Signature=(.*)/.exec(headers.authorization) ?? [];
+  const [path, query = ""] = request.url.split("?");
+  const lines = names.split(";").map((name) => `${name}:${headers[name]}\n`);
+  const sortedQuery = query.split("&").sort().join("&");
+  const canonical = [method, encodeURI(path), sortedQuery, lines.join(""), names, sha256(await buffer(request))];
+  const date = headers["x-amz-date"] ?? "";
+  const scope = [date.slice(0, 8), "eu-west-1", "lambda", "aws4_request"];
+  const signed = ["AWS4-HMAC-SHA256", date, scope.join("/"), sha256(canonical.join("\n"))].join("\n");
+  const expected = hmac(scope.reduce(hmac, "AWS4your-secret-key"), signed).toString("hex");
+  if (signature === expected) response.end(`blue got ${method} ${request.url}\n`);
+  else response.writeHead(403).end("the signature does not match");
+}
+
+/** Evaluates the recipe's policy. As in OPA, an undefined decision has no `result`. */
+export async function policyAgent(request, response) {
+  const { input } = await json(request);
+  const isAllowed = input.method === "GET" || input.groups.includes("editors");
+  response.end(JSON.stringify(request.url === "/v1/data/gateway/allow" && isAllowed ? { result: true } : {}));
+}
