@@ -2,6 +2,7 @@
 //! slot.
 
 mod api_v1;
+mod application_store;
 mod assets;
 mod background;
 mod bindings;

@@ -163,7 +163,14 @@ impl Records {
     ) -> Result<T, BoxError> {
         let store = self.store.clone().ok_or(NO_GATEWAY)?;
         let plugin = self.plugin;
-        tokio::task::spawn_blocking(move || write(&*store, plugin)).await?
+        // Writes that wait for a quorum must leave blocking threads for password checks and DNS.
+        static THREADS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(128);
+        let permit = THREADS.acquire().await?;
+        let task = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            write(&*store, plugin)
+        });
+        task.await?
     }
 }
 

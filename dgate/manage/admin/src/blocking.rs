@@ -11,7 +11,7 @@ pub(super) async fn catch_up_if_consistent(
     is_consistent: bool,
 ) -> Result<(), ApiError> {
     match shared.gateway.control().ledger().log().cloned() {
-        Some(log) if is_consistent => run_blocking(move || log.catch_up()).await,
+        Some(log) if is_consistent => Ok(log.start_catch_up().await?),
         _ => Ok(()),
     }
 }

@@ -48,6 +48,8 @@ pub(super) struct EndpointRules {
     pub(super) has_conditions: bool,
     /// Whether a node that has no state yet rejects the request.
     pub(super) needs_state: bool,
+    /// Whether a write acts only on this node, and therefore works without a quorum.
+    pub(super) is_node_local: bool,
     pub(super) has_body: bool,
 }
 
@@ -59,6 +61,7 @@ impl EndpointRules {
             has_dry_run: false,
             has_conditions: false,
             needs_state: true,
+            is_node_local: false,
             has_body: false,
         }
     }
@@ -78,6 +81,8 @@ pub(super) enum Content {
     Json(BodySchema),
     JsonOrYaml(BodySchema),
     MergePatch,
+    /// Server-sent events whose data has this schema.
+    Events(BodySchema),
     /// Text or bytes of this media type.
     Other(&'static str),
 }
@@ -176,6 +181,11 @@ impl Operation {
 
     pub(super) fn with_conditions(mut self) -> Self {
         self.rules.has_conditions = true;
+        self
+    }
+
+    pub(super) fn node_local(mut self) -> Self {
+        self.rules.is_node_local = true;
         self
     }
 

@@ -16,6 +16,7 @@ use axum::routing::{MethodFilter, MethodRouter, any};
 use dgate_api::endpoints::APPLY;
 use dgate_api::messages::ApplyQuery;
 use dgate_api::{API, TEMPORARY_HEADER};
+use dgate_control::Rejection;
 use dgate_core::units::Size;
 use dgate_model::config::AdminConfig;
 use dgate_model::resource::Kind;
@@ -238,8 +239,12 @@ async fn call_handler(
     req: Request,
 ) -> Result<Response, ApiError> {
     catch_up_if_consistent(shared, flags.consistent).await?;
-    let mut response = handler(shared.clone(), req, rules).await?;
     let is_write = rules.access == Access::Write && rules.needs_state && !flags.dry_run;
+    let mut response = if is_write && !rules.is_node_local && !is_decided_by_log(&req) {
+        write_on_current_state(shared, rules, handler, req).await?
+    } else {
+        handler(shared.clone(), req, rules).await?
+    };
     if is_write && response.status().is_success() && !shared.gateway.server_settings().has_storage()
     {
         response
@@ -247,6 +252,40 @@ async fn call_handler(
             .insert(TEMPORARY_HEADER, HeaderValue::from_static("true"));
     }
     Ok(response)
+}
+
+/// Whether a write never reads local state, so that catching up would only add a round trip.
+fn is_decided_by_log(req: &Request) -> bool {
+    let api_path = req.uri().path().strip_prefix(API).unwrap_or_default();
+    api_path.split('/').nth(1).and_then(Kind::parse) == Some(Kind::Document)
+        && req.method() != http::Method::PATCH
+        && !req.headers().contains_key(header::IF_MATCH)
+}
+
+/// Catches up with the cluster before a write. A node that is behind would otherwise respond from
+/// outdated state, for example with 404 to the revocation of a new key.
+async fn write_on_current_state(
+    shared: &Shared,
+    rules: EndpointRules,
+    handler: Handler,
+    req: Request,
+) -> Result<Response, ApiError> {
+    let caught_up = match shared.gateway.control().ledger().log().cloned() {
+        Some(log) => log.catch_up_for_write().await,
+        None => Ok(()),
+    };
+    match caught_up {
+        Ok(()) => handler(shared.clone(), req, rules).await,
+        // The handler fails immediately and may have a more specific error, such as `storage_full`.
+        Err(detached @ Rejection::Detached(_)) => {
+            let response = handler(shared.clone(), req, rules).await.into_response();
+            if response.status().is_client_error() {
+                return Err(detached.into());
+            }
+            Ok(response)
+        }
+        Err(rejection) => Err(rejection.into()),
+    }
 }
 
 /// Rejects requests before their bodies are read, so that clients with `Expect: 100-continue` do not send them.

@@ -13,8 +13,8 @@
 //! - `founding`, `other_cluster`, `recovery`: bootstrapping exactly one cluster
 //! - `membership`, `elections`: joining, members, votes and leadership
 //! - `known_commit`, `disk_reset`: nodes that run with an older copy of their disk
-//! - `peer_status`, `status`, `readiness`, `clock`, `releases`: the status of this node and its
-//!   peers
+//! - `peer_status`, `status`, `readiness`, `stall`, `clock`, `releases`: the status of this node
+//!   and its peers
 //! - `quota`: cluster-wide rate limits
 //! - `host`, `simulation`, `formats`: tasks, fault simulation tests and format compatibility tests
 //!
@@ -55,6 +55,7 @@ mod founding;
 #[cfg(any(test, dgate_fuzz))]
 pub mod fuzz;
 mod host;
+mod in_flight;
 mod known_commit;
 mod listen;
 mod log;
@@ -76,6 +77,7 @@ mod simulation;
 mod snapshot;
 mod snapshot_space;
 mod spool;
+mod stall;
 mod start;
 mod status;
 mod stopping;
@@ -83,6 +85,7 @@ mod stopping;
 mod tests;
 mod times;
 mod tls;
+mod trace;
 mod types;
 mod vocabulary;
 mod wire;
@@ -144,6 +147,7 @@ pub struct Cluster {
     leave_signal: tokio::sync::Notify,
     contact_addresses: Mutex<discovery::ContactAddresses>,
     progress: readiness::StartupProgress,
+    stall: stall::StallDetector,
     /// In milliseconds. `None` until this node has read a majority of the clocks.
     clock_correction: Mutex<Option<i64>>,
     /// Held while a snapshot arrives.
@@ -242,6 +246,7 @@ impl Cluster {
             leave_signal: tokio::sync::Notify::new(),
             contact_addresses: Mutex::default(),
             progress: readiness::StartupProgress::default(),
+            stall: stall::StallDetector::default(),
             clock_correction: Mutex::default(),
             snapshot_lock: tokio::sync::Mutex::default(),
             leader_changes: AtomicU64::new(0),

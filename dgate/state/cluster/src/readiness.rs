@@ -2,7 +2,7 @@
 //!
 //! - A new node is ready when it has caught up with a leader, and has applied its configuration file.
 //! - A restarted node is ready when it has caught up, or has found no leader. Without a majority, nothing changes.
-//! - A node that will get no further changes is not ready.
+//! - A node that will get no further changes, or applies none while the leader does, is not ready.
 
 use super::{Cluster, host, start};
 use dgate_store::Batch;
@@ -68,6 +68,7 @@ impl Cluster {
         let receives_no_entries = self.failure().is_some()
             || refusal.is_some_and(|refusal| refusal.is_read_only)
             || self.is_stuck_behind_leader()
+            || self.is_stalled()
             || self.statuses.why_unreached().is_some();
         if !self.membership.is_valid() || self.defect.get().is_some() {
             return true;

@@ -31,8 +31,10 @@ impl Cluster {
                 status.removed.push(asker.id);
             }
         });
+        let unreached = self.statuses.unreachable_members(asker.id..=asker.id);
+        status.asker_error = unreached.first().map(|(_, error)| error.clone());
         if self.is_leader() {
-            status.unreached = self.statuses.unreachable_members(asker.id..=asker.id);
+            status.unreached = unreached;
             status.admin_warning = self.statuses.admin_warning();
         }
         if asker.searches {
@@ -86,6 +88,7 @@ impl Cluster {
             admin,
             snapshot_space: self.machine.snapshot_space().problem(),
             halted: self.is_halted(),
+            stalled: self.is_stalled(),
             stale: self.control.stale().is_some(),
             stopping: self.is_stopping(),
             no_majority: self.lacks_majority(),
@@ -156,6 +159,17 @@ impl Cluster {
                     .to_owned(),
             );
         }
+        if self.is_stalled() {
+            let problem = "this node applies no changes although the leader does, so it serves outdated state: check its disk and its network";
+            return Some(problem.to_owned());
+        }
+        if self.is_leader()
+            && let Some((id, error)) = self.statuses.failing_caller()
+        {
+            return Some(format!(
+                "node {id} cannot reach this leader, so changes sent to that node fail: check the firewall and `cluster.advertise` ({error})"
+            ));
+        }
         if self.me.never_votes && self.is_voter(self.id) {
             let problem = "this node has `cluster.voter: false`, but the cluster still needs its vote: start a node that can vote";
             return Some(problem.to_owned());
@@ -163,8 +177,24 @@ impl Cluster {
         self.clock_problem()
     }
 
-    /// The number of voters that answer and can write their log, and the number of all voters.
+    /// The number of voters that respond and keep up with the leader, and the number of all voters.
     pub fn voter_counts(&self) -> (usize, usize) {
+        let (responding, all) = self.responding_voter_counts();
+        let members = self.members();
+        let stalled = members.voter_ids().filter(|id| {
+            if *id == self.id {
+                return self.is_stalled() && !self.is_halted();
+            }
+            let view = self.statuses.get(*id).unwrap_or_default();
+            view.last_status()
+                .is_some_and(|status| status.stalled && !status.halted)
+        });
+        (responding.saturating_sub(stalled.count()), all)
+    }
+
+    /// Like [`Self::voter_counts`], but includes stalled voters. They count towards the quorum,
+    /// because they may only be busy with a large change.
+    fn responding_voter_counts(&self) -> (usize, usize) {
         let voters: Vec<u64> = self.members().voter_ids().collect();
         let is_halted = self.is_halted();
         let works = |id: &&u64| {
@@ -178,7 +208,7 @@ impl Cluster {
     }
 
     pub(super) fn lacks_majority(&self) -> bool {
-        let (working, all) = self.voter_counts();
+        let (working, all) = self.responding_voter_counts();
         all > 0 && 2 * working <= all
     }
 
@@ -197,7 +227,7 @@ impl Cluster {
 
     /// Set if this node reaches neither a majority of the voters nor a leader that does.
     pub(super) fn quorum_problem(&self) -> Option<String> {
-        let (working, all) = self.voter_counts();
+        let (working, all) = self.responding_voter_counts();
         (self.lacks_majority() && !self.has_leader()).then(|| {
             format!(
                 "changes are refused, because {} of {all} voters are unreachable or cannot write: `dgate cluster status` \

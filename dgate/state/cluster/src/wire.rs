@@ -350,6 +350,12 @@ pub(crate) struct NodeStatus {
     /// It cannot write its log.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) halted: bool,
+    /// The node applies no changes although the leader does.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) stalled: bool,
+    /// Why the node's own calls to the [`Asker`] have been failing.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) asker_error: Option<String>,
     /// Set while it lacks the disk space for a snapshot.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) snapshot_space: Option<String>,

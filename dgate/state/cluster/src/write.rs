@@ -7,6 +7,7 @@ use super::types::{Command, CommandAction};
 use super::wire::{self, ReadIndexAnswer, WriteOutcome};
 use super::{Cluster, Node, host, random_id, releases};
 use dgate_control::{Applied, Rejection};
+use dgate_core::BoxFuture;
 use dgate_ledger::{Entry, Log};
 use dgate_model::figures::Figures;
 use dgate_model::input::DiagnosticKind::ChangeTooLarge;
@@ -52,6 +53,17 @@ impl ClusterLog {
         });
         receiver.recv().unwrap_or(Err(Rejection::Unconfirmed))
     }
+
+    /// Runs a read in the cluster's runtime, until it completes or the returned future is dropped.
+    fn start_read(
+        &self,
+        read: impl Future<Output = Result<(), Rejection>> + Send + 'static,
+    ) -> BoxFuture<Result<(), Rejection>> {
+        let cluster = self.0.cluster();
+        let _runtime = cluster.runtime.enter();
+        let task = host::spawn_owned(read);
+        Box::pin(async move { task.await.unwrap_or(Err(Rejection::NoQuorum)) })
+    }
 }
 
 impl Log for ClusterLog {
@@ -67,6 +79,30 @@ impl Log for ClusterLog {
     fn catch_up(&self) -> Result<(), Rejection> {
         let cluster = self.0.cluster();
         self.wait(async move { cluster.catch_up().await })
+    }
+
+    fn start_proposal(&self, entry: Entry) -> BoxFuture<Result<Applied, Rejection>> {
+        let cluster = self.0.cluster();
+        let runtime = cluster.runtime.clone();
+        let id = random_id();
+        let command = command_for(&id, &entry);
+        let task =
+            runtime.spawn(async move { cluster.propose_command(&id, command?, entry).await });
+        Box::pin(async move { task.await.unwrap_or(Err(Rejection::Unconfirmed)) })
+    }
+
+    fn start_catch_up(&self) -> BoxFuture<Result<(), Rejection>> {
+        let cluster = self.0.cluster();
+        self.start_read(async move { cluster.catch_up().await })
+    }
+
+    fn catch_up_for_write(&self) -> BoxFuture<Result<(), Rejection>> {
+        let cluster = self.0.cluster();
+        self.start_read(async move {
+            cluster.check_accepts_writes()?;
+            let caught_up = cluster.unless_stopping_alone(cluster.apply_committed_for_write());
+            caught_up.await.unwrap_or(Err(Rejection::NoQuorum))
+        })
     }
 
     fn wait_until_members_applied(&self) {
@@ -191,14 +227,9 @@ impl Cluster {
         self.propose_command(&id, command, entry).await
     }
 
-    async fn propose_command(
-        &self,
-        id: &str,
-        command: Command,
-        entry: Entry,
-    ) -> Result<Applied, Rejection> {
+    fn check_accepts_writes(&self) -> Result<(), Rejection> {
         // The leader would commit the change, and this node could never confirm it.
-        if !self.follows() || !self.machine.has_state() {
+        if !self.follows() || self.is_stalled() || !self.machine.has_state() {
             let reason = self
                 .problem()
                 .unwrap_or_else(|| "this node has not joined the cluster yet".to_owned());
@@ -207,6 +238,16 @@ impl Cluster {
         if self.stops_without_majority() {
             return Err(Rejection::NoQuorum);
         }
+        Ok(())
+    }
+
+    async fn propose_command(
+        &self,
+        id: &str,
+        command: Command,
+        entry: Entry,
+    ) -> Result<Applied, Rejection> {
+        self.check_accepts_writes()?;
         let replicated = self.replicate(id, command, entry);
         let outcome = self.unless_stopping_alone(replicated).await;
         self.machine.stop_waiting_for(id);
@@ -567,6 +608,25 @@ impl Cluster {
     }
 
     async fn apply_committed(&self) -> Result<(), Rejection> {
+        self.wait_until_applied(self.committed_index().await?).await
+    }
+
+    /// A write waits longer than a read, because an earlier change may be slow to compile.
+    async fn apply_committed_for_write(&self) -> Result<(), Rejection> {
+        let index = self.committed_index().await?;
+        let deadline = Instant::now() + APPLY_TIMEOUT;
+        while let Err(error) = self.wait_until_applied(index).await {
+            let may_arrive = self.check_accepts_writes().is_ok() && self.leader().is_some();
+            if !may_arrive || Instant::now() >= deadline {
+                return Err(error);
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+        Ok(())
+    }
+
+    /// Asks the leader for the index of the last acknowledged change.
+    async fn committed_index(&self) -> Result<Option<u64>, Rejection> {
         // The leader's index is meaningless if this node's log has diverged.
         if self.defect.get().is_some() {
             return Err(Rejection::NoQuorum);
@@ -588,7 +648,7 @@ impl Cluster {
                 None => ReadIndexAnswer::NotLeader { leader: None },
             };
             match from {
-                ReadIndexAnswer::Index(index) => return self.wait_until_applied(index).await,
+                ReadIndexAnswer::Index(index) => return Ok(index),
                 // One late heartbeat does not mean that the majority is lost.
                 ReadIndexAnswer::NoQuorum | ReadIndexAnswer::NotLeader { .. } => {
                     sleep(RETRY_PAUSE).await

@@ -37,6 +37,7 @@
 )]
 
 mod assets;
+mod budgets;
 mod drift;
 mod file;
 mod findings;
@@ -62,6 +63,7 @@ mod rollback;
 mod rollout;
 #[cfg(feature = "js")]
 mod schedule;
+mod service_load;
 mod site;
 mod stale;
 mod stream_ports;
@@ -71,6 +73,8 @@ mod tests;
 mod trace_samples;
 mod usage;
 mod withheld;
+#[cfg(feature = "js")]
+mod write_queue;
 mod writer;
 
 pub use dgate_ledger::clock;
@@ -86,12 +90,14 @@ pub use imports::{newest_value_in_code, references_among};
 pub use modules::ModuleStores;
 pub use plugins::PluginRecords;
 pub use rollout::AllFigures;
+pub use service_load::ServiceLoad;
 pub use stale::Stale;
 pub use stream_ports::StreamPorts;
 pub use usage::stored_usage;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use dgate_core::Registry;
+use dgate_core::internal::timeline::live::Traces;
 use dgate_ledger::Entry;
 use dgate_model::resource::State;
 use dgate_snapshot::{Compiler, Globals, Snapshot};
@@ -108,6 +114,8 @@ pub struct Control {
     ledger: Arc<Ledger>,
     registry: Arc<Registry>,
     quota: dgate_core::quota::Quota,
+    traces: Traces,
+    conditions: dgate_core::condition::ConditionRegistry,
     writer: Mutex<Writer>,
     snapshot: Arc<ArcSwap<Snapshot>>,
     /// The `sequence` of the current snapshot.
@@ -220,6 +228,7 @@ impl Control {
         writer.check_module_plugins(&planned, &self.committed(), &outcome)?;
         self.check_admin_routes(&writer, &mut planned, &outcome)?;
         openings::warn(&writer, &mut planned, &outcome);
+        budgets::warn(&writer, &mut planned, &outcome);
         self.warn_of_stream_ports(&mut planned);
         self.warn_of_trace_samples(&mut planned);
         let applied = self.ledger.commit(planned)?;
@@ -323,6 +332,13 @@ impl Control {
     pub fn snapshot(&self) -> &Arc<ArcSwap<Snapshot>> {
         &self.snapshot
     }
+
+    /// The live traces of this node.
+    #[doc(hidden)]
+    #[inline]
+    pub fn traces(&self) -> &Traces {
+        &self.traces
+    }
 }
 
 // For inner crates only.
@@ -370,6 +386,8 @@ impl Control {
         Self {
             registry: compiler.registry().clone(),
             quota: compiler.quota.clone(),
+            traces: Traces::default(),
+            conditions: compiler.plugin_host.conditions.clone(),
             revisions: watch::Sender::new(ledger.published().revision()),
             ledger,
             writer: Mutex::new(Writer::new(compiler, empty.clone())),

@@ -1,11 +1,14 @@
 //! Gives modules access to the control plane: documents for `dgate/state`, secrets for `dgate/secrets`.
 
-use super::write_documents;
+use super::write_queue::{WriteError, WriteQueue};
 use super::{
     Applied, ChangeSet, DocumentQuery, Ledger, LedgerError, Options, Rejection, StoredDocument,
 };
 use async_trait::async_trait;
-use dgate_js::{self as js, Page, Query, SecretStore, StateStore, StoreError};
+use dgate_js::{
+    self as js, DocumentPath, DocumentStore, Precondition, Query, RecordPage, SecretStore,
+    StateFailure, StateRecord, StoreError,
+};
 use dgate_ledger::{Command, Entry, MAX_DATA};
 use dgate_model::resource::{self, Increment, Key, Kind, MissingResource, Spec, Visibility};
 use std::sync::Arc;
@@ -13,12 +16,20 @@ use std::time::Duration;
 
 /// The documents and secrets of a ledger.
 #[derive(Clone)]
-pub struct ModuleStores(pub Arc<Ledger>);
+pub struct ModuleStores {
+    ledger: Arc<Ledger>,
+    writes: Arc<WriteQueue>,
+}
 
 impl ModuleStores {
+    pub fn new(ledger: Arc<Ledger>) -> Self {
+        let writes = Arc::new(WriteQueue::new(ledger.clone()));
+        Self { ledger, writes }
+    }
+
     fn collection(&self, namespace: &str, name: &str) -> Option<Arc<resource::Stored>> {
         let key = Key::new(Kind::Collection, namespace, name);
-        self.0.published().get(&key).cloned()
+        self.ledger.published().get(&key).cloned()
     }
 
     fn require_collection(&self, namespace: &str, name: &str) -> Result<(), StoreError> {
@@ -28,6 +39,15 @@ impl ModuleStores {
         let missing = MissingResource::new(Kind::Collection, namespace, name);
         let message = format!("{missing}: declare it");
         Err(StoreError::new("not_found", message))
+    }
+
+    /// Catches up before it rejects a write, because another node may have created the collection.
+    async fn require_collection_for_write(&self, path: DocumentPath<'_>) -> Result<(), StoreError> {
+        if self.collection(path.namespace, path.collection).is_some() {
+            return Ok(());
+        }
+        self.catch_up().await?;
+        self.require_collection(path.namespace, path.collection)
     }
 
     fn document(
@@ -57,104 +77,83 @@ impl ModuleStores {
             ..Options::default()
         };
         let change = ChangeSet::put(Spec::Document(Box::new(document)));
-        self.write(Entry::now(change, options)).await.map(drop)
+        let checked = self.commit(Entry::now(change, options), data.len()).await;
+        checked.map(drop).map_err(|failure| failure.error)
     }
 
-    /// Writes on a blocking thread, because it waits for the disk.
-    async fn write(&self, entry: Entry) -> Result<Applied, StoreError> {
-        let ledger = self.0.clone();
-        match dgate_model::blocking::spawn_blocking(move || write_documents(&ledger, entry)).await {
-            Ok(Ok(applied)) => Ok(applied),
-            Ok(Err(rejection)) => Err(rejection_error(rejection)),
-            Err(_) => Err(StoreError::new("unavailable", "the write failed")),
-        }
+    async fn commit(&self, entry: Entry, bytes: usize) -> Result<Applied, StateFailure> {
+        self.writes.write(entry, bytes).await.map_err(write_failure)
     }
 }
 
 #[async_trait]
-impl StateStore for ModuleStores {
-    async fn get(
-        &self,
-        namespace: &str,
-        collection: &str,
-        id: &str,
-    ) -> Result<Option<js::Document>, StoreError> {
-        self.require_collection(namespace, collection)?;
-        let key = Key::document(namespace, collection, id);
-        Ok(self
-            .0
-            .document(&key)
-            .map_err(read_error)?
-            .map(to_js_document))
+impl DocumentStore for ModuleStores {
+    async fn read(&self, path: DocumentPath<'_>) -> Result<Option<StateRecord>, StoreError> {
+        self.require_collection(path.namespace, path.collection)?;
+        let found = self.ledger.document(&path.key()).map_err(read_error)?;
+        Ok(found.map(to_record))
     }
 
-    async fn put(
+    async fn write(
         &self,
-        namespace: &str,
-        collection: &str,
-        id: &str,
+        path: DocumentPath<'_>,
         data: String,
-        if_version: Option<u64>,
+        condition: Precondition,
         ttl: Option<Duration>,
-    ) -> Result<js::Document, StoreError> {
-        let mut document = self.document(namespace, collection, id, &data)?;
+    ) -> Result<StateRecord, StateFailure> {
+        self.require_collection_for_write(path).await?;
+        let mut document = self.document(path.namespace, path.collection, path.id, &data)?;
         document.expires_at = ttl.and_then(|ttl| {
             let ttl = time::Duration::try_from(ttl).ok()?;
             dgate_ledger::clock::now().checked_add(ttl)
         });
-        let options = Options {
-            if_match: if_version.filter(|version| *version > 0),
-            if_none_match: if_version == Some(0),
-            ..Options::default()
-        };
         let change = ChangeSet::put(Spec::Document(Box::new(document)));
-        let applied = self.write(Entry::now(change, options)).await?;
-        Ok(js::Document {
-            id: id.to_owned(),
+        let entry = Entry::now(change, options_for(condition));
+        let written = self.commit(entry, data.len()).await?.document;
+        Ok(StateRecord {
+            id: path.id.to_owned(),
             data,
-            version: applied.document.map_or(1, |written| written.version),
+            version: written.as_ref().map_or(1, |written| written.version),
+            revision: written.map(|written| written.revision),
         })
     }
 
-    async fn increment(
+    async fn add(
         &self,
-        namespace: &str,
-        collection: &str,
-        id: &str,
+        path: DocumentPath<'_>,
         increment: &Increment,
-    ) -> Result<i64, StoreError> {
-        self.require_collection(namespace, collection)?;
-        js::check_id(id)?;
-        let key = Key::document(namespace, collection, id);
-        let command = Command::Increment(Box::new((key, increment.clone())));
+    ) -> Result<i64, StateFailure> {
+        self.require_collection_for_write(path).await?;
+        let command = Command::Increment(Box::new((path.key(), increment.clone())));
         let entry = Entry::with_command(command, ChangeSet::default(), Options::default());
-        let applied = self.write(entry).await?;
-        applied
-            .counter
-            .ok_or_else(|| StoreError::new("unavailable", "the write failed"))
+        let counter = self.commit(entry, 0).await?.counter;
+        counter.ok_or_else(|| write_failure(WriteError::Interrupted))
     }
 
-    async fn delete(&self, namespace: &str, collection: &str, id: &str) -> Result<(), StoreError> {
-        self.require_collection(namespace, collection)?;
-        let key = Key::document(namespace, collection, id);
-        let entry = Entry::now(ChangeSet::delete(key), Options::default());
-        match self.write(entry).await {
-            Err(error) if error.code != "not_found" => Err(error),
-            _ => Ok(()),
+    async fn remove(
+        &self,
+        path: DocumentPath<'_>,
+        condition: Precondition,
+    ) -> Result<(), StateFailure> {
+        self.require_collection_for_write(path).await?;
+        let entry = Entry::now(ChangeSet::delete(path.key()), options_for(condition));
+        match self.writes.write(entry, 0).await {
+            Ok(_) | Err(WriteError::Rejected(Rejection::NotFound(_))) => Ok(()),
+            Err(error) => Err(write_failure(error)),
         }
     }
 
-    async fn list(
+    async fn page(
         &self,
         namespace: &str,
         collection: &str,
         query: Query,
-    ) -> Result<Page, StoreError> {
+    ) -> Result<RecordPage, StoreError> {
         self.require_collection(namespace, collection)?;
         let after = query
             .cursor
             .map(|last| Key::document(namespace, collection, &last));
-        let ledger = self.0.clone();
+        let ledger = self.ledger.clone();
         let limit = query.limit;
         let prefix = query.prefix;
         let namespace = namespace.to_owned();
@@ -175,20 +174,21 @@ impl StateStore for ModuleStores {
             Ok(page) => page.map_err(read_error)?,
             Err(_) => return Err(StoreError::new("unavailable", "the read failed")),
         };
-        Ok(Page {
-            items: page.items.into_iter().map(to_js_document).collect(),
+        Ok(RecordPage {
+            items: page.items.into_iter().map(to_record).collect(),
             next: page.next.map(|key| key.place().1.to_owned()),
         })
     }
 
     async fn catch_up(&self) -> Result<(), StoreError> {
-        let Some(log) = self.0.log().cloned() else {
+        let Some(log) = self.ledger.log() else {
             return Ok(());
         };
-        match dgate_model::blocking::spawn_blocking(move || log.catch_up()).await {
-            Ok(result) => result.map_err(rejection_error),
-            Err(_) => Err(StoreError::new("unavailable", "the read failed")),
-        }
+        log.start_catch_up().await.map_err(rejection_error)
+    }
+
+    fn is_persistent(&self) -> bool {
+        !self.ledger.is_in_memory()
     }
 
     async fn is_public(&self, namespace: &str, collection: &str) -> bool {
@@ -202,7 +202,7 @@ impl StateStore for ModuleStores {
 #[async_trait]
 impl SecretStore for ModuleStores {
     async fn get(&self, namespace: &str, name: &str) -> Result<Option<String>, StoreError> {
-        let state = self.0.published();
+        let state = self.ledger.published();
         let stored = state.get(&Key::new(Kind::Secret, namespace, name));
         Ok(stored.and_then(|stored| match &stored.spec {
             Spec::Secret(secret) => secret.data.clone(),
@@ -211,11 +211,41 @@ impl SecretStore for ModuleStores {
     }
 }
 
-fn to_js_document(stored: StoredDocument) -> js::Document {
-    js::Document {
+fn to_record(stored: StoredDocument) -> StateRecord {
+    StateRecord {
         id: stored.key.place().1.to_owned(),
         data: stored.data,
         version: stored.version,
+        revision: Some(stored.revision),
+    }
+}
+
+fn options_for(condition: Precondition) -> Options {
+    Options {
+        if_match: condition.version.filter(|version| *version > 0),
+        if_none_match: condition.version == Some(0),
+        if_document_revision: condition.revision,
+        ..Options::default()
+    }
+}
+
+fn write_failure(error: WriteError) -> StateFailure {
+    match error {
+        WriteError::QueueFull => {
+            let message = "too many writes are waiting for the disk or the cluster: retry later";
+            StoreError::new("unavailable", message).into()
+        }
+        WriteError::Interrupted | WriteError::Rejected(Rejection::Unconfirmed) => {
+            let message = "the write was not confirmed and may still take effect: repeat it only if that is safe";
+            StateFailure {
+                error: StoreError::new("unavailable", message),
+                is_outcome_unknown: true,
+            }
+        }
+        WriteError::Rejected(rejection) => StateFailure {
+            is_outcome_unknown: rejection.is_outcome_unknown(),
+            error: rejection_error(rejection),
+        },
     }
 }
 

@@ -2,12 +2,18 @@
 //!
 //! In a cluster, a node first claims a run with a record that can be created only once. The leader claims at once, and
 //! the others a little later, so a run also happens while the leader changes.
+//! A node that has applied its claim is up to date, so only then does it look up the module.
+//!
+//! With `overlap: skip`, a node that is still running the module claims the next run before the
+//! leader, and discards it. Unlike a lock, this leaves nothing behind when the node fails.
 
 use super::{ChangeSet, Control, Options, Rejection, write_documents};
-use dgate_js::{JsModule, ModuleMetrics};
+use arc_swap::ArcSwap;
+use dgate_js::ModuleMetrics;
 use dgate_ledger::{Entry, Ledger};
 use dgate_model::resource::PLUGIN_RECORDS;
-use dgate_model::resource::{Document, Key, Spec};
+use dgate_model::resource::{Document, Key, Overlap, Spec};
+use dgate_snapshot::{Job, Snapshot};
 use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
@@ -25,6 +31,8 @@ const MAX_THREADS: usize = 64;
 const MAX_DELAY: Duration = Duration::from_secs(60);
 /// How long other nodes leave a run to the leader, and the pause between attempts to claim it.
 const CLAIM_PAUSE: Duration = Duration::from_secs(1);
+/// With `overlap: skip`, how long an idle leader leaves a run to a node that is still busy.
+const BUSY_NODE_HEAD_START: Duration = Duration::from_millis(250);
 /// How often waiting is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const CLAIM_COLLECTION: &str = "dgate.runs";
@@ -53,14 +61,45 @@ struct Shared {
     running: AtomicUsize,
     /// The number of waiting and running runs of each module.
     due: Mutex<HashMap<Key, usize>>,
+    /// The module of each run whose code is executing, including requested runs.
+    executing: Mutex<Vec<Key>>,
+}
+
+/// Marks a module as executing, until it is dropped.
+pub struct Execution {
+    key: Key,
+    shared: Arc<Shared>,
+}
+
+impl Execution {
+    fn begin(shared: &Arc<Shared>, key: &Key, overlap: Overlap) -> Option<Self> {
+        let mut executing = shared.executing.lock();
+        if overlap == Overlap::Skip && executing.contains(key) {
+            return None;
+        }
+        executing.push(key.clone());
+        Some(Self {
+            key: key.clone(),
+            shared: shared.clone(),
+        })
+    }
+}
+
+impl Drop for Execution {
+    fn drop(&mut self) {
+        let mut executing = self.shared.executing.lock();
+        if let Some(position) = executing.iter().position(|key| *key == self.key) {
+            executing.swap_remove(position);
+        }
+    }
 }
 
 /// A run that is due.
 struct Run {
     key: Key,
     cron: String,
-    /// The same on all nodes.
-    id: String,
+    /// The expression's position in `schedule`, which is part of the claim's ID.
+    index: usize,
     second: i64,
     shared: Arc<Shared>,
 }
@@ -108,6 +147,11 @@ impl Control {
     pub fn count_run(&self) -> Running {
         self.scheduler.shared.running.fetch_add(1, SeqCst);
         Running(self.scheduler.shared.clone())
+    }
+
+    /// Begins a requested run. `None` if it would overlap a run on this node, and must not.
+    pub fn begin_execution(&self, key: &Key, overlap: Overlap) -> Option<Execution> {
+        Execution::begin(&self.scheduler.shared, key, overlap)
     }
 
     pub(super) fn wake_scheduler(&self) {
@@ -158,7 +202,7 @@ impl Control {
             Some(Run {
                 key: key.clone(),
                 cron: trigger.text.clone(),
-                id: format!("{}/{}/{}/{second}", key.namespace, key.name, trigger.index),
+                index: trigger.index,
                 second,
                 shared: shared.clone(),
             })
@@ -212,17 +256,9 @@ fn run_scheduler(control: &Weak<Control>) {
 }
 
 impl Run {
-    /// The current version of the module, if it still has the expression.
-    fn module(&self, control: &Control) -> Option<Arc<JsModule>> {
-        let snapshot = control.snapshot.load();
-        let trigger = snapshot
-            .triggers()
-            .find(|trigger| trigger.key == self.key && trigger.text == self.cron);
-        trigger.map(|trigger| trigger.module.clone())
-    }
-
     fn start(self, control: &Control, now: i64) {
-        let Some(module) = self.module(control) else {
+        let snapshot = control.snapshot.clone();
+        let Some(Job { overlap, .. }) = snapshot.load().job(&self.key) else {
             return;
         };
         // The claim of another node may have expired by now.
@@ -237,12 +273,12 @@ impl Run {
         let key = self.key.clone();
         let thread = std::thread::Builder::new().name("dgate-run".to_owned());
         let started = thread.spawn(move || {
-            let run = self;
+            let mut run = self;
             let _running = running;
-            match run.claim(&ledger) {
-                // It logs its own failure.
-                Ok(true) => drop(module.run_scheduled(&run.cron, run.second * 1000)),
-                Ok(false) => {}
+            sleep(run.claim_delay(&ledger, overlap));
+            match run.claim_current(&ledger, &snapshot) {
+                Ok(Some(job)) => run.execute(&job),
+                Ok(None) => {}
                 Err(error) => skip(
                     &run.key,
                     &format!("the cluster cannot agree on a node for it: {error}"),
@@ -254,26 +290,83 @@ impl Run {
         }
     }
 
-    /// Whether this node does the run.
-    fn claim(&self, ledger: &Arc<Ledger>) -> Result<bool, Rejection> {
-        let Some(log) = ledger.log() else {
-            return Ok(true);
+    fn execute(&self, job: &Job) {
+        let Some(_execution) = Execution::begin(&self.shared, &self.key, job.overlap) else {
+            let Key {
+                namespace, name, ..
+            } = &self.key;
+            tracing::debug!(target: LOG_TARGET, namespace, module = name, "skipped an overlapping run");
+            return;
         };
-        if log.leadership() != Some(true) {
-            sleep(CLAIM_PAUSE);
+        // The module logs its own failure.
+        let _ = job.module.run_scheduled(&self.cron, self.second * 1000);
+    }
+
+    /// How long this node leaves the run to other nodes.
+    fn claim_delay(&self, ledger: &Ledger, overlap: Overlap) -> Duration {
+        let Some(log) = ledger.log() else {
+            return Duration::ZERO;
+        };
+        let skips = overlap == Overlap::Skip;
+        if skips && self.shared.executing.lock().contains(&self.key) {
+            return Duration::ZERO;
         }
+        match log.leadership() {
+            Some(true) if skips => BUSY_NODE_HEAD_START,
+            Some(true) => Duration::ZERO,
+            _ => CLAIM_PAUSE,
+        }
+    }
+
+    /// Claims the run, and returns its job unless the schedule has dropped the run meanwhile.
+    fn claim_current(
+        &mut self,
+        ledger: &Ledger,
+        snapshot: &ArcSwap<Snapshot>,
+    ) -> Result<Option<Job>, Rejection> {
+        while self.claim(ledger)? {
+            let snapshot = snapshot.load_full();
+            let triggers = || {
+                snapshot
+                    .triggers()
+                    .filter(|trigger| trigger.key == self.key)
+            };
+            let same = triggers().find(|trigger| trigger.text == self.cron);
+            // An expression that replaced this one shares its claim, so no other node will run it.
+            let current = same.or_else(|| triggers().find(|trigger| trigger.index == self.index));
+            let Some(trigger) = current.filter(|found| found.cron.fires_at(self.second)) else {
+                break;
+            };
+            self.cron.clone_from(&trigger.text);
+            if trigger.index == self.index {
+                return Ok(snapshot.job(&self.key));
+            }
+            // The other nodes claim this run under the expression's new position.
+            self.index = trigger.index;
+        }
+        Ok(None)
+    }
+
+    /// Whether this node has won the run.
+    fn claim(&self, ledger: &Ledger) -> Result<bool, Rejection> {
+        if ledger.log().is_none() {
+            return Ok(true);
+        }
+        let Key {
+            namespace, name, ..
+        } = &self.key;
+        let id = format!("{namespace}/{name}/{}/{}", self.index, self.second);
         // A write can succeed although its response is lost, so the record says whose it is.
         let token = serde_json::Value::from(format!("{:032x}", fastrand::u128(..)));
         let deadline = Instant::now() + MAX_DELAY;
         loop {
-            if let Ok(Some(record)) = ledger.plugin_record(CLAIM_COLLECTION, &self.id) {
+            if let Ok(Some(record)) = ledger.plugin_record(CLAIM_COLLECTION, &id) {
                 return Ok(record.data == token);
             }
             if self.shared.stopped.load(SeqCst) {
                 return Ok(false);
             }
-            let mut record =
-                Document::new(PLUGIN_RECORDS, CLAIM_COLLECTION, &*self.id, token.clone());
+            let mut record = Document::new(PLUGIN_RECORDS, CLAIM_COLLECTION, &*id, token.clone());
             record.expires_at = Some(dgate_ledger::clock::now() + CLAIM_TTL);
             let options = Options {
                 if_none_match: true,

@@ -129,6 +129,11 @@ pub struct Options {
     /// For a single-item change, the revision that the resource must have, or the version that the
     /// document must have (`If-Match`).
     pub if_match: Option<u64>,
+    /// For a change of one document, the number of the changeset that must have written it last.
+    /// 0 requires that the document does not exist.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
+    pub if_document_revision: Option<u64>,
     /// For a single-item change, requires the resource to exist at any revision (`If-Match: *`).
     pub if_exists: bool,
     /// For a single-item change, requires that the resource does not exist (`If-None-Match: *`).

@@ -23,7 +23,8 @@ pub struct StoredDocument {
     /// Counts the writes, starting at 1.
     pub version: u64,
     /// The number of the changeset that wrote it last. Revisions have other numbers.
-    pub(crate) revision: u64,
+    #[doc(hidden)]
+    pub revision: u64,
     pub(crate) created_at: OffsetDateTime,
     pub(crate) updated_at: OffsetDateTime,
     pub expires_at: Option<OffsetDateTime>,

@@ -142,9 +142,13 @@ impl Entry {
     /// | `b` | the identity of a backup |
     /// | `a` | an identity that is not basic, or the ids of pieces |
     /// | `t` | findings about imports or restored consumers |
+    /// | `v` | a condition on the revision of a document |
     pub fn kind(&self) -> char {
         // Newer tags are tested first. A release that supports a tag also supports those tested
         // after it.
+        if self.options.if_document_revision.is_some() {
+            return Self::RELEASE_3_4;
+        }
         let findings = &self.options.findings;
         if !findings.not_imported.is_empty() || !findings.checked_consumers.is_empty() {
             return Self::RELEASE_3_3;

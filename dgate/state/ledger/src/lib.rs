@@ -88,6 +88,7 @@ pub use scope::Grant;
 pub use scope::Scope;
 
 use arc_swap::ArcSwap;
+use dgate_core::BoxFuture;
 use dgate_model::figures::Figures;
 use dgate_model::resource::{FileDigest, Key, KeyRing, Kind, State, Stored};
 use dgate_store::{Batch, MemoryStore, Store, StoreError};
@@ -166,6 +167,17 @@ pub trait Log: Send + Sync {
 
     /// Returns when this node has applied all acknowledged changes of the cluster. Blocks.
     fn catch_up(&self) -> Result<(), Rejection>;
+
+    /// Like [`Self::propose`], but occupies no thread while it waits. The proposal continues if the
+    /// future is dropped.
+    fn start_proposal(&self, entry: Entry) -> BoxFuture<Result<Applied, Rejection>>;
+
+    /// Like [`Self::catch_up`], but occupies no thread while it waits.
+    fn start_catch_up(&self) -> BoxFuture<Result<(), Rejection>>;
+
+    /// Catches up before a write that is prepared from local state, with a write's time limits and
+    /// errors.
+    fn catch_up_for_write(&self) -> BoxFuture<Result<(), Rejection>>;
 
     /// Returns when all nodes that respond have applied what this node has, or after some seconds. Blocks.
     fn wait_until_members_applied(&self);

@@ -178,6 +178,15 @@ pub(super) fn names(keys: &[Key]) -> String {
 }
 
 impl Rejection {
+    /// Whether the change may have taken effect despite the error, for example before a failed sync.
+    #[doc(hidden)]
+    pub fn is_outcome_unknown(&self) -> bool {
+        if let Self::Storage(error) = self {
+            return !matches!(error, StoreError::Full { .. } | StoreError::Quota { .. });
+        }
+        matches!(self, Self::Unconfirmed | Self::Unreadable(_))
+    }
+
     /// The error for resources or documents of other owners.
     pub(super) fn owned(all: &[Foreign]) -> Self {
         let errors: Vec<_> = all.iter().map(Foreign::to_diagnostic).collect();

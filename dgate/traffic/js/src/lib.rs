@@ -99,12 +99,16 @@ pub use engine::custom_metrics::{CustomSeries, Measurement};
 pub use engine::database::{DatabaseUrl, DatabaseUrlError};
 pub use engine::failure::Limit;
 pub use engine::host_environment::{HostEnvironment, LogRecord, SocketRule, quietly};
+pub use engine::links::JobServices;
+pub use engine::memory_state::MemoryState;
+pub use engine::memory_usage::module_memory;
 pub use engine::metrics::ModuleMetrics;
 pub use engine::metrics::publish_metrics;
 pub use engine::raw::regexp::RegexpCall;
 pub use engine::store::check_id;
 pub use engine::store::{
-    Document, MemorySecrets, MemoryState, Page, Query, SecretStore, StateStore, StoreError,
+    Document, DocumentPath, DocumentStore, MemorySecrets, Page, Precondition, Query, RecordPage,
+    SecretStore, StateFailure, StateRecord, StateStore, StoreError,
 };
 pub use engine::turns::enter_worker;
 pub use hooks::JsModule;

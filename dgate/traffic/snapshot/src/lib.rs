@@ -72,10 +72,10 @@ pub mod upstream;
 pub use access::Openings;
 #[cfg(feature = "tls")]
 pub use certificates::Session;
-#[cfg(feature = "js")]
-pub use compile::module_hooks;
 pub use compile::{AdminRoute, CandidateError, Matching, PluginSchemas, Preloaded};
 pub use compile::{Compiler, Globals};
+#[cfg(feature = "js")]
+pub use compile::{Job, module_hooks};
 use dgate_core::internal::ExchangeInternals;
 use dgate_pattern::path;
 

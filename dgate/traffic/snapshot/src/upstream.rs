@@ -14,8 +14,15 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// `timeouts.idle` of a route, or else of its service. `None`: no limit.
 pub(crate) fn idle_timeout(route: &Route, service: Option<&Service>) -> Option<Duration> {
-    let of_service = service.and_then(|service| service.timeouts.idle);
-    match route.timeouts.idle.or(of_service) {
+    match route.timeouts.idle {
+        Some(limit) => limit.get().map(Into::into),
+        None => service_idle_timeout(service),
+    }
+}
+
+/// A service's `timeouts.idle`. `None`: no limit.
+pub(crate) fn service_idle_timeout(service: Option<&Service>) -> Option<Duration> {
+    match service.and_then(|service| service.timeouts.idle) {
         Some(limit) => limit.get().map(Into::into),
         None => Some(IDLE_TIMEOUT),
     }
@@ -24,6 +31,8 @@ pub(crate) fn idle_timeout(route: &Route, service: Option<&Service>) -> Option<D
 /// A builder with the rules that change requests and responses. It has no endpoints.
 pub(crate) fn forwarding_builder(service: &Service) -> UpstreamBuilder {
     let mut builder = Upstream::builder()
+        // Explanations and trials use this builder too, and must not appear in statistics.
+        .unmonitored()
         .preserve_host(service.preserve_host)
         .rewrite_location(service.rewrite_location.unwrap_or(true))
         .disable_query_params(service.disable_query_params)

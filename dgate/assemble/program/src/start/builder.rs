@@ -41,7 +41,7 @@ const ONLY_FOR_RUN: [&str; 8] = [
 ];
 
 /// Builds a [`DGate`]. The first layer added is the outermost. All layers are outside the router.
-#[must_use = "a builder does nothing until `.build()`, `.serve(…)`, `.run()` or `.cli()`"]
+#[must_use = "a builder does nothing until `.build()`, `.serve(…)`, `.start()`, `.run()` or `.cli()`"]
 #[derive(Clone, Default)]
 pub struct Builder {
     layers: Vec<PipelineLayer>,
@@ -505,9 +505,22 @@ impl Builder {
     /// Validates the configuration and builds the gateway without opening any listeners. Scheduled
     /// module jobs run until the gateway is dropped.
     ///
+    /// The result is a tower service. To open the listeners and the Admin API too, use `start`.
+    ///
     /// # Errors
     /// Returns every error found in the configuration, resources and routes.
     pub async fn build(self) -> Result<DGate, StartError> {
+        let has_listeners = !self.listeners.is_empty();
+        #[cfg(feature = "admin")]
+        let has_listeners = has_listeners || self.admin.is_some();
+        if has_listeners {
+            let detail = "`build()` opens nothing for `listen`, `listen_tls`, `stream` or `admin`: use `start()` or `serve(…)`";
+            warn_author("listeners are ignored", detail);
+        }
+        self.build_service().await
+    }
+
+    pub(super) async fn build_service(self) -> Result<DGate, StartError> {
         let gateway = if self.has_factories {
             self.build_in_thread().await
         } else {
@@ -535,13 +548,13 @@ impl Builder {
         let mut config = self.config.take().unwrap_or_default();
         config.warn_of_variables(self.source.as_deref());
         if config.cluster.is_some() && !self.is_started_by_run {
-            let detail = "only `run()` and `cli()` take part in a cluster: use one of them, or remove `cluster`";
+            let detail = "only `start()`, `run()` and `cli()` take part in a cluster: use one of them, or remove `cluster`";
             return Err(ConfigError::at(self.source.as_deref(), "/cluster", detail).into());
         }
         if config.telemetry.is_some() && !(self.is_started_by_run && cfg!(feature = "telemetry")) {
             tracing::warn!(
                 target: LOG_TARGET,
-                "`telemetry` has no effect: only `run()` and `cli()` export it, in a build with feature `telemetry`"
+                "`telemetry` has no effect: only `start()`, `run()` and `cli()` export it, in a build with feature `telemetry`"
             );
         }
         // Connection pools have one part per worker, so the number must be known first.
@@ -651,8 +664,8 @@ impl Builder {
             .is_some_and(|acme| acme.on_demand.is_none());
         #[cfg(feature = "js")]
         {
-            let stores = Arc::new(dgate_control::ModuleStores(ledger.clone()));
-            let engine = dgate_js::Engine::with_stores(Some(stores.clone()), Some(stores));
+            let stores = Arc::new(dgate_control::ModuleStores::new(ledger.clone()));
+            let engine = dgate_js::Engine::with_document_store(Some(stores.clone()), Some(stores));
             compiler = compiler.with_engine(engine);
         }
         #[cfg(all(feature = "cli", feature = "js"))]
@@ -660,6 +673,15 @@ impl Builder {
             compiler = compiler.with_engine(engine);
         }
         compiler
+    }
+}
+
+/// Warns in the log, or on stderr, because a first application has no subscriber yet.
+fn warn_author(message: &str, detail: &str) {
+    if tracing::dispatcher::get_default(|log| log.is::<NoSubscriber>()) {
+        eprintln!("dgate: warning: {detail}");
+    } else {
+        tracing::warn!(target: LOG_TARGET, %detail, "{message}");
     }
 }
 
@@ -691,12 +713,7 @@ fn add_routes(
             let pipeline = target.pipeline(compiler, upstream_layers)?;
             let has_global_plugins = route.has_global_plugins.or(has_global_plugins);
             for detail in matching.pattern_warnings() {
-                // A first program has no subscriber yet, and its author needs this warning most.
-                if !tracing::dispatcher::get_default(|log| log.is::<NoSubscriber>()) {
-                    tracing::warn!(target: LOG_TARGET, %detail, "possible error in a route");
-                } else {
-                    eprintln!("dgate: warning: {detail}");
-                }
+                warn_author("possible error in a route", &detail);
             }
             compiler.own_route_matching(matching, pipeline, has_global_plugins);
             Ok(())

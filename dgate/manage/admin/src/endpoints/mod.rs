@@ -27,6 +27,7 @@ mod diff;
 mod explain;
 mod export;
 mod health;
+mod in_flight;
 mod increment;
 mod list_state;
 mod lists;
@@ -41,6 +42,7 @@ mod search;
 mod settings;
 mod stats;
 mod status;
+mod trace;
 #[cfg(feature = "js")]
 mod try_module;
 mod usage;
@@ -82,9 +84,11 @@ operations! {
     };
     RUN_MODULE if "js" = Write(InPath), run::run() {
         .with_response(204, Empty).fails_with(&[400, 403, 404, 409, 500, 503]).with_aliases(&["modules", "mod"])
+        .node_local()
     };
     TRY_MODULE if "js" = Write(InPath), try_module::run(TryRequest) -> Tried {
         .fails_with(&[400, 403, 404, 413, 422, 503]).with_aliases(&["modules", "mod"])
+        .node_local()
     };
     CHECK = Read(Filtered), check::check() -> Checked {
         .with_request_body(JsonOrYaml(Object)).fails_with(&[400, 403, 404, 413, 503])
@@ -123,7 +127,7 @@ operations! {
     };
     BACKUP = Write(Admins), backup::backup(Backup) {
         .with_response(200, Other("text/plain")).with_response(200, Other("application/octet-stream"))
-        .fails_with(&[400, 403, 413, 422, 503])
+        .fails_with(&[400, 403, 413, 422, 503]).node_local()
     };
 
     LIST_REVISIONS = Read(Filtered), revisions::list() {
@@ -166,10 +170,10 @@ operations! {
     };
 
     PURGE_NAMESPACE = Write(InPath), cache::purge_namespace() {
-        .with_response(200, message::<Purged>()).fails_with(&[400, 403, 404, 422, 503]).with_dry_run()
+        .with_response(200, message::<Purged>()).fails_with(&[400, 403, 404, 422, 503]).with_dry_run().node_local()
     };
     PURGE_ROUTE = Write(InPath), cache::purge_route() {
-        .with_response(200, message::<Purged>()).fails_with(&[400, 403, 404, 422, 503]).with_dry_run()
+        .with_response(200, message::<Purged>()).fails_with(&[400, 403, 404, 422, 503]).with_dry_run().node_local()
     };
 
     CLUSTER_STATUS if "cluster" = Read(Filtered), cluster::status() {
@@ -194,9 +198,13 @@ operations! {
     EXPLAIN = Read(Filtered), explain::explain(Explain) -> Explanation { .fails_with(&[400, 413, 422, 503]) };
     DEBUG_TOKEN = Read(Filtered), debug_token::create() -> DebugToken { .fails_with(&[400, 503]) };
     STATS_FIGURES = Read(Filtered), stats::figures() -> RecentFigures { .without_state() };
+    IN_FLIGHT = Read(Filtered), in_flight::get() -> ServiceInFlight { .fails_with(&[400, 404]).without_state() };
     LOGS = Read(Filtered), logs::logs() {
         .with_response(200, Json(PageOf(&Object))).with_response(200, Other("text/event-stream"))
         .fails_with(&[400, 503]).without_state()
+    };
+    TRACE = Write(Filtered), trace::start(TraceRequest) {
+        .with_response(200, Content::Events(typed::<TraceRecord>())).fails_with(&[400, 403, 413, 422, 503]).without_state()
     };
 
     METRICS = Read(Unlimited), metrics::render() { .with_response(200, Other("text/plain")) };

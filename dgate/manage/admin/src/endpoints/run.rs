@@ -19,12 +19,12 @@ pub(super) async fn run(call: Call) -> ApiResult {
         call.parameter("name"),
     );
     let control = call.control();
-    let module = control
+    let job = control
         .snapshot()
         .load()
-        .module(&key)
+        .job(&key)
         .ok_or_else(|| Rejection::NotFound(key.clone()))?;
-    if !module.is_scheduled() {
+    if !job.module.is_scheduled() {
         let detail = format!("module `{}` exports no function `scheduled`", key.name);
         return Err(ApiError::conflict("conflict", detail));
     }
@@ -39,13 +39,20 @@ pub(super) async fn run(call: Call) -> ApiResult {
         )
     };
     let permit = RUNS.try_acquire().map_err(busy)?;
-    let held = (permit, control.count_run());
+    let Some(execution) = control.begin_execution(&key, job.overlap) else {
+        let detail = format!(
+            "module `{}` is already running and has `overlap: skip`: try again later",
+            key.name
+        );
+        return Err(ApiError::conflict("conflict", detail));
+    };
+    let held = (permit, execution, control.count_run());
     run_blocking(move || {
         let _held = held;
         let now = dgate_control::clock::now().unix_timestamp() * 1000;
         let failed =
             |detail| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "module_error", detail);
-        module.run_scheduled(&cron, now).map_err(failed)
+        job.module.run_scheduled(&cron, now).map_err(failed)
     })
     .await?;
     Ok(StatusCode::NO_CONTENT.into_response())

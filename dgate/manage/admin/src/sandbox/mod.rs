@@ -70,7 +70,8 @@ pub(super) fn run(control: &Control, task: ModuleTrial) -> ApiResult<Tried> {
     let module = task.module;
     let record = Arc::new(SandboxLog::new(&module.name, task.network));
     let secrets = Arc::new(Placeholders(state.clone()));
-    let documents = SandboxDocuments::new(ModuleStores(control.ledger().clone()), record.clone());
+    let documents =
+        SandboxDocuments::new(ModuleStores::new(control.ledger().clone()), record.clone());
     let engine = Engine::with_host_environment(
         record.clone(),
         Some(Arc::new(documents)),
@@ -132,7 +133,10 @@ pub(super) fn run(control: &Control, task: ModuleTrial) -> ApiResult<Tried> {
         let cron = module.schedule.first().map_or("", String::as_str);
         let now = time::OffsetDateTime::now_utc().unix_timestamp() * 1000;
         started = Instant::now();
-        tried.error = compiled.run_scheduled(cron, now).err();
+        let no_services =
+            |_: &str| Err("a try cannot call services: deploy the module and run it".to_owned());
+        let job = compiled.with_job_services(Arc::new(no_services));
+        tried.error = job.run_scheduled(cron, now).err();
         tried.duration_ms = started.elapsed().as_secs_f64() * 1000.0;
     }
     (tried.log, tried.log_dropped) = record.take();

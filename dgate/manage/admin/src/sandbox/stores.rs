@@ -4,15 +4,22 @@
 use super::record::SandboxLog;
 use async_trait::async_trait;
 use dgate_control::ModuleStores;
-use dgate_js::{Document, Page, Query, SecretStore, StateStore, StoreError};
+use dgate_js::{
+    DocumentPath, DocumentStore, Precondition, Query, RecordPage, SecretStore, StateFailure,
+    StateRecord, StoreError,
+};
 use dgate_model::resource::{Increment, Key, Kind, State};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::Mutex;
 
 /// Maximum number of documents that a try changes. Each has at most 1 MiB.
 const CHANGED: usize = 100;
+
+/// The revision of the first write in a try, which is above every stored revision.
+const FIRST_REVISION: u64 = 1 << 52;
 
 /// Has a placeholder for each stored secret.
 pub(super) struct Placeholders(pub(super) Arc<State>);
@@ -32,13 +39,14 @@ impl SecretStore for Placeholders {
 }
 
 /// The documents that a try has written. `None` for a deleted one.
-type Changes = BTreeMap<Key, Option<Document>>;
+type Changes = BTreeMap<Key, Option<StateRecord>>;
 
 /// The stored documents with the changes of one try.
 pub(super) struct SandboxDocuments {
     stored: ModuleStores,
     /// Locked during a whole write, so that concurrent increments do not lose each other.
     changes: Mutex<Changes>,
+    next_revision: AtomicU64,
     record: Arc<SandboxLog>,
 }
 
@@ -47,21 +55,27 @@ impl SandboxDocuments {
         Self {
             stored,
             changes: Mutex::default(),
+            next_revision: AtomicU64::new(FIRST_REVISION),
             record,
         }
     }
 
-    async fn read(&self, changes: &Changes, key: &Key) -> Result<Option<Document>, StoreError> {
+    async fn current(
+        &self,
+        changes: &Changes,
+        key: &Key,
+    ) -> Result<Option<StateRecord>, StoreError> {
         let (collection, id) = key.place();
-        let stored = StateStore::get(&self.stored, &key.namespace, collection, id).await?;
+        let path = DocumentPath::new(&key.namespace, collection, id);
+        let stored = self.stored.read(path).await?;
         Ok(changes.get(key).cloned().unwrap_or(stored))
     }
 
-    fn write(
+    fn record_change(
         &self,
         changes: &mut Changes,
         key: Key,
-        document: Option<Document>,
+        document: Option<StateRecord>,
     ) -> Result<(), StoreError> {
         if changes.len() >= CHANGED && !changes.contains_key(&key) {
             let message = format!("a try can change at most {CHANGED} documents");
@@ -81,63 +95,50 @@ impl SandboxDocuments {
         &self,
         changes: &mut Changes,
         key: Key,
-        known: Option<Document>,
+        known: Option<StateRecord>,
         data: String,
-    ) -> Result<Document, StoreError> {
+    ) -> Result<StateRecord, StoreError> {
         self.stored.check(&key, &data).await?;
-        let document = Document {
+        let document = StateRecord {
             id: key.place().1.to_owned(),
             version: known.map_or(0, |known| known.version) + 1,
+            revision: Some(self.next_revision.fetch_add(1, Relaxed)),
             data,
         };
-        self.write(changes, key, Some(document.clone()))?;
+        self.record_change(changes, key, Some(document.clone()))?;
         Ok(document)
     }
 }
 
 #[async_trait]
-impl StateStore for SandboxDocuments {
-    async fn get(
-        &self,
-        namespace: &str,
-        collection: &str,
-        id: &str,
-    ) -> Result<Option<Document>, StoreError> {
-        let key = Key::document(namespace, collection, id);
+impl DocumentStore for SandboxDocuments {
+    async fn read(&self, path: DocumentPath<'_>) -> Result<Option<StateRecord>, StoreError> {
         let changes = self.changes.lock().await;
-        self.read(&changes, &key).await
+        self.current(&changes, &path.key()).await
     }
 
-    async fn put(
+    async fn write(
         &self,
-        namespace: &str,
-        collection: &str,
-        id: &str,
+        path: DocumentPath<'_>,
         data: String,
-        if_version: Option<u64>,
+        condition: Precondition,
         _: Option<Duration>,
-    ) -> Result<Document, StoreError> {
-        let key = Key::document(namespace, collection, id);
+    ) -> Result<StateRecord, StateFailure> {
+        let key = path.key();
         let mut changes = self.changes.lock().await;
-        let known = self.read(&changes, &key).await?;
-        let version = known.as_ref().map_or(0, |known| known.version);
-        if let Some(wanted) = if_version.filter(|wanted| *wanted != version) {
-            let message = format!("{collection}/{id} is at version {version}, not {wanted}");
-            return Err(StoreError::new("conflict", message));
-        }
-        self.replace(&mut changes, key, known, data).await
+        let known = self.current(&changes, &key).await?;
+        condition.check(path, known.as_ref())?;
+        Ok(self.replace(&mut changes, key, known, data).await?)
     }
 
-    async fn increment(
+    async fn add(
         &self,
-        namespace: &str,
-        collection: &str,
-        id: &str,
+        path: DocumentPath<'_>,
         increment: &Increment,
-    ) -> Result<i64, StoreError> {
-        let key = Key::document(namespace, collection, id);
+    ) -> Result<i64, StateFailure> {
+        let key = path.key();
         let mut changes = self.changes.lock().await;
-        let known = self.read(&changes, &key).await?;
+        let known = self.current(&changes, &key).await?;
         let applied = increment.apply(known.as_ref().map(|known| &*known.data));
         let (data, value) = applied.map_err(|error| StoreError::invalid(&[error]))?;
         self.replace(&mut changes, key, known, data.to_string())
@@ -145,23 +146,29 @@ impl StateStore for SandboxDocuments {
         Ok(value)
     }
 
-    async fn delete(&self, namespace: &str, collection: &str, id: &str) -> Result<(), StoreError> {
-        let key = Key::document(namespace, collection, id);
+    async fn remove(
+        &self,
+        path: DocumentPath<'_>,
+        condition: Precondition,
+    ) -> Result<(), StateFailure> {
+        let key = path.key();
         let mut changes = self.changes.lock().await;
-        match self.read(&changes, &key).await? {
-            Some(_) => self.write(&mut changes, key, None),
-            None => Ok(()),
+        let known = self.current(&changes, &key).await?;
+        condition.check(path, known.as_ref())?;
+        if known.is_some() {
+            self.record_change(&mut changes, key, None)?;
         }
+        Ok(())
     }
 
-    async fn list(
+    async fn page(
         &self,
         namespace: &str,
         collection: &str,
         query: Query,
-    ) -> Result<Page, StoreError> {
-        let stored = self.stored.list(namespace, collection, query.clone());
-        let Page { items, mut next } = stored.await?;
+    ) -> Result<RecordPage, StoreError> {
+        let stored = self.stored.page(namespace, collection, query.clone());
+        let RecordPage { items, mut next } = stored.await?;
         let mut all: BTreeMap<_, _> = items.into_iter().map(|d| (d.id.clone(), d)).collect();
         for (key, change) in self.changes.lock().await.iter() {
             let (its_collection, id) = key.place();
@@ -181,11 +188,15 @@ impl StateStore for SandboxDocuments {
             items.truncate(query.limit);
             next = items.last().map(|last| last.id.clone());
         }
-        Ok(Page { items, next })
+        Ok(RecordPage { items, next })
     }
 
     async fn is_public(&self, namespace: &str, collection: &str) -> bool {
         self.stored.is_public(namespace, collection).await
+    }
+
+    fn is_persistent(&self) -> bool {
+        self.stored.is_persistent()
     }
 
     async fn catch_up(&self) -> Result<(), StoreError> {

@@ -23,6 +23,8 @@ pub(crate) struct PeerView {
     pub(crate) error: Option<String>,
     /// Since when it does not answer, or cannot write its log.
     pub(crate) failing_since: Option<Instant>,
+    /// Since when the node has reported that its calls to this node fail.
+    calls_failing_since: Option<Instant>,
     /// The usual time for an answer.
     round_trip: Option<Duration>,
     /// The shortest time for an answer from its present address. It tells a distant node from a busy one.
@@ -54,6 +56,11 @@ impl PeerView {
             .is_some_and(|last| last.member.address != status.member.address);
         if has_moved || self.distance.is_none_or(|shortest| time < shortest) {
             self.distance = Some(time);
+        }
+        if status.asker_error.is_some() {
+            self.calls_failing_since.get_or_insert_with(Instant::now);
+        } else {
+            self.calls_failing_since = None;
         }
         self.status = Some(Arc::new(status));
     }
@@ -186,6 +193,16 @@ impl PeerStatuses {
             return None;
         }
         Some(reason)
+    }
+
+    /// A member that this node reaches but that cannot call back, with the member's error.
+    pub(crate) fn failing_caller(&self) -> Option<(u64, String)> {
+        self.views.lock().iter().find_map(|(id, view)| {
+            if view.calls_failing_since?.elapsed() <= self.timeouts.grace_period() {
+                return None;
+            }
+            Some((*id, view.last_status()?.asker_error.clone()?))
+        })
     }
 
     fn note_unreached(&self, own_id: u64) {

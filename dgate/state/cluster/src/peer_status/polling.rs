@@ -187,6 +187,7 @@ impl Cluster {
             seen.retain(|id, _| !members.is_stopped(*id));
             log_changes(&before, &seen);
             self.statuses.note_unreached(self.id);
+            self.check_progress();
             self.statuses.compare_admin_access(&self.own_status());
             before = seen;
             let current_problem = self.problem();

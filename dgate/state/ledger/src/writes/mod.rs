@@ -136,6 +136,14 @@ impl<'a> Writes<'a> {
             .as_ref()
             .map(|existing| existing.head.version);
         check_preconditions(key, version, &self.entry.options)?;
+        if let Some(expected) = self.entry.options.if_document_revision {
+            let current = versions.current.as_ref();
+            let found = current.map_or(0, |existing| existing.head.revision);
+            if found != expected {
+                let reason = format!("{key} is at revision {found}, not {expected}");
+                return Err(Rejection::Precondition(reason));
+            }
+        }
         Ok(versions)
     }
 

@@ -12,7 +12,7 @@ use super::whole::{ReadAs, collect, failed, outcome};
 use crate::engine::channel::Channel;
 use crate::engine::glue::Glue;
 use crate::engine::operation::{OperationError, Outcome};
-use crate::engine::raw::{self, MemoryCharge};
+use crate::engine::raw::{self, MemoryCharge, native};
 use crate::engine::text::{Text, coerced, decoded, text};
 use crate::engine::vm::{Vm, vm};
 use bytes::Bytes;
@@ -145,10 +145,10 @@ impl<'js> BodyCell<'js> {
 
     /// The body for a `ReadableStream`. The stream of a native body stands for that body, with its length and coding.
     fn from_stream(ctx: &Ctx<'js>, glue: &Glue<'js>, stream: &Object<'js>) -> Result<Self> {
-        let taken = glue.disturbed.call::<_, bool>((stream.clone(),))?
-            || glue.locked.call::<_, bool>((stream.clone(),))?;
-        let source: Option<Class<StreamSource>> = glue.source.call((stream.clone(),))?;
-        let Some(source) = source else {
+        let taken = native::call(&glue.unusable, [stream])?.as_bool() == Some(true);
+        let source = native::call(&glue.source, [stream])?;
+        let Some(source) = raw::object(&source).and_then(super::class::downcast::<StreamSource>)
+        else {
             if taken {
                 return Err(Exception::throw_type(
                     ctx,
@@ -211,19 +211,20 @@ impl<'js> BodyCell<'js> {
         if let Some(string) = init.as_string() {
             return Ok((Self::bytes(ctx, text(string)?.into())?, Some(TEXT)));
         }
-        if let Some(object) = init.as_object() {
-            if let Some(bytes) = raw::copy_bytes(init) {
-                return Ok((Self::bytes(ctx, bytes.into())?, None));
-            }
-            let vm = vm(ctx)?;
-            let glue = vm.glue.borrow();
-            if let Some(glue) = &*glue {
+        if let Some(object) = raw::object(init) {
+            // These checks come first, because a failed check for a buffer creates an exception.
+            if (raw::is_plain(object) || init.is_proxy())
+                && let Some(glue) = &*vm(ctx)?.glue.borrow()
+            {
                 if super::class::is_instance(object, &glue.readable) {
                     return Ok((Self::from_stream(ctx, glue, object)?, None));
                 }
                 if super::class::is_instance(object, &glue.search_params) {
                     return Ok((Self::bytes(ctx, coerced(ctx, init)?.into())?, Some(FORM)));
                 }
+            }
+            if let Some(bytes) = raw::copy_bytes(init) {
+                return Ok((Self::bytes(ctx, bytes.into())?, None));
             }
             if let Some(extracted) = Self::extracted(ctx, object)? {
                 return Ok(extracted);
@@ -258,6 +259,11 @@ impl<'js> BodyCell<'js> {
         self.read_attempted && self.is_null()
     }
 
+    /// Whether the whole content is in memory.
+    pub(super) fn is_complete(&self) -> bool {
+        matches!(self.source, Content::None | Content::Bytes(_))
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         matches!(&self.source, Content::Bytes(counted) if counted.bytes.is_empty())
     }
@@ -272,7 +278,7 @@ impl<'js> BodyCell<'js> {
 
     /// Whether the body has been read or is locked to a reader.
     fn is_taken(&self, ctx: &Ctx<'js>) -> Result<bool> {
-        Ok(self.used(ctx)? || self.test_stream(ctx, |glue| &glue.locked)?)
+        Ok(self.used || self.test_stream(ctx, |glue| &glue.unusable)?)
     }
 
     /// Asks a function of the glue about the stream. False without a stream.
@@ -286,7 +292,7 @@ impl<'js> BodyCell<'js> {
         };
         let vm = vm(ctx)?;
         let glue = vm.glue()?;
-        function(&glue).call((stream.clone(),))
+        Ok(native::call(function(&glue), [stream])?.as_bool() == Some(true))
     }
 
     /// `body`: null, or always the same stream.
@@ -317,7 +323,7 @@ impl<'js> BodyCell<'js> {
         )?;
         let vm = vm(ctx)?;
         let glue = vm.glue()?;
-        let stream: Object = glue.stream.call((source,))?;
+        let stream = Object::from_value(native::call(&glue.stream, [&source])?)?;
         self.source = Content::Native(UnreadBody::Shared(shared));
         self.stream = Some(stream.clone());
         Ok(stream.into_value())

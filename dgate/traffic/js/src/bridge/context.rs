@@ -2,23 +2,21 @@
 
 use super::class::instance;
 use super::incoming::Incoming;
-use super::json::from_json;
 use super::message::Negotiation;
 use super::prototype::Prototype;
 use super::request::Request;
 use super::response::Response;
 use super::state::HookState;
-use super::{cf, env, log_fields, next};
+use super::{context_info, env, log_fields, next};
 use crate::engine::call::Call;
 use crate::engine::operation::{rejected, throw_dom};
-use crate::engine::raw::native::{NativeCall, Returned};
+use crate::engine::raw::native::{self, NativeCall, Returned};
 use crate::engine::vm::{Vm, vm};
-use dgate_core::internal::ExchangeInternals;
 use rquickjs::class::Trace;
 use rquickjs::function::{Opt, This};
-use rquickjs::object::{Accessor, Property};
+use rquickjs::object::Property;
 use rquickjs::{
-    Array, Class, Ctx, Exception, Function, IntoJs, JsLifetime, Object, Promise, Result, Value,
+    Class, Ctx, Exception, Function, IntoJs, JsLifetime, Object, Promise, Result, Value,
 };
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -249,10 +247,118 @@ impl<'js> Context<'js> {
     /// Adds the accessors below to the prototype.
     pub(super) fn define_natives(ctx: &Ctx<'js>) -> Result<()> {
         let prototype = Prototype::new::<Self>(ctx)?;
+        prototype.fixed_getter("id", |call| Self::info(call, context_info::id))?;
+        prototype.fixed_getter("url", |call| Self::get(call, Self::url))?;
+        prototype.fixed_getter("query", |call| Self::get(call, Self::query))?;
+        prototype.fixed_getter("params", |call| Self::get(call, Self::params))?;
+        prototype.fixed_getter("client", |call| Self::get(call, Self::client))?;
+        prototype.fixed_getter("state", |call| Self::get(call, Self::state))?;
+        prototype.fixed_getter("namespace", |call| {
+            Self::info(call, context_info::namespace)
+        })?;
+        prototype.fixed_getter("route", |call| Self::info(call, context_info::route))?;
+        prototype.fixed_getter("service", |call| Self::info(call, context_info::service))?;
+        prototype.fixed_getter("module", |call| Self::info(call, context_info::module))?;
+        prototype.fixed_getter("consumer", |call| Self::info(call, context_info::consumer))?;
         let set_request = Function::new(ctx.clone(), Self::set_request)?;
-        prototype.accessor("request", Self::get_request, set_request)?;
+        prototype.fixed_accessor("request", Self::get_request, set_request)?;
         let set_response = Function::new(ctx.clone(), Self::set_response)?;
-        prototype.accessor("response", Self::get_response, set_response)
+        prototype.fixed_accessor("response", Self::get_response, set_response)
+    }
+
+    /// Runs the getter of a part that the context keeps.
+    fn get<T: IntoJs<'js>>(
+        call: &NativeCall<'_, 'js>,
+        getter: impl FnOnce(&mut Self, &Ctx<'js>) -> Result<T>,
+    ) -> Result<Returned<'js>> {
+        let mut this = call.this::<Self>()?.try_borrow_mut()?;
+        Returned::new(call.ctx(), getter(&mut this, call.ctx())?)
+    }
+
+    /// Runs a getter that creates a new value on each access.
+    fn info<T: IntoJs<'js>>(
+        call: &NativeCall<'_, 'js>,
+        getter: impl FnOnce(&Ctx<'js>, &Call) -> Result<T>,
+    ) -> Result<Returned<'js>> {
+        let this = call.this::<Self>()?.try_borrow()?;
+        Returned::new(call.ctx(), getter(call.ctx(), this.call())?)
+    }
+
+    /// `url`
+    fn url(&mut self, ctx: &Ctx<'js>) -> Result<Value<'js>> {
+        if let Some(url) = &self.accessed().url {
+            return Ok(url.clone());
+        }
+        self.call().note_path_read();
+        let href = self.href()?.into_js(ctx)?;
+        let query = self.accessed().query.clone().into_js(ctx)?;
+        let url = native::call(&vm(ctx)?.glue()?.url, [&href, &query])?;
+        Ok(self.accessed().url.insert(url).clone())
+    }
+
+    /// `query`: the same object as `url.searchParams`. It does not create `url`, because most hooks
+    /// need only one of the two.
+    fn query(&mut self, ctx: &Ctx<'js>) -> Result<Value<'js>> {
+        if let Some(query) = &self.accessed().query {
+            return Ok(query.clone());
+        }
+        let query = match self.accessed().url.as_ref().and_then(Value::as_object) {
+            Some(url) => url.get("searchParams")?,
+            None => {
+                let text = self.query_string(ctx)?;
+                native::call(&vm(ctx)?.glue()?.params, [&text])?
+            }
+        };
+        Ok(self.accessed().query.insert(query).clone())
+    }
+
+    /// The query of the current request, without the question mark.
+    fn query_string(&self, ctx: &Ctx<'js>) -> Result<Value<'js>> {
+        match (self.request_object(), &self.incoming) {
+            (Some(request), _) => request.try_borrow()?.query().into_js(ctx),
+            (None, Some(incoming)) => incoming.head.uri.query().unwrap_or("").into_js(ctx),
+            (None, None) => "".into_js(ctx),
+        }
+    }
+
+    /// `params`
+    fn params(&mut self, ctx: &Ctx<'js>) -> Result<Value<'js>> {
+        if let Some(params) = &self.accessed().params {
+            return Ok(params.clone());
+        }
+        let params = context_info::params(ctx, self.call())?;
+        Ok(self.accessed().params.insert(params).clone())
+    }
+
+    /// `client`
+    fn client(&mut self, ctx: &Ctx<'js>) -> Result<Value<'js>> {
+        if let Some(client) = &self.accessed().client {
+            return Ok(client.clone());
+        }
+        let client = context_info::client(ctx, self.call())?;
+        Ok(self.accessed().client.insert(client).clone())
+    }
+
+    /// `state`
+    fn state(&mut self, ctx: &Ctx<'js>) -> Result<Object<'js>> {
+        let vm = vm(ctx)?;
+        let state = match self.accessed().state.clone() {
+            Some(state) => state,
+            None => {
+                let opened = HookState::open(ctx, &vm, self.call())?;
+                self.accessed().state.insert(opened).clone()
+            }
+        };
+        if self.has_ended {
+            if let Some(reader) = &*vm.current.borrow()
+                && reader.id != self.call().id
+            {
+                // It may be a later request handler, and the state may have the user of a login.
+                reader.set_depends_on_client();
+            }
+            state.resume(ctx, &vm, self.call())?;
+        }
+        Ok(state.object)
     }
 
     /// `request`
@@ -310,209 +416,33 @@ impl<'js> Context<'js> {
 
 #[rquickjs::methods]
 impl<'js> Context<'js> {
-    /// `id`
-    #[qjs(get, rename = "id", enumerable)]
-    pub fn id(&self, ctx: Ctx<'js>) -> Result<Value<'js>> {
-        self.call().exchange().id().into_js(&ctx)
+    /// `endpoints`
+    #[qjs(get, rename = "endpoints")]
+    pub fn endpoints(&self, ctx: Ctx<'js>) -> Result<Vec<Object<'js>>> {
+        let mut objects = Vec::new();
+        for endpoint in self.call().exchange().endpoints() {
+            let object = Object::new(ctx.clone())?;
+            object.set("id", endpoint.to_string())?;
+            object.set("url", endpoint.url())?;
+            object.set("weight", endpoint.weight())?;
+            object.set("inFlight", endpoint.in_flight() as f64)?;
+            object.set("tried", endpoint.was_tried())?;
+            objects.push(object);
+        }
+        Ok(objects)
     }
 
-    /// `url`
-    #[qjs(get, rename = "url", enumerable)]
-    pub fn url(&mut self, ctx: Ctx<'js>) -> Result<Value<'js>> {
-        if let Some(url) = &self.accessed().url {
-            return Ok(url.clone());
-        }
-        self.call().note_path_read();
-        let href = self.href()?;
-        let vm = vm(&ctx)?;
-        let glue = vm.glue()?;
-        let url: Value = glue.url.call((href, self.accessed().query.clone()))?;
-        self.accessed().url = Some(url.clone());
-        Ok(url)
-    }
-
-    /// `query`: the same object as `url.searchParams`. Most hooks need only one of the two, so it does not create `url`.
-    #[qjs(get, rename = "query", enumerable)]
-    pub fn query(&mut self, ctx: Ctx<'js>) -> Result<Value<'js>> {
-        if let Some(query) = &self.accessed().query {
-            return Ok(query.clone());
-        }
-        if let Some(url) = self.accessed().url.as_ref().and_then(Value::as_object) {
-            let query: Value = url.get("searchParams")?;
-            self.accessed().query = Some(query.clone());
-            return Ok(query);
-        }
-        let href = self.href()?;
-        let href = href.split_once('#').map_or(&*href, |(href, _)| href);
-        let search = href.find('?').map_or("", |at| &href[at..]);
-        let vm = vm(&ctx)?;
-        let glue = vm.glue()?;
-        let query: Value = glue.params.call((search,))?;
-        self.accessed().query = Some(query.clone());
-        Ok(query)
-    }
-
-    /// `params`
-    #[qjs(get, rename = "params", enumerable)]
-    pub fn params(&mut self, ctx: Ctx<'js>) -> Result<Value<'js>> {
-        if let Some(params) = &self.accessed().params {
-            return Ok(params.clone());
-        }
-        let object = Object::new(ctx)?;
-        self.call().note_path_read();
-        for (name, value) in self.call().exchange().unchecked_params() {
-            object.set(name.as_str(), value.as_str())?;
-        }
-        let params = object.into_value();
-        self.accessed().params = Some(params.clone());
-        Ok(params)
-    }
-
-    /// `client`
-    #[qjs(get, rename = "client", enumerable)]
-    pub fn client(&mut self, ctx: Ctx<'js>) -> Result<Value<'js>> {
-        if let Some(client) = &self.accessed().client {
-            return Ok(client.clone());
-        }
-        self.call().set_depends_on_client();
-        let exchange = self.call().exchange();
-        let known = exchange.client();
-        let object = Object::new(ctx.clone())?;
-        match known.ip {
-            Some(ip) => object.set("ip", ip.to_string())?,
-            None => object.set("ip", Value::new_null(ctx.clone()))?,
-        }
-        object.set("port", known.peer.map_or(0, |p| p.port()))?;
-        tls(&ctx, &object, self.call())?;
-        if self.call().module.mentions_cf {
-            let exchange = exchange.downgrade();
-            let get = move |ctx: Ctx<'js>| {
-                exchange
-                    .upgrade()
-                    .map(|exchange| cf::object(&ctx, &exchange))
-                    .transpose()
-            };
-            let set = |this: This<Object<'js>>, value: Value<'js>| {
-                this.0.prop(
-                    "cf",
-                    Property::from(value).writable().enumerable().configurable(),
-                )
-            };
-            object.prop("cf", Accessor::new(get, set).configurable())?;
-        }
-        let client = object.into_value();
-        self.accessed().client = Some(client.clone());
-        Ok(client)
-    }
-
-    /// `namespace`
-    #[qjs(get, rename = "namespace", enumerable)]
-    pub fn namespace(&self, ctx: Ctx<'js>) -> Result<Object<'js>> {
-        let object = Object::new(ctx.clone())?;
-        match self.call().exchange().route() {
-            Some(route) => {
-                object.set("name", &*route.namespace)?;
-                object.set("tags", &route.namespace_tags[..])?;
-            }
-            None => {
-                object.set("name", &*self.call().module.namespace)?;
-                object.set("tags", Array::new(ctx)?)?;
-            }
-        }
-        Ok(object)
-    }
-
-    /// `route`
-    #[qjs(get, rename = "route", enumerable)]
-    pub fn route(&self, ctx: Ctx<'js>) -> Result<Object<'js>> {
-        let object = Object::new(ctx.clone())?;
-        if let Some(route) = self.call().exchange().route() {
-            object.set("name", &*route.name)?;
-            object.set("tags", &route.tags[..])?;
-            object.set("paths", &route.paths[..])?;
-        }
-        Ok(object)
-    }
-
-    /// `service`
-    #[qjs(get, rename = "service", enumerable)]
-    pub fn service(&self, ctx: Ctx<'js>) -> Result<Option<Object<'js>>> {
-        let exchange = self.call().exchange();
-        let Some(route) = exchange.route() else {
-            return Ok(None);
-        };
-        let Some(service) = &route.service else {
-            return Ok(None);
-        };
-        let object = Object::new(ctx.clone())?;
-        object.set("name", &**service)?;
-        object.set("tags", &route.service_tags[..])?;
-        let backups = &route.service_backups;
-        if backups.is_empty() {
-            object.set("urls", &route.service_urls[..])?;
-            return Ok(Some(object));
-        }
-        // A module that chooses among `urls` must not give a backup a share.
-        let urls = route.service_urls.iter();
-        let primaries: Vec<_> = urls.filter(|url| !backups.contains(url)).cloned().collect();
-        object.set("urls", &primaries[..])?;
-        object.set("backups", &backups[..])?;
-        Ok(Some(object))
-    }
-
-    /// `module`
-    #[qjs(get, rename = "module", enumerable)]
-    pub fn module(&self, ctx: Ctx<'js>) -> Result<Object<'js>> {
-        let object = Object::new(ctx)?;
-        object.set("name", &*self.call().module.name)?;
-        object.set("revision", self.call().module.revision as f64)?;
-        Ok(object)
-    }
-
-    /// `consumer`
-    #[qjs(get, rename = "consumer", enumerable)]
-    pub fn consumer(&self, ctx: Ctx<'js>) -> Result<Option<Object<'js>>> {
-        let exchange = self.call().exchange();
-        let Some(identity) = exchange.identity() else {
-            return Ok(None);
-        };
-        let object = Object::new(ctx.clone())?;
-        object.set("name", identity.name.as_str())?;
-        object.set("groups", &identity.groups[..])?;
-        object.set(
-            "metadata",
-            from_json(&ctx, identity.metadata.to_string().as_bytes())?,
-        )?;
-        Ok(Some(object))
+    /// `endpoints = …`: modules may use the name for a value of their own.
+    #[qjs(set, rename = "endpoints")]
+    pub fn set_endpoints(&self, this: This<Object<'js>>, value: Value<'js>) -> Result<()> {
+        let own = Property::from(value).writable().enumerable().configurable();
+        this.0.prop("endpoints", own)
     }
 
     /// `attempt`
     #[qjs(get, rename = "attempt", enumerable)]
     pub fn attempt(&self) -> u32 {
         self.call().exchange().attempt()
-    }
-
-    /// `state`
-    #[qjs(get, rename = "state", enumerable)]
-    pub fn state(&mut self, ctx: Ctx<'js>) -> Result<Object<'js>> {
-        let vm = vm(&ctx)?;
-        let state = match self.accessed().state.clone() {
-            Some(state) => state,
-            None => {
-                let opened = HookState::open(&ctx, &vm, self.call())?;
-                self.accessed().state.insert(opened).clone()
-            }
-        };
-        if self.has_ended {
-            if let Some(reader) = &*vm.current.borrow()
-                && reader.id != self.call().id
-            {
-                // It may be a later request handler, and the state may have the user of a login.
-                reader.set_depends_on_client();
-            }
-            state.resume(&ctx, &vm, self.call())?;
-        }
-        Ok(state.object)
     }
 
     /// `log`: not enumerable, so that a copy of `ctx` does not create it.
@@ -560,6 +490,9 @@ impl<'js> Context<'js> {
         let this = running.map_or(this, This);
         let begin = || {
             let call = this.0.try_borrow()?.call().clone();
+            if let Some(services) = &call.module.links.job_services {
+                return super::job_call::begin(&ctx, &vm, services, input.0, init.0);
+            }
             let service = next::chosen_service(&ctx, &call, init.0.as_ref())?;
             let input = match input.0.filter(|input| !input.is_undefined()) {
                 Some(input) => input,
@@ -608,24 +541,4 @@ impl<'js> Context<'js> {
         vm.background_begins(call);
         glue.until.call((work, call.id as f64))
     }
-}
-
-/// `client.tls`, for requests over TLS.
-fn tls<'js>(ctx: &Ctx<'js>, client: &Object<'js>, call: &Call) -> Result<()> {
-    let exchange = call.exchange();
-    let Some(tls) = &exchange.client().tls else {
-        return Ok(());
-    };
-    let object = Object::new(ctx.clone())?;
-    object.set("version", tls.version)?;
-    if let Some(sni) = &tls.sni {
-        object.set("sni", sni.as_ref() as &str)?;
-    }
-    if let Some(cert) = &tls.cert {
-        let shown = Object::new(ctx.clone())?;
-        shown.set("subject", cert.subject.as_ref() as &str)?;
-        shown.set("sha256", cert.sha256.as_ref() as &str)?;
-        object.set("cert", shown)?;
-    }
-    client.set("tls", object)
 }

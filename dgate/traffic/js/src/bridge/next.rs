@@ -106,12 +106,35 @@ fn pass_on<'a>(ctx: &Ctx<'_>, call: &'a Call, what: &str) -> Result<MappedMutexG
     })
 }
 
-/// Checks the options of `ctx.next`, and finds the service that they name.
+/// Finds the service that the options of `ctx.next` name.
 pub(super) fn chosen_service<'js>(
     ctx: &Ctx<'js>,
     call: &Call,
     options: Option<&Value<'js>>,
 ) -> Result<Option<FoundService>> {
+    let Some(name) = service_name(ctx, call, options)? else {
+        return Ok(None);
+    };
+    let next = pass_on(ctx, call, "ctx.next")?.next.clone();
+    let reason = match next.find_service(&name) {
+        Ok(service) => return Ok(Some(service)),
+        Err(ChoiceError::Unknown) => {
+            format!("it does not exist in namespace `{}`", call.module.namespace)
+        }
+        Err(ChoiceError::NotOffered) => {
+            "only a module on a route can choose one, and not through a computed property name: write `ctx.next(request, { service })`".to_owned()
+        }
+    };
+    let message = format!("ctx.next: cannot use service `{name}`: {reason}");
+    Err(Exception::throw_type(ctx, &message))
+}
+
+/// Checks the options of `ctx.next`, and returns their `service`.
+pub(super) fn service_name<'js>(
+    ctx: &Ctx<'js>,
+    call: &Call,
+    options: Option<&Value<'js>>,
+) -> Result<Option<String>> {
     let Some(options) = options.and_then(Value::as_object) else {
         return Ok(None);
     };
@@ -129,18 +152,7 @@ pub(super) fn chosen_service<'js>(
         return Err(Exception::throw_type(ctx, message));
     }
     let Text(name) = Text::from_js(ctx, name)?;
-    let next = pass_on(ctx, call, "ctx.next")?.next.clone();
-    let reason = match next.find_service(&name) {
-        Ok(service) => return Ok(Some(service)),
-        Err(ChoiceError::Unknown) => {
-            format!("it does not exist in namespace `{}`", call.module.namespace)
-        }
-        Err(ChoiceError::NotOffered) => {
-            "only a module on a route can choose one, and not through a computed property name: write `ctx.next(request, { service })`".to_owned()
-        }
-    };
-    let message = format!("ctx.next: cannot use service `{name}`: {reason}");
-    Err(Exception::throw_type(ctx, &message))
+    Ok(Some(name))
 }
 
 /// An unknown option is not an error, because modules for 3.0.0 may pass some.
@@ -199,7 +211,7 @@ pub(super) fn begin<'js>(
     request: Request<'js>,
     service: Option<FoundService>,
 ) -> Result<Promise<'js>> {
-    operation::begin(ctx, vm, request.signal_if_any(), || {
+    operation::begin_infallible(ctx, vm, request.signal_if_any(), || {
         let current = vm.call(ctx, "ctx.next")?;
         let (mut next, number) = count_call(ctx, &call)?;
         let url = request.href();
@@ -320,14 +332,18 @@ async fn run(
         }
     };
     Received::passed_on(&call, accept_encoding, &response);
+    let result = CallResult {
+        number,
+        status: response.status(),
+        has_body: !response.body().is_end_stream(),
+        marks,
+    };
     if let Some(pass_on) = &mut *call.pass_on.lock() {
         let progress = pass_on.progress.get_or_insert_default();
-        progress.results.push(CallResult {
-            number,
-            status: response.status(),
-            has_body: !response.body().is_end_stream(),
-            marks,
-        });
+        if progress.has_responded || call.exchange().has_ended() {
+            warn_if_failed(&call, &result);
+        }
+        progress.results.push(result);
     }
     let answer = Answer {
         response,
@@ -338,6 +354,17 @@ async fn run(
         answer,
         call_number: number,
     }))
+}
+
+/// Logs a failed background call, which neither the client nor the access log sees.
+fn warn_if_failed(call: &Call, result: &CallResult) {
+    let reason = match &result.marks {
+        Err(error) => format!("{}: {error}", error.code()),
+        Ok(_) if result.status.is_server_error() => format!("status {}", result.status),
+        Ok(_) => return,
+    };
+    let message = format!("ctx.next failed in the background: {reason}");
+    call.module.log(&call.exchange(), "warn", &message);
 }
 
 /// Gives a handler's response the marks of the call that it comes from. An error is then logged and
@@ -370,6 +397,13 @@ fn take_source_of(call: &Call, response: &Response) -> Option<(CallResult, bool)
     let mut pass_on = call.pass_on.lock();
     let progress = pass_on.as_mut()?.progress.as_mut()?;
     let mut results = std::mem::take(&mut progress.results);
+    progress.has_responded = true;
+    // A call that was passed to `waitUntil` may fail before the handler acknowledges the request.
+    if response.status() == http::StatusCode::ACCEPTED
+        && let Some(last) = results.last()
+    {
+        warn_if_failed(call, last);
+    }
     let is_problem = response
         .headers()
         .get(CONTENT_TYPE)

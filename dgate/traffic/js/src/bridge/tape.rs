@@ -314,7 +314,7 @@ impl Cursor {
         self.tape.lock().share.as_ref().map_or(0, BudgetShare::size)
     }
 
-    pub(super) fn origin(&self) -> BodyStart {
+    pub(crate) fn origin(&self) -> BodyStart {
         BodyStart(Arc::downgrade(&self.tape))
     }
 
@@ -368,7 +368,10 @@ impl Cursor {
     /// The body as it arrived, for a receiver outside the engine.
     pub(super) fn into_body(mut self) -> Body {
         let mut tape = self.tape.lock();
-        if tape.share.is_none()
+        if self.side == BodySource::Handled && tape.share.is_none() && tape.at_end == 1 {
+            // The tape stores nothing for a single reader, but `upload` may need it later.
+            tape.keep = false;
+        } else if tape.share.is_none()
             && let Input::Open(body) = &mut tape.source
         {
             let body = std::mem::take(body);
@@ -453,9 +456,46 @@ impl http_body::Body for Cursor {
 
 /// The start of a body. It holds no data, so that a request in a global does not hold its body after the hook.
 #[derive(Clone, Default)]
-pub(super) struct BodyStart(Weak<Mutex<Tape>>);
+pub(crate) struct BodyStart(Weak<Mutex<Tape>>);
 
 impl BodyStart {
+    /// Whether a part of the body has yet to arrive.
+    pub(super) fn is_arriving(&self) -> bool {
+        let tape = self.0.upgrade();
+        tape.is_some_and(|tape| matches!(tape.lock().source, Input::Open(_)))
+    }
+
+    /// Receives the rest of the body for its readers, if any remain. While `limit` bytes are
+    /// stored or the budget is tight, this returns `Pending` without arranging a wakeup.
+    pub(super) fn poll_receive(
+        &self,
+        cx: &mut Context<'_>,
+        budget: &Budget,
+        limit: u64,
+    ) -> Poll<Result<(), BoxError>> {
+        let Some(shared) = self.0.upgrade() else {
+            return Poll::Ready(Ok(()));
+        };
+        let mut tape = shared.lock();
+        // `Cursor::into_body` leaves this error when it takes the body from the tape.
+        while !matches!(tape.source, Input::Ended | Input::Failed(ErrorKind::Module)) {
+            let share = tape.share.get_or_insert_with(|| budget.share());
+            if share.size() as u64 > limit || share.is_tight() {
+                tape.wake();
+                return Poll::Pending;
+            }
+            std::task::ready!(tape.poll_source(cx, true))?;
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Lets the readers register with the source again, after [`Self::poll_receive`].
+    pub(super) fn wake_readers(&self) {
+        if let Some(tape) = self.0.upgrade() {
+            tape.lock().wake();
+        }
+    }
+
     /// A new reader of the whole body, while a [`BodyBackup`] keeps it.
     pub(super) fn rewind(&self) -> Option<Cursor> {
         let shared = self.0.upgrade()?;

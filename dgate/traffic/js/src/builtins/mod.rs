@@ -23,6 +23,7 @@ mod service_binding;
 pub(super) mod socket;
 mod stack;
 mod state;
+pub(super) mod state_request;
 mod table;
 mod tcp;
 pub(super) mod v1;

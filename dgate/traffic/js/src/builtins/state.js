@@ -1,7 +1,11 @@
 import { tag } from "dgate:idl";
 import native from "dgate:native";
 
-const shown = ({ id, data, version }) => ({ id, data: JSON.parse(data), version });
+function parseDocument({ id, data, version, revision }) {
+  const document = { id, data: JSON.parse(data), version };
+  if (revision !== undefined) document.revision = revision;
+  return document;
+}
 
 class Collection {
   #name;
@@ -9,29 +13,33 @@ class Collection {
 
   get name() { return this.#name; }
 
-  async get(id, { consistent } = {}) {
-    const found = await native.stateGet(this.#name, String(id), consistent === true);
-    return found && shown(found);
+  async get(id, options) {
+    const found = await native.stateRequest(this.#name, { method: "get", id: String(id), options });
+    return found && parseDocument(found);
   }
 
-  async put(id, data, { if_version, ttl } = {}) {
+  async put(id, data, options) {
     const json = JSON.stringify(data);
     if (json === undefined) throw new TypeError("a value without a JSON form cannot be stored");
-    return shown(await native.statePut(this.#name, String(id), json, if_version, ttl));
+    return parseDocument(await native.stateRequest(this.#name, { method: "put", id: String(id), json, options }));
   }
 
   async increment(id, options = {}) {
-    return await native.stateIncrement(this.#name, String(id), JSON.stringify(options));
+    return await native.stateRequest(this.#name, { method: "increment", id: String(id), json: JSON.stringify(options) });
   }
 
-  async delete(id) { await native.stateDelete(this.#name, String(id)); }
+  async delete(id, options) {
+    await native.stateRequest(this.#name, { method: "delete", id: String(id), options });
+  }
 
-  async list({ prefix, limit, cursor } = {}) {
-    const { items, next } = await native.stateList(this.#name, prefix ?? "", limit, cursor);
-    return { items: items.map(shown), next: next ?? null };
+  async list(options) {
+    const { items, next } = await native.stateRequest(this.#name, { method: "list", options });
+    return { items: items.map(parseDocument), next };
   }
 }
 
 tag(Collection);
 
 export const collection = (name) => new Collection(String(name));
+
+export const isPersistent = () => native.stateIsPersistent();

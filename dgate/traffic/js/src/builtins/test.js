@@ -137,26 +137,40 @@ async function run(at) {
 
 // ---- a gateway ----
 
+function parseDocument({ id, data, version, revision }) {
+  const document = { id, data: JSON.parse(data), version };
+  if (revision !== undefined) document.revision = revision;
+  return document;
+}
+
 class Documents {
-  #ask;
-  constructor(ask) {
-    this.#ask = ask;
+  #request;
+  constructor(request) {
+    this.#request = request;
   }
-  async get(id) {
-    return this.#ask("get", { id: String(id) });
+
+  async get(id, options) {
+    const found = await this.#request({ method: "get", id: String(id), options });
+    return found && parseDocument(found);
   }
-  async put(id, data, { if_version, ttl } = {}) {
-    if (JSON.stringify(data) === undefined) throw new TypeError("a value without a JSON form cannot be stored");
-    return this.#ask("put", { id: String(id), data, if_version, ttl });
+
+  async put(id, data, options) {
+    const json = JSON.stringify(data);
+    if (json === undefined) throw new TypeError("a value without a JSON form cannot be stored");
+    return parseDocument(await this.#request({ method: "put", id: String(id), json, options }));
   }
+
   async increment(id, options = {}) {
-    return this.#ask("increment", { id: String(id), options });
+    return await this.#request({ method: "increment", id: String(id), json: JSON.stringify(options) });
   }
-  async delete(id) {
-    await this.#ask("delete", { id: String(id) });
+
+  async delete(id, options) {
+    await this.#request({ method: "delete", id: String(id), options });
   }
-  async list({ prefix, limit, cursor } = {}) {
-    return this.#ask("list", { prefix, limit, cursor });
+
+  async list(options) {
+    const { items, next } = await this.#request({ method: "list", options });
+    return { items: items.map(parseDocument), next };
   }
 }
 
@@ -183,7 +197,7 @@ class Gateway {
   }
   collection(name) {
     const collection = String(name);
-    return new Documents((call, args) => native.testState(this.#id, JSON.stringify({ call, collection, ...args })));
+    return new Documents((request) => native.testState(this.#id, collection, request));
   }
   settled() {
     return native.testSettled(this.#id);

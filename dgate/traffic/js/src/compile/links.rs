@@ -38,6 +38,7 @@ pub(super) fn link(
         let links = Links {
             callees: Some(reachable.clone()),
             caller: None,
+            job_services: None,
         };
         let module = Arc::new(module.with_links(links));
         linked.insert(name.clone(), Linked { module, reachable });

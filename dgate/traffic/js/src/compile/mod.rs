@@ -22,6 +22,7 @@ mod sent_request;
 mod top_level;
 mod usage;
 
+use crate::engine::application_store;
 use crate::engine::cache::CacheOwner;
 use crate::engine::code::{Code, HOOKS, Hook, sibling};
 use crate::engine::env::{Env, Secrets};
@@ -31,7 +32,7 @@ use crate::engine::meta::{Limits, ModuleInfo, Permissions};
 use crate::engine::metrics::ModuleMetrics;
 use crate::engine::services::Services;
 use crate::engine::sockets::{Lease, Sockets};
-use crate::engine::store::{SecretStore, StateStore};
+use crate::engine::store::{DocumentStore, SecretStore, StateStore};
 use crate::engine::trace::{SourceFile, SourceMaps};
 use crate::hooks::{Inner, JsModule};
 use crate::invocation::group::Group;
@@ -161,6 +162,15 @@ impl Engine {
     /// Creates an engine with these stores for `dgate/state` and `dgate/secrets`.
     pub fn with_stores(
         state: Option<Arc<dyn StateStore>>,
+        secrets: Option<Arc<dyn SecretStore>>,
+    ) -> Self {
+        Self::with_document_store(state.map(application_store::adapt), secrets)
+    }
+
+    /// Like [`Self::with_stores`], for the gateway's own store.
+    #[doc(hidden)]
+    pub fn with_document_store(
+        state: Option<Arc<dyn DocumentStore>>,
         secrets: Option<Arc<dyn SecretStore>>,
     ) -> Self {
         Self::from_services(Services::new(state, secrets, None))
@@ -377,7 +387,7 @@ impl Engine {
     /// Creates an engine whose network and time are simulated.
     pub fn with_host_environment(
         host_environment: Arc<dyn crate::engine::host_environment::HostEnvironment>,
-        state: Option<Arc<dyn StateStore>>,
+        state: Option<Arc<dyn DocumentStore>>,
         secrets: Option<Arc<dyn SecretStore>>,
     ) -> Self {
         Self::from_services(Services::new(state, secrets, Some(host_environment)))

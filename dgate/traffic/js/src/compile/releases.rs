@@ -66,7 +66,10 @@ pub fn newest_feature(module: &Module) -> Option<Feature> {
     let newest = new_imports(&transpiled)
         .into_iter()
         .chain(new_hook(&transpiled))
+        .chain(revision_condition(&transpiled))
+        .chain(service_call_in_job(module, &transpiled))
         .chain(declared_credentials(&transpiled))
+        .chain(endpoint_list(&transpiled.usage))
         .max_by_key(|feature| feature.release);
     newest.or_else(|| {
         Some(Feature {
@@ -108,6 +111,58 @@ fn declared_credentials(transpiled: &Transpiled) -> Option<Feature> {
     (exports("credentials") && exports(Hook::Authenticate.name())).then(|| Feature {
         release: Release::V3_4,
         description: "the `credentials` export".to_owned(),
+    })
+}
+
+/// An earlier release would ignore the condition and write anyway.
+fn revision_condition(transpiled: &Transpiled) -> Option<Feature> {
+    let mut uses = transpiled.usage.uses.iter();
+    let found = uses.find(|found| matches!(found.name, "if_revision" | "ifRevision"))?;
+    Some(Feature {
+        release: Release::V3_4,
+        description: format!("the `{}` option", found.name),
+    })
+}
+
+/// Earlier releases let only request handlers call a service, so a module that may have one passes.
+fn service_call_in_job(module: &Module, transpiled: &Transpiled) -> Option<Feature> {
+    let may_export = |hook: Hook| {
+        let is_property = match &transpiled.default_export {
+            None => false,
+            Some(DefaultExport::Object { properties, .. }) => properties
+                .iter()
+                .any(|property| property.name == hook.name()),
+            Some(_) => true,
+        };
+        is_property || transpiled.export(hook.name()).is_some()
+    };
+    if module.schedule.is_empty() || may_export(Hook::RequestHandler) || may_export(Hook::Fetch) {
+        return None;
+    }
+    chooses_service(&transpiled.usage).then(|| Feature {
+        release: Release::V3_4,
+        description: "`ctx.next` in a scheduled job".to_owned(),
+    })
+}
+
+fn chooses_service(usage: &Usage) -> bool {
+    let uses = |name: &'static str| usage.uses.iter().filter(move |found| found.name == name);
+    uses("next").any(|found| is_access(found) && matches!(found.action, Action::Call(2..)))
+        && uses("service").any(|found| found.action == Action::Define)
+}
+
+/// On an earlier release, `ctx.endpoints` is undefined unless the module assigns it.
+fn endpoint_list(usage: &Usage) -> Option<Feature> {
+    let uses = || {
+        usage
+            .uses
+            .iter()
+            .filter(|found| found.name == "endpoints" && matches!(found.owner, Owner::Context))
+    };
+    let is_built_in = uses().any(is_access) && uses().all(|found| found.action != Action::Assign);
+    is_built_in.then(|| Feature {
+        release: Release::V3_4,
+        description: "`ctx.endpoints`".to_owned(),
     })
 }
 
@@ -153,9 +208,9 @@ fn new_export(module: &str, name: &str) -> Option<Feature> {
             "dns" | "dns/promises",
             "resolve" | "resolve4" | "resolve6" | "resolveSrv" | "resolveTxt",
         ) => Release::V3_3,
-        ("dgate", "HttpError") | ("dgate/metrics", "setGauge" | "adjustGauge" | "observe") => {
-            Release::V3_4
-        }
+        ("dgate", "HttpError")
+        | ("dgate/state", "isPersistent")
+        | ("dgate/metrics", "setGauge" | "adjustGauge" | "observe") => Release::V3_4,
         _ => return None,
     };
     Some(Feature::import(release, &format!("{module}.{name}")))
@@ -164,9 +219,7 @@ fn new_export(module: &str, name: &str) -> Option<Feature> {
 /// A use of `ctx` that an earlier release compiles and then gets wrong, for example by calling the route's own service.
 fn new_use_of_context(usage: &Usage) -> Option<&'static str> {
     let uses = |name: &'static str| usage.uses.iter().filter(move |found| found.name == name);
-    if uses("next").any(|found| is_access(found) && matches!(found.action, Action::Call(2..)))
-        && uses("service").any(|found| found.action == Action::Define)
-    {
+    if chooses_service(usage) {
         return Some("`ctx.next` with `service`");
     }
     let sets_log_field = uses("log").any(|found| {
@@ -209,11 +262,21 @@ mod tests {
                 "export default { authenticate: () => fetch(a, { credentials }) }",
                 None,
             ),
+            ("locks.delete(id, { if_revision })", Some(V3_4)),
+            ("locks.put(id, 1, { if_version })", None),
             ("import { HttpError } from 'dgate'", Some(V3_4)),
             ("import { observe } from 'dgate/metrics'", Some(V3_4)),
             (
                 "import 'net'; export function requestComplete() {}",
                 Some(V3_4),
+            ),
+            (
+                "export function fetchUpstream(ctx) { return ctx.endpoints[0] }",
+                Some(V3_4),
+            ),
+            (
+                "export function fetchUpstream(ctx) { ctx.endpoints = [] }",
+                None,
             ),
             ("export default { requestComplete }", Some(V3_4)),
             ("export default wrap({ requestComplete() {} })", Some(V3_4)),

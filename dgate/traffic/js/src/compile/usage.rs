@@ -16,9 +16,9 @@ pub(super) const QUERY: Query = Query {
         // For this file.
         "addEventListener", "cf", "Promise", "then", "waitUntil", "WebAssembly", "webSocket",
         // For `own_names`.
-        "env", "log", "next", "passThroughOnException", "setPersonal",
+        "endpoints", "env", "log", "next", "passThroughOnException", "setPersonal",
         // For `releases`.
-        "authenticate", "credentials", "requestComplete",
+        "authenticate", "credentials", "if_revision", "ifRevision", "requestComplete",
         // For `plugin_warnings`.
         "append", "consumer", "Request", "set",
         // For `old`.

@@ -1,7 +1,7 @@
 //! What a module needs for its service bindings: the modules that it can call, and the one that has called it.
 //! `compile/links.rs` finds the former, and `hooks/callees.rs` calls them.
 
-use dgate_core::{BoxFuture, Exchange, Request, Response};
+use dgate_core::{BoxFuture, Exchange, Pipeline, Request, Response};
 use http::HeaderName;
 use std::sync::{Arc, Weak};
 
@@ -11,7 +11,12 @@ pub(crate) struct Links {
     pub(crate) callees: Option<Arc<dyn Callees>>,
     /// Set while the module runs for a service binding.
     pub(crate) caller: Option<Arc<Caller>>,
+    /// Set while the module runs as a scheduled job.
+    pub(crate) job_services: Option<JobServices>,
 }
+
+/// Returns a service's stack for a scheduled job, or the reason why the job cannot call it.
+pub type JobServices = Arc<dyn Fn(&str) -> Result<Pipeline, String> + Send + Sync>;
 
 /// The hook that has called a service binding.
 pub(crate) struct Caller {

@@ -10,6 +10,7 @@
 //! - Values: `text`, `header_strings`, and `json` with its `json_reader`, `keys` and `shapes`.
 //! - `regexp` matches the regular expressions that a module uses often.
 
+pub(super) mod application_store;
 pub(super) mod cache;
 pub(super) mod call;
 pub(super) mod call_site;
@@ -36,6 +37,8 @@ pub(super) mod keys;
 pub(super) mod lasting;
 pub(super) mod links;
 pub(super) mod long_calls;
+pub(super) mod memory_state;
+pub(super) mod memory_usage;
 pub(super) mod meta;
 pub(super) mod metrics;
 mod missing_members;

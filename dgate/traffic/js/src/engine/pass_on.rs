@@ -27,6 +27,8 @@ pub(crate) struct PassOnProgress {
     pub(crate) results: SmallVec<[CallResult; 1]>,
     /// The number of the call whose unchanged body the handler returns.
     pub(crate) returned_body: Option<u32>,
+    /// Whether the handler has returned its response.
+    pub(crate) has_responded: bool,
 }
 
 /// What a JavaScript `Response` cannot carry of a call's result.

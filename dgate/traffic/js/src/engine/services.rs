@@ -3,7 +3,8 @@
 
 use super::cache::{Cache, CacheOwner, Values};
 use super::host_environment::HostEnvironment;
-use super::store::{MemorySecrets, MemoryState, SecretStore, StateStore};
+use super::memory_state::MemoryState;
+use super::store::{DocumentStore, MemorySecrets, SecretStore};
 use super::threads::Threads;
 use dgate_core::Upstream;
 use dgate_core::internal::upstream::Dialer;
@@ -20,7 +21,7 @@ pub(crate) struct Services {
     pub(crate) dialer: Dialer,
     /// A cache is dropped with the last module that uses it.
     caches: Mutex<HashMap<CacheOwner, Weak<Values>>>,
-    pub(crate) state: Arc<dyn StateStore>,
+    pub(crate) state: Arc<dyn DocumentStore>,
     pub(crate) secrets: Arc<dyn SecretStore>,
     pub(crate) threads: Threads,
     /// Each task that continues after its hook holds a copy, so that a shutdown can wait for it.
@@ -31,7 +32,7 @@ pub(crate) struct Services {
 
 impl Services {
     pub(crate) fn new(
-        state: Option<Arc<dyn StateStore>>,
+        state: Option<Arc<dyn DocumentStore>>,
         secrets: Option<Arc<dyn SecretStore>>,
         host_environment: Option<Arc<dyn HostEnvironment>>,
     ) -> Arc<Self> {

@@ -1,17 +1,16 @@
-//! The traits of the stores for `dgate/state` and `dgate/secrets`, and their implementations in memory for gateways
-//! without storage.
+//! The stores behind `dgate/state` and `dgate/secrets`.
+//!
+//! The engine uses a [`DocumentStore`]. Applications implement the simpler [`StateStore`], which
+//! `application_store` adapts. `memory_state` keeps documents in memory.
 
 use async_trait::async_trait;
 use dgate_model::config::{Diagnostic, Node};
-use dgate_model::resource::{Increment, id_problem};
+use dgate_model::resource::{Increment, Key, id_problem};
 use parking_lot::RwLock;
 use serde_json::Value as Json;
-use std::collections::{BTreeMap, HashMap};
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::time::{Duration, Instant};
-
-/// Maximum size of all documents in memory, in bytes.
-const CAPACITY: usize = 256 * 1024 * 1024;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
 
 /// A versioned JSON document in a state store.
 #[derive(Clone, Debug, PartialEq)]
@@ -133,6 +132,167 @@ pub trait StateStore: Send + Sync + 'static {
     async fn catch_up(&self) -> Result<(), StoreError> {
         Ok(())
     }
+    /// Returns the full interface of a built-in store.
+    #[doc(hidden)]
+    fn into_document_store(self: Arc<Self>) -> Option<Arc<dyn DocumentStore>> {
+        None
+    }
+}
+
+/// The location of a document.
+#[derive(Clone, Copy)]
+pub struct DocumentPath<'a> {
+    pub namespace: &'a str,
+    pub collection: &'a str,
+    pub id: &'a str,
+}
+
+impl<'a> DocumentPath<'a> {
+    pub fn new(namespace: &'a str, collection: &'a str, id: &'a str) -> Self {
+        Self {
+            namespace,
+            collection,
+            id,
+        }
+    }
+
+    pub fn key(self) -> Key {
+        Key::document(self.namespace, self.collection, self.id)
+    }
+}
+
+/// A [`Document`] with its revision.
+#[derive(Clone)]
+pub struct StateRecord {
+    pub id: String,
+    /// The content as JSON.
+    pub data: String,
+    pub version: u64,
+    /// The number of the last write. Unlike the version, it does not restart when the document is
+    /// recreated. `None` in an application's store.
+    pub revision: Option<u64>,
+}
+
+#[doc(hidden)]
+impl From<Document> for StateRecord {
+    fn from(Document { id, data, version }: Document) -> Self {
+        Self {
+            id,
+            data,
+            version,
+            revision: None,
+        }
+    }
+}
+
+impl StateRecord {
+    pub(crate) fn into_document(self) -> Document {
+        Document {
+            id: self.id,
+            data: self.data,
+            version: self.version,
+        }
+    }
+}
+
+/// A [`Page`] with revisions.
+pub struct RecordPage {
+    pub items: Vec<StateRecord>,
+    pub next: Option<String>,
+}
+
+/// What a write requires of the stored document. A missing document has version and revision 0.
+#[derive(Clone, Copy, Default)]
+pub struct Precondition {
+    pub version: Option<u64>,
+    pub revision: Option<u64>,
+}
+
+impl Precondition {
+    /// Fails with `conflict` unless the stored document matches.
+    pub fn check(
+        self,
+        path: DocumentPath<'_>,
+        stored: Option<&StateRecord>,
+    ) -> Result<(), StoreError> {
+        let version = stored.map_or(0, |stored| stored.version);
+        let revision = stored.and_then(|stored| stored.revision).unwrap_or(0);
+        for (name, expected, found) in [
+            ("version", self.version, version),
+            ("revision", self.revision, revision),
+        ] {
+            if let Some(expected) = expected
+                && expected != found
+            {
+                let DocumentPath { collection, id, .. } = path;
+                let message = format!("{collection}/{id} is at {name} {found}, not {expected}");
+                return Err(StoreError::new("conflict", message));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A failed operation of a [`DocumentStore`].
+pub struct StateFailure {
+    pub error: StoreError,
+    /// Whether the write may have taken effect, or may still do so.
+    pub is_outcome_unknown: bool,
+}
+
+impl From<StoreError> for StateFailure {
+    fn from(error: StoreError) -> Self {
+        Self {
+            error,
+            is_outcome_unknown: false,
+        }
+    }
+}
+
+/// A [`StateStore`] that also supports revisions, conditional deletes and unknown outcomes.
+#[async_trait]
+pub trait DocumentStore: Send + Sync + 'static {
+    async fn read(&self, path: DocumentPath<'_>) -> Result<Option<StateRecord>, StoreError>;
+
+    async fn write(
+        &self,
+        path: DocumentPath<'_>,
+        data: String,
+        condition: Precondition,
+        ttl: Option<Duration>,
+    ) -> Result<StateRecord, StateFailure>;
+
+    /// Adds to a counter and returns its new value.
+    async fn add(&self, path: DocumentPath<'_>, increment: &Increment)
+    -> Result<i64, StateFailure>;
+
+    async fn remove(
+        &self,
+        path: DocumentPath<'_>,
+        condition: Precondition,
+    ) -> Result<(), StateFailure>;
+
+    async fn page(
+        &self,
+        namespace: &str,
+        collection: &str,
+        query: Query,
+    ) -> Result<RecordPage, StoreError>;
+
+    /// See [`StateStore::is_public`].
+    async fn is_public(&self, _namespace: &str, _collection: &str) -> bool {
+        false
+    }
+
+    /// See [`StateStore::catch_up`].
+    async fn catch_up(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    /// Whether documents survive a restart.
+    fn is_persistent(&self) -> bool {
+        false
+    }
 }
 
 /// Provides secrets by namespace and name.
@@ -140,176 +300,6 @@ pub trait StateStore: Send + Sync + 'static {
 pub trait SecretStore: Send + Sync + 'static {
     /// The value of a secret.
     async fn get(&self, namespace: &str, name: &str) -> Result<Option<String>, StoreError>;
-}
-
-type DocumentKey = (String, String, String);
-
-struct Entry {
-    data: String,
-    version: u64,
-    expires: Option<Instant>,
-}
-
-impl Entry {
-    fn document(&self, id: &str) -> Document {
-        Document {
-            id: id.to_owned(),
-            data: self.data.clone(),
-            version: self.version,
-        }
-    }
-
-    fn is_unexpired(&self) -> bool {
-        self.expires.is_none_or(|at| at > Instant::now())
-    }
-}
-
-/// Stores documents in memory. They are lost when the process ends.
-#[derive(Default)]
-pub struct MemoryState {
-    documents: RwLock<BTreeMap<DocumentKey, Entry>>,
-    bytes: AtomicUsize,
-}
-
-fn document_key(namespace: &str, collection: &str, id: &str) -> DocumentKey {
-    (namespace.to_owned(), collection.to_owned(), id.to_owned())
-}
-
-impl MemoryState {
-    /// Counts the bytes of a document that gets new data.
-    fn resize(&self, before: Option<&Entry>, data: &str) -> Result<(), StoreError> {
-        let before = before.map_or(0, |e| e.data.len());
-        let bytes = self.bytes.load(Relaxed) + data.len() - before.min(data.len());
-        if data.len() > before && bytes > CAPACITY {
-            return Err(StoreError::new(
-                "unavailable",
-                "the in-memory store is full",
-            ));
-        }
-        self.bytes.fetch_add(data.len(), Relaxed);
-        self.bytes.fetch_sub(before, Relaxed);
-        Ok(())
-    }
-
-    /// Like [`StateStore::increment`], if `check` accepts the new data.
-    pub(crate) fn increment_if(
-        &self,
-        (namespace, collection, id): (&str, &str, &str),
-        increment: &Increment,
-        check: impl FnOnce(&Json) -> Result<(), StoreError>,
-    ) -> Result<i64, StoreError> {
-        let mut documents = self.documents.write();
-        let key = document_key(namespace, collection, id);
-        let existing = documents.get(&key).filter(|e| e.is_unexpired());
-        let applied = increment.apply(existing.map(|e| &*e.data));
-        let (data, value) = applied.map_err(|error| StoreError::invalid(&[error]))?;
-        check(&data)?;
-        let entry = Entry {
-            data: data.to_string(),
-            version: existing.map_or(0, |e| e.version) + 1,
-            expires: existing.map_or_else(
-                || Instant::now().checked_add(*increment.ttl?),
-                |e| e.expires,
-            ),
-        };
-        self.resize(documents.get(&key), &entry.data)?;
-        documents.insert(key, entry);
-        Ok(value)
-    }
-}
-
-#[async_trait]
-impl StateStore for MemoryState {
-    async fn get(
-        &self,
-        namespace: &str,
-        collection: &str,
-        id: &str,
-    ) -> Result<Option<Document>, StoreError> {
-        let documents = self.documents.read();
-        let found = documents.get(&document_key(namespace, collection, id));
-        Ok(found.filter(|e| e.is_unexpired()).map(|e| e.document(id)))
-    }
-
-    async fn put(
-        &self,
-        namespace: &str,
-        collection: &str,
-        id: &str,
-        data: String,
-        if_version: Option<u64>,
-        ttl: Option<Duration>,
-    ) -> Result<Document, StoreError> {
-        let mut documents = self.documents.write();
-        let key = document_key(namespace, collection, id);
-        let existing = documents.get(&key).filter(|e| e.is_unexpired());
-        let version = existing.map_or(0, |e| e.version);
-        if let Some(expected) = if_version
-            && expected != version
-        {
-            let message = format!("{collection}/{id} is at version {version}, not {expected}");
-            return Err(StoreError::new("conflict", message));
-        }
-        self.resize(documents.get(&key), &data)?;
-        let entry = Entry {
-            data,
-            version: version + 1,
-            expires: ttl.and_then(|ttl| Instant::now().checked_add(ttl)),
-        };
-        let document = entry.document(id);
-        documents.insert(key, entry);
-        Ok(document)
-    }
-
-    async fn increment(
-        &self,
-        namespace: &str,
-        collection: &str,
-        id: &str,
-        increment: &Increment,
-    ) -> Result<i64, StoreError> {
-        self.increment_if((namespace, collection, id), increment, |_| Ok(()))
-    }
-
-    async fn delete(&self, namespace: &str, collection: &str, id: &str) -> Result<(), StoreError> {
-        if let Some(entry) = self
-            .documents
-            .write()
-            .remove(&document_key(namespace, collection, id))
-        {
-            self.bytes.fetch_sub(entry.data.len(), Relaxed);
-        }
-        Ok(())
-    }
-
-    async fn list(
-        &self,
-        namespace: &str,
-        collection: &str,
-        query: Query,
-    ) -> Result<Page, StoreError> {
-        let documents = self.documents.read();
-        let first = query.cursor.as_deref().unwrap_or(&query.prefix);
-        let mut matching = documents
-            .range(document_key(namespace, collection, first)..)
-            .take_while(|((n, c, id), _)| {
-                n == namespace && c == collection && id.starts_with(&query.prefix)
-            })
-            .filter(|(_, entry)| entry.is_unexpired());
-        let items: Vec<Document> = matching
-            .by_ref()
-            .take(query.limit)
-            .map(|((_, _, id), entry)| entry.document(id))
-            .collect();
-        Ok(Page {
-            next: matching.next().map(|((_, _, id), _)| id.clone()),
-            items,
-        })
-    }
-
-    async fn is_public(&self, _: &str, _: &str) -> bool {
-        false
-    }
 }
 
 /// Stores secrets in memory.

@@ -61,6 +61,7 @@ impl Callees for Reachable {
         let callee = callee.with_links(Links {
             callees: Some(self),
             caller: Some(Arc::new(caller)),
+            job_services: None,
         });
         // In a task of its own, so that nested calls need no deeper stack. The set ends it if the caller stops waiting.
         let mut task = JoinSet::new();

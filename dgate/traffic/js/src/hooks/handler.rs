@@ -2,11 +2,12 @@
 
 use super::JsModule;
 use super::arguments::{Arguments, ExtraArgument, https};
-use crate::bridge::cf::CONNECTING_IP;
+use crate::bridge::cf::{CONNECTING_IP, ip_text};
 use crate::bridge::incoming::{Incoming, RequestHead};
 use crate::bridge::message::{Negotiation, NotableHeaders, Received};
 use crate::bridge::next::PassThrough;
-use crate::bridge::tape::{BodyBackup, BodySource};
+use crate::bridge::tape::{BodyBackup, BodySource, Cursor};
+use crate::bridge::upload::PendingUpload;
 use crate::engine::code::Hook;
 use crate::engine::pass_on::{PassOn, PassOnProgress};
 use dgate_core::hook::Flow;
@@ -27,6 +28,7 @@ impl JsModule {
         let (mut parts, body) = req.into_parts();
         // The backup keeps the data that the hook reads, until the hook has ended.
         let (body, backup) = BodyBackup::split(body, BodySource::Handled);
+        let body_start = body.as_ref().map(Cursor::origin);
         let notable = NotableHeaders::from(&parts.headers);
         let negotiation = Negotiation::new(&parts.method, &parts.headers, notable);
         let hook = self.0.handler;
@@ -58,11 +60,23 @@ impl JsModule {
             extra: ExtraArgument::Nothing,
         };
         let answer = self.invoke(ctx, arguments, pass_on, move |finished, value| {
-            finished.handled(hook, value, &negotiation)
+            let upload =
+                PendingUpload::find(finished.ctx, finished.vm, body_start.as_ref(), &value);
+            let mut response = finished.handled(hook, value, &negotiation)?;
+            if let Some(upload) = upload {
+                upload.attach(&mut response);
+            }
+            Ok(response)
         });
         Box::pin(async move {
             match answer.await {
-                Ok(response) => Ok(*response),
+                Ok(mut response) => {
+                    if let Some(upload) = response.extensions_mut().remove::<PendingUpload>() {
+                        drop(backup);
+                        Box::pin(upload.receive()).await?;
+                    }
+                    Ok(*response)
+                }
                 // Boxed, because few requests need it.
                 Err(error) => Box::pin(self.pass_through(ctx, error, backup, fallback)).await,
             }
@@ -100,7 +114,7 @@ impl JsModule {
 fn set_connecting_ip(ctx: &Exchange, headers: &mut HeaderMap) -> Option<Box<PassOnProgress>> {
     let address = ctx
         .client_ip()
-        .and_then(|ip| HeaderValue::try_from(ip.to_string()).ok());
+        .and_then(|ip| HeaderValue::try_from(ip_text(ip)).ok());
     let sent = headers.remove(CONNECTING_IP);
     if let Some(address) = address {
         drop(headers.try_insert(CONNECTING_IP, address));

@@ -17,7 +17,8 @@ use crate::bridge::dropped_headers::watch_request;
 use crate::bridge::headers::replace_map;
 use crate::bridge::message::{Negotiation, NotableHeaders, Received, reframe};
 use crate::bridge::response::as_response;
-use crate::bridge::tape::{BodyBackup, BodySource};
+use crate::bridge::tape::{BodyBackup, BodySource, Cursor};
+use crate::bridge::upload::{PendingUpload, delay_reply};
 use crate::bridge::validators::restore_if_match;
 use crate::engine::code::Hook;
 use crate::engine::env::{Env, Secrets};
@@ -36,7 +37,7 @@ use forwarded::ForwardedHead;
 use futures_util::future::{BoxFuture, Either};
 use http::request::Parts;
 use invoke::then;
-use results::ModifiedResponse;
+use results::{ModifiedRequest, ModifiedResponse};
 use std::future::ready;
 use std::sync::Arc;
 
@@ -141,6 +142,8 @@ impl JsModule {
         let negotiation = Negotiation::new(req.method(), req.headers(), notable);
         let (cursor, backup) =
             BodyBackup::split(std::mem::take(req.body_mut()), BodySource::Request);
+        let body_start = cursor.as_ref().map(Cursor::origin);
+        let has_body = body_start.is_some();
         let headers = std::mem::take(req.headers_mut());
         let arguments = Arguments {
             hook: Hook::RequestModifier,
@@ -148,9 +151,17 @@ impl JsModule {
             extra: ExtraArgument::Nothing,
         };
         let step = self.invoke(ctx, arguments, None, move |finished, value| {
-            finished.request(value, &negotiation)
+            let upload =
+                PendingUpload::find(finished.ctx, finished.vm, body_start.as_ref(), &value);
+            let mut modified = finished.request(value, &negotiation)?;
+            if let Some(upload) = upload
+                && let ModifiedRequest::Reply(response) = &mut modified
+            {
+                upload.attach(response);
+            }
+            Ok(modified)
         });
-        then(step, move |modified| {
+        let modification = then(step, move |modified| {
             match modified {
                 Ok(modified) => modified.apply_to(req)?,
                 Err(error) if is_rejection(&error) => return Err(error.into()),
@@ -167,7 +178,12 @@ impl JsModule {
             }
             self.forward(ctx, req);
             Ok(())
-        })
+        });
+        if has_body {
+            delay_reply(modification)
+        } else {
+            modification
+        }
     }
 }
 

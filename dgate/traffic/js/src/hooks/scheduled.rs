@@ -7,6 +7,7 @@ use crate::bridge::env;
 use crate::engine::call::{Call, ExchangeRef};
 use crate::engine::code::Hook;
 use crate::engine::failure::Failure;
+use crate::engine::links::JobServices;
 use crate::invocation::Invocation;
 use dgate_core::Exchange;
 use dgate_core::exchange::Client;
@@ -32,6 +33,13 @@ impl JsModule {
     /// Whether it has the function `scheduled`.
     pub fn is_scheduled(&self) -> bool {
         self.0.scheduled
+    }
+
+    /// The same module, whose scheduled runs can call these services.
+    pub fn with_job_services(&self, services: JobServices) -> Self {
+        let mut links = self.0.meta.links.clone();
+        links.job_services = Some(services);
+        self.with_links(links)
     }
 
     /// Runs `scheduled` for a cron expression and a time in milliseconds since 1970. It blocks the thread until the run and

@@ -1,14 +1,16 @@
 //! A gateway in a test. It is created at its first request, with in-memory stores for its collections and secrets.
 
 use super::{FileContext, GatewayPlan, KvBinding, Owner, Serve};
+use crate::builtins::state_request::StateRequest;
 use crate::compile::Engine;
 use crate::engine::custom_metrics::{CustomSeries, Measurement};
 use crate::engine::env::{Binding, Env};
 use crate::engine::host_environment::{HostEnvironment, LogRecord, SocketRule};
+use crate::engine::memory_state::MemoryState;
 use crate::engine::meta::{is_allowed, permission_for};
 use crate::engine::store::{
-    Document, MemorySecrets, MemoryState, Page, Query, SecretStore, StateStore, StoreError,
-    read_increment,
+    DocumentPath, DocumentStore, MemorySecrets, Precondition, Query, RecordPage, SecretStore,
+    StateFailure, StateRecord, StoreError,
 };
 use async_trait::async_trait;
 use dgate_core::internal::ExchangeInternals;
@@ -104,58 +106,16 @@ impl Gateway {
         }
     }
 
-    /// Runs an operation of a collection, described as `{call, collection, …}`. Returns JSON.
-    pub(super) async fn document(&self, request: Value) -> Result<Value, StoreError> {
-        let text = |name: &str| request[name].as_str().unwrap_or_default().to_owned();
-        let namespace = &self.namespace;
-        let collection = self.state.name_for(text("collection"));
-        let id = text("id");
-        let document_json = |d: Document| {
-            let data: Value = serde_json::from_str(&d.data).unwrap_or_default();
-            serde_json::json!({"id": d.id, "data": data, "version": d.version})
-        };
-        match &*text("call") {
-            "get" => {
-                let found = self.state.get(namespace, &collection, &id).await?;
-                Ok(found.map_or(Value::Null, document_json))
-            }
-            "put" => {
-                let ttl = match request["ttl"].as_str().map(str::parse::<units::Duration>) {
-                    Some(Err(error)) => {
-                        return Err(StoreError::new("invalid", format!("ttl: {error}")));
-                    }
-                    ttl => ttl.and_then(Result::ok).map(Into::into),
-                };
-                let data = request["data"].to_string();
-                let version = request["if_version"].as_u64();
-                let put = self
-                    .state
-                    .put(namespace, &collection, &id, data, version, ttl);
-                put.await.map(document_json)
-            }
-            "increment" => {
-                let increment = read_increment(&request["options"])?;
-                let value = self
-                    .state
-                    .increment(namespace, &collection, &id, &increment);
-                value.await.map(Value::from)
-            }
-            "delete" => {
-                self.state.delete(namespace, &collection, &id).await?;
-                Ok(Value::Null)
-            }
-            _ => {
-                let limit = request["limit"].as_u64().unwrap_or(100).clamp(1, 1000);
-                let query = Query {
-                    prefix: text("prefix"),
-                    limit: usize::try_from(limit).unwrap_or(100),
-                    cursor: request["cursor"].as_str().map(str::to_owned),
-                };
-                let page = self.state.list(namespace, &collection, query).await?;
-                let items: Vec<_> = page.items.into_iter().map(document_json).collect();
-                Ok(serde_json::json!({"items": items, "next": page.next}))
-            }
-        }
+    /// Calls a method of a collection for the test code.
+    pub(super) async fn document(
+        &self,
+        collection: String,
+        request: StateRequest,
+    ) -> Result<Value, StateFailure> {
+        let collection = self.state.name_for(collection);
+        request
+            .execute(&*self.state, &self.namespace, &collection)
+            .await
     }
 }
 
@@ -350,70 +310,59 @@ impl Collections {
 }
 
 #[async_trait]
-impl StateStore for Collections {
-    async fn get(
-        &self,
-        namespace: &str,
-        collection: &str,
-        id: &str,
-    ) -> Result<Option<Document>, StoreError> {
-        self.find(collection)?;
-        self.documents.get(namespace, collection, id).await
+impl DocumentStore for Collections {
+    async fn read(&self, path: DocumentPath<'_>) -> Result<Option<StateRecord>, StoreError> {
+        self.find(path.collection)?;
+        self.documents.read(path).await
     }
 
-    async fn put(
+    async fn write(
         &self,
-        namespace: &str,
-        collection: &str,
-        id: &str,
+        path: DocumentPath<'_>,
         data: String,
-        if_version: Option<u64>,
+        condition: Precondition,
         ttl: Option<Duration>,
-    ) -> Result<Document, StoreError> {
-        let declared = self.find(collection)?;
+    ) -> Result<StateRecord, StateFailure> {
+        let declared = self.find(path.collection)?;
         if declared.schema.is_some() {
             let value: Value = serde_json::from_str(&data)
                 .map_err(|e| StoreError::new("invalid", e.to_string()))?;
             declared.check(&value)?;
         }
         let ttl = ttl.or(declared.ttl);
-        self.documents
-            .put(namespace, collection, id, data, if_version, ttl)
-            .await
+        self.documents.write(path, data, condition, ttl).await
     }
 
-    async fn increment(
+    async fn add(
         &self,
-        namespace: &str,
-        collection: &str,
-        id: &str,
+        path: DocumentPath<'_>,
         increment: &Increment,
-    ) -> Result<i64, StoreError> {
-        let declared = self.find(collection)?;
+    ) -> Result<i64, StateFailure> {
+        let declared = self.find(path.collection)?;
         let mut increment = increment.clone();
         increment.ttl = increment.ttl.or(declared.ttl.map(Into::into));
-        let key = (namespace, collection, id);
-        self.documents
-            .increment_if(key, &increment, |data| declared.check(data))
+        Ok(self
+            .documents
+            .increment_if(path, &increment, |data| declared.check(data))?)
     }
 
-    async fn delete(&self, namespace: &str, collection: &str, id: &str) -> Result<(), StoreError> {
-        self.find(collection)?;
-        self.documents.delete(namespace, collection, id).await
+    async fn remove(
+        &self,
+        path: DocumentPath<'_>,
+        condition: Precondition,
+    ) -> Result<(), StateFailure> {
+        self.find(path.collection)?;
+        self.documents.remove(path, condition).await
     }
 
-    async fn list(
+    async fn page(
         &self,
         namespace: &str,
         collection: &str,
         query: Query,
-    ) -> Result<Page, StoreError> {
+    ) -> Result<RecordPage, StoreError> {
         self.find(collection)?;
-        self.documents.list(namespace, collection, query).await
-    }
-
-    async fn is_public(&self, _: &str, _: &str) -> bool {
-        false
+        self.documents.page(namespace, collection, query).await
     }
 }
 

@@ -5,6 +5,7 @@ use super::runner::{self, file_context};
 use super::{FileContext, play};
 use crate::bridge::operation::Answer;
 use crate::bridge::request::Request;
+use crate::builtins::state_request::{StateRequest, to_outcome};
 use crate::engine::operation::{OperationError, Outcome};
 use crate::engine::text::{JsonText, Text};
 use crate::engine::vm::vm;
@@ -143,21 +144,22 @@ fn fetch<'js>(
     Ok(List((operation as f64, promise)))
 }
 
-fn state(ctx: Ctx<'_>, id: f64, JsonText(request): JsonText) -> Result<Promise<'_>> {
+fn state<'js>(
+    ctx: Ctx<'js>,
+    id: f64,
+    Text(name): Text,
+    request: Object<'js>,
+) -> Result<Promise<'js>> {
     let vm = vm(&ctx)?;
     let file_context = file_context(&ctx)?;
     let gateway = find_gateway(&ctx, &file_context, id)?;
     let call = vm.call(&ctx, "gateway.collection")?;
-    let request = serde_json::from_str(&request)
-        .map_err(|e| Exception::throw_type(&ctx, &format!("collection: {e}")))?;
+    let request = StateRequest::parse(&call, &request)?;
     let work = async move {
         if let Err(reason) = gateway.serve(&file_context) {
             return Outcome::Fail(OperationError::type_error(format!("gateway: {reason}")));
         }
-        match gateway.document(request).await {
-            Ok(value) => Outcome::Json(value.to_string().into()),
-            Err(error) => error.into(),
-        }
+        to_outcome(gateway.document(name, request).await)
     };
     Ok(vm.start(&ctx, &call, work)?.1)
 }

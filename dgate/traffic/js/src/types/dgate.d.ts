@@ -70,6 +70,12 @@ declare module "dgate" {
     /** The zero-based attempt number, available in `fetchUpstream` and `errorHandler`. */
     readonly attempt: number;
     /**
+     * In `fetchUpstream`, the service's available endpoints; return one to select it. The list omits endpoints that are
+     * unhealthy, paused or have weight 0, so it can be empty. Backups replace the primaries once no untried primary is
+     * available. Empty in other hooks.
+     */
+    readonly endpoints: Endpoint[];
+    /**
      * Values shared with later hooks for this request. This module's hooks can share any value, such as a promise or a
      * `Map`. Other modules and plugins receive the values as JSON, and see your changes when your hook ends.
      */
@@ -102,6 +108,20 @@ declare module "dgate" {
     passThroughOnException(): void;
     /** Unused in DGate. It is declared because frameworks such as Hono expect it in the context type. */
     readonly props: unknown;
+  }
+
+  /** One address of a service. A host name has an endpoint for each of its IP addresses. */
+  export interface Endpoint {
+    /** The unique label in logs and metrics, such as `http://app:8080 (10.0.0.7)`. */
+    readonly id: string;
+    /** The URL, without a trailing slash. */
+    readonly url: string;
+    /** The weight of the URL or the SRV record, at least 1. */
+    readonly weight: number;
+    /** The number of requests that this node has in flight to the endpoint. */
+    readonly inFlight: number;
+    /** Whether an earlier attempt of this request went to the endpoint. */
+    readonly tried: boolean;
   }
 
   export interface Client {
@@ -296,8 +316,11 @@ declare module "dgate" {
    * Selects the upstream before each attempt; `ctx.attempt` counts from 0. Return a base URL, to which the request
    * path is appended, or return nothing to let the next module or the load balancer decide. Private addresses require
    * a `net` permission unless the service lists the URL. Changes to `ctx.request.headers` apply only to this attempt.
+   * For custom load balancing, return an item of `ctx.endpoints`.
    */
-  export type FetchUpstream<Config = any> = (ctx: Context<Config>) => MaybePromise<string | URL | null | void>;
+  export type FetchUpstream<Config = any> = (
+    ctx: Context<Config>,
+  ) => MaybePromise<string | URL | Endpoint | null | void>;
 
   /**
    * Handles the request instead of the upstream, and must return a value. Only the first module with a request handler
@@ -402,16 +425,30 @@ declare module "dgate/state" {
   export interface Document<T> {
     readonly id: string;
     readonly data: T;
-    /** The document's version, which starts at 1 and increases with each write. */
+    /** The document's version, which increases with each write, and restarts at 1 if the document is recreated. */
     readonly version: number;
+    /** Set with `{ revision: true }`. Increases with each write, even after a deletion or expiry. */
+    readonly revision?: number;
   }
 
-  export interface PutOptions {
-    /**
-     * Makes the write fail with "conflict" unless the document has this version. Use 0 to require that it does not
-     * exist.
-     */
+  export interface ReadOptions {
+    /** In a cluster, first waits until this node has applied every previously acknowledged write. */
+    consistent?: boolean;
+    /** Adds `revision` to each returned document. */
+    revision?: boolean;
+  }
+
+  /** A write fails with "conflict" unless these match. Use 0 to require that the document does not exist. */
+  export interface Conditions {
+    /** The version that the document must have. */
     if_version?: number;
+    /** The revision that the document must have. Prefer it if the document can be deleted or can expire. */
+    if_revision?: number;
+  }
+
+  export interface PutOptions extends Conditions {
+    /** Adds `revision` to the returned document. */
+    revision?: boolean;
     /** Time until the document expires. Default: the collection's `ttl`. */
     ttl?: Duration;
   }
@@ -425,7 +462,7 @@ declare module "dgate/state" {
     ttl?: Duration;
   }
 
-  export interface ListOptions {
+  export interface ListOptions extends ReadOptions {
     /** Lists only documents whose ID starts with this prefix. */
     prefix?: string;
     /** Page size. Default 100, at most 1000. */
@@ -447,11 +484,8 @@ declare module "dgate/state" {
    */
   export interface Collection<T = unknown> {
     readonly name: string;
-    /**
-     * Reads a document. In a cluster, `consistent` first waits until this node has applied every previously
-     * acknowledged write.
-     */
-    get(id: string, options?: { consistent?: boolean }): Promise<Document<T> | null>;
+    /** Reads a document. */
+    get(id: string, options?: ReadOptions): Promise<Document<T> | null>;
     /** Creates or replaces a document, and returns it. `data` must match the schema of the collection. */
     put(id: string, data: T, options?: PutOptions): Promise<Document<T>>;
     /**
@@ -460,17 +494,22 @@ declare module "dgate/state" {
      */
     increment(id: string, options?: IncrementOptions): Promise<number>;
     /** Deletes a document, if it exists. */
-    delete(id: string): Promise<void>;
+    delete(id: string, options?: Conditions): Promise<void>;
     list(options?: ListOptions): Promise<Page<T>>;
   }
 
   /** An error from a collection operation. */
   export interface StateError extends Error {
     readonly code: StateErrorCode;
+    /** "unknown" if an "unavailable" write may still take effect, so that repeating it could apply it twice. */
+    readonly outcome: "not_applied" | "unknown";
   }
 
+  /** Whether documents survive a restart, which requires `storage`. Call it in a hook. */
+  export function isPersistent(): boolean;
+
   /**
-   * - "conflict": the document has another version than `if_version`
+   * - "conflict": the document does not match `if_version` or `if_revision`
    * - "invalid": the data does not match the schema, the id or an option is invalid, or a counter is not an integer or
    *   overflows
    * - "not_found": the collection does not exist

@@ -61,10 +61,14 @@ impl ChoosableService {
         }
     }
 
-    fn upstream_for(&self, route: &Route, prefixes: &Arc<[Box<str>]>) -> Pipeline {
-        let mut own = upstream::for_route(&self.upstream, route, prefixes);
+    fn upstream_for(&self, route: Option<&Route>, prefixes: &Arc<[Box<str>]>) -> Pipeline {
+        let with_route_settings = |shared: &Upstream| match route {
+            Some(route) => upstream::for_route(shared, route, prefixes),
+            None => shared.clone(),
+        };
+        let mut own = with_route_settings(&self.upstream);
         if let Some(fallback) = &self.fallback {
-            own = own.with_fallback(upstream::for_route(fallback, route, prefixes));
+            own = own.with_fallback(with_route_settings(fallback));
         }
         own.pipeline()
     }
@@ -80,29 +84,42 @@ pub(crate) fn finder(
         let Spec::Route(route) = &route.spec else {
             return None;
         };
-        let (name, service) = services.get_key_value(name)?;
-        let mut choice = ServiceChoice::new(name.clone(), service.version);
-        choice.idle_timeout = upstream::idle_timeout(route, service.spec());
-        let mut stack = service.upstream_for(route, &prefixes);
-        let own_name = route.service.as_deref();
-        // The plugins of the route's own service have run in front of the modules.
-        if own_name == Some(name) {
-            return Some(FoundService { choice, stack });
-        }
-        choice.awaits_plugins = !service.order.plugins().is_empty();
-        // After the service's plugins, which may need the same credential.
-        stack = on_request(|ctx, req| ctx.remove_credentials_of_other_calls(req.headers_mut()))
-            .layer(stack);
-        stack = service.outer.around(service.order.around_service(stack));
-        let changes_body = |own: &&str| services.get(*own).is_some_and(|own| own.changes_body);
-        let entrance = Entrance {
-            body_changed_by: own_name.filter(changes_body).map(str::to_owned),
-            own_service: own_name.and_then(|own| services.get(own)).cloned(),
-            inner: stack,
-        };
-        let stack = Pipeline::of(entrance);
-        Some(FoundService { choice, stack })
+        find(&services, name, Some(route), &prefixes)
     })
+}
+
+/// Assembles the stack for one call of a service. A scheduled job has no `route`.
+pub(crate) fn find(
+    services: &ChoosableServices,
+    name: &str,
+    route: Option<&Route>,
+    prefixes: &Arc<[Box<str>]>,
+) -> Option<FoundService> {
+    let (name, service) = services.get_key_value(name)?;
+    let mut choice = ServiceChoice::new(name.clone(), service.version);
+    choice.idle_timeout = match route {
+        Some(route) => upstream::idle_timeout(route, service.spec()),
+        None => upstream::service_idle_timeout(service.spec()),
+    };
+    let mut stack = service.upstream_for(route, prefixes);
+    let own_name = route.and_then(|route| route.service.as_deref());
+    // The plugins of the route's own service have run in front of the modules.
+    if own_name == Some(name) {
+        return Some(FoundService { choice, stack });
+    }
+    choice.awaits_plugins = !service.order.plugins().is_empty();
+    // After the service's plugins, which may need the same credential.
+    stack = on_request(|ctx, req| ctx.remove_credentials_of_other_calls(req.headers_mut()))
+        .layer(stack);
+    stack = service.outer.around(service.order.around_service(stack));
+    let changes_body = |own: &&str| services.get(*own).is_some_and(|own| own.changes_body);
+    let entrance = Entrance {
+        body_changed_by: own_name.filter(changes_body).map(str::to_owned),
+        own_service: own_name.and_then(|own| services.get(own)).cloned(),
+        inner: stack,
+    };
+    let stack = Pipeline::of(entrance);
+    Some(FoundService { choice, stack })
 }
 
 /// Removes what is not meant for the chosen service, before its plugins get the request.

@@ -175,12 +175,15 @@ impl Artifacts {
         let mut artifacts = Self {
             tables: self.tables.clone(),
             modules: self.modules.clone(),
+            #[cfg(feature = "js")]
+            job_services: self.job_services.clone(),
             domains: self.domains.clone(),
             streams: self.streams.clone(),
             services: self.services.clone(),
             routes: self.routes.clone(),
             plugins: self.plugins.clone(),
             likely_mistakes: self.likely_mistakes.clone(),
+            consumer_limits: self.consumer_limits.clone(),
             asset_rewrites: self.asset_rewrites.clone(),
             plugin_problems: self.plugin_problems.clone(),
             ordered_by_consumers: self.ordered_by_consumers.clone(),

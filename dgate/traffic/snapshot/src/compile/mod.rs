@@ -2,6 +2,7 @@
 //! previous snapshot are reused, with their connections and the state of their plugins. [`changes`] finds the others.
 
 mod admin_routes;
+mod budgets;
 mod cache_scopes;
 mod certificates;
 mod changes;
@@ -12,6 +13,8 @@ mod domains;
 mod dropped_parameters;
 mod env;
 mod errors;
+#[cfg(feature = "js")]
+mod jobs;
 mod likely_mistakes;
 mod lineage;
 mod matching;
@@ -57,6 +60,8 @@ pub(super) use domains::{Domains, MatchedDomain};
 #[cfg(feature = "js")]
 pub use env::module_hooks;
 use http::Method;
+#[cfg(feature = "js")]
+pub use jobs::Job;
 pub use matching::Matching;
 use modules::ModuleArtifacts;
 pub(super) use modules::ModuleWithoutHooks;
@@ -138,6 +143,9 @@ pub(super) struct Artifacts {
     tables: SharedMap<String, Arc<Table>>,
     services: SharedMap<String, SharedMap<Arc<str>, ServiceArtifact>>,
     modules: SharedMap<String, Arc<ModuleArtifacts>>,
+    /// Only for the namespaces whose scheduled jobs may call a service.
+    #[cfg(feature = "js")]
+    job_services: SharedMap<String, Arc<jobs::CallableServices>>,
     pub(super) modules_without_hooks: Vec<ModuleWithoutHooks>,
     consumers: SharedMap<String, Arc<ConsumerVersion>>,
     /// The compiled domains, or `None` if they need recompiling.
@@ -153,6 +161,7 @@ pub(super) struct Artifacts {
     program: program_routes::ProgramArtifacts,
     /// Only for the resources that have warnings.
     likely_mistakes: SharedMap<Key, Vec<Warning>>,
+    consumer_limits: budgets::ConsumerLimits,
     /// Warnings about asset rules that bypass authentication, by namespace.
     asset_rewrites: SharedMap<String, Vec<Warning>>,
     /// Whether nothing is known to serve the target of `redirect_https`.
@@ -259,6 +268,7 @@ impl Compiler {
     ) -> Result<Snapshot, Vec<Problem>> {
         self.with_compilation(state, old, origin, |mut run| {
             let snapshot = run.snapshot();
+            run.check_consumer_limits();
             run.hide_secrets_in_messages();
             match (snapshot, run.problems) {
                 (Some(snapshot), problems) if problems.is_empty() => Ok(Snapshot {
@@ -301,6 +311,7 @@ impl Compiler {
             },
             problems: Vec::new(),
             failed: HashSet::new(),
+            current_documents: HashSet::new(),
             has_slow_module: false,
         })
     }
@@ -320,6 +331,7 @@ impl Artifacts {
             .chain(self.domains.iter().flat_map(|all| &all.warnings))
             .chain(self.modules_without_hooks.iter().map(|h| &h.warning))
             .chain(self.likely_mistakes.values().flatten())
+            .chain(self.consumer_limits.warnings.values().flatten())
             .chain(self.asset_rewrites.values().flatten())
             .chain(self.notices.iter().map(|(warning, _)| warning))
             .chain(services.flat_map(|s| &s.warnings))
@@ -345,6 +357,9 @@ struct Compilation<'a> {
     problems: Vec<Problem>,
     /// Plugins that cannot be created, by the owner and index of their use.
     failed: HashSet<(Option<Key>, usize)>,
+    /// The plugins with an OpenAPI document that are known to be up to date. A document is too large
+    /// to compare again for each route.
+    current_documents: HashSet<(Option<Key>, usize)>,
     /// Whether a module's top-level code exceeded its CPU limit, after which no more modules are
     /// loaded.
     has_slow_module: bool,
@@ -394,6 +409,8 @@ impl<'a> Compilation<'a> {
             .sort_by(|a, b| a.warning.key.cmp(&b.warning.key));
         self.unused_plugins();
         self.check_references();
+        #[cfg(feature = "js")]
+        self.job_services();
         for namespace in self.changes.namespaces() {
             if self.state.get(&Key::namespace(namespace)).is_some()
                 || self.artifacts.routes.get(namespace).is_some()

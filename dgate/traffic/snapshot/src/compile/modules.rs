@@ -100,7 +100,6 @@ pub struct Trigger {
     pub text: String,
     pub index: usize,
     pub cron: resource::Cron,
-    pub module: Arc<dgate_js::JsModule>,
 }
 
 impl ModuleArtifacts {
@@ -286,7 +285,6 @@ impl Compilation<'_> {
                     text: text.clone(),
                     index,
                     cron: resource::Cron::parse(text).ok()?,
-                    module: compiled.get(&module.name)?,
                 })
             }));
         }

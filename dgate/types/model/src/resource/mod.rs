@@ -58,7 +58,7 @@ pub use increment::Increment;
 pub use missing::MissingResource;
 pub(crate) use module::SourceTooLarge;
 pub use module::{
-    Isolation, Language, MAX_SOURCE, Module, ModuleApi, ModuleLimits, OnError, Permissions,
+    Isolation, Language, MAX_SOURCE, Module, ModuleApi, ModuleLimits, OnError, Overlap, Permissions,
 };
 pub use namespace::Namespace;
 pub use net::{NetPermission, NetPermissionError};

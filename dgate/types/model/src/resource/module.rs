@@ -44,6 +44,10 @@ pub struct Module {
     #[serde(default, skip_serializing_if = "is_default")]
     #[schemars(length(max = 100))]
     pub schedule: Vec<String>,
+    /// What happens when a scheduled run is due while the previous one is still running: `allow` starts it, and `skip`
+    /// omits it. In a cluster, `skip` is best effort. Default `allow`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub overlap: Overlap,
     /// The API that the source uses. `workers` makes `fetch` the request handler even if the module exports hooks. `v1`
     /// runs code written for DGate 1 or 2. Default `auto`.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -185,6 +189,18 @@ pub enum Isolation {
     Thread,
 }
 
+/// Whether the scheduled runs of a module may overlap.
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Overlap {
+    /// A run starts even if an earlier one is still running.
+    #[default]
+    Allow,
+    /// A run is skipped while an earlier one is still running.
+    Skip,
+}
+
 /// What happens when a hook fails.
 #[non_exhaustive]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -213,6 +229,7 @@ impl Module {
             env: BTreeMap::new(),
             assets: None,
             schedule: Vec::new(),
+            overlap: Overlap::default(),
             api: ModuleApi::default(),
             limits: ModuleLimits::default(),
             permissions: Permissions::default(),

@@ -307,10 +307,10 @@ async fn wait_for_completion_hook(gateway: &Gateway, name: &str) {
 
 async fn run_scheduled(gateway: &Gateway, name: &str, cron: String) -> Result<(), String> {
     let key = Key::new(Kind::Module, "default", name);
-    let module = gateway.control().snapshot().load().module(&key);
-    let module = module.ok_or_else(|| format!("module `{name}` does not exist"))?;
+    let job = gateway.control().snapshot().load().job(&key);
+    let job = job.ok_or_else(|| format!("module `{name}` does not exist"))?;
     let now = time::OffsetDateTime::now_utc().unix_timestamp() * 1000;
-    let run = tokio::task::spawn_blocking(move || module.run_scheduled(&cron, now));
+    let run = tokio::task::spawn_blocking(move || job.module.run_scheduled(&cron, now));
     run.await.map_err(|error| error.to_string())?
 }
 

@@ -2,7 +2,7 @@
 //
 // A plain text is stored as a JSON string. A value that is binary, expires or has metadata is stored as
 // `{"$kv": {"expiration", "metadata"}, "text" or "base64"}`. Any other document is read as its JSON text.
-import { bytesOf, natives, tag, usv } from "dgate:idl";
+import { bytesOf, tag, usv } from "dgate:idl";
 import native from "dgate:native";
 import { fromHere } from "dgate:stack";
 
@@ -29,12 +29,8 @@ interface Wrapped {
 }
 interface Keys {
   items: { name: string; about: About | null }[];
-  next?: string;
+  next: string | null;
 }
-
-const { keys } = natives<{ keys(name: string, prefix: string, limit: number, cursor?: string): Promise<Keys> }>(
-  "dgate:workers/kv",
-);
 
 const MAX_PAGE_KEYS = 1000;
 const MAX_GET_KEYS = 100;
@@ -115,7 +111,8 @@ class KVNamespace {
   }
 
   async #read(key: unknown, kind: Kind): Promise<{ value: unknown; metadata: unknown } | null> {
-    const found: { data: string } | null = await native.stateGet(this.#name, idOf(keyOf(key)), false);
+    const id = idOf(keyOf(key));
+    const found: { data: string } | null = await native.stateRequest(this.#name, { method: "get", id });
     if (found === null) return null;
     const { value, about } = unwrap(found.data);
     return { value: convert(value, kind), metadata: about.metadata ?? null };
@@ -151,22 +148,23 @@ class KVNamespace {
     const isPlain = content.text !== undefined && seconds === undefined && metadata === undefined;
     const json = JSON.stringify(isPlain ? content.text : { $kv: { expiration, metadata }, ...content });
     const ttl = seconds && `${Math.ceil(seconds * 1000)}ms`;
-    await native.statePut(this.#name, idOf(name), json, undefined, ttl);
+    await native.stateRequest(this.#name, { method: "put", id: idOf(name), json, options: { ttl } });
   }
 
   async delete(key: unknown): Promise<void> {
-    await native.stateDelete(this.#name, idOf(keyOf(key)));
+    await native.stateRequest(this.#name, { method: "delete", id: idOf(keyOf(key)) });
   }
 
   async list(options?: ListOptions | null) {
     const { prefix, limit, cursor } = options ?? {};
     const count = Number(limit || MAX_PAGE_KEYS);
-    const { items, next } = await keys(this.#name, idOf(usv(prefix ?? "")), count, cursor || undefined);
+    const query = { prefix: idOf(usv(prefix ?? "")), limit: count, cursor: cursor || undefined };
+    const { items, next }: Keys = await native.stateRequest(this.#name, { method: "keys", options: query });
     const page = {
       keys: items.map(({ name, about }) => ({ name: nameOf(name), ...about })),
-      list_complete: next === undefined,
+      list_complete: next === null,
     };
-    return { ...page, ...(next === undefined ? {} : { cursor: next }), cacheStatus: null };
+    return { ...page, ...(next === null ? {} : { cursor: next }), cacheStatus: null };
   }
 }
 tag(KVNamespace);

@@ -2,7 +2,7 @@
 //! object, `process` and `scheduler`.
 
 use super::builtin::Builtin;
-use super::{fetch, state};
+use super::fetch;
 use crate::bridge::env;
 use crate::engine::code::Hook;
 use crate::engine::env::{Binding, Env};
@@ -26,7 +26,7 @@ pub(super) const PARTS: &[Builtin] = &[
     part!("workers/env").natives(&[install]),
     part!("workers/events")
         .globals(&["addEventListener", "removeEventListener", "dispatchEvent", "ErrorEvent", "PromiseRejectionEvent"]),
-    part!("workers/kv").natives(&[state::install_keys]).hints(&["env"]),
+    part!("workers/kv").hints(&["env"]),
     part!("workers/process").globals(&["process"]).node("process"),
 ];
 

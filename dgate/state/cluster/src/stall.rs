@@ -1,0 +1,51 @@
+//! Detects that this node applies no changes while the leader does, whatever the cause. A disk that
+//! hangs, for example, reports no error.
+
+use super::Cluster;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// The number of grace periods without progress after which a node is stalled.
+const GRACE_PERIODS: u32 = 4;
+
+/// The position at which this node has remained while the leader was ahead.
+#[derive(Default)]
+pub(super) struct StallDetector(Mutex<Option<Standstill>>);
+
+#[derive(Clone, Copy)]
+struct Standstill {
+    applied: u64,
+    since: Instant,
+}
+
+impl Cluster {
+    /// Compares this node with the leader, after each round of status requests.
+    pub(super) fn check_progress(&self) {
+        let applied = self.applied_index().unwrap_or(0);
+        let leader_ahead = self
+            .statuses
+            .find(|status| status.leads_majority() && status.applied > applied);
+        let is_behind = leader_ahead.is_some() && self.has_state();
+        // Disks tend to fill up together, and that must not take all their nodes out of service.
+        let lacks_space = self.machine.disk().refusal().is_some()
+            || self.machine.snapshot_space().problem().is_some();
+        // One failed status request must not make a stalled node ready again.
+        let has_quorum = self.quorum_problem().is_none();
+        let mut standstill = self.stall.0.lock();
+        standstill.take_if(|known| known.applied != applied);
+        if lacks_space || !has_quorum {
+            *standstill = None;
+        } else if is_behind && standstill.is_none() {
+            let since = Instant::now();
+            *standstill = Some(Standstill { applied, since });
+        }
+    }
+
+    pub(super) fn is_stalled(&self) -> bool {
+        let Some(standstill) = *self.stall.0.lock() else {
+            return false;
+        };
+        standstill.since.elapsed() > GRACE_PERIODS * self.timeouts.grace_period()
+            && standstill.applied == self.applied_index().unwrap_or(0)
+    }
+}

@@ -1,0 +1,121 @@
+//! Delays a successful response until the request body that background work holds has arrived.
+//!
+//! A client stops sending when it gets the response, so `ctx.waitUntil(ctx.next())` with a 202 would
+//! otherwise acknowledge a request that never arrives. Beyond the buffering limits, the upload
+//! proceeds at its reader's pace. Streamed responses are never delayed, because the client may wait
+//! for them before it sends more.
+
+use super::budget::Budget;
+use super::response::as_response;
+use super::tape::BodyStart;
+use crate::engine::call::Call;
+use crate::engine::vm::Vm;
+use dgate_core::internal::hook::Modification;
+use dgate_core::{Error, ErrorKind, Interrupt, Response};
+use futures_util::future::Either;
+use http_body::Body as _;
+use rquickjs::{Ctx, Value};
+use std::future::{poll_fn, ready};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+/// How often to check whether the background work has ended, or has made room in the buffer.
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// An unfinished upload. It leaves the engine in the extensions of the hook's response.
+#[derive(Clone)]
+pub(crate) struct PendingUpload {
+    body: BodyStart,
+    call: Arc<Call>,
+    budget: Budget,
+}
+
+impl PendingUpload {
+    /// Returns the upload if the hook that returned `value` leaves background work behind.
+    #[inline]
+    pub(crate) fn find<'js>(
+        ctx: &Ctx<'js>,
+        vm: &Vm<'js>,
+        body: Option<&BodyStart>,
+        value: &Value<'js>,
+    ) -> Option<Self> {
+        let body = body?;
+        let call = vm.current.borrow().clone()?;
+        if call.background.load(Relaxed) == 0 || !body.is_arriving() {
+            return None;
+        }
+        if let Some(response) = as_response(value)
+            && !response.try_borrow().ok()?.body.is_complete()
+        {
+            return None;
+        }
+        Some(Self {
+            body: body.clone(),
+            call,
+            budget: Budget::current(ctx, vm),
+        })
+    }
+
+    /// Marks the response if it acknowledges the request. gRPC uses status 200 for errors too.
+    pub(crate) fn attach(self, response: &mut Response) {
+        if response.status().is_success()
+            && response.body().size_hint().exact().is_some()
+            && !dgate_core::grpc::is_grpc(response.headers())
+        {
+            response.extensions_mut().insert(self);
+        }
+    }
+
+    /// Waits until the body has arrived, or until no background work needs it.
+    pub(crate) async fn receive(self) -> Result<(), Error> {
+        let Self { body, call, budget } = &self;
+        let limit = call.exchange().max_buffered_body();
+        while call.background.load(Relaxed) > 0 && !call.closed.load(Relaxed) {
+            let received = poll_fn(|cx| body.poll_receive(cx, budget, limit));
+            if let Ok(result) = tokio::time::timeout(CHECK_INTERVAL, received).await {
+                result.map_err(Error::classify)?;
+                break;
+            }
+        }
+        if let Some(exceeded) = call.exceeded.get() {
+            let detail = call.module.limit_message(*exceeded);
+            return Err(Error::new(ErrorKind::ModuleLimit).with_private_detail(detail));
+        }
+        let mut errors = call.errors.lock();
+        match errors
+            .iter()
+            .position(|error| error.kind() == ErrorKind::BodyTooLarge)
+        {
+            Some(position) => Err(errors.swap_remove(position)),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Drop for PendingUpload {
+    fn drop(&mut self) {
+        self.body.wake_readers();
+    }
+}
+
+/// Delays the reply of a request modifier if a [`PendingUpload`] is attached to it.
+pub(crate) fn delay_reply(modification: Modification<'_>) -> Modification<'_> {
+    let modification = match modification {
+        Either::Left(ended) => match ended.into_inner() {
+            Ok(()) => return Either::Left(ready(Ok(()))),
+            interrupted => Either::Left(ready(interrupted)),
+        },
+        waiting => waiting,
+    };
+    Either::Right(Box::pin(async move {
+        let mut flow = modification.await;
+        if let Err(Interrupt::Reply(response)) = &mut flow
+            && let Some(upload) = response.extensions_mut().remove::<PendingUpload>()
+            && let Err(error) = upload.receive().await
+        {
+            return Err(error.into());
+        }
+        flow
+    }))
+}

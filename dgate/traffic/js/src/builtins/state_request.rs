@@ -1,0 +1,288 @@
+//! Parses and executes the methods of a collection. `dgate/state`, KV bindings and `dgate/test`
+//! share this code, so an option means the same in all of them.
+
+use crate::engine::call::Call;
+use crate::engine::operation::{IntoObject, OperationError, Outcome};
+use crate::engine::store::{
+    DocumentPath, DocumentStore, Precondition, Query, StateFailure, StateRecord, StoreError,
+    check_id, read_increment,
+};
+use crate::engine::text::{JsonText, Text};
+use dgate_model::resource::Increment;
+use rquickjs::{Coerced, Ctx, Exception, FromJs, Object, Result, Value};
+use serde_json::{Value as Json, json};
+use std::time::Duration;
+
+const DEFAULT_PAGE_SIZE: usize = 100;
+const MAX_PAGE_SIZE: usize = 1000;
+const MAX_DOCUMENT_BYTES: usize = 1024 * 1024;
+const MAX_SAFE_INTEGER: f64 = 9_007_199_254_740_991.0;
+
+/// One call of a collection's method.
+pub(crate) struct StateRequest {
+    action: Action,
+    id: String,
+    is_consistent: bool,
+    returns_revision: bool,
+}
+
+enum Action {
+    Get,
+    Put {
+        data: String,
+        condition: Precondition,
+        ttl: Option<Duration>,
+    },
+    Increment(Increment),
+    Delete(Precondition),
+    List(Query),
+    /// A list without the values, which would fill the engine's memory.
+    Keys(Query),
+}
+
+impl StateRequest {
+    /// Reads `{method, id, json, options}`, where `json` is the document or the increment.
+    pub(crate) fn parse(call: &Call, request: &Object<'_>) -> Result<Self> {
+        let ctx = request.ctx();
+        let method: String = request.get("method")?;
+        let mut options = OptionReader {
+            object: request.get::<_, Value>("options")?.into_object(),
+            known: Vec::new(),
+        };
+        let action = match &*method {
+            "get" => Action::Get,
+            "put" => Action::Put {
+                data: request.get::<_, JsonText>("json")?.0,
+                condition: options.precondition()?,
+                ttl: super::cache::duration(ctx, options.get("ttl")?)?,
+            },
+            // The Admin API shares these options, and both reject unknown ones.
+            "increment" => {
+                let JsonText(json) = request.get("json")?;
+                let increment = read_increment(&serde_json::from_str(&json).unwrap_or_default());
+                Action::Increment(increment.map_err(|error| throw(ctx, error.into()))?)
+            }
+            "delete" => Action::Delete(options.precondition()?),
+            "list" => Action::List(options.query()?),
+            "keys" => Action::Keys(options.query()?),
+            _ => return Err(Exception::throw_type(ctx, "unknown collection method")),
+        };
+        let id: Option<Text> = request.get("id")?;
+        let parsed = Self {
+            id: id.map(|id| id.0).unwrap_or_default(),
+            is_consistent: options.flag("consistent")?,
+            returns_revision: !matches!(action, Action::Delete(_)) && options.flag("revision")?,
+            action,
+        };
+        options.warn_of_unknown(call, &method)?;
+        Ok(parsed)
+    }
+
+    pub(crate) fn is_write(&self) -> bool {
+        !matches!(self.action, Action::Get | Action::List(_) | Action::Keys(_))
+    }
+
+    /// Whether the node must catch up first. Writes are always consistent.
+    pub(crate) fn needs_catch_up(&self) -> bool {
+        self.is_consistent && !self.is_write()
+    }
+
+    /// Executes the request. The caller has checked the permissions.
+    pub(crate) async fn execute(
+        self,
+        store: &dyn DocumentStore,
+        namespace: &str,
+        collection: &str,
+    ) -> std::result::Result<Json, StateFailure> {
+        let path = DocumentPath::new(namespace, collection, &self.id);
+        let returns_revision = self.returns_revision;
+        let to_json = |record| document_json(record, returns_revision);
+        Ok(match self.action {
+            Action::Get => store.read(path).await?.map_or(Json::Null, to_json),
+            Action::Put {
+                data,
+                condition,
+                ttl,
+            } => {
+                let size = data.len();
+                if size > MAX_DOCUMENT_BYTES {
+                    let message = format!("data has {size} bytes, more than {MAX_DOCUMENT_BYTES}");
+                    return Err(StoreError::new("too_large", message).into());
+                }
+                check_id(path.id)?;
+                to_json(store.write(path, data, condition, ttl).await?)
+            }
+            Action::Increment(increment) => {
+                check_id(path.id)?;
+                store.add(path, &increment).await?.into()
+            }
+            Action::Delete(condition) => {
+                store.remove(path, condition).await?;
+                Json::Null
+            }
+            Action::List(query) => {
+                let page = store.page(namespace, collection, query).await?;
+                let items: Vec<_> = page.items.into_iter().map(to_json).collect();
+                json!({"items": items, "next": page.next})
+            }
+            Action::Keys(query) => {
+                let page = store.page(namespace, collection, query).await?;
+                let items: Vec<_> = page.items.iter().map(key_json).collect();
+                json!({"items": items, "next": page.next})
+            }
+        })
+    }
+}
+
+fn document_json(record: StateRecord, with_revision: bool) -> Json {
+    let mut json = json!({"id": record.id, "version": record.version});
+    json["data"] = record.data.into();
+    if with_revision && let Some(revision) = record.revision {
+        json["revision"] = revision.into();
+    }
+    json
+}
+
+/// A key with its KV metadata. `workers/kv.ts` describes the format.
+fn key_json(record: &StateRecord) -> Json {
+    #[derive(serde::Deserialize)]
+    struct Wrapped {
+        #[serde(rename = "$kv")]
+        about: serde_json::Map<String, Json>,
+    }
+    let wrapped = if record.data.starts_with('{') {
+        serde_json::from_str::<Wrapped>(&record.data).ok()
+    } else {
+        None
+    };
+    json!({"name": record.id, "about": wrapped.map(|wrapped| wrapped.about)})
+}
+
+/// Reads options and remembers their names, so that no other option is dropped silently.
+struct OptionReader<'js> {
+    object: Option<Object<'js>>,
+    known: Vec<&'static str>,
+}
+
+impl<'js> OptionReader<'js> {
+    fn get<T: FromJs<'js>>(&mut self, name: &'static str) -> Result<Option<T>> {
+        let Some(object) = &self.object else {
+            return Ok(None);
+        };
+        self.known.push(name);
+        object.get(name)
+    }
+
+    fn flag(&mut self, name: &'static str) -> Result<bool> {
+        Ok(self.get::<Coerced<bool>>(name)?.is_some_and(|flag| flag.0))
+    }
+
+    fn query(&mut self) -> Result<Query> {
+        let limit = self.get::<f64>("limit")?;
+        let limit = limit.map_or(DEFAULT_PAGE_SIZE, |limit| limit as usize);
+        let prefix = self.get::<Text>("prefix")?;
+        Ok(Query {
+            prefix: prefix.map(|prefix| prefix.0).unwrap_or_default(),
+            limit: limit.clamp(1, MAX_PAGE_SIZE),
+            cursor: self.get::<Text>("cursor")?.map(|cursor| cursor.0),
+        })
+    }
+
+    fn precondition(&mut self) -> Result<Precondition> {
+        Ok(Precondition {
+            version: self.integer("if_version")?.or(self.integer("ifVersion")?),
+            revision: self
+                .revision("if_revision")?
+                .or(self.revision("ifRevision")?),
+        })
+    }
+
+    /// Rejects `undefined`, which is the revision of a document that was read without one.
+    fn revision(&mut self, name: &'static str) -> Result<Option<u64>> {
+        let revision = self.integer(name)?;
+        if revision.is_none()
+            && let Some(object) = &self.object
+            && object.contains_key(name)?
+        {
+            let message =
+                format!("{name} has no value: read the document with `{{ revision: true }}`");
+            return Err(throw_invalid(object.ctx(), message));
+        }
+        Ok(revision)
+    }
+
+    /// Accepts only integers, because a rounded number could match by accident.
+    fn integer(&mut self, name: &'static str) -> Result<Option<u64>> {
+        let Some(value) = self.get::<Value<'js>>(name)? else {
+            return Ok(None);
+        };
+        let number: f64 = value.get()?;
+        if number.trunc() == number && (0.0..=MAX_SAFE_INTEGER).contains(&number) {
+            return Ok(Some(number as u64));
+        }
+        let message = format!(
+            "{name} is {number}: expected a positive integer, or 0 if the document must not exist"
+        );
+        Err(throw_invalid(value.ctx(), message))
+    }
+
+    /// An unknown option is not an error, because modules for earlier releases may pass some.
+    fn warn_of_unknown(&self, call: &Call, method: &str) -> Result<()> {
+        let Some(object) = &self.object else {
+            return Ok(());
+        };
+        for name in object.keys::<String>() {
+            let name = name?;
+            if !self.known.contains(&name.as_str()) {
+                let expected = self.known.join(", ");
+                let message = format!(
+                    "collection.{method}: the unknown option `{name:.64}` is ignored: expected one of {expected}"
+                );
+                call.module.warn_once(&call.exchange(), &message);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Converts the result of [`StateRequest::execute`].
+pub(crate) fn to_outcome(result: std::result::Result<Json, StateFailure>) -> Outcome {
+    match result {
+        Ok(json) => Outcome::Json(json.to_string().into()),
+        Err(failure) => Outcome::Object(Box::new(failure)),
+    }
+}
+
+impl IntoObject for StateFailure {
+    fn into_object<'js>(self: Box<Self>, ctx: &Ctx<'js>) -> Result<Value<'js>> {
+        Err(throw(ctx, *self))
+    }
+}
+
+fn throw_invalid(ctx: &Ctx<'_>, message: String) -> rquickjs::Error {
+    throw(ctx, StoreError::new("invalid", message).into())
+}
+
+fn throw(ctx: &Ctx<'_>, failure: StateFailure) -> rquickjs::Error {
+    match state_error(ctx, failure) {
+        Ok(error) => ctx.throw(error),
+        Err(error) => error,
+    }
+}
+
+/// Creates the `StateError` of `dgate.d.ts`.
+fn state_error<'js>(ctx: &Ctx<'js>, failure: StateFailure) -> Result<Value<'js>> {
+    let error = OperationError {
+        class: "Error",
+        message: failure.error.message,
+        code: Some(failure.error.code),
+    };
+    let error = Object::from_value(error.value(ctx)?)?;
+    let outcome = if failure.is_outcome_unknown {
+        "unknown"
+    } else {
+        "not_applied"
+    };
+    error.set("outcome", outcome)?;
+    Ok(error.into_value())
+}

@@ -1,0 +1,108 @@
+//! Adapts an application's [`StateStore`]. Conditions that it cannot enforce are rejected.
+
+use super::store::{
+    DocumentPath, DocumentStore, Page, Precondition, Query, RecordPage, StateFailure, StateRecord,
+    StateStore, StoreError,
+};
+use async_trait::async_trait;
+use dgate_model::resource::Increment;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(crate) fn adapt(store: Arc<dyn StateStore>) -> Arc<dyn DocumentStore> {
+    match store.clone().into_document_store() {
+        Some(built_in) => built_in,
+        None => Arc::new(ApplicationStore(store)),
+    }
+}
+
+struct ApplicationStore(Arc<dyn StateStore>);
+
+fn unsupported(feature: &str) -> StateFailure {
+    let message =
+        format!("this application's store does not support {feature}: use `put` with `if_version`");
+    StoreError::new("invalid", message).into()
+}
+
+/// The store may have become unavailable after it applied the write.
+fn write_failure(error: StoreError) -> StateFailure {
+    StateFailure {
+        is_outcome_unknown: error.code == "unavailable",
+        error,
+    }
+}
+
+#[async_trait]
+impl DocumentStore for ApplicationStore {
+    async fn read(&self, path: DocumentPath<'_>) -> Result<Option<StateRecord>, StoreError> {
+        let found = self.0.get(path.namespace, path.collection, path.id).await?;
+        Ok(found.map(StateRecord::from))
+    }
+
+    async fn write(
+        &self,
+        path: DocumentPath<'_>,
+        data: String,
+        condition: Precondition,
+        ttl: Option<Duration>,
+    ) -> Result<StateRecord, StateFailure> {
+        if condition.revision.is_some() {
+            return Err(unsupported("`if_revision`"));
+        }
+        let put = self.0.put(
+            path.namespace,
+            path.collection,
+            path.id,
+            data,
+            condition.version,
+            ttl,
+        );
+        put.await.map(StateRecord::from).map_err(write_failure)
+    }
+
+    async fn add(
+        &self,
+        path: DocumentPath<'_>,
+        increment: &Increment,
+    ) -> Result<i64, StateFailure> {
+        let added = self
+            .0
+            .increment(path.namespace, path.collection, path.id, increment);
+        added.await.map_err(write_failure)
+    }
+
+    async fn remove(
+        &self,
+        path: DocumentPath<'_>,
+        condition: Precondition,
+    ) -> Result<(), StateFailure> {
+        if condition.version.is_some() || condition.revision.is_some() {
+            return Err(unsupported("conditional deletes"));
+        }
+        let deleted = self.0.delete(path.namespace, path.collection, path.id);
+        deleted.await.map_err(write_failure)
+    }
+
+    async fn page(
+        &self,
+        namespace: &str,
+        collection: &str,
+        query: Query,
+    ) -> Result<RecordPage, StoreError> {
+        let Page { items, next } = self.0.list(namespace, collection, query).await?;
+        let items = items.into_iter().map(StateRecord::from).collect();
+        Ok(RecordPage { items, next })
+    }
+
+    async fn is_public(&self, namespace: &str, collection: &str) -> bool {
+        self.0.is_public(namespace, collection).await
+    }
+
+    async fn catch_up(&self) -> Result<(), StoreError> {
+        self.0.catch_up().await
+    }
+
+    fn is_persistent(&self) -> bool {
+        true
+    }
+}

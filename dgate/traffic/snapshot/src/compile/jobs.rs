@@ -1,0 +1,122 @@
+//! Connects scheduled jobs to the services of their namespace. A call passes through the service's
+//! own plugins, as when a request handler chooses the service.
+
+use super::references::NamespaceServices;
+use super::route_info::add_referenced_services;
+use super::{Compilation, Snapshot};
+use crate::choice;
+use crate::on_request::on_request;
+use dgate_core::exchange::RouteInfo;
+use dgate_core::internal::ExchangeInternals;
+use dgate_core::internal::pipeline::{FoundService, ServiceFinder};
+use dgate_core::internal::placeholder::Reads;
+use dgate_core::{Pipeline, Upstream};
+use dgate_js::JsModule;
+use dgate_model::problem::Problem;
+use dgate_model::resource::{Key, Kind, Overlap, Spec};
+use std::sync::Arc;
+use tower_layer::Layer;
+
+/// A module that is prepared for a scheduled run.
+pub struct Job {
+    pub module: JsModule,
+    pub overlap: Overlap,
+}
+
+/// The services that the jobs of a namespace can call.
+#[derive(Default)]
+pub(super) struct CallableServices {
+    services: Arc<NamespaceServices>,
+    /// These fail the call and not the compilation, because no job may ever call that service.
+    problems: Vec<Problem>,
+}
+
+impl Compilation<'_> {
+    /// Compiles the services for jobs in the changed namespaces. Candidates run no jobs.
+    pub(super) fn job_services(&mut self) {
+        if self.live.is_some() || !self.problems.is_empty() {
+            return;
+        }
+        for namespace in self.changes.namespaces() {
+            self.artifacts.job_services.remove(namespace);
+            if self.has_calling_job(namespace) {
+                let services = self.namespace_services(namespace);
+                self.hide_secrets_in_messages();
+                let problems = std::mem::take(&mut self.problems);
+                let callable = Arc::new(CallableServices { services, problems });
+                self.artifacts
+                    .job_services
+                    .insert(namespace.to_owned(), callable);
+            }
+        }
+    }
+
+    fn has_calling_job(&self, namespace: &str) -> bool {
+        let Some(modules) = self.artifacts.modules.get(namespace) else {
+            return false;
+        };
+        let stored = self.state.of_kind_in(Kind::Module, namespace);
+        let mut compiled = stored.filter_map(|(key, _)| modules.compiled.get(&key.name));
+        modules.may_choose_services && compiled.any(|module| module.is_scheduled())
+    }
+}
+
+// For inner crates only.
+#[doc(hidden)]
+impl Snapshot {
+    /// A module of the live version, with access to this snapshot's services.
+    pub fn job(&self, key: &Key) -> Option<Job> {
+        let artifacts = &self.artifacts;
+        let Spec::Module(spec) = &artifacts.state.get(key)?.spec else {
+            return None;
+        };
+        let callable = artifacts
+            .job_services
+            .get(&key.namespace)
+            .cloned()
+            .unwrap_or_default();
+        let consumers = artifacts.consumers.get(&key.namespace);
+        let consumers = consumers.and_then(|version| version.all.clone());
+        let info = Arc::new(callable.route_info(key).with_consumers(consumers));
+        let services = Arc::new(move |name: &str| callable.stack(name, info.clone()));
+        Some(Job {
+            module: self.module(key)?.with_job_services(services),
+            overlap: spec.overlap,
+        })
+    }
+}
+
+impl CallableServices {
+    /// What a service's plugins see in place of a route. No real route can have this name.
+    fn route_info(self: &Arc<Self>, module: &Key) -> RouteInfo {
+        let mut info = RouteInfo::default();
+        info.namespace = module.namespace.as_str().into();
+        info.name = format!("module/{}", module.name).into();
+        info.may_require_auth = true;
+        info.internals.may_hide_client = true;
+        add_referenced_services(&mut info, &self.services.referenced, Upstream::clone);
+        let callable = self.clone();
+        let finder = ServiceFinder::new(move |name| callable.find(name).ok());
+        info.internals.choosable_services = Some(Arc::new(finder));
+        info
+    }
+
+    fn find(&self, name: &str) -> Result<FoundService, String> {
+        if let Some(problem) = self.problems.iter().find(|found| found.key.name == name) {
+            return Err(problem.detail.clone());
+        }
+        choice::find(&self.services.choosable, name, None, &Arc::default())
+            .ok_or_else(|| "it does not exist in the module's namespace".to_owned())
+    }
+
+    fn stack(&self, name: &str, info: Arc<RouteInfo>) -> Result<Pipeline, String> {
+        let FoundService { choice, stack } = self.find(name)?;
+        let enter = on_request(move |ctx, req| {
+            ctx.set_route(info.clone(), Vec::new());
+            ctx.note_service_choice(Some(choice.clone()));
+            req.extensions_mut().insert(choice.clone());
+        });
+        // `require_auth` compares credentials with the headers that the job sent.
+        Ok(enter.layer(Reads::Headers.around(stack)))
+    }
+}

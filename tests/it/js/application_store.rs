@@ -1,0 +1,79 @@
+//! Conditions and outcomes of `dgate/state` with the stores that an application passes to its engine.
+
+use dgate::js::{Document, Engine, MemoryState, Page, Query, Source, StateStore, StoreError};
+use dgate::resource::{Language, Module};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A store whose writes time out.
+struct Unresponsive;
+
+#[async_trait::async_trait]
+impl StateStore for Unresponsive {
+    async fn get(&self, _: &str, _: &str, _: &str) -> Result<Option<Document>, StoreError> {
+        Ok(None)
+    }
+
+    async fn put(
+        &self,
+        _: &str,
+        _: &str,
+        _: &str,
+        _: String,
+        _: Option<u64>,
+        _: Option<Duration>,
+    ) -> Result<Document, StoreError> {
+        Err(StoreError::new("unavailable", "timeout"))
+    }
+
+    async fn delete(&self, _: &str, _: &str, _: &str) -> Result<(), StoreError> {
+        Err(StoreError::new("unavailable", "timeout"))
+    }
+
+    async fn list(&self, _: &str, _: &str, _: Query) -> Result<Page, StoreError> {
+        Ok(Page::default())
+    }
+
+    async fn is_public(&self, _: &str, _: &str) -> bool {
+        false
+    }
+}
+
+async fn results(store: Arc<dyn StateStore>) -> Vec<String> {
+    let source = "import { collection } from 'dgate/state';
+        const result = (call) => call.then(() => 'ok', (error) => error.code + ' ' + error.outcome);
+        export const write = async (name, id) => [
+            await result(collection(name).put(id, 1)),
+            await result(collection(name).put(id, 2, { if_revision: 1 })),
+            await result(collection(name).delete(id, { if_version: 1 })),
+        ];";
+    let module = &Module::new("default", "m", Language::JavaScript, source);
+    let engine = Engine::with_stores(Some(store), None);
+    let modules = engine.compile(
+        "default",
+        &[Source {
+            module,
+            revision: 1,
+        }],
+        None,
+    );
+    let compiled = modules.unwrap().get("m").unwrap();
+    let arguments = ("items".to_owned(), "a".to_owned());
+    compiled.call_json("write", arguments).await.unwrap()
+}
+
+#[tokio::test]
+async fn a_condition_is_enforced_or_rejected() {
+    assert_eq!(
+        results(Arc::new(MemoryState::default())).await,
+        ["ok", "ok", "conflict not_applied"]
+    );
+    assert_eq!(
+        results(Arc::new(Unresponsive)).await,
+        [
+            "unavailable unknown",
+            "invalid not_applied",
+            "invalid not_applied"
+        ]
+    );
+}
