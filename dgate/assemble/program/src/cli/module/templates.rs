@@ -1,11 +1,13 @@
-//! The plugins that `dgate module new --template` writes. The files in the crate's `templates` folder are symbolic links to
-//! `plugins/js`, so that `cargo package` includes them.
+//! The plugins and projects that `dgate module new --template` writes. The files in the crate's
+//! `templates` folder are symbolic links to `plugins/js`, so that `cargo package` includes them.
 
-/// A TypeScript plugin template embedded in the binary.
+/// A TypeScript template embedded in the binary.
 #[derive(Clone, Copy, clap::ValueEnum)]
 pub(super) enum Template {
     /// Allow or deny clients by country
     CountryRestriction,
+    /// Publish an API reference with self-service API keys
+    DeveloperPortal,
     /// Send access records to an HTTP collector
     HttpLog,
     /// Temporarily ban IP addresses after repeated 401 responses
@@ -14,35 +16,59 @@ pub(super) enum Template {
     Oauth2ClientCredentials,
     /// Authenticate opaque OAuth 2.0 tokens
     Oauth2Introspection,
+    /// Store webhooks and deliver them to a service, with retries
+    WebhookRelay,
 }
 
-/// The contents of the files of a new module.
-pub(super) struct NewSources {
-    pub(super) module: String,
-    pub(super) test: String,
+/// A file of a new module.
+pub(super) struct NewFile {
+    /// The path relative to the output folder.
+    pub(super) path: String,
+    pub(super) contents: String,
 }
 
 impl Template {
-    /// The template's files for a module with this name.
-    pub(super) fn sources(self, name: &str) -> NewSources {
-        macro_rules! renamed {
-            ($template:literal) => {
-                NewSources {
-                    module: renamed!($template, ".ts"),
-                    test: renamed!($template, ".test.ts"),
-                }
+    /// The template's files. `name` replaces the template's own name in their paths and contents.
+    pub(super) fn files(self, name: &str) -> Vec<NewFile> {
+        /// The template's module and test, and any further files in its folder.
+        macro_rules! files {
+            ($template:literal $(, $path:literal)* $(,)?) => {
+                vec![
+                    renamed!($template, concat!($template, ".ts")),
+                    renamed!($template, concat!($template, ".test.ts")),
+                    $(renamed!($template, $path),)*
+                ]
             };
-            ($template:literal, $extension:literal) => {
-                include_str!(concat!("../../../templates/", $template, $extension))
-                    .replace($template, name)
+        }
+        macro_rules! renamed {
+            ($template:literal, $path:expr) => {
+                NewFile {
+                    path: $path.replace($template, name),
+                    contents: include_str!(concat!("../../../templates/", $template, "/", $path))
+                        .replace($template, name),
+                }
             };
         }
         match self {
-            Self::CountryRestriction => renamed!("country-restriction"),
-            Self::HttpLog => renamed!("http-log"),
-            Self::IpBan => renamed!("ip-ban"),
-            Self::Oauth2ClientCredentials => renamed!("oauth2-client-credentials"),
-            Self::Oauth2Introspection => renamed!("oauth2-introspection"),
+            Self::CountryRestriction => files!("country-restriction"),
+            Self::DeveloperPortal => files!(
+                "developer-portal",
+                "developer-portal-keys.ts",
+                "developer-portal.yaml",
+                "package.json",
+                "scripts/copy-swagger-ui.js",
+                "public/_headers",
+                "public/developer-portal/index.html",
+                "public/developer-portal/keys.html",
+                "public/developer-portal/keys.js",
+                "public/developer-portal/reference.js",
+                "public/developer-portal/style.css",
+            ),
+            Self::HttpLog => files!("http-log"),
+            Self::IpBan => files!("ip-ban"),
+            Self::Oauth2ClientCredentials => files!("oauth2-client-credentials"),
+            Self::Oauth2Introspection => files!("oauth2-introspection"),
+            Self::WebhookRelay => files!("webhook-relay", "webhook-relay.yaml"),
         }
     }
 }

@@ -1,0 +1,37 @@
+# Deploy with `dgate apply -f webhook-relay.yaml`, on a gateway that has `storage`.
+#
+#   dgate list documents --collection webhook-relay-dead    # list the dead letters
+#   dgate put document webhook-relay-replay/all data=now    # replay them
+
+secrets:
+  - { name: webhook-relay, data: "${WEBHOOK_SECRET:?the signing secret from your webhook provider}" }
+
+services:
+  - { name: webhook-relay, urls: ["${WEBHOOK_TARGET:-http://127.0.0.1:3000}"] }
+
+collections:
+  - name: webhook-relay-queue
+  - name: webhook-relay-dead
+  - name: webhook-relay-replay
+  - name: webhook-relay-state
+
+modules:
+  - name: webhook-relay
+    source_file: webhook-relay.ts
+    schedule: ["*/5 * * * * *"]
+    overlap: skip
+    limits: { cpu: 30s, wall: 1m, fetches: 5000 }
+    permissions:
+      net: []
+      state: [webhook-relay-queue, webhook-relay-dead, webhook-relay-replay, webhook-relay-state]
+    env:
+      PROVIDER: github # or stripe, or standard
+      SECRET: { secret: webhook-relay }
+      SERVICE: webhook-relay
+
+routes:
+  - name: webhook-relay
+    paths: [/webhook-relay]
+    methods: [POST]
+    modules: [webhook-relay]
+    max_body: 700KiB

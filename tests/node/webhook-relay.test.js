@@ -1,0 +1,154 @@
+// The `webhook-relay` template, deployed as its README says, with events signed by the providers' libraries.
+
+import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { test } from "node:test";
+import { promisify } from "node:util";
+import { sign } from "@octokit/webhooks-methods";
+import { Webhook } from "standardwebhooks";
+import Stripe from "stripe";
+import { converge, leaderOf, startCluster, until } from "./cluster.js";
+import { configured } from "./gateway.js";
+import { recordingService } from "./recording-service.js";
+
+const binary = process.env.DGATE_BIN ?? join(import.meta.dirname, "../../target/debug/dgate");
+const SECRET = `whsec_${btoa("a secret of the test sender")}`;
+const OTHER_SECRET = `whsec_${btoa("a secret of somebody else")}`;
+
+/** Returns a function that runs the CLI. */
+async function deploy(t, gateway, target) {
+  const cwd = mkdtempSync(join(tmpdir(), "dgate-"));
+  t.after(() => rmSync(cwd, { recursive: true }));
+  const env = { DGATE_ADMIN_API: gateway.admin, WEBHOOK_SECRET: SECRET, WEBHOOK_TARGET: target };
+  const dgate = async (line) => (await promisify(execFile)(binary, line.split(" "), { cwd, env })).stdout;
+  await dgate("module new hooks --template webhook-relay");
+  await until("the deployment", () => dgate("apply -f hooks.yaml"));
+  return dgate;
+}
+
+/** A single gateway whose job runs only on request. */
+async function relay(t, target, env = {}) {
+  const gateway = await configured({ proxy: { workers: 1 } });
+  t.after(gateway.close);
+  const dgate = await deploy(t, gateway, target);
+  await gateway.api("PATCH", "module/default/hooks", { schedule: null, overlap: null, env });
+  return { gateway, dgate, run: () => gateway.api("POST", "module/default/hooks/run") };
+}
+
+// Parsing and serializing this JSON would change its bytes.
+const payload = (id) => `{ "id": "${id}",\r\n "amount": 1.0, "name": "Zoë \\u00e9 🍵" }`;
+
+const signers = {
+  github: async (id, secret = SECRET) => ({
+    "x-github-delivery": id,
+    "x-github-event": "push",
+    "x-hub-signature-256": await sign(secret, payload(id)),
+  }),
+  async stripe(id, secret = SECRET, date = new Date()) {
+    const timestamp = Math.floor(date.getTime() / 1000);
+    const header = Stripe.webhooks.generateTestHeaderString({ payload: payload(id), secret, timestamp });
+    // During a rotation, there is one signature for each secret.
+    return { "stripe-signature": header.replace(",", `,v1=${"0".repeat(64)},`) };
+  },
+  standard: async (id, secret = SECRET, date = new Date()) => ({
+    "webhook-id": id,
+    "webhook-timestamp": String(Math.floor(date.getTime() / 1000)),
+    "webhook-signature": [OTHER_SECRET, secret].map((key) => new Webhook(key).sign(id, date, payload(id))).join(" "),
+  }),
+};
+
+async function post(gateway, id, headers, body = payload(id)) {
+  headers ??= await signers.github(id);
+  const response = await fetch(`${gateway.proxy}/hooks?shop=1`, { method: "POST", headers, body });
+  await response.text();
+  return response.status;
+}
+
+test("each provider's events are verified, survive a restart, and arrive unchanged", async (t) => {
+  const service = await recordingService(t);
+  const { gateway, run } = await relay(t, service.url);
+  const sent = new Map();
+  for (const [id, signer] of Object.entries(signers)) {
+    await gateway.api("PATCH", "route/default/hooks", { modules: [{ name: "hooks", env: { PROVIDER: id } }] });
+    const headers = await signer(id);
+    assert.equal(await post(gateway, id, {}), 401);
+    assert.equal(await post(gateway, id, await signer(id, OTHER_SECRET)), 401);
+    assert.equal(await post(gateway, id, headers, `${payload(id)} `), 401);
+    for (const offset of id === "github" ? [] : [-600_000, 600_000]) {
+      assert.equal(await post(gateway, id, await signer(id, SECRET, new Date(Date.now() + offset))), 401);
+    }
+    assert.equal(await post(gateway, id, { ...headers, cookie: "a=1" }), 202);
+    assert.equal(await post(gateway, id, await signer(id)), 200);
+    sent.set(id, headers);
+  }
+  await gateway.restart();
+  await Promise.all([run(), run()]);
+  assert.equal(service.requests.length, 3, "overlapping runs deliver each event once");
+  for (const { url, headers, body } of service.requests) {
+    const id = String(headers["x-relay-event-id"]);
+    assert.deepEqual([url, body.toString(), headers.cookie], ["/hooks?shop=1", payload(id), undefined]);
+    assert.deepEqual({ ...headers, ...sent.get(id) }, { ...headers });
+  }
+});
+
+test("an operator lists and replays dead letters", async (t) => {
+  let status = 500;
+  const service = await recordingService(t, () => status);
+  const { gateway, dgate, run } = await relay(t, service.url, { MAX_ATTEMPTS: "1" });
+  for (const id of ["a", "b", "c"]) assert.equal(await post(gateway, id), 202);
+  await run();
+  const dead = async () => (await dgate("list documents --collection hooks-dead")).match(/\d{13}-[\w-]{36}/g) ?? [];
+  status = 200;
+  await dgate(`put document hooks-replay/${(await dead())[0]} data=now`);
+  await run();
+  assert.equal((await dead()).length, 2);
+  await dgate("put document hooks-replay/all data=now");
+  await run();
+  assert.deepEqual([await dead(), service.requests.length], [[], 6]);
+  const metrics = await (await fetch(`${gateway.admin}/metrics`)).text();
+  assert.match(metrics, /^dgate_function_webhook_attempts_total\{.*"dead".*\} 3$/m);
+  assert.match(metrics, /^dgate_function_webhook_attempts_total\{.*"delivered".*\} 3$/m);
+  assert.match(metrics, /^dgate_function_current_webhook_backlog\{.*\} 0$/m);
+});
+
+test("every acknowledged event arrives, through an outage and a killed leader", async (t) => {
+  const nodes = await startCluster(t);
+  const delivered = [];
+  let isDown = true;
+  let killed;
+  const service = await recordingService(t, async ({ headers }) => {
+    if (isDown) return 503;
+    delivered.push(headers["x-relay-event-id"]);
+    // The worst moment: the service has accepted events, but the leader has not recorded that.
+    killed ??= leaderOf(nodes).then((leader) => leader.stop().then(() => leader));
+    await killed;
+    return 200;
+  });
+  await deploy(t, nodes[0], service.url);
+  await converge(nodes);
+
+  const acknowledged = [];
+  let turn = 0;
+  async function send(count) {
+    for (let i = 0; i < count; i++) {
+      const id = `event-${acknowledged.length}`;
+      await until(id, async () => (await post(nodes[turn++ % 3], id)) < 300);
+      acknowledged.push(id);
+    }
+  }
+  await send(40);
+  await until("a failed delivery", () => service.requests.length);
+  isDown = false;
+  const leader = await until("the kill", () => killed);
+  await send(20);
+  await leader.restart();
+  await until("an empty queue", async () => {
+    const queue = await leader.api("GET", "document?namespace=default&collection=hooks-queue&consistent=true");
+    return queue.items.length === 0;
+  });
+  assert.deepEqual(new Set(delivered), new Set(acknowledged));
+  t.diagnostic(`${acknowledged.length} events arrived, with ${delivered.length - acknowledged.length} duplicates`);
+});
