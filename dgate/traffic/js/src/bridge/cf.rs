@@ -5,6 +5,7 @@ use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::placeholder::Locate;
 use http::{HeaderName, Version};
 use rquickjs::{Ctx, Object, Result};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 /// The header in which a `fetch` handler finds the address of the client.
@@ -41,4 +42,19 @@ pub(super) fn object<'js>(ctx: &Ctx<'js>, exchange: &Exchange) -> Result<Object<
         client.tls.as_ref().map_or("", |tls| tls.version),
     )?;
     Ok(object)
+}
+
+/// Like `ip.to_string()`, but several times faster for IPv4.
+pub(crate) fn ip_text(ip: IpAddr) -> String {
+    let IpAddr::V4(ip) = ip else {
+        return ip.to_string();
+    };
+    let mut text = String::with_capacity("255.255.255.255".len());
+    for octet in ip.octets() {
+        if !text.is_empty() {
+            text.push('.');
+        }
+        text.push_str(itoa::Buffer::new().format(octet));
+    }
+    text
 }

@@ -7,17 +7,19 @@ use super::dropped_headers::is_watched;
 use super::framing::is_framing;
 use super::lending::{Framing, LendableMap, LentHeaders};
 use super::prototype::Prototype;
-use crate::engine::raw::native::{NativeCall, Returned};
-use crate::engine::raw::with_bytes;
+use crate::engine::raw::light::{FirstItems, LightValue};
+use crate::engine::raw::native::{self, NativeCall, Returned};
+use crate::engine::raw::{self, with_bytes};
 use crate::engine::text::coerced;
 use crate::engine::vm::vm;
 use http::header::{CONTENT_ENCODING, COOKIE, HeaderMap, HeaderName, HeaderValue, SET_COOKIE};
 use rquickjs::class::Trace;
-use rquickjs::function::{Func, Opt};
+use rquickjs::function::Opt;
 use rquickjs::{
-    Class, Ctx, Exception, Filter, Function, IntoJs, JsLifetime, Object, Result,
-    String as JsString, Value,
+    Class, Ctx, Exception, Filter, Function, JsLifetime, Null, Object, Result, String as JsString,
+    Value,
 };
+use std::borrow::Cow;
 use std::sync::Arc;
 
 /// The global class `Headers`.
@@ -106,8 +108,10 @@ impl Headers {
         let this = call.this::<Self>()?;
         let name = header_name(call.ctx(), &name)?;
         note_read(call.ctx(), &name)?;
-        let values = joined(call.ctx(), &this.try_borrow()?.map, &name)?;
-        Ok(Returned::shared(&values))
+        match joined(&this.try_borrow()?.map, &name) {
+            Some(text) => Returned::new(call.ctx(), &*text),
+            None => Returned::new(call.ctx(), Null),
+        }
     }
 
     /// `has(name)`: whether the name has a value.
@@ -174,37 +178,51 @@ impl Headers {
 }
 
 /// Native functions for the iterators, which are written in JavaScript.
-pub(crate) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
-    native.set("list", Func::from(list))?;
-    native.set("version", Func::from(version))
+pub(crate) fn install<'js>(ctx: &Ctx<'js>, natives: &Object<'js>) -> Result<()> {
+    natives.set("list", native::function(ctx, 1, list)?)?;
+    natives.set("version", native::function(ctx, 1, version)?)
+}
+
+/// The argument of [`version`] and [`list`].
+fn as_headers<'a, 'js>(value: &'a Value<'js>) -> Result<&'a Class<'js, Headers>> {
+    let headers = raw::object(value).and_then(Object::as_class);
+    headers.ok_or_else(|| rquickjs::Error::new_from_js(value.type_name(), "Headers"))
 }
 
 /// A number that changes with the headers.
-fn version<'js>(headers: Class<'js, Headers>) -> Result<u32> {
-    Ok(headers.try_borrow()?.version)
+fn version<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+    let [headers] = call.arguments()?;
+    Returned::new(call.ctx(), as_headers(&headers)?.try_borrow()?.version)
 }
 
 /// `[name, value]` of each header, sorted. Each `Set-Cookie` has its own entry.
-fn list<'js>(ctx: Ctx<'js>, headers: Class<'js, Headers>) -> Result<Vec<Vec<Value<'js>>>> {
-    note_client_read(&ctx)?;
-    let headers = headers.borrow();
+fn list<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+    let ctx = call.ctx();
+    let [headers] = call.arguments()?;
+    let headers = as_headers(&headers)?.try_borrow()?;
+    note_client_read(ctx)?;
     let mut names: Vec<&HeaderName> = headers.map.keys().collect();
     if is_marked(&headers.map) {
         names.retain(|name| **name != CONTENT_ENCODING);
     }
     names.sort_unstable_by_key(|name| name.as_str());
-    let mut pairs = Vec::with_capacity(names.len());
+    let mut entries = FirstItems::with_capacity(names.len());
     for name in names {
-        let pair = |value| name.as_str().into_js(&ctx).map(|name| vec![name, value]);
+        let entry = |value: &str| {
+            let mut pair = FirstItems::new();
+            pair.push(LightValue::string(ctx, name.as_str())?);
+            pair.push(LightValue::string(ctx, value)?);
+            LightValue::array(ctx, pair)
+        };
         if name == SET_COOKIE {
             for value in headers.map.get_all(name) {
-                pairs.push(pair(decode(value).into_js(&ctx)?)?);
+                entries.push(entry(&decode(value))?);
             }
-        } else {
-            pairs.push(pair(joined(&ctx, &headers.map, name)?)?);
+        } else if let Some(value) = joined(&headers.map, name) {
+            entries.push(entry(&value)?);
         }
     }
-    Ok(pairs)
+    Returned::new(ctx, LightValue::array(ctx, entries)?.into_value())
 }
 
 /// The separate values of a header.
@@ -246,16 +264,15 @@ fn note_read(ctx: &Ctx<'_>, name: &HeaderName) -> Result<()> {
     Ok(())
 }
 
-fn joined<'js>(ctx: &Ctx<'js>, map: &HeaderMap, name: &HeaderName) -> Result<Value<'js>> {
+/// All values of a header as one string.
+fn joined<'a>(map: &'a HeaderMap, name: &HeaderName) -> Option<Cow<'a, str>> {
     let mut values = map.get_all(name).iter();
-    let Some(first) = values.next() else {
-        return Ok(Value::new_null(ctx.clone()));
-    };
+    let first = values.next()?;
     let Some(second) = values.next() else {
-        return match first.to_str() {
-            Ok(text) => text.into_js(ctx),
-            Err(_) => decode(first).into_js(ctx),
-        };
+        return Some(match first.to_str() {
+            Ok(text) => Cow::Borrowed(text),
+            Err(_) => Cow::Owned(decode(first)),
+        });
     };
     // A comma would become part of the preceding cookie's value (RFC 6265 §4.2.1).
     let separator = if name == COOKIE { "; " } else { ", " };
@@ -264,7 +281,7 @@ fn joined<'js>(ctx: &Ctx<'js>, map: &HeaderMap, name: &HeaderName) -> Result<Val
         all.push_str(separator);
         all.push_str(&decode(value));
     }
-    all.into_js(ctx)
+    Some(Cow::Owned(all))
 }
 
 /// Converts a header value into a byte string with one character per byte, or into the text of [`utf8_value`].
@@ -369,11 +386,7 @@ pub(super) fn to_header_map<'js>(ctx: &Ctx<'js>, init: &Value<'js>) -> Result<He
         ));
     };
     if let Some(other) = downcast::<Headers>(object) {
-        let other = other.borrow();
-        for (name, value) in other.map.iter() {
-            append(ctx, &mut map, name.clone(), value.clone())?;
-        }
-        return Ok(map);
+        return Ok(HeaderMap::clone(&other.borrow().map));
     }
     let mut add = |name: &Value<'js>, value: &Value<'js>| {
         let name = header_name(ctx, name)?;

@@ -2,9 +2,11 @@
 
 use super::tape::Cursor;
 use dgate_core::Body;
-use http::header::{HOST, HeaderMap};
+use http::header::{HOST, HeaderMap, HeaderName};
 use http::{Method, Uri};
 use std::sync::Arc;
+
+pub(crate) const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 
 /// The head of the request.
 #[derive(Clone)]
@@ -54,7 +56,7 @@ impl Incoming {
 
 /// The URL that the client has used.
 pub(super) fn absolute(https: bool, uri: &Uri, headers: &HeaderMap) -> String {
-    let https = match headers.get("x-forwarded-proto") {
+    let https = match headers.get(X_FORWARDED_PROTO) {
         Some(proto) => {
             let first = proto.to_str().unwrap_or("").split(',').next();
             let is = |secure| first.is_some_and(|first| first.trim().eq_ignore_ascii_case(secure));

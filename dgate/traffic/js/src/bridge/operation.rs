@@ -78,3 +78,19 @@ pub(crate) fn begin<'js, F: Future<Output = Outcome> + Send + 'static>(
         .call::<_, ()>((signal, operation as f64, answer.clone()))?;
     Ok(answer)
 }
+
+/// Like [`begin`], for work that reports its errors as a response. Without a signal, it needs no
+/// stack trace, which is expensive to capture.
+pub(super) fn begin_infallible<'js, F: Future<Output = Outcome> + Send + 'static>(
+    ctx: &Ctx<'js>,
+    vm: &Vm<'js>,
+    signal: Option<Value<'js>>,
+    prepare: impl FnOnce() -> Result<(Arc<Call>, F)>,
+) -> Result<Promise<'js>> {
+    if signal.is_some() {
+        return begin(ctx, vm, signal, prepare);
+    }
+    let (call, work) = prepare()?;
+    let (_, promise) = vm.start(ctx, &call, work)?;
+    Ok(promise)
+}

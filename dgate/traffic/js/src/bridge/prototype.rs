@@ -28,20 +28,40 @@ impl<'js> Prototype<'js> {
 
     /// Adds an enumerable and configurable getter.
     pub(super) fn getter(&self, name: &str, get: Native<'js>) -> Result<()> {
-        let accessor = Accessor {
-            get: native::function(self.0.ctx(), 0, get)?,
-            set: None,
-            flags: qjs::JS_PROP_ENUMERABLE | qjs::JS_PROP_CONFIGURABLE,
-        };
-        self.0.prop(name, accessor)
+        self.define(name, get, None, qjs::JS_PROP_CONFIGURABLE)
     }
 
-    /// Adds an enumerable getter with a setter. Modules cannot redefine them.
+    /// Adds an enumerable and configurable getter with a setter.
     pub(super) fn accessor(&self, name: &str, get: Native<'js>, set: Function<'js>) -> Result<()> {
+        self.define(name, get, Some(set), qjs::JS_PROP_CONFIGURABLE)
+    }
+
+    /// Adds an enumerable getter that modules cannot redefine.
+    pub(super) fn fixed_getter(&self, name: &str, get: Native<'js>) -> Result<()> {
+        self.define(name, get, None, 0)
+    }
+
+    /// Adds an enumerable getter and a setter that modules cannot redefine.
+    pub(super) fn fixed_accessor(
+        &self,
+        name: &str,
+        get: Native<'js>,
+        set: Function<'js>,
+    ) -> Result<()> {
+        self.define(name, get, Some(set), 0)
+    }
+
+    fn define(
+        &self,
+        name: &str,
+        get: Native<'js>,
+        set: Option<Function<'js>>,
+        flags: u32,
+    ) -> Result<()> {
         let accessor = Accessor {
             get: native::function(self.0.ctx(), 0, get)?,
-            set: Some(set),
-            flags: qjs::JS_PROP_ENUMERABLE,
+            set,
+            flags: flags | qjs::JS_PROP_ENUMERABLE,
         };
         self.0.prop(name, accessor)
     }

@@ -157,9 +157,7 @@ impl<'js> Request<'js> {
 
     /// The head of the client's request, with an empty body. `None` for another request.
     pub(super) fn head(&self) -> Option<ReplacementRequest> {
-        let Address::Origin { uri, .. } = &self.url else {
-            return None;
-        };
+        let uri = self.target()?;
         let mut headers = self.header_map();
         super::coding::set_mark(&mut headers, false);
         Some(ReplacementRequest {
@@ -179,19 +177,36 @@ impl<'js> Request<'js> {
     ) -> Result<ReplacementRequest> {
         let leaving = self.leave(ctx)?;
         drop(self);
-        let is_same = leaving.url == original.href();
-        let mut sent = original.replace_with(ctx, vm, leaving, |body| {
+        // Parsing an unchanged URL could change its spelling.
+        let unchanged = original.target().filter(|_| leaving.url == original.href());
+        original.replace_with(ctx, vm, leaving, unchanged, |body| {
             if let OutBody::Native(cursor) = body
                 && http_body::Body::size_hint(cursor).lower() <= MAX_REPLAYED_BODY
             {
                 cursor.count(&Budget::current(ctx, vm));
             }
-        })?;
-        // Parsing the URL may have changed its spelling.
-        if is_same && let Address::Origin { uri, .. } = &original.url {
-            sent.uri = uri.clone();
+        })
+    }
+
+    /// The request target, if this is the client's request.
+    fn target(&self) -> Option<&Uri> {
+        match &self.url {
+            Address::Origin { uri, .. } => Some(uri),
+            _ => None,
         }
-        Ok(sent)
+    }
+
+    /// The query, without the question mark.
+    pub(super) fn query(&self) -> &str {
+        let query = match &self.url {
+            Address::Origin { uri, .. } => uri.query(),
+            Address::Url(url) => url.query(),
+            Address::Text(url) => {
+                let url = url.split_once('#').map_or(url.as_str(), |(url, _)| url);
+                url.split_once('?').map(|(_, query)| query)
+            }
+        };
+        query.unwrap_or("")
     }
 
     /// The client's request for a hook.
@@ -375,7 +390,7 @@ impl<'js> Request<'js> {
     ) -> Result<ReplacementRequest> {
         let leaving = new.try_borrow_mut()?.leave(ctx)?;
         drop(new);
-        self.replace_with(ctx, vm, leaving, |_| {})
+        self.replace_with(ctx, vm, leaving, None, |_| {})
     }
 
     fn leave(&mut self, ctx: &Ctx<'js>) -> Result<LeavingRequest<'js>> {
@@ -388,19 +403,24 @@ impl<'js> Request<'js> {
         })
     }
 
-    /// Like [`Self::replace`]. `inspect` sees the body before it leaves the engine.
+    /// Like [`Self::replace`]. `target` overrides the path and query of the new URL, and `inspect`
+    /// sees the body before it leaves the engine.
     fn replace_with(
         &self,
         ctx: &Ctx<'js>,
         vm: &Vm<'js>,
         new: LeavingRequest<'js>,
+        target: Option<&Uri>,
         inspect: impl FnOnce(&OutBody<'js>),
     ) -> Result<ReplacementRequest> {
-        let url = Url::parse(&new.url).map_err(|e| Exception::throw_type(ctx, &not_absolute(e)))?;
-        let target = &url[url::Position::BeforePath..url::Position::AfterQuery];
-        let uri: Uri = target
-            .parse()
-            .map_err(|_| Exception::throw_type(ctx, "the URL has no valid path"))?;
+        let parse_url =
+            || Url::parse(&new.url).map_err(|e| Exception::throw_type(ctx, &not_absolute(e)));
+        let uri = match target {
+            Some(target) => target.clone(),
+            None => parse_url()?[url::Position::BeforePath..url::Position::AfterQuery]
+                .parse()
+                .map_err(|_| Exception::throw_type(ctx, "the URL has no valid path"))?,
+        };
         let mut headers = Arc::unwrap_or_clone(new.headers);
         self.headers
             .with_original(|original| dropped_headers::check_request(vm, original, &headers));
@@ -408,11 +428,11 @@ impl<'js> Request<'js> {
         let has_te = headers.contains_key(TE);
         let length = declared_length(&headers);
         message::remove_framing_for(&mut headers, &new.body);
-        let authority = &url[url::Position::BeforeHost..url::Position::AfterPort];
-        if !headers.contains_key(HOST)
-            && let Ok(host) = HeaderValue::from_str(authority)
-        {
-            headers.insert(HOST, host);
+        if !headers.contains_key(HOST) {
+            let authority = &parse_url()?[url::Position::BeforeHost..url::Position::AfterPort];
+            if let Ok(host) = HeaderValue::from_str(authority) {
+                headers.insert(HOST, host);
+            }
         }
         // A module that names another consumer must not mix it with the groups of this one.
         let inherits_identity = new.inherits_identity && !headers.contains_key(X_CONSUMER_USERNAME);
@@ -487,6 +507,7 @@ impl<'js> Request<'js> {
         let prototype = Prototype::new::<Self>(ctx)?;
         prototype.getter("method", Self::get_method)?;
         prototype.getter("url", Self::get_url)?;
+        prototype.getter("body", Self::get_body)?;
         prototype.getter("headers", Self::get_headers)
     }
 
@@ -503,6 +524,11 @@ impl<'js> Request<'js> {
             reader.note_path_read();
         }
         Returned::new(call.ctx(), this.href())
+    }
+
+    fn get_body(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+        let mut this = call.this::<Self>()?.try_borrow_mut()?;
+        Ok(Returned::shared(&this.body.stream(call.ctx())?))
     }
 
     fn get_headers(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
@@ -522,12 +548,6 @@ impl<'js> Request<'js> {
         init: Opt<Value<'js>>,
     ) -> Result<Self> {
         Self::construct(&ctx, input, init.0)
-    }
-
-    /// `body`
-    #[qjs(get, rename = "body", enumerable, configurable)]
-    pub fn body(&mut self, ctx: Ctx<'js>) -> Result<Value<'js>> {
-        self.body.stream(&ctx)
     }
 
     /// `bodyUsed`

@@ -24,7 +24,7 @@ use http::header::{
     CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION,
 };
 use rquickjs::class::Trace;
-use rquickjs::function::Opt;
+use rquickjs::function::{Opt, This};
 use rquickjs::object::Property;
 use rquickjs::{
     Class, Coerced, Ctx, Exception, FromJs, Function, JsLifetime, Object, Result, Value,
@@ -305,6 +305,11 @@ impl<'js> Response<'js> {
         prototype.method("json", 0, |call| Self::read(call, ReadAs::Json))?;
         prototype.method("arrayBuffer", 0, |call| Self::read(call, ReadAs::Buffer))?;
         prototype.method("bytes", 0, |call| Self::read(call, ReadAs::Bytes))?;
+        let set_status = Function::new(ctx.clone(), Self::set_status)?;
+        prototype.accessor("status", Self::get_status, set_status)?;
+        prototype.getter("statusText", Self::get_status_text)?;
+        prototype.getter("ok", Self::get_ok)?;
+        prototype.getter("body", Self::get_body)?;
         prototype.getter("headers", Self::get_headers)
     }
 
@@ -336,6 +341,48 @@ impl<'js> Response<'js> {
         let mut this = call.this::<Self>()?.try_borrow_mut()?;
         let promise = this.body.read(call.ctx(), read_as)?;
         Ok(Returned::shared(&promise))
+    }
+
+    fn get_status(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+        Returned::new(call.ctx(), call.this::<Self>()?.try_borrow()?.status)
+    }
+
+    /// `status = …`: only for `ctx.response`. `statusText` is read-only for all responses.
+    fn set_status(this: This<Class<'js, Self>>, ctx: Ctx<'js>, value: Value<'js>) -> Result<()> {
+        let mut this = this.0.try_borrow_mut()?;
+        if !this.is_given() {
+            return Err(Exception::throw_type(
+                &ctx,
+                "the status of this response is read-only: make a new Response",
+            ));
+        }
+        this.status = status(&ctx, &value)?;
+        Ok(())
+    }
+
+    fn get_status_text(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+        Returned::new(call.ctx(), call.this::<Self>()?.try_borrow()?.status_text())
+    }
+
+    fn status_text(&self) -> &str {
+        match (&self.reason, &self.kind) {
+            (Some(reason), _) => reason,
+            (None, Kind::Fetched { .. } | Kind::Given) => StatusCode::from_u16(self.status)
+                .ok()
+                .and_then(|status| status.canonical_reason())
+                .unwrap_or(""),
+            _ => "",
+        }
+    }
+
+    fn get_ok(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+        let status = call.this::<Self>()?.try_borrow()?.status;
+        Returned::new(call.ctx(), (200..300).contains(&status))
+    }
+
+    fn get_body(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+        let mut this = call.this::<Self>()?.try_borrow_mut()?;
+        Ok(Returned::shared(&this.body.stream(call.ctx())?))
     }
 
     fn get_headers(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
@@ -400,45 +447,6 @@ impl<'js> Response<'js> {
         }
     }
 
-    /// `status`
-    #[qjs(get, rename = "status", enumerable, configurable)]
-    pub fn status(&self) -> u16 {
-        self.status
-    }
-
-    /// `status = …`: only for `ctx.response`. `statusText` is read-only for all responses.
-    #[qjs(set, rename = "status")]
-    pub fn set_status(&mut self, ctx: Ctx<'js>, value: Value<'js>) -> Result<()> {
-        if !matches!(self.kind, Kind::Given) {
-            return Err(Exception::throw_type(
-                &ctx,
-                "the status of this response is read-only: make a new Response",
-            ));
-        }
-        self.status = status(&ctx, &value)?;
-        Ok(())
-    }
-
-    /// `statusText`
-    #[qjs(get, rename = "statusText", enumerable, configurable)]
-    pub fn status_text(&self) -> String {
-        match (&self.reason, &self.kind) {
-            (Some(reason), _) => reason.clone(),
-            (None, Kind::Fetched { .. } | Kind::Given) => StatusCode::from_u16(self.status)
-                .ok()
-                .and_then(|s| s.canonical_reason())
-                .unwrap_or("")
-                .to_owned(),
-            _ => String::new(),
-        }
-    }
-
-    /// `ok`
-    #[qjs(get, rename = "ok", enumerable, configurable)]
-    pub fn ok(&self) -> bool {
-        (200..300).contains(&self.status)
-    }
-
     /// `type`
     #[qjs(get, rename = "type", enumerable, configurable)]
     pub fn kind(&self) -> &'static str {
@@ -470,12 +478,6 @@ impl<'js> Response<'js> {
         )
     }
 
-    /// `body`
-    #[qjs(get, rename = "body", enumerable, configurable)]
-    pub fn body(&mut self, ctx: Ctx<'js>) -> Result<Value<'js>> {
-        self.body.stream(&ctx)
-    }
-
     /// `webSocket`
     #[qjs(get, rename = "webSocket", configurable)]
     pub fn web_socket(&self, ctx: Ctx<'js>) -> Value<'js> {
@@ -502,7 +504,7 @@ impl<'js> Response<'js> {
         }
         let (reason, kind) = match &self.kind {
             // A clone of `ctx.response` is a normal response.
-            Kind::Given => (Some(self.status_text()), Kind::Made),
+            Kind::Given => (Some(self.status_text().to_owned()), Kind::Made),
             kind => (self.reason.clone(), kind.clone()),
         };
         Ok(Self {

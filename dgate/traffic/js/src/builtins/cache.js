@@ -1,9 +1,6 @@
 import native from "dgate:native";
 
-export const get = async (key) => {
-  const json = native.cacheGet(String(key));
-  return json === undefined ? undefined : JSON.parse(json);
-};
+export const get = async (key) => native.cacheGet(String(key));
 
 export const set = async (key, value, { ttl } = {}) => {
   const json = JSON.stringify(value);

@@ -1,6 +1,8 @@
 //! `dgate/cache`: a size-limited cache per namespace or private module in the memory of this node.
 
 use crate::engine::cache::{Cache, Key};
+use crate::engine::json;
+use crate::engine::raw::native::{self, NativeCall, Returned};
 use crate::engine::text::{Text, coerced};
 use crate::engine::vm::vm;
 use dgate_core::units;
@@ -14,8 +16,8 @@ const API: &str = "dgate/cache";
 pub(super) const MAX_VALUE_SIZE: usize = 1024 * 1024;
 const MAX_KEY_SIZE: usize = 1024;
 
-pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
-    native.set("cacheGet", Func::from(get))?;
+pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
+    native.set("cacheGet", native::function(ctx, 1, get)?)?;
     native.set("cacheSet", Func::from(set))?;
     native.set("cacheIncrement", Func::from(increment))?;
     native.set("cacheDelete", Func::from(delete))
@@ -34,9 +36,14 @@ pub(super) fn writable(ctx: &Ctx<'_>, api: &str) -> Result<Cache> {
     Ok(call.module.cache.clone())
 }
 
-fn get(ctx: Ctx<'_>, Text(key): Text) -> Result<Option<String>> {
-    let entry = readable(&ctx, API)?.0.get(&Key::Value(key.into()));
-    Ok(entry.map(|json| String::from_utf8_lossy(&json).into_owned()))
+fn get<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+    let ctx = call.ctx();
+    let [key] = call.arguments()?;
+    let key = Key::Value(coerced(ctx, &key)?.into());
+    match readable(ctx, API)?.0.get(&key) {
+        Some(value) => Returned::new(ctx, json::parse(ctx, &vm(ctx)?.parser, &value)?),
+        None => Ok(Returned::UNDEFINED),
+    }
 }
 
 fn set<'js>(ctx: Ctx<'js>, Text(key): Text, Text(json): Text, ttl: Opt<Value<'js>>) -> Result<()> {

@@ -6,6 +6,7 @@ use crate::engine::exception::thrown;
 use crate::engine::host_environment::log_while_loading;
 use crate::engine::metrics::WAIT_UNTIL;
 use crate::engine::operation::Outcome;
+use crate::engine::raw::native::{self, NativeCall, Returned};
 use crate::engine::text::Text;
 use crate::engine::vm::{Settled, vm};
 use rquickjs::convert::List;
@@ -25,7 +26,7 @@ pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("timeout", Func::from(timeout))?;
     native.set("dropTimer", Func::from(drop_timer))?;
     native.set("cancel", Func::from(cancel))?;
-    native.set("settle", Func::from(settle))?;
+    native.set("settle", native::function(ctx, 3, settle)?)?;
     native.set("ended", Func::from(background_ended))?;
     native.set("log", Func::from(log))?;
     native.set("mapStack", Func::from(map_stack))?;
@@ -86,14 +87,15 @@ fn cancel<'js>(ctx: Ctx<'js>, operation: f64, reason: Value<'js>) -> Result<()> 
     vm(&ctx)?.cancel(operation as u64, reason)
 }
 
-fn settle<'js>(ctx: Ctx<'js>, call: f64, fulfilled: bool, value: Value<'js>) -> Result<()> {
-    let settled = if fulfilled {
+fn settle<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+    let [id, is_fulfilled, value] = call.arguments()?;
+    let settled = if is_fulfilled.get()? {
         Settled::Fulfilled(value)
     } else {
         Settled::Rejected(value)
     };
-    vm(&ctx)?.settle(call as u64, settled);
-    Ok(())
+    vm(call.ctx())?.settle(id.get()?, settled);
+    Ok(Returned::UNDEFINED)
 }
 
 fn background_ended<'js>(ctx: Ctx<'js>, call: f64, error: Opt<Value<'js>>) -> Result<()> {

@@ -3,9 +3,9 @@ import { fromHere } from "dgate:stack";
 import "dgate:timers";
 import "dgate:language/methods";
 import { later, load } from "dgate:idl";
-import { abortSignal, isDisturbed, isLocked, newSignal, onAbort, readAll, streamFrom, urlWith } from "dgate:web";
+import { abortSignal, isDisturbed, isLocked, isUnusable, nativeBodyOf, newSignal, onAbort, paramsFrom, readAll, streamFrom, urlWith } from "dgate:web";
 
-const { Headers, ReadableStream, ReadableStreamDefaultReader, Request, Response, URLSearchParams } = globalThis;
+const { Headers, ReadableStream, ReadableStreamDefaultReader, Request, Response } = globalThis;
 
 const methods = (object, values) => {
   for (const [name, value] of Object.entries(values))
@@ -100,9 +100,11 @@ export const resolve = (value) => Promise.resolve(value);
 export const withConfig = (prototype, json) =>
   Object.create(prototype, { config: { value: JSON.parse(json, (_, value) => Object.freeze(value)) } });
 export const url = urlWith;
-export const params = (search) => new URLSearchParams(search);
+export const params = paramsFrom;
 export const disturbed = isDisturbed;
-export const locked = isLocked;
+export const unusable = isUnusable;
+export const stream = streamFrom;
+export const source = nativeBodyOf;
 
 // Reports the reads of members that a Node module lacks (`engine/missing_members.rs`). Only they reach the proxy.
 export const watchMembers = ({ default: module }, name) => {
@@ -117,14 +119,6 @@ export const watchMembers = ({ default: module }, name) => {
   const target = Object.hasOwn(parent, "prototype") ? parent : Object.create(parent);
   Reflect.setPrototypeOf(module, new Proxy(target, { get }));
 };
-
-const sources = new WeakMap();
-export const stream = (body) => {
-  const made = streamFrom(() => body.pull(), () => body.cancel());
-  sources.set(made, body);
-  return made;
-};
-export const source = (made) => sources.get(made);
 
 const readStream = async (from, how, limit) => {
   const bytes = await readAll(from, limit);

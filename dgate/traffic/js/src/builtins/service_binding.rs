@@ -1,6 +1,7 @@
 //! Sends the request of `env.NAME.fetch` to another module. `fetch.rs` does all that is the same as for the network.
 
 use crate::bridge::framing::set_header;
+use crate::bridge::incoming::X_FORWARDED_PROTO;
 use crate::engine::call::Call;
 use crate::engine::links::{Caller, CallingHook};
 use dgate_core::{BoxFuture, Request, Response};
@@ -9,8 +10,6 @@ use http::{HeaderName, HeaderValue};
 use http_body::Body as _;
 use std::sync::Arc;
 use url::Url;
-
-const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 
 /// Starts the handler of `module` for this call. An error is the message of a `TypeError`.
 pub(super) fn send(

@@ -18,15 +18,16 @@ pub(crate) struct Glue<'js> {
     pub(crate) watch_members: Function<'js>,
     /// `url(href, params)`: a `URL`. `params` is optional, and becomes its `searchParams`.
     pub(crate) url: Function<'js>,
-    /// `params(search)`: a `URLSearchParams`.
+    /// `params(query)`: a `URLSearchParams` for a query without its question mark.
     pub(crate) params: Function<'js>,
     /// `stream(source)`: a `ReadableStream` over a native body.
     pub(crate) stream: Function<'js>,
     /// `source(stream)`: the native body under an untouched stream.
     pub(crate) source: Function<'js>,
-    /// `disturbed(stream)` and `locked(stream)`.
+    /// `disturbed(stream)`: whether it was read or cancelled.
     pub(crate) disturbed: Function<'js>,
-    pub(crate) locked: Function<'js>,
+    /// `unusable(stream)`: whether it is disturbed or locked.
+    pub(crate) unusable: Function<'js>,
     /// `read(stream, how, limit)`: a promise of its content.
     pub(crate) read: Function<'js>,
     /// `pump(stream, sink)`: sends a stream to a native sink.
@@ -77,7 +78,7 @@ impl<'js> Glue<'js> {
             stream: exports.get("stream")?,
             source: exports.get("source")?,
             disturbed: exports.get("disturbed")?,
-            locked: exports.get("locked")?,
+            unusable: exports.get("unusable")?,
             read: exports.get("read")?,
             pump: exports.get("pump")?,
             abort_on_signal: exports.get("abortOnSignal")?,

@@ -4,6 +4,7 @@
 use super::JsModule;
 use super::arguments::{Arguments, ExtraArgument, incoming};
 use super::results::FinishedHook;
+use crate::bridge::json::to_json;
 use crate::bridge::message::{Negotiation, NotableHeaders};
 use crate::bridge::response::as_response;
 use crate::bridge::tape::{BodyBackup, BodySource};
@@ -188,15 +189,14 @@ impl<'js> FinishedHook<'_, 'js> {
         if value.is_array() || !value.as_object().is_some_and(is_plain) {
             return Err(self.type_error(EXPECTED));
         }
-        let json = self.ctx.json_stringify(value)?;
-        let json = text(&json.ok_or_else(|| self.type_error(EXPECTED))?)?;
+        let json = to_json(self.ctx, &value)?.ok_or_else(|| self.type_error(EXPECTED))?;
         if json.len() > MAX_IDENTITY_BYTES {
             let message = format!(
                 "the identity exceeds {MAX_IDENTITY_BYTES} bytes as JSON: return less metadata"
             );
             return Err(self.type_error(&message));
         }
-        let identity: ExternalIdentity = serde_json::from_str(&json)
+        let identity: ExternalIdentity = serde_json::from_slice(&json)
             .map_err(|error| self.type_error(&format!("{EXPECTED}: {error}")))?;
         self.check_name(&identity.name)?;
         Ok(identity)

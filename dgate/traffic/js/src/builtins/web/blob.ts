@@ -98,7 +98,7 @@ export class Blob {
       rest = rest.subarray(CHUNK);
       return chunk.length > 0 ? chunk : null;
     };
-    return streamFrom(pull);
+    return streamFrom({ pull });
   }
   async text(): Promise<string> {
     return new TextDecoder().decode(this.#bytes);

@@ -3,7 +3,7 @@ import native from "dgate:native";
 const { defineProperty } = Object;
 const platform = new WeakSet();
 
-export const usv = (value) => `${value}`.toWellFormed();
+export const usv = (value) => (typeof value === "string" ? value : `${value}`).toWellFormed();
 
 export const isObject = (value) => (typeof value === "object" && value !== null) || typeof value === "function";
 

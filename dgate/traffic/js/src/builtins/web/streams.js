@@ -3,13 +3,13 @@
 import { define, dictionary, enforceRange, isObject, load, need, tag } from "dgate:idl";
 import { Deferred, Queue, attempt, handled, method, strategyOf } from "dgate:queue";
 
-const ILLEGAL = {};
+const ILLEGAL = {}, NATIVE = {};
 const noop = () => {};
 
 const pipes = () => load("dgate:pipe"), buffers = () => load("dgate:web/bytes");
 
 let makeController, makeReader;
-export let stateOf;
+export let stateOf, nativeBodyOf, isDisturbed, isUnusable;
 
 // Calls a function of `bytes.ts` if reads into buffers wait.
 const withPulls = (s, name) => (s.pulls?.length > 0 ? buffers()[name](s, s.pulls) : null);
@@ -223,9 +223,15 @@ export class ReadableByteStreamController {
 }
 
 export class ReadableStream {
+  // The stream of a native body creates its state on first use, because most are only passed on.
   #s;
+  #body;
   /** @param {unknown} [source] @param {unknown} [strategy] */
   constructor(source = undefined, strategy = undefined) {
+    if (source === NATIVE) {
+      this.#body = strategy;
+      return;
+    }
     if (source === ILLEGAL) {
       this.#s = create(this, strategy.source, strategy.size, strategy.mark, strategy.bytes);
       return;
@@ -251,8 +257,11 @@ export class ReadableStream {
   static {
     stateOf = (value) => {
       if (!isObject(value) || !(#s in value)) throw new TypeError("the argument is not a ReadableStream");
-      return value.#s;
+      return (value.#s ??= nativeState(value, value.#body));
     };
+    nativeBodyOf = (stream) => stream.#body;
+    isDisturbed = (stream) => stream.#s !== undefined && stream.#s.disturbed;
+    isUnusable = (stream) => stream.#s !== undefined && (stream.#s.disturbed || stream.#s.reader !== null);
   }
 
   static from(iterable) {
@@ -278,36 +287,36 @@ export class ReadableStream {
   }
 
   get locked() {
-    return this.#s.reader !== null;
+    return stateOf(this).reader !== null;
   }
   cancel(reason = undefined) {
     if (!isObject(this) || !(#s in this)) return Promise.reject(new TypeError("cancel needs a ReadableStream"));
     if (this.locked) return Promise.reject(new TypeError("the stream is locked to a reader"));
-    return cancel(this.#s, reason);
+    return cancel(stateOf(this), reason);
   }
   getReader(options = undefined) {
-    const s = this.#s, { mode } = dictionary(options, "the reader options");
+    const s = stateOf(this), { mode } = dictionary(options, "the reader options");
     if (mode === undefined) return makeReader(s);
     if (`${mode}` !== "byob") throw new TypeError(`invalid reader mode: ${String(mode)}`);
     return new (buffers().ReadableStreamBYOBReader)(this);
   }
   tee() {
-    return pipes().tee(this.#s);
+    return pipes().tee(stateOf(this));
   }
   pipeTo(destination, options = undefined) {
     try {
-      return pipes().pipeTo(this.#s, destination, options);
+      return pipes().pipeTo(stateOf(this), destination, options);
     } catch (error) {
       return Promise.reject(error);
     }
   }
   pipeThrough(transform, options = undefined) {
-    const s = this.#s;
+    const s = stateOf(this);
     need(arguments, 1, "pipeThrough");
     return pipes().pipeThrough(s, transform, options);
   }
   values(options = undefined) {
-    const s = this.#s, { preventCancel } = dictionary(options, "the iterator options");
+    const s = stateOf(this), { preventCancel } = dictionary(options, "the iterator options");
     return new StreamIterator(acquire(s), Boolean(preventCancel));
   }
 }
@@ -402,24 +411,26 @@ export const newReadable = (source, size, mark, bytes = false) => stateOf(new Re
 define(ReadableStream, ReadableStreamDefaultReader, ReadableStreamDefaultController, ReadableByteStreamController);
 
 export const isStream = (value) => value instanceof ReadableStream;
-export const isDisturbed = (stream) => stateOf(stream).disturbed;
 export const isLocked = (stream) => stateOf(stream).reader !== null;
 
-// A stream over `pull()`, which returns a promise for a Uint8Array, or for null at the end. It pulls only when it is
-// read.
-export function streamFrom(pull, stop = noop) {
-  const s = newReadable({
+// A byte stream that pulls only when it is read. `body.pull()` returns a promise of a Uint8Array, or
+// of null at the end, and `body.cancel()` is optional.
+/** @returns {any} The class gets its async iterator at run time. */
+export const streamFrom = (body) => new ReadableStream(NATIVE, body);
+
+function nativeState(stream, body) {
+  const s = create(stream, {
     async pull() {
-      let chunk = await pull();
-      while (chunk !== null && chunk.length === 0) chunk = await pull();
+      let chunk = await body.pull();
+      while (chunk !== null && chunk.length === 0) chunk = await body.pull();
       if (!open(s)) return;
       if (chunk === null) finish(s);
       else push(s, chunk);
     },
-    cancel: (reason) => attempt(stop, undefined, [reason]),
+    cancel: () => attempt(body.cancel ?? noop, body, []),
   }, undefined, 0, true);
   begin(s, Promise.resolve());
-  return s.self;
+  return s;
 }
 
 // Reads all bytes of a stream. Beyond `limit` bytes, cancels the stream and rejects with the result of `tooLarge()`.

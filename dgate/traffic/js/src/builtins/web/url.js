@@ -8,6 +8,8 @@ const HOST_START = 6, HOST_END = 7, PORT_START = 8, PORT_END = 9, PATH_START = 1
 const PROTOCOL = 0, USERNAME = 1, PASSWORD = 2, HOST = 3, HOSTNAME = 4, PORT = 5, PATHNAME = 6, SEARCH = 7, HASH = 8;
 
 let linkParams, relinkParams;
+// The parameters of a query without its question mark.
+export let paramsFrom;
 
 const withoutMark = (text) => (text.startsWith("?") ? text.slice(1) : text);
 
@@ -58,6 +60,7 @@ export class URLSearchParams {
   #parts = null;
 
   constructor(init = "") {
+    if (init === "") return;
     if (!isObject(init)) this.#text = withoutMark(usv(init));
     else this.#list = listFrom(init);
   }
@@ -67,6 +70,11 @@ export class URLSearchParams {
       const changed = params.#parts === null && params.#text === null;
       params.#parts = parts;
       if (changed) params.#changed();
+      return params;
+    };
+    paramsFrom = (query) => {
+      const params = new URLSearchParams();
+      params.#text = query;
       return params;
     };
     relinkParams = (params, query) => {
@@ -107,21 +115,21 @@ export class URLSearchParams {
   }
   get(name) {
     const list = this.#items();
-    need(arguments, 1, "get");
+    if (name === undefined) need(arguments, 1, "get");
     name = usv(name);
     for (let i = 0; i < list.length; i += 2) if (list[i] === name) return list[i + 1];
     return null;
   }
   getAll(name) {
     const list = this.#items(), all = [];
-    need(arguments, 1, "getAll");
+    if (name === undefined) need(arguments, 1, "getAll");
     name = usv(name);
     for (let i = 0; i < list.length; i += 2) if (list[i] === name) all.push(list[i + 1]);
     return all;
   }
   has(name, value = undefined) {
     const list = this.#items();
-    need(arguments, 1, "has");
+    if (name === undefined) need(arguments, 1, "has");
     name = usv(name);
     if (value !== undefined) value = usv(value);
     for (let i = 0; i < list.length; i += 2) {
@@ -195,7 +203,7 @@ export class URL {
   #params = null;
 
   constructor(url, base = undefined) {
-    need(arguments, 1, "URL");
+    if (url === undefined) need(arguments, 1, "URL");
     this.#parts = parse(url, base);
     if (this.#parts === undefined) throw invalid();
   }

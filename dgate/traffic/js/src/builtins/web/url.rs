@@ -5,9 +5,11 @@
 
 use crate::engine::json::{StepCounter, time_limit_error};
 use crate::engine::long_calls::{self, time_for_text};
-use crate::engine::text::Text;
+use crate::engine::raw::light::{FirstItems, LightValue};
+use crate::engine::raw::native::{self, NativeCall, Returned};
+use crate::engine::text::{Text, coerced};
 use crate::engine::vm::vm;
-use rquickjs::{Array, Ctx, Function, Object, Result, function::Opt};
+use rquickjs::{Array, Ctx, Function, Object, Result, Value, function::Opt};
 use std::time::Duration;
 use url::{Position, Url, form_urlencoded, quirks};
 
@@ -15,7 +17,7 @@ use url::{Position, Url, form_urlencoded, quirks};
 pub(crate) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("urlParse", Function::new(ctx.clone(), parse)?)?;
     native.set("urlSet", Function::new(ctx.clone(), set)?)?;
-    native.set("queryParse", Function::new(ctx.clone(), query_parse)?)?;
+    native.set("queryParse", native::function(ctx, 1, query_parse)?)?;
     native.set("queryText", Function::new(ctx.clone(), query_text)?)
 }
 
@@ -30,7 +32,7 @@ fn parse<'js>(
     ctx: Ctx<'js>,
     Text(input): Text,
     base: Opt<Option<Text>>,
-) -> Result<Option<Array<'js>>> {
+) -> Result<Option<Value<'js>>> {
     let base = base.0.flatten().map(|Text(base)| base);
     let estimate = time_to_parse(&input) + time_to_parse(base.as_deref().unwrap_or_default());
     let url = long_calls::run(&ctx, estimate, move || match base {
@@ -43,7 +45,7 @@ fn parse<'js>(
 }
 
 /// The href of a URL and the offsets that `url.js` defines.
-fn href_with_offsets<'js>(ctx: &Ctx<'js>, url: &Url) -> Result<Array<'js>> {
+fn href_with_offsets<'js>(ctx: &Ctx<'js>, url: &Url) -> Result<Value<'js>> {
     let end = |position| url[..position].len();
     let port_end = end(Position::AfterPort);
     // If a URL has no host and its path starts with two slashes, `/.` is written before the path.
@@ -67,12 +69,10 @@ fn href_with_offsets<'js>(ctx: &Ctx<'js>, url: &Url) -> Result<Array<'js>> {
         end(Position::AfterPath),
         end(Position::AfterQuery),
     ];
-    let record = Array::new(ctx.clone())?;
-    record.set(0, url.as_str())?;
-    for (index, offset) in offsets.into_iter().enumerate() {
-        record.set(index + 1, offset)?;
-    }
-    Ok(record)
+    let mut record = FirstItems::with_capacity(offsets.len() + 1);
+    record.push(LightValue::string(ctx, url.as_str())?);
+    record.extend(offsets.map(|offset| LightValue::number(ctx, offset as f64)));
+    Ok(LightValue::array(ctx, record)?.into_value())
 }
 
 /// Applies a setter to a URL. Returns nothing if the standard requires no change.
@@ -81,7 +81,7 @@ fn set<'js>(
     Text(href): Text,
     part: u8,
     Text(value): Text,
-) -> Result<Option<Array<'js>>> {
+) -> Result<Option<Value<'js>>> {
     let estimate = time_to_parse(&href) + time_to_parse(&value);
     let url = long_calls::run(&ctx, estimate, move || with_part(&href, part, &value))?;
     url.map(|url| href_with_offsets(&ctx, &url)).transpose()
@@ -105,21 +105,24 @@ fn with_part(href: &str, part: u8, value: &str) -> Option<Url> {
 }
 
 /// Decodes `application/x-www-form-urlencoded` to a list of alternating names and values.
-fn query_parse<'js>(ctx: Ctx<'js>, Text(text): Text) -> Result<Array<'js>> {
-    let list = Array::new(ctx.clone())?;
-    let vm = vm(&ctx).ok();
+fn query_parse<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
+    let ctx = call.ctx();
+    let [text] = call.arguments()?;
+    let text = coerced(ctx, &text)?;
+    let list = LightValue::array(ctx, FirstItems::new())?;
+    let vm = vm(ctx).ok();
     let steps = vm.as_ref().map(|vm| StepCounter::new(&vm.clock));
-    for (index, (name, value)) in form_urlencoded::parse(text.as_bytes()).enumerate() {
+    for (index, (name, value)) in (0..).zip(form_urlencoded::parse(text.as_bytes())) {
         if steps
             .as_ref()
             .is_some_and(|steps| !steps.step_within_time())
         {
-            return Err(time_limit_error(&ctx));
+            return Err(time_limit_error(ctx));
         }
-        list.set(2 * index, &*name)?;
-        list.set(2 * index + 1, &*value)?;
+        list.define_item(2 * index, LightValue::string(ctx, &name)?)?;
+        list.define_item(2 * index + 1, LightValue::string(ctx, &value)?)?;
     }
-    Ok(list)
+    Returned::new(ctx, list.into_value())
 }
 
 /// The inverse of [`query_parse`].

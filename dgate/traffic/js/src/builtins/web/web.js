@@ -2,9 +2,9 @@ import { later } from "dgate:idl";
 import "dgate:events";
 import "dgate:url";
 
-export { hrefOf, urlWith } from "dgate:url";
+export { hrefOf, paramsFrom, urlWith } from "dgate:url";
 export { isSignal, newSignal, abortSignal, onAbort } from "dgate:events";
-export { readAll, streamFrom, isStream, isDisturbed, isLocked } from "dgate:streams";
+export { readAll, streamFrom, isStream, isDisturbed, isLocked, isUnusable, nativeBodyOf } from "dgate:streams";
 
 later("dgate:console", ["console"], false);
 later("dgate:console", ["reportError"], true);

@@ -1,0 +1,38 @@
+//! Creates the small plain objects that hooks receive in each request.
+
+use crate::engine::raw::light::{LightValue, OwnedAtom};
+use crate::engine::shapes::KeyList;
+use crate::engine::vm::vm;
+use rquickjs::{Ctx, IntoJs, Result, Value};
+
+/// Builds an object as a literal does, and keeps its [shape](crate::engine::shapes) for the next
+/// request.
+pub(super) struct ObjectBuilder<'c, 'js> {
+    ctx: &'c Ctx<'js>,
+    object: LightValue<'c, 'js>,
+    keys: KeyList,
+}
+
+impl<'c, 'js> ObjectBuilder<'c, 'js> {
+    pub(super) fn new(ctx: &'c Ctx<'js>) -> Result<Self> {
+        Ok(Self {
+            ctx,
+            object: LightValue::object(ctx)?,
+            keys: KeyList::default(),
+        })
+    }
+
+    pub(super) fn set(&mut self, key: &str, value: impl IntoJs<'js>) -> Result<()> {
+        let value = value.into_js(self.ctx)?;
+        let key = OwnedAtom::new(self.ctx, key)?;
+        self.keys.push(key.borrowed());
+        self.object
+            .define(key.borrowed(), LightValue::from_value(&value))
+    }
+
+    pub(super) fn finish(self) -> Result<Value<'js>> {
+        let vm = vm(self.ctx)?;
+        vm.parser.shapes.count(self.ctx, self.keys, &self.object)?;
+        Ok(self.object.into_value())
+    }
+}
