@@ -1,6 +1,7 @@
 // The configuration and the command of DGate.
 
 import { bundle } from "./bundle.ts";
+import { PLUGINS } from "./plugins.ts";
 import { API_KEY, APP_ORIGIN, type Fn, range, routePrefix, type Setup } from "./scenarios.ts";
 import type { Site } from "./site.ts";
 
@@ -28,7 +29,8 @@ export const NUMBERED = {
   consumer: (n: number) => ({ name: `c${n}`, credentials: [{ key: `the-key-of-the-consumer-${n}` }] }),
 };
 
-function modules(site: Site, { fn, worker }: Setup, limits?: object): object[] {
+function modules(site: Site, { fn, worker, plugins }: Setup, limits?: object): object[] {
+  if (plugins) return Object.entries(PLUGINS[plugins]).map(([name, source]) => ({ name, source, limits }));
   const permissions = fn === "fetch" || worker === "fanout" ? { net: ["127.0.0.1"] } : undefined;
   if (worker) {
     const env = { UPSTREAM: `http://${site.upstream}` };
@@ -49,14 +51,18 @@ function consumers({ apiKey, consumers = 0 }: Setup): object[] {
   return apiKey ? [{ name: "app", credentials: [{ key: API_KEY }] }] : range(consumers).map(NUMBERED.consumer);
 }
 
-function routes({ fn, worker, routes, cache, files, apiKey }: Setup): object[] {
+function routes({ fn, worker, routes, cache, files, apiKey, plugins }: Setup): object[] {
+  if (plugins) {
+    const entries = Object.keys(PLUGINS[plugins]).map((name) => `module/${name}`);
+    return [{ name: "all", paths: ["/**"], service: "up", plugins: entries }];
+  }
   if (files) return [{ name: "files", paths: ["/**"], plugins: [{ name: "files", config: { root: "www" } }] }];
   if (apiKey) return [{ name: "api", paths: ["/**"], service: "up", plugins: API_PLUGINS }];
   if (worker) return [{ name: "fn", paths: ["/**"], modules: ["fn"] }];
   if (routes) return range(routes).map(NUMBERED.route);
   if (fn && fn !== "modify") return [{ name: "fn", paths: ["/fn"], modules: ["fn"] }];
-  const plugins = cache ? [{ name: "cache", config: { ttl: "1h" } }] : [];
-  return [{ name: "all", paths: ["/**"], service: "up", plugins, modules: fn ? ["fn"] : [] }];
+  const caching = cache ? [{ name: "cache", config: { ttl: "1h" } }] : [];
+  return [{ name: "all", paths: ["/**"], service: "up", plugins: caching, modules: fn ? ["fn"] : [] }];
 }
 
 /** `limits` are those of the module. */

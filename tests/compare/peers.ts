@@ -118,11 +118,12 @@ function njs(site: Site, { fn }: Setup): string[] {
   return nginxGateway(site, NJS_MODULES, functionLocations(fn, modify, `js_content fn.${fn};`), http);
 }
 
-function lua(site: Site, { fn }: Setup): string[] {
-  const call = (phase: string, name?: string) => `${phase}_by_lua_block { require("fn").${name}() }`;
+function lua(site: Site, { fn, plugins }: Setup): string[] {
+  const file = plugins === "chain" ? "plugins" : "fn";
+  const call = (phase: string, name?: string) => `${phase}_by_lua_block { require("${file}").${name}() }`;
   const modify = `${call("rewrite", "request")} ${call("header_filter", "response")}`;
-  const http = `lua_package_path "${FUNCTIONS}/?.lua;;";`;
-  return nginxGateway(site, LUA_MODULES, functionLocations(fn, modify, call("content", fn)), http);
+  const http = `lua_package_path "${FUNCTIONS}/?.lua;;"; lua_shared_dict cache 1m;`;
+  return nginxGateway(site, LUA_MODULES, functionLocations(plugins ? "modify" : fn, modify, call("content", fn)), http);
 }
 
 const HAPROXY_API_RULES = `

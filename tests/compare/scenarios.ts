@@ -23,6 +23,8 @@ export interface Setup {
   apiKey?: boolean;
   fn?: Fn;
   worker?: Worker;
+  /** A list of modules in `plugins.ts`. */
+  plugins?: "chain" | "middleware";
   routes?: number;
   consumers?: number;
 }
@@ -74,7 +76,7 @@ const STATUS = { version: 1, tags: ["a", "b", "c"] };
 
 const JSON_TYPE = { "Content-Type": "application/json" };
 
-export const hasModule = ({ fn, worker }: Setup) => fn !== undefined || worker !== undefined;
+export const hasModule = ({ fn, worker, plugins }: Setup) => (fn ?? worker ?? plugins) !== undefined;
 export const range = (length: number) => Array.from({ length }, (_, n) => n);
 export const routePrefix = (n: number) => `/route/${String(n).padStart(4, "0")}/items/`;
 
@@ -194,6 +196,18 @@ export const SCENARIOS: Scenario[] = [
   fn("hello", "a function responds with JSON", { response: { message: "hello" } }),
   fn("modify", "functions change request and response", {
     paths: ["/hello"],
+    responseHeaders: { "x-seen": "1", "x-res": "1" },
+  }),
+  proxy("fn-chain", "a chain of five small plugins", {
+    plugins: "chain",
+    peers: ["Lua"],
+    paths: ["/hello?region=west&page=3"],
+    headers: { authorization: `Bearer ${API_KEY}`, cookie: "lang=en; group=beta; seen=1", "user-agent": USER_AGENT },
+    responseHeaders: { "x-seen": "west", "x-group": "beta", "referrer-policy": "no-referrer" },
+  }),
+  proxy("fn-middleware", "a Worker copies request and response to set headers", {
+    plugins: "middleware",
+    peers: ["Lua"],
     responseHeaders: { "x-seen": "1", "x-res": "1" },
   }),
   fn("compute", "a function parses, maps and sorts 100 items", {
