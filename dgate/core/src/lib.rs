@@ -9,7 +9,7 @@
 //! | [`units`] [`networks`] `json_schema` `matcher` `origin_pattern` | configuration values |
 //! | [`mod@body`] [`error`] [`target`] [`cookie`] [`query`] [`grpc`] | messages |
 //! | [`clock`] [`expiring`] [`handover`] [`log_limit`] [`places`] [`quota`] | state that requests share |
-//! | [`metrics`] | request metrics |
+//! | [`metrics`] [`condition`] | request metrics; problems that `dgate status` reports |
 //! | [`exchange`] [`consumer`] [`content`] [`key`] | request context |
 //! | [`authenticate`] [`password`] [`pipeline`] [`placeholder`] [`reply`] | authentication, boxed stacks, templates, error responses |
 //! | [`layer`] | traffic layers, one per file |
@@ -85,6 +85,7 @@ pub use message::error;
 pub use message::grpc;
 use message::retry_after::retry_after;
 pub use message::target;
+pub use recording::condition;
 pub use recording::metrics;
 use recording::secrets;
 use recording::timeline;

@@ -8,6 +8,7 @@ mod refusal;
 mod set_headers;
 mod subrequest;
 
+use dgate_core::condition::{Condition, ConditionFlag};
 use dgate_core::exchange::random_id;
 use dgate_core::plugin::{CacheRole, Fact, Login};
 use dgate_core::transform::declare_empty_body;
@@ -166,6 +167,7 @@ pub struct ForwardAuth {
     sign_in_cookies: bool,
     /// Whether the last request passed without a check. The log gets one line for each outage.
     is_failing_open: AtomicBool,
+    outage: ConditionFlag,
     /// For the log.
     namespace: Option<String>,
 }
@@ -196,6 +198,7 @@ impl Plugin for ForwardAuth {
         let (origin, target) = address::split(&config.address, setup)?;
         let set_headers = SetHeaders::parse(&config.set_headers, setup)?;
         let service = Upstream::builder()
+            .unmonitored()
             .endpoint(&origin)
             .preserve_host(set_headers.has_host())
             .via(VIA.clone())
@@ -226,6 +229,7 @@ impl Plugin for ForwardAuth {
             sign_in_cookies: config.sign_in_cookies,
             namespace: setup.namespace_for_log(),
             is_failing_open: AtomicBool::new(false),
+            outage: setup.condition_flag(),
         })
     }
 
@@ -249,8 +253,9 @@ impl Plugin for ForwardAuth {
         self.upstream_headers.remove_from(&mut req);
         let response = match response {
             Ok(response) => response,
-            Err(error) => return self.on_outage(req, error),
+            Err(error) => return self.on_outage(ctx, req, error),
         };
+        self.outage.clear();
         if self.is_failing_open.load(Relaxed) && self.is_failing_open.swap(false, Relaxed) {
             tracing::info!(
                 namespace = self.namespace.as_deref(),
@@ -336,7 +341,26 @@ impl ForwardAuth {
         }
     }
 
-    fn on_outage(&self, req: Request, error: Error) -> Flow<Request> {
+    fn report_outage(&self, cause: &str) {
+        /// Only a request can clear the condition, so it expires on a route without traffic.
+        const REPORT_TIME: std::time::Duration = std::time::Duration::from_secs(300);
+        let condition = if self.fail_open {
+            Condition::warning(
+                "auth_failing_open",
+                "forward-auth fails open, so requests pass without authentication",
+            )
+        } else {
+            Condition::error(
+                "auth_unavailable",
+                "forward-auth cannot reach its authentication service",
+            )
+        };
+        let detail = format!("{} does not respond: {cause}", self.origin);
+        self.outage
+            .raise_for(REPORT_TIME, condition.with_detail(detail));
+    }
+
+    fn on_outage(&self, ctx: &Exchange, req: Request, error: Error) -> Flow<Request> {
         // A client can cause this error by its headers, so `fail_open` must not apply.
         if error.kind() == ErrorKind::LoopDetected {
             return Err(error
@@ -345,10 +369,14 @@ impl ForwardAuth {
         }
         let cause = error.cause_text().unwrap_or_else(|| error.to_string());
         let address = &self.origin;
+        self.report_outage(&cause);
         if !self.fail_open {
             let cause = format!("the authentication service `{address}` failed: {cause}");
             return Err(refusal::unavailable(self.style, cause).into());
         }
+        ctx.trace_note(
+            || "the authentication service failed, and `fail_open` let the request pass",
+        );
         if !self.is_failing_open.swap(true, Relaxed) {
             tracing::warn!(
                 namespace = self.namespace.as_deref(),

@@ -1,5 +1,5 @@
 //! The `jwt` plugin authenticates requests with a JSON Web Token (RFC 7519) in
-//! `Authorization: Bearer` (RFC 6750).
+//! `Authorization: Bearer` (RFC 6750), a query parameter or a cookie.
 //!
 //! Consumers sign tokens with their own keys, or an issuer signs them and publishes its key set. [`dgate_core::jwt`]
 //! verifies the tokens, and this crate determines the consumer.
@@ -27,11 +27,13 @@
 //! # Ok(()) }
 //! ```
 
+mod locations;
+
 pub use dgate_core::jwt::{Algorithm, check};
 
 use dgate_core::authenticate::{self, Access, Proof};
 use dgate_core::consumer::{Consumers, Credential};
-use dgate_core::jwt::bearer::{self, CHALLENGE, MIN_FETCH_INTERVAL, refused_with};
+use dgate_core::jwt::bearer::{CHALLENGE, MIN_FETCH_INTERVAL, refused_with};
 use dgate_core::jwt::{
     Issuer, Refresh, Refused, Rejected, Rules, Signatures, Token, algorithm_of, proof_of,
 };
@@ -41,6 +43,7 @@ use dgate_core::{
     BoxError, Error, Exchange, FieldError, Flow, Guard, Plugin, Request, Setup, plugin,
 };
 use http::{HeaderValue, Uri, header};
+use locations::TokenLocations;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::sync::Arc;
@@ -64,13 +67,18 @@ pub struct JwtConfig {
     /// Accepted signature algorithms. An empty list accepts each key's own algorithm. With `jwks_uri`, `HS…` is never
     /// accepted.
     pub algorithms: Vec<Algorithm>,
-    /// The claim that is matched against the `key` of a consumer's credential. Default `iss`.
+    /// The claim that is matched against the `key` of a consumer's credential. `kid` may also be
+    /// in the token's header. Default `iss`.
     #[schemars(length(min = 1))]
     pub key_claim: String,
     /// Allowed clock skew when checking `exp` and `nbf`. Default 60s.
     pub leeway: Duration,
     /// How long the key set is cached before it is fetched again. At least 1s. Default 10m.
     pub refresh: Duration,
+    /// Query parameters that can carry the token if `Authorization` has none.
+    pub query_names: Vec<String>,
+    /// Cookies that can carry the token if neither `Authorization` nor a query parameter has one.
+    pub cookie_names: Vec<String>,
     /// Removes the token from the request. Default true.
     pub hide_credentials: bool,
     /// The consumer to use for requests without a token. If unset, such requests are rejected. Invalid tokens are
@@ -92,6 +100,8 @@ impl Default for JwtConfig {
             key_claim: KEY_CLAIM.to_owned(),
             leeway: Duration::from_secs(60),
             refresh: Duration::from_secs(600),
+            query_names: Vec::new(),
+            cookie_names: Vec::new(),
             hide_credentials: true,
             anonymous: None,
             resource_metadata: None,
@@ -108,7 +118,7 @@ pub struct Jwt {
     challenge: HeaderValue,
     anonymous: Option<String>,
     keys: Keys,
-    hide: bool,
+    locations: TokenLocations,
 }
 
 /// The source of the keys.
@@ -127,19 +137,21 @@ struct ConsumerKeys {
     signatures: Signatures,
 }
 
+/// The `key` of the credential that a token names. As in Kong, a claim takes precedence over the
+/// `kid` in the token's header.
+fn credential_key<'t>(token: &'t Token<'_>, claim: &str) -> Option<&'t str> {
+    match token.claim(claim) {
+        None if claim == "kid" => token.kid.as_deref(),
+        key => key,
+    }
+}
+
 /// Judges a constant that another plugin sets, by the issuer of its token.
-fn recognize(config: &JwtConfig, value: &str, consumers: &Consumers) -> Recognition {
-    let Ok(value) = HeaderValue::from_str(value) else {
+fn recognize(config: &JwtConfig, text: &[u8], consumers: &Consumers) -> Recognition {
+    let Ok(token) = Token::parse(text) else {
         return Recognition::Refused;
     };
-    let authorization = [value];
-    let Some(text) = bearer::find(&authorization).transpose() else {
-        return Recognition::Ignored;
-    };
-    let Ok(token) = text.and_then(Token::parse) else {
-        return Recognition::Refused;
-    };
-    let issuer = token.claim(&config.key_claim);
+    let issuer = credential_key(&token, &config.key_claim);
     if config.jwks_uri.is_some() {
         if config.issuer.is_some() && config.issuer.as_deref() != issuer {
             return Recognition::Refused;
@@ -180,13 +192,21 @@ impl Plugin for Jwt {
             let detail = "`refresh` has no effect without `jwks_uri`: leave it out";
             setup.warn("/refresh", detail);
         }
-        let mut login = Login::new(vec![Fact::header(header::AUTHORIZATION)]);
+        let locations = TokenLocations::new(&config)?;
+        let mut login = Login::new(locations.facts());
         login.is_optional = config.anonymous.is_some();
         login.hides_credentials = config.hide_credentials;
         setup.authenticates(login);
         let settings = config.clone();
-        setup.recognizes(Arc::new(move |_, value, consumers| {
-            recognize(&settings, value, consumers)
+        let searched = locations.clone();
+        setup.recognizes(Arc::new(move |place, value, consumers| {
+            let Ok(value) = HeaderValue::from_str(value) else {
+                return Recognition::Refused;
+            };
+            match searched.in_constant(place, &value) {
+                Some(token) => recognize(&settings, token, consumers),
+                None => Recognition::Ignored,
+            }
         }));
         setup.provides(Fact::Consumer);
         if config.jwks_uri.is_some() && config.issuer.is_none() {
@@ -203,7 +223,7 @@ impl Plugin for Jwt {
             access: Access::new(challenge.clone()).anonymous(config.anonymous.clone()),
             challenge,
             anonymous: config.anonymous,
-            hide: config.hide_credentials,
+            locations,
         })
     }
 
@@ -215,25 +235,37 @@ impl Plugin for Jwt {
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
         let authorization = authenticate::shown(ctx, req.headers(), &header::AUTHORIZATION);
         let refused = |reason: Refused| refused_with(&self.challenge, reason);
-        let token = bearer::find(&authorization).map_err(|reason| refused(reason.into()))?;
+        let token = self
+            .locations
+            .find(ctx, req, &authorization)
+            .map_err(|reason| refused(reason.into()))?;
         let proof = match token {
             None => Proof::Missing,
-            Some(text) => match self.verify(ctx, text).map_err(refused)? {
+            Some(text) => match self
+                .verify(ctx, &text)
+                .inspect_err(|reason| explain(ctx, &text, *reason))
+                .map_err(refused)?
+            {
                 Some(proof) => proof,
                 None => return Ok(Guard::Undecided),
             },
         };
-        self.admit(ctx, req, proof)?;
+        self.admit(ctx, req, &authorization, proof)?;
         Ok(Guard::Passed)
     }
 
     async fn request_modifier(&self, ctx: &Exchange, mut req: Request) -> Flow<Request> {
         let authorization = authenticate::shown(ctx, req.headers(), &header::AUTHORIZATION);
+        let token = self
+            .locations
+            .find(ctx, &req, &authorization)
+            .map_err(|reason| refused_with(&self.challenge, reason))?;
         let proof = self
-            .verify_with_new_keys(&authorization)
+            .verify_with_new_keys(token.as_deref())
             .await
+            .inspect_err(|reason| explain(ctx, token.as_deref().unwrap_or_default(), *reason))
             .map_err(|reason| self.refusal_after_fetch(reason))?;
-        self.admit(ctx, &mut req, proof)?;
+        self.admit(ctx, &mut req, &authorization, proof)?;
         Ok(req)
     }
 }
@@ -254,11 +286,17 @@ impl Jwt {
         }
     }
 
-    fn admit(&self, ctx: &Exchange, req: &mut Request, proof: Proof) -> Result<(), Error> {
+    fn admit(
+        &self,
+        ctx: &Exchange,
+        req: &mut Request,
+        authorization: &[HeaderValue],
+        proof: Proof,
+    ) -> Result<(), Error> {
         let has_token = matches!(proof, Proof::Of { .. });
         self.access.admit(ctx, req.headers_mut(), proof)?;
-        if has_token && self.hide {
-            authenticate::hide(ctx, req.headers_mut(), &header::AUTHORIZATION);
+        if has_token {
+            self.locations.hide(ctx, req, authorization)?;
         }
         Ok(())
     }
@@ -278,11 +316,35 @@ impl Jwt {
     }
 
     /// Fetches the key set, unless the last fetch was too recent, and checks the token of an issuer with it.
-    async fn verify_with_new_keys(&self, authorization: &[HeaderValue]) -> Result<Proof, Refused> {
-        let text = bearer::find(authorization)?.ok_or(Rejected::Malformed)?;
+    async fn verify_with_new_keys(&self, token: Option<&[u8]>) -> Result<Proof, Refused> {
+        let text = token.ok_or(Rejected::Malformed)?;
         match &self.keys {
             Keys::Issuer(issuer) => Ok(proof_of(issuer.verify_anew(text).await?)?),
             Keys::Consumers(_) => Err(Rejected::Key.into()),
+        }
+    }
+}
+
+/// Shows a live trace the claim that caused a rejection.
+fn explain(ctx: &Exchange, text: &[u8], reason: Refused) {
+    let claim = match reason {
+        Refused::Rejected(Rejected::Expired) => "exp",
+        Refused::Rejected(Rejected::NotYet) => "nbf",
+        Refused::Rejected(Rejected::Issuer | Rejected::Key) => "iss",
+        Refused::Rejected(Rejected::Audience) => "aud",
+        _ => return,
+    };
+    if ctx.is_traced()
+        && let Ok(token) = Token::parse(text)
+    {
+        ctx.trace_note(|| match token.claims.get(claim) {
+            Some(value) => format!("the claim `{claim}` is {value}"),
+            None => format!("the claim `{claim}` is missing"),
+        });
+        if reason == Refused::Rejected(Rejected::Key)
+            && let Some(kid) = &token.kid
+        {
+            ctx.trace_note(|| format!("`kid` is {kid:?}"));
         }
     }
 }
@@ -296,7 +358,7 @@ impl ConsumerKeys {
         let token = Token::parse(text)?;
         // Before the signature, because verifying it is expensive.
         self.rules.check(&token.claims)?;
-        let key_id = token.claim(&self.claim).ok_or(Rejected::Key)?;
+        let key_id = credential_key(&token, &self.claim).ok_or(Rejected::Key)?;
         let found = consumers?.by_issuer(key_id).ok_or(Rejected::Key)?;
         let Credential::Jwt(credential) = found.credential else {
             return Err(Rejected::Key);
@@ -365,6 +427,7 @@ impl Keys {
         };
         let issuer = Issuer::with_key_set(rules, url, algorithms, refresh)
             .map_err(|detail| FieldError::new("/jwks_uri", detail))?;
+        issuer.report_outages(setup.condition_flag());
         issuer.log_in_namespace(setup.namespace_for_log().as_deref());
         Ok(Self::Issuer(Box::new(issuer)))
     }

@@ -38,12 +38,95 @@ fn a_common_mistake_in_the_arguments_gets_one_tip() {
         ("put service s urls=a.test -n shop", "NAMESPACE/NAME"),
         ("get route r --namespace shop", "NAMESPACE/NAME"),
         ("rollout undo", "dgate undo REVISION"),
+        ("rollout cancel", "dgate rollout abort"),
+        ("put route c --path /c", "paths=VALUE"),
+        ("put route c --service api", "service=VALUE"),
+        ("put service s --url a.test", "urls=VALUE"),
+        ("put route c --dryrun", "'--dry-run'"),
+        (
+            "plugin add route b rate-limit --limit 5",
+            "FIELD=VALUE, without",
+        ),
+        ("plugin add b cors", "add route orders cors"),
+        ("plugin list", "dgate list plugins"),
+        ("plugin enable route b cors", "dgate plugin add"),
+        ("logs --tail", "--follow"),
+        ("logs --errors", "--status 5xx"),
+        ("logs --slow", "--min-latency"),
+        ("logs --json", "-o json"),
+        ("logs orders", "--route NAME"),
+        ("get orders", "dgate get route orders"),
+        ("get all", "dgate export"),
+        ("list", "dgate list kinds"),
+        ("list upstreams", "dgate list services"),
+        ("list users", "dgate list consumers"),
+        ("list certificates", "dgate certificate list"),
+        ("list routes -A", "all namespaces"),
+        ("routes", "dgate list routes"),
+        ("service add x", "dgate put service NAME"),
+        ("create route x", "dgate put"),
+        ("edit route x", "dgate patch"),
+        ("delete route x --force", "--cascade"),
+        ("version", "--version"),
+        ("status --watch", "watch dgate status"),
+        ("status --url x", "--admin URL"),
+        ("serve a.yaml", "dgate serve -c a.yaml"),
+        ("serve --debug", "DGATE_LOG__LEVEL"),
+        ("check -f a.yaml", "dgate check FILE"),
+        ("undo", "dgate revisions"),
+        ("drain orders", "dgate get service"),
+        ("explain -X POST /b", "dgate explain POST URL"),
+        ("export a.yaml", "> FILE"),
+        ("module list", "dgate list modules"),
     ] {
         let args: Vec<_> = line.split(' ').collect();
         let said = ends(place.run(&args), 2).stderr;
         assert!(said.contains(tip), "{line}: {said}");
         assert_eq!(said.matches("tip:").count(), 1, "{line}: {said}");
     }
+}
+
+#[test]
+fn aliases_do_the_same_as_their_commands() {
+    let gateway = gateway();
+    let place = client(&gateway);
+    let run = |line: &str| does(&place, &line.split(' ').collect::<Vec<_>>());
+    for (alias, command) in [
+        ("get routes -o json", "list routes -o json"),
+        ("ls routes --format json", "list routes -o json"),
+        ("describe route all", "get route all"),
+        ("history -o json", "revisions -o json"),
+        ("rm route all --dry-run", "delete route all --dry-run"),
+    ] {
+        assert_eq!(run(alias), run(command), "{alias}");
+    }
+}
+
+#[test]
+fn a_missing_name_or_module_prefix_is_explained() {
+    let gateway = gateway();
+    let place = client(&gateway);
+    does(
+        &place,
+        &[
+            "put",
+            "module",
+            "tenant",
+            "source=export function requestModifier() {}",
+        ],
+    );
+    fails(
+        &place,
+        &["plugin", "add", "route", "all", "tenant"],
+        1,
+        &["`module/tenant`"],
+    );
+    fails(
+        &place,
+        &["put", "route", "paths=/c"],
+        2,
+        &["put route NAME paths="],
+    );
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod clocks;
 mod counters;
 mod disk_reset;
 #[cfg(target_os = "linux")]
+mod drain;
 mod faults;
 mod files;
 mod forming;
@@ -27,6 +28,7 @@ mod shutdown;
 mod snapshot_space;
 mod sticky;
 mod top_level;
+mod trace;
 mod undo;
 mod vocabulary;
 

@@ -15,7 +15,7 @@ const READERS: &[&str] = &[
     // Tokens, signatures and certificates, whose times other systems set or check.
     "dgate/state/acme/src/local.rs",
     "dgate/manage/admin/src/certificates.rs",
-    "dgate/manage/admin/src/endpoints/status/certificates.rs",
+    "dgate/manage/admin/src/conditions/certificates.rs",
     "dgate/state/control/src/rollout/notify/delivery.rs",
     "dgate/core/src/jwt/claims.rs",
     "dgate/assemble/program/src/start/expiry.rs",

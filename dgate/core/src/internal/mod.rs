@@ -42,11 +42,14 @@ pub mod hook {
 /// The recorded values, for the exporters, the dashboard and rollouts.
 pub mod metrics {
     pub use crate::metrics::bounds::{MAX_BOUNDS, histogram_with_bounds, requested_bounds};
-    pub use crate::metrics::endpoints::{unreachable_endpoints, unresolved_hosts};
+    pub use crate::metrics::endpoints::{
+        EndpointFailure, busy_endpoints, unreachable_endpoints, unresolved_hosts,
+    };
     pub use crate::metrics::exemplars::Exemplar;
     pub use crate::metrics::exported::{EXPORTED_DURATION, set_exports_durations};
     pub use crate::metrics::family::Family;
     pub use crate::metrics::fault::Fault;
+    pub use crate::metrics::in_flight::EndpointLoad;
     pub use crate::metrics::latencies::Latencies;
     pub use crate::metrics::recent::{Traffic, TrafficReader};
     pub use crate::metrics::routes::{exemplars, exported_exemplars, token_usage};
@@ -88,7 +91,7 @@ pub mod reply {
 /// The storage of calendar quotas.
 pub mod quota {
     pub use crate::quota::calendar::{Calendar, CalendarPeriod};
-    pub use crate::quota::meter::{Metering, RemoteAccounts};
+    pub use crate::quota::meter::{Durability, Metering, RemoteAccounts};
     pub use crate::quota::table::AccountTable;
     pub use crate::quota::usage::{
         Accounts, MAX_ACCOUNTS, PARTITIONS, UsageCharge, UsageRow, consumer_partition,

@@ -74,6 +74,13 @@ impl Issuer {
         }
     }
 
+    /// Raises the condition `jwks_unavailable` on this flag while the key set cannot be fetched.
+    pub fn report_outages(&self, flag: crate::condition::ConditionFlag) {
+        if let Keys::Set(remote) = &self.keys {
+            remote.set_outage_flag(flag);
+        }
+    }
+
     /// Sets the maximum token size in bytes. The default is 16 KiB. Use this for tokens received
     /// directly from the issuer.
     #[must_use]

@@ -5,6 +5,7 @@ use super::algorithm::Algorithm;
 use super::key::Key;
 use super::rejection::{Refused, Rejected};
 use super::set::KeySet;
+use crate::condition::{Condition, ConditionFlag};
 use crate::plugin::HttpUrl;
 use crate::upstream::{Fetcher, TlsConfig};
 use arc_swap::ArcSwapOption;
@@ -39,6 +40,9 @@ pub struct Refresh {
     pub apart: Duration,
 }
 
+/// How long a failed fetch is reported. Only requests start fetches, so no later one may clear it.
+const OUTAGE_REPORT_TIME: Duration = Duration::from_secs(300);
+
 /// The key set at a URL. Dropping it cancels a running fetch.
 pub(super) struct RemoteKeySet(Arc<Shared>);
 
@@ -50,6 +54,7 @@ struct Shared {
     name: String,
     /// The namespace for the log.
     namespace: OnceLock<String>,
+    outage: OnceLock<ConditionFlag>,
     algorithms: Vec<Algorithm>,
     refresh: Refresh,
     cached: ArcSwapOption<CachedSet>,
@@ -107,12 +112,17 @@ impl RemoteKeySet {
             headers,
             name: format!("{}{}", url.origin(), uri.path()),
             namespace: OnceLock::new(),
+            outage: OnceLock::new(),
             algorithms,
             refresh,
             cached: ArcSwapOption::empty(),
             last_fetch: Mutex::default(),
             ended: watch::Sender::new(()),
         })))
+    }
+
+    pub(super) fn set_outage_flag(&self, flag: ConditionFlag) {
+        self.0.outage.get_or_init(|| flag);
     }
 
     pub(super) fn set_namespace(&self, namespace: &str) {
@@ -194,6 +204,20 @@ impl Drop for RemoteKeySet {
 }
 
 impl Shared {
+    fn report_outage(&self, error: Option<&String>) {
+        let Some(flag) = self.outage.get() else {
+            return;
+        };
+        let Some(error) = error else {
+            return flag.clear();
+        };
+        let condition = Condition::warning("jwks_unavailable", "a JWT key set cannot be fetched");
+        flag.raise_for(
+            OUTAGE_REPORT_TIME,
+            condition.with_detail(format!("{}: {error}", self.name)),
+        );
+    }
+
     /// Starts a fetch in the background. If another request holds the lock, that request starts it.
     fn refresh(self: &Arc<Self>) {
         if let Some(mut last_fetch) = self.last_fetch.try_lock() {
@@ -222,6 +246,7 @@ impl Shared {
             let jwks_uri = &*shared.name;
             let downloaded = shared.download().await;
             shared.last_fetch.lock().error = downloaded.as_ref().err().cloned();
+            shared.report_outage(downloaded.as_ref().err());
             match downloaded {
                 Ok((text, keys)) => {
                     match keys.len() {

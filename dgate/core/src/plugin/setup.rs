@@ -12,11 +12,13 @@ use super::role::{
 };
 use super::secret_key::SecretKey;
 use crate::body::{BoxError, BoxFuture, Response};
+use crate::condition::{ConditionFlag, ConditionRegistry};
 use crate::handover::Handover;
 use crate::metrics::{Counter, Gauge};
 use crate::pipeline::{Inner, Pipeline, PipelineLayer};
 use crate::placeholder::{Escape, Reads, Template, foreign_variable, unknown_parameter};
 use crate::quota::Quota;
+use crate::timeline::live::CredentialName;
 use axum_core::response::IntoResponse;
 use bytes::Bytes;
 use ipnet::IpNet;
@@ -270,7 +272,10 @@ impl Setup {
     /// Adds a layer that wraps all of the route's plugins, and therefore sees their errors. For
     /// namespace and global plugins, the layer also receives requests that match no route. Layers
     /// from more specific scopes are nested inside layers from broader scopes.
-    pub fn outer_layer(&self, layer: PipelineLayer) {
+    pub fn outer_layer(&self, mut layer: PipelineLayer) {
+        if !self.link.plugin.is_empty() {
+            layer = super::timed::outer(layer, self.link.plugin);
+        }
         self.link.declared.lock().outer.push(layer);
     }
 
@@ -439,6 +444,21 @@ impl Setup {
             .count()
     }
 
+    /// Creates a flag that reports an ongoing problem in `dgate status`, the dashboard, the log and
+    /// the metrics. The report names this plugin entry, and other namespaces' teams do not see it.
+    /// Store the flag in your plugin, because dropping the flag clears its condition.
+    pub fn condition_flag(&self) -> ConditionFlag {
+        let plugin = self.link.plugin;
+        let namespace = &self.namespace;
+        let origin = match self.place.split_once('/') {
+            Some((kind, name)) => format!("{plugin} on {kind} {namespace}/{name}"),
+            None if namespace.is_empty() => format!("global plugin {plugin}"),
+            None => format!("{plugin} on namespace {namespace}"),
+        };
+        let conditions = &self.link.host.conditions;
+        conditions.scoped_flag(self.namespace_for_log(), Some(origin))
+    }
+
     /// Registers a counter that is exported at `/metrics`. The same name and labels refer to the
     /// same counter across instances and reloads. Store the handle in your plugin, because the
     /// series is removed when its last handle is dropped.
@@ -510,7 +530,20 @@ impl Setup {
     /// plugin sets the consumer, also call [`Self::provides`]. Otherwise, call
     /// [`Exchange::set_verified`](crate::Exchange::set_verified) after each successful check.
     pub fn authenticates(&self, login: Login) {
-        self.link.declared.lock().role.login = Some(login);
+        let mut declared = self.link.declared.lock();
+        for credential in &login.credentials {
+            let (Fact::Header(name) | Fact::Query(name)) = credential else {
+                continue;
+            };
+            let name = CredentialName::declare(&self.namespace, name);
+            if self.link.plugin.is_empty() && self.namespace.is_empty() {
+                // In a stack that an application builds, the plugin outlives its declarations.
+                name.keep_forever();
+            } else {
+                declared.credential_names.push(name);
+            }
+        }
+        declared.role.login = Some(login);
     }
 
     /// Like [`Self::reads`], for a plugin that uses [`shown`](crate::authenticate::shown) to read
@@ -646,6 +679,8 @@ pub struct PluginHost {
     pub records: Option<Arc<dyn RecordStore>>,
     /// The folder of the configuration file. Empty for the working directory.
     pub folder: PathBuf,
+    /// The gateway's conditions.
+    pub conditions: ConditionRegistry,
     shared: Arc<Mutex<SharedValues>>,
     /// From [`Setup::delay_shutdown`].
     unsaved: Arc<Mutex<Vec<Weak<AtomicU64>>>>,
@@ -690,6 +725,8 @@ pub struct Declarations {
     pub reads: Reads,
     /// How the plugin interacts with other plugins.
     pub role: Role,
+    /// Keeps the plugin's credentials out of live traces.
+    credential_names: Vec<CredentialName>,
 }
 
 /// A warning about the configuration of a plugin.

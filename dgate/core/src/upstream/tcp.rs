@@ -108,6 +108,7 @@ impl Step<Attempt> for Connect<'_> {
             guards: Vec::new(),
         };
         upstream.hold(attempt.take_load());
+        upstream.hold(attempt.start_streaming());
         *self.connected.lock() = Some(upstream);
         Ok(Response::new(Body::empty()))
     }

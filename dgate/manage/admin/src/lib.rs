@@ -23,7 +23,7 @@
 //! - **Statistics.** While the Admin API runs, each worker counts its recent requests by route. The
 //!   `dgate-figures` thread collects the counts every 5 s, and keeps five minutes of per-route data
 //!   plus the history (`figures`). Rollouts use the same failure categories and percentiles.
-//!   `endpoints/status/problems.rs` decides what to report as a problem.
+//!   `conditions` decides what to report as a problem.
 //! - **`sandbox`** runs an unsaved module. It looks up the route in the live router, and builds a
 //!   separate engine and upstream that record no metrics. Document writes go to a temporary
 //!   overlay.
@@ -45,6 +45,7 @@ mod bundle_tree;
 mod call;
 #[cfg(feature = "tls")]
 mod certificates;
+mod conditions;
 #[cfg(feature = "js")]
 mod dashboard;
 mod endpoint;
@@ -230,6 +231,7 @@ impl Admin {
         let (open, closed) = watch::channel(());
         status.held.store(self.held, Relaxed);
         let shared = Shared {
+            _monitor: conditions::monitor::start(gateway, &status),
             gateway: gateway.clone(),
             status: status.clone(),
             is_public: false,
@@ -306,4 +308,5 @@ struct Shared {
     built_in_plugins: fn() -> Registry,
     followers: stream::FollowerLimit,
     closed: Closed,
+    _monitor: conditions::monitor::Monitor,
 }

@@ -1,11 +1,11 @@
 //! `GET /api/v1/logs`: the newest log lines of the process, or a stream of new ones (server-sent events).
 
 use super::auth::caller;
-use super::call::{ApiResult, Call, raw_page};
+use super::call::{ApiResult, Call, raw_json};
 use super::problem::ApiError;
 use super::stream;
 use axum::response::sse::Event;
-use dgate_api::messages::{LogQuery, MAX_LIMIT, page_size};
+use dgate_api::messages::{LogCoverage, LogQuery, MAX_LIMIT, page_size};
 use dgate_core::units::Duration;
 use dgate_telemetry::ring::{Filter, Tail};
 use futures_util::stream::{Stream, unfold};
@@ -19,8 +19,9 @@ pub(super) async fn logs(call: Call<LogQuery>) -> ApiResult {
     let invalid = |detail: String| ApiError::malformed(format!("the query: {detail}"));
     query.split_names().map_err(invalid)?;
     let since = query.since.as_deref().map(parse_since).transpose();
+    let since = since.map_err(invalid)?;
     let filter = Filter::new(&query)
-        .since(since.map_err(invalid)?)
+        .since(since)
         .within(caller().visible_namespaces());
     if stream::is_requested(&call.head.headers) {
         // A stream starts with new lines. A limit adds earlier ones.
@@ -34,7 +35,17 @@ pub(super) async fn logs(call: Call<LogQuery>) -> ApiResult {
     let (lines, next) = shared.logs.newest(&filter, limit, query.cursor);
     let revision = shared.gateway.control().state().revision();
     let items: Vec<_> = lines.iter().map(|line| line.to_json()).collect();
-    Ok(raw_page(&items, next.map(|n| n.to_string()), revision))
+    let started = dgate_core::metrics::since();
+    let format_time = |time: SystemTime| OffsetDateTime::from(time).format(&Rfc3339).ok();
+    let mut fields = serde_json::json!(LogCoverage {
+        complete_since: shared.logs.evicted_until(&filter).and_then(format_time),
+        started_at: format_time(started).filter(|_| since.is_some_and(|since| since < started)),
+    });
+    fields["next"] = next.map(|number| number.to_string()).into();
+    fields["revision"] = revision.into();
+    // The lines are JSON already, so they replace the opening brace of the other fields.
+    let start = format!(r#"{{"items":[{}],"#, items.join(","));
+    Ok(raw_json(fields.to_string().replacen('{', &start, 1)))
 }
 
 /// The time for a duration before now, or for a time in RFC 3339.

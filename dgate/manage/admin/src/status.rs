@@ -9,22 +9,23 @@ use super::reload::ReloadRequest;
 use axum::extract::Request;
 use dgate_api::messages::{
     CertificateAlert, EndpointDown, OpenCircuit, OpenListener, ResourceCounts, Shortened,
-    StatusProblem,
 };
 #[cfg(feature = "cluster")]
 use dgate_cluster::{AdminAccess, Cluster, Node};
+use dgate_core::condition::{Condition, Severity};
 use dgate_model::config::Signal;
-use dgate_server::Server;
+use dgate_server::{Server, ServerConditions};
 use http::StatusCode;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 use time::OffsetDateTime;
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 
 /// Lists the signals of the telemetry whose last export has failed, each with its cause.
 type ExportFailures = Box<dyn Fn() -> Vec<(Signal, String)> + Send>;
@@ -51,6 +52,11 @@ pub struct Status {
     /// The last result for a large configuration.
     pub(super) resource_health: Mutex<Option<Arc<ResourceHealth>>>,
     pub(super) owner_reports: Mutex<BTreeMap<String, OwnerReport>>,
+    pub(super) server: ServerConditions,
+    /// The task that reads the conditions, which the listeners own.
+    pub(super) monitor: Mutex<Weak<JoinSet<()>>>,
+    /// Every condition that the monitor has seen, by code, and whether it is still raised.
+    pub(super) known_conditions: Mutex<BTreeMap<(&'static str, Severity), bool>>,
     listeners: Mutex<Vec<Listener>>,
     /// The addresses of the proxy that have HTTP/3.
     http3: Vec<String>,
@@ -110,7 +116,7 @@ pub(super) struct ResourceHealth {
     pub(super) open_circuits: Shortened<OpenCircuit>,
     pub(super) certificates: Shortened<CertificateAlert>,
     /// Those of the complete lists.
-    pub(super) problems: Vec<StatusProblem>,
+    pub(super) problems: Vec<Condition>,
 }
 
 struct Listener {
@@ -135,6 +141,7 @@ impl Status {
     /// The status of a process with this proxy.
     pub fn for_server(server: &Server) -> Arc<Self> {
         let status = Arc::new(Self {
+            server: server.conditions(),
             http3: server.with_http3().map(ToString::to_string).collect(),
             ..Self::default()
         });

@@ -76,6 +76,7 @@ impl StatusListener {
         let policy = Policy::new(AdminConfig::default(), None, None)?;
         dgate_core::metrics::since();
         let _ = self.shared.set(Shared {
+            _monitor: super::conditions::monitor::start(gateway, &status),
             gateway: gateway.clone(),
             status,
             is_public: true,

@@ -235,9 +235,23 @@ pub(super) async fn answer(
             wire::message(&cluster.agree_to_founding(proposal).await)
         }
         "figures" => wire::message(&cluster.control.own_figures()),
+        "in-flight" => {
+            let (namespace, service): (String, String) =
+                wire::parse_head(&frames).map_err(malformed)?;
+            wire::message(&cluster.control.service_load(&namespace, &service))
+        }
         "diff" => {
             let id = wire::parse_head(&frames).map_err(malformed)?;
             wire::message(&cluster.control.snapshot().load().shadows.diff(id))
+        }
+        "trace" => {
+            let subscription = wire::parse_head(&frames).map_err(malformed)?;
+            wire::message(&cluster.poll_trace(&subscription).map_err(|e| failed(&e))?)
+        }
+        "trace-end" => {
+            let id = wire::parse_head(&frames).map_err(malformed)?;
+            cluster.control.traces().unsubscribe(id);
+            wire::message(&())
         }
         "standing" => wire::message(&cluster.election_stance().await),
         "claim" => {

@@ -81,6 +81,11 @@ impl Control {
         false
     }
 
+    /// The registry of this gateway's conditions, which `dgate status` reports.
+    pub fn conditions(&self) -> &dgate_core::condition::ConditionRegistry {
+        &self.conditions
+    }
+
     /// The token buckets of the plugins.
     pub fn quota(&self) -> dgate_core::quota::Quota {
         self.quota.clone()
@@ -139,6 +144,7 @@ impl Control {
             if let Ok(outcome) = &outcome {
                 self.warn_of_admin_routes(&writer, &mut planned, outcome);
                 openings::warn(&writer, &mut planned, outcome);
+                super::budgets::warn(&writer, &mut planned, outcome);
             }
             self.warn_of_stream_ports(&mut planned);
             self.warn_of_trace_samples(&mut planned);

@@ -483,6 +483,7 @@ pub(super) fn reject(
     peer: Option<SocketAddr>,
     head: &[u8],
     status: StatusCode,
+    detail: Option<&str>,
     namespace_of: impl FnOnce(&str) -> Option<std::sync::Arc<str>>,
 ) -> Bytes {
     let kind = match status {
@@ -492,13 +493,14 @@ pub(super) fn reject(
         StatusCode::NOT_IMPLEMENTED => ErrorKind::NotImplemented,
         _ => ErrorKind::BadRequest,
     };
-    let body = problem_json(status, kind.code(), kind.title(), kind.title(), "");
+    let detail = detail.unwrap_or(kind.title());
+    let body = problem_json(status, kind.code(), kind.title(), detail, "");
     // A rejected request's headers are unreliable, so the peer is treated as the client, even
     // behind a trusted proxy.
     let mut client = Client::default();
     client.peer = peer;
     client.ip = peer.map(|peer| peer.ip());
-    let error = Error::new(kind).with_status(status);
+    let error = Error::new(kind).with_status(status).with_detail(detail);
     Record::rejected(client, head, &error, body.len() as u64, namespace_of);
     body
 }

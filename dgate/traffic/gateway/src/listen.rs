@@ -203,7 +203,7 @@ impl Handler for Proxy {
     }
 
     fn refusal(&self, status: StatusCode) -> Bytes {
-        ingress::reject(None, &[], status, |_| None)
+        ingress::reject(None, &[], status, None, |_| None)
     }
 
     /// Headers with placeholders are omitted, because there is no request to take their values from.
@@ -211,9 +211,15 @@ impl Handler for Proxy {
         self.gateway.settings().response_headers.clone()
     }
 
-    fn refuse_head(&self, conn: &ConnInfo, head: &[u8], status: StatusCode) -> Bytes {
+    fn refuse_head(
+        &self,
+        conn: &ConnInfo,
+        head: &[u8],
+        status: StatusCode,
+        detail: Option<&str>,
+    ) -> Bytes {
         let edge = &self.gateway.0.edge;
-        ingress::reject(Some(conn.peer), head, status, |host| {
+        ingress::reject(Some(conn.peer), head, status, detail, |host| {
             edge.namespace_of(host)
         })
     }

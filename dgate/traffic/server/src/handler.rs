@@ -22,8 +22,15 @@ pub trait Handler: Clone + Send + Sync + 'static {
     fn refusal(&self, status: StatusCode) -> Bytes;
 
     /// Like [`Self::refusal`], with the connection and what has arrived of the head, for the access log.
+    /// `detail` says why the head is malformed.
     #[doc(hidden)]
-    fn refuse_head(&self, _conn: &ConnInfo, _head: &[u8], status: StatusCode) -> Bytes {
+    fn refuse_head(
+        &self,
+        _conn: &ConnInfo,
+        _head: &[u8],
+        status: StatusCode,
+        _detail: Option<&str>,
+    ) -> Bytes {
         self.refusal(status)
     }
 

@@ -38,6 +38,7 @@
 
 pub mod acceptor;
 mod call;
+mod conditions;
 mod conn;
 mod date;
 mod departure;
@@ -73,6 +74,7 @@ mod upload;
 mod watchdog;
 mod wire;
 
+pub use conditions::ServerConditions;
 pub use descriptors::{raise_descriptor_limit, status_connections};
 pub use drain::{Drain, Guard};
 pub use handler::Handler;
@@ -122,6 +124,7 @@ pub struct Server {
     files: Vec<SocketFile>,
     workers: Vec<JoinHandle<()>>,
     _watchdog: Watchdog,
+    conditions: ServerConditions,
     /// Shared by the TLS listeners.
     #[cfg(feature = "tls")]
     default: Option<DefaultCertificate>,
@@ -349,6 +352,10 @@ impl Server {
             threads.push(thread.spawn(move || worker.run(sockets))?);
         }
         Ok(Self {
+            conditions: ServerConditions {
+                limiter: Arc::downgrade(&limiter),
+                workers: Arc::downgrade(&watched),
+            },
             drain,
             limiter,
             addresses: addresses.iter().map(Address::socket_addr).collect(),
@@ -394,6 +401,11 @@ impl Server {
     pub fn with_http3(&self) -> impl Iterator<Item = &Address> {
         let all = self.bound.iter().zip(&self.http3);
         all.filter_map(|(address, http3)| http3.then_some(address))
+    }
+
+    /// Returns the source of this server's conditions.
+    pub fn conditions(&self) -> ServerConditions {
+        self.conditions.clone()
     }
 
     /// Number of open connections.

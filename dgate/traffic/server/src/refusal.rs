@@ -11,6 +11,9 @@ use std::time::SystemTime;
 /// hyper's own response has a status line, `connection`, `content-length: 0` and `date`.
 const MAX_HYPER_ERROR_BYTES: usize = 256;
 
+/// The first bytes of a TLS `ClientHello`.
+const TLS_HANDSHAKE: &[u8] = &[0x16, 0x03];
+
 /// A complete response for a request that does not reach a handler.
 pub(super) fn problem_response(
     status: StatusCode,
@@ -74,6 +77,45 @@ fn encode(
         response.extend_from_slice(body);
     }
     response.into()
+}
+
+/// Explains why hyper could not parse a request head. It names an invalid header, but never quotes
+/// a value, which may be a credential.
+pub(super) fn parse_failure(error: &hyper::Error, head: &[u8]) -> String {
+    if head.starts_with(TLS_HANDSHAKE) {
+        return "this port serves plain HTTP, but the client started a TLS handshake: use http:// in the URL".to_owned();
+    }
+    invalid_header(head).unwrap_or_else(|| format!("the request is malformed: {error}"))
+}
+
+fn invalid_header(head: &[u8]) -> Option<String> {
+    let mut lines = head.split_inclusive(|byte| *byte == b'\n');
+    httparse::Request::new(&mut []).parse(lines.next()?).ok()?;
+    for (index, line) in lines.enumerate() {
+        let number = index + 1;
+        let mut room = [httparse::EMPTY_HEADER];
+        match httparse::parse_headers(line, &mut room) {
+            Ok(httparse::Status::Partial) => {}
+            Ok(httparse::Status::Complete(_)) => return None,
+            Err(httparse::Error::HeaderValue) => {
+                let name = String::from_utf8_lossy(line.split(|byte| *byte == b':').next()?);
+                return Some(format!(
+                    "the value of the header `{name:.64}` contains a control character"
+                ));
+            }
+            Err(_) if line.starts_with(b" ") || line.starts_with(b"\t") => {
+                return Some(format!(
+                    "header line {number} starts with white space: line folding is not supported"
+                ));
+            }
+            Err(_) => {
+                return Some(format!(
+                    "header line {number} has no colon, or an invalid character in its name"
+                ));
+            }
+        }
+    }
+    None
 }
 
 /// The status of `written`, if it is a single empty error response.

@@ -93,6 +93,15 @@ impl Workers {
         }
     }
 
+    /// Returns the index of a worker that stood still at the last sample.
+    pub(super) fn first_stalled(&self) -> Option<usize> {
+        let workers = self.0.lock();
+        workers
+            .iter()
+            .find(|worker| worker.is_stalled)
+            .map(|worker| worker.index)
+    }
+
     /// Sets the metrics of all workers.
     pub(super) fn publish(&self) {
         for worker in self.0.lock().iter_mut() {

@@ -159,8 +159,12 @@ endpoints! {
     DEBUG_TOKEN = POST "/api/v1/explain/token", DebugTokenQuery;
     /// Read recent traffic statistics, without listing every route
     STATS_FIGURES = GET "/api/v1/stats/figures", NoQuery;
+    /// Count a service's requests in flight on every node
+    IN_FLIGHT = GET "/api/v1/in-flight", InFlightQuery;
     /// Read recent log lines, or follow the log
     LOGS = GET "/api/v1/logs", LogQuery;
+    /// Trace live requests on all nodes
+    TRACE = POST "/api/v1/trace", NoQuery;
 
     /// Read the metrics in the Prometheus format
     METRICS = GET "/metrics", NoQuery;

@@ -1,6 +1,7 @@
 //! `GET /api/v1/status` and `dgate status`. Each test has its own process, because a process has one set of figures. The
 //! tests of the cluster, of full disks and of automatic certificates check the status of those.
 
+mod conditions;
 mod figures;
 #[cfg(target_os = "linux")]
 mod progress;
@@ -123,7 +124,10 @@ async fn a_dead_endpoint_shows_without_health_checks_although_retries_hide_it() 
     }
     let status = until(&process, "status", "/traffic/requests", 4).await;
     assert_eq!(status["summary"], "1 problem: 1 endpoint is down");
-    let down = json!([{"namespace": "default", "service": "svc", "url": url(&dead), "state": "unreachable"}]);
+    let reason = std::net::TcpStream::connect(dead.addr())
+        .unwrap_err()
+        .to_string();
+    let down = json!([{"namespace": "default", "service": "svc", "url": url(&dead), "state": "unreachable", "reason": reason}]);
     assert_eq!(status["endpoints_down"]["items"], down);
     assert_eq!(status["traffic"]["errors"], 0);
     assert_eq!(status["traffic"]["upstream_errors"], 1);

@@ -33,12 +33,13 @@ const GROUPS: [(&str, &[&str]); 8] = [
     (
         "Monitor and troubleshoot",
         &[
-            "status", "logs", "explain", "access", "stats", "budgets", "usage",
+            "status", "logs", "trace", "explain", "access", "stats", "budgets", "usage",
         ],
     ),
     (
         "Maintain a gateway",
         &[
+            "drain",
             "backup",
             "restore",
             "certificate",

@@ -45,7 +45,7 @@ pub(crate) fn is_on() -> bool {
 
 /// Whether a request that has ended gets a record.
 #[inline]
-pub(super) fn should_log(failed: impl FnOnce() -> bool) -> bool {
+pub(crate) fn should_log(failed: impl FnOnce() -> bool) -> bool {
     match SHARE.load(Relaxed) {
         ALL => true,
         OFF => false,

@@ -1,6 +1,7 @@
 //! The metrics of a service: of its endpoints, its circuit breakers and its host names.
 
 use super::family::{Family, labels};
+use super::in_flight::{EndpointLoad, InFlight};
 use super::{CLASSES, CURRENT, Names, Subject, Tally, class_of, recent, tally};
 use http::StatusCode;
 use metrics::{Counter, Histogram, Label, counter, gauge, histogram};
@@ -36,6 +37,31 @@ pub(crate) struct EndpointMetrics {
     failure_streak: Mutex<Option<(u32, Instant)>>,
     /// The number of current versions of the service that have the endpoint. 0 for the URLs of hooks.
     pub(crate) listings: AtomicUsize,
+    /// The service URL that the endpoint was resolved from.
+    pub(crate) url: OnceLock<String>,
+    pub(crate) in_flight: InFlight,
+    /// Why the last attempt without a response failed.
+    failure_cause: Mutex<Option<String>>,
+}
+
+/// Counts a response body, tunnel or TCP stream as in flight until it is dropped.
+pub(crate) struct StreamingGuard(Arc<EndpointMetrics>);
+
+impl StreamingGuard {
+    pub(crate) fn new(metrics: &Arc<EndpointMetrics>) -> Self {
+        metrics.in_flight.streaming.fetch_add(1, Relaxed);
+        Self(metrics.clone())
+    }
+
+    pub(crate) fn metrics(&self) -> &EndpointMetrics {
+        &self.0
+    }
+}
+
+impl Drop for StreamingGuard {
+    fn drop(&mut self) {
+        self.0.in_flight.streaming.fetch_sub(1, Relaxed);
+    }
 }
 
 impl EndpointMetrics {
@@ -89,10 +115,12 @@ impl EndpointMetrics {
     /// Records a response head, which shows that the endpoint is reachable.
     #[inline]
     pub(crate) fn note_response(&self) {
+        self.in_flight.note_response();
         if !self.responds.load(Relaxed) {
             let mut failure_streak = self.failure_streak.lock();
             self.responds.store(true, Relaxed);
             *failure_streak = Some((0, Instant::now()));
+            *self.failure_cause.lock() = None;
         }
     }
 
@@ -105,6 +133,11 @@ impl EndpointMetrics {
         self.responds.store(false, Relaxed);
         let count = failure_streak.map_or(initial_count, |(count, _)| count.saturating_add(1));
         *failure_streak = Some((count, Instant::now()));
+    }
+
+    #[cold]
+    pub(crate) fn set_failure_cause(&self, cause: String) {
+        *self.failure_cause.lock() = Some(cause);
     }
 
     fn is_unreachable(&self) -> bool {
@@ -170,7 +203,8 @@ impl BreakerMetrics {
 #[derive(Default)]
 pub(crate) struct NameMetrics {
     names: Names,
-    unresolved: AtomicBool,
+    /// Why the last lookup failed.
+    failure: Mutex<Option<String>>,
 }
 
 impl NameMetrics {
@@ -184,29 +218,60 @@ impl NameMetrics {
         })
     }
 
-    /// Sets the state, and returns whether it has changed.
-    pub(crate) fn set_unresolved(&self, unresolved: bool) -> bool {
-        self.unresolved.swap(unresolved, Relaxed) != unresolved
+    /// Records the result of a lookup, and returns whether lookups have begun or ceased to fail.
+    pub(crate) fn set_failure(&self, reason: Option<String>) -> bool {
+        let mut failure = self.failure.lock();
+        let has_changed = failure.is_some() != reason.is_some();
+        *failure = reason;
+        has_changed
     }
+}
+
+/// An endpoint or host name that is down.
+pub struct EndpointFailure {
+    /// The namespace, the service, and the endpoint's label or the host name.
+    pub names: Names,
+    /// The cause of the last failure.
+    pub reason: String,
 }
 
 /// Returns the endpoints whose latest attempts received no response, including endpoints without
 /// health checks.
-pub fn unreachable_endpoints() -> Vec<Names> {
-    let found = ENDPOINTS
-        .live_values()
-        .into_iter()
-        .filter(|endpoint| endpoint.is_unreachable());
-    found.map(|endpoint| endpoint.names.clone()).collect()
+pub fn unreachable_endpoints() -> Vec<EndpointFailure> {
+    let mut found = Vec::new();
+    for endpoint in ENDPOINTS.live_values() {
+        if endpoint.is_unreachable() {
+            let cause = endpoint.failure_cause.lock().clone();
+            found.push(EndpointFailure {
+                names: endpoint.names.clone(),
+                reason: cause
+                    .unwrap_or_else(|| "no response before the clients gave up".to_owned()),
+            });
+        }
+    }
+    found
 }
 
 /// Returns the service host names that DNS cannot resolve.
-pub fn unresolved_hosts() -> Vec<Names> {
-    let found = HOSTS
-        .live_values()
-        .into_iter()
-        .filter(|host| host.unresolved.load(Relaxed));
-    found.map(|host| host.names.clone()).collect()
+pub fn unresolved_hosts() -> Vec<EndpointFailure> {
+    let found = HOSTS.live_values().into_iter().filter_map(|host| {
+        let reason = host.failure.lock().clone()?;
+        let names = host.names.clone();
+        Some(EndpointFailure { names, reason })
+    });
+    found.collect()
+}
+
+/// Returns the endpoints that have requests in flight, across all versions of their services.
+pub fn busy_endpoints() -> Vec<EndpointLoad> {
+    let endpoints = ENDPOINTS.live_values().into_iter();
+    endpoints
+        .filter_map(|endpoint| {
+            endpoint
+                .in_flight
+                .sample(&endpoint.names, endpoint.url.get())
+        })
+        .collect()
 }
 
 /// Lets the counters of errors and openings start at 0, and sets the gauges of names.
@@ -220,6 +285,6 @@ pub(super) fn publish() {
     for host in HOSTS.live_values() {
         let labels = labels(&["namespace", "service", "host"], &host.names);
         gauge!(target: CURRENT, "dgate_name_unresolved", labels)
-            .set(u8::from(host.unresolved.load(Relaxed)));
+            .set(u8::from(host.failure.lock().is_some()));
     }
 }

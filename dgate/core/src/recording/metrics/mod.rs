@@ -9,6 +9,7 @@ pub(crate) mod exemplars;
 pub(crate) mod exported;
 pub(crate) mod family;
 pub(crate) mod fault;
+pub(crate) mod in_flight;
 pub(crate) mod latencies;
 mod plugins;
 pub(crate) mod recent;
@@ -30,8 +31,9 @@ pub(crate) use latencies::Latencies;
 pub use tokens::TokenUsage;
 pub(crate) use {
     consumers::ConsumerMetrics,
-    endpoints::{BreakerMetrics, EndpointMetrics, NameMetrics},
+    endpoints::{BreakerMetrics, EndpointMetrics, NameMetrics, StreamingGuard},
     exported::{RequestAttributes, exports_durations},
+    in_flight::WaitingGuard,
     recent::Head,
 };
 

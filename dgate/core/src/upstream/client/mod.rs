@@ -19,10 +19,12 @@ mod race;
 mod relay;
 mod resolve;
 mod send;
+mod stage;
 mod switched;
 mod tls;
 mod transfer;
 mod tunnel;
+mod websocket_log;
 
 pub use dial::Dialer;
 pub use dialed::{CertificateFault, DialError, Duplex, Secured, SocketTls};
@@ -41,9 +43,11 @@ pub(super) use owned::is_login;
 pub(super) use relay::relay;
 pub(super) use resolve::LOOKUP_TIMEOUT;
 pub(super) use send::Sender;
+pub(super) use stage::{ReportStage, StageCell};
 pub(super) use tls::Tls;
 pub(super) use transfer::{BodyError, HeadReceived, Transfer, UpstreamReply, from_body};
 pub(super) use tunnel::tunnel;
+pub(super) use websocket_log::WebSocketLog;
 
 use super::config::{HeaderCase, Limits, Protocol, ProxyProtocol};
 use crate::exchange::{self, Connection};

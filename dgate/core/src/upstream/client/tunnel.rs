@@ -1,10 +1,12 @@
 //! Upgraded connections such as WebSockets: copies bytes in both directions until one side has finished.
 //!
-//! The bytes are not changed. For WebSockets, the frame headers from the upstream are parsed (RFC 6455 §5.2), only to
-//! know where a frame ends. When the gateway shuts down, it inserts its close frame, 1001 "going away", there.
+//! The bytes are not changed. For WebSockets, the frame headers are parsed (RFC 6455 §5.2) to log
+//! who sent the first close frame, and to know where a frame ends. When the gateway shuts down, it
+//! inserts its own close frame, 1001 "going away", there.
 
 use super::connect::Stream;
 use super::direction::{Direction, Passed, Stage};
+use super::websocket_log::{ABNORMAL_CLOSURE, Closure, GOING_AWAY_CODE, NO_STATUS, WebSocketLog};
 use crate::log_limit::LogRateLimit;
 use crate::wire::batch;
 use bytes::Bytes;
@@ -23,6 +25,7 @@ use tokio::time::Instant;
 
 /// A close frame with status 1001, unmasked as a server sends it.
 const GOING_AWAY: [u8; 4] = [0x88, 0x02, 0x03, 0xe9];
+const CLOSE_OPCODE: u8 = 0x8;
 /// How long the other side may take to respond to a close frame.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long one direction may be silent after the other has ended. A peer that has closed the whole connection looks the
@@ -86,7 +89,7 @@ impl TunnelGuard {
 pub(crate) fn tunnel(
     client: OnUpgrade,
     (upstream_io, early): (Stream, Bytes),
-    websocket: bool,
+    websocket: Option<WebSocketLog>,
     guard: Option<TunnelGuard>,
     load: impl Send + 'static,
 ) {
@@ -108,12 +111,17 @@ pub(crate) fn tunnel(
                     TokioIo::new(client),
                     upstream_io,
                     early,
-                    websocket,
+                    websocket.is_some(),
                     shutdown,
                 ));
                 // Each side flushes its writes completely, because after the other direction has ended, nothing else
                 // would send the rest.
-                poll_fn(|cx| batch::strictly(|| tunnel.as_mut().poll(cx))).await
+                let closure = poll_fn(|cx| batch::strictly(|| tunnel.as_mut().poll(cx))).await;
+                if let Some(log) = &websocket
+                    && let Some(closure) = closure
+                {
+                    log.closed(closure);
+                }
             }
             Err(error) => tracing::debug!(%error, "the client went away before its upgrade"),
         }
@@ -126,7 +134,7 @@ fn join<C, U>(
     early: Bytes,
     websocket: bool,
     shutdown: Pin<Box<dyn Future<Output = ()> + Send>>,
-) -> impl Future<Output = ()>
+) -> impl Future<Output = Option<Closure>>
 where
     C: AsyncRead + AsyncWrite + Unpin,
     U: AsyncRead + AsyncWrite + Unpin,
@@ -135,6 +143,8 @@ where
     let mut down = Direction::default();
     let mut frames = Frames::default();
     frames.follow(&early);
+    let mut client_frames = Frames::default();
+    let mut closure = frames.closure(Passed::Bytes, "upstream", "client");
     down.unsent = early;
     // `None` after the guard has asked for the end.
     let mut shutdown = Some(shutdown);
@@ -151,26 +161,46 @@ where
         // The directions take turns, so that a busy one does not hold up the other.
         let mut moved = true;
         while moved {
-            moved = up.send(&mut upstream, cx)
-                && up.pass(&mut client, &mut upstream, room, cx, |_| ()) != Passed::Nothing;
+            moved = false;
+            if up.send(&mut upstream, cx) {
+                let passed = up.pass(&mut client, &mut upstream, room, cx, |read: &[u8]| {
+                    if websocket {
+                        client_frames.follow(read);
+                    }
+                });
+                closure = closure.or_else(|| client_frames.closure(passed, "client", "upstream"));
+                moved = passed != Passed::Nothing;
+            } else if up.stage != Stage::Open {
+                closure = closure.or(Some(connection_lost("upstream")));
+            }
             if !down.send(&mut client, cx) {
+                if down.stage != Stage::Open {
+                    closure = closure.or(Some(connection_lost("client")));
+                }
                 continue;
             }
             if shutdown.is_none() && (!websocket || frames.is_at_boundary()) {
                 if websocket {
                     down.unsent = Bytes::from_static(&GOING_AWAY);
                 }
+                closure = closure.or(Some(Closure {
+                    by: "gateway",
+                    code: GOING_AWAY_CODE,
+                    reason: "shutdown",
+                }));
                 down.stage = Stage::Closing;
                 client_close_timeout = CLOSE_TIMEOUT;
                 moved = true;
             } else {
-                moved |= down.pass(&mut upstream, &mut client, room, cx, |read: &[u8]| {
+                let passed = down.pass(&mut upstream, &mut client, room, cx, |read: &[u8]| {
                     frames.follow(read)
-                }) != Passed::Nothing;
+                });
+                closure = closure.or_else(|| frames.closure(passed, "upstream", "client"));
+                moved |= passed != Passed::Nothing;
             }
         }
         let limit = match (up.stage, down.stage) {
-            (Stage::Closed, Stage::Closed) => return Poll::Ready(()),
+            (Stage::Closed, Stage::Closed) => return Poll::Ready(closure),
             (_, Stage::Closed) => client_close_timeout,
             (Stage::Closed, _) => HALF_CLOSED_TIMEOUT,
             _ => return Poll::Pending,
@@ -184,8 +214,16 @@ where
         if passed.is_ready() && limit == HALF_CLOSED_TIMEOUT {
             report_half_closed();
         }
-        passed
+        passed.map(|()| closure)
     })
+}
+
+fn connection_lost(by: &'static str) -> Closure {
+    Closure {
+        by,
+        code: ABNORMAL_CLOSURE,
+        reason: "connection reset or timed out",
+    }
 }
 
 #[cold]
@@ -210,6 +248,10 @@ struct Frames {
     head_length: usize,
     /// The bytes of the current payload that are still to come.
     payload: u64,
+    /// The status code of the first close frame. It is XORed in, so it starts as the frame's mask.
+    close_code: Option<[u8; 2]>,
+    /// The bytes of that code that are still to come.
+    missing_code_bytes: u8,
 }
 
 impl Frames {
@@ -220,6 +262,15 @@ impl Frames {
 
     fn follow(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
+            if self.missing_code_bytes > 0
+                && let Some(code) = &mut self.close_code
+            {
+                code[usize::from(2 - self.missing_code_bytes)] ^= bytes[0];
+                self.missing_code_bytes -= 1;
+                self.payload -= 1;
+                bytes = &bytes[1..];
+                continue;
+            }
             if self.payload > 0 {
                 let skip = self.payload.min(bytes.len() as u64);
                 self.payload -= skip;
@@ -231,8 +282,51 @@ impl Frames {
             bytes = &bytes[1..];
             if let Some(length) = self.length() {
                 self.payload = length;
+                if self.head[0] & 0x0f == CLOSE_OPCODE && self.close_code.is_none() {
+                    self.begin_close_code();
+                }
                 self.head_length = 0;
             }
+        }
+    }
+
+    fn begin_close_code(&mut self) {
+        if self.payload < 2 {
+            self.close_code = Some(NO_STATUS.to_be_bytes());
+            return;
+        }
+        self.missing_code_bytes = 2;
+        self.close_code = Some(match self.head[..self.head_length] {
+            [_, length, .., first, second, _, _] if length & 0x80 != 0 => [first, second],
+            _ => [0, 0],
+        });
+    }
+
+    /// Returns how the tunnel is ending, if the last read in this direction shows it.
+    fn closure(
+        &self,
+        passed: Passed,
+        sender: &'static str,
+        receiver: &'static str,
+    ) -> Option<Closure> {
+        if let Some(code) = self.close_code
+            && self.missing_code_bytes == 0
+        {
+            return Some(Closure {
+                by: sender,
+                code: u16::from_be_bytes(code),
+                reason: "close frame",
+            });
+        }
+        match passed {
+            Passed::Nothing | Passed::Bytes => None,
+            Passed::End => Some(Closure {
+                by: sender,
+                code: ABNORMAL_CLOSURE,
+                reason: "connection closed without a close frame",
+            }),
+            Passed::SenderFailed => Some(connection_lost(sender)),
+            Passed::ReceiverFailed => Some(connection_lost(receiver)),
         }
     }
 

@@ -8,7 +8,8 @@
 use super::Endpoint;
 use super::dns::{MAX_TTL, MIN_TTL, RETRY_DELAY};
 use super::found::{LookupResults, Outcome};
-use super::set::{EndpointSet, EndpointsConfig};
+use super::set::{EndpointSet, EndpointsConfig, urls_to_resolve};
+use super::shares::EndpointUrl;
 use crate::body::BoxError;
 use crate::error::{Error, ErrorKind};
 use crate::metrics::{EndpointMetrics, NameMetrics};
@@ -17,7 +18,7 @@ use crate::upstream::client::{Client, LOOKUP_TIMEOUT};
 use arc_swap::{ArcSwap, Guard};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -35,6 +36,8 @@ const MAX_HOOK_TARGETS: usize = 256;
 pub(crate) struct Endpoints {
     config: Arc<EndpointsConfig>,
     set: ArcSwap<EndpointSet>,
+    /// Serializes replacements of `set` by lookups and by the application. Requests never take it.
+    replacing: Mutex<()>,
     /// The endpoints for targets from hooks.
     hook_endpoints: Arc<Mutex<HashMap<Target, Arc<Endpoint>>>>,
     /// Their metrics. All versions of the service share them, so that a change does not reset the counters.
@@ -42,6 +45,8 @@ pub(crate) struct Endpoints {
     /// The task that resolves the names.
     task: OnceLock<AbortHandle>,
     resolve_again: Arc<Notify>,
+    /// The task that follows the application's service discovery.
+    discovery_task: OnceLock<AbortHandle>,
     /// Whether requests wait for the first lookup.
     is_pending: AtomicBool,
     looked_up: Notify,
@@ -50,7 +55,7 @@ pub(crate) struct Endpoints {
 
 impl Drop for Endpoints {
     fn drop(&mut self) {
-        if let Some(task) = self.task.get() {
+        for task in self.task.get().into_iter().chain(self.discovery_task.get()) {
             task.abort();
         }
     }
@@ -63,20 +68,21 @@ impl Endpoints {
     /// A host that is not valid in a header.
     pub(crate) fn new(
         config: EndpointsConfig,
+        urls: Vec<EndpointUrl>,
         older: Option<&Self>,
     ) -> Result<Arc<Self>, BoxError> {
         let older_set = older.map(|older| older.set.load_full());
         let mut found = older_set
             .as_ref()
             .map_or_else(LookupResults::default, |set| set.lookups.clone());
-        found.keep_only(config.urls.iter().map(|url| &url.target));
+        found.keep_only(urls.iter().map(|url| &url.target));
         let older_with_same_limits =
             older.filter(|older| older.client().limits == config.client.limits);
-        let set = config.build_set(found, older_set.as_deref())?;
+        let set = config.build_set(urls.into(), found, older_set.as_deref())?;
         // After a restart, a cookie can only be understood with the addresses.
         let needs_addresses = set.sticky.is_some() && older.is_none_or(Self::is_pending);
         let has_no_primary = (0..set.list.len()).all(|index| set.is_backup(index));
-        let is_pending = config.urls_to_resolve().any(|url| {
+        let is_pending = urls_to_resolve(&set.urls).any(|url| {
             let may_add_first_endpoint = has_no_primary && set.lookups.is_undecided(url);
             may_add_first_endpoint || (needs_addresses && !set.lookups.has(url))
         });
@@ -90,6 +96,8 @@ impl Endpoints {
                 .map(|older| older.hook_metrics.clone())
                 .unwrap_or_default(),
             task: OnceLock::new(),
+            discovery_task: OnceLock::new(),
+            replacing: Mutex::new(()),
             resolve_again: Arc::default(),
             is_pending: AtomicBool::new(is_pending),
             looked_up: Notify::new(),
@@ -97,7 +105,7 @@ impl Endpoints {
         });
         this.start();
         // Without a runtime, the first request has to start the task.
-        if this.task.get().is_none() && this.config.urls_to_resolve().any(Target::is_srv) {
+        if this.task.get().is_none() && urls_to_resolve(&this.current().urls).any(Target::is_srv) {
             this.is_pending.store(true, Ordering::Release);
         }
         Ok(this)
@@ -105,7 +113,7 @@ impl Endpoints {
 
     /// Starts the task, unless it runs already, has nothing to do, or there is no runtime.
     fn start(self: &Arc<Self>) {
-        if self.config.urls_to_resolve().next().is_some()
+        if urls_to_resolve(&self.current().urls).next().is_some()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
             self.task.get_or_init(|| {
@@ -192,7 +200,7 @@ impl Endpoints {
             .max()
     }
 
-    fn end_waiting(&self) {
+    pub(crate) fn end_waiting(&self) {
         if self.is_pending() {
             self.is_pending.store(false, Ordering::Release);
             self.looked_up.notify_waiters();
@@ -203,13 +211,17 @@ impl Endpoints {
         self.set.load()
     }
 
+    pub(super) fn service_name(&self) -> Option<&str> {
+        self.config.name_of().1
+    }
+
     pub(crate) fn client(&self) -> &Arc<Client> {
         &self.config.client
     }
 
     /// Whether the URLs have the scheme `tcp`.
     pub(crate) fn is_tcp(&self) -> bool {
-        self.config
+        self.current()
             .urls
             .first()
             .is_some_and(|url| url.target.is_tcp())
@@ -225,7 +237,7 @@ impl Endpoints {
 
     /// Whether the choice reads the request headers for each attempt.
     pub(crate) fn reads_headers(&self) -> bool {
-        self.current().balancer.reads_headers()
+        self.config.has_custom_policy || self.current().balancer.reads_headers()
     }
 
     /// The endpoint for a target from a hook. If the target is in `set` too, it is that endpoint.
@@ -255,6 +267,7 @@ impl Endpoints {
         let find = || {
             self.config
                 .names(EndpointMetrics::DYNAMIC)
+                .filter(|_| self.config.records_hook_targets)
                 .map(EndpointMetrics::new)
         };
         let metrics = self.hook_metrics.get_or_init(find).clone();
@@ -274,25 +287,83 @@ impl Endpoints {
         }
     }
 
-    fn replace(&self, found: LookupResults) {
-        match self.config.build_set(found, Some(&self.set.load_full())) {
-            Ok(next) => {
-                let (namespace, upstream) = self.config.name_of();
-                tracing::info!(
-                    namespace,
-                    upstream,
-                    endpoints = next.list.len(),
-                    "addresses of a service changed"
-                );
-                self.set.swap(Arc::new(next)).retire();
-                if self.is_retired() {
-                    self.current().retire();
-                }
-            }
+    /// The namespace and name for logs.
+    pub(crate) fn name(&self) -> (Option<&str>, Option<&str>) {
+        self.config.name_of()
+    }
+
+    pub(crate) fn primary_urls(&self) -> Vec<EndpointUrl> {
+        let set = self.current();
+        set.urls
+            .iter()
+            .filter(|url| !url.is_backup)
+            .cloned()
+            .collect()
+    }
+
+    /// Runs `task` until the endpoints are dropped. Without primaries, requests wait for its first list.
+    pub(crate) fn start_discovery(
+        &self,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) -> Result<(), BoxError> {
+        let runtime = tokio::runtime::Handle::try_current().map_err(
+            |_| "`discover` needs a Tokio runtime: build the upstream in an async function",
+        )?;
+        if self.primary_urls().is_empty() {
+            self.is_pending.store(true, Ordering::Release);
+        }
+        self.discovery_task
+            .get_or_init(|| runtime.spawn(task).abort_handle());
+        Ok(())
+    }
+
+    /// Replaces the URLs. A different order is not a change, because registries shuffle their lists.
+    pub(crate) fn set_urls(self: &Arc<Self>, urls: Vec<EndpointUrl>) -> Result<(), BoxError> {
+        let _replacing = self.replacing.lock();
+        let older = self.set.load_full();
+        let known: HashSet<_> = older.urls.iter().collect();
+        if urls.len() != older.urls.len() || urls.iter().any(|url| !known.contains(url)) {
+            let mut found = older.lookups.clone();
+            found.keep_only(urls.iter().map(|url| &url.target));
+            self.activate(self.config.build_set(urls.into(), found, Some(&older))?);
+            self.start();
+            self.resolve_again.notify_one();
+        }
+        self.end_waiting();
+        Ok(())
+    }
+
+    fn set_addresses(&self, mut found: LookupResults) {
+        let _replacing = self.replacing.lock();
+        let older = self.set.load_full();
+        // The URLs may have changed during the lookups.
+        found.keep_only(older.urls.iter().map(|url| &url.target));
+        if found == older.lookups {
+            return;
+        }
+        match self
+            .config
+            .build_set(older.urls.clone(), found, Some(&older))
+        {
+            Ok(next) => self.activate(next),
             Err(error) => {
-                let (namespace, upstream) = self.config.name_of();
+                let (namespace, upstream) = self.name();
                 tracing::warn!(namespace, upstream, %error, "cannot use the new addresses of a service");
             }
+        }
+    }
+
+    fn activate(&self, next: EndpointSet) {
+        let (namespace, upstream) = self.name();
+        tracing::info!(
+            namespace,
+            upstream,
+            endpoints = next.list.len(),
+            "addresses of a service changed"
+        );
+        self.set.swap(Arc::new(next)).retire();
+        if self.is_retired() {
+            self.current().retire();
         }
     }
 }
@@ -303,15 +374,21 @@ async fn refresh_addresses(
     config: Arc<EndpointsConfig>,
     resolve_again: Arc<Notify>,
 ) {
-    let mut states = BTreeMap::new();
-    let mut urls = BTreeMap::new();
-    for url in config.urls_to_resolve() {
-        let host = url.host();
-        states.insert(host, NameMetrics::new(config.names(host)));
-        urls.insert((host, url.is_srv()), url);
-    }
+    let mut states: BTreeMap<String, Arc<NameMetrics>> = BTreeMap::new();
     let resolver = &*config.client.resolver;
-    while let Some(mut found) = addresses_to_refresh(&weak) {
+    while let Some((listed, mut found)) = addresses_to_refresh(&weak) {
+        let mut older_states = std::mem::take(&mut states);
+        let mut urls = BTreeMap::new();
+        for url in urls_to_resolve(&listed) {
+            let host = url.host();
+            states.entry(host.to_owned()).or_insert_with(|| {
+                older_states
+                    .remove(host)
+                    .unwrap_or_else(|| NameMetrics::new(config.names(host)))
+            });
+            urls.insert((host, url.is_srv()), url);
+        }
+        drop(older_states);
         let begun = Instant::now();
         let mut changed = resolver.servers_changed();
         let lookups: Vec<_> = urls
@@ -346,14 +423,12 @@ async fn refresh_addresses(
             }
         }
         for (host, state) in &states {
-            let failure = failures.remove(host);
-            if state.set_unresolved(failure.is_some()) {
+            let failure = failures.remove(host.as_str());
+            if state.set_failure(failure.as_ref().map(|failure| failure.reason.clone())) {
                 log_lookup_change(&config, host, failure);
             }
         }
-        if found != endpoints.current().lookups {
-            endpoints.replace(found);
-        }
+        endpoints.set_addresses(found);
         endpoints.end_waiting();
         let next = Instant::now() + next.clamp(MIN_TTL, MAX_TTL);
         drop(endpoints);
@@ -365,14 +440,17 @@ async fn refresh_addresses(
     }
 }
 
-/// The current addresses. `None` if nobody needs another lookup.
-fn addresses_to_refresh(endpoints: &Weak<Endpoints>) -> Option<LookupResults> {
+/// The current URLs and their addresses. `None` if nobody needs another lookup.
+fn addresses_to_refresh(
+    endpoints: &Weak<Endpoints>,
+) -> Option<(Arc<[EndpointUrl]>, LookupResults)> {
     let endpoints = endpoints.upgrade()?;
     // Requests may still wait for the first lookup of a retired version.
     if endpoints.is_retired() && !endpoints.is_pending() {
         return None;
     }
-    Some(endpoints.current().lookups.clone())
+    let set = endpoints.current();
+    Some((set.urls.clone(), set.lookups.clone()))
 }
 
 struct LookupFailure {

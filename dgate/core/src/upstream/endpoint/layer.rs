@@ -6,22 +6,25 @@ use super::choose::{Choice, TriedEndpoints, admit};
 use super::current::Endpoints;
 use super::reach;
 use super::record::Recorder;
+use super::selection::{CustomPolicy, EndpointOffer};
 use super::span;
 use crate::body::{BoxError, Response, hold};
 use crate::error::{Error, ErrorKind};
-use crate::exchange::{Destination, Exchange, LastAttempt};
+use crate::exchange::{AttemptFailure, AttemptState, Destination, Exchange, LastAttempt};
+use crate::hook::fetch_upstream::OfferEndpoints;
 use crate::layer::retry::{AnotherEndpoint, RetryPolicy};
 use crate::layer::trace::policy;
+use crate::metrics::StreamingGuard;
 use crate::pipeline::outcome::{Judge, Outcome, status_of};
 use crate::pipeline::step::{Call, Step};
+use crate::reply::restore_error;
 use crate::retry_after;
-use crate::upstream::client::{self, SwitchedConnection, TunnelGuard};
+use crate::upstream::client::{self, StageCell, SwitchedConnection, TunnelGuard, WebSocketLog};
 use crate::upstream::config::ProxyProtocol;
 use crate::upstream::require_auth::AuthRequirement;
 use http::StatusCode;
 use http::header::UPGRADE;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio::time::Instant;
 use tower_layer::Layer;
@@ -34,8 +37,13 @@ pub(crate) struct BalanceLayer {
     /// The result of [`reach::long_wait`]. It is in microseconds, which keeps the future of a request small.
     long_wait: u32,
     has_sticky_cookie: bool,
+    custom_policy: Option<Arc<CustomPolicy>>,
     require_auth: Option<Arc<AuthRequirement>>,
 }
+
+/// The services in which a client request has paused an endpoint, by memory address.
+#[derive(Clone, Default)]
+struct PausedServices(Vec<usize>);
 
 /// The state carried from one attempt to the next.
 #[derive(Default)]
@@ -52,18 +60,17 @@ impl Progress {
         let Some(attempt) = &mut self.attempt else {
             return;
         };
-        if let Some(timing) = attempt.timing.take() {
-            span::failed(timing, error);
-        }
+
         if !attempt.is_pending {
             return;
         }
-        record_end(&call.ctx, Instant::now());
+        record_failure(call, attempt, error);
         let mut outcome = attempt.judge.error(call, error);
         // Earlier attempts have used up the time, so this endpoint has had no chance.
         if call.attempts() > 1 && !attempt.has_waited_long(&outcome) {
             outcome = attempt.judge.abandoned();
         }
+        attempt.note_failure_cause(&outcome, error);
         attempt.end_without_response(&outcome, &endpoints.current().list);
     }
 
@@ -73,6 +80,7 @@ impl Progress {
         if let Some(attempt) = &mut self.attempt
             && attempt.is_pending
         {
+            record_cancellation(ctx, attempt);
             let outcome = attempt.judge.dropped(ctx);
             attempt.end_without_response(&outcome, &endpoints.current().list);
         }
@@ -94,6 +102,19 @@ pub(crate) struct Balance<S> {
     layer: BalanceLayer,
 }
 
+impl<S> OfferEndpoints<Progress> for Balance<S> {
+    fn offer_endpoints(&self, ctx: &Exchange, progress: &Progress) {
+        ctx.set_call_var(EndpointOffer {
+            set: Arc::clone(&self.layer.endpoints.current()),
+            tried: progress.tried.clone(),
+        });
+    }
+
+    fn withdraw_endpoints(&self, ctx: &Exchange) {
+        ctx.locals().remove::<EndpointOffer>();
+    }
+}
+
 impl<S: Step<Attempt>> Step<Progress> for Balance<S> {
     async fn run(&self, call: &mut Call, progress: &mut Progress) -> Result<Response, BoxError> {
         if self.layer.endpoints.is_pending() && call.target.is_none() {
@@ -113,7 +134,11 @@ impl<S: Step<Attempt>> Step<Progress> for Balance<S> {
                 let error = self
                     .layer
                     .record_error(call, &progress.tried, attempt, error);
-                Err(error.into())
+                let Some(response) = attempt.error_response.take() else {
+                    return Err(error.into());
+                };
+                restore_error(&response, error);
+                Ok(*response)
             }
         }
     }
@@ -132,10 +157,18 @@ impl BalanceLayer {
         let long_wait = reach::long_wait(request_timeout, slow_call, is_sticky);
         Self {
             has_sticky_cookie,
+            custom_policy: None,
             require_auth,
             endpoints,
             retry,
             long_wait: long_wait.as_micros().try_into().unwrap_or(u32::MAX),
+        }
+    }
+
+    pub(crate) fn with_custom_policy(self, custom_policy: Option<Arc<CustomPolicy>>) -> Self {
+        Self {
+            custom_policy,
+            ..self
         }
     }
 
@@ -150,6 +183,10 @@ impl BalanceLayer {
         if let Some(sticky) = &set.sticky {
             sticky.take(&call.ctx, &mut call.head.headers);
         }
+        let mut custom_choice = None;
+        if call.target.is_some() || self.custom_policy.is_some() {
+            custom_choice = set.custom_choice(self.custom_policy.as_deref(), call, tried);
+        }
         let hook_target = call.target.take();
         let call = &*call;
         let ctx = &call.ctx;
@@ -163,14 +200,16 @@ impl BalanceLayer {
                     requirement.check_target(call, &target)?;
                 }
                 let endpoint = self.endpoints.for_hook_target(&set, *target)?;
-                // If the hook leaves a retry to the balancer, the balancer needs this to decide
-                // when to use the backups.
-                if set.has_backups {
+                // The next attempt's hooks and the balancer need to know what was tried.
+                if set.has_backups || set.list.iter().any(|known| Arc::ptr_eq(known, &endpoint)) {
                     tried.push(endpoint.id());
                 }
                 admit(&endpoint, ctx)?
             }
-            None => set.choose(ctx, &call.head, tried)?,
+            None => match custom_choice {
+                Some(choice) => choice,
+                None => set.choose(ctx, &call.head, tried)?,
+            },
         };
         let endpoint = match self.endpoints.client().proxy_protocol {
             ProxyProtocol::None => endpoint,
@@ -196,19 +235,23 @@ impl BalanceLayer {
             *ctx.last_attempt() = Some(LastAttempt {
                 endpoint: endpoint.clone(),
                 configured: is_balanced,
-                begun: judge.begun(),
-                ended: None,
+                state: judge.running_state(),
             });
         }
         // An attempt is large, so the first one is constructed in place.
         let create = || Attempt {
+            waiting: endpoint
+                .metrics
+                .as_ref()
+                .map(|metrics| metrics.in_flight.begin()),
             endpoint,
             has_alternatives,
             judge,
             request: None,
-            connecting: AtomicBool::new(false),
+            stage: StageCell::default(),
             head: None,
             switched: None,
+            error_response: None,
             is_balanced,
             admission,
             is_pending: !ctx.is_shadow(),
@@ -261,6 +304,20 @@ impl BalanceLayer {
         is_backup && !self.endpoints.current().has_another(ctx, tried)
     }
 
+    /// Lets a client request pause one endpoint of this service. Otherwise, the retries for a
+    /// single unavailable path would take every endpoint that they reach out of rotation.
+    #[cold]
+    fn claim_pause(&self, ctx: &Exchange) -> bool {
+        let service = Arc::as_ptr(&self.endpoints).addr();
+        let mut locals = ctx.request_locals();
+        let PausedServices(services) = locals.get_or_insert_default();
+        if services.contains(&service) {
+            return false;
+        }
+        services.push(service);
+        true
+    }
+
     /// Records a response, which counts as load until its body or tunnel ends. Shadow requests are
     /// not recorded.
     fn record_response(
@@ -271,11 +328,13 @@ impl BalanceLayer {
         response: &mut Response,
     ) -> Result<(), Error> {
         let ctx = &call.ctx;
+        // Dropped last, when a streaming body or a tunnel has taken over the count.
+        let _waiting = attempt.waiting.take();
         let status = status_of(response, call.is_grpc);
         let time = attempt.head.map_or_else(Instant::now, |head| head.time);
-        record_end(ctx, time);
+        record_end(ctx, &attempt.judge, time, None);
         if let Some(timing) = attempt.timing.take() {
-            span::answered(timing, response);
+            span::answered(timing, attempt, response);
         }
         let mut pause = None;
         if self.is_busy(status) {
@@ -286,6 +345,8 @@ impl BalanceLayer {
             if pause.is_some() && self.is_last_resort(ctx, tried, &attempt.endpoint) {
                 pause = None;
             }
+            pause =
+                pause.filter(|time| !time.is_zero() && attempt.is_pending && self.claim_pause(ctx));
         }
         let mut load = None;
         if std::mem::take(&mut attempt.is_pending) {
@@ -321,8 +382,19 @@ impl BalanceLayer {
         let guard = ctx.vars().get::<TunnelGuard>().cloned();
         let protocol = response.headers().get(UPGRADE);
         let websocket = protocol.is_some_and(|p| p.as_bytes().eq_ignore_ascii_case(b"websocket"));
-        let held = (load, ctx.tunnel_token());
-        client::tunnel(client, *connection, websocket, guard, held);
+        let log = websocket.then(|| {
+            let mut endpoint = Vec::new();
+            attempt
+                .endpoint
+                .write_name(attempt.is_balanced, &mut endpoint);
+            WebSocketLog::new(
+                ctx,
+                self.endpoints.service_name(),
+                &String::from_utf8_lossy(&endpoint),
+            )
+        });
+        let held = (load, attempt.start_streaming(), ctx.tunnel_token());
+        client::tunnel(client, *connection, log, guard, held);
         Ok(())
     }
 
@@ -340,6 +412,9 @@ impl BalanceLayer {
         let is_complete = has_whole_body && !call.is_grpc;
         if !is_complete && at_head.depends_on_body(response) {
             return self.follow_body(call, attempt, at_head, response);
+        }
+        if !has_whole_body {
+            hold(response, attempt.start_streaming());
         }
         let recorder = Recorder {
             metrics: attempt.endpoint.metrics.as_deref(),
@@ -360,9 +435,9 @@ impl BalanceLayer {
         at_head: Outcome,
         response: &mut Response,
     ) {
-        let metrics = attempt.endpoint.metrics.clone();
+        let streaming = attempt.start_streaming();
         let admission = attempt.admission.take();
-        if metrics.is_none() && admission.is_none() {
+        if streaming.is_none() && admission.is_none() {
             return;
         }
         // A long response must not keep the lookups and checks of a replaced service running.
@@ -371,7 +446,7 @@ impl BalanceLayer {
             .judge
             .follow(call, at_head, response, move |outcome| {
                 let recorder = Recorder {
-                    metrics: metrics.as_deref(),
+                    metrics: streaming.as_ref().map(StreamingGuard::metrics),
                     admission,
                 };
                 if outcome.is_failure()
@@ -396,16 +471,18 @@ impl BalanceLayer {
     ) -> Error {
         let ctx = &call.ctx;
         let set = self.endpoints.current();
-        record_end(ctx, Instant::now());
-        if *attempt.connecting.get_mut() && error.kind() == ErrorKind::UpstreamTimeout {
-            // The attempt timeout expired before the connect timeout.
-            error = Error::new(ErrorKind::ConnectTimeout)
-                .with_cause(error.cause_text().unwrap_or_default());
+        let stage = attempt.stage.get();
+        // The attempt timeout may have expired before the connect timeout.
+        if stage.is_connecting()
+            && matches!(
+                error.kind(),
+                ErrorKind::UpstreamTimeout | ErrorKind::ConnectTimeout
+            )
+        {
+            error = stage.connect_timeout(&error);
         }
         let outcome = attempt.judge.error(call, &mut error);
-        if let Some(timing) = attempt.timing.take() {
-            span::failed(timing, &error);
-        }
+        record_failure(call, attempt, &error);
         if error.unsent() {
             if attempt.is_pending && client::is_endpoint_fault(&error) {
                 self.endpoints.note_refused(&attempt.endpoint, &error);
@@ -415,6 +492,7 @@ impl BalanceLayer {
         if self.retry.is_some() && attempt.is_balanced {
             error.set_backup_next(set.is_backup_next(ctx, tried));
         }
+        attempt.note_failure_cause(&outcome, &error);
         attempt.end_without_response(&outcome, &set.list);
         let endpoint = &*attempt.endpoint;
         // Errors are logged, and the path of a hook's target may contain a secret.
@@ -427,19 +505,53 @@ impl BalanceLayer {
     }
 }
 
-/// Whether the exchange may get an access record.
+/// Whether the exchange may get an access record or be traced.
 #[inline]
 fn is_logged(ctx: &Exchange) -> bool {
-    policy::is_on() || ctx.has_debug_token()
+    policy::is_on() || ctx.recording().is_some()
 }
 
 /// Records the end of an attempt for the access log.
 #[inline]
-fn record_end(ctx: &Exchange, time: Instant) {
+fn record_end(ctx: &Exchange, judge: &Judge, time: Instant, failure: Option<AttemptFailure>) {
     if is_logged(ctx)
         && let Some(last) = &mut *ctx.last_attempt()
     {
-        last.ended = Some(time);
+        last.state = AttemptState::Ended {
+            upstream_micros: judge.waited_until(time).as_micros() as u64,
+            upload_micros: judge.client_wait_micros(),
+            failure: failure.map(Box::new),
+        };
+    }
+}
+
+/// Tells the access log and the attempt's span where the attempt failed.
+#[cold]
+fn record_failure(call: &Call, attempt: &mut Attempt, error: &Error) {
+    record_end(
+        &call.ctx,
+        &attempt.judge,
+        Instant::now(),
+        Some(attempt.failure()),
+    );
+    if let Some(timing) = attempt.timing.take() {
+        span::failed(timing, attempt, error);
+    }
+}
+
+/// Like [`record_failure`], for an attempt that an outer timeout or a handler has dropped.
+#[cold]
+fn record_cancellation(ctx: &Exchange, attempt: &Attempt) {
+    if let Some(timing) = &attempt.timing {
+        span::describe_transfer(timing, attempt, attempt.failure().phase);
+    }
+    // A concurrent call may have provided the response.
+    let is_running = ctx
+        .last_attempt()
+        .as_ref()
+        .is_some_and(|last| matches!(last.state, AttemptState::Running { .. }));
+    if is_running {
+        record_end(ctx, &attempt.judge, Instant::now(), Some(attempt.failure()));
     }
 }
 

@@ -3,6 +3,7 @@
 
 use super::Endpoint;
 use super::balance::{Balancer, LoadBalancerConfig};
+use super::failover::FailoverLog;
 use super::found::LookupResults;
 use super::health::{HealthConfig, Probe};
 use super::listing::Listing;
@@ -20,8 +21,12 @@ use std::sync::Arc;
 
 /// The endpoints of a service at one time.
 pub(super) struct EndpointSet {
+    /// The URLs from which the endpoints were created.
+    pub(super) urls: Arc<[EndpointUrl]>,
     pub(super) list: Vec<Arc<Endpoint>>,
     pub(super) balancer: Balancer,
+    /// The weight of each endpoint's URL or SRV record.
+    pub(super) declared_weights: Box<[u32]>,
     /// Whether attempts are recorded, for load balancing, health or circuit breakers.
     pub(super) has_state: bool,
     /// What the host names were resolved to.
@@ -31,6 +36,7 @@ pub(super) struct EndpointSet {
     /// Whether the policy decides alone, because there is only one tier and no slow start.
     pub(super) is_plain: bool,
     pub(super) has_backups: bool,
+    pub(super) failovers: FailoverLog,
     pub(super) starts_slowly: bool,
     pub(super) sticky: Option<Sticky>,
     /// The URLs of the first version that have not been resolved yet. Their first addresses are not new endpoints.
@@ -49,15 +55,24 @@ impl EndpointSet {
     }
 }
 
+/// The URLs whose hosts have to be resolved.
+pub(super) fn urls_to_resolve(urls: &[EndpointUrl]) -> impl Iterator<Item = &Target> {
+    let urls = urls.iter().map(|url| &url.target);
+    urls.filter(|url| !url.is_address())
+}
+
 /// The settings of a service for its endpoints.
 pub(crate) struct EndpointsConfig {
-    pub(crate) urls: Vec<EndpointUrl>,
     pub(crate) balancing: LoadBalancerConfig,
     pub(crate) sticky_key: Option<Vec<u8>>,
     /// Only with scope `endpoint`.
     pub(crate) breaker: Option<BreakerConfig>,
     pub(crate) health: Option<HealthConfig>,
     pub(crate) name: Option<(String, String)>,
+    /// Whether attempts at other URLs than the endpoints' are recorded under the name.
+    pub(crate) records_hook_targets: bool,
+    /// Whether endpoints count their load even if `balancing` does not need it.
+    pub(crate) has_custom_policy: bool,
     pub(crate) client: Arc<Client>,
 }
 
@@ -76,22 +91,18 @@ impl EndpointsConfig {
         }
     }
 
-    /// The URLs whose hosts have to be resolved.
-    pub(super) fn urls_to_resolve(&self) -> impl Iterator<Item = &Target> {
-        let urls = self.urls.iter().map(|url| &url.target);
-        urls.filter(|url| !url.is_address())
-    }
-
     /// Creates the endpoints, and reuses unchanged parts of `older`.
     ///
     /// # Errors
     /// A host that is not valid in a header.
     pub(super) fn build_set(
         &self,
+        urls: Arc<[EndpointUrl]>,
         found: LookupResults,
         older: Option<&EndpointSet>,
     ) -> Result<EndpointSet, BoxError> {
-        let shares = shares::distribute(&self.urls, &found);
+        let shares = shares::distribute(&urls, &found);
+        let declared_weights = shares.iter().map(|share| share.declared_weight).collect();
         let labels: Vec<String> = shares.iter().map(|share| share.target.label()).collect();
         let weights: Vec<u32> = shares.iter().map(|share| share.weight).collect();
         let tiers: Box<[usize]> = shares.iter().map(|share| share.tier).collect();
@@ -99,7 +110,7 @@ impl EndpointsConfig {
         let config = StateConfig {
             breaker: self.breaker.clone(),
             health: self.health.clone(),
-            load: self.balancing.counts_load(),
+            load: self.balancing.counts_load() || self.has_custom_policy,
             slow_start: self.balancing.slow_start_time(),
         };
         let mut list = Vec::with_capacity(shares.len());
@@ -128,6 +139,9 @@ impl EndpointsConfig {
                 },
                 None => {
                     let metrics = self.names(label).map(EndpointMetrics::new);
+                    if let Some(metrics) = &metrics {
+                        metrics.url.get_or_init(|| share.url.to_string());
+                    }
                     Endpoint::new(target.clone(), metrics, self.names(label), limits)?
                 }
             };
@@ -151,9 +165,8 @@ impl EndpointsConfig {
         }
         let was_never_resolved =
             |url: &Target| older.is_none_or(|older| older.unresolved.contains(url));
-        let unresolved = self
-            .urls_to_resolve()
-            .filter(|url| was_never_resolved(url) && !found.has(url));
+        let unresolved =
+            urls_to_resolve(&urls).filter(|url| was_never_resolved(url) && !found.has(url));
         let unresolved = unresolved.cloned().collect();
         let listings = list
             .iter()
@@ -165,9 +178,12 @@ impl EndpointsConfig {
             balancer: Balancer::new(&self.balancing, &weights, &labels),
             is_plain: config.slow_start.is_none() && tiers.iter().all(|tier| *tier == 0),
             has_backups,
+            failovers: FailoverLog::new(),
             starts_slowly: config.slow_start.is_some(),
             sticky: Sticky::new(&self.balancing, self.sticky_key.as_deref(), &labels),
             list,
+            urls,
+            declared_weights,
             lookups: found,
             tiers,
             unresolved,

@@ -47,6 +47,16 @@ impl Caller {
         Self::new(name, vec![all])
     }
 
+    /// An unnamed reader of these namespaces. `None` stands for all.
+    pub(crate) fn viewer(namespaces: Option<&BTreeSet<String>>) -> Self {
+        let grant = Grant {
+            role: AdminRole::Viewer,
+            namespaces: namespaces.cloned(),
+            hosts: Vec::new(),
+        };
+        Self::new("", vec![grant])
+    }
+
     /// The caller within one request.
     pub(crate) fn for_request(self, changes_nothing: bool, is_watch_only: bool) -> Self {
         Self {
@@ -94,6 +104,13 @@ impl Caller {
         self.grants
             .iter()
             .filter(|grant| self.changes_nothing || grant.role > AdminRole::Viewer)
+    }
+
+    /// The namespaces of the grants that apply to this request, or `None` for all namespaces.
+    pub(crate) fn permitted_namespaces(&self) -> Option<BTreeSet<String>> {
+        let lists = self.active_grants().map(|grant| grant.namespaces.clone());
+        let lists: Vec<_> = lists.collect::<Option<_>>()?;
+        Some(lists.into_iter().flatten().collect())
     }
 
     /// What the changes of this request may touch. `None` for an admin.

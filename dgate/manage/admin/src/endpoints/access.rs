@@ -7,6 +7,7 @@ use super::lists::{is_among, namespaces};
 use crate::auth::{Caller, caller};
 use crate::blocking::run_blocking;
 use crate::call::{ApiResult, Call, raw_page};
+use crate::conditions::bypasses::INCOMPLETE;
 use crate::problem::ApiError;
 use dgate_api::WARNING_HEADER;
 use dgate_api::messages::{AccessItem, AccessQuery, page_size};
@@ -16,10 +17,6 @@ use dgate_model::resource::{Key, Kind};
 use dgate_snapshot::Snapshot;
 use http::HeaderValue;
 use serde_json::json;
-
-/// What a reader needs to know if the search has stopped at its limit.
-pub(super) const INCOMPLETE: &str =
-    "the audit stopped after finding too many authentication bypasses: others may be missing here";
 
 pub(super) async fn list(call: Call<AccessQuery>) -> ApiResult {
     let snapshot = call.control().snapshot().load_full();
@@ -94,17 +91,6 @@ pub(super) fn visible_item(snapshot: &Snapshot, caller: &Caller, key: &Key) -> O
         caller.hide_other_namespaces(&mut warning.detail);
     }
     Some(item)
-}
-
-/// The side doors whose open and protected sides the caller both sees.
-pub(super) fn visible_side_doors<'a>(
-    snapshot: &'a Snapshot,
-    caller: &'a Caller,
-) -> impl Iterator<Item = &'a Opening> {
-    snapshot.side_doors().all.iter().filter(|door| {
-        let other = door.other_namespace();
-        caller.sees(&door.warning.key) && other.is_none_or(|name| caller.sees_namespace(name))
-    })
 }
 
 /// Whether a side door leads around this protected route.

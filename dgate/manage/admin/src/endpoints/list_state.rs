@@ -2,10 +2,10 @@
 //! this for its lists, so the response grows with the page, and not with the configuration.
 
 use super::stats::endpoint_rows;
-use super::status::{endpoints_down, open_circuits};
 use crate::Shared;
 use crate::auth::Caller;
 use crate::call::ApiResult;
+use crate::conditions::resource_health::{endpoints_down, open_circuits};
 use dgate_api::messages::{ListState, ListedService, ResourceSummary};
 use dgate_core::metrics::{Subject, tallies, watched};
 use dgate_model::resource::{Key, Kind, Spec, State};

@@ -1,11 +1,12 @@
 //! Finds resources by their names and tags, and by their references to each other.
 
-use super::access::{leads_around, visible_item, visible_side_doors};
+use super::access::{leads_around, visible_item};
 use super::list_state;
 use super::resources::{kind, not_found_error};
 use crate::auth::caller;
 use crate::blocking::run_blocking;
 use crate::call::{ApiResult, Call};
+use crate::conditions::bypasses::visible_side_doors;
 use crate::problem::ApiError;
 use dgate_api::messages::{
     AccessItem, ChangeWarning, References, ReferencesQuery, ResourceSummary, SearchQuery,

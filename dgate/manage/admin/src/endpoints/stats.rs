@@ -8,6 +8,7 @@ use crate::blocking::run_blocking;
 use crate::call::{ApiResult, Call};
 use crate::figures::{History, token_figures};
 use dgate_api::messages::{Latency, RecentFigures, Stats, StatsRow};
+use dgate_core::internal::metrics::{busy_endpoints, unreachable_endpoints};
 use dgate_core::metrics::{Counts, Names, Seen, Subject, since, tallies, watched};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -76,6 +77,16 @@ fn collect_stats(history: &History, caller: &Caller) -> Stats {
                 .or_default();
         }
     }
+    let mut in_flight: BTreeMap<[Arc<str>; 2], u64> = BTreeMap::new();
+    for load in busy_endpoints() {
+        let [namespace, service, _] = load.names;
+        if caller.sees_namespace(&namespace) {
+            let names = [namespace, service];
+            services.entry(names.clone()).or_default();
+            *in_flight.entry(names).or_default() += load.requests;
+        }
+    }
+    let memory = module_memory();
     let text = |name: &str| Some(name.to_owned());
     let with_names = |[namespace, name]: &[Arc<str>; 2], row: StatsRow| StatsRow {
         namespace: text(namespace),
@@ -96,13 +107,17 @@ fn collect_stats(history: &History, caller: &Caller) -> Stats {
     });
     let services = services.iter().map(|(names, counts)| {
         let of_service: Names = [names[0].clone(), names[1].clone(), "".into()];
-        with_names(names, row(counts, states.get(&of_service)))
+        let mut row = row(counts, states.get(&of_service));
+        row.inflight
+            .get_or_insert(in_flight.get(names).copied().unwrap_or(0));
+        with_names(names, row)
     });
     let modules = tallies(Subject::Module)
         .into_iter()
         .filter(|(_, counts)| counts.total() > 0)
         .map(|([namespace, name, _], counts)| StatsRow {
             statuses: None,
+            memory_bytes: memory.get(&[namespace.clone(), name.clone()]).copied(),
             ..with_names(&[namespace, name], row(&counts, None))
         });
     Stats {
@@ -118,18 +133,41 @@ fn collect_stats(history: &History, caller: &Caller) -> Stats {
     }
 }
 
+/// The memory of each module's engines, by namespace and name.
+pub(super) fn module_memory() -> BTreeMap<[Arc<str>; 2], u64> {
+    #[cfg(feature = "js")]
+    return dgate_js::module_memory();
+    #[cfg(not(feature = "js"))]
+    BTreeMap::new()
+}
+
 /// The rows of the endpoints that have had a request, or have a state.
 pub(super) fn endpoint_rows(
     endpoints: Vec<(Names, Counts)>,
     states: &BTreeMap<Names, Seen>,
 ) -> Vec<StatsRow> {
+    let in_flight: BTreeMap<_, _> = busy_endpoints()
+        .into_iter()
+        .map(|load| (load.names, load.requests))
+        .collect();
+    let mut failures: BTreeMap<_, _> = unreachable_endpoints()
+        .into_iter()
+        .map(|failure| (failure.names, failure.reason))
+        .collect();
     endpoints
         .into_iter()
-        .filter(|(names, counts)| counts.total() > 0 || states.contains_key(names))
+        .filter(|(names, counts)| {
+            counts.total() > 0 || states.contains_key(names) || in_flight.contains_key(names)
+        })
         .map(|(names, counts)| StatsRow {
             namespace: Some(names[0].to_string()),
             service: Some(names[1].to_string()),
             url: Some(names[2].to_string()),
+            inflight: Some(in_flight.get(&names).copied().unwrap_or(0)),
+            reason: states
+                .get(&names)
+                .and_then(|seen| seen.reason.clone())
+                .or_else(|| failures.remove(&names)),
             ..row(&counts, states.get(&names))
         })
         .collect()

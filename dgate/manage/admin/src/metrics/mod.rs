@@ -93,6 +93,14 @@ pub fn publish(gateway: &Gateway, status: &Status, logs: &LogRing) {
     process::publish();
     #[cfg(feature = "js")]
     dgate_js::publish_metrics();
+    #[cfg(feature = "js")]
+    for ([namespace, module], bytes) in dgate_js::module_memory() {
+        gauge!(target: dgate_core::metrics::CURRENT, "dgate_module_memory_bytes", "namespace" => namespace, "module" => module).set(bytes as f64);
+    }
+    for (&(code, severity), &is_raised) in status.known_conditions.lock().iter() {
+        gauge!("dgate_condition", "code" => code, "severity" => severity.as_str())
+            .set(u8::from(is_raised));
+    }
     #[cfg(feature = "cluster")]
     if let Some(cluster) = status.cluster() {
         cluster.publish_metrics();

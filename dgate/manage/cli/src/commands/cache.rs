@@ -8,6 +8,7 @@ use dgate_api::messages::{PurgeQuery, Purged};
 #[derive(clap::Subcommand)]
 pub enum Cache {
     /// Purge cached responses on all nodes, optionally filtered by path or tag
+    #[command(aliases = ["clear", "flush"])]
     Purge(Purge),
 }
 

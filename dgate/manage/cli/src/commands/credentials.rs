@@ -20,6 +20,7 @@ use dgate_model::resource::{Consumer, Kind};
 #[derive(clap::Subcommand)]
 pub enum Credential {
     /// List a consumer's credentials, without their secrets
+    #[command(alias = "ls")]
     List(List),
     /// Add a credential to a consumer, and keep the others
     ///
@@ -29,8 +30,10 @@ pub enum Credential {
     ///
     /// Without `key`, `basic`, `jwt` or `hmac`, the gateway generates an API key. It is printed once and cannot be read
     /// again.
+    #[command(alias = "create")]
     Add(Add),
     /// Remove a credential from a consumer, and keep the others
+    #[command(aliases = ["rm", "delete"])]
     Remove(Remove),
 }
 

@@ -39,6 +39,7 @@ pub enum Plugin {
     /// For example: dgate plugin set route orders rate-limit limit=200
     Set(Set),
     /// Remove a plugin
+    #[command(aliases = ["rm", "delete"])]
     Remove(Remove),
 }
 

@@ -8,11 +8,14 @@ use super::Client;
 use super::events::{Event, Events, end_with_reader};
 use super::failure::Failure;
 use super::http::{Api, ApiResponse};
+use super::log_ranking::{self, Grouping};
 use super::output::{Form, Paint, format_record, note, print, sanitize};
 use super::pages::pages;
-use super::table::optional;
+use super::table::{optional, time};
 use dgate_api::endpoints::{LIST_RESOURCES, LOGS};
-use dgate_api::messages::{LogQuery, LostEvents, MAX_LIMIT, StatusPattern};
+use dgate_api::messages::{
+    ClientNetwork, LogCoverage, LogQuery, LostEvents, MAX_LIMIT, StatusPattern,
+};
 
 /// The first fields of a line.
 const LEADING_FIELDS: [&str; 4] = ["time", "level", "kind", "message"];
@@ -26,12 +29,27 @@ pub struct Logs {
     /// Stream new lines until Ctrl-C
     #[arg(short, long)]
     follow: bool,
-    /// Number of recent lines to show [default: 100; 10 with --follow; all with --since]
-    #[arg(short = 'n', long, value_name = "COUNT")]
+    /// Number of recent lines to show [default: 100; 10 with --follow or --top; all with --since]
+    #[arg(short = 'n', long, aliases = ["tail", "limit"], value_name = "COUNT")]
     lines: Option<usize>,
+    /// Rank the matching requests by client IP address, consumer or path
+    #[arg(long, value_name = "FIELD", value_enum, conflicts_with = "follow")]
+    top: Option<Grouping>,
     /// Show lines newer than a duration such as 10m, or a time such as 2026-01-31T12:00:00Z
     #[arg(long, value_name = "WHEN")]
     since: Option<String>,
+    #[command(flatten)]
+    filters: RequestFilters,
+    /// Minimum log level to show
+    #[arg(long, value_name = "LEVEL", ignore_case = true, value_parser = ["trace", "debug", "info", "warn", "error"])]
+    level: Option<String>,
+    #[command(flatten)]
+    client: Client,
+}
+
+// The filters that `dgate logs` and `dgate trace` share.
+#[derive(clap::Args)]
+pub(super) struct RequestFilters {
     /// Filter by namespace
     #[arg(long, value_name = "NAME")]
     namespace: Option<String>,
@@ -45,7 +63,7 @@ pub struct Logs {
     #[arg(long, value_name = "NAME")]
     module: Option<String>,
     /// Filter by request ID
-    #[arg(long, value_name = "ID")]
+    #[arg(long, visible_alias = "request-id", value_name = "ID")]
     exchange_id: Option<String>,
     /// Filter by trace ID
     #[arg(long, value_name = "ID")]
@@ -59,19 +77,17 @@ pub struct Logs {
     /// Show only requests that took at least this long, such as 500ms
     #[arg(long, value_name = "DURATION")]
     min_latency: Option<dgate_core::units::Duration>,
-    /// Minimum log level to show
-    #[arg(long, value_name = "LEVEL", value_parser = ["trace", "debug", "info", "warn", "error"])]
-    level: Option<String>,
-    #[command(flatten)]
-    client: Client,
+    /// Filter by the client's IP address or a CIDR range
+    #[arg(long = "client", value_name = "IP|CIDR", value_parser = |text: &str| ClientNetwork::try_from(text.to_owned()))]
+    network: Option<ClientNetwork>,
+    /// Filter by the start of the path, such as /orders
+    #[arg(long, value_name = "PREFIX", value_parser = parse_path_prefix)]
+    path: Option<String>,
 }
 
-impl Logs {
-    pub(super) fn run(&self) -> Result<(), Failure> {
-        let api = self.client.connection.open()?;
-        let level = self.level.as_deref().map(Value::from);
+impl RequestFilters {
+    pub(super) fn query(&self, command: &str) -> Result<LogQuery, Failure> {
         let mut query = LogQuery {
-            since: self.since.clone(),
             service: self.service.clone(),
             namespace: self.namespace.clone(),
             route: self.route.clone(),
@@ -81,15 +97,42 @@ impl Logs {
             consumer: self.consumer.clone(),
             status: self.status.clone(),
             min_latency: self.min_latency,
-            level: level.and_then(|level| serde_json::from_value(level).ok()),
+            client: self.network,
+            path: self.path.clone(),
             ..LogQuery::default()
         };
         query
             .split_names()
-            .map_err(|cause| Failure::usage("logs", cause, "name only one namespace"))?;
+            .map_err(|cause| Failure::usage(command, cause, "name only one namespace"))?;
+        Ok(query)
+    }
+}
+
+fn parse_path_prefix(text: &str) -> Result<String, &'static str> {
+    if !text.starts_with('/') || text.contains('?') {
+        return Err("expected the start of a path without a query, such as `/orders`");
+    }
+    Ok(text.to_owned())
+}
+
+impl Logs {
+    pub(super) fn run(&self) -> Result<(), Failure> {
+        let api = self.client.connection.open()?;
+        let level = self
+            .level
+            .as_deref()
+            .map(|level| Value::from(level.to_lowercase()));
+        let query = LogQuery {
+            since: self.since.clone(),
+            level: level.and_then(|level| serde_json::from_value(level).ok()),
+            ..self.filters.query("logs")?
+        };
         require_support(&api, &query)?;
         if self.follow {
             return self.follow(&api, query);
+        }
+        if let Some(grouping) = self.top {
+            return self.rank(&api, query, grouping);
         }
         let default_limit = self.since.is_none().then_some(100);
         let limit = self.lines.or(default_limit);
@@ -101,7 +144,27 @@ impl Logs {
         for line in lines.iter().rev() {
             print(&self.line(line))?;
         }
+        if limit != Some(lines.len()) {
+            note_gaps(&coverage(&api, &query));
+        }
         Ok(())
+    }
+
+    fn rank(&self, api: &Api, mut query: LogQuery, grouping: Grouping) -> Result<(), Failure> {
+        note_unknown_name(api, &query, "logs");
+        let coverage = coverage(api, &query);
+        if self.since.is_some() {
+            note_gaps(&coverage);
+        }
+        // Failed and slow requests are kept for longer, so older lines would distort the shares.
+        query.since = coverage.complete_since.or(query.since);
+        let lines: Vec<Value> = pages(api, &LOGS.line_with_query(&query), None, "logs")?;
+        log_ranking::show(
+            &lines,
+            grouping,
+            self.lines.unwrap_or(10),
+            &self.client.output,
+        )
     }
 
     fn follow(&self, api: &Api, mut query: LogQuery) -> Result<(), Failure> {
@@ -116,7 +179,10 @@ impl Logs {
                 ));
             }
         }
-        note_unknown_name(api, &query);
+        note_unknown_name(api, &query, "logs");
+        if self.since.is_some() {
+            note_gaps(&coverage(api, &query));
+        }
         query.limit = Some(limit.min(MAX_LIMIT));
         let stream = match api.events(&LOGS.line_with_query(&query))? {
             Ok(stream) => stream,
@@ -177,16 +243,40 @@ impl Logs {
     }
 }
 
+/// Asks which period the buffer covers for this query. Gateways before 3.4 report no gaps.
+fn coverage(api: &Api, query: &LogQuery) -> LogCoverage {
+    let line = LOGS.line_with_query(query).with_parameter("limit", "1");
+    // The request for the lines reports any failure.
+    let Ok(answer) = api.call(&line, None) else {
+        return LogCoverage::default();
+    };
+    serde_json::from_str(&answer.text()).unwrap_or_default()
+}
+
+fn note_gaps(coverage: &LogCoverage) {
+    if let Some(since) = &coverage.complete_since {
+        note(&format!(
+            "logs: lines before {} may be missing, because the buffer has dropped some: the gateway's stderr has the full log",
+            time(since)
+        ));
+    } else if let Some(started) = &coverage.started_at {
+        note(&format!(
+            "logs: the buffer begins at {}, when the gateway started",
+            time(started)
+        ));
+    }
+}
+
 /// Requests one line with a single filter.
 fn probe(api: &Api, parameter: &str, value: &str) -> Result<ApiResponse, Failure> {
     let line = LOGS.line_with_path(&[]).with_parameter("limit", "1");
     api.call(&line.with_parameter(parameter, value), None)
 }
 
-fn require_parameter(api: &Api, parameter: &str, option: &str) -> Result<(), Failure> {
-    // A gateway that accepts an invalid value ignores the parameter. One that rejects a valid duration does not know it.
+fn require_parameter(api: &Api, parameter: &str, valid: &str, option: &str) -> Result<(), Failure> {
+    // A gateway that accepts an invalid value ignores the parameter. One that rejects a valid one does not know it.
     if probe(api, parameter, "invalid")?.is_success()
-        || probe(api, parameter, "1s")?.status == http::StatusCode::BAD_REQUEST
+        || probe(api, parameter, valid)?.status == http::StatusCode::BAD_REQUEST
     {
         let cause = format!("{} does not support it", api.base_url());
         let hint = "the gateway is older than this command: upgrade it, or leave out the option";
@@ -198,7 +288,16 @@ fn require_parameter(api: &Api, parameter: &str, option: &str) -> Result<(), Fai
 /// Fails if the gateway is too old for a filter, or if it finds `--since` invalid.
 fn require_support(api: &Api, query: &LogQuery) -> Result<(), Failure> {
     if query.min_latency.is_some() {
-        require_parameter(api, "min_latency", "--min-latency")?;
+        require_parameter(api, "min_latency", "1s", "--min-latency")?;
+    }
+    if query.client.is_some() || query.path.is_some() {
+        let option = if query.client.is_some() {
+            "--client"
+        } else {
+            "--path"
+        };
+        // One release added both.
+        require_parameter(api, "client", "127.0.0.1", option)?;
     }
     let option = match (&query.since, &query.service) {
         (Some(_), _) => "--since",
@@ -206,7 +305,7 @@ fn require_support(api: &Api, query: &LogQuery) -> Result<(), Failure> {
         (None, None) => return Ok(()),
     };
     // Both came with one release.
-    require_parameter(api, "since", option)?;
+    require_parameter(api, "since", "1s", option)?;
     let Some(since) = &query.since else {
         return Ok(());
     };
@@ -239,13 +338,13 @@ fn named_resources(query: &LogQuery) -> impl Iterator<Item = (&'static str, &str
 
 /// Tells a wrong name from a resource without lines.
 fn explain_missing_lines(api: &Api, query: &LogQuery) {
-    if named_resources(query).next().is_some() && !note_unknown_name(api, query) {
+    if named_resources(query).next().is_some() && !note_unknown_name(api, query, "logs") {
         note("logs: no line matches: the gateway keeps only its newest lines");
     }
 }
 
 /// Returns whether a filter names a resource that does not exist. That is not an error, because it may have been deleted.
-fn note_unknown_name(api: &Api, query: &LogQuery) -> bool {
+pub(super) fn note_unknown_name(api: &Api, query: &LogQuery, command: &str) -> bool {
     for (kind, name) in named_resources(query) {
         let mut line = LIST_RESOURCES.line_with_path(&[kind]);
         let mut key = name.to_owned();
@@ -261,7 +360,7 @@ fn note_unknown_name(api: &Api, query: &LogQuery) -> bool {
         };
         if !resources.iter().any(|resource| resource["name"] == name) {
             note(&format!(
-                "logs: the {kind} `{key}` does not exist\nhint: `dgate list {kind}s` shows the names"
+                "{command}: the {kind} `{key}` does not exist\nhint: `dgate list {kind}s` shows the names"
             ));
             return true;
         }

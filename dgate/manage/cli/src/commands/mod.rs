@@ -17,6 +17,7 @@ mod credentials;
 #[cfg(feature = "js")]
 mod deploy;
 mod diff;
+mod drain;
 mod edit_plugins;
 mod events;
 mod explain;
@@ -25,6 +26,7 @@ pub mod fields;
 mod history;
 mod http;
 mod kinds;
+mod log_ranking;
 mod logs;
 mod next_steps;
 pub mod old_command;
@@ -48,6 +50,7 @@ mod status;
 mod support_probe;
 mod table;
 mod target;
+mod trace;
 mod unreachable;
 mod usage;
 mod verdict;
@@ -83,8 +86,10 @@ pub struct Client {
 #[derive(clap::Subcommand)]
 pub enum Command {
     /// List resources of one kind, or the available plugins
+    #[command(alias = "ls")]
     List(resources::List),
     /// Show a resource, or a plugin with its fields
+    #[command(aliases = ["show", "describe"])]
     Get(resources::Get),
     /// Create or replace a resource
     ///
@@ -108,6 +113,7 @@ pub enum Command {
     /// `name:=null` resets a field. Lists are replaced as a whole (JSON Merge Patch, RFC 7396).
     Patch(Box<write::Write>),
     /// Delete a resource
+    #[command(aliases = ["rm", "remove"])]
     Delete(Box<resources::Delete>),
     /// Add, change or remove a plugin on a route, service or namespace
     Plugin {
@@ -149,6 +155,7 @@ pub enum Command {
     /// List or follow revisions, show one in detail, or show who changed a resource
     ///
     /// For example: dgate revisions route shop/orders
+    #[command(alias = "history")]
     Revisions(history::Revisions),
     /// Restore the resources of an earlier revision, except documents and secrets
     Rollback(history::Rollback),
@@ -174,12 +181,19 @@ pub enum Command {
     ///
     /// All routes change atomically. If the command is interrupted, run it again.
     Restore(Box<apply::Restore>),
+    /// Stop sending new requests to an endpoint, and wait for its remaining requests
+    ///
+    /// For example: dgate drain orders 10.0.0.2:3000
+    ///
+    /// This sets the endpoint's weight to 0 in a new revision, which `dgate undo` reverts. Sticky sessions continue.
+    Drain(Box<drain::Drain>),
     /// Remove responses from the cache
     Cache {
         #[command(subcommand)]
         command: cache::Cache,
     },
     /// List, print or renew TLS certificates
+    #[command(alias = "cert")]
     Certificate {
         #[command(subcommand)]
         command: certificates::Certificate,
@@ -199,7 +213,13 @@ pub enum Command {
     /// Show recent log lines, or follow the log
     ///
     /// With -o json, each line is a JSON object.
+    #[command(alias = "log")]
     Logs(logs::Logs),
+    /// Wait for live requests, and show what each plugin and upstream did with them
+    ///
+    /// The trace covers all nodes of a cluster. Credentials are redacted, and bodies are never captured.
+    /// With -o json, each line is a JSON object.
+    Trace(trace::Trace),
     /// Show gateway health: listeners, errors, endpoints, certificates, cluster and rollouts
     Status(status::Status),
     /// Show the effective server settings, and where each value comes from
@@ -241,12 +261,14 @@ impl Command {
             Self::Export(export) => export.run().map(done),
             Self::Backup(backup) => backup.run().map(done),
             Self::Restore(restore) => restore.run(program),
+            Self::Drain(drain) => drain.run().map(done),
             Self::Cache { command } => command.run().map(done),
             Self::Certificate { command } => command.run().map(done),
             #[cfg(feature = "cluster")]
             Self::Cluster { command } => command.run(program),
             Self::Explain(explain) => explain.run().map(done),
             Self::Logs(logs) => logs.run().map(done),
+            Self::Trace(trace) => trace.run().map(done),
             Self::Status(status) => status.run(),
             Self::Settings(settings) => settings.run().map(done),
             Self::Stats(stats) => stats.run().map(done),

@@ -16,6 +16,7 @@ pub(crate) struct Output {
     #[arg(
         short = 'o',
         long = "output",
+        alias = "format",
         value_enum,
         default_value_t,
         value_name = "FORM"

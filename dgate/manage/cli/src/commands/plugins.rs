@@ -42,6 +42,18 @@ pub(super) fn find(
     if let Some(index) = plugins.iter().position(|plugin| plugin.name == name) {
         return Ok(plugins.swap_remove(index));
     }
+    let as_module = format!("{}{name}", PluginUse::MODULE_PREFIX);
+    if !is_module
+        && let Ok(all) = fetch_plugins(api, Some(namespace), what)
+        && all.iter().any(|plugin| plugin.name == as_module)
+    {
+        let cause = format!("`{name}` is a module, not a native plugin");
+        return Err(Failure::new(
+            what,
+            cause,
+            format!("write `{as_module}` to use it as a plugin"),
+        ));
+    }
     let known = plugins.iter().map(|plugin| plugin.name.as_str());
     let suggestion =
         nearest(name, known).map(|suggestion| format!(", did you mean `{suggestion}`?"));

@@ -129,30 +129,40 @@ pub struct Get {
     /// Kind of resource: singular, plural or short (ns dom svc rt str mod col doc sec con), `plugin`, or `kind` for the fields of a kind
     #[arg(value_name = "KIND", value_parser = ListableParser, hide_possible_values = true)]
     kind: Listable,
-    /// namespace/name, or a name in the `default` namespace; for documents, [namespace/]collection/id
-    #[arg(id = "resource", value_name = "KEY")]
-    key: String,
+    /// namespace/name, or a name in the `default` namespace; for documents, [namespace/]collection/id. Omit it after a plural
+    /// kind to list all
+    // A script's `dgate get route $NAME` must still fail if the variable is empty.
+    #[arg(id = "resource", value_name = "KEY", required_if_eq_any = Kind::EVERY.map(|kind| ("kind", kind.singular())))]
+    key: Option<String>,
     #[command(flatten)]
     client: Client,
 }
 
 impl Get {
-    pub(super) fn run(&self) -> Result<(), Failure> {
+    pub(super) fn run(self) -> Result<(), Failure> {
+        let Some(key) = &self.key else {
+            let list = List {
+                kind: self.kind,
+                namespace: None,
+                collection: None,
+                tag: None,
+                owner: None,
+                limit: None,
+                client: self.client,
+            };
+            return list.run();
+        };
         let kind = match self.kind {
             Listable::Resource(kind) => kind,
             Listable::Plugin => {
                 let api = self.client.connection.open()?;
-                return plugins::get(&api, &self.key, &self.client.output);
+                return plugins::get(&api, key, &self.client.output);
             }
             Listable::Kind => {
-                return kinds::get(
-                    &self.client.connection.open()?,
-                    &self.key,
-                    &self.client.output,
-                );
+                return kinds::get(&self.client.connection.open()?, key, &self.client.output);
             }
         };
-        let target = resolve_key(kind, &self.key, &self.client.connection)?;
+        let target = resolve_key(kind, key, &self.client.connection)?;
         let answer = self.client.connection.open()?.call(&target.get(), None)?;
         let what = format!("get {target}");
         let value = answer.or_fail(&what, &list_hint(target.kind))?;

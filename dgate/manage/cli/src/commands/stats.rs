@@ -3,7 +3,7 @@
 use super::Client;
 use super::failure::Failure;
 use super::output::as_message;
-use super::table::{Table, milliseconds};
+use super::table::{Table, mebibytes, milliseconds, optional};
 use dgate_api::endpoints::STATS;
 use dgate_api::messages::{self, StatsRow};
 
@@ -45,6 +45,9 @@ fn tables(stats: &messages::Stats) -> String {
             "p50",
             "p90",
             "p99",
+            "in flight",
+            "queued",
+            "memory",
             "backup",
             "priority",
             "slow start",
@@ -57,6 +60,9 @@ fn tables(stats: &messages::Stats) -> String {
                 ms(row.latency.p50),
                 ms(row.latency.p90),
                 ms(row.latency.p99),
+                optional(row.inflight.filter(|count| *count > 0)),
+                optional(row.waiting.filter(|count| *count > 0)),
+                optional(row.memory_bytes.map(mebibytes)),
                 row.backup.map_or(String::new(), |_| "yes".to_owned()),
                 row.priority.map_or(String::new(), |n| n.to_string()),
                 row.slow_start_percent

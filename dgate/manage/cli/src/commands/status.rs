@@ -8,7 +8,7 @@ use super::Client;
 use super::failure::{Failure, ignore_closed_output};
 use super::output::{Paint, as_message, sanitize};
 use super::received::parse;
-use super::table::{Table, milliseconds, optional_time, time};
+use super::table::{Table, mebibytes, milliseconds, optional_time, time};
 use dgate_api::endpoints::STATUS;
 use dgate_api::messages::{
     BackupSummary, ClusterSummary, GatewayStatus, Shortened, StatusHealth, StatusProblem,
@@ -63,6 +63,8 @@ fn text(status: &GatewayStatus) -> String {
         listeners(status),
     ];
     paragraphs.extend(lists(status));
+    paragraphs.extend(in_flight(status));
+    paragraphs.extend(module_memory(status));
     paragraphs.retain(|paragraph| !paragraph.is_empty());
     paragraphs.join("\n")
 }
@@ -117,7 +119,10 @@ fn facts(status: &GatewayStatus) -> String {
         ),
         ("cluster:", cluster.unwrap_or_default()),
         ("backup:", backup.unwrap_or_default()),
-        ("traffic:", requests(traffic)),
+        (
+            "traffic:",
+            requests(traffic, status.requests_in_flight.unwrap_or(0)),
+        ),
         ("errors:", errors(traffic).unwrap_or_default()),
         ("latency:", latency(traffic).unwrap_or_default()),
     ];
@@ -156,19 +161,23 @@ fn cluster(cluster: &ClusterSummary) -> String {
     )
 }
 
-fn requests(traffic: &WindowFigures) -> String {
+fn requests(traffic: &WindowFigures, in_flight: u64) -> String {
     let time = if traffic.seconds < 270.0 {
         "since the start"
     } else {
         "in the last 5 minutes"
     };
-    match (traffic.requests, traffic.requests_per_second) {
-        (0, _) => format!("no requests {time}"),
+    let completed = match (traffic.requests, traffic.requests_per_second) {
+        (0, _) => format!("no completed requests {time}"),
         (count, rate) if rate < 0.1 => format!("{} {time}", counted(count, "request")),
         (count, rate) => format!(
             "{} {time} ({rate:.1} per second)",
             counted(count, "request")
         ),
+    };
+    match in_flight {
+        0 => completed,
+        count => format!("{completed}, {count} in flight"),
     }
 }
 
@@ -269,6 +278,31 @@ fn lists(status: &GatewayStatus) -> [String; 4] {
         ]
     });
     [endpoints, circuits, certificates, rollouts]
+}
+
+fn in_flight(status: &GatewayStatus) -> Option<String> {
+    let head = ["endpoint", "service", "in flight", "awaiting response"];
+    Some(list(head, status.in_flight.as_ref()?, |item| {
+        [
+            item.url.clone(),
+            format!("{}/{}", item.namespace, item.service),
+            item.requests.to_string(),
+            item.awaiting_response.to_string(),
+        ]
+    }))
+}
+
+fn module_memory(status: &GatewayStatus) -> Option<String> {
+    Some(list(
+        ["module", "memory"],
+        status.module_memory.as_ref()?,
+        |item| {
+            [
+                format!("{}/{}", item.namespace, item.module),
+                mebibytes(item.bytes),
+            ]
+        },
+    ))
 }
 
 /// A table, and how many rows it leaves out. Empty without items.

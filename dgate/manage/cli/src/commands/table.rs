@@ -162,6 +162,10 @@ fn name_of(value: &Value) -> Option<String> {
     named.map(str::to_owned).or_else(|| only.cloned())
 }
 
+pub(super) fn mebibytes(bytes: u64) -> String {
+    format!("{:.1} MiB", bytes as f64 / 1_048_576.0)
+}
+
 /// Formats a latency with at least two significant digits.
 pub(super) fn milliseconds(ms: f64) -> String {
     match ms {

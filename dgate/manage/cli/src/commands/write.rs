@@ -134,6 +134,15 @@ impl Write {
             let hint = format!("`dgate {command} {} NAME -f FILE`", self.kind);
             Failure::usage(command, "KEY is missing", &hint)
         })?;
+        if self.kind != Kind::Document
+            && let Some((field, _)) = key.split_once('=')
+        {
+            let hint = format!(
+                "the name comes before the fields: dgate {command} {} NAME {field}=…",
+                self.kind
+            );
+            return Err(Failure::usage(command, "KEY is missing", &hint));
+        }
         let target = resolve_key(self.kind, key, &self.client.connection)?;
         let what = format!("{command} {target}");
         let output = &self.client.output;

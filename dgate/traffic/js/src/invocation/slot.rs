@@ -98,6 +98,9 @@ impl Slot {
     pub(crate) fn new(code: &Arc<Code>) -> Result<Self, Failure> {
         let (context, memory) =
             raw::engine(code.memory).map_err(|_| Failure::Limit(Limit::Memory))?;
+        if code.isolated.is_none() {
+            crate::engine::memory_usage::track(&code.namespace, &code.names, &memory);
+        }
         let runtime = context.runtime();
         let clock = Clock::new();
         runtime.set_max_stack_size(fiber::JAVASCRIPT_BYTES);

@@ -12,11 +12,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize};
 use std::task::Waker;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
 const LOG_TARGET: &str = "dgate::server::acceptor::bounds";
 
+/// How long `dgate status` reports a waiting client or a failed `accept`, so that it does not flap.
+const REPORT_TIME: Duration = Duration::from_secs(10);
 /// Number of locks for the map of clients.
 const SHARDS: usize = 16;
 /// How long a waiting client waits for an idle connection to close before trying the next one.
@@ -43,6 +45,10 @@ pub struct ConnectionLimiter {
     /// Wakes the accept loops when a connection closes or a limit changes.
     freed: Notify,
     idle_offers: Arc<IdleOffers>,
+    /// When a client last waited for a slot.
+    last_wait: Mutex<Option<Instant>>,
+    /// When `accept` last failed, and why.
+    last_accept_failure: Mutex<Option<(Instant, String)>>,
     /// The number of open connections of each address.
     clients: [Mutex<HashMap<IpAddr, u32>>; SHARDS],
 }
@@ -215,10 +221,28 @@ impl ConnectionLimiter {
             // Registered before the second check, or a connection that closes in between would be missed.
             freed.as_mut().enable();
             if self.reached_limit().is_some() {
+                *self.last_wait.lock() = Some(Instant::now());
                 self.close_idle();
                 let _ = tokio::time::timeout(IDLE_CLOSE_TIMEOUT, freed).await;
             }
         }
+    }
+
+    /// The limit for which a client has waited within [`REPORT_TIME`].
+    pub(crate) fn recently_reached_limit(&self) -> Option<(usize, Reason)> {
+        let last_wait = (*self.last_wait.lock())?;
+        self.lowest_limit()
+            .filter(|_| last_wait.elapsed() < REPORT_TIME)
+    }
+
+    pub(super) fn note_accept_failure(&self, cause: String) {
+        *self.last_accept_failure.lock() = Some((Instant::now(), cause));
+    }
+
+    /// Why `accept` has failed within [`REPORT_TIME`].
+    pub(crate) fn recent_accept_failure(&self) -> Option<String> {
+        let (time, cause) = self.last_accept_failure.lock().clone()?;
+        (time.elapsed() < REPORT_TIME).then_some(cause)
     }
 
     /// Closes the oldest idle connection, if there is one.

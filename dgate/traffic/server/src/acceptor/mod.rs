@@ -218,6 +218,7 @@ async fn accept_loop(
                 Err(error) if is_connection_error(&error) => {}
                 Err(error) => {
                     report_failure(listen, &error);
+                    limiter.note_accept_failure(format!("{listen}: {error}"));
                     limiter.close_idle();
                     sleep(pause).await;
                     pause = (pause * 2).min(MAX_PAUSE);

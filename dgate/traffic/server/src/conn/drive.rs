@@ -247,7 +247,11 @@ where
                 Reason::ProxyUnlisted.report_for(self.info.peer);
             }
             let status = self.correct_status(status, &parts.read_buf);
-            let response = self.refusal(&parts.service, status, &parts.read_buf);
+            let error = result
+                .err()
+                .filter(|error| error.is_parse() && status == StatusCode::BAD_REQUEST);
+            let detail = error.map(|error| refusal::parse_failure(&error, &parts.read_buf));
+            let response = self.refusal(&parts.service, status, &parts.read_buf, detail.as_deref());
             self.close_with(wire, response, true);
         } else if let Err(error) = result {
             // The response or the client broke off, so nothing can be sent any more.
@@ -301,10 +305,18 @@ where
         status
     }
 
-    fn refusal(&self, service: &HandlerService<H>, status: StatusCode, head: &[u8]) -> Bytes {
+    fn refusal(
+        &self,
+        service: &HandlerService<H>,
+        status: StatusCode,
+        head: &[u8],
+        detail: Option<&str>,
+    ) -> Bytes {
         refusal::problem_response(
             status,
-            &service.handler.refuse_head(&self.info, head, status),
+            &service
+                .handler
+                .refuse_head(&self.info, head, status, detail),
             head.starts_with(b"HEAD "),
             service.handler.header_case(),
             &service.handler.refusal_headers(),
@@ -312,7 +324,8 @@ where
     }
 
     /// Sends `response` and closes. With `linger`, it first discards what the client still sends.
-    pub(super) fn close_with(&mut self, wire: Wire<S>, response: Bytes, linger: bool) {
+    pub(super) fn close_with(&mut self, mut wire: Wire<S>, response: Bytes, linger: bool) {
+        wire.set_reset_on_drop(false);
         let now = Instant::now();
         self.quiet_since = Some(now);
         self.new_deadline = Some(now + LINGER_PAUSE);
@@ -348,7 +361,7 @@ where
                     return;
                 };
                 let status = StatusCode::REQUEST_TIMEOUT;
-                let response = self.refusal(&parts.service, status, &parts.read_buf);
+                let response = self.refusal(&parts.service, status, &parts.read_buf, None);
                 self.close_with(parts.io.into_inner(), response, true);
             }
             other => self.stage = other,

@@ -146,6 +146,10 @@ fn no_effect_warnings(key: &Key, spec: &resource::Service) -> Vec<Warning> {
         let detail = "`backup` has no effect, because all endpoints have it: remove it from those that should serve first";
         details.push(detail.to_owned());
     }
+    if !spec.urls.is_empty() && spec.urls.iter().all(|endpoint| endpoint.weight() == 0) {
+        let detail = "all endpoints have weight 0, so none is drained and they receive requests again: give one a weight above 0, or add the `mock` plugin to stop the traffic";
+        details.push(detail.to_owned());
+    }
     let primaries = primary_urls(spec);
     let is_listed_twice =
         |endpoint: &resource::Endpoint| endpoint.is_backup() && primaries.contains(endpoint.url());

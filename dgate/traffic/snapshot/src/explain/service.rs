@@ -173,8 +173,8 @@ fn states_of(service: &Service) -> BTreeMap<String, Seen> {
         ("unresolved", unresolved_hosts()),
         ("unreachable", unreachable_endpoints()),
     ] {
-        for names in all.into_iter().filter(is_own) {
-            let state = states.entry(names[2].to_string()).or_default();
+        for failure in all.into_iter().filter(|failure| is_own(&failure.names)) {
+            let state = states.entry(failure.names[2].to_string()).or_default();
             state.health = state.health.filter(|h| *h != "healthy").or(Some(health));
         }
     }

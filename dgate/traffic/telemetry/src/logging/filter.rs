@@ -20,6 +20,32 @@ const LEVELS: [LevelFilter; 5] = [
     LevelFilter::ERROR,
 ];
 
+/// The dependencies whose debug output appears only at `trace`. Listing DGate's own targets instead
+/// would hide the output of your application and of third-party plugins.
+const LIBRARIES: &[&str] = &[
+    "axum",
+    "h2",
+    "h3",
+    "hickory_net",
+    "hickory_proto",
+    "hickory_resolver",
+    "hyper",
+    "hyper_util",
+    "notify",
+    "redis",
+    "rustls",
+    "sled",
+    "tower",
+    "tower_http",
+];
+const NOISY_LIBRARIES: &[&str] = &["openraft", "quinn", "quinn_proto", "quinn_udp"];
+/// The TypeScript compiler consists of many crates.
+const COMPILER_PREFIX: &str = "swc_";
+
+fn is_from(target: &str, crates: &[&str]) -> bool {
+    crates.contains(&target.split(':').next().unwrap_or(target))
+}
+
 static LEVEL: AtomicUsize = AtomicUsize::new(LogLevel::Info as usize);
 
 pub(super) fn set_level(level: LogLevel) {
@@ -39,17 +65,21 @@ impl TargetFilter {
     /// The filter for stderr.
     pub(super) const STDERR: Self = Self(|target| match level() {
         _ if target == DEBUG_TARGET => LevelFilter::DEBUG,
-        level if !target.starts_with("openraft") && !target.starts_with("quinn") => level,
-        // openraft reports each lost message as an error, and quinn warns of each invalid packet. The gateway logs what
-        // matters itself.
-        LevelFilter::TRACE | LevelFilter::DEBUG => LevelFilter::INFO,
-        _ => LevelFilter::OFF,
+        // openraft reports each lost message as an error, and quinn warns of each invalid packet.
+        // The gateway logs what matters itself.
+        LevelFilter::TRACE if is_from(target, NOISY_LIBRARIES) => LevelFilter::INFO,
+        _ if is_from(target, NOISY_LIBRARIES) => LevelFilter::OFF,
+        LevelFilter::DEBUG if is_from(target, LIBRARIES) || target.starts_with(COMPILER_PREFIX) => {
+            LevelFilter::INFO
+        }
+        level => level,
     });
 
     /// The filter for the lines in memory, independent of stderr.
     pub(super) const RING: Self = Self(|target| match target {
         "dgate::module" => level().max(LevelFilter::DEBUG),
         DEBUG_TARGET => LevelFilter::DEBUG,
+        "dgate::condition" | "dgate::websocket" => LevelFilter::INFO,
         _ if target.starts_with("dgate") => LevelFilter::WARN,
         _ => LevelFilter::OFF,
     });

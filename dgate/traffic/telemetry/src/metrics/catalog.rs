@@ -59,6 +59,7 @@ catalog! {
     dgate_cluster_state_hash gauge Scrape "The first 12 hex digits of the state hash as a number.";
     dgate_cluster_voters gauge Scrape "Nodes of the cluster that vote.";
     dgate_compress_skipped_total counter Scrape "Responses sent uncompressed because a worker was at its compression limits.";
+    dgate_condition gauge Scrape "1 while dgate status reports a condition, and 0 after it has cleared.";
     dgate_config_info gauge Scrape "1, with the revision and the hash of the configuration that serves requests.";
     dgate_config_last_reload_successful gauge Scrape "1, or 0 if the gateway has refused the last reload of its file.";
     dgate_connections gauge Process "Open connections of clients.";
@@ -79,8 +80,10 @@ catalog! {
     dgate_module_duration_seconds histogram Resource "Time of whole hooks, with their waits.";
     dgate_module_errors_total counter Resource "Hooks that threw or were stopped.";
     dgate_module_limit_exceeded_total counter Resource "Hooks that were stopped by a limit.";
+    dgate_module_memory_bytes gauge Scrape "Memory of all engines that run a module.";
     dgate_module_open_sockets gauge Resource "Open TCP sockets of a module in all its engines.";
     dgate_name_unresolved gauge Scrape "1 while DNS fails for a host name of a service.";
+    dgate_openapi_violations_total counter Scrape "Requests that violate an OpenAPI document.";
     dgate_over_limit_requests_total counter Scrape "Requests that a limit with enforce: false would have rejected.";
     dgate_request_duration_seconds histogram Resource "Time from the request head to the end of the response.";
     dgate_requests_total counter Resource "Completed requests, by class of status.";

@@ -78,14 +78,13 @@ impl Fields {
         } else {
             TruncatingWriter::quote(&mut self.text, value);
         }
-        // The lines about endpoints name their service as `upstream`.
-        let filter = if field == "upstream" {
-            "service"
-        } else {
-            field
-        };
-        if let Some(index) = FILTER_FIELDS.iter().position(|name| *name == filter)
-            && self.positions.texts[index].is_empty()
+        if field == "client" {
+            self.positions.client = self.range_from(from);
+        } else if field == "path" {
+            self.positions.path = self.range_from(from);
+        }
+        if let Some(index) = filter_index(field)
+            && (field == "service" || self.positions.texts[index].is_empty())
         {
             self.positions.texts[index] = self.range_from(from);
         }
@@ -98,6 +97,17 @@ impl Fields {
             _ => 0..0,
         }
     }
+}
+
+/// The index in [`FILTER_FIELDS`] of the filter that reads this field.
+fn filter_index(field: &str) -> Option<usize> {
+    // The lines about endpoints name their service as `upstream`.
+    let filter = if field == "upstream" {
+        "service"
+    } else {
+        field
+    };
+    FILTER_FIELDS.iter().position(|name| *name == filter)
 }
 
 impl Visit for Fields {
@@ -131,7 +141,8 @@ impl Visit for Fields {
 
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         let needs_whole_text = self.secrets.is_some()
-            || FILTER_FIELDS.contains(&field.name())
+            || matches!(field.name(), "client" | "path")
+            || filter_index(field.name()).is_some()
             || policy::restricts(self.target, field.name());
         if needs_whole_text {
             return self.record_str(field, &format!("{value:?}"));

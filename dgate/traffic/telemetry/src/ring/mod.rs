@@ -5,6 +5,7 @@
 // Without the layer, nothing fills it.
 #![cfg_attr(not(feature = "logging"), allow(dead_code))]
 
+mod buffers;
 #[cfg(feature = "logging")]
 mod fields;
 mod json;
@@ -15,12 +16,12 @@ mod layer;
 pub use layer::LogLayer;
 
 use crate::ring::json::{FILTER_FIELDS, FieldPositions, quote};
-use dgate_api::messages::{Level, LogQuery, StatusPattern};
+use buffers::{Buffers, Evicted};
+use dgate_api::messages::{ClientNetwork, Level, LogQuery, StatusPattern};
 #[cfg(feature = "logging")]
 use dgate_core::layer::trace::access::{AccessRecord, Text};
 use parking_lot::Mutex;
-use smallvec::SmallVec;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -29,7 +30,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use tokio::sync::mpsc;
 
-/// Maximum number of lines in each of the two rings, and their size in bytes: 10,000 lines and 4 MiB in total.
+/// The limits of the two main buffers: one for access records, and one for other messages.
 const MAX_LINES: usize = 5_000;
 const MAX_BYTES: usize = 2 << 20;
 /// Size of a line without its text.
@@ -39,10 +40,11 @@ const MAX_WAITING_LINES: usize = 1024;
 /// Maximum number of readers, because each may hold `MAX_WAITING_LINES` lines.
 const MAX_FOLLOWERS: usize = 64;
 
-/// A ring buffer of recent log lines, limited to 10,000 lines or 4 MiB. Clones share the same
+/// A ring buffer of recent log lines, limited to 14,000 lines or 6 MiB. Clones share the same
 /// buffer.
 ///
-/// Access records use a separate half of the buffer, so heavy traffic cannot displace module logs.
+/// Module logs, failed requests and slow requests have their own space, so heavy traffic cannot
+/// displace them.
 #[derive(Clone, Default)]
 pub struct LogRing(Arc<Mutex<Inner>>);
 
@@ -50,19 +52,12 @@ pub struct LogRing(Arc<Mutex<Inner>>);
 struct Inner {
     /// The number of the next line.
     next: u64,
-    access: Ring,
-    others: Ring,
+    buffers: Buffers,
     followers: Vec<Follower>,
     /// Returns the number of lines that the log itself has dropped.
     unwritten: Option<Arc<dyn Fn() -> u64 + Send + Sync>>,
     /// Adds the lines that are still on their way.
     collect: Option<Arc<dyn Fn() + Send + Sync>>,
-}
-
-#[derive(Default)]
-struct Ring {
-    lines: VecDeque<Arc<Line>>,
-    bytes: usize,
 }
 
 /// The origin of a line.
@@ -161,6 +156,8 @@ pub struct Filter {
     texts: [Option<FilterValue>; FILTER_FIELDS.len()],
     status: Option<StatusPattern>,
     min_latency: Option<Duration>,
+    client: Option<ClientNetwork>,
+    path_prefix: Option<FilterValue>,
     level: Level,
     since: Option<SystemTime>,
     /// The only namespaces that the reader sees. Lines without one may be about any.
@@ -200,6 +197,8 @@ impl Filter {
         Self {
             texts: texts.map(|text| text.as_deref().map(FilterValue::new)),
             status: query.status.clone(),
+            client: query.client,
+            path_prefix: query.path.as_deref().map(FilterValue::new),
             min_latency: query.min_latency.map(|latency| latency.get()),
             level: query.level.unwrap_or(Level::Trace),
             since: None,
@@ -257,6 +256,17 @@ impl Filter {
                 return false;
             }
         }
+        if let Some(network) = self.client
+            && !network.matches(value(&positions.client).trim_matches('"').parse().ok())
+        {
+            return false;
+        }
+        if let Some(prefix) = &self.path_prefix
+            && let Some(unclosed) = prefix.json.strip_suffix('"')
+            && !value(&positions.path).starts_with(unclosed)
+        {
+            return false;
+        }
         // The name of a namespace needs no escapes.
         let namespace = value(&positions.texts[0]).trim_matches('"');
         self.is_visible(namespace.as_bytes())
@@ -283,6 +293,20 @@ impl Filter {
         if self.min_latency.is_some_and(|min| record.latency() < min) {
             return false;
         }
+        if self
+            .client
+            .is_some_and(|network| !network.matches(record.client()))
+        {
+            return false;
+        }
+        if let Some(prefix) = &self.path_prefix
+            && !record
+                .raw(Text::Path)
+                .unwrap_or_default()
+                .starts_with(prefix.text.as_bytes())
+        {
+            return false;
+        }
         let mut digits = itoa::Buffer::new();
         if let Some(status) = &self.status
             && !status.matches(digits.format(record.status()))
@@ -290,23 +314,6 @@ impl Filter {
             return false;
         }
         self.is_visible(record.raw(Text::Namespace).unwrap_or_default())
-    }
-}
-
-impl Ring {
-    /// Adds a line. Returns the removed ones, so that the caller can drop them outside the lock.
-    fn push(&mut self, line: Arc<Line>) -> SmallVec<[Arc<Line>; 4]> {
-        self.bytes += line.weight();
-        self.lines.push_back(line);
-        let mut evicted = SmallVec::new();
-        while self.lines.len() > MAX_LINES || self.bytes > MAX_BYTES {
-            let Some(oldest) = self.lines.pop_front() else {
-                break;
-            };
-            self.bytes -= oldest.weight();
-            evicted.push(oldest);
-        }
-        evicted
     }
 }
 
@@ -360,13 +367,18 @@ impl LogRing {
         before: Option<u64>,
     ) -> (Vec<Arc<Line>>, Option<u64>) {
         self.collect();
-        let mut lines = self.0.lock().newest(filter, limit + 1, before);
+        let mut lines = self.0.lock().buffers.newest(filter, limit + 1, before);
         if lines.len() <= limit {
             return (lines, None);
         }
         lines.truncate(limit);
         let next = lines.last().map(|line| line.number);
         (lines, next)
+    }
+
+    /// The time of the newest evicted line that the filter might have matched.
+    pub fn evicted_until(&self, filter: &Filter) -> Option<SystemTime> {
+        self.0.lock().buffers.evicted_until(filter)
     }
 
     /// Follows the log, starting with the last `limit` lines. `None` if there are too many readers.
@@ -381,7 +393,7 @@ impl LogRing {
         if inner.followers.len() >= MAX_FOLLOWERS {
             return None;
         }
-        let before = inner.newest(&filter, limit, None);
+        let before = inner.buffers.newest(&filter, limit, None);
         inner.followers.push(Follower {
             filter,
             sender,
@@ -402,32 +414,12 @@ impl std::fmt::Debug for LogRing {
 }
 
 impl Inner {
-    fn push(&mut self, mut line: Line) -> SmallVec<[Arc<Line>; 4]> {
+    fn push(&mut self, mut line: Line) -> Evicted {
         line.number = self.next;
         self.next += 1;
         let line = Arc::new(line);
         self.followers.retain(|follower| follower.offer(&line));
-        match line.source {
-            Origin::Access => self.access.push(line),
-            Origin::Module | Origin::Gateway => self.others.push(line),
-        }
-    }
-
-    fn newest(&self, filter: &Filter, limit: usize, before: Option<u64>) -> Vec<Arc<Line>> {
-        let newest_in = |ring: &Ring| {
-            let older = |line: &&Arc<Line>| before.is_none_or(|b| line.number < b);
-            let candidates = ring.lines.iter().rev().filter(older);
-            candidates
-                .filter(|line| filter.matches(line))
-                .take(limit)
-                .cloned()
-                .collect::<Vec<_>>()
-        };
-        let mut lines = newest_in(&self.access);
-        lines.extend(newest_in(&self.others));
-        lines.sort_unstable_by_key(|line| std::cmp::Reverse(line.number));
-        lines.truncate(limit);
-        lines
+        self.buffers.push(line)
     }
 }
 
@@ -522,7 +514,6 @@ mod tests {
             count(&ring),
             MAX_BYTES / line(Origin::Module, &long).weight()
         );
-        assert!(ring.0.lock().others.bytes <= MAX_BYTES);
     }
 
     #[test]

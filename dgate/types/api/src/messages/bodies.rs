@@ -152,6 +152,12 @@ pub struct StatsRow {
     pub inflight: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting: Option<u64>,
+    /// Why an endpoint is unhealthy or unreachable.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// The memory of all engines that run a module.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory_bytes: Option<u64>,
     /// True for a backup endpoint, and otherwise absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<bool>,

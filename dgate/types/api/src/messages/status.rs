@@ -41,6 +41,31 @@ pub struct GatewayStatus {
     /// The rollouts that are running or paused.
     pub rollouts: Shortened<RolloutSummary>,
     pub traffic: WindowFigures,
+    /// The number of upstream requests in flight, including WebSockets and TCP streams.
+    pub requests_in_flight: Option<u64>,
+    /// The endpoints that have requests in flight, busiest first.
+    pub in_flight: Option<Shortened<EndpointInFlight>>,
+    /// The modules that have running engines, largest first.
+    pub module_memory: Option<Shortened<ModuleMemory>>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct EndpointInFlight {
+    pub namespace: String,
+    pub service: String,
+    /// The endpoint's URL, or `dynamic` for all URLs that hooks choose.
+    pub url: String,
+    pub requests: u64,
+    /// How many of the requests have no response headers yet.
+    pub awaiting_response: u64,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ModuleMemory {
+    pub namespace: String,
+    pub module: String,
+    /// The memory of all engines that run the module. Modules that share engines each show the total.
+    pub bytes: u64,
 }
 
 /// The part of [`GatewayStatus`] that can be read whatever the other fields are.
@@ -62,14 +87,14 @@ pub struct StatusProblem {
     pub severity: String,
     #[schemars(extend("enum" = [
         "proxy", "configuration", "storage", "cluster", "traffic", "endpoints", "circuits", "certificates", "rollouts",
-        "backups", "owners", "telemetry", "counters",
+        "backups", "owners", "telemetry", "counters", "plugins",
     ]))]
     pub subject: String,
     pub summary: String,
     /// The cause, which may have several lines.
     pub detail: Option<String>,
-    /// `side_door` for authentication bypasses, or `open_admin` for nodes without `admin.auth`. These warnings do not
-    /// fail `dgate status --exit-code`.
+    /// A stable identifier, such as `connection_limit`. The warnings `side_door` (authentication bypasses) and
+    /// `open_admin` (nodes without `admin.auth`) do not fail `dgate status --exit-code`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     pub code: Option<String>,
@@ -95,20 +120,6 @@ pub struct StatusNotice {
     pub summary: String,
     /// The cause and what to do, possibly on several lines. It can be null for a caller who is limited to some namespaces.
     pub detail: Option<String>,
-}
-
-impl StatusNotice {
-    pub fn new(
-        code: impl Into<String>,
-        summary: impl Into<String>,
-        detail: impl Into<String>,
-    ) -> Self {
-        Self {
-            code: code.into(),
-            summary: summary.into(),
-            detail: Some(detail.into()),
-        }
-    }
 }
 
 /// A report of what an owner could not apply. It replaces the owner's previous report, and expires after five minutes
@@ -176,7 +187,7 @@ pub struct EndpointDown {
     /// attempts got no response) or `unresolved` (DNS).
     #[schemars(extend("enum" = ["unhealthy", "ejected", "unreachable", "unresolved"]))]
     pub state: String,
-    /// Why the last health check failed, if the state is `unhealthy`.
+    /// Why the last health check, attempt or DNS lookup failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }

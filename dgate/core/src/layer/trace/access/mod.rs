@@ -13,7 +13,8 @@ use super::policy;
 use super::request_size::RequestSize;
 use crate::body::Request;
 use crate::error::{Error, ErrorKind};
-use crate::exchange::{CacheResult, Exchange, LogFields};
+use crate::exchange::{AttemptState, CacheResult, Exchange, LogFields};
+use crate::reply::write_responder;
 use crate::secrets::{self, Scope};
 use crate::timeline::Timeline;
 use http::{HeaderValue, StatusCode, Version, header};
@@ -21,10 +22,12 @@ use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::OnceLock;
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// Space for the method, the ids, the endpoint, and names of a usual length.
 const EXTRA_CAPACITY: usize = 136;
+
+/// A shorter wait for the request body is ordinary, and is not logged.
+pub(crate) const MIN_UPLOAD_MICROS: u64 = 10_000;
 
 type Sink = Box<dyn Fn(Box<AccessRecord>) + Send + Sync>;
 
@@ -53,6 +56,9 @@ pub enum Text {
     Service,
     Span,
     Timing,
+    Responder,
+    FailedIn,
+    Connection,
     Endpoint,
 }
 
@@ -74,6 +80,7 @@ pub struct AccessRecord {
     /// Becomes `request_bytes` when the record is written.
     pub(super) request_size: RequestSize,
     upstream_micros: Option<u64>,
+    upload_micros: Option<u64>,
     cache: Option<CacheResult>,
     outcome: Outcome,
     added: LogFields,
@@ -201,6 +208,47 @@ impl AccessRecord {
         }
     }
 
+    #[inline]
+    fn add_attempt(&mut self, state: &AttemptState) {
+        let upload_micros = match state {
+            AttemptState::Running { begun, upload } => {
+                let upload_micros = upload.total_wait_micros();
+                self.upstream_micros = Some(micros(begun.elapsed()).saturating_sub(upload_micros));
+                upload_micros
+            }
+            AttemptState::Ended {
+                upstream_micros,
+                upload_micros,
+                failure,
+            } => {
+                self.upstream_micros = Some(*upstream_micros);
+                if let Some(failure) = failure {
+                    self.set_text(Text::FailedIn, failure.phase.unwrap_or_default().as_bytes());
+                    self.set_text(
+                        Text::Connection,
+                        failure.connection.unwrap_or_default().as_bytes(),
+                    );
+                }
+                *upload_micros
+            }
+        };
+        self.upload_micros = (upload_micros >= MIN_UPLOAD_MICROS).then_some(upload_micros);
+    }
+
+    /// These names are not reserved, because existing modules may log fields with them.
+    #[inline]
+    fn yield_to_added_fields(&mut self) {
+        for (name, _) in &self.added {
+            match &**name {
+                "responded_by" => self.ranges[Text::Responder as usize] = (0, 0),
+                "failed_in" => self.ranges[Text::FailedIn as usize] = (0, 0),
+                "connection" => self.ranges[Text::Connection as usize] = (0, 0),
+                "upload_ms" => self.upload_micros = None,
+                _ => {}
+            }
+        }
+    }
+
     /// Completes the record and logs it.
     pub(super) fn write(mut self: Box<Self>, ctx: &Exchange, outcome: Outcome) {
         let refusal = ctx.noted_refusal();
@@ -210,7 +258,7 @@ impl AccessRecord {
             return;
         }
         if let Some(refusal) = refusal {
-            self.add_refusal(refusal);
+            self.add_refusal(&refusal);
         }
         self.set_text(Text::Id, ctx.id_value().as_bytes());
         if let Some(trace) = ctx.trace_id_bytes() {
@@ -236,9 +284,11 @@ impl AccessRecord {
             let start = self.texts.len();
             last.endpoint.write_name(last.configured, &mut self.texts);
             self.set_range(Text::Endpoint, start);
-            let ended = last.ended.unwrap_or_else(Instant::now);
-            self.upstream_micros = Some(micros(ended - last.begun));
+            self.add_attempt(&last.state);
         }
+        let start = self.texts.len();
+        write_responder(ctx, &mut self.texts);
+        self.set_range(Text::Responder, start);
         self.request_bytes = self.request_size.bytes();
         self.client = ctx.client_ip().and_then(policy::address);
         self.attempt = ctx.attempt();
@@ -246,6 +296,7 @@ impl AccessRecord {
         self.cache = ctx.cache_result();
         self.outcome = outcome;
         self.added = ctx.log_fields();
+        self.yield_to_added_fields();
         self.send();
     }
 
@@ -312,6 +363,10 @@ impl AccessRecord {
             service = text(Text::Service).as_deref(),
             endpoint = text(Text::Endpoint).as_deref(),
             upstream_ms = self.upstream_micros.map(|micros| micros as f64 / 1000.0),
+            upload_ms = self.upload_micros.map(|micros| micros as f64 / 1000.0),
+            failed_in = text(Text::FailedIn).as_deref(),
+            connection = text(Text::Connection).as_deref(),
+            responded_by = text(Text::Responder).as_deref(),
             request_bytes = self.request_bytes,
             protocol = self.protocol(),
             user_agent = text(Text::UserAgent).as_deref(),
@@ -374,6 +429,10 @@ impl AccessRecord {
             "service" Text self.raw(Text::Service);
             "endpoint" Text self.raw(Text::Endpoint);
             "upstream_ms" Thousandths self.upstream_micros;
+            "upload_ms" Thousandths self.upload_micros;
+            "failed_in" Text self.raw(Text::FailedIn);
+            "connection" Text self.raw(Text::Connection);
+            "responded_by" Text self.raw(Text::Responder);
             "request_bytes" Number Some(self.request_bytes);
             "protocol" Text self.protocol().map(str::as_bytes);
             "user_agent" Text self.raw(Text::UserAgent);
@@ -414,6 +473,22 @@ impl AccessRecord {
     #[inline]
     pub fn status(&self) -> u16 {
         self.outcome.status.as_u16()
+    }
+
+    /// Returns whether the gateway or the upstream failed, which a broken body or a gRPC status can
+    /// show despite status 200.
+    #[doc(hidden)]
+    pub fn is_server_failure(&self) -> bool {
+        // UNKNOWN, DEADLINE_EXCEEDED, UNIMPLEMENTED, INTERNAL, UNAVAILABLE and DATA_LOSS.
+        let has_grpc_failure = matches!(
+            self.outcome.grpc_status.map(u64::from),
+            Some(2 | 4 | 12..=15)
+        );
+        let has_error = self
+            .outcome
+            .error
+            .is_some_and(|kind| kind.status().is_server_error());
+        self.status() >= 500 || has_error || has_grpc_failure
     }
 
     /// The time from the request head to the end of the response.

@@ -1,35 +1,28 @@
 //! `GET /api/v1/status`: the health and the problems of this node. It asks no other node, so it answers at once when
 //! the cluster is in trouble.
 
-#[cfg(feature = "tls")]
-mod certificates;
-mod notices;
 mod owners;
-mod problems;
-mod resource_health;
-mod side_doors;
 
 pub(super) use owners::report;
-pub(super) use resource_health::{endpoints_down, open_circuits};
 
+use super::stats::module_memory;
 use crate::Shared;
 use crate::auth::{Caller, caller};
 use crate::blocking::run_blocking;
 use crate::call::{ApiResult, Call};
+use crate::conditions::{Components, brief, counted, resource_health, shortened};
 use dgate_api::messages::{
-    BackupSummary, GatewayStatus, RolloutSummary, Shortened, StatusCaller, StatusGrant,
-    StatusProblem,
+    BackupSummary, EndpointInFlight, GatewayStatus, ModuleMemory, RolloutSummary, StatusCaller,
+    StatusGrant, StatusNotice, StatusProblem,
 };
+use dgate_core::condition::{Condition, Severity};
+use dgate_core::internal::metrics::busy_endpoints;
 use dgate_ledger::Grant;
 use dgate_model::config::{AdminAuth, AdminRole};
 use dgate_model::resource::rfc3339;
 use dgate_model::resource::rollout::{Rollout, Status};
 use http::{HeaderMap, header};
-
-/// Maximum number of items in a list.
-const LISTED: usize = 20;
-/// Maximum number of characters of a cause.
-const CAUSE: usize = 2000;
+use std::cmp::Reverse;
 
 /// The user agents of the command lines whose `status --exit-code` reads only `health`.
 const EARLIER_COMMANDS: [&str; 2] = ["dgate/3.0.", "dgate/3.1."];
@@ -87,52 +80,32 @@ fn grant(grant: &Grant) -> StatusGrant {
 
 fn status(shared: &Shared, caller: &Caller, shown: StatusCaller) -> ApiResult<GatewayStatus> {
     let state = shared.gateway.control().state();
-    let resource_health = resource_health::current(shared, &state, caller);
+    let registry = shared.gateway.control().conditions();
+    let conditions = registry.current(caller.visible_namespaces().as_ref());
+    let (notices, problems): (Vec<_>, Vec<_>) = conditions
+        .into_iter()
+        .partition(|condition| condition.severity == Severity::Notice);
+    let problems: Vec<_> = problems.into_iter().map(problem).collect();
+    let components = Components {
+        gateway: shared.gateway.clone(),
+        status: shared.status.clone(),
+    };
+    let resource_health = resource_health::current(&components, &state, caller);
     let report = shared.status.history()?.report(caller);
     let active = state.rollouts().values().filter(|rollout| {
         rollout.is_active() && caller.sees_namespace(&rollout.settings.namespace)
     });
     let rollouts: Vec<_> = active.map(|rollout| summary(rollout)).collect();
     #[cfg(feature = "cluster")]
-    let (cluster, cluster_problem) = shared.status.cluster().map(|c| cluster(&c)).unzip();
+    let cluster = shared.status.cluster().map(|c| cluster(&c));
     #[cfg(not(feature = "cluster"))]
     let cluster = None;
-    #[cfg(not(feature = "cluster"))]
-    let cluster_problem = None;
-    let found = [
-        problems::check_proxy(shared),
-        problems::check_configuration(shared),
-        problems::check_storage(shared),
-        problems::check_counters(shared),
-        problems::check_quota_accounts(shared),
-        problems::check_usage_report(shared),
-        problems::of_backups(shared),
-        problems::check_telemetry(shared),
-        cluster_problem.flatten(),
-        #[cfg(feature = "cluster")]
-        problems::check_snapshot_space(shared),
-        #[cfg(feature = "cluster")]
-        problems::check_admin_of_nodes(shared),
-        problems::check_controllers(shared),
-        problems::check_owners(shared),
-    ];
-    let mut problems: Vec<_> = found.into_iter().flatten().collect();
-    // These causes may quote any resource, and the configuration file.
-    if !caller.sees_all_namespaces() {
-        for problem in &mut problems {
-            problem.detail = None;
-        }
-    }
-    problems.extend(problems::check_traffic(&report.broken));
-    problems.extend(resource_health.problems.iter().cloned());
-    problems.extend(problems::check_rollouts(&rollouts));
-    problems.extend(side_doors::check(shared, caller));
-    problems.sort_by_key(|problem| problem.severity != problems::ERROR);
+    let in_flight = in_flight(caller);
     Ok(GatewayStatus {
         health: health(problems.first()),
-        summary: problems::summary(&problems),
+        summary: headline(&problems),
         problems,
-        notices: notices::all(shared, caller),
+        notices: notices.into_iter().map(notice).collect(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         revision: state.revision(),
         started_at: rfc3339(dgate_core::metrics::since().into()),
@@ -150,24 +123,82 @@ fn status(shared: &Shared, caller: &Caller, shown: StatusCaller) -> ApiResult<Ga
         backups: backups(shared),
         rollouts: shortened(rollouts),
         traffic: report.figures.total.clone(),
+        requests_in_flight: Some(in_flight.iter().map(|endpoint| endpoint.requests).sum()),
+        in_flight: Some(shortened(in_flight)),
+        module_memory: Some(shortened(largest_modules(caller))),
     })
 }
 
+fn headline(problems: &[StatusProblem]) -> String {
+    let all: Vec<_> = problems.iter().map(|one| one.summary.as_str()).collect();
+    match counted(all.len(), "problem", "problems") {
+        Some(count) => format!("{count}: {}", all.join("; ")),
+        None => "All is well".to_owned(),
+    }
+}
+
+fn problem(condition: Condition) -> StatusProblem {
+    StatusProblem {
+        severity: condition.severity.as_str().to_owned(),
+        subject: condition.subject.to_owned(),
+        summary: condition.summary,
+        detail: condition.detail.map(brief),
+        code: Some(condition.code.to_owned()),
+    }
+}
+
+fn notice(condition: Condition) -> StatusNotice {
+    StatusNotice {
+        code: condition.code.to_owned(),
+        summary: condition.summary,
+        detail: condition.detail,
+    }
+}
+
+fn in_flight(caller: &Caller) -> Vec<EndpointInFlight> {
+    let mut endpoints = Vec::new();
+    for load in busy_endpoints() {
+        let [namespace, service, url] = load.names.each_ref().map(ToString::to_string);
+        if caller.sees_namespace(&namespace) {
+            endpoints.push(EndpointInFlight {
+                namespace,
+                service,
+                url,
+                requests: load.requests,
+                awaiting_response: load.waiting,
+            });
+        }
+    }
+    endpoints.sort_by_key(|endpoint| Reverse(endpoint.requests));
+    endpoints
+}
+
+fn largest_modules(caller: &Caller) -> Vec<ModuleMemory> {
+    let mut modules = Vec::new();
+    for ([namespace, module], bytes) in module_memory() {
+        if caller.sees_namespace(&namespace) {
+            modules.push(ModuleMemory {
+                namespace: namespace.to_string(),
+                module: module.to_string(),
+                bytes,
+            });
+        }
+    }
+    modules.sort_by_key(|module| Reverse(module.bytes));
+    modules
+}
+
 #[cfg(feature = "cluster")]
-fn cluster(
-    cluster: &dgate_cluster::Cluster,
-) -> (dgate_api::messages::ClusterSummary, Option<StatusProblem>) {
+fn cluster(cluster: &dgate_cluster::Cluster) -> dgate_api::messages::ClusterSummary {
     let (reachable_voters, voters) = cluster.voter_counts();
-    let summary = dgate_api::messages::ClusterSummary {
+    dgate_api::messages::ClusterSummary {
         node: cluster.identity().0,
         role: cluster.role(),
         leader: cluster.working_leader(),
         nodes: cluster.node_count(),
         voters,
         reachable_voters,
-    };
-    let problem = problems::check_cluster(cluster, voters - reachable_voters);
-    (summary, problem)
+    }
 }
 
 fn backups(shared: &Shared) -> Option<BackupSummary> {
@@ -193,18 +224,4 @@ fn summary(rollout: &Rollout) -> RolloutSummary {
         next_at: rollout.next_at().map(rfc3339),
         reason: rollout.reason.clone(),
     }
-}
-
-fn shortened<T>(all: Vec<T>) -> Shortened<T> {
-    let count = all.len();
-    Shortened::new(all.into_iter().take(LISTED), count)
-}
-
-/// The start of a cause. A file with thousands of errors has a long one.
-fn brief(mut cause: String) -> String {
-    if let Some((end, _)) = cause.char_indices().nth(CAUSE) {
-        cause.truncate(end);
-        cause.push('…');
-    }
-    cause
 }

@@ -1,9 +1,9 @@
 //! `/api/v1/status/problems`: a controller says that it is alive, and what it cannot apply.
 //! The report is only in the memory of this node.
 
-use super::{LISTED, brief};
 use crate::audit::Heartbeat;
 use crate::call::{ApiResult, Call};
+use crate::conditions::{LISTED, brief};
 use crate::endpoints::apply::check_owner;
 use crate::problem::ApiError;
 use crate::status::OwnerReport;

@@ -213,7 +213,7 @@ impl Memory {
         self.interrupt_limit.store(limit, Relaxed);
     }
 
-    fn total(&self) -> usize {
+    pub(crate) fn total(&self) -> usize {
         self.used.load(Relaxed) + self.external.load(Relaxed)
     }
 

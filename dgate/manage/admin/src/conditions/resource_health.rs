@@ -1,10 +1,10 @@
 //! The parts of the status whose cost grows with the configuration: endpoints, circuits and certificates.
 
-use super::{problems, shortened};
-use crate::Shared;
+use super::{Components, brief, resources, shortened};
 use crate::auth::Caller;
 use crate::status::ResourceHealth;
 use dgate_api::messages::{EndpointDown, OpenCircuit, ResourceCounts};
+use dgate_core::Target;
 use dgate_core::internal::metrics::{unreachable_endpoints, unresolved_hosts};
 use dgate_core::metrics::{Names, Seen, watched};
 use dgate_model::resource::{Key, Kind, Spec, State};
@@ -16,25 +16,25 @@ use std::time::{Duration, Instant};
 const FEW_RESOURCES: usize = 500;
 const MAX_AGE: Duration = Duration::from_secs(5);
 
-pub(super) fn current(shared: &Shared, state: &State, caller: &Caller) -> Arc<ResourceHealth> {
+pub(crate) fn current(node: &Components, state: &State, caller: &Caller) -> Arc<ResourceHealth> {
     if !caller.sees_all_namespaces() {
-        return compute(shared, state, caller);
+        return compute(node, state, caller);
     }
-    let mut last = shared.status.resource_health.lock();
+    let mut last = node.status.resource_health.lock();
     let is_current = |last: &&Arc<ResourceHealth>| {
         last.revision == state.revision() && last.at.elapsed() < MAX_AGE
     };
     if let Some(last) = last.as_ref().filter(is_current) {
         return last.clone();
     }
-    let resource_health = compute(shared, state, caller);
+    let resource_health = compute(node, state, caller);
     let is_large = state.all().nth(FEW_RESOURCES).is_some();
     *last = is_large.then(|| resource_health.clone());
     resource_health
 }
 
 #[cfg_attr(not(feature = "tls"), allow(unused_variables))]
-fn compute(shared: &Shared, state: &State, caller: &Caller) -> Arc<ResourceHealth> {
+fn compute(node: &Components, state: &State, caller: &Caller) -> Arc<ResourceHealth> {
     let count = |kind| {
         state
             .of_kind(kind)
@@ -47,19 +47,19 @@ fn compute(shared: &Shared, state: &State, caller: &Caller) -> Arc<ResourceHealt
     endpoints.retain(|one| caller.sees_namespace(&one.namespace));
     circuits.retain(|one| caller.sees_namespace(&one.namespace));
     #[cfg(feature = "tls")]
-    let certificates = super::certificates::alerts(shared, caller);
+    let certificates = super::certificates::alerts(node, caller);
     #[cfg(not(feature = "tls"))]
     let certificates = Vec::new();
-    let mut unreached_streams = shared.gateway.control().stream_port_warnings();
+    let mut unreached_streams = node.gateway.control().stream_port_warnings();
     unreached_streams.retain(|warning| caller.sees(&warning.key));
     let found = [
         // Without authentication, every caller sees all routes.
-        problems::check_admin_routes(&shared.gateway.control().admin_route_warnings()),
-        problems::check_redirects(&unserved_redirects(shared, state, caller)),
-        problems::check_stream_ports(&unreached_streams),
-        problems::check_endpoints(&endpoints),
-        problems::check_circuits(&circuits),
-        problems::check_certificates(&certificates),
+        resources::check_admin_routes(&node.gateway.control().admin_route_warnings()),
+        resources::check_redirects(&unserved_redirects(node, state, caller)),
+        resources::check_stream_ports(&unreached_streams),
+        resources::check_endpoints(&endpoints),
+        resources::check_circuits(&circuits),
+        resources::check_certificates(&certificates),
     ];
     Arc::new(ResourceHealth {
         at: Instant::now(),
@@ -78,8 +78,8 @@ fn compute(shared: &Shared, state: &State, caller: &Caller) -> Arc<ResourceHealt
 }
 
 /// The domains that redirect to HTTPS although nothing serves it.
-fn unserved_redirects(shared: &Shared, state: &State, caller: &Caller) -> Vec<Key> {
-    if !shared.gateway.control().snapshot().load().lacks_https() {
+fn unserved_redirects(node: &Components, state: &State, caller: &Caller) -> Vec<Key> {
+    if !node.gateway.control().snapshot().load().lacks_https() {
         return Vec::new();
     }
     let redirects = |spec: &Spec| matches!(spec, Spec::Domain(domain) if domain.redirect_https);
@@ -91,30 +91,47 @@ fn unserved_redirects(shared: &Shared, state: &State, caller: &Caller) -> Vec<Ke
 /// In alphabetical order. An endpoint with several states has that of its health checks.
 pub(crate) fn endpoints_down(states: &[(Names, Seen)]) -> Vec<EndpointDown> {
     let mut down = BTreeMap::new();
-    down.extend(unresolved_hosts().into_iter().map(|n| (n, "unresolved")));
-    down.extend(
-        unreachable_endpoints()
-            .into_iter()
-            .map(|n| (n, "unreachable")),
-    );
-    let mut reasons = BTreeMap::new();
+    for failure in unreachable_endpoints() {
+        down.insert(failure.names, ("unreachable", Some(failure.reason)));
+    }
     for (names, seen) in states {
         if let Some(state) = seen.health.filter(|state| *state != "healthy") {
-            down.insert(names.clone(), state);
-            reasons.insert(names, seen.reason.clone());
+            let last_failure = down.remove(names).and_then(|(_, reason)| reason);
+            down.insert(names.clone(), (state, seen.reason.clone().or(last_failure)));
         }
     }
-    let item = |(names, state): (Names, &str)| {
+    let mut unresolved: BTreeMap<_, _> = unresolved_hosts()
+        .into_iter()
+        .map(|failure| (failure.names, failure.reason))
+        .collect();
+    // Requests to an unresolved host usually fail too, so its endpoints are merged into its item.
+    down.retain(|names, (state, _)| {
+        let Some(reason) = host_names(names).and_then(|host| unresolved.get_mut(&host)) else {
+            return true;
+        };
+        reason.push_str(&format!("; {} is {state}", names[2]));
+        false
+    });
+    for (names, reason) in unresolved {
+        down.insert(names, ("unresolved", Some(reason)));
+    }
+    let items = down.into_iter().map(|(names, (state, reason))| {
         let [namespace, service, url] = names.each_ref().map(ToString::to_string);
         EndpointDown {
             namespace,
             service,
             url,
             state: state.to_owned(),
-            reason: reasons.remove(&names).flatten(),
+            reason: reason.map(brief),
         }
-    };
-    down.into_iter().map(item).collect()
+    });
+    items.collect()
+}
+
+/// The names of an endpoint's host. An endpoint's label is its URL, followed by any resolved address.
+fn host_names([namespace, service, label]: &Names) -> Option<Names> {
+    let target = Target::service_endpoint(label.split(' ').next()?).ok()?;
+    Some([namespace.clone(), service.clone(), target.host().into()])
 }
 
 /// The open ones come before the half-open ones.

@@ -1,7 +1,7 @@
 //! Finds the certificates about which `GET /api/v1/status` warns. A configured one is listed 30 days before it expires.
 //! An automatic one is listed only if its order fails or it has expired, because some never last for 30 days.
 
-use crate::Shared;
+use super::Components;
 use crate::auth::Caller;
 use crate::certificates::expiring;
 use dgate_api::messages::CertificateAlert;
@@ -9,10 +9,10 @@ use dgate_model::resource::rfc3339;
 use time::OffsetDateTime;
 
 /// Those without a certificate come first, and then those that end first.
-pub(super) fn alerts(shared: &Shared, caller: &Caller) -> Vec<CertificateAlert> {
+pub(super) fn alerts(node: &Components, caller: &Caller) -> Vec<CertificateAlert> {
     let now = OffsetDateTime::now_utc();
     let mut all = Vec::new();
-    for one in expiring(&shared.gateway, &shared.status) {
+    for one in expiring(&node.gateway, &node.status) {
         let (kind, namespace, name) = if one.name.is_empty() {
             ("setting", None, one.place.to_owned())
         } else {
@@ -29,7 +29,7 @@ pub(super) fn alerts(shared: &Shared, caller: &Caller) -> Vec<CertificateAlert> 
         });
     }
     #[cfg(feature = "run")]
-    for one in crate::certificates::monitored(&shared.gateway) {
+    for one in crate::certificates::monitored(&node.gateway) {
         let not_after = one.facts.map(|facts| facts.not_after);
         let has_expired = not_after.is_some_and(|end| end < now);
         if has_expired || one.error.is_some() {

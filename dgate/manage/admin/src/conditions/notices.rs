@@ -1,14 +1,11 @@
 //! Finds the notices of `GET /api/v1/status`. A notice reports a condition that may be intended, so it affects neither
 //! `health` nor the exit code of `dgate status`.
 
-use super::LISTED;
-use super::problems::counted;
-use crate::Shared;
+use super::{Check, Components, LISTED, counted};
 use crate::auth::Caller;
-use dgate_api::messages::StatusNotice;
+use dgate_core::condition::Condition;
 
-/// The checks that concern the whole node. They run on a blocking thread for each status request.
-const CHECKS: &[fn(&Shared) -> Option<StatusNotice>] = &[
+pub(super) const CHECKS: &[Check] = &[
     check_file_changed,
     check_pending_restart,
     check_redis_eviction,
@@ -16,22 +13,14 @@ const CHECKS: &[fn(&Shared) -> Option<StatusNotice>] = &[
     check_unused_storage,
 ];
 
-pub(super) fn all(shared: &Shared, caller: &Caller) -> Vec<StatusNotice> {
-    let mut notices = Vec::from_iter(check_drift(shared, caller));
-    for mut notice in CHECKS.iter().filter_map(|check| check(shared)) {
-        // Details can contain file paths and the resources of other teams.
-        if !caller.sees_all_namespaces() {
-            notice.detail = None;
-        }
-        notices.push(notice);
-    }
-    notices
+fn notice(code: &'static str, summary: impl Into<String>, detail: impl Into<String>) -> Condition {
+    Condition::notice(code, summary).with_detail(detail)
 }
 
-fn check_redis_eviction(shared: &Shared) -> Option<StatusNotice> {
-    let quota = shared.gateway.control().quota();
+fn check_redis_eviction(node: &Components) -> Option<Condition> {
+    let quota = node.gateway.control().quota();
     let policy = quota.metering().remote.get()?.eviction_policy()?;
-    Some(StatusNotice::new(
+    Some(notice(
         "redis_eviction",
         "Redis may evict rate limits, quotas and usage when its memory is full",
         format!(
@@ -40,8 +29,8 @@ fn check_redis_eviction(shared: &Shared) -> Option<StatusNotice> {
     ))
 }
 
-fn check_drift(shared: &Shared, caller: &Caller) -> Option<StatusNotice> {
-    let drift = shared.gateway.control().drift();
+pub(super) fn check_drift(node: &Components, caller: &Caller) -> Option<Condition> {
+    let drift = node.gateway.control().drift();
     let visible: Vec<_> = drift
         .iter()
         .filter(|drift| caller.sees(&drift.key))
@@ -55,30 +44,30 @@ fn check_drift(shared: &Shared, caller: &Caller) -> Option<StatusNotice> {
         detail += &format!("and {} more\n", visible.len() - LISTED);
     }
     detail += "a reload keeps these changes: `dgate diff -f FILE` shows them, and `dgate apply -f FILE` reverts them";
-    Some(StatusNotice::new(
+    Some(notice(
         "drift",
         format!("{count} from the configuration file"),
         detail,
     ))
 }
 
-fn check_file_changed(shared: &Shared) -> Option<StatusNotice> {
-    let settings = shared.gateway.server_settings();
+fn check_file_changed(node: &Components) -> Option<Condition> {
+    let settings = node.gateway.server_settings();
     let file = settings.file.as_ref()?;
     if !settings.has_file_changed() {
         return None;
     }
-    let detail = if shared.status.reloader.get().is_some() {
+    let detail = if node.status.reloader.get().is_some() {
         format!("`dgate diff -c {file}` previews the changes, and `dgate reload` applies them")
     } else {
         format!("restart the gateway to apply {file}")
     };
     let summary = "the configuration file has changed since it was loaded";
-    Some(StatusNotice::new("file_changed", summary, detail))
+    Some(notice("file_changed", summary, detail))
 }
 
-fn check_pending_restart(shared: &Shared) -> Option<StatusNotice> {
-    let settings = shared.gateway.server_settings();
+fn check_pending_restart(node: &Components) -> Option<Condition> {
+    let settings = node.gateway.server_settings();
     let pending = &settings.pending_restart;
     let count = counted(
         pending.len(),
@@ -86,15 +75,15 @@ fn check_pending_restart(shared: &Shared) -> Option<StatusNotice> {
         "changed settings need",
     )?;
     let detail = format!("restart the gateway to apply `{}`", pending.join("`, `"));
-    Some(StatusNotice::new(
+    Some(notice(
         "restart_pending",
         format!("{count} a restart"),
         detail,
     ))
 }
 
-fn check_storage_off(shared: &Shared) -> Option<StatusNotice> {
-    let settings = shared.gateway.server_settings();
+fn check_storage_off(node: &Components) -> Option<Condition> {
+    let settings = node.gateway.server_settings();
     if settings.has_storage() {
         return None;
     }
@@ -110,11 +99,11 @@ fn check_storage_off(shared: &Shared) -> Option<StatusNotice> {
     let detail = format!(
         "to enable it, {remedy}; `dgate backup` and `dgate restore` carry the current state over"
     );
-    Some(StatusNotice::new("storage_off", summary, detail))
+    Some(notice("storage_off", summary, detail))
 }
 
-fn check_unused_storage(shared: &Shared) -> Option<StatusNotice> {
-    let detail = shared.status.unused_storage.get()?()?;
+fn check_unused_storage(node: &Components) -> Option<Condition> {
+    let detail = node.status.unused_storage.get()?()?;
     let summary = "data from an earlier run is stored, but not used";
-    Some(StatusNotice::new("storage_unused", summary, detail))
+    Some(notice("storage_unused", summary, detail))
 }

@@ -1,0 +1,70 @@
+//! Logs which side closed a proxied WebSocket, and how. The access record cannot contain this,
+//! because it is written when the handshake ends.
+
+use crate::exchange::Exchange;
+use crate::layer::trace::policy;
+use std::sync::Arc;
+use tokio::time::Instant;
+
+const LOG_TARGET: &str = "dgate::websocket";
+
+const NORMAL_CLOSURE: u16 = 1000;
+pub(super) const GOING_AWAY_CODE: u16 = 1001;
+/// Stands for a close frame without a code (RFC 6455 §7.4.1).
+pub(super) const NO_STATUS: u16 = 1005;
+/// Stands for a connection that ended without a close frame.
+pub(super) const ABNORMAL_CLOSURE: u16 = 1006;
+
+/// The first sign that a tunnel is ending.
+#[derive(Clone, Copy)]
+pub(super) struct Closure {
+    /// `client`, `upstream` or `gateway`.
+    pub(super) by: &'static str,
+    pub(super) code: u16,
+    pub(super) reason: &'static str,
+}
+
+/// The fields that identify a WebSocket. They are copies, so the exchange can be freed.
+pub(crate) struct WebSocketLog {
+    request_id: Box<str>,
+    namespace: Option<Arc<str>>,
+    route: Option<Arc<str>>,
+    service: Option<Box<str>>,
+    endpoint: Box<str>,
+    opened: Instant,
+}
+
+impl WebSocketLog {
+    pub(crate) fn new(ctx: &Exchange, service: Option<&str>, endpoint: &str) -> Self {
+        Self {
+            request_id: ctx.id().into(),
+            namespace: ctx.namespace(),
+            route: ctx.route().map(|route| route.name.clone()),
+            service: service.map(Box::from),
+            endpoint: endpoint.into(),
+            opened: Instant::now(),
+        }
+    }
+
+    /// Writes the record. `log.access` applies, and an abnormal end counts as a failed request.
+    pub(super) fn closed(&self, closure: Closure) {
+        if !policy::should_log(|| {
+            !matches!(closure.code, NORMAL_CLOSURE | GOING_AWAY_CODE | NO_STATUS)
+        }) {
+            return;
+        }
+        tracing::info!(
+            target: LOG_TARGET,
+            closed_by = closure.by,
+            close_code = closure.code,
+            reason = closure.reason,
+            duration_ms = self.opened.elapsed().as_millis() as u64,
+            exchange.id = &*self.request_id,
+            namespace = self.namespace.as_deref(),
+            route = self.route.as_deref(),
+            service = self.service.as_deref(),
+            endpoint = &*self.endpoint,
+            "websocket closed"
+        );
+    }
+}

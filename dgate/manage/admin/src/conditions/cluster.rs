@@ -1,0 +1,47 @@
+//! The conditions of the cluster, as this node last saw it.
+
+use super::{Check, Components, counted, problem};
+use dgate_api::messages::StatusProblem;
+use dgate_core::condition::{Condition, Severity};
+
+pub(super) const CHECKS: &[Check] = &[check_cluster, check_snapshot_space, check_admin_of_nodes];
+
+fn check_cluster(node: &Components) -> Option<Condition> {
+    let cluster = node.status.cluster()?;
+    let condition = if let Some(cause) = cluster.why_not_ready() {
+        Condition::error("node_not_ready", "this node is not ready").with_detail(cause)
+    } else if let Some(cause) = cluster.why_no_changes() {
+        Condition::error("cluster_read_only", "the cluster accepts no changes").with_detail(cause)
+    } else if let Some(cause) = cluster.warning() {
+        Condition::warning("node_degraded", "this node does not work normally").with_detail(cause)
+    } else {
+        let (reachable, voters) = cluster.voter_counts();
+        let summary = counted(
+            voters - reachable,
+            "voter is unavailable",
+            "voters are unavailable",
+        )?;
+        Condition::warning("voters_unavailable", summary)
+            .with_detail("`dgate cluster status` says why")
+    };
+    Some(condition.with_subject("cluster"))
+}
+
+fn check_snapshot_space(node: &Components) -> Option<Condition> {
+    let causes = node.status.cluster()?.snapshot_space_problems();
+    let count = counted(causes.len(), "node lacks", "nodes lack")?;
+    let summary = format!("{count} the disk space for a snapshot");
+    problem(
+        Severity::Warning,
+        "cluster",
+        "snapshot_space",
+        &summary,
+        Some(causes.join("\n")),
+    )
+}
+
+fn check_admin_of_nodes(node: &Components) -> Option<Condition> {
+    let cause = node.status.cluster()?.admin_warning()?;
+    let condition = Condition::warning(StatusProblem::OPEN_ADMIN, "not all nodes have admin.auth");
+    Some(condition.with_subject("cluster").with_detail(cause))
+}

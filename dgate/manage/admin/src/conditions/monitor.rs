@@ -1,0 +1,128 @@
+//! Registers the built-in checks, and reads the registry periodically for the log and the metric.
+
+use super::{Components, brief, bypasses, counters, node, notices, resource_health, traffic};
+use crate::auth::Caller;
+use crate::status::Status;
+use dgate_core::condition::{Condition, ConditionWatch, Severity};
+use dgate_gateway::Gateway;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+use tokio::task::{JoinSet, spawn_blocking};
+
+const LOG_TARGET: &str = "dgate::condition";
+/// Notices have their own target, which `dgate logs` omits.
+const NOTICE_TARGET: &str = "dgate::condition::notice";
+
+const MIN_INTERVAL: Duration = Duration::from_secs(5);
+const MAX_INTERVAL: Duration = Duration::from_secs(60);
+/// The pause is this multiple of the time that the checks took, which limits their CPU share on a
+/// large configuration.
+const PAUSE_FACTOR: u32 = 200;
+
+/// Owns the monitoring task. The built-in checks stay registered until the last clone is dropped.
+pub(crate) type Monitor = Arc<JoinSet<()>>;
+
+/// Starts monitoring, unless another listener of this node has done so already.
+pub(crate) fn start(gateway: &Gateway, status: &Arc<Status>) -> Monitor {
+    let mut running = status.monitor.lock();
+    if let Some(monitor) = Weak::upgrade(&running) {
+        return monitor;
+    }
+    let components = Components {
+        gateway: gateway.clone(),
+        status: status.clone(),
+    };
+    let watches = register_checks(&components);
+    let registry = gateway.control().conditions().clone();
+    let mut task = JoinSet::new();
+    task.spawn(async move {
+        let _watches = watches;
+        let mut pause = MIN_INTERVAL;
+        loop {
+            tokio::time::sleep(pause).await;
+            let started = Instant::now();
+            let registry = registry.clone();
+            if let Ok(conditions) = spawn_blocking(move || registry.current(None)).await {
+                record_changes(&components.status, conditions);
+            }
+            pause = (started.elapsed() * PAUSE_FACTOR).clamp(MIN_INTERVAL, MAX_INTERVAL);
+        }
+    });
+    let monitor = Arc::new(task);
+    *running = Arc::downgrade(&monitor);
+    monitor
+}
+
+fn register_checks(components: &Components) -> Vec<ConditionWatch> {
+    let registry = components.gateway.control().conditions();
+    let watch = |&check: &super::Check| {
+        let components = components.clone();
+        registry.watch(move || check(&components))
+    };
+    let mut watches: Vec<_> = node::CHECKS
+        .iter()
+        .chain(counters::CHECKS)
+        .map(watch)
+        .collect();
+    #[cfg(feature = "cluster")]
+    watches.extend(super::cluster::CHECKS.iter().map(watch));
+    let owned = components.clone();
+    watches.push(
+        registry.watch_namespaces(move |namespaces| {
+            check_resources(&owned, &Caller::viewer(namespaces))
+        }),
+    );
+    watches.extend(notices::CHECKS.iter().map(watch));
+    watches
+}
+
+/// The conditions of the resources that the caller can see.
+fn check_resources(components: &Components, caller: &Caller) -> Vec<Condition> {
+    let state = components.gateway.control().state();
+    let mut found = Vec::from_iter(traffic::check_errors(components, caller));
+    found.extend(traffic::check_hanging(components, caller));
+    found.extend_from_slice(&resource_health::current(components, &state, caller).problems);
+    found.extend(traffic::check_rollouts(components, caller));
+    found.extend(bypasses::check(components, caller));
+    found.extend(notices::check_drift(components, caller));
+    found
+}
+
+/// Logs the conditions that were raised or cleared since the last reading.
+fn record_changes(status: &Status, conditions: Vec<Condition>) {
+    let mut known = status.known_conditions.lock();
+    let current: BTreeSet<_> = conditions
+        .iter()
+        .map(|one| (one.code, one.severity))
+        .collect();
+    for (&(code, severity), is_raised) in known.iter_mut() {
+        if !*is_raised || current.contains(&(code, severity)) {
+            continue;
+        }
+        *is_raised = false;
+        if severity == Severity::Notice {
+            tracing::info!(target: NOTICE_TARGET, code, "notice cleared");
+        } else {
+            tracing::info!(target: LOG_TARGET, code, health = severity.as_str(), "condition cleared");
+        }
+    }
+    for Condition {
+        code,
+        severity,
+        summary,
+        detail,
+        ..
+    } in conditions
+    {
+        if known.insert((code, severity), true) == Some(true) {
+            continue;
+        }
+        if severity == Severity::Notice {
+            tracing::info!(target: NOTICE_TARGET, code, summary, "notice raised");
+        } else {
+            let detail = detail.map(brief);
+            tracing::warn!(target: LOG_TARGET, code, health = severity.as_str(), summary, detail, "condition raised");
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! The conditions of this node's proxy, configuration, storage, exports and controllers.
+
+use super::{Check, Components, counted, problem};
+use dgate_core::condition::{Condition, Severity};
+use std::sync::atomic::Ordering::Relaxed;
+
+pub(super) const CHECKS: &[Check] = &[
+    check_proxy,
+    |node| Some(node.status.server.connection_limit()?.with_subject("proxy")),
+    |node| Some(node.status.server.accept_failure()?.with_subject("proxy")),
+    |node| Some(node.status.server.stalled_worker()?.with_subject("proxy")),
+    check_configuration,
+    check_storage,
+    check_backups,
+    check_telemetry,
+    check_controllers,
+    check_owners,
+];
+
+fn check_proxy(Components { status, .. }: &Components) -> Option<Condition> {
+    if status.draining.load(Relaxed) {
+        return problem(
+            Severity::Warning,
+            "proxy",
+            "shutting_down",
+            "the gateway is shutting down",
+            None,
+        );
+    }
+    if !status.held.load(Relaxed) {
+        return None;
+    }
+    let summary = "the proxy waits for a valid configuration";
+    problem(
+        Severity::Error,
+        "proxy",
+        "awaiting_configuration",
+        summary,
+        None,
+    )
+}
+
+fn check_configuration(node: &Components) -> Option<Condition> {
+    if let Some(stale) = node.gateway.control().stale() {
+        let summary = format!("revision {} does not compile", stale.newest);
+        return problem(
+            Severity::Error,
+            "configuration",
+            "stale_revision",
+            &summary,
+            Some(stale.to_string()),
+        );
+    }
+    let cause = node.status.reload.lock().clone()?;
+    let summary = "the configuration was refused";
+    problem(
+        Severity::Error,
+        "configuration",
+        "reload_failed",
+        summary,
+        Some(cause),
+    )
+}
+
+fn check_storage(node: &Components) -> Option<Condition> {
+    let disk = node.gateway.control().ledger().storage().0.disk()?;
+    let cause = disk.refusal?.to_string();
+    problem(
+        Severity::Error,
+        "storage",
+        "storage_unwritable",
+        "the storage refuses writes",
+        Some(cause),
+    )
+}
+
+fn check_backups(node: &Components) -> Option<Condition> {
+    let cause = node.status.backups.lock().as_ref()?.error.clone()?;
+    problem(
+        Severity::Warning,
+        "backups",
+        "backup_failed",
+        "the scheduled backup fails",
+        Some(cause),
+    )
+}
+
+fn check_telemetry(node: &Components) -> Option<Condition> {
+    let failures = node.status.export_failures.lock().as_ref()?();
+    if failures.is_empty() {
+        return None;
+    }
+    let mut signals = Vec::new();
+    let mut lines = Vec::new();
+    for (signal, cause) in failures {
+        signals.push(signal.name());
+        lines.push(format!("{} to {cause}", signal.name()));
+    }
+    let summary = format!("the export of telemetry fails ({})", signals.join(", "));
+    problem(
+        Severity::Warning,
+        "telemetry",
+        "telemetry_export_failed",
+        &summary,
+        Some(lines.join("\n")),
+    )
+}
+
+fn check_controllers(node: &Components) -> Option<Condition> {
+    let reports = node.status.owner_reports.lock();
+    let mut lines = Vec::new();
+    for (owner, report) in reports.iter().filter(|(_, report)| report.is_overdue()) {
+        let seconds = report.at.elapsed().as_secs();
+        lines.push(format!(
+            "{owner}: no report for {seconds}s, so its routes and endpoints may be outdated: start dgate-controller, \
+             or restart the gateway if you have removed it on purpose"
+        ));
+    }
+    let summary = counted(lines.len(), "controller is lost", "controllers are lost")?;
+    problem(
+        Severity::Warning,
+        "owners",
+        "controller_lost",
+        &summary,
+        Some(lines.join("\n")),
+    )
+}
+
+fn check_owners(node: &Components) -> Option<Condition> {
+    let mut reports = node.status.owner_reports.lock();
+    reports.retain(|_, report| report.is_current());
+    let count = reports.values().map(|report| report.count).sum();
+    let summary = counted(
+        count,
+        "problem was reported by an owner",
+        "problems were reported by owners",
+    )?;
+    let mut lines = Vec::new();
+    for (owner, report) in reports.iter() {
+        lines.extend(
+            report
+                .problems
+                .iter()
+                .map(|problem| format!("{owner}: {problem}")),
+        );
+    }
+    problem(
+        Severity::Warning,
+        "owners",
+        "owner_problems",
+        &summary,
+        Some(lines.join("\n")),
+    )
+}

@@ -1,0 +1,104 @@
+//! `dgate logs --top`: ranks clients, consumers or paths by their requests in the log buffer.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::failure::Failure;
+use super::output::{Output, note};
+use super::table::{Table, milliseconds, time};
+
+/// The access log field by which requests are grouped.
+#[derive(Clone, Copy, clap::ValueEnum)]
+pub(super) enum Grouping {
+    #[value(aliases = ["clients", "ip"])]
+    Client,
+    #[value(alias = "consumers")]
+    Consumer,
+    #[value(alias = "paths")]
+    Path,
+}
+
+#[derive(Default, Serialize)]
+struct Group<'a> {
+    /// `None` for requests without the field, such as those without a consumer.
+    value: Option<&'a str>,
+    requests: usize,
+    client_errors: usize,
+    server_errors: usize,
+    max_latency_ms: f64,
+}
+
+/// Prints the `limit` largest groups. `lines` has the newest line first.
+pub(super) fn show(
+    lines: &[Value],
+    grouping: Grouping,
+    limit: usize,
+    output: &Output,
+) -> Result<(), Failure> {
+    let field = match grouping {
+        Grouping::Client => "client",
+        Grouping::Consumer => "consumer",
+        Grouping::Path => "path",
+    };
+    let requests: Vec<_> = lines
+        .iter()
+        .filter(|line| line["kind"] == "access")
+        .collect();
+    let mut groups = rank(&requests, field);
+    groups.truncate(limit);
+    let total = requests.len();
+    let since = requests.last().and_then(|oldest| oldest["time"].as_str());
+    let result = json!({"field": field, "requests": total, "since": since, "items": groups});
+    output.show(&result, |_| table(&groups, field, total))?;
+    if output.is_for_people() {
+        note(&match since {
+            Some(since) => format!(
+                "logs: counted this node's logged requests since {}: {total}",
+                time(since)
+            ),
+            None => "logs: no request in the buffer matches".to_owned(),
+        });
+    }
+    Ok(())
+}
+
+fn rank<'a>(requests: &[&'a Value], field: &str) -> Vec<Group<'a>> {
+    let mut groups: BTreeMap<Option<&str>, Group<'a>> = BTreeMap::new();
+    for &request in requests {
+        let value = request[field].as_str();
+        let group = groups.entry(value).or_default();
+        group.value = value;
+        group.requests += 1;
+        match request["status"].as_u64() {
+            Some(400..500) => group.client_errors += 1,
+            Some(500..) => group.server_errors += 1,
+            _ => {}
+        }
+        let latency = request["latency_ms"].as_f64().unwrap_or(0.0);
+        group.max_latency_ms = group.max_latency_ms.max(latency);
+    }
+    let mut groups: Vec<_> = groups.into_values().collect();
+    groups.sort_by_key(|group| Reverse(group.requests));
+    groups
+}
+
+fn table(groups: &[Group<'_>], field: &'static str, total: usize) -> String {
+    if groups.is_empty() {
+        return String::new();
+    }
+    let mut table = Table::new(vec![field, "requests", "share", "4xx", "5xx", "slowest"]);
+    for group in groups {
+        table.row(vec![
+            group.value.unwrap_or("(none)").to_owned(),
+            group.requests.to_string(),
+            format!("{:.1}%", group.requests as f64 * 100.0 / total as f64),
+            group.client_errors.to_string(),
+            group.server_errors.to_string(),
+            milliseconds(group.max_latency_ms),
+        ]);
+    }
+    table.text()
+}

@@ -1,0 +1,49 @@
+//! Reports the memory of each module's engines. The allocator counts it anyway, so requests do no
+//! extra work.
+
+use super::raw::Memory;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+static ENGINES: Mutex<Vec<TrackedEngine>> = Mutex::new(Vec::new());
+
+struct TrackedEngine {
+    namespace: Arc<str>,
+    /// Import specifiers, such as `./name`.
+    modules: Vec<String>,
+    memory: Weak<Memory>,
+}
+
+/// Includes a new engine in [`module_memory`] until the engine is dropped.
+pub(crate) fn track(namespace: &Arc<str>, modules: &[String], memory: &Arc<Memory>) {
+    let engine = TrackedEngine {
+        namespace: namespace.clone(),
+        modules: modules.to_vec(),
+        memory: Arc::downgrade(memory),
+    };
+    let mut engines = ENGINES.lock();
+    if engines.len() == engines.capacity() {
+        engines.retain(|engine| engine.memory.strong_count() > 0);
+    }
+    engines.push(engine);
+}
+
+/// Returns the bytes that each module's engines use, by namespace and module name. Modules that
+/// share engines each report the total.
+pub fn module_memory() -> BTreeMap<[Arc<str>; 2], u64> {
+    let mut usage = BTreeMap::new();
+    for engine in ENGINES.lock().iter() {
+        let Some(memory) = engine.memory.upgrade() else {
+            continue;
+        };
+        for module in &engine.modules {
+            let names = [
+                engine.namespace.clone(),
+                module.trim_start_matches("./").into(),
+            ];
+            *usage.entry(names).or_insert(0) += memory.total() as u64;
+        }
+    }
+    usage
+}

@@ -1,0 +1,195 @@
+//! Decides which lines stay in memory.
+//!
+//! All access records enter one buffer, which is therefore an unbiased view of recent traffic. When
+//! a failed or slow request leaves it, the record moves to a smaller buffer for its class. Neither
+//! successful requests nor a flood of 404s can then evict the server errors.
+
+use super::{Content, Filter, Line, MAX_BYTES, MAX_LINES, Origin};
+use dgate_api::messages::Level;
+use smallvec::SmallVec;
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+/// A request that takes at least this long is slow.
+const SLOW: Duration = Duration::from_secs(1);
+/// The limits of each smaller buffer.
+const SMALL_MAX_LINES: usize = 1_000;
+const SMALL_MAX_BYTES: usize = 512 << 10;
+
+/// Removed lines, which the caller drops outside the lock.
+pub(super) type Evicted = SmallVec<[Arc<Line>; 4]>;
+
+/// The buffer in which a line ends its life.
+#[derive(Clone, Copy, PartialEq)]
+enum Class {
+    Request,
+    ServerError,
+    ClientError,
+    SlowRequest,
+    /// Module logs, warnings and errors.
+    Message,
+    /// The gateway's informational lines, such as closed WebSockets.
+    Event,
+}
+
+impl Class {
+    const ALL: [Self; 6] = [
+        Self::Request,
+        Self::ServerError,
+        Self::ClientError,
+        Self::SlowRequest,
+        Self::Message,
+        Self::Event,
+    ];
+
+    fn from_line(line: &Line) -> Self {
+        match line.source {
+            Origin::Access => {}
+            Origin::Gateway if line.level == Level::Info => return Self::Event,
+            Origin::Gateway | Origin::Module => return Self::Message,
+        }
+        match &line.content {
+            Content::Json(fields, positions) => {
+                let number = |range: &Range<u32>| {
+                    let text = fields.get(range.start as usize..range.end as usize);
+                    text.and_then(|text| text.parse::<f64>().ok())
+                        .unwrap_or(0.0)
+                };
+                let latency = Duration::from_millis(number(&positions.latency) as u64);
+                Self::from_response(number(&positions.status) as u16, latency)
+            }
+            #[cfg(feature = "logging")]
+            Content::Access(record) if record.is_server_failure() => Self::ServerError,
+            #[cfg(feature = "logging")]
+            Content::Access(record) => Self::from_response(record.status(), record.latency()),
+        }
+    }
+
+    fn from_response(status: u16, latency: Duration) -> Self {
+        match status {
+            500.. => Self::ServerError,
+            _ if latency >= SLOW => Self::SlowRequest,
+            400.. => Self::ClientError,
+            _ => Self::Request,
+        }
+    }
+
+    /// Whether the filter could match any line of this class.
+    fn may_match(self, filter: &Filter) -> bool {
+        let allows_status = |mut statuses: Range<u16>| {
+            filter
+                .status
+                .as_ref()
+                .is_none_or(|pattern| statuses.any(|status| pattern.matches(&status.to_string())))
+        };
+        let allows_fast = filter.min_latency.is_none_or(|min| min < SLOW);
+        let [_namespace, _route, module, ..] = &filter.texts;
+        match self {
+            Self::Message => true,
+            _ if filter.level > Level::Info || module.is_some() => false,
+            Self::Event => filter.status.is_none() && filter.min_latency.is_none(),
+            Self::ServerError => true,
+            Self::SlowRequest => allows_status(100..500),
+            Self::ClientError => allows_fast && allows_status(400..500),
+            Self::Request => allows_fast && allows_status(100..400),
+        }
+    }
+}
+
+#[derive(Default)]
+struct Buffer {
+    lines: VecDeque<Arc<Line>>,
+    bytes: usize,
+    /// The time of the newest line of this class that is gone.
+    evicted_until: Option<SystemTime>,
+}
+
+/// One buffer for each [`Class`].
+#[derive(Default)]
+pub(super) struct Buffers([Buffer; Class::ALL.len()]);
+
+impl Buffers {
+    pub(super) fn push(&mut self, line: Arc<Line>) -> Evicted {
+        let class = match line.source {
+            Origin::Access => Class::Request,
+            Origin::Gateway | Origin::Module => Class::from_line(&line),
+        };
+        let mut evicted = Evicted::new();
+        self.push_to(class, line, &mut evicted);
+        evicted
+    }
+
+    fn push_to(&mut self, class: Class, line: Arc<Line>, evicted: &mut Evicted) {
+        let buffer = &mut self.0[class as usize];
+        buffer.bytes += line.weight();
+        buffer.lines.push_back(line);
+        while let Some(oldest) = self.pop_excess(class) {
+            let own_class = Class::from_line(&oldest);
+            if own_class == class {
+                let until = &mut self.0[class as usize].evicted_until;
+                *until = Some(oldest.time).max(*until);
+                evicted.push(oldest);
+            } else {
+                self.push_to(own_class, oldest, evicted);
+            }
+        }
+    }
+
+    /// Removes the oldest line of a buffer that is over its limits.
+    fn pop_excess(&mut self, class: Class) -> Option<Arc<Line>> {
+        let buffer = &mut self.0[class as usize];
+        let fits = match class {
+            Class::Request | Class::Message => {
+                buffer.lines.len() <= MAX_LINES && buffer.bytes <= MAX_BYTES
+            }
+            _ => buffer.lines.len() <= SMALL_MAX_LINES && buffer.bytes <= SMALL_MAX_BYTES,
+        };
+        if fits {
+            return None;
+        }
+        let oldest = buffer.lines.pop_front()?;
+        buffer.bytes -= oldest.weight();
+        Some(oldest)
+    }
+
+    /// The newest matching lines before line number `before`, newest first.
+    pub(super) fn newest(
+        &self,
+        filter: &Filter,
+        limit: usize,
+        before: Option<u64>,
+    ) -> Vec<Arc<Line>> {
+        let mut lines = Vec::new();
+        for buffer in &self.0 {
+            let older = buffer
+                .lines
+                .iter()
+                .rev()
+                .filter(|line| before.is_none_or(|number| line.number < number));
+            lines.extend(
+                older
+                    .filter(|line| filter.matches(line))
+                    .take(limit)
+                    .cloned(),
+            );
+        }
+        lines.sort_unstable_by_key(|line| std::cmp::Reverse(line.number));
+        lines.truncate(limit);
+        lines
+    }
+
+    pub(super) fn evicted_until(&self, filter: &Filter) -> Option<SystemTime> {
+        let classes = Class::ALL
+            .into_iter()
+            .filter(|class| class.may_match(filter));
+        let until = classes
+            .filter_map(|class| self.0[class as usize].evicted_until)
+            .max()?;
+        filter
+            .since
+            .is_none_or(|since| since <= until)
+            .then_some(until)
+    }
+}

@@ -1,0 +1,164 @@
+//! Outages in which no request has failed yet, and the way from a condition to its readers.
+
+use super::*;
+use dgate::condition::{Condition, ConditionRegistry};
+use dgate_tests::client::Conn;
+use dgate_tests::upstream::RawUpstream;
+
+#[tokio::test]
+async fn reports_the_connection_limit_and_hanging_requests() {
+    let upstream = RawUpstream::silent();
+    let proxy = json!({"workers": 1, "limits": {"max_connections": 5}});
+    let process = Process::start(json!({"proxy": proxy, "resources": proxy_to(upstream.url())}));
+    let mut clients = Vec::new();
+    for count in 1..=6 {
+        let mut open = Conn::open(process.addr()).await;
+        open.send("GET / HTTP/1.1\r\nHost: a.test\r\n\r\n").await;
+        clients.push(open);
+        until(&process, "status", "/requests_in_flight", count.min(5)).await;
+    }
+    let status = until(&process, "status", "/problems/0/code", "connection_limit").await;
+    assert_eq!(status["in_flight"]["items"][0]["url"], upstream.url());
+    assert_eq!(status["in_flight"]["items"][0]["awaiting_response"], 5);
+    let stats = admin(&process, "GET", "stats", None).await;
+    assert_eq!(stats["services"][0]["inflight"], 5);
+    assert_eq!(stats["endpoints"][0]["inflight"], 5);
+    assert!(does(&client(&process), &["status"]).contains(", 5 in flight\n"));
+    process.wait_for_line("condition raised");
+    until(&process, "status", "/problems/1/code", "requests_hanging").await;
+}
+
+#[tokio::test]
+async fn a_plugin_condition_reaches_its_team_the_log_and_the_metric_until_it_clears() {
+    let auth_service = ClosedPort::new();
+    let key = |name: &str| format!("the-key-of-{name}-0123456789");
+    let config = json!({"address": url(&auth_service), "fail_open": true});
+    let plugins = json!([{"name": "forward-auth", "config": config}, "mock"]);
+    let process = Process::start(json!({
+        "admin": {"auth": {"type": "key", "keys": [
+            {"name": "ops", "key": key("ops")},
+            {"name": "own", "key": key("own"), "namespaces": ["default"]},
+            {"name": "blog", "key": key("blog"), "namespaces": ["blog"]},
+        ]}},
+        "resources": {"routes": [{"name": "all", "paths": ["/**"], "plugins": plugins}]},
+    }));
+    let place = client(&process);
+    let problems =
+        |name: &str| json_of(&place, &["status", "--key", &key(name)])["problems"].take();
+    let bearer = format!("Bearer {}", key("ops"));
+    let has_metric = async |value: u8| {
+        let reply = call(
+            process.admin_addr(),
+            "GET",
+            "/metrics",
+            &[("authorization", bearer.as_str())],
+            None,
+        )
+        .await;
+        reply.text().contains(&format!(
+            r#"dgate_condition{{code="auth_failing_open",severity="warning"}} {value}"#
+        ))
+    };
+    assert_eq!(get(process.addr(), "/").await.status, 200);
+    let own = problems("own");
+    assert_eq!(own[0]["code"], "auth_failing_open");
+    assert!(
+        own[0]["detail"]
+            .as_str()
+            .unwrap()
+            .starts_with("forward-auth on route default/all: "),
+        "{own}"
+    );
+    assert_eq!(problems("ops"), own);
+    assert_eq!(problems("blog"), json!([]));
+    process.wait_for_line("auth_failing_open");
+    assert!(has_metric(1).await);
+
+    let _recovered = auth_service.open();
+    assert_eq!(get(process.addr(), "/").await.status, 200);
+    assert_eq!(problems("ops"), json!([]));
+    process.wait_for_line("condition cleared");
+    assert!(has_metric(0).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn equal_conditions_merge_and_end_with_their_time_or_their_flag() {
+    let registry = ConditionRegistry::default();
+    let outage = |detail: &str| Condition::warning("outage", "down").with_detail(detail);
+    let lasting = registry.flag();
+    let expiring = registry.flag();
+    lasting.raise(outage("a"));
+    expiring.raise_for(Duration::from_secs(1), outage("b"));
+    assert_eq!(registry.current(None), [outage("a\nb")]);
+    assert_eq!(
+        registry.current(Some(&["shop".to_owned()].into()))[0].detail,
+        None
+    );
+    tokio::time::advance(Duration::from_secs(1)).await;
+    assert_eq!(registry.current(None), [outage("a")]);
+    drop(lasting);
+    assert!(registry.current(None).is_empty());
+}
+
+#[tokio::test]
+async fn shows_module_memory_and_why_an_endpoint_is_unreachable() {
+    let dead = ClosedPort::new();
+    let source =
+        "const kept = []; export function requestModifier() { kept.push(new Uint8Array(4e6)) }";
+    let mut resources = proxy_to(url(&dead));
+    resources["modules"] = json!([{"name": "leak", "source": source}]);
+    resources["routes"][0]["modules"] = json!(["leak"]);
+    let process = Process::start(json!({"resources": resources}));
+    assert_eq!(get(process.addr(), "/").await.status, 502);
+    let status = until(&process, "status", "/requests_in_flight", 0).await;
+    let reason = status["endpoints_down"]["items"][0]["reason"]
+        .as_str()
+        .unwrap();
+    assert!(reason.contains("refused"), "{reason}");
+    let largest = &status["module_memory"]["items"][0];
+    assert_eq!(largest["module"], "leak");
+    assert!(
+        (4_000_000..8_000_000).contains(&largest["bytes"].as_u64().unwrap()),
+        "{largest}"
+    );
+}
+
+#[tokio::test]
+async fn an_unresolved_endpoint_is_counted_once() {
+    let dns = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let proxy = json!({"resolvers": [dns.local_addr().unwrap().to_string()]});
+    tokio::spawn(async move {
+        let mut message = [0_u8; 1500];
+        while let Ok((length, peer)) = dns.recv_from(&mut message).await {
+            // These flags turn the query into an NXDOMAIN response.
+            message[2..4].copy_from_slice(&[0x81, 0x83]);
+            dns.send_to(&message[..length], peer).await.unwrap();
+        }
+    });
+    let process = Process::start(
+        json!({"proxy": proxy, "resources": proxy_to("http://orders.shop.test:3000")}),
+    );
+    until(
+        &process,
+        "status",
+        "/endpoints_down/items/0/state",
+        "unresolved",
+    )
+    .await;
+    assert_eq!(get(process.addr(), "/").await.status, 502);
+    let status = admin(&process, "GET", "status", None).await;
+    assert_eq!(status["summary"], "1 problem: 1 endpoint is down");
+}
+
+#[tokio::test]
+async fn an_unavailable_key_set_is_reported_until_its_plugin_is_removed() {
+    let issuer = ClosedPort::new();
+    let config = json!({"jwks_uri": url(&issuer), "issuer": "a", "audiences": ["b"]});
+    let route = json!({"name": "all", "paths": ["/**"], "plugins": [{"name": "jwt", "config": config}, "mock"]});
+    let process = Process::start(json!({"resources": {"routes": [route]}}));
+    let token = [("authorization", "Bearer eyJhbGciOiJSUzI1NiJ9.e30.AAAA")];
+    call(process.addr(), "GET", "/", &token, None).await;
+    until(&process, "status", "/problems/0/code", "jwks_unavailable").await;
+    admin(&process, "DELETE", "route/default/all", None).await;
+    until(&process, "status", "/health", "ok").await;
+}

@@ -1,0 +1,107 @@
+//! `dgate drain` on one node.
+
+use super::*;
+use dgate_tests::client::{Conn, get};
+use dgate_tests::upstream::{RawUpstream, TestUpstream};
+
+fn gateway_with(urls: Value) -> Process {
+    Process::start(json!({"resources": {
+        "services": [{"name": "svc", "urls": urls}],
+        "routes": [{"name": "all", "paths": ["/**"], "service": "svc"}],
+    }}))
+}
+
+#[tokio::test]
+async fn waits_for_streaming_responses_and_websockets_and_can_be_undone() {
+    for (request_headers, response) in [
+        ("", "200 OK\r\ncontent-length: 9\r\n\r\nx"),
+        ("", "500 Error\r\ncontent-length: 9\r\n\r\nx"),
+        (
+            "connection: upgrade\r\nupgrade: websocket\r\n",
+            "101 OK\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n",
+        ),
+    ] {
+        let busy = RawUpstream::start(move |mut peer| async move {
+            peer.read_head().await?;
+            peer.write(format!("HTTP/1.1 {response}")).await?;
+            peer.read_to_end().await.map(drop)
+        });
+        let spare = TestUpstream::echo();
+        let gateway = gateway_with(
+            json!([{"url": busy.url(), "weight": 3}, {"url": spare.url(), "backup": true}]),
+        );
+        let place = client(&gateway);
+        let mut open = Conn::open(gateway.addr()).await;
+        open.send(format!(
+            "GET / HTTP/1.1\r\nhost: a.test\r\n{request_headers}\r\n"
+        ))
+        .await;
+        open.read_head().await;
+
+        let address = busy.addr().to_string();
+        let timed_out = ends(
+            place.run(&["drain", "svc", &address, "--timeout", "1ms"]),
+            1,
+        );
+        assert!(timed_out.stdout.contains("dgate undo 2"), "{timed_out:?}");
+        assert!(
+            timed_out.stderr.contains("1 request in flight"),
+            "{timed_out:?}"
+        );
+        assert_eq!(get(gateway.addr(), "/").await.status, 200);
+        assert_eq!(spare.requests().len(), 1);
+
+        open.reset();
+        let drained = json_of(&place, &["drain", "svc", &busy.url()]);
+        assert_eq!(
+            drained,
+            json!({"service": "default/svc", "url": busy.url(), "revision": 2, "undo": null})
+        );
+        does(&place, &["undo", "2"]);
+        assert_eq!(
+            json_of(&place, &["get", "service", "svc"])["urls"][0]["weight"],
+            3
+        );
+    }
+}
+
+#[test]
+fn warns_about_remaining_traffic_and_keeps_the_last_endpoint() {
+    let upstreams = [TestUpstream::echo(), TestUpstream::echo()];
+    let [first, second] = upstreams.each_ref().map(TestUpstream::url);
+    let gateway = gateway_with(json!([first, second]));
+    let place = client(&gateway);
+    does(
+        &place,
+        &["patch", "service", "svc", "load_balancer.sticky=at"],
+    );
+    does(
+        &place,
+        &["put", "service", "other", &format!("urls={first}")],
+    );
+    fails(&place, &["drain", "svc", "typo:1"], 1, &[&first, &second]);
+    fails(
+        &place,
+        &["drain", "typo", &first],
+        1,
+        &["dgate list service"],
+    );
+    assert!(does(&place, &["drain", "svc", &second, "--dry-run"]).contains("dry run"));
+
+    let said = ends(place.run(&["drain", "svc", &first]), 0).stderr;
+    assert!(said.contains("sticky sessions continue"), "{said}");
+    assert!(
+        said.contains(&format!("{first}: default/other\n")),
+        "{said}"
+    );
+    fails(
+        &place,
+        &["drain", "svc", &second],
+        1,
+        &["all endpoints would have weight 0"],
+    );
+
+    let all_zero = format!("urls:={}", json!([{"url": first, "weight": 0}]));
+    let said = ends(place.run(&["patch", "service", "svc", &all_zero]), 0).stderr;
+    assert!(said.contains("all endpoints have weight 0"), "{said}");
+}

@@ -1,0 +1,151 @@
+//! What `dgate logs` retains and explains during an incident.
+
+use super::*;
+use dgate_tests::client::{Conn, DEADLINE, ask, get, poll_until};
+use dgate_tests::gateway::proxy_to;
+use dgate_tests::upstream::{ClosedPort, RawUpstream};
+
+#[tokio::test]
+async fn failures_outlive_other_traffic_and_gaps_are_reported() {
+    let dead = ClosedPort::new();
+    let gateway = Process::start(json!({"resources": {
+        "services": [{"name": "svc", "urls": [format!("http://{}", dead.addr())]}],
+        "routes": [
+            {"name": "pay", "paths": ["/pay"], "service": "svc"},
+            {"name": "ok", "paths": ["/ok"], "plugins": ["mock"]},
+        ],
+    }}));
+    let place = client(&gateway);
+    assert_eq!(get(gateway.addr(), "/pay").await.status, 502);
+    let mut busy = Conn::open(gateway.addr()).await;
+    for path in ["/ok", "/ok", "/missing"].repeat(1_700) {
+        busy.send(format!("GET {path} HTTP/1.1\r\nhost: a.test\r\n\r\n"))
+            .await;
+        busy.read_response().await;
+    }
+    let failures = ends(place.run(&["logs", "--status", "5xx", "--since", "1h"]), 0);
+    assert!(failures.stdout.contains("/pay 502"), "{failures:?}");
+    assert!(
+        failures.stderr.contains("when the gateway started"),
+        "{failures:?}"
+    );
+    let evicted = ends(place.run(&["logs", "--request-id", "old"]), 0);
+    assert!(evicted.stderr.contains("may be missing"), "{evicted:?}");
+    let warnings = does(
+        &place,
+        &["logs", "--service", "svc", "--level", "WARN", "--tail", "9"],
+    );
+    assert!(
+        warnings.contains("endpoint accepts no connections"),
+        "{warnings}"
+    );
+
+    // The retained failure is older than the evicted successes, so it is not ranked.
+    let top = json_of(&place, &["logs", "--top", "path"]);
+    let [first, second] = &top["items"].as_array().unwrap()[..] else {
+        panic!("{top}")
+    };
+    assert_eq!([&first["value"], &second["value"]], ["/ok", "/missing"]);
+    assert_eq!(second["client_errors"], second["requests"]);
+    let top = json_of(&place, &["logs", "--top", "client", "--status", "5xx"]);
+    assert_eq!(top["items"][0]["value"], "127.0.0.1");
+    assert_eq!(top["items"][0]["server_errors"], 1);
+}
+
+#[tokio::test]
+async fn a_malformed_request_gets_its_cause_without_header_values() {
+    let gateway = Process::start(json!({}));
+    for (head, cause) in [
+        (
+            "GET / HTTP/1.1\r\nX-Name: private\x1f",
+            "`X-Name` contains a control character",
+        ),
+        (
+            "GET / HTTP/1.1\r\nA: b\r\nX Name: private",
+            "header line 2 has no colon",
+        ),
+        ("GET / HTTP/1.1\r\nA: b\r\n private", "line folding"),
+        (
+            "POST / HTTP/1.1\r\nContent-Length: private",
+            "content-length",
+        ),
+        ("GET / HTTP/1.7", "version"),
+        ("G(T / HTTP/1.1", "method"),
+    ] {
+        let reply = ask(gateway.addr(), format!("{head}\r\nHost: a.test\r\n\r\n")).await;
+        assert_eq!(reply.status, 400);
+        let logged = does(&client(&gateway), &["logs", "--status", "400", "-n", "1"]);
+        for text in [String::from_utf8_lossy(&reply.body).into_owned(), logged] {
+            assert!(text.contains(cause) && !text.contains("private"), "{text}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_log_says_who_closed_a_websocket() {
+    let upstream = RawUpstream::start(|mut peer| async move {
+        let head = peer.read_head().await?;
+        peer.write("HTTP/1.1 101 OK\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n")
+            .await?;
+        if head.starts_with("GET /error") {
+            peer.write([0x88_u8, 2, 0x03, 0xf3]).await?;
+        } else if !head.starts_with("GET /crash") {
+            peer.read_to_end().await?;
+        }
+        peer.close().await
+    });
+    let gateway = Process::start(json!({"resources": proxy_to(upstream.url())}));
+    let place = client(&gateway);
+    for (case, closed_by, code) in [
+        ("error", "upstream", 1011),
+        ("crash", "upstream", 1006),
+        ("goodbye", "client", 1000),
+        ("vanish", "client", 1006),
+    ] {
+        let mut socket = Conn::open(gateway.addr()).await;
+        let upgrade = "host: a.test\r\nconnection: upgrade\r\nupgrade: websocket";
+        socket
+            .send(format!(
+                "GET /{case} HTTP/1.1\r\nx-request-id: {case}\r\n{upgrade}\r\n\r\n"
+            ))
+            .await;
+        assert_eq!(socket.read_head().await.status, 101);
+        if case == "goodbye" {
+            socket
+                .send([0x88_u8, 0x82, 1, 2, 3, 4, 0x03 ^ 1, 0xe8 ^ 2])
+                .await;
+        }
+        if closed_by == "client" {
+            socket.finish().await;
+        }
+        socket.read_to_close().await;
+        drop(socket);
+        let mut log = String::new();
+        poll_until(DEADLINE, "the end is logged", async || {
+            log = does(&place, &["logs", "--request-id", case, "--service", "svc"]);
+            log.contains("websocket closed")
+        })
+        .await;
+        for field in [
+            format!("closed_by={closed_by}"),
+            format!("close_code={code}"),
+        ] {
+            assert!(log.contains(&field), "{log}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn library_output_needs_the_trace_level() {
+    for (level, is_shown) in [("debug", false), ("trace", true)] {
+        let gateway = Process::start(json!({"log": {"level": level}}));
+        let mut http2 = Conn::open(gateway.addr()).await;
+        http2
+            .send("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0")
+            .await;
+        http2.read_exact(9).await;
+        get(gateway.addr(), "/last").await;
+        gateway.wait_for_line("/last");
+        assert_eq!(gateway.output().contains("h2::"), is_shown, "{level}");
+    }
+}

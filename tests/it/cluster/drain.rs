@@ -1,0 +1,48 @@
+//! `dgate drain` counts the requests of every node.
+
+use super::*;
+use dgate_tests::upstream::{RawUpstream, TestUpstream};
+
+#[tokio::test]
+async fn drain_waits_for_other_nodes_and_does_not_take_a_silent_node_as_idle() {
+    let busy = RawUpstream::start(|mut peer| async move {
+        peer.read_head().await?;
+        peer.write("HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nx")
+            .await?;
+        peer.read_to_end().await.map(drop)
+    });
+    let spare = TestUpstream::echo();
+    let first = node(1, &free_address(), json!({"bootstrap": true}));
+    let service = json!({"urls": [busy.url(), {"url": spare.url(), "backup": true}]});
+    change(&first, "service/default/shop", service).await;
+    change(
+        &first,
+        "route/default/all",
+        json!({"paths": ["/**"], "service": "shop"}),
+    )
+    .await;
+    let second = learner(&first, &free_address()).await;
+    let mut open = dgate_tests::client::Conn::open(second.addr()).await;
+    open.send("GET / HTTP/1.1\r\nHost: a.test\r\n\r\n").await;
+    open.read_head().await;
+
+    let place = crate::client::client(&first);
+    let drain = |timeout: &str, code| {
+        crate::client::ends(
+            place.run(&["drain", "shop", &busy.url(), "--timeout", timeout]),
+            code,
+        )
+        .stderr
+    };
+    dgate_tests::client::poll_until(
+        dgate_tests::client::DEADLINE,
+        "node 2 reports its request",
+        async || drain("1ms", 1).contains("node 2: 1 request in flight"),
+    )
+    .await;
+    open.reset();
+    drain("1m", 0);
+    second.kill();
+    let said = drain("1ms", 1);
+    assert!(said.contains("node 2: it does not respond"), "{said}");
+}
