@@ -13,18 +13,28 @@ use dgate_ledger::{Command, Entry, MAX_DATA};
 use dgate_model::resource::{self, Increment, Key, Kind, MissingResource, Spec, Visibility};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Semaphore;
+
+/// Maximum number of consistent reads that ask the leader concurrently. The others wait.
+const MAX_CONSISTENT_READS: usize = 256;
 
 /// The documents and secrets of a ledger.
 #[derive(Clone)]
 pub struct ModuleStores {
     ledger: Arc<Ledger>,
     writes: Arc<WriteQueue>,
+    consistent_reads: Arc<Semaphore>,
 }
 
 impl ModuleStores {
     pub fn new(ledger: Arc<Ledger>) -> Self {
         let writes = Arc::new(WriteQueue::new(ledger.clone()));
-        Self { ledger, writes }
+        let consistent_reads = Arc::new(Semaphore::new(MAX_CONSISTENT_READS));
+        Self {
+            ledger,
+            writes,
+            consistent_reads,
+        }
     }
 
     fn collection(&self, namespace: &str, name: &str) -> Option<Arc<resource::Stored>> {
@@ -184,6 +194,7 @@ impl DocumentStore for ModuleStores {
         let Some(log) = self.ledger.log() else {
             return Ok(());
         };
+        let _permit = self.consistent_reads.acquire().await;
         log.start_catch_up().await.map_err(rejection_error)
     }
 
