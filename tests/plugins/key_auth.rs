@@ -1,5 +1,10 @@
 //! Tests `key-auth` in a pipeline: which requests are accepted, and what the upstream gets.
 
+#![allow(
+    deprecated,
+    reason = "the layers that defer their handlers must keep working"
+)]
+
 use dgate_core::consumer::{Consumer, Consumers, Credential};
 use dgate_core::{Body, BoxError, BoxFuture, Error, FieldError, ModuleLayer, Pipeline, Registry};
 use dgate_core::{Request, Response, Setup, pipeline::Answer};
@@ -185,4 +190,29 @@ fn configuration_errors_name_the_field() {
     assert!(plug(json!({"key_name": "a"})).is_err());
     let plugged = plug(json!({"anonymous": "guest"})).unwrap();
     assert_eq!(plugged.consumer.as_deref(), Some("guest"));
+}
+
+#[test]
+fn removes_only_the_key_and_keeps_all_other_bytes() {
+    let names = ["apikey".to_owned(), "k y".to_owned()];
+    for (target, left) in [
+        ("/a?apikey=x", Some("/a")),
+        ("/a?apikey", Some("/a")),
+        ("/a?b=%7e&apikey=x&&c=+&c", Some("/a?b=%7e&&c=+&c")),
+        ("/a?api%6Bey=x&b", Some("/a?b")),
+        ("/a?k+y=1&k%20y=2&z=apikey", Some("/a?z=apikey")),
+        ("/a?APIKEY=x", None),
+        ("/a?xapikey=x&b=apikey=x", None),
+        ("/a", None),
+        ("/a?", None),
+        (
+            "http://h.test/a%2Fb?apikey=1&x=1",
+            Some("http://h.test/a%2Fb?x=1"),
+        ),
+    ] {
+        let mut uri: http::Uri = target.parse().unwrap();
+        let ctx = dgate_core::Exchange::new(Default::default());
+        dgate_core::authenticate::hide_parameters(&ctx, &mut uri, &names).unwrap();
+        assert_eq!(uri.to_string(), left.unwrap_or(target));
+    }
 }

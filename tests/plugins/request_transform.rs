@@ -263,3 +263,66 @@ async fn only_the_method_get_removes_the_body() {
         }
     }
 }
+
+#[tokio::test]
+async fn renames_of_headers_and_parameters_read_all_sources_first() {
+    for (renames, before, after) in [
+        (
+            json!({"a": "b", "b": "c"}),
+            "a=1&a=2&b=3&c=4",
+            "b=1&b=2&c=3",
+        ),
+        (json!({"a": "b", "b": "a"}), "b=1&a=2", "a=1&b=2"),
+        (json!({"a": "b", "b": "c"}), "a=1", "c=1"),
+        (json!({"a": "a"}), "a=1", "a=1"),
+    ] {
+        let config = json!({"rename": {"headers": renames, "query": renames}});
+        let sent: Vec<_> = before
+            .split('&')
+            .filter_map(|pair| pair.split_once('='))
+            .collect();
+        let seen = send(config, get(&format!("/?{before}"), &sent))
+            .await
+            .unwrap();
+        assert_eq!(seen.uri().query(), Some(after));
+        let mut headers: Vec<_> = seen
+            .headers()
+            .iter()
+            .map(|(name, value)| format!("{name}={}", value.to_str().unwrap()))
+            .collect();
+        headers.sort();
+        assert_eq!(headers.join("&"), after);
+    }
+}
+
+#[tokio::test]
+async fn notes_for_the_cache_stay_in_their_call() {
+    use dgate_core::exchange::{CredentialSource, DroppedParameters, RouteInfo};
+    use dgate_core::{Exchange, Plugin};
+
+    let config = json!({"remove": {"query": ["a"]}, "set": {"headers": {"authorization": "x"}}});
+    let plugin =
+        RequestTransform::new(serde_json::from_value(config).unwrap(), &Setup::default()).unwrap();
+    let ctx = Exchange::new(Default::default());
+    let mut route = RouteInfo::default();
+    route.notes_dropped_parameters = true;
+    ctx.set_route(route.into(), Vec::new());
+    let mut request = get("/?a=1", &[]);
+    let call = ctx.new_call(&mut request);
+    assert!(plugin.request_modifier(&call, request).await.is_ok());
+    assert_eq!(
+        *call.call_var::<CredentialSource>().unwrap(),
+        CredentialSource::Configuration
+    );
+    assert!(
+        call.call_var::<DroppedParameters>()
+            .unwrap()
+            .0
+            .contains("a")
+    );
+
+    let sibling = ctx.new_call(&mut get("/", &[]));
+    assert!(sibling.call_var::<CredentialSource>().is_none());
+    assert!(sibling.call_var::<DroppedParameters>().is_none());
+    assert!(sibling.vars().is_empty());
+}

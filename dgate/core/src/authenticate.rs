@@ -24,9 +24,9 @@
 //! ```
 
 use crate::consumer::{Consumers, Found};
-use crate::cookie;
 use crate::error::{Error, ErrorKind};
 use crate::exchange::{Authentication, Exchange, Identity};
+use crate::{cookie, query};
 use http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 use serde_json::{Map, Value};
 use smallvec::SmallVec;
@@ -322,6 +322,23 @@ pub fn hide(ctx: &Exchange, headers: &mut HeaderMap, name: &HeaderName) {
     }
 }
 
+/// Removes the named cookies from a request. Inner authentication plugins can still read them
+/// with [`shown`].
+pub fn hide_cookies(ctx: &Exchange, headers: &mut HeaderMap, names: &[String]) {
+    // A cookie that replaces an already hidden one is meant for the upstream, and is not shown.
+    let lines = shown(ctx, headers, &header::COOKIE);
+    let pairs: SmallVec<[HeaderValue; 1]> = lines
+        .iter()
+        .flat_map(cookie::in_line)
+        .filter(|cookie| names.iter().any(|name| name.as_bytes() == cookie.name))
+        .filter_map(|cookie| HeaderValue::from_bytes(cookie.raw).ok())
+        .collect();
+    if !pairs.is_empty() {
+        remove_cookies(headers, &pairs);
+        record_hidden_cookies(ctx, &pairs);
+    }
+}
+
 /// Records cookies that the caller has removed, so that [`shown`] still includes them.
 pub(crate) fn record_hidden_cookies(ctx: &Exchange, pairs: &[HeaderValue]) {
     let record = |HiddenCookies(hidden): &mut HiddenCookies| {
@@ -420,6 +437,30 @@ pub fn hide_in_target(ctx: &Exchange, target: &mut Uri, without: Uri) {
     if ctx.call_var::<UriWithCredentials>().is_none() {
         ctx.set_call_var(UriWithCredentials(with));
     }
+}
+
+/// Removes the query parameters with these decoded names, and keeps the others byte for byte.
+/// [`shown_target`] still returns the original URI.
+///
+/// # Errors
+/// The remaining URI is invalid.
+pub fn hide_parameters(ctx: &Exchange, target: &mut Uri, names: &[String]) -> Result<(), Error> {
+    let is_listed = |parameter: &query::Parameter<'_>| {
+        let name = parameter.name();
+        names.iter().any(|listed| *listed == name)
+    };
+    let all = target.query().unwrap_or_default();
+    if names.is_empty() || !query::parameters(all).any(|parameter| is_listed(&parameter)) {
+        return Ok(());
+    }
+    let rest: Vec<_> = query::parameters_with_empty(all)
+        .filter(|parameter| !is_listed(parameter))
+        .map(|parameter| parameter.raw)
+        .collect();
+    let without = query::replace(target, &rest.join("&"))
+        .map_err(|error| Error::new(ErrorKind::BadRequest).with_cause(error.to_string()))?;
+    hide_in_target(ctx, target, without);
+    Ok(())
 }
 
 /// Creates a 401 error with the given `WWW-Authenticate` challenge.

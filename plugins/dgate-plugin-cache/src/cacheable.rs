@@ -205,7 +205,13 @@ impl CacheableRequest {
         if before_plugins == self.sender || self.ctx.is_personal() {
             return;
         }
-        if self.ctx.vars().get::<CredentialSource>() == Some(&CredentialSource::Configuration) {
+        // A third-party plugin may declare a source for all calls in `vars`.
+        let for_all_calls = self.ctx.vars().get::<CredentialSource>().copied();
+        let for_this_call = self.ctx.call_var::<CredentialSource>().as_deref().copied();
+        let sources = [for_all_calls, for_this_call];
+        if sources.contains(&Some(CredentialSource::Configuration))
+            && !sources.contains(&Some(CredentialSource::Request))
+        {
             self.client = before_plugins;
         }
     }

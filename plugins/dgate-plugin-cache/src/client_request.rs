@@ -28,6 +28,7 @@ impl ClientRequest {
     pub(crate) fn new(shared: &Arc<Shared>, ctx: &Exchange, req: &Request) -> Self {
         // Only the client's signature bypasses the cache. A module that signs requests for a private bucket does not.
         let sender = if is_signed(req) {
+            ctx.trace_note(|| "bypass: the request is signed");
             None
         } else {
             shared.policy.sender(ctx, req)
@@ -52,10 +53,15 @@ pub(crate) fn without_dropped_parameters(ctx: &Exchange, target: &Uri) -> Option
     if !ctx.route()?.notes_dropped_parameters {
         return None;
     }
+    let for_this_call = ctx.call_var::<DroppedParameters>();
     let vars = ctx.vars();
-    let DroppedParameters(dropped) = vars.get()?;
+    let lists = [for_this_call.as_deref(), vars.get::<DroppedParameters>()];
+    if lists.iter().all(Option::is_none) {
+        return None;
+    }
+    let is_dropped = |name: &str| lists.iter().flatten().any(|list| list.0.contains(name));
     let kept: Vec<_> = query::parameters(query)
-        .filter(|parameter| !dropped.contains(&*parameter.name()))
+        .filter(|parameter| !is_dropped(&parameter.name()))
         .map(|parameter| parameter.raw)
         .collect();
     if kept.is_empty() {

@@ -18,11 +18,10 @@
 //! # Ok(()) }
 //! ```
 
-mod query;
-
 use dgate_core::authenticate::{self, Access, Proof};
 use dgate_core::consumer::Consumers;
 use dgate_core::plugin::{CacheRole, Fact, Login, Recognition};
+use dgate_core::query::parameters;
 use dgate_core::{
     BoxError, Error, ErrorKind, Exchange, FieldError, Flow, Guard, Plugin, Request, Setup, plugin,
 };
@@ -181,8 +180,11 @@ impl KeyAuth {
         if !self.params.is_empty() {
             let original = authenticate::shown_target(ctx);
             if let Some(query) = original.as_ref().unwrap_or(req.uri()).query() {
-                for value in query::values(query, &self.params) {
-                    check_key(value.as_bytes());
+                for parameter in parameters(query) {
+                    let name = parameter.name();
+                    if self.params.iter().any(|listed| *listed == name) {
+                        check_key(parameter.value().as_bytes());
+                    }
                 }
             }
         }
@@ -217,13 +219,7 @@ impl KeyAuth {
                 authenticate::hide(ctx, req.headers_mut(), name);
             }
         }
-        if !self.params.is_empty()
-            && req.uri().query().is_some()
-            && let Some(target) = query::without(req.uri(), &self.params)?
-        {
-            authenticate::hide_in_target(ctx, req.uri_mut(), target);
-        }
-        Ok(())
+        authenticate::hide_parameters(ctx, req.uri_mut(), &self.params)
     }
 }
 

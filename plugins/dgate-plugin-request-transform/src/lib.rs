@@ -246,11 +246,7 @@ impl Plugin for RequestTransform {
             ctx.set_call_var(PassProxyAuthorization);
         }
         if let Some(source) = self.credential_source {
-            let mut vars = ctx.vars();
-            // The credential that an earlier transform has taken from the request may still be there.
-            if vars.get::<CredentialSource>() != Some(&CredentialSource::Request) {
-                vars.insert(source);
-            }
+            ctx.note_credential_source(source);
         }
         if self.offers_websocket && !ctx.wants_upgrade() {
             offer_websocket(ctx, &mut head.headers);

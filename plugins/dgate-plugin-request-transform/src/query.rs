@@ -80,6 +80,31 @@ impl QueryOperations {
             && !operations.rename.iter().any(|(from, _)| *from == pair.name)
     }
 
+    /// Marks all sources before renaming any, so that no rename overwrites another's source. A
+    /// source that is absent at first may be the result of an earlier rename.
+    fn rename(&self, pairs: &mut Vec<Pair>) {
+        let renames = &self.operations.rename;
+        for pair in pairs.iter_mut() {
+            pair.awaits_rename = renames.iter().any(|(from, _)| *from == pair.name);
+        }
+        for (from, to) in renames {
+            let was_sent = pairs
+                .iter()
+                .any(|pair| pair.awaits_rename && pair.name == *from);
+            let is_source = |pair: &Pair| pair.name == *from && (pair.awaits_rename || !was_sent);
+            if !pairs.iter().any(is_source) {
+                continue;
+            }
+            pairs.retain_mut(|pair| {
+                if is_source(pair) {
+                    pair.rename(to);
+                    return true;
+                }
+                pair.awaits_rename || pair.name != *to
+            });
+        }
+    }
+
     /// Applies all operations to a query. The result is empty if no parameter is left.
     pub(crate) fn apply(&self, ctx: &Exchange, query: &str) -> String {
         let mut pairs: Vec<Pair> = parameters(query).map(Pair::from_parameter).collect();
@@ -92,14 +117,7 @@ impl QueryOperations {
         if let Some(other_spellings) = &self.other_spellings {
             pairs.retain(|pair| !other_spellings.contains(&pair.name));
         }
-        for (from, to) in &self.operations.rename {
-            if pairs.iter().any(|pair| pair.name == *from) {
-                pairs.retain(|pair| pair.name != *to || from == to);
-                for pair in pairs.iter_mut().filter(|pair| pair.name == *from) {
-                    pair.rename(to);
-                }
-            }
-        }
+        self.rename(&mut pairs);
         for (name, value) in &self.operations.replace {
             let mut first = true;
             pairs.retain_mut(|pair| {
@@ -135,6 +153,7 @@ fn encoded(text: &str) -> String {
 struct Pair {
     name: String,
     raw: String,
+    awaits_rename: bool,
 }
 
 impl Pair {
@@ -142,6 +161,7 @@ impl Pair {
         Self {
             name: parameter.name().into_owned(),
             raw: parameter.raw.to_owned(),
+            awaits_rename: false,
         }
     }
 
@@ -149,6 +169,7 @@ impl Pair {
         Self {
             name: name.to_owned(),
             raw: format!("{}={value}", encoded(name)),
+            awaits_rename: false,
         }
     }
 
@@ -158,5 +179,6 @@ impl Pair {
             None => encoded(to),
         };
         to.clone_into(&mut self.name);
+        self.awaits_rename = false;
     }
 }

@@ -39,7 +39,10 @@ impl Selection {
 
     pub(crate) fn contains(&self, res: &Response) -> bool {
         self.contains_with_status(res, res.status())
-            && self.contains_type(res.headers().get(CONTENT_TYPE))
+            && self.types.as_ref().is_none_or(|types| {
+                let mut lines = res.headers().get_all(CONTENT_TYPE).iter();
+                lines.any(|line| types.contains(line))
+            })
     }
 
     /// Whether it would contain the response with this status, whatever its type.

@@ -216,7 +216,7 @@ impl Plugin for TrafficSplit {
             .iter()
             .find(|rule| rule.conditions.matches(req.headers(), req.uri().query()));
         let point = || match &self.sticky {
-            Some(points) => points.for_client(ctx, req.headers()),
+            Some(points) => points.for_client(ctx, req),
             // A rollout's copy of a request shares this ID, so it reaches the same service.
             None => BuildHasherDefault::<DefaultHasher>::default().hash_one(ctx.generated_id()),
         };
@@ -238,6 +238,7 @@ impl Plugin for TrafficSplit {
     ) -> Flow<Response> {
         let choice = ctx.call_var::<Choice>().map(Arc::unwrap_or_clone);
         let Some(Choice(counted)) = choice.filter(|choice| self.owns(&choice.0)) else {
+            ctx.trace_note(|| "no rule selected a backend");
             return Ok(next.run(req).await?);
         };
         if !ctx.is_shadow() {
@@ -253,6 +254,7 @@ impl Plugin for TrafficSplit {
             }
         };
         let name = service.name();
+        ctx.trace_note(|| format!("selected the service {name}"));
         // The route's own service keeps its fallback.
         if ctx.route().and_then(|route| route.service.as_deref()) != Some(name) {
             let missing = || {

@@ -1,53 +1,38 @@
 //! Keeps a client on one service. Each client gets a fixed number, which selects the service by the weights.
 
-use dgate_core::authenticate::shown;
-use dgate_core::key::{Key, Keys};
 use dgate_core::plugin::Fact;
-use dgate_core::{Exchange, FieldError, cookie};
-use http::{HeaderMap, HeaderValue, header};
+use dgate_core::upstream::HashKey;
+use dgate_core::{Exchange, FieldError, Request};
+use http::header;
 
-pub(crate) struct ClientPoints {
-    keys: Keys,
-    /// The name of the cookie that identifies a client.
-    cookie: Option<String>,
-}
+pub(crate) struct ClientPoints(HashKey);
 
 impl ClientPoints {
     pub(crate) fn parse(by: &str) -> Result<Self, FieldError> {
-        let cookie = by.strip_prefix("cookie:").filter(|name| !name.is_empty());
-        let key = match (cookie, by.parse()) {
-            (Some(_), _) => Key::Header(header::COOKIE),
-            (None, Ok(key @ (Key::ClientIp | Key::Consumer | Key::Header(_)))) => key,
-            _ => {
-                return Err(FieldError::new(
-                    "/sticky/by",
-                    "expected `client_ip`, `consumer`, `header:NAME` or `cookie:NAME`",
-                ));
-            }
-        };
-        Ok(Self {
-            keys: Keys::new(key),
-            cookie: cookie.map(str::to_owned),
-        })
+        // A cluster cannot tell whether all its nodes accept a string, so `path` and `query:NAME`,
+        // which release 3.3 rejects here, would be unsafe during an upgrade.
+        match by.parse::<HashKey>() {
+            Ok(HashKey::Path | HashKey::Query(_)) | Err(_) => Err(FieldError::new(
+                "/sticky/by",
+                "expected `client_ip`, `consumer`, `header:NAME` or `cookie:NAME`",
+            )),
+            Ok(key) => Ok(Self(key)),
+        }
     }
 
     /// What identifies a client, if a plugin can change it.
     pub(crate) fn fact(&self) -> Option<Fact> {
-        Fact::from_key(self.keys.by())
+        match &self.0 {
+            HashKey::Consumer => Some(Fact::Consumer),
+            HashKey::Header(name) => Some(Fact::header(name)),
+            HashKey::Cookie(_) => Some(Fact::header(header::COOKIE)),
+            _ => None,
+        }
     }
 
-    /// It is the same on all nodes. Credentials count even if a plugin has removed them.
-    pub(crate) fn for_client(&self, ctx: &Exchange, headers: &HeaderMap) -> u64 {
-        let mut key_headers = HeaderMap::new();
-        if let Key::Header(name) = self.keys.by() {
-            let lines = shown(ctx, headers, name);
-            let value = match &self.cookie {
-                Some(name) => cookie::first_value(lines.iter(), name)
-                    .and_then(|value| HeaderValue::from_bytes(value).ok()),
-                None => lines.first().cloned(),
-            };
-            key_headers.extend(value.map(|value| (name.clone(), value)));
-        }
-        self.keys.shared("traffic-split", ctx, &key_headers) as u64
+    /// The client's number, which is the same on all nodes.
+    pub(crate) fn for_client(&self, ctx: &Exchange, req: &Request) -> u64 {
+        self.0
+            .client_hash("traffic-split", ctx, req.headers(), req.uri()) as u64
     }
 }

@@ -14,6 +14,8 @@ fn nothing_that_was_released_is_lost_and_new_fields_need_no_list() {
         "route.modules[].env.*.hyperdrive",
         "service.request_buffer",
         "service.require_auth",
+        "plugin:jwt.cookie_names",
+        "plugin:jwt.query_names",
         "plugin:request-transform.set",
         "plugin:token-usage.prices.*.cache_write",
     ] {

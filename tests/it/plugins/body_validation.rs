@@ -26,6 +26,8 @@ async fn only_bodies_that_match_reach_the_upstream() {
         [format!("{POST}\n\n{{\"name\": \"a\", \"mail\": \"a\"}}"), 422],
         ["GET /\nContent-Type: application/json\n\n[]", 422],
         [POST, 422],
+        [format!("{POST}, application/json\n\n[]"), 422],
+        [format!("{POST}, application/json; charset=latin1\n\n{valid}"), 415],
         [format!("{POST}\n\n{valid} x"), 400],
         [format!("{POST}\n\n{{\"name\": 1, \"n\\u0061me\": \"ann\"}}"), 400],
         [format!("{POST}\n\n{}", "[".repeat(10_000)), 400],
@@ -105,6 +107,9 @@ async fn a_wrong_schema_is_rejected_with_its_place() {
         [{"body_schema": {"properties": {"a": {"type": "text"}}}}, "/body_schema", "/properties/a/type"],
         [{"body_schema": {"properties": {"a": {"pattern": "("}}}}, "/body_schema", "/properties/a/pattern"],
         [{"body_schema": {"$ref": "other.json"}}, "/body_schema", "same schema"],
+        [{"body_schema": {"pattern": "^(?!0)"}}, "/body_schema", "lookaround"],
+        [{"body_schema": {"$schema": "urn:mine"}}, "/body_schema", "unknown `$schema` \"urn:mine\""],
+        [{"body_schema": {"items": {"format": "idn-email"}}}, null, "`idn-email` is not checked"],
     ])).await;
 }
 

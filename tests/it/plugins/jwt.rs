@@ -5,6 +5,7 @@ use std::io::Read;
 use std::sync::{Arc, Mutex};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use crate::tables::{diagnoses, responds, send};
 use axum_core::body::Body;
 use dgate_tests::client::{DEADLINE, Reply, ask, poll_until};
 use dgate_tests::gateway::{TestGateway, proxy_to};
@@ -348,4 +349,114 @@ async fn each_refusal_names_the_resource_metadata_as_it_is_written() {
         assert_eq!(reply.status, 422, "{url}");
         assert!(reply.text().contains("resource_metadata"), "{url}");
     }
+}
+
+fn with_consumers(mut bundle: Value) -> TestGateway {
+    bundle["consumers"] = json!([
+        {"name": "ann", "credentials": [{"jwt": {"key": "ann-1", "secret": SECRET}}]},
+        {"name": "guest"},
+    ]);
+    TestGateway::start(bundle)
+}
+
+fn signed(kid: Option<&str>, iss: &str) -> String {
+    token(
+        Algorithm::HS256,
+        &EncodingKey::from_secret(SECRET.as_bytes()),
+        kid,
+        iss,
+    )
+}
+
+#[tokio::test]
+async fn tokens_in_cookies_and_parameters_are_optional_and_hidden() {
+    let upstream = TestUpstream::echo();
+    let config = json!({"cookie_names": ["t"], "query_names": ["t"], "anonymous": "guest"});
+    let gateway = with_consumers(guarded(&upstream, config));
+    let valid = signed(None, "ann-1");
+    for (request, consumer, cookie) in [
+        ("GET /\nCookie: a=1; t=TOKEN", "ann", Some("a=1")),
+        ("GET /?t=\nCookie: t=\nCookie: t=\"TOKEN\"", "ann", None),
+        ("GET /?t=TOKEN\nCookie: t=stale", "ann", None),
+        ("GET /?t=stale\nAuthorization: Bearer TOKEN", "ann", None),
+        (
+            "GET /\nAuthorization: Bearer\nCookie: t=",
+            "guest",
+            Some("t="),
+        ),
+        ("GET /?t=TOKEN\nAuthorization: Basic YTpi", "ann", None),
+    ] {
+        let reply = send(&gateway, &request.replace("TOKEN", &valid)).await;
+        assert_eq!(reply.status, 200, "{request}");
+        assert_eq!(got(&upstream, "x-consumer-username").unwrap(), consumer);
+        assert_eq!(got(&upstream, "cookie").as_deref(), cookie);
+        assert_eq!(upstream.requests().pop().unwrap().uri, "/");
+    }
+    assert_eq!(got(&upstream, "authorization").unwrap(), "Basic YTpi");
+    refused(&send(&gateway, "GET /\nCookie: t=stale").await);
+    refused(&send(&gateway, "GET /?t=stale").await);
+}
+
+#[tokio::test]
+async fn a_hidden_token_reaches_a_second_plugin_and_is_not_cached_for_others() {
+    let upstream = super::obedient();
+    let signer = Signer::new();
+    let (provider, _) = issuer(vec![signer.jwk("k1")]);
+    let config = json!({"jwks_uri": provider.url(), "cookie_names": ["t"], "query_names": ["t"]});
+    let mut bundle = guarded(&upstream, config.clone());
+    bundle["namespaces"][0]["plugins"] = json!(["cache", {"name": "jwt", "config": config}]);
+    bundle["services"][0]["require_auth"] = true.into();
+    let valid = signer.token(Some("k1"), "provider");
+    let cacheable = "Say-Cache-Control: max-age=60";
+    responds(
+        &TestGateway::start(bundle),
+        json!([
+            [format!("GET /\nCookie: t={valid}\n{cacheable}"), 200, {"n": "1"}],
+            [format!("GET /?t={valid}\n{cacheable}"), 200, {"n": "2"}],
+            [format!("GET /\nCookie: t={valid}"), 200, {"n": "3"}],
+            ["GET /", 401],
+        ]),
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn an_unverified_second_token_is_never_forwarded() {
+    let upstream = TestUpstream::echo();
+    let config = json!({"cookie_names": ["t"], "query_names": ["t"], "hide_credentials": false});
+    let gateway = with_consumers(guarded(&upstream, config));
+    let valid = signed(None, "ann-1");
+    responds(
+        &gateway,
+        json!([
+            [format!("GET /?t={valid}\nCookie: t={valid}"), 200],
+            [format!("GET /?t={valid}\nCookie: t=other"), 401],
+            [format!("GET /?t={valid}&t=other"), 401],
+        ]),
+    )
+    .await;
+    assert_eq!(got(&upstream, "cookie"), Some(format!("t={valid}")));
+}
+
+#[tokio::test]
+async fn the_kid_in_the_header_can_name_the_credential() {
+    let upstream = TestUpstream::echo();
+    let gateway = with_consumers(guarded(&upstream, json!({"key_claim": "kid"})));
+    assert_eq!(
+        bear(&gateway, &signed(Some("ann-1"), "x")).await.status,
+        200
+    );
+    refused(&bear(&gateway, &signed(Some("other"), "ann-1")).await);
+}
+
+#[tokio::test]
+async fn rejects_invalid_token_locations() {
+    diagnoses(
+        "jwt",
+        json!([
+            [{"cookie_names": ["a", "b=c"]}, "/cookie_names/1", "name of a cookie"],
+            [{"query_names": [""]}, "/query_names/0", "name of a query parameter"],
+        ]),
+    )
+    .await;
 }

@@ -35,3 +35,15 @@ async fn a_value_in_replaced_text_is_escaped_for_the_type_of_the_body() {
     ]);
     replacing("{request.query.q}").responds(rows).await;
 }
+
+#[tokio::test]
+async fn content_types_matches_a_repeated_header() {
+    let config = json!({"content_types": ["text/html"], "set": {"headers": {"x-set": "1"}}});
+    let site = super::Site::with(json!([{"name": "response-transform", "config": config}]));
+    site.responds(json!([
+        ["GET /\nSay-Content-Type: text/html, text/html", 200, {"x-set": "1"}],
+        ["GET /\nSay-Content-Type: text/css\nSay-Content-Type: text/html", 200, {"x-set": "1"}],
+        ["GET /\nSay-Content-Type: text/css", 200, {"x-set": null}],
+    ]))
+    .await;
+}

@@ -16,4 +16,5 @@ mod streams;
 pub(crate) mod tls;
 mod tolerance;
 mod trailers;
+mod truncation;
 mod unix_sockets;

@@ -18,7 +18,7 @@ const SCHEME: &str = "bearer";
 const RETRY_AFTER: HeaderValue = HeaderValue::from_static("2");
 
 /// Extracts the bearer token from a request's `Authorization` header. Other authentication schemes
-/// are ignored, so that other plugins can handle them.
+/// are ignored, so that other plugins can handle them. An empty token counts as absent.
 pub fn find(authorization: &[HeaderValue]) -> Result<Option<&[u8]>, Rejected> {
     let value = match authorization {
         [] => return Ok(None),
@@ -30,8 +30,7 @@ pub fn find(authorization: &[HeaderValue]) -> Result<Option<&[u8]>, Rejected> {
         return Ok(None);
     }
     match rest {
-        [b' ', ..] => Ok(Some(rest.trim_ascii())),
-        [] => Err(Rejected::Malformed),
+        [b' ', ..] => Ok(Some(rest.trim_ascii()).filter(|token| !token.is_empty())),
         _ => Ok(None),
     }
 }

@@ -30,6 +30,8 @@ pub enum Rejected {
     Issuer,
     /// The token is for another audience (`aud`).
     Audience,
+    /// The request has different tokens in its header, query parameters or cookies.
+    Conflicting,
 }
 
 impl Rejected {
@@ -38,6 +40,7 @@ impl Rejected {
     pub fn text(self) -> &'static str {
         match self {
             Self::Several => "there is more than one Authorization header",
+            Self::Conflicting => "the request has several different tokens",
             Self::Malformed => "the token is malformed",
             Self::TooLong => "the token is longer than 16 KiB",
             Self::Duplicate => "the token names a claim or a header parameter twice",

@@ -229,13 +229,7 @@ fn with_parameters(target: &Uri, name: &str, pairs: &[HeaderValue]) -> Result<Ur
         .map(|parameter| Cow::Borrowed(parameter.raw))
         .chain(pairs.iter().map(text))
         .collect();
-    let path_and_query = match all.join("&").as_str() {
-        "" => target.path().to_owned(),
-        query => format!("{}?{query}", target.path()),
-    };
-    let mut parts = target.clone().into_parts();
-    parts.path_and_query = Some(path_and_query.parse()?);
-    Ok(Uri::from_parts(parts)?)
+    query::replace(target, &all.join("&"))
 }
 
 /// The declared credentials of a client request.

@@ -2,11 +2,11 @@
 
 use super::JsonOperations;
 use crate::body::Body;
+use crate::content::{ContentType, JsonBody};
 use crate::error::{Error, ErrorKind};
 use crate::units::Size;
 use http::{HeaderMap, header};
 use http_body::Body as _;
-use http_body_util::{BodyExt, LengthLimitError, Limited};
 
 /// The result of a transformation.
 #[derive(Debug)]
@@ -85,25 +85,17 @@ impl BodyTransform {
 
 /// Whether a message has a JSON media type: `application/json`, `text/json`, or a type that ends in `+json`. That includes
 /// `application/grpc+json`: some servers read and write it as plain JSON, so a client could otherwise avoid a transformation.
+/// If `Content-Type` lists several types, one JSON type is enough.
 pub fn is_json(headers: &HeaderMap) -> bool {
-    let text = headers
-        .get(header::CONTENT_TYPE)
-        .and_then(|v| v.to_str().ok());
-    let media_type = text.and_then(|t| t.split(';').next()).unwrap_or("").trim();
-    let has_suffix = |suffix: &str| {
-        let at = media_type.len().checked_sub(suffix.len());
-        at.and_then(|at| media_type.get(at..))
-            .is_some_and(|tail| tail.eq_ignore_ascii_case(suffix))
-    };
-    let equals = |name: &str| media_type.eq_ignore_ascii_case(name);
-    equals("application/json") || equals("text/json") || has_suffix("+json")
+    ContentType::in_headers(headers).any(ContentType::is_json)
 }
 
-/// Applies the operations to a JSON body of at most `limit` bytes, and updates the headers that describe it. Like
-/// browsers, it ignores a byte order mark and replaces invalid UTF-8 with U+FFFD.
+/// Applies the operations to a JSON body of at most `limit` bytes, and updates the headers that
+/// describe it. The body may be UTF-8, with or without a byte order mark, or declared as Latin-1.
 ///
 /// # Errors
-/// `too_large` if the body exceeds the limit; `invalid` if it is compressed or not valid JSON.
+/// `too_large` if the body exceeds the limit; `invalid` if it is compressed, cannot be decoded or is
+/// not valid JSON.
 pub async fn rewrite(
     operations: &JsonOperations,
     headers: &mut HeaderMap,
@@ -123,20 +115,25 @@ pub async fn rewrite(
             "bodies larger than {limit} bytes cannot be transformed (`max_body` of the plugin)"
         ))
     };
-    if body.size_hint().lower() > limit {
-        return Err(too_large());
-    }
-    let limit_in_memory = usize::try_from(limit).unwrap_or(usize::MAX);
-    let whole = match Limited::new(body, limit_in_memory).collect().await {
-        Ok(whole) => whole.to_bytes(),
-        Err(error) if error.is::<LengthLimitError>() => return Err(too_large()),
-        Err(error) => return Err(Error::classify(error)),
-    };
-    let text = String::from_utf8_lossy(whole.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&whole));
-    let changed = if whole.is_empty() {
-        // With chunked encoding, an empty body is detected only at its end.
+    let json = JsonBody::read(headers, body, limit)
+        .await?
+        .ok_or_else(too_large)?;
+    let changed = if json.is_empty() {
         Vec::new()
     } else {
+        let text = if !operations.is_for_requests() {
+            json.lossy_text()
+        } else if json.is_utf_7() {
+            // The upstream would read different field names.
+            return Err(
+                Error::new(ErrorKind::UnsupportedMediaType).with_detail("send the body in UTF-8")
+            );
+        } else {
+            json.text()
+        };
+        let text = text.ok_or_else(|| {
+            Error::new(invalid).with_detail("the body cannot be transformed, because it is neither valid UTF-8 nor declared as ISO-8859-1")
+        })?;
         operations.apply(text.as_bytes()).map_err(|error| {
             let detail = if error.is_data() {
                 format!("the body cannot be transformed: {error}")
@@ -146,6 +143,7 @@ pub async fn rewrite(
             Error::new(invalid).with_detail(detail).with_cause(error)
         })?
     };
+    let changed = json.encode_replacement(changed);
     headers.remove(header::TRANSFER_ENCODING);
     headers.insert(header::CONTENT_LENGTH, changed.len().into());
     crate::content::remove_digests(headers);

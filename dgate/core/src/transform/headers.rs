@@ -6,6 +6,7 @@ use crate::exchange::Exchange;
 use crate::placeholder::Escape;
 use crate::plugin::{FieldError, Setup};
 use http::{HeaderMap, HeaderName, HeaderValue, header};
+use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
@@ -107,7 +108,7 @@ impl HeaderOperations {
     }
 
     /// Applies all operations: remove, rename, replace, set, add, append. The entries of a map run in the order of their
-    /// names.
+    /// names, but `rename` reads all its sources first.
     pub fn apply(&self, headers: &mut HeaderMap) {
         self.apply_operations(None, headers, false);
     }
@@ -150,20 +151,32 @@ impl HeaderOperations {
         }
     }
 
+    /// Takes all sources before writing any destination, so that no rename overwrites another's
+    /// source. A source that is absent at first may be the result of an earlier rename.
+    fn rename(&self, headers: &mut HeaderMap) {
+        let renames = &self.0.rename;
+        let sources: SmallVec<[_; 4]> = renames
+            .iter()
+            .map(|(from, _)| take_values(headers, from))
+            .collect();
+        for ((from, to), source) in renames.iter().zip(sources) {
+            let Some(values) = source.or_else(|| take_values(headers, from)) else {
+                continue;
+            };
+            headers.remove(to);
+            for value in values {
+                headers.append(to, value);
+            }
+        }
+    }
+
     /// The operations that are right for a 304 too, because they do not depend on headers that it leaves out.
     fn change(&self, ctx: Option<&Exchange>, headers: &mut HeaderMap) {
         for name in &self.0.remove {
             headers.remove(name);
         }
-        for (from, to) in &self.0.rename {
-            if let header::Entry::Occupied(old) = headers.entry(from) {
-                let (_, values) = old.remove_entry_mult();
-                let values: Vec<_> = values.collect();
-                headers.remove(to);
-                for value in values {
-                    headers.append(to, value);
-                }
-            }
+        if !self.0.rename.is_empty() {
+            self.rename(headers);
         }
         for (name, text) in &self.0.replace {
             if headers.contains_key(name) {
@@ -180,4 +193,12 @@ impl HeaderOperations {
             };
         }
     }
+}
+
+fn take_values(headers: &mut HeaderMap, name: &HeaderName) -> Option<Vec<HeaderValue>> {
+    let header::Entry::Occupied(entry) = headers.entry(name) else {
+        return None;
+    };
+    let (_, values) = entry.remove_entry_mult();
+    Some(values.collect())
 }

@@ -12,6 +12,10 @@ use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 use std::collections::BTreeMap;
 
+/// The maximum number of nested lists through which one `remove` pointer is applied. Each level
+/// parses its contents again.
+const MAX_NESTED_LISTS: usize = 32;
+
 /// The unescaped steps of a pointer.
 type Steps = Vec<String>;
 
@@ -73,25 +77,28 @@ impl JsonOperations {
         self
     }
 
+    pub(super) fn is_for_requests(&self) -> bool {
+        self.enforces_set
+    }
+
     /// Whether there are no operations, so that no body has to be read.
     pub fn is_empty(&self) -> bool {
         self.operations.is_empty()
     }
 
     /// Applies all operations: remove, rename, replace, set, add, append. The entries of a map run in the order of their
-    /// pointers.
+    /// pointers, but `rename` reads all its sources first. In `remove`, a step that is not an index
+    /// applies to every item of a list.
     ///
     /// # Errors
     /// The document is not valid JSON.
     pub fn apply(&self, document: &[u8]) -> Result<Vec<u8>, serde_json::Error> {
         let mut root = Node::Raw(serde_json::from_slice(document)?);
         for steps in &self.operations.remove {
-            root.take(steps);
+            root.remove(steps, 0)?;
         }
-        for (from, to) in &self.operations.rename {
-            if let Some(node) = root.take(from) {
-                root.set_at_path(to, node);
-            }
+        if !self.operations.rename.is_empty() {
+            self.rename(&mut root);
         }
         if self.enforces_set && !self.operations.set.is_empty() {
             let named = self.written_paths();
@@ -125,6 +132,38 @@ impl JsonOperations {
             }
         }
         serde_json::to_vec(&root)
+    }
+
+    /// Takes all sources before writing any destination, so that no rename overwrites another's
+    /// source. A source that is absent at first may be the result of an earlier rename.
+    fn rename(&self, root: &mut Node) {
+        let renames = &self.operations.rename;
+        // The pointers are sorted, so the reverse order takes a field before its parent.
+        let mut sources: Vec<_> = renames
+            .iter()
+            .rev()
+            .map(|(from, _)| root.take(from))
+            .collect();
+        sources.reverse();
+        let mut written: Vec<&Steps> = Vec::new();
+        for ((from, to), source) in renames.iter().zip(sources) {
+            let Some(node) = source.or_else(|| root.take(from)) else {
+                continue;
+            };
+            // Fields that earlier renames have moved below the destination must survive.
+            let below = written
+                .iter()
+                .filter(|path| path.len() > to.len() && path.starts_with(to));
+            let kept: Vec<_> = below
+                .filter_map(|path| Some((*path, root.take(path)?)))
+                .collect();
+            root.set_at_path(to, node);
+            for (path, field) in kept.into_iter().rev() {
+                root.set_at_path(path, field);
+            }
+            written.push(to);
+        }
+        root.close_gaps();
     }
 
     /// The paths at which the operations write.
@@ -165,6 +204,8 @@ enum Node {
     Array(Vec<Node>),
     /// An object with a name that is not Unicode, such as `"\ud800"`. Other parsers accept it, so it must not pass unchanged.
     Unreadable,
+    /// The position of a list item that `rename` has taken. It keeps the other indexes stable.
+    Gap,
 }
 
 impl Node {
@@ -192,7 +233,7 @@ impl Node {
             node = match node {
                 Self::Object(fields) => fields.get_mut(step)?,
                 Self::Array(items) => items.get_mut(index(step)?)?,
-                Self::Raw(_) | Self::Unreadable => return None,
+                Self::Raw(_) | Self::Unreadable | Self::Gap => return None,
             };
         }
         Some(node)
@@ -205,11 +246,57 @@ impl Node {
         match parent {
             Self::Object(fields) => fields.shift_remove(last),
             Self::Array(items) => {
-                let at = index(last).filter(|at| *at < items.len())?;
-                Some(items.remove(at))
+                let item = std::mem::replace(items.get_mut(index(last)?)?, Self::Gap);
+                Some(item).filter(|item| !matches!(item, Self::Gap))
             }
-            Self::Raw(_) | Self::Unreadable => None,
+            Self::Raw(_) | Self::Unreadable | Self::Gap => None,
         }
+    }
+
+    fn close_gaps(&mut self) {
+        match self {
+            Self::Object(fields) => fields.values_mut().for_each(Self::close_gaps),
+            Self::Array(items) => items.retain_mut(|item| {
+                item.close_gaps();
+                !matches!(item, Self::Gap)
+            }),
+            Self::Raw(_) | Self::Unreadable | Self::Gap => {}
+        }
+    }
+
+    /// Removes a field. A step that is not an index applies to every item of a list, and
+    /// `outer_lists` counts how often that has happened on the way here.
+    fn remove(&mut self, steps: &[String], outer_lists: usize) -> Result<(), serde_json::Error> {
+        let Some((step, rest)) = steps.split_first() else {
+            return Ok(());
+        };
+        self.open();
+        match self {
+            Self::Object(fields) => {
+                if rest.is_empty() {
+                    fields.shift_remove(step);
+                } else if let Some(field) = fields.get_mut(step) {
+                    field.remove(rest, outer_lists)?;
+                }
+            }
+            Self::Array(items) => match index(step) {
+                Some(at) if at >= items.len() => {}
+                Some(at) if rest.is_empty() => drop(items.remove(at)),
+                Some(at) => items[at].remove(rest, outer_lists)?,
+                None if outer_lists == MAX_NESTED_LISTS => {
+                    return Err(serde_json::Error::custom(format!(
+                        "it has more than {MAX_NESTED_LISTS} levels of nested lists"
+                    )));
+                }
+                None => {
+                    for item in items {
+                        item.remove(steps, outer_lists + 1)?;
+                    }
+                }
+            },
+            Self::Raw(_) | Self::Unreadable | Self::Gap => {}
+        }
+        Ok(())
     }
 
     /// Removes the fields that match a step of a path if case is ignored, unless they are on one of the `named` paths.
@@ -232,7 +319,7 @@ impl Node {
                     item.remove_other_cases(rest, &paths_below(named, step));
                 }
             }
-            Self::Raw(_) | Self::Unreadable => {}
+            Self::Raw(_) | Self::Unreadable | Self::Gap => {}
         }
     }
 
@@ -259,6 +346,10 @@ impl Node {
                     }
                     _ => false,
                 }
+            }
+            Self::Gap => {
+                *self = Self::Object(IndexMap::new());
+                self.set_at_path(steps, value)
             }
             Self::Raw(_) => false,
             // Writing the document fails with an error of its own.
@@ -294,6 +385,7 @@ impl Serialize for Node {
             Self::Raw(raw) => raw.serialize(serializer),
             Self::Object(fields) => serializer.collect_map(fields),
             Self::Array(items) => serializer.collect_seq(items),
+            Self::Gap => serializer.serialize_unit(),
             Self::Unreadable => Err(S::Error::custom("the name of a field is not valid Unicode")),
         }
     }

@@ -2,6 +2,7 @@
 //!
 //! `&` separates parameters, and the first `=` ends a name. `+` is a space. An invalid escape stays as it is.
 
+use http::Uri;
 use percent_encoding::percent_decode_str;
 use std::borrow::Cow;
 
@@ -55,6 +56,17 @@ pub fn first_value<'a>(query: &'a str, name: &str) -> Option<Cow<'a, [u8]>> {
         |parameter: &Parameter<'_>| parameter.raw_name == name || parameter.name() == name;
     let parameter = parameters(query).find(has_name)?;
     Some(decode_bytes(parameter.raw_value))
+}
+
+/// Returns `target` with another query string, or with none if `query` is empty.
+pub(crate) fn replace(target: &Uri, query: &str) -> Result<Uri, http::Error> {
+    let path_and_query = match query {
+        "" => target.path().to_owned(),
+        query => format!("{}?{query}", target.path()),
+    };
+    let mut parts = target.clone().into_parts();
+    parts.path_and_query = Some(path_and_query.parse()?);
+    Ok(Uri::from_parts(parts)?)
 }
 
 /// Decodes a name or a value. Invalid UTF-8 becomes U+FFFD.

@@ -122,9 +122,11 @@ where
         if has_unknown_length && *this.is_http_10 {
             state.set_closing();
         }
-        state.set_chunked(
-            has_unknown_length && !*this.is_http_10 && response.version() != Version::HTTP_10,
-        );
+        let supports_chunks = !*this.is_http_10 && response.version() != Version::HTTP_10;
+        if has_unknown_length && !supports_chunks && !is_tunnel {
+            state.set_close_delimited();
+        }
+        state.set_chunked(has_unknown_length && supports_chunks);
         note_response_start(&mut response, state, is_tunnel);
         // hyper adds `keep-alive` to an HTTP/1.1 response for such a client, even beside `close`.
         let is_close = |value: &HeaderValue| value == "close";

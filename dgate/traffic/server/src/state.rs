@@ -77,6 +77,8 @@ pub(super) struct ConnState {
     ended: AtomicBool,
     /// The body of the current response is sent in chunks.
     chunked: AtomicBool,
+    /// The body of the current response ends when the connection closes.
+    close_delimited: AtomicBool,
     /// The number of the last request that is known to have reached its upstream.
     forwarded: AtomicU32,
     /// The current request is the last one: responses say `Connection: close`.
@@ -125,6 +127,15 @@ impl ConnState {
     #[inline]
     pub(super) fn is_before_call(&self) -> bool {
         self.phase.load(Relaxed) <= Phase::Head as u8
+    }
+
+    #[inline]
+    pub(super) fn is_close_delimited(&self) -> bool {
+        self.close_delimited.load(Relaxed)
+    }
+
+    pub(super) fn set_close_delimited(&self) {
+        self.close_delimited.store(true, Relaxed);
     }
 
     pub(super) fn requests(&self) -> u32 {

@@ -94,6 +94,7 @@ pub(super) struct Wire<S> {
     /// How many of [`ZEROS`] were sent.
     zeros_sent: usize,
     ack_watch: Option<Watch>,
+    resets_on_drop: bool,
 }
 
 impl<S> Wire<S> {
@@ -110,6 +111,7 @@ impl<S> Wire<S> {
             status_bytes_sent: 0,
             zeros_sent: 0,
             ack_watch: ack_timeout.map(Watch::new),
+            resets_on_drop: false,
         }
     }
 
@@ -246,6 +248,9 @@ impl<S: Transport> Wire<S> {
         result: Poll<io::Result<usize>>,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
+        if self.info.state.is_close_delimited() {
+            self.set_reset_on_drop(true);
+        }
         self.info.state.note_write(result.is_ready());
         if result.is_pending() {
             self.while_blocked(cx)?;
@@ -293,6 +298,17 @@ impl<S: Transport> Wire<S> {
             return Err(self.abandon(error));
         }
         Ok(())
+    }
+
+    /// An HTTP/1.0 client takes a normal close for the end of the body, so only a reset tells it
+    /// that a response is truncated. Setting this when the response starts covers every kind of
+    /// failure, including a timeout and the end of the process.
+    pub(super) fn set_reset_on_drop(&mut self, resets: bool) {
+        if std::mem::replace(&mut self.resets_on_drop, resets) != resets
+            && let Some(tcp) = self.stream.tcp()
+        {
+            let _ = SockRef::from(tcp).set_linger(resets.then_some(Duration::ZERO));
+        }
     }
 
     /// Ends both directions, since different tasks may use them, and has the kernel discard what it holds.

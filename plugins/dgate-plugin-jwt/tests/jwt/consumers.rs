@@ -185,7 +185,6 @@ async fn rejects_texts_that_are_not_tokens() {
     let short = &signature[..signature.len() - 2];
     let long = "x".repeat(16 * 1024 + 1);
     let bad = [
-        "",
         "a",
         "a.b.c",
         "..",
@@ -232,14 +231,16 @@ async fn reads_the_token_from_the_authorization_header() {
         assert_eq!(why, "there is more than one Authorization header");
     }
     // Without a token, the response contains a challenge but no error (RFC 6750 section 3.1).
-    for nothing in [&[][..], &["Basic YTpi"], &["Bearertoken x"], &[&token]] {
+    for nothing in [
+        &[][..],
+        &["Basic YTpi"],
+        &["Bearertoken x"],
+        &["Bearer"],
+        &[&token],
+    ] {
         let error = send(&stack, nothing).await.unwrap_err();
         assert_eq!(challenge(&error), "Bearer realm=\"dgate\"", "{nothing:?}");
     }
-    assert_eq!(
-        reason(send(&stack, &["Bearer"]).await),
-        "the token is malformed"
-    );
 }
 
 #[tokio::test]

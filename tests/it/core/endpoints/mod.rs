@@ -3,6 +3,7 @@
 mod backup;
 pub(crate) mod dns;
 mod grpc_checks;
+mod pauses;
 mod slow_start;
 mod srv;
 mod sticky;

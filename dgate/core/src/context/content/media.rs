@@ -1,5 +1,6 @@
 //! Lists of media types.
 
+use super::content_type::ContentType;
 use http::HeaderValue;
 
 /// A list of media types, such as `text/html`. Each entry may contain one `*` wildcard, as in
@@ -82,14 +83,11 @@ impl MediaTypes {
     }
 
     /// Returns whether a `Content-Type` value matches the list, ignoring case and parameters.
+    /// If the value lists several types, one match is enough.
     pub fn contains(&self, value: &HeaderValue) -> bool {
-        let name = value
-            .as_bytes()
-            .split(|byte| *byte == b';')
-            .next()
-            .unwrap_or_default()
-            .trim_ascii();
-        self.0.iter().any(|pattern| pattern.matches(name))
+        ContentType::in_line(value)
+            .map(ContentType::name)
+            .any(|name| self.0.iter().any(|pattern| pattern.matches(name)))
     }
 }
 

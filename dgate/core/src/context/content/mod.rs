@@ -3,8 +3,11 @@
 
 mod accept;
 mod changed;
+mod charset;
+mod content_type;
 mod encodings;
 mod hidden;
+mod json_body;
 mod media;
 mod private;
 mod range;
@@ -14,8 +17,11 @@ pub mod tag_suffix;
 pub use accept::accepted_encodings;
 pub(crate) use changed::remove_digests;
 pub use changed::{about_another_body, restore_if_match};
+pub(crate) use content_type::ContentType;
+pub use content_type::media_type;
 pub use encodings::Encodings;
 pub use hidden::is_hidden_name;
+pub use json_body::JsonBody;
 pub use media::FromFiles;
 pub use media::{MediaTypes, is_stream};
 pub(crate) use private::make_private;

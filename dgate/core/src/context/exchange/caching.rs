@@ -66,13 +66,14 @@ pub struct ResponseDeadline {
     pub limit: Duration,
 }
 
-/// The decoded names of query parameters that do not affect the response. Stored in
-/// [`Exchange::vars`].
+/// The decoded names of query parameters that do not affect the response.
+/// [`Exchange::note_dropped_parameter`] records them for one call. A value in
+/// [`Exchange::vars`] applies to all calls.
 #[derive(Clone, Debug, Default)]
 pub struct DroppedParameters(pub BTreeSet<String>);
 
-/// The origin of a credential that a plugin adds to the upstream request. Stored in
-/// [`Exchange::vars`]. If absent, the credential is treated as the client's own.
+/// The origin of a credential that a plugin adds to the upstream request. See
+/// [`Exchange::note_credential_source`]. If absent, the credential is treated as the client's own.
 #[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CredentialSource {
@@ -82,6 +83,7 @@ pub enum CredentialSource {
     Request,
 }
 
+/// # For cache plugins: results and fallbacks
 impl Exchange {
     /// Tells an outer cache that a query parameter does not affect the response and can be omitted
     /// from the cache key. `name` is the decoded parameter name.
@@ -92,11 +94,19 @@ impl Exchange {
         if self
             .route()
             .is_some_and(|route| route.notes_dropped_parameters)
-// The caller may hold the guard. The parameter then stays in the key, which is safe.
-&& let Some(mut vars) = self.request().vars.try_lock()
         {
-            let DroppedParameters(names) = vars.get_or_insert_default();
+            let mut locals = self.locals();
+            let DroppedParameters(names) = locals.get_or_insert_default();
             names.insert(name.to_owned());
+        }
+    }
+
+    /// Tells a cache where the credential that a plugin adds to this call comes from. Once a call
+    /// has a credential from the request, that takes precedence, because it may still be present.
+    pub fn note_credential_source(&self, source: CredentialSource) {
+        let mut locals = self.locals();
+        if locals.get::<CredentialSource>() != Some(&CredentialSource::Request) {
+            locals.insert(source);
         }
     }
 

@@ -92,12 +92,52 @@ impl EndpointSet {
                 }
             }
         };
+        if self.has_backups && !ctx.is_shadow() {
+            self.log_failover(ctx, &choice.endpoint);
+        }
         tried.push(choice.endpoint.id());
         Ok(choice)
     }
 
+    #[inline(never)]
+    pub(super) fn log_failover(&self, ctx: &Exchange, chosen: &Endpoint) {
+        if !chosen
+            .state
+            .as_ref()
+            .is_some_and(|state| state.role.is_backup)
+        {
+            self.failovers.note_primary();
+            return;
+        }
+        let primaries = (0..self.list.len())
+            .filter(|index| !self.is_backup(*index))
+            .map(|index| (&*self.list[index], self.why_skipped(index, ctx)));
+        self.failovers.note_backup(chosen, primaries);
+    }
+
+    fn why_skipped(&self, index: usize, ctx: &Exchange) -> &'static str {
+        let reach = &self.list[index].reach;
+        if !self.balancer.serves(index) {
+            "has weight 0"
+        } else if reach.is_down() {
+            "is unreachable"
+        } else if !self.is_healthy(index) || self.is_barred(index) {
+            "is unhealthy"
+        } else if !self.admits(index, ctx) {
+            "has an open circuit"
+        } else if reach.is_set_aside() {
+            "is paused by Retry-After"
+        } else {
+            "failed this request"
+        }
+    }
+
     /// The endpoint to which the client is bound. A retry goes there only if that is a backup.
-    fn bound_endpoint(&self, ctx: &Exchange, tried: &TriedEndpoints) -> Option<&Arc<Endpoint>> {
+    pub(super) fn bound_endpoint(
+        &self,
+        ctx: &Exchange,
+        tried: &TriedEndpoints,
+    ) -> Option<&Arc<Endpoint>> {
         if !tried.is_empty() {
             return self.bound_backup(ctx, tried);
         }
@@ -121,12 +161,19 @@ impl EndpointSet {
         endpoint.state.as_ref()?.role.is_backup.then_some(endpoint)
     }
 
+    /// The endpoint that has the client's session, if it can take a request now.
+    fn cookie_endpoint(&self, ctx: &Exchange, tried: &[usize]) -> Option<&Arc<Endpoint>> {
+        self.session_endpoint(ctx, tried)
+            .filter(|endpoint| !endpoint.reach.is_set_aside())
+    }
+
     /// The endpoint in the client's cookie, while it is healthy. Its weight and its priority concern new clients only. A
     /// backup loses its clients as soon as a primary is available.
-    fn cookie_endpoint(&self, ctx: &Exchange, tried: &[usize]) -> Option<&Arc<Endpoint>> {
+    fn session_endpoint(&self, ctx: &Exchange, tried: &[usize]) -> Option<&Arc<Endpoint>> {
         let index = self.sticky.as_ref()?.endpoint(ctx)?;
         let endpoint = &self.list[index];
-        if endpoint.reach.is_set_aside() {
+        // An endpoint that is only paused by `Retry-After` keeps its sessions.
+        if endpoint.reach.is_set_aside() && endpoint.reach.is_down() {
             return None;
         }
         let Some(state) = &endpoint.state else {
@@ -146,7 +193,7 @@ impl EndpointSet {
     pub(super) fn bind(&self, ctx: &Exchange, endpoint: &Endpoint, response: &mut Response) {
         if let Some(sticky) = &self.sticky
             && !response.status().is_server_error()
-            && self.cookie_endpoint(ctx, &[]).is_none()
+            && self.session_endpoint(ctx, &[]).is_none()
             && let Some(index) = self.list.iter().position(|e| e.id() == endpoint.id())
         {
             sticky.set(ctx, index, response.headers_mut());
@@ -183,7 +230,7 @@ impl EndpointSet {
     }
 
     /// Whether an endpoint is good, and this request has not tried it.
-    fn is_available(&self, index: usize, ctx: &Exchange, tried: &[usize]) -> bool {
+    pub(super) fn is_available(&self, index: usize, ctx: &Exchange, tried: &[usize]) -> bool {
         let endpoint = &self.list[index];
         !endpoint.reach.is_set_aside()
             && !tried.contains(&endpoint.id())
@@ -311,7 +358,7 @@ impl EndpointSet {
     }
 
     /// The endpoints whose weights give them requests.
-    fn serving(&self) -> impl Iterator<Item = usize> {
+    pub(super) fn serving(&self) -> impl Iterator<Item = usize> {
         (0..self.list.len()).filter(|index| self.balancer.serves(*index))
     }
 

@@ -5,22 +5,27 @@ mod balance;
 mod choose;
 mod current;
 mod dns;
+mod events;
+mod failover;
 mod found;
 mod health;
 mod layer;
 mod listing;
 mod reach;
 mod record;
+mod selection;
 mod set;
 mod shares;
 mod span;
 mod state;
+mod status;
 mod sticky;
 mod warmup;
 
 pub use balance::{Balancing, HashKey, LoadBalancerConfig, StickyCookieConfig, StickySameSite};
 pub use dns::Resolvers;
 pub use health::{ActiveConfig, GrpcCheckConfig, HealthConfig, PassiveConfig};
+pub use status::EndpointStatus;
 pub use sticky::HoldCookies;
 
 pub(super) use attempt::Attempt;
@@ -31,6 +36,7 @@ pub(super) use dns::SystemResolver;
 #[cfg(dgate_fuzz)]
 pub(super) use health::fuzz as health_fuzz;
 pub(super) use layer::{BalanceLayer, Progress};
+pub(super) use selection::CustomPolicy;
 pub(super) use set::EndpointsConfig;
 pub(super) use shares::EndpointUrl;
 pub(super) use state::breaker;

@@ -56,6 +56,10 @@ impl Reachability {
         }
     }
 
+    pub(super) fn names(&self) -> Option<&Names> {
+        self.names.as_ref()
+    }
+
     /// Whether other endpoints are preferred at the moment. Reads the clock only if the endpoint was set aside.
     pub(super) fn is_set_aside(&self) -> bool {
         let until = self.aside_until.load(Relaxed);

@@ -425,3 +425,17 @@ fn routes_with_different_paths_stay_below_the_limit_of_comparisons() {
         json!(["/a3299x/**"])
     );
 }
+
+#[test]
+fn jwt_reads_tokens_from_the_same_locations() {
+    for (config, field, expected) in [
+        ("{}", "query_names", json!(["jwt"])),
+        ("{uri_param_names: []}", "query_names", Value::Null),
+        ("{uri_param_names: [t]}", "query_names", json!(["t"])),
+        ("{cookie_names: [a, b]}", "cookie_names", json!(["a", "b"])),
+    ] {
+        let output = Output::from_plugin(&format!("{{name: jwt, config: {config}}}"));
+        let plugin = &output.resource("routes", "r")["plugins"][0];
+        assert_eq!(plugin["config"][field], expected, "{config}");
+    }
+}

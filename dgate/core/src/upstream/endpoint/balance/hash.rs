@@ -4,104 +4,14 @@
 //! endpoint gets a score from the key and its URL, and the highest one wins. It needs no ring, the second choice is the
 //! same for all requests with the key, and several gateways choose alike.
 
+use crate::authenticate::{shown, shown_target};
 use crate::exchange::Exchange;
-use crate::{cookie, query};
-use http::HeaderName;
+use crate::key::request_key::{HashKey, KeyValue};
+use crate::key::{hash_client, stable_digest};
 use http::header::COOKIE;
 use http::request::Parts;
-use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
-use serde::{Deserialize, Serialize};
-use std::borrow::Cow;
-use std::fmt;
+use http::{HeaderMap, Uri};
 use std::net::IpAddr;
-use std::str::FromStr;
-
-/// The part of a request that is hashed.
-#[non_exhaustive]
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum HashKey {
-    /// The client's IP address.
-    #[default]
-    ClientIp,
-    /// `header:NAME`: the value of a header.
-    Header(HeaderName),
-    /// `cookie:NAME`: the value of a cookie.
-    Cookie(String),
-    /// The request path, without percent-decoding.
-    Path,
-    /// `query:NAME`: the first value of a query parameter, decoded.
-    Query(String),
-    /// The authenticated consumer's name.
-    Consumer,
-}
-
-/// The error returned when a string is not a valid [`HashKey`].
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "invalid hash key `{0}`: expected client_ip, path, consumer, header:NAME, cookie:NAME or query:NAME"
-)]
-pub struct HashKeyError(String);
-
-impl FromStr for HashKey {
-    type Err = HashKeyError;
-
-    fn from_str(text: &str) -> Result<Self, HashKeyError> {
-        let invalid = || HashKeyError(text.to_owned());
-        Ok(match (text, text.split_once(':')) {
-            ("client_ip", _) => Self::ClientIp,
-            ("path", _) => Self::Path,
-            ("consumer", _) => Self::Consumer,
-            (_, Some(("header", name))) => Self::Header(name.parse().map_err(|_| invalid())?),
-            (_, Some(("cookie", name))) if !name.is_empty() => Self::Cookie(name.to_owned()),
-            (_, Some(("query", name))) if !name.is_empty() => Self::Query(name.to_owned()),
-            _ => return Err(invalid()),
-        })
-    }
-}
-
-impl fmt::Display for HashKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::ClientIp => f.write_str("client_ip"),
-            Self::Path => f.write_str("path"),
-            Self::Consumer => f.write_str("consumer"),
-            Self::Header(name) => write!(f, "header:{name}"),
-            Self::Cookie(name) => write!(f, "cookie:{name}"),
-            Self::Query(name) => write!(f, "query:{name}"),
-        }
-    }
-}
-
-impl Serialize for HashKey {
-    fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.collect_str(self)
-    }
-}
-
-impl<'de> Deserialize<'de> for HashKey {
-    fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let text = String::deserialize(from)?;
-        text.parse().map_err(serde::de::Error::custom)
-    }
-}
-
-impl JsonSchema for HashKey {
-    fn schema_name() -> Cow<'static, str> {
-        "HashKey".into()
-    }
-
-    fn schema_id() -> Cow<'static, str> {
-        concat!(module_path!(), "::HashKey").into()
-    }
-
-    fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        json_schema!({
-            "description": "`client_ip`, `path`, `consumer`, `header:NAME`, `cookie:NAME` or `query:NAME`.",
-            "type": "string",
-            "pattern": "^(client_ip|path|consumer|header:[!#$%&'*+.^_`|~0-9A-Za-z-]+|(cookie|query):.+)$",
-        })
-    }
-}
 
 /// The hash key and the seeds of the endpoints.
 #[derive(Debug)]
@@ -150,26 +60,62 @@ impl Ring {
 impl HashKey {
     /// Hashes the part of the request that this key selects, or returns `None` if that part is
     /// absent. The result is the same on all cluster nodes.
-    pub fn hash_of(
+    /// A credential counts even if authentication has removed it from the request.
+    pub fn hash_of(&self, ctx: &Exchange, headers: &HeaderMap, uri: &Uri) -> Option<u64> {
+        match self.value(ctx, headers, Some(uri)) {
+            Some(value) => Some(hash_value(&value)),
+            None => {
+                self.with_credentials(ctx, headers, uri, |value| value.as_ref().map(hash_value))
+            }
+        }
+    }
+
+    /// Hashes a request like [`Keys::shared`](crate::key::Keys::shared): anonymous consumers and
+    /// requests without the key are grouped by IP address, and each `purpose` has independent
+    /// results. A credential counts as the client sent it, even if authentication has removed it.
+    pub fn client_hash(
+        &self,
+        purpose: &str,
+        ctx: &Exchange,
+        headers: &HeaderMap,
+        uri: &Uri,
+    ) -> u128 {
+        self.with_credentials(ctx, headers, uri, |value| {
+            hash_client(ctx, value, |kind, namespace, bytes| {
+                stable_digest(purpose, kind, namespace, bytes)
+            })
+        })
+    }
+
+    /// Passes `read` the key's value from before authentication removed any credentials.
+    fn with_credentials<T>(
         &self,
         ctx: &Exchange,
-        headers: &http::HeaderMap,
-        uri: &http::Uri,
-    ) -> Option<u64> {
-        match self {
-            HashKey::ClientIp => ctx.client_ip().map(|ip| match ip {
-                IpAddr::V4(ip) => hash(&ip.octets()),
-                IpAddr::V6(ip) => hash(&ip.octets()),
-            }),
-            HashKey::Header(name) => headers.get(name).map(|v| hash(v.as_bytes())),
-            HashKey::Cookie(name) => cookie::first_value(headers.get_all(COOKIE), name).map(hash),
-            HashKey::Path => Some(hash(uri.path().as_bytes())),
-            HashKey::Query(name) => {
-                let value = query::first_value(uri.query()?, name)?;
-                Some(hash(&value))
+        headers: &HeaderMap,
+        uri: &Uri,
+        read: impl FnOnce(Option<KeyValue<'_>>) -> T,
+    ) -> T {
+        let lines = match self {
+            Self::Header(name) => shown(ctx, headers, name),
+            Self::Cookie(_) => shown(ctx, headers, &COOKIE),
+            Self::Query(_) => {
+                let original = shown_target(ctx);
+                return read(self.value(ctx, headers, original.as_ref().or(Some(uri))));
             }
-            HashKey::Consumer => ctx.identity().map(|who| hash(who.name.as_bytes())),
-        }
+            Self::ClientIp | Self::Path | Self::Consumer => {
+                return read(self.value(ctx, headers, Some(uri)));
+            }
+        };
+        read(self.value_in_lines(&lines))
+    }
+}
+
+fn hash_value(value: &KeyValue<'_>) -> u64 {
+    match value {
+        KeyValue::Ip(IpAddr::V4(ip)) => hash(&ip.octets()),
+        KeyValue::Ip(IpAddr::V6(ip)) => hash(&ip.octets()),
+        KeyValue::Consumer(identity) => hash(identity.name.as_bytes()),
+        KeyValue::Bytes(bytes) => hash(bytes),
     }
 }
 

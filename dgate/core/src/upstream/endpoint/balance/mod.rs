@@ -10,7 +10,7 @@ mod load;
 mod round_robin;
 mod sticky_cookie;
 
-pub use hash::HashKey;
+pub use crate::key::request_key::HashKey;
 pub(super) use load::{Load, LoadGuard};
 pub use sticky_cookie::{StickyCookieConfig, StickySameSite};
 
@@ -75,6 +75,20 @@ impl LoadBalancerConfig {
             sticky_key: None,
             slow_start: Limit::None,
         }
+    }
+
+    /// Enables sticky sessions with a cookie of this name.
+    #[must_use]
+    pub fn sticky(mut self, cookie: impl Into<String>) -> Self {
+        self.sticky = Some(cookie.into());
+        self
+    }
+
+    /// Sets the time over which a new or recovered endpoint ramps up to its full weight.
+    #[must_use]
+    pub fn slow_start(mut self, time: std::time::Duration) -> Self {
+        self.slow_start = Limit::Of(time.into());
+        self
     }
 
     /// Checks the field `sticky_key`.

@@ -112,13 +112,13 @@ pub(super) fn jwt(reader: &mut Reader) -> Result<(), String> {
             "`secret_is_base64` must be the same in all instances",
         );
     }
-    token_places(reader)?;
+    token_places(reader, &mut config)?;
     reader.add("jwt", config);
     Ok(())
 }
 
-/// DGate reads tokens from `Authorization`. A transform can copy that of one cookie there.
-fn token_places(reader: &mut Reader) -> Result<(), String> {
+/// Translates where tokens are sent. `Authorization` is the only header that `jwt` reads.
+fn token_places(reader: &mut Reader, translated: &mut Value) -> Result<(), String> {
     let config = reader.config;
     let headers = config.texts("header_names")?;
     let is_authorization = |name: &String| name.eq_ignore_ascii_case("authorization");
@@ -133,23 +133,19 @@ fn token_places(reader: &mut Reader) -> Result<(), String> {
             "a token in another header than `Authorization` gets 401",
         );
     }
-    if config.has("uri_param_names") {
-        reader.note("uri_param_names", "a token in the query gets 401");
+    if config.get("uri_param_names").is_none() {
+        // Kong's default.
+        translated["query_names"] = json!(["jwt"]);
     }
-    let is_simple = |name: &str| {
-        name.chars()
-            .all(|letter| letter.is_ascii_alphanumeric() || "-_".contains(letter))
-    };
-    match config.texts("cookie_names")?.as_slice() {
-        [] => {}
-        [cookie] if is_simple(cookie) && reader.out.anonymous.is_none() => {
-            let headers = json!({"Authorization": format!("Bearer {{request.cookie.{cookie}}}")});
-            reader.add(
-                "request-transform",
-                json!({"placeholders": true, "add": {"headers": headers}}),
-            );
+    for (kong_field, field) in [
+        ("uri_param_names", "query_names"),
+        ("cookie_names", "cookie_names"),
+    ] {
+        let mut names = config.texts(kong_field)?;
+        names.retain(|name| !name.is_empty());
+        if !names.is_empty() {
+            translated[field] = json!(names);
         }
-        _ => reader.note("cookie_names", "a token in a cookie is not read"),
     }
     Ok(())
 }

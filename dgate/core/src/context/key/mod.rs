@@ -14,9 +14,12 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+pub(crate) mod request_key;
+
 use crate::consumer::IdentitySource;
 use crate::exchange::Exchange;
 use http::{HeaderMap, HeaderName};
+use request_key::{HashKey, KeyValue};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{self, Deserializer};
 use serde::{Deserialize, Serialize, Serializer};
@@ -129,14 +132,23 @@ impl JsonSchema for Key {
 #[derive(Clone, Debug)]
 pub struct Keys {
     by: Key,
+    /// `None` if `by` does not distinguish clients.
+    client_key: Option<HashKey>,
     seed: RandomState,
 }
 
 impl Keys {
     /// Creates a hasher with a new random seed that groups requests according to `by`.
     pub fn new(by: Key) -> Self {
+        let client_key = match &by {
+            Key::ClientIp => Some(HashKey::ClientIp),
+            Key::Consumer => Some(HashKey::Consumer),
+            Key::Header(name) => Some(HashKey::Header(name.clone())),
+            Key::Route | Key::Global => None,
+        };
         Self {
             by,
+            client_key,
             seed: RandomState::new(),
         }
     }
@@ -168,22 +180,7 @@ impl Keys {
     /// hasher.
     pub fn shared(&self, limit: &str, ctx: &Exchange, headers: &HeaderMap) -> u128 {
         self.hashed(ctx, headers, |kind, namespace, value| {
-            let mut hasher = Sha256::new();
-            // No text contains the byte 0xff.
-            for part in [
-                limit.as_bytes(),
-                &[0xff, kind],
-                namespace.as_bytes(),
-                &[0xff],
-                value,
-            ] {
-                hasher.update(part);
-            }
-            let digest = hasher.finalize();
-            digest
-                .iter()
-                .take(16)
-                .fold(0, |key: u128, byte| key << 8 | u128::from(*byte))
+            stable_digest(limit, kind, namespace, value)
         })
     }
 
@@ -195,33 +192,63 @@ impl Keys {
         headers: &HeaderMap,
         hash: impl Fn(u8, &str, &[u8]) -> u128,
     ) -> u128 {
-        let by_address = || hash(0, "", &network(ctx).to_be_bytes());
-        let namespace = || ctx.route().map_or("", |route| &*route.namespace);
-        match &self.by {
-            Key::ClientIp => by_address(),
-            // An anonymous consumer stands for any client.
-            Key::Consumer => match ctx.verified_consumer() {
-                Some(identity) => match &identity.source {
-                    IdentitySource::Module(module) => {
-                        let name = [module.as_bytes(), identity.name.as_bytes()].join(&0xff_u8);
-                        hash(5, namespace(), &name)
-                    }
-                    // Stored counts depend on these keys, which do not include the source.
-                    _ => hash(1, namespace(), identity.name.as_bytes()),
-                },
-                None => by_address(),
-            },
-            Key::Header(name) => match headers.get(name) {
-                Some(value) => hash(2, "", value.as_bytes()),
-                None => by_address(),
-            },
-            Key::Route => {
+        match &self.client_key {
+            Some(key) => hash_client(ctx, key.value(ctx, headers, None), hash),
+            None if self.by == Key::Route => {
                 let name = ctx.route().map_or("", |route| &*route.name);
-                hash(3, namespace(), name.as_bytes())
+                hash(3, route_namespace(ctx), name.as_bytes())
             }
-            Key::Global => hash(4, "", &[]),
+            None => hash(4, "", &[]),
         }
     }
+}
+
+/// Calls `hash` with the kind, namespace and bytes of a client's key, or else of its IP address.
+#[inline]
+pub(crate) fn hash_client(
+    ctx: &Exchange,
+    value: Option<KeyValue<'_>>,
+    hash: impl Fn(u8, &str, &[u8]) -> u128,
+) -> u128 {
+    match value {
+        Some(KeyValue::Bytes(bytes)) => hash(2, "", &bytes),
+        // An anonymous consumer stands for any client.
+        Some(KeyValue::Consumer(identity)) if ctx.verified_consumer().is_some() => {
+            match &identity.source {
+                IdentitySource::Module(module) => {
+                    let name = [module.as_bytes(), identity.name.as_bytes()].join(&0xff_u8);
+                    hash(5, route_namespace(ctx), &name)
+                }
+                // Stored counts depend on these keys, which do not include the source.
+                _ => hash(1, route_namespace(ctx), identity.name.as_bytes()),
+            }
+        }
+        _ => hash(0, "", &network(ctx).to_be_bytes()),
+    }
+}
+
+/// Stored quota accounts and sticky traffic splits depend on this function, so it must not change.
+pub(crate) fn stable_digest(purpose: &str, kind: u8, namespace: &str, value: &[u8]) -> u128 {
+    let mut hasher = Sha256::new();
+    // No text contains the byte 0xff.
+    for part in [
+        purpose.as_bytes(),
+        &[0xff, kind],
+        namespace.as_bytes(),
+        &[0xff],
+        value,
+    ] {
+        hasher.update(part);
+    }
+    let digest = hasher.finalize();
+    digest
+        .iter()
+        .take(16)
+        .fold(0, |key: u128, byte| key << 8 | u128::from(*byte))
+}
+
+fn route_namespace(ctx: &Exchange) -> &str {
+    ctx.route().map_or("", |route| &*route.namespace)
 }
 
 /// The IPv4 address or the IPv6 network of the client.

@@ -1,0 +1,152 @@
+//! Finds and removes tokens in `Authorization`, query parameters and cookies.
+
+use crate::JwtConfig;
+use dgate_core::authenticate::{hide, hide_cookies, hide_parameters, shown, shown_target};
+use dgate_core::jwt::{Rejected, bearer};
+use dgate_core::plugin::Fact;
+use dgate_core::{Error, Exchange, FieldError, Request, cookie, query};
+use http::HeaderValue;
+use http::header::{AUTHORIZATION, COOKIE};
+use std::borrow::Cow;
+use std::slice;
+
+/// Where clients may send a token.
+#[derive(Clone)]
+pub(crate) struct TokenLocations {
+    parameters: Vec<String>,
+    cookies: Vec<String>,
+    /// Whether tokens reach the upstream, which might then use one that was not verified.
+    forwards_tokens: bool,
+}
+
+impl TokenLocations {
+    pub(crate) fn new(config: &JwtConfig) -> Result<Self, FieldError> {
+        if let Some(index) = config.query_names.iter().position(String::is_empty) {
+            let detail = "expected the name of a query parameter, such as `access_token`";
+            return Err(FieldError::new(format!("/query_names/{index}"), detail));
+        }
+        if let Some(index) = config
+            .cookie_names
+            .iter()
+            .position(|name| !is_cookie_name(name))
+        {
+            let detail =
+                "expected the name of a cookie, such as `token`, without spaces, `=` or `;`";
+            return Err(FieldError::new(format!("/cookie_names/{index}"), detail));
+        }
+        Ok(Self {
+            parameters: config.query_names.clone(),
+            cookies: config.cookie_names.clone(),
+            forwards_tokens: !config.hide_credentials,
+        })
+    }
+
+    pub(crate) fn facts(&self) -> Vec<Fact> {
+        let mut facts = vec![Fact::header(AUTHORIZATION)];
+        facts.extend(self.parameters.iter().map(Fact::query));
+        facts.extend(self.cookies.iter().cloned().map(Fact::Cookie));
+        facts
+    }
+
+    /// Returns the first token that is not empty, even if an outer plugin has hidden it.
+    pub(crate) fn find<'a>(
+        &self,
+        ctx: &Exchange,
+        req: &Request,
+        authorization: &'a [HeaderValue],
+    ) -> Result<Option<Cow<'a, [u8]>>, Rejected> {
+        let mut first = bearer::find(authorization)?.map(Cow::Borrowed);
+        let mut consider = |token: &[u8]| {
+            match first.as_deref() {
+                None => first = Some(Cow::Owned(token.to_vec())),
+                Some(known) if self.forwards_tokens && known != token => {
+                    return Err(Rejected::Conflicting);
+                }
+                Some(_) => {}
+            }
+            Ok(())
+        };
+        if !self.parameters.is_empty() {
+            let original = shown_target(ctx);
+            let sent = original
+                .as_ref()
+                .unwrap_or(req.uri())
+                .query()
+                .unwrap_or_default();
+            for name in &self.parameters {
+                for parameter in query::parameters(sent) {
+                    if parameter.name() == *name && !parameter.raw_value.is_empty() {
+                        consider(parameter.value().as_bytes())?;
+                    }
+                }
+            }
+        }
+        if !self.cookies.is_empty() {
+            let lines = shown(ctx, req.headers(), &COOKIE);
+            for token in self.in_cookies(&lines) {
+                consider(token)?;
+            }
+        }
+        Ok(first)
+    }
+
+    /// Returns the token in a constant that another plugin writes to `place`.
+    pub(crate) fn in_constant<'a>(
+        &'a self,
+        place: &Fact,
+        value: &'a HeaderValue,
+    ) -> Option<&'a [u8]> {
+        if Fact::header(AUTHORIZATION).includes(place) {
+            return bearer::find(slice::from_ref(value)).ok()?;
+        }
+        if matches!(place, Fact::Header(_)) {
+            return self.in_cookies(slice::from_ref(value)).next();
+        }
+        Some(value.as_bytes()).filter(|token| !token.is_empty())
+    }
+
+    fn in_cookies<'a>(&'a self, lines: &'a [HeaderValue]) -> impl Iterator<Item = &'a [u8]> {
+        let named = self.cookies.iter().flat_map(move |name| {
+            let all = lines.iter().flat_map(cookie::in_line);
+            all.filter(move |cookie| cookie.name == name.as_bytes())
+        });
+        named
+            .filter_map(|cookie| cookie.value)
+            .map(unquote)
+            .filter(|token| !token.is_empty())
+    }
+
+    /// Removes all tokens, unless they are forwarded. Other `Authorization` schemes stay.
+    pub(crate) fn hide(
+        &self,
+        ctx: &Exchange,
+        req: &mut Request,
+        authorization: &[HeaderValue],
+    ) -> Result<(), Error> {
+        if self.forwards_tokens {
+            return Ok(());
+        }
+        if matches!(bearer::find(authorization), Ok(Some(_))) {
+            hide(ctx, req.headers_mut(), &AUTHORIZATION);
+        }
+        if !self.cookies.is_empty() {
+            hide_cookies(ctx, req.headers_mut(), &self.cookies);
+        }
+        hide_parameters(ctx, req.uri_mut(), &self.parameters)
+    }
+}
+
+fn is_cookie_name(name: &str) -> bool {
+    !name.is_empty()
+        && name
+            .bytes()
+            .all(|byte| byte.is_ascii_graphic() && !b"=;".contains(&byte))
+}
+
+/// A cookie's value may be in quotes (RFC 6265 §4.1.1).
+fn unquote(value: &[u8]) -> &[u8] {
+    match value {
+        [b'"', inner @ .., b'"'] => inner,
+        _ => value,
+    }
+}

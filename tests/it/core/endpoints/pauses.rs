@@ -1,0 +1,67 @@
+//! Pauses after `Retry-After`, and the log of failovers.
+
+use super::sticky::Browser;
+use super::*;
+use dgate_tests::upstream::RecordedRequest;
+
+/// A healthy server whose path `/report` always asks for a pause.
+fn busy_on_one_path(name: &'static str, seconds: u32) -> TestUpstream {
+    TestUpstream::with(move |req: RecordedRequest| {
+        let mut response = http::Response::builder().header("x-server", name);
+        if req.uri == "/report" {
+            response = response.status(503).header("retry-after", seconds);
+        }
+        std::future::ready(response.body(name).unwrap())
+    })
+}
+
+#[tokio::test]
+async fn one_request_pauses_one_endpoint() {
+    let all = ["a", "b", "c", "d"].map(|name| busy_on_one_path(name, 60));
+    let urls: Vec<_> = all.iter().map(TestUpstream::url).collect();
+    let gateway = TestGateway::start(bundle(json!({"urls": urls})));
+    assert_eq!(get(gateway.addr(), "/report").await.status, 503);
+    let tried = all.iter().filter(|server| !server.requests().is_empty());
+    assert_eq!(tried.count(), 3);
+    assert_eq!(counts(gateway.addr(), 12).await.len(), 3);
+}
+
+#[tokio::test]
+async fn a_sticky_client_returns_after_a_pause() {
+    let home = busy_on_one_path("a", 1);
+    let other = Server::new("b");
+    let service = json!({"urls": [home.url(), other.url()], "load_balancer": {"sticky": "at"}});
+    let gateway = TestGateway::start(bundle(service));
+    let mut browser = Browser::at(gateway.addr(), "a").await;
+    assert_eq!(browser.get(gateway.addr(), "/report").await, "b");
+    poll_until(DEADLINE, "the end of the pause", async || {
+        browser.get(gateway.addr(), "/").await == "a"
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_failover_is_logged_with_its_cause() {
+    let busy = busy_on_one_path("a", 60);
+    let closed = ClosedPort::new();
+    let failing = Server::new("b");
+    failing.respond(502);
+    let drained = Server::new("c");
+    let backup = Server::new("backup");
+    let urls = json!([
+        busy.url(), format!("http://{}", closed.addr()), failing.url(),
+        {"url": drained.url(), "weight": 0}, {"url": backup.url(), "backup": true},
+    ]);
+    let process = Process::start(json!({"resources": bundle(json!({"urls": urls}))}));
+    assert_eq!(server_of(&get(process.addr(), "/report").await), "backup");
+    let line = process.wait_for_line("failing over to a backup endpoint");
+    for part in [
+        format!("{} is paused by Retry-After", busy.addr()),
+        format!("{} is unreachable", closed.addr()),
+        format!("{} failed this request", failing.port()),
+        format!("{} has weight 0", drained.port()),
+        backup.port().to_string(),
+    ] {
+        assert!(line.contains(&part), "{part}: {line}");
+    }
+}
