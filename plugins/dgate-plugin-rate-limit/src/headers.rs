@@ -78,6 +78,18 @@ pub(crate) fn set_token_headers(limit: u64, verdict: Verdict, headers: &mut Head
     headers.insert("x-ratelimit-reset-tokens", reset);
 }
 
+/// Tells a rejected client when to try again. SDKs sleep for `Retry-After`, so they are told to
+/// report the error instead if the wait is long, or if waiting cannot help.
+pub(crate) fn retry_headers(wait_seconds: u64, can_succeed: bool) -> HeaderMap {
+    const MAX_RETRY_SECONDS: u64 = 60;
+    let mut headers = HeaderMap::new();
+    headers.insert(http::header::RETRY_AFTER, wait_seconds.into());
+    if wait_seconds > MAX_RETRY_SECONDS || !can_succeed {
+        headers.insert("x-should-retry", HeaderValue::from_static("false"));
+    }
+    headers
+}
+
 /// Lets clients tell the policies of a response apart. An enforced window keeps its released name, such as `consumer`.
 fn policy_name(config: &RateLimitConfig) -> String {
     let mut words = vec![config.by.word()];

@@ -43,7 +43,7 @@ use dgate_core::{
 };
 use gcra::{Rate, Verdict};
 use headers::{AdvertisedPolicy, RateLimitHeaders, seconds};
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use http::{HeaderName, HeaderValue, StatusCode};
 use lease::Decision;
 use overage::OverageReport;
 use std::sync::Arc;
@@ -289,6 +289,7 @@ impl RateLimit {
                 let error = self.limiter.refusal(verdict);
                 return Box::pin(std::future::ready(Err(error.into())));
             };
+            ctx.trace_note(|| "the limit is exceeded, but is not enforced");
             overage.record(&ctx);
         }
         let answer = self.inner.answer_in(ctx, req);
@@ -318,9 +319,8 @@ impl Limiter {
         let mut error = Error::new(ErrorKind::RateLimited)
             .with_plugin("rate-limit")
             .with_status(self.status)
-            .with_detail(detail)
-            .with_header(header::RETRY_AFTER, wait.into());
-        let mut headers = HeaderMap::new();
+            .with_detail(detail);
+        let mut headers = headers::retry_headers(wait, true);
         // The wait of a refusal includes the reserve already.
         self.write_headers(verdict, 0, |name, value| {
             headers.insert(name, value);

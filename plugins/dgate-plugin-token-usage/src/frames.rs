@@ -12,6 +12,9 @@ const CHECKSUM_BYTES: usize = 4;
 /// A larger frame is skipped.
 const MAX_FRAME_BYTES: usize = 1 << 20;
 
+/// The header of a frame that reports a failure: its name, the type "string", and its value.
+const EXCEPTION_HEADER: &[u8] = b"\x0d:message-type\x07\x00\x09exception";
+
 /// The form in which `invoke-with-response-stream` passes on an event of the model.
 #[derive(Deserialize)]
 struct WrappedEvent {
@@ -66,6 +69,9 @@ impl FrameReader {
                 .feed(&dgate_core::base64::decode(event.bytes.as_bytes())?),
             Err(_) => self.scanner.feed(json),
         }
+        let headers = self.frame.get(PRELUDE_BYTES..start)?;
+        self.scanner.findings.has_error |=
+            memchr::memmem::find(headers, EXCEPTION_HEADER).is_some();
         Some(&self.scanner.findings)
     }
 }

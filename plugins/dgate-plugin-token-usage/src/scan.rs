@@ -99,6 +99,11 @@ pub(crate) struct Findings {
 }
 
 impl Findings {
+    /// Whether the document or event reports that the provider has failed.
+    pub(crate) fn is_failure(&self) -> bool {
+        self.has_error || matches!(&self.kind[..], b"error" | b"response.failed")
+    }
+
     /// The model, if the document names one.
     pub(crate) fn model_name(&self) -> Option<String> {
         if self.model.is_empty() {
@@ -303,6 +308,7 @@ impl Scanner {
         match self.key {
             Key::Model if self.is_at_top() => self.findings.model.clone_from(&self.string),
             Key::Type if self.depth == 1 => self.findings.kind.clone_from(&self.string),
+            Key::Error if self.depth == 1 => self.findings.has_error = true,
             Key::FinishReason => self.findings.has_finish_reason = true,
             Key::Envelope if self.depth == 1 => self.findings.output_bytes += size,
             Key::Text => self.findings.output_bytes += size,

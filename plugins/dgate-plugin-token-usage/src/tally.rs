@@ -14,6 +14,8 @@ pub(crate) struct Tally {
     /// Whether the usage should be reported before the client gets the current chunk.
     pub(crate) is_due: bool,
     pub(crate) has_ended: bool,
+    /// Whether the provider has reported an error despite a successful status.
+    has_error: bool,
     progress: Progress,
     /// Whether the model has finished a text, and has written nothing since.
     is_answer_finished: bool,
@@ -79,8 +81,13 @@ impl Tally {
         if event.is_list {
             return self.end();
         }
+        self.has_error |= event.is_failure();
+        let is_error_message = event.is_failure() && !event.has_choice;
         // The other events of the API for responses repeat the text.
-        if event.output_bytes > 0 && (event.kind.is_empty() || event.kind.ends_with(b"delta")) {
+        if event.output_bytes > 0
+            && !is_error_message
+            && (event.kind.is_empty() || event.kind.ends_with(b"delta"))
+        {
             self.add_output(event.output_bytes);
             self.events_with_output += 1;
             self.is_answer_finished = false;
@@ -101,6 +108,7 @@ impl Tally {
 
     /// Adds a response that is one document.
     pub(crate) fn add_document(&mut self, document: &Findings) {
+        self.has_error |= document.is_failure();
         self.add_output(document.output_bytes);
         if self.stated.add(document) {
             self.progress = Progress::Final;
@@ -124,7 +132,7 @@ impl Tally {
     pub(crate) fn end(&mut self) {
         self.has_ended = true;
         self.is_due = true;
-        if self.progress == Progress::Running {
+        if self.progress == Progress::Running && !self.has_failed_before_output() {
             self.progress = Progress::Final;
         }
     }
@@ -142,7 +150,18 @@ impl Tally {
         self.has_final_usage() || self.stated.answer != Tokens::default()
     }
 
+    /// Such a response costs nothing, like an error status, unless the provider states a final usage.
+    fn has_failed_before_output(&self) -> bool {
+        self.has_error && self.output_bytes == 0 && !self.has_final_usage()
+    }
+
     pub(crate) fn count(&self, prompt: SentPrompt) -> Count {
+        if self.has_failed_before_output() {
+            return Count {
+                tokens: TokensByModel::from([(None, prompt.estimate(prompt.lost_attempts))]),
+                is_estimated: prompt.lost_attempts > 0,
+            };
+        }
         let stated = self.stated.answer;
         let mut tokens = self.stated.other_steps.clone();
         let lacks_input = stated.all_input() == 0 && tokens.is_empty();

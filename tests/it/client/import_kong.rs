@@ -414,3 +414,21 @@ services:
         Some("http://a.test")
     );
 }
+
+#[tokio::test]
+async fn daily_and_monthly_limits_become_quotas() {
+    let upstream = TestUpstream::echo();
+    for period in ["day", "month"] {
+        let file = r#"_format_version: "3.0"
+services:
+  - {url: "http://@UP@", routes: [{paths: [/]}], plugins: [{name: rate-limiting, config: {PERIOD: 7}}]}
+"#;
+        let gateway = serve_imported(&file.replace("PERIOD", period), &[], &upstream);
+        let reply = send(&gateway, "GET /").await;
+        let policy = reply.header("ratelimit-policy").unwrap();
+        assert!(
+            policy.starts_with(&format!("\"client_ip-{period}\";q=7;")),
+            "{policy}"
+        );
+    }
+}

@@ -84,3 +84,21 @@ async fn nodes_share_quotas_and_resets_and_a_restart_costs_nothing() {
     let first = restart(first);
     expect_usage(first.admin_addr(), "", 44).await;
 }
+
+#[tokio::test]
+async fn an_export_without_a_quorum_fails_unless_stale_totals_are_allowed() {
+    let first = node(1, &free_address(), json!({"bootstrap": true}));
+    let address = free_address();
+    let second = node(2, &address, json!({}));
+    members(&first, "add", json!({"id": 2, "address": address})).await;
+    insist(&first, "POST", "apply", Some(paid_api(monthly(5)))).await;
+    expect(first.addr(), &[200; 2]).await;
+    expect_usage(second.admin_addr(), "", 2).await;
+    let place = first.kill();
+    let admin = format!("http://{}", second.admin_addr());
+    let failed = place.run(&["usage", "--admin", &admin]);
+    assert_eq!((failed.code, failed.stdout.as_str()), (Some(1), ""));
+    let stale = place.run(&["usage", "--admin", &admin, "-o", "csv", "--allow-stale"]);
+    assert!(stale.stdout.ends_with(",2,5\n"), "{}", stale.stdout);
+    assert!(stale.stderr.contains("no quorum"), "{}", stale.stderr);
+}

@@ -5,6 +5,7 @@ mod quotas;
 mod redis;
 mod settings;
 mod sharing;
+mod totals;
 
 use crate::plugins::budgets::{provider, token_usage};
 use dgate_tests::client::{DEADLINE, Reply, get, poll_until};

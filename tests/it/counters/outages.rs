@@ -27,7 +27,7 @@ async fn gateways_count_alone_and_leave_no_debt_of_requests() {
     wait_for_redis(&gateways).await;
     assert!(has_gauge(&gateways[0], 1).await);
     let log = gateways[0].output();
-    assert_eq!(log.matches("Redis is unavailable").count(), 1);
+    assert_eq!(log.matches("Redis is unavailable:").count(), 1);
     assert!(!log.contains(PASSWORD));
     poll_until(DEADLINE, "the count", async || {
         redis.command("keys *").contains("count")

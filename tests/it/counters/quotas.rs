@@ -2,6 +2,9 @@
 
 use super::redis::Redis;
 use super::*;
+use crate::plugins::quotas::edits::{
+    expect_a_short_wait_after_lowering, expect_counts_to_follow_their_entry,
+};
 use crate::plugins::quotas::{
     consumer, expect, expect_remaining, expect_returned_token, expect_usage, long_limits, monthly,
     paid_api, reset, restart, send, window_before_node_limit,
@@ -139,4 +142,42 @@ async fn the_token_of_a_rejected_request_reaches_other_pods() {
     let redis = Redis::running().await;
     let config = json!({"counters": redis.counters(), "resources": window_before_node_limit()});
     expect_returned_token(&Process::start(config.clone()), &Process::start(config)).await;
+}
+
+#[tokio::test]
+async fn lost_usage_is_reported_even_by_an_idle_gateway() {
+    let mut redis = Redis::stopped();
+    redis.start(&["--appendonly", "yes"]).await;
+    let gateway = pod(&redis, &monthly(3));
+    wait_for_redis(std::slice::from_ref(&gateway)).await;
+    let admin = gateway.admin_addr();
+    assert_eq!(
+        get(admin, "/api/v1/usage").await.header("x-dgate-warning"),
+        None
+    );
+    let status = async || get(admin, "/api/v1/status").await.json();
+    assert!(!status().await.to_string().contains("redis_"));
+    redis.stop();
+    redis.start(&[]).await;
+    poll_until(DEADLINE, "the warning of the export", async || {
+        let export = get(admin, "/api/v1/usage").await;
+        export
+            .header("x-dgate-warning")
+            .is_some_and(|text| text.contains("Redis lost data"))
+    })
+    .await;
+    poll_until(DEADLINE, "both conditions", async || {
+        let status = status().await;
+        status["problems"].to_string().contains("redis_data_loss")
+            && status["notices"].to_string().contains("redis_persistence")
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn edited_windows_keep_their_counts_in_redis() {
+    let redis = Redis::running().await;
+    let config = json!({"counters": redis.counters()});
+    expect_counts_to_follow_their_entry(Process::start(config.clone()), |same| same).await;
+    expect_a_short_wait_after_lowering(&Process::start(config)).await;
 }

@@ -216,3 +216,71 @@ async fn a_provider_gets_its_key_in_the_header_of_the_login_and_no_other_service
         );
     }
 }
+
+/// The tokens that a prompt of 100 tokens costs if the provider sends this body with status 200.
+async fn tokens_charged(content_type: &'static str, body: Vec<u8>) -> Value {
+    let provider = TestUpstream::with(move |_: RecordedRequest| {
+        let response = http::Response::builder().header("content-type", content_type);
+        std::future::ready(response.body(dgate_core::Body::from(body.clone())).unwrap())
+    });
+    let mut bundle = dgate_tests::gateway::proxy_to(provider.url());
+    bundle["routes"][0]["plugins"] = json!([token_usage(), budget(1000)]);
+    let gateway = TestGateway::start(bundle);
+    let prompt = json!({"messages": ["tea ".repeat(100)]});
+    assert_eq!(
+        call(gateway.addr(), "POST", "/v1/messages", &[], Some(prompt))
+            .await
+            .status,
+        200
+    );
+    gateway.admin("GET", "/api/v1/budgets", None).await.json()["items"][0]["spent"].take()
+}
+
+#[tokio::test]
+async fn a_provider_error_before_any_output_costs_nothing() {
+    let error = json!({"type": "error", "error": {"message": "busy"}});
+    let start = json!({"type": "message_start", "message": {"usage": {"input_tokens": 70, "output_tokens": 1}}});
+    let text = json!({"type": "content_block_delta", "delta": {"text": "two word"}});
+    let failed = |usage: Value| json!({"type": "response.failed", "response": {"usage": usage}});
+    for (events, expected) in [
+        (vec![error.clone()], 0.0),
+        (vec![start.clone(), error.clone()], 0.0),
+        (vec![json!({"type": "error", "message": "busy"})], 0.0),
+        (
+            vec![
+                json!({"choices": [{"delta": {"role": "assistant"}}]}),
+                json!({"error": {"code": 502}}),
+            ],
+            0.0,
+        ),
+        (vec![failed(Value::Null)], 0.0),
+        (
+            vec![failed(json!({"input_tokens": 70, "output_tokens": 9}))],
+            79.0,
+        ),
+        (vec![start, text, error], 72.0),
+        (vec![json!({"error": null})], 100.0),
+    ] {
+        let lines: Vec<_> = events
+            .iter()
+            .map(|event| format!("data: {event}\n\n"))
+            .collect();
+        assert_eq!(
+            tokens_charged("text/event-stream", lines.concat().into()).await,
+            expected,
+            "{lines:?}"
+        );
+    }
+    for content_type in ["application/json", "application/x-ndjson"] {
+        assert_eq!(
+            tokens_charged(content_type, br#"{"error": "busy"}"#.to_vec()).await,
+            0.0
+        );
+    }
+    let frame =
+        b"\0\0\0\x3c\0\0\0\x1a----\x0d:message-type\x07\0\x09exception{\"message\":\"busy\"}----";
+    assert_eq!(
+        tokens_charged("application/vnd.amazon.eventstream", frame.to_vec()).await,
+        0.0
+    );
+}

@@ -25,6 +25,20 @@ pub trait BudgetView: Send + Sync {
     fn is_enforced(&self) -> bool {
         true
     }
+    /// The consumer metadata field that overrides the limit. The gateway warns about values that
+    /// [`parse_limit`](crate::quota::parse_limit) rejects.
+    fn limit_field(&self) -> Option<&str> {
+        None
+    }
+    /// An ID shared by all budgets that charge the same persistent accounts. The gateway warns when
+    /// a change removes the last budget with this ID, if it [may be in use](Self::may_be_used).
+    fn accounts_id(&self) -> Option<u64> {
+        None
+    }
+    /// Returns false if no account has any spending. Must not wait for I/O.
+    fn may_be_used(&self) -> bool {
+        true
+    }
     /// Restores the full allowance of a consumer's account. Returns false if the account cannot be reset.
     fn reset(self: Arc<Self>, _account: BudgetAccount) -> BoxFuture<bool> {
         Box::pin(std::future::ready(false))

@@ -8,6 +8,9 @@ use dgate_model::resource::{Key, is_plugin_record};
 /// The collection of records with the counts of calendar quotas.
 pub const USAGE_RECORDS: &str = "dgate.usage";
 
+/// The collection of records with the IDs under which nodes write their usage.
+pub const USAGE_WRITERS: &str = "dgate.usage.writers";
+
 /// Something that is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Item {
@@ -100,6 +103,10 @@ pub const INVENTORY: &[(Item, Fate)] = &[
     ),
     (Records("rate-limit"), BackedUp),
     (Records(USAGE_RECORDS), BackedUp),
+    (
+        Records(USAGE_WRITERS),
+        Throwaway("a restored gateway must count under its own ID"),
+    ),
     // A restored gateway has the key of the cookies, so they must stay logged out.
     (Records("oidc"), BackedUp),
     (

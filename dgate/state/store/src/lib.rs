@@ -138,6 +138,8 @@ pub trait Store: Send + Sync + 'static {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct DiskStatus {
+    /// The directory that contains the database files.
+    pub directory: PathBuf,
     /// The size of its files in bytes.
     pub size: u64,
     /// The part of that size which is in use. New data overwrites the rest.

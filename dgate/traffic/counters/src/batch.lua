@@ -6,7 +6,7 @@ local MAX_TTL_MS = 3660 * 86400000
 -- A gateway's copy of a count lags behind by the network delay.
 local MAX_DELAY_SECONDS = 2
 -- Each update consists of this many numbers and a row for the usage report.
-local NUMBERS = 13
+local NUMBERS = 15
 
 local time = redis.call('TIME')
 local now = time[1] * 1e6 + time[2]
@@ -32,8 +32,28 @@ local function report_call(...)
   return reply
 end
 
+-- Adds the usage in a gateway's storage to a quota's amount. The report records how much has been added, so that nothing
+-- is added twice. Returns the amount and its inherited part, which is unknown for a count that release 3.3 has started.
+local function inherit(report, report_ttl, id, amount, in_storage, known_inherited)
+  local field = 'inherited:' .. id
+  local recorded = tonumber(string.match(report_call('HGET', report, field) or '', '=(.+)$') or '')
+  if amount > 0 and not recorded and not known_inherited then
+    return amount
+  end
+  local before = math.max(recorded or 0, known_inherited or 0)
+  local inherited = math.max(before, in_storage)
+  if inherited ~= recorded then
+    -- The value repeats the ID, because the documented ACL allows only HVALS.
+    if not report_call('HSET', report, field, id .. '=' .. exact(inherited)) then
+      return amount
+    end
+    redis.call('PEXPIRE', report, whole(report_ttl))
+  end
+  return math.max(amount, before) + (inherited - before), exact(inherited)
+end
+
 local function update(key, report_row, new_rate, floor, added, max, capacity, price, wanted, returned, known,
-                      known_rate, fixed_ttl, report_index, report_ttl)
+                      known_rate, fixed_ttl, report_index, report_ttl, in_storage, known_inherited)
   local stored = redis.call('GET', key)
   local amount, at, rate = string.match(stored or '', '^(%S+) (%S+) (%S+)$')
   amount, at, rate = tonumber(amount) or 0, tonumber(at) or now, tonumber(rate) or known_rate
@@ -49,6 +69,11 @@ local function update(key, report_row, new_rate, floor, added, max, capacity, pr
     reported = tonumber(string.match(report_call('HGET', report, key:sub(-32)) or '0', '^%S+')) or 0
   end
   amount = math.max(before, floor, reported)
+  local inherited
+  if report and (report_row ~= '' or reported > 0 or in_storage > 0 or known_inherited) then
+    amount, inherited = inherit(report, report_ttl, key:sub(-32), amount, in_storage, known_inherited)
+  end
+  amount = math.max(amount, in_storage)
   amount = math.max(amount, math.min(amount + added, max))
   amount = math.max(0, amount - returned * price)
   local tokens = math.max(0, math.min(wanted, math.floor((capacity - amount) / price)))
@@ -70,8 +95,12 @@ local function update(key, report_row, new_rate, floor, added, max, capacity, pr
       end
       redis.call('PEXPIRE', report, whole(report_ttl))
     end
+  elseif reported > 0 and amount > reported then
+    -- A gateway that has not charged the account has no row of its own.
+    local row = string.match(report_call('HGET', report, key:sub(-32)), ' .*')
+    report_call('HSET', report, key:sub(-32), exact(amount) .. row)
   end
-  return { exact(amount), exact(new_rate), whole(tokens), created or '0' }
+  return { exact(amount), exact(new_rate), whole(tokens), created or '0', inherited or false }
 end
 
 local newest, applied = string.match(redis.call('GET', session) or '', '^(%d+) (%d+)$')
@@ -97,4 +126,4 @@ if applies then
     results[index] = update(KEYS[index + 2], ARGV[offset + NUMBERS + 1], unpack(numbers, 1, NUMBERS))
   end
 end
-return { applied, redis.call('ZCARD', gateways), results, report_error }
+return { applied, redis.call('ZCARD', gateways), results, report_error, newest }

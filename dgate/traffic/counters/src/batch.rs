@@ -21,6 +21,10 @@ pub(crate) struct QuotaCount {
     pub(crate) row: Option<UsageRow>,
     /// Whether the count is included in the gateway's account limit, which ends when its period closes.
     pub(crate) counts_towards_limit: bool,
+    /// The account's usage in this gateway's storage, from before `counters` or from a backup.
+    pub(crate) in_storage: f64,
+    /// How much stored usage the server's count includes, if the server has recorded that.
+    pub(crate) inherited: Option<f64>,
 }
 
 impl QuotaCount {
@@ -56,6 +60,12 @@ pub(crate) fn parse_report_row(value: &str) -> Option<UsageRow> {
     let mut row: UsageRow = serde_json::from_str(row).ok()?;
     row.used = used.parse().ok()?;
     Some(row)
+}
+
+/// Parses the other kind of value in that hash: the key of a count, and its inherited amount.
+pub(crate) fn parse_inherited(value: &str) -> Option<(u128, f64)> {
+    let (key, amount) = value.split_once('=')?;
+    Some((u128::from_str_radix(key, 16).ok()?, amount.parse().ok()?))
 }
 
 /// What the server does with one count, in the order of the fields. The default only reads it.
@@ -95,6 +105,8 @@ pub(crate) struct Updated {
     pub(crate) tokens: u64,
     /// When the hash with the count's report row was created, or 0 if that is unknown.
     pub(crate) report_created: u64,
+    /// See [`QuotaCount::inherited`].
+    pub(crate) inherited: Option<f64>,
 }
 
 pub(crate) struct Batch<'a> {
@@ -153,8 +165,20 @@ impl Batch<'_> {
                     .arg(self.millis_until(quota.period.end + QUOTA_TTL_MARGIN_SECONDS))
                     .arg(report_index)
                     .arg(self.millis_until(quota.period.expiry()))
+                    .arg(quota.in_storage)
+                    .arg(
+                        quota
+                            .inherited
+                            .map_or(String::new(), |amount| amount.to_string()),
+                    )
                     .arg(quota.report_row().unwrap_or_default()),
-                None => command.arg("").arg(report_index).arg("").arg(""),
+                None => command
+                    .arg("")
+                    .arg(report_index)
+                    .arg("")
+                    .arg(0)
+                    .arg("")
+                    .arg(""),
             };
         }
         command
@@ -168,6 +192,8 @@ impl Batch<'_> {
 pub(crate) struct Reply {
     /// The last earlier batch of this gateway whose updates the server has, or 0.
     pub(crate) applied: u64,
+    /// The last earlier batch of this gateway that the server has received, or 0.
+    pub(crate) received: u64,
     /// The number of gateways that use the prefix.
     pub(crate) gateways: u64,
     pub(crate) counts: Vec<Updated>,
@@ -177,20 +203,22 @@ pub(crate) struct Reply {
 
 impl Reply {
     pub(crate) fn from_value(value: Value) -> Result<Self, ParsingError> {
-        let (applied, gateways, rows, report_error): (u64, u64, Vec<Value>, String) =
+        let (applied, gateways, rows, report_error, received): (u64, u64, Vec<Value>, String, u64) =
             redis::from_redis_value(value)?;
         let mut counts = Vec::with_capacity(rows.len());
         for row in rows {
-            let (amount, rate, tokens, report_created) = redis::from_redis_value(row)?;
+            let (amount, rate, tokens, report_created, inherited) = redis::from_redis_value(row)?;
             counts.push(Updated {
                 amount,
                 rate,
                 tokens,
                 report_created,
+                inherited,
             });
         }
         Ok(Self {
             applied,
+            received,
             gateways,
             counts,
             report_error,

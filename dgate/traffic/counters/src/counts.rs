@@ -75,6 +75,8 @@ impl Count {
                 period,
                 row: None,
                 counts_towards_limit: false,
+                in_storage: 0.0,
+                inherited: None,
             })
         })
     }
@@ -182,6 +184,10 @@ impl Counts {
         self.shard(key).open(key).amount
     }
 
+    pub(crate) fn rate(&self, key: u128) -> Option<f64> {
+        self.shard(key).counts.get(&key).map(|count| count.rate)
+    }
+
     /// Whether the copy is recent enough for a decision. Asking keeps it so.
     pub(crate) fn is_current(&self, key: u128) -> bool {
         let mut shard = self.shard(key);
@@ -257,10 +263,21 @@ impl Counts {
         self.pinned.load(Relaxed)
     }
 
-    pub(crate) fn open_quota(&self, key: u128, period: CalendarPeriod) {
+    /// The amount, plus the stored usage that the server has yet to inherit.
+    pub(crate) fn quota_used(&self, key: u128) -> f64 {
+        let mut shard = self.shard(key);
+        let count = shard.open(key);
+        let Some(quota) = &count.quota else {
+            return count.amount;
+        };
+        let sent = count.amount - count.unsent.unwrap_or_default();
+        count.amount + (quota.in_storage - quota.inherited.unwrap_or(sent)).max(0.0)
+    }
+
+    pub(crate) fn open_quota(&self, key: u128, period: CalendarPeriod, in_storage: f64) {
         let mut shard = self.shard(key);
         shard.has_quotas = true;
-        shard.open(key).quota(period);
+        shard.open(key).quota(period).in_storage = in_storage;
     }
 
     pub(crate) fn charge_quota(&self, key: u128, period: CalendarPeriod, charge: UsageCharge<'_>) {
@@ -390,6 +407,9 @@ impl Counts {
         let count = shard.open(key);
         count.amount = updated.amount + count.unsent.unwrap_or_default();
         count.read_at = Some(count.at);
+        if let Some(quota) = &mut count.quota {
+            quota.inherited = updated.inherited;
+        }
         if count.unsent.is_none() {
             count.rate = updated.rate;
         }
@@ -459,6 +479,7 @@ mod tests {
                 rate: 1.0,
                 tokens: 0,
                 report_created: 0,
+                inherited: None,
             },
         );
     }

@@ -27,6 +27,7 @@ pub use server::Server;
 
 use counts::Counts;
 use dgate_core::BoxFuture;
+use dgate_core::internal::quota::Durability;
 use dgate_core::quota::{Charge, Claim, Grant, Source, Store};
 use parking_lot::Mutex;
 use std::io;
@@ -59,6 +60,7 @@ struct Shared {
     connection: Mutex<Option<redis::aio::MultiplexedConnection>>,
     report_failure: Mutex<Option<String>>,
     eviction_policy: Mutex<Option<String>>,
+    durability: Mutex<Durability>,
 }
 
 /// Something that a request waits for. It is dropped if the server does not answer.
@@ -119,6 +121,10 @@ impl Store for RedisStore {
 
     fn spent(&self, account: u128) -> f64 {
         self.shared.counts.amount(account)
+    }
+
+    fn rate(&self, account: u128) -> Option<f64> {
+        self.shared.counts.rate(account)
     }
 
     fn charge(&self, charge: Charge) -> f64 {

@@ -2,12 +2,13 @@
 //! hashes that outlive the period.
 
 use crate::RedisStore;
-use crate::batch::{parse_report_row, report_key};
+use crate::batch::{parse_inherited, parse_report_row, report_key};
 use dgate_core::internal::quota::{
-    Accounts, CalendarPeriod, RemoteAccounts, UsageCharge, UsageRow,
+    Accounts, CalendarPeriod, Durability, RemoteAccounts, UsageCharge, UsageRow,
 };
 use dgate_core::quota::Store;
 use dgate_core::{BoxError, BoxFuture};
+use std::collections::HashMap;
 use std::time::Duration;
 
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -20,7 +21,7 @@ fn count_key(period: CalendarPeriod, account: u128) -> u128 {
 
 impl Accounts for RedisStore {
     fn used(&self, period: CalendarPeriod, key: u128) -> f64 {
-        self.shared.counts.amount(count_key(period, key))
+        self.shared.counts.quota_used(count_key(period, key))
     }
 
     fn add(&self, period: CalendarPeriod, charge: UsageCharge<'_>) {
@@ -42,18 +43,28 @@ impl RemoteAccounts for RedisStore {
         earlier: &dyn Accounts,
     ) -> Option<BoxFuture<()>> {
         let count = count_key(period, key);
-        if self.is_current(count) {
+        let is_current = self.is_current(count);
+        // A restore can raise the stored usage at any time.
+        let in_storage = earlier.used(period, key);
+        if !is_current || in_storage > 0.0 {
+            self.shared.counts.open_quota(count, period, in_storage);
+        }
+        if is_current {
             return None;
         }
-        self.shared.counts.open_quota(count, period);
-        Some(self.load(count, 0.0, earlier.used(period, key)))
+        Some(self.load(count, 0.0, 0.0))
     }
 
     fn report(
         &self,
         period: CalendarPeriod,
         partition: usize,
+        stored: &[UsageRow],
     ) -> BoxFuture<Result<Vec<UsageRow>, BoxError>> {
+        let mut in_storage = HashMap::<u128, f64>::new();
+        for row in stored {
+            *in_storage.entry(row.key).or_default() += row.used;
+        }
         let connection = self.shared.connection.lock().clone();
         let mut command = redis::cmd("HVALS");
         command.arg(report_key(&self.prefix, period, partition));
@@ -61,11 +72,27 @@ impl RemoteAccounts for RedisStore {
             let mut connection = connection.ok_or("the gateway is not connected")?;
             let reply = command.query_async::<Vec<String>>(&mut connection);
             let values = tokio::time::timeout(REPORT_TIMEOUT, reply).await??;
-            Ok(values
+            let inherited: HashMap<u128, f64> = values
+                .iter()
+                .filter_map(|value| parse_inherited(value))
+                .collect();
+            let mut rows: Vec<_> = values
                 .iter()
                 .filter_map(|value| parse_report_row(value))
-                .collect())
+                .collect();
+            for row in &mut rows {
+                let mut overlap = in_storage.get(&row.key).copied().unwrap_or_default();
+                if let Some(amount) = inherited.get(&count_key(period, row.key)) {
+                    overlap = overlap.min(*amount);
+                }
+                row.used = (row.used - overlap).max(0.0);
+            }
+            Ok(rows)
         })
+    }
+
+    fn durability(&self) -> Durability {
+        *self.shared.durability.lock()
     }
 
     fn report_failure(&self) -> Option<String> {

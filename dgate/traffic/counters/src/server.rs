@@ -25,6 +25,16 @@ pub struct Server {
     pub(crate) timeout: Duration,
 }
 
+/// The server settings that can cause data loss.
+#[derive(Default)]
+pub(crate) struct ServerInfo {
+    /// `maxmemory-policy`, if the server evicts keys.
+    pub(crate) eviction_policy: Option<String>,
+    /// Whether the append-only file is disabled.
+    pub(crate) is_volatile: bool,
+    pub(crate) uptime_seconds: u64,
+}
+
 pub(crate) struct Connection {
     pub(crate) commands: MultiplexedConnection,
     /// Owns the socket.
@@ -125,34 +135,38 @@ impl Server {
         Ok(Reply::from_value(self.query(connection, &command).await??)?)
     }
 
-    /// The server's `maxmemory-policy`, if it evicts keys. It uses `INFO`, because hosted servers disable `CONFIG`.
+    /// Reads the server's settings with `INFO`, because hosted servers disable `CONFIG`.
     ///
     /// # Errors
     /// The server does not reply, or is a Sentinel.
     pub(crate) async fn inspect(
         &self,
         connection: &mut Connection,
-    ) -> Result<Option<String>, BoxError> {
+    ) -> Result<ServerInfo, BoxError> {
         let info = match self.query(connection, &redis::cmd("INFO")).await? {
             Ok(info) => info,
             Err(error) if error.is_io_error() => return Err(error.into()),
             // An ACL or a proxy may reject the command.
-            Err(_) => return Ok(None),
+            Err(_) => return Ok(ServerInfo::default()),
         };
         let info: String = redis::from_redis_value(info).unwrap_or_default();
-        let mut policy = None;
+        let mut server = ServerInfo::default();
         for field in info.lines().filter_map(|line| line.split_once(':')) {
             match field {
                 ("redis_mode" | "server_mode", "sentinel") => {
                     return Err("this is a Sentinel, which the gateway does not support: set `counters.redis` to the address of the primary".into());
                 }
                 ("maxmemory_policy", name) if name != "noeviction" => {
-                    policy = Some(name.to_owned())
+                    server.eviction_policy = Some(name.to_owned());
+                }
+                ("aof_enabled", "0") => server.is_volatile = true,
+                ("uptime_in_seconds", seconds) => {
+                    server.uptime_seconds = seconds.parse().unwrap_or_default()
                 }
                 _ => {}
             }
         }
-        Ok(policy)
+        Ok(server)
     }
 
     /// The outer error is a timeout.

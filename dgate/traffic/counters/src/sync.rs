@@ -42,6 +42,7 @@ pub(crate) fn start(
         gateways: 1,
         number: 0,
         confirmed: 0,
+        answered: 0,
         unconfirmed: Vec::new(),
         calendar: Calendar::default(),
         report_watch: ReportWatch::default(),
@@ -65,6 +66,8 @@ struct Session {
     gateways: u64,
     number: u64,
     confirmed: u64,
+    /// The last batch with a reply. Empty batches count, so an idle gateway also notices data loss.
+    answered: u64,
     /// The updates of a batch that has got no reply.
     unconfirmed: Vec<Update>,
     calendar: Calendar,
@@ -117,8 +120,10 @@ impl Session {
         if self.skips_info {
             return Ok(());
         }
-        let policy = self.server.inspect(connection).await?;
-        *self.shared.eviction_policy.lock() = policy;
+        let info = self.server.inspect(connection).await?;
+        *self.shared.eviction_policy.lock() = info.eviction_policy;
+        let started = self.calendar.now().saturating_sub(info.uptime_seconds);
+        self.shared.durability.lock().volatile_since = info.is_volatile.then_some(started);
         Ok(())
     }
 
@@ -229,6 +234,10 @@ impl Session {
             now: self.calendar.now(),
         };
         let reply = self.server.send(connection, &batch).await?;
+        if reply.received < self.answered {
+            self.shared.durability.lock().lost_at = Some(self.calendar.now());
+        }
+        self.answered = self.number;
         self.gateways = reply.gateways.max(1);
         Ok(reply)
     }

@@ -28,6 +28,11 @@ impl Balance {
     }
 }
 
+/// Compares two rates, either of which may have been rounded in a stored record.
+pub(super) fn is_same_rate(a: f64, b: f64) -> bool {
+    (a - b).abs() <= a * 1e-12
+}
+
 /// A balance as a node tells it to the others.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Statement {
@@ -67,12 +72,23 @@ pub(super) struct AccountRef {
 #[derive(Debug, Default)]
 struct Account {
     balance: Balance,
+    /// The balance before the rate last changed, for [`Accounts::balance_with_rate`].
+    previous: Option<Box<Balance>>,
     pool: u32,
     is_recorded: bool,
     /// Whether this process has charged it.
     is_charged_here: bool,
     /// Set if the journal lacks the balance: the amount that this node has added.
     unrecorded: Option<f64>,
+}
+
+impl Account {
+    fn set_balance(&mut self, balance: Balance) {
+        if self.balance.spent > 0.0 && !is_same_rate(self.balance.rate, balance.rate) {
+            self.previous = Some(Box::new(self.balance));
+        }
+        self.balance = balance;
+    }
 }
 
 #[derive(Debug, Default)]
@@ -144,11 +160,11 @@ impl Accounts {
         let is_changed = amount > 0.0 || has_new_rate;
         if is_changed {
             let account = shard.open(to.key, to.pool, now);
-            account.balance = Balance {
+            account.set_balance(Balance {
                 spent: spent_before + amount,
                 at: account.balance.at.max(now),
                 rate: to.rate,
-            };
+            });
             account.is_charged_here |= amount > 0.0;
             if to.is_recorded {
                 account.is_recorded = true;
@@ -163,6 +179,37 @@ impl Accounts {
 
     pub(super) fn balance(&self, key: u128) -> Option<Balance> {
         Some(self.shard(key).accounts.get(&key)?.balance)
+    }
+
+    /// The current or previous balance of an account, if a limit with this rate has charged it.
+    pub(super) fn balance_with_rate(&self, key: u128, rate: f64) -> Option<Balance> {
+        let shard = self.shard(key);
+        let account = shard.accounts.get(&key)?;
+        let balances = [Some(account.balance), account.previous.as_deref().copied()];
+        balances
+            .into_iter()
+            .flatten()
+            .find(|balance| is_same_rate(balance.rate, rate))
+    }
+
+    /// Raises a recorded balance to at least `spent`. Unlike a charge, this does not add up when
+    /// several nodes do it.
+    pub(super) fn raise(&self, to: AccountRef, spent: f64, now: f64) {
+        let mut shard = self.shard(to.key);
+        let account = shard.open(to.key, to.pool, now);
+        account.set_balance(Balance {
+            spent: account.balance.spent_at(now).max(spent),
+            at: account.balance.at.max(now),
+            rate: to.rate,
+        });
+        account.is_recorded = true;
+        account.unrecorded.get_or_insert_default();
+    }
+
+    pub(super) fn has_pool(&self, pool: u32) -> bool {
+        self.0
+            .iter()
+            .any(|shard| shard.lock().sizes.contains_key(&pool))
     }
 
     /// Adds what another node has spent. Returns whether the sum needs a record, because both have spent at once.
@@ -182,7 +229,7 @@ impl Accounts {
             0.0
         };
         let spent = (own.spent_at(newest.at) + added).max(spent_there);
-        account.balance = Balance { spent, ..newest };
+        account.set_balance(Balance { spent, ..newest });
         account.is_recorded = true;
         let needs_record = added > 0.0 && spent > spent_there * (1.0 + 1e-6);
         if needs_record {

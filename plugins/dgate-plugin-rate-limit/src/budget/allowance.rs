@@ -4,8 +4,7 @@ use crate::config::{Count, MAX_AMOUNT, RateLimitConfig};
 use crate::gcra::Verdict;
 use dgate_core::Exchange;
 use dgate_core::log_limit::NamespaceRateLimit;
-use dgate_core::quota::Meter;
-use serde_json::Value;
+use dgate_core::quota::{Meter, parse_limit};
 use std::time::Duration;
 
 const LOG_TARGET: &str = "dgate::plugins::rate_limit";
@@ -21,6 +20,8 @@ pub(super) struct Allowance {
     pub(super) burst: f64,
     /// The refill in a second.
     pub(super) rate: f64,
+    /// The refill of an earlier, higher limit, while the account has spent more than `burst`.
+    pub(super) debt_rate: Option<f64>,
     /// The window, or the length of the current period.
     pub(super) window: Duration,
     /// The time until a calendar quota resets.
@@ -64,6 +65,7 @@ impl Allowance {
             own_limit,
             burst,
             rate: limit / config.window.as_secs_f64(),
+            debt_rate: None,
             needed,
             window: length.unwrap_or(config.window.get()),
             period_left,
@@ -89,13 +91,12 @@ impl Allowance {
                 full: wait,
             };
         }
-        let excess = spent - self.ceiling();
-        let is_refused = excess > 0.0;
+        let is_refused = spent > self.ceiling();
         let spent = if is_refused { spent } else { spent + price };
         Verdict {
-            wait: is_refused.then(|| self.time_for(excess)),
+            wait: is_refused.then(|| self.time_between(spent, self.ceiling())),
             remaining: (self.burst - spent) as u64,
-            full: self.time_for(spent),
+            full: self.time_between(spent, 0.0),
         }
     }
 
@@ -108,6 +109,15 @@ impl Allowance {
         }
     }
 
+    /// The time in which the spent amount falls to `target`.
+    fn time_between(self, spent: f64, target: f64) -> Duration {
+        let Some(debt_rate) = self.debt_rate else {
+            return self.time_for(spent - target);
+        };
+        let debt = (spent - self.burst).max(0.0);
+        self.time_for(spent - debt - target + debt * self.rate / debt_rate)
+    }
+
     /// The time in which an amount is refilled.
     fn time_for(self, amount: f64) -> Duration {
         if let Some(period_left) = self.period_left {
@@ -117,16 +127,15 @@ impl Allowance {
     }
 }
 
-/// The number with this name in the metadata of the consumer. Claims and variables often have it as a text.
+/// The number with this name in the metadata of the consumer.
 fn number(ctx: &Exchange, name: &str) -> Option<f64> {
     static NO_NUMBER: NamespaceRateLimit<1> = NamespaceRateLimit::new();
     let consumer = ctx.identity()?;
-    let number = match consumer.metadata.get(name)? {
-        Value::Null => return None,
-        Value::String(text) => text.trim().parse().ok(),
-        other => other.as_f64(),
-    };
-    let number = number.filter(|number| number.is_finite());
+    let value = consumer.metadata.get(name)?;
+    if value.is_null() {
+        return None;
+    }
+    let number = parse_limit(value);
     if number.is_none()
         && let Some(suppressed) = NO_NUMBER.admit(ctx.namespace().as_deref())
     {

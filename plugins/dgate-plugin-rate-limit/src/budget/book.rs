@@ -4,7 +4,7 @@
 //! Amounts are never subtracted, because nodes and backups merge them by their maximum. A reset instead increments a
 //! counter that is part of the consumer's key, which opens a new account and leaves the recorded usage alone.
 
-use super::accounts::AccountRef;
+use super::accounts::{AccountRef, is_same_rate};
 use super::allowance::Allowance;
 use super::journal::JournalKind;
 use super::keeper::Keeper;
@@ -23,6 +23,18 @@ use std::sync::Arc;
 /// Distinguishes the key of a reset counter from the key of its account.
 const RESET_COUNTER: u128 = 1 << 127;
 
+/// A fixed window finds its counts again after it has moved past this many similar entries.
+const MAX_MOVE: usize = 3;
+
+/// What an account retains from before a configuration change.
+#[derive(Default)]
+pub(super) struct Carryover {
+    /// What the entry had counted at another position in its list, if that is more.
+    pub(super) moved: Option<f64>,
+    /// See [`Allowance::debt_rate`].
+    pub(super) debt_rate: Option<f64>,
+}
+
 /// Where to find the account of a request.
 #[derive(Clone, Copy)]
 pub(super) struct AccountAddress {
@@ -36,6 +48,11 @@ pub(super) struct AccountAddress {
 pub(super) struct AccountBook {
     /// Identifies the accounts. It is part of their stored keys, so it must not change between releases.
     pub(super) name: String,
+    /// The names that a fixed window would have at nearby positions in its list.
+    other_names: Vec<String>,
+    /// The position of a fixed window among the similar entries of its list.
+    ordinal: usize,
+    namespace: String,
     /// See [`RateLimitConfig::displayed_place`].
     pub(super) place: String,
     pub(super) keys: Keys,
@@ -53,7 +70,20 @@ pub(super) struct AccountBook {
 
 impl AccountBook {
     pub(super) fn new(config: &RateLimitConfig, setup: &Setup) -> Result<Self, BoxError> {
-        let name = stored_name(config, setup);
+        let mut name = stored_name(config, setup);
+        let mut other_names = Vec::new();
+        let mut ordinal = 0;
+        if config.is_fixed_window() && config.zone.is_none() {
+            // The limit is not part of the name, because a count must survive a changed limit.
+            ordinal = setup.ordinal(&name);
+            let nearby = ordinal.saturating_sub(MAX_MOVE)..=ordinal + MAX_MOVE;
+            other_names.extend(
+                nearby
+                    .filter(|other| *other != ordinal)
+                    .map(|other| format!("{name} #{other}")),
+            );
+            name = format!("{name} #{ordinal}");
+        }
         let (journal, pool) = if config.is_fixed_window() {
             (JournalKind::FixedWindows, super::id_from(&name) as u32)
         } else {
@@ -65,6 +95,9 @@ impl AccountBook {
             .map(|period| setup.quota.meter(period, is_shared));
         Ok(Self {
             name,
+            other_names,
+            ordinal,
+            namespace: setup.namespace.clone(),
             pool,
             cache_seed: RandomState::new(),
             cache_salt: RandomState::new().hash_one("salt"),
@@ -137,15 +170,110 @@ impl AccountBook {
                 Some(source) => Cow::Owned(format!("{} from {source}", self.name)),
                 None => Cow::Borrowed(self.name.as_str()),
             };
-            let shared = self.keys.shared(&name, ctx, headers);
-            let scoped = if self.scope == Scope::Node && (node.is_some() || is_quota) {
-                let name = format!("{name} on {}", node.unwrap_or_default());
-                self.keys.shared(&name, ctx, headers)
-            } else {
-                shared
-            };
-            StoredKeys { shared, scoped }
+            self.hash_keys(&name, ctx, headers)
         })
+    }
+
+    fn hash_keys(&self, name: &str, ctx: &Exchange, headers: &HeaderMap) -> StoredKeys {
+        let shared = self.keys.shared(name, ctx, headers);
+        let scoped = if self.has_keys_per_node() {
+            let name = format!("{name} on {}", self.keeper.node().unwrap_or_default());
+            self.keys.shared(&name, ctx, headers)
+        } else {
+            shared
+        };
+        StoredKeys { shared, scoped }
+    }
+
+    fn has_keys_per_node(&self) -> bool {
+        self.scope == Scope::Node && (self.keeper.node().is_some() || self.meter.is_some())
+    }
+
+    /// Equal for all books with the same accounts.
+    pub(super) fn id(&self) -> u64 {
+        super::id_from((
+            &self.name,
+            self.has_keys_per_node(),
+            self.keeper.journal().is_some(),
+        ))
+    }
+
+    /// Returns false if no account has any spending. Keys are hashed, so the accounts of other
+    /// budgets cannot always be excluded.
+    pub(super) fn may_be_used(&self) -> bool {
+        let Some(meter) = &self.meter else {
+            return self
+                .keeper
+                .journal()
+                .is_none_or(|journal| journal.has_pool(self.pool));
+        };
+        meter.may_have_account(&|owner| match owner {
+            AccountOwner::Consumer(label) => {
+                label.budget == self.place
+                    && label.count == self.count.word()
+                    && (self.namespace.is_empty() || label.namespace == self.namespace)
+            }
+            AccountOwner::Shared => self.is_shared_by_clients(),
+            _ => !self.is_shared_by_clients(),
+        })
+    }
+
+    /// Examines a window's account, unless the same limit has charged it last.
+    ///
+    /// After a limit was lowered, spending above the new burst keeps refilling at the old rate, so a
+    /// consumer waits about one window at most. Subtracting it would not survive a merge.
+    pub(super) fn carryover(
+        &self,
+        address: AccountAddress,
+        account: AccountRef,
+        burst: f64,
+        ctx: &Exchange,
+        headers: &HeaderMap,
+    ) -> Carryover {
+        if self.meter.is_some() {
+            return Carryover::default();
+        }
+        let rate = self.keeper.rate(account.key);
+        let was_reset = account.key != address.original.key;
+        let is_settled = match rate {
+            // At a later position, the entry may find an outdated account that it left there before.
+            Some(rate) => is_same_rate(rate, account.rate) && (self.ordinal == 0 || was_reset),
+            None => was_reset,
+        };
+        if is_settled {
+            return Carryover::default();
+        }
+        let spent = self.keeper.spent(account.key);
+        let moved = self.spent_at_other_positions(account.rate, ctx, headers);
+        Carryover {
+            moved: (moved > spent).then_some(moved),
+            debt_rate: rate.filter(|rate| *rate > account.rate && spent > burst),
+        }
+    }
+
+    /// An unchanged entry recognizes its former account by the rate. This needs no record of the
+    /// move, so it also works after a restart. With Redis, the entry's leases preserve its count.
+    fn spent_at_other_positions(&self, rate: f64, ctx: &Exchange, headers: &HeaderMap) -> f64 {
+        let Some(journal) = self.keeper.journal() else {
+            return 0.0;
+        };
+        let amounts = self.other_names.iter().filter_map(|name| {
+            let StoredKeys { shared, scoped } = self.hash_keys(name, ctx, headers);
+            let key = key_after_resets(scoped, journal.spent(shared ^ RESET_COUNTER));
+            journal.spent_with_rate(key, rate)
+        });
+        amounts.fold(0.0, f64::max)
+    }
+
+    /// Applies a carryover, and returns the account with the rate that it must keep.
+    pub(super) fn carry_over(&self, mut account: AccountRef, carryover: &Carryover) -> AccountRef {
+        account.rate = carryover.debt_rate.unwrap_or(account.rate);
+        if let Some(moved) = carryover.moved
+            && let Some(journal) = self.keeper.journal()
+        {
+            journal.raise(account, moved);
+        }
+        account
     }
 
     /// The account that is in use at an address.
@@ -154,7 +282,7 @@ impl AccountBook {
             .resets
             .map_or(0.0, |counter| self.keeper.spent(counter.key));
         AccountRef {
-            key: address.original.key ^ (u128::from(resets as u64) << 64),
+            key: key_after_resets(address.original.key, resets),
             ..address.original
         }
     }
@@ -256,7 +384,11 @@ impl AccountBook {
     }
 }
 
-/// Builds [`AccountBook::name`]. Entries with the same name share their accounts.
+fn key_after_resets(original: u128, resets: f64) -> u128 {
+    original ^ (u128::from(resets as u64) << 64)
+}
+
+/// Builds [`AccountBook::name`], without a position. Entries with the same name share their accounts.
 fn stored_name(config: &RateLimitConfig, setup: &Setup) -> String {
     let place = match &config.zone {
         Some(zone) if config.is_fixed_window() => crate::zones::place(zone, config),
@@ -268,10 +400,5 @@ fn stored_name(config: &RateLimitConfig, setup: &Setup) -> String {
         None => format!("{}{}", config.window.as_nanos(), config.trial_suffix()),
     };
     let count = config.count.word();
-    let name = format!("{} {place} {count} {} {span}", setup.namespace, config.by);
-    if !config.is_fixed_window() || config.zone.is_some() {
-        return name;
-    }
-    // The limit cannot tell the entries of a list apart, because a count must survive a changed limit.
-    format!("{name} #{}", setup.ordinal(&name))
+    format!("{} {place} {count} {} {span}", setup.namespace, config.by)
 }

@@ -172,6 +172,25 @@ impl Journal {
             .map_or(0.0, |balance| balance.spent_at(now()))
     }
 
+    pub(super) fn rate(&self, key: u128) -> Option<f64> {
+        Some(self.accounts.balance(key)?.rate)
+    }
+
+    /// See [`Accounts::balance_with_rate`].
+    pub(super) fn spent_with_rate(&self, key: u128, rate: f64) -> Option<f64> {
+        Some(self.accounts.balance_with_rate(key, rate)?.spent_at(now()))
+    }
+
+    /// See [`Accounts::raise`].
+    pub(super) fn raise(&self, to: AccountRef, spent: f64) {
+        self.accounts.raise(to, spent, now());
+        self.note_change();
+    }
+
+    pub(super) fn has_pool(&self, pool: u32) -> bool {
+        self.accounts.has_pool(pool)
+    }
+
     fn note_change(&self) {
         if self.unsaved.fetch_add(1, SeqCst) == 0 {
             self.wake_writer();

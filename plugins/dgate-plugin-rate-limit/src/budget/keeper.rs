@@ -65,6 +65,19 @@ impl Keeper {
         }
     }
 
+    /// The rate at which an account currently refills, if it exists.
+    pub(super) fn rate(&self, key: u128) -> Option<f64> {
+        match self.quota.store() {
+            Some(store) => store.rate(key),
+            None => self.journal.rate(key),
+        }
+    }
+
+    /// The journal, unless the accounts are in Redis.
+    pub(super) fn journal(&self) -> Option<&Journal> {
+        self.quota.store().is_none().then_some(&*self.journal)
+    }
+
     /// Adds an amount, and applies the account's current rate. Returns what was spent before.
     pub(super) fn charge(&self, to: AccountRef, amount: f64) -> f64 {
         match self.quota.store() {

@@ -27,15 +27,10 @@ use book::AccountBook;
 use dgate_core::{BoxError, Error, ErrorKind, Exchange, Response, Setup};
 use hold::OpenHolds;
 use holders::RecentHolders;
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use http::{HeaderMap, StatusCode};
 use plans::Plans;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
-
-/// Client libraries sleep for `Retry-After`. Above this number of seconds, they are told not to.
-const MAX_RETRY_WAIT: u64 = 60;
-
-const SHOULD_RETRY: HeaderName = HeaderName::from_static("x-should-retry");
 
 #[derive(Debug)]
 pub(crate) struct Budget {
@@ -111,15 +106,10 @@ impl Budget {
         } else {
             format!("try again in {wait} s")
         };
-        let mut headers = HeaderMap::new();
-        headers.insert(header::RETRY_AFTER, wait.into());
+        let mut headers = headers::retry_headers(wait, !allowance.is_zero());
         self.add_ratelimit_headers(allowance, verdict, &mut headers);
         if self.config.count == Count::Tokens {
             headers::set_token_headers(allowance.limit as u64, verdict, &mut headers);
-        }
-        let is_hopeless = wait > MAX_RETRY_WAIT || allowance.is_zero();
-        if is_hopeless && self.config.count != Count::Requests {
-            headers.insert(SHOULD_RETRY, HeaderValue::from_static("false"));
         }
         let mut error = Error::new(ErrorKind::RateLimited)
             .with_plugin("rate-limit")

@@ -73,7 +73,7 @@ impl Budgeted {
         &self,
         address: AccountAddress,
         account: AccountRef,
-        allowance: Allowance,
+        mut allowance: Allowance,
         ctx: Exchange,
         req: Request,
     ) -> ResponseFuture {
@@ -88,6 +88,12 @@ impl Budgeted {
             let detail = "the gateway has reached its limit of quota accounts: try again later";
             return reject(Error::new(ErrorKind::Overloaded).with_detail(detail));
         }
+        let carryover =
+            budget
+                .book
+                .carryover(address, account, allowance.burst, &ctx, req.headers());
+        let account = budget.book.carry_over(account, &carryover);
+        allowance.debt_rate = carryover.debt_rate;
         if budget.config.count != Count::Requests {
             return self.count_tokens(account, allowance, ctx, req);
         }

@@ -89,6 +89,23 @@ impl BudgetView for View {
         self.budget.config.enforce
     }
 
+    fn limit_field(&self) -> Option<&str> {
+        self.budget.config.limit_from.as_deref()
+    }
+
+    fn accounts_id(&self) -> Option<u64> {
+        let config = &self.budget.config;
+        let is_persistent = match config.period {
+            Some(period) => period >= Period::Hour,
+            None => config.has_long_window(),
+        };
+        is_persistent.then(|| self.budget.book.id())
+    }
+
+    fn may_be_used(&self) -> bool {
+        self.budget.book.may_be_used()
+    }
+
     fn reset(self: Arc<Self>, account: BudgetAccount) -> BoxFuture<bool> {
         let (_, address) = self.find(account);
         Box::pin(async move {
@@ -105,11 +122,22 @@ impl BudgetView for View {
 
     fn balance(self: Arc<Self>, account: BudgetAccount) -> BoxFuture<BudgetBalance> {
         Box::pin(async move {
-            let (allowance, account) = self.find(account);
-            let spent = match account {
-                Some(address) => self.budget.book.inspect(address).await,
-                None => 0.0,
-            };
+            let ctx = exchange_for(&account);
+            let (mut allowance, address) = self.find(account);
+            let mut spent = 0.0;
+            if let Some(address) = address {
+                let book = &self.budget.book;
+                let stored = book.inspect(address).await;
+                let carryover = book.carryover(
+                    address,
+                    book.account(address),
+                    allowance.burst,
+                    &ctx,
+                    &HeaderMap::new(),
+                );
+                spent = carryover.moved.unwrap_or(stored);
+                allowance.debt_rate = carryover.debt_rate;
+            }
             let wait = allowance.verdict(spent, 0.0).wait;
             let has_fractions = self.budget.config.count == Count::Cost;
             BudgetBalance {

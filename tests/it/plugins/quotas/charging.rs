@@ -277,3 +277,14 @@ async fn each_kind_of_quota_has_its_own_policy_name() {
         assert_eq!(reply.header("ratelimit-policy"), Some(expected.as_str()));
     }
 }
+
+#[tokio::test]
+async fn every_long_wait_tells_sdks_not_to_retry() {
+    for (span, expected) in [("30m", Some("false")), ("1d", Some("false")), ("1m", None)] {
+        let gateway = TestGateway::start(paid_api(limit(json!({"limit": 1, "window": span}))));
+        expect(gateway.addr(), &[200]).await;
+        let rejected = send(gateway.addr(), "ann").await;
+        assert_eq!(rejected.status, 429);
+        assert_eq!(rejected.header("x-should-retry"), expected, "{span}");
+    }
+}

@@ -2,6 +2,7 @@
 
 mod calendar;
 mod charging;
+pub(crate) mod edits;
 mod report;
 mod storage;
 
@@ -99,7 +100,7 @@ pub(crate) fn long_limits(requests: u64) -> [Value; 2] {
 }
 
 /// Runs a command that must succeed, and returns its standard output.
-fn command(gateway: &Process, args: &[&str]) -> String {
+pub(crate) fn command(gateway: &Process, args: &[&str]) -> String {
     let place = Place::new()
         .variable(
             "DGATE_ADMIN_API",

@@ -5,6 +5,7 @@ use dgate_core::internal::quota::{
     AccountTable, Accounts, CalendarPeriod, MAX_ACCOUNTS, UsageCharge,
 };
 use dgate_core::quota::{AccountOwner, Period, Quota};
+use std::collections::BTreeSet;
 
 fn with_storage(bundle: Value) -> Process {
     Process::start(json!({"storage": {"path": "data"}, "resources": bundle}))
@@ -188,4 +189,44 @@ fn closed_periods_free_their_accounts_before_they_are_saved() {
     assert_eq!(unsaved, [day, month]);
     table.drop_closed(day.end + 60);
     assert_eq!((table.pinned(), table.size(day, 0)), (1, 0));
+}
+
+#[tokio::test]
+async fn restarts_add_no_writers_and_reboots_only_a_few() {
+    let records = async |admin: SocketAddr, collection: &str| {
+        let path =
+            format!("/api/v1/document?namespace=plugins.dgate.internal&collection={collection}");
+        get(admin, &path).await.json()["items"]
+            .as_array()
+            .unwrap()
+            .clone()
+    };
+    let mut gateway = with_storage(paid_api(monthly(100)));
+    for (total, expected_writers) in (1..).zip([1, 1, 2, 3, 4, 4]) {
+        let admin = gateway.admin_addr();
+        expect(gateway.addr(), &[200]).await;
+        expect_usage(admin, "", total).await;
+        let segments = records(admin, "dgate.usage").await;
+        let ids = segments
+            .iter()
+            .map(|segment| segment["id"].as_str().unwrap());
+        let writers: BTreeSet<_> = ids.map(|id| id.split('.').nth(3)).collect();
+        assert_eq!(writers.len(), expected_writers);
+        if total > 1 {
+            let mut record = records(admin, "dgate.usage.writers").await.remove(0);
+            record["data"]["boot"] = json!("an earlier boot");
+            let id = record["id"].as_str().unwrap();
+            let path = format!("/api/v1/document/plugins.dgate.internal/dgate.usage.writers/{id}");
+            let reply = call(
+                admin,
+                "PUT",
+                &path,
+                &[],
+                Some(json!({"data": record["data"]})),
+            )
+            .await;
+            assert_eq!(reply.status, 200);
+        }
+        gateway = restart(gateway);
+    }
 }

@@ -88,6 +88,16 @@ impl Meter {
         self.accounts().add(self.period_at(now), charge);
     }
 
+    /// Whether the current period may contain an account whose owner matches. This scans all
+    /// accounts, so do not call it for each request. The result is always true with an external store.
+    pub fn may_have_account(&self, matches: &dyn Fn(&AccountOwner) -> bool) -> bool {
+        self.remote().is_some()
+            || self
+                .metering
+                .table
+                .has_account(self.period_at(clock()), matches)
+    }
+
     /// The length of the current period, and the time until it ends.
     pub fn length_and_time_left(&self) -> (Duration, Duration) {
         let now = clock();
@@ -139,16 +149,29 @@ pub trait RemoteAccounts: Accounts {
         key: u128,
         earlier: &dyn Accounts,
     ) -> Option<BoxFuture<()>>;
-    /// Reads one partition of the usage report.
+    /// Reads one partition of the usage report, without the amounts that the server has inherited
+    /// from the `stored` rows of this gateway.
     fn report(
         &self,
         period: CalendarPeriod,
         partition: usize,
+        stored: &[UsageRow],
     ) -> BoxFuture<Result<Vec<UsageRow>, BoxError>>;
     /// Why the server counts usage but does not record it for the report.
     fn report_failure(&self) -> Option<String>;
     /// The server's `maxmemory-policy`, if it evicts keys.
     fn eviction_policy(&self) -> Option<String>;
+    /// What is known about data loss on the server.
+    fn durability(&self) -> Durability;
+}
+
+/// The reasons why usage in Redis may be incomplete. Times are in seconds since 1970.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Durability {
+    /// When the server started, if it has no append-only file.
+    pub volatile_since: Option<u64>,
+    /// When this gateway last noticed that the server had lost data.
+    pub lost_at: Option<u64>,
 }
 
 type OpenStorage = Box<dyn Fn(&Arc<Metering>) -> Result<(), BoxError> + Send>;

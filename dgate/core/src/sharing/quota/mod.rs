@@ -22,6 +22,16 @@ use std::fmt;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, OnceLock};
 
+/// Parses a limit in a consumer's metadata: a number, or a string that contains only a number, as
+/// token claims and environment variables often do.
+pub fn parse_limit(value: &serde_json::Value) -> Option<f64> {
+    let number: f64 = match value.as_str() {
+        Some(text) => text.trim().parse().ok()?,
+        None => value.as_f64()?,
+    };
+    number.is_finite().then_some(number)
+}
+
 /// A request for tokens from a shared token bucket. Durations are in nanoseconds.
 #[non_exhaustive]
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -107,6 +117,11 @@ pub trait Store: Source {
 
     /// Returns the account's spending according to the local copy.
     fn spent(&self, account: u128) -> f64;
+
+    /// Returns the account's current refill rate per second, if the local copy contains it.
+    fn rate(&self, _account: u128) -> Option<f64> {
+        None
+    }
 
     /// Applies a charge to the local copy immediately, and to the server asynchronously. Returns
     /// the account's previous spending.

@@ -1,7 +1,8 @@
 //! The accounts of the current calendar periods, in memory.
 //!
-//! An account is a grow-only counter with one total per node. Merging keeps the higher total of each node, so stored rows
-//! can arrive twice, late or from a backup without changing the sum.
+//! An account is a grow-only counter with one total per writer, which is a gateway with its
+//! storage. Merging keeps the higher total of each writer, so stored rows can arrive twice, late or
+//! from a backup without changing the sum.
 
 use super::calendar::CalendarPeriod;
 use super::usage::{AccountOwner, Accounts, PARTITIONS, UsageCharge, UsageRow, key_partition};
@@ -13,8 +14,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 const MAX_CLIENTS: usize = 114_688 / PARTITIONS;
 
 struct Account {
-    /// What other processes have stored, including earlier processes of this node.
-    stored: Vec<NodeTotal>,
+    /// What other processes have stored, including earlier processes of this writer.
+    stored: Vec<WriterTotal>,
     /// What this process has charged.
     own: f64,
     limit: f64,
@@ -23,8 +24,8 @@ struct Account {
     is_changed: bool,
 }
 
-struct NodeTotal {
-    node: u64,
+struct WriterTotal {
+    writer: u64,
     used: f64,
 }
 
@@ -33,15 +34,15 @@ impl Account {
         self.own + self.stored.iter().map(|total| total.used).sum::<f64>()
     }
 
-    fn stored_by(&self, node: u64) -> f64 {
-        let total = self.stored.iter().find(|total| total.node == node);
+    fn stored_by(&self, writer: u64) -> f64 {
+        let total = self.stored.iter().find(|total| total.writer == writer);
         total.map_or(0.0, |total| total.used)
     }
 
-    fn row(&self, key: u128, own_node: u64) -> UsageRow {
+    fn row(&self, key: u128, own_writer: u64) -> UsageRow {
         UsageRow {
             key,
-            used: self.stored_by(own_node) + self.own,
+            used: self.stored_by(own_writer) + self.own,
             limit: self.limit,
             at: self.at,
             owner: self.owner.clone(),
@@ -162,10 +163,26 @@ impl Accounts for AccountTable {
     }
 }
 
+impl AccountTable {
+    /// Whether a period contains an account whose owner matches.
+    pub(super) fn has_account(
+        &self,
+        period: CalendarPeriod,
+        matches: &dyn Fn(&AccountOwner) -> bool,
+    ) -> bool {
+        self.partitions.iter().any(|partition| {
+            let partition = partition.lock();
+            partition
+                .get(&period)
+                .is_some_and(|all| all.accounts.values().any(|account| matches(&account.owner)))
+        })
+    }
+}
+
 /// For the thread that stores the table.
 impl AccountTable {
-    /// Merges a row that another process of `node` has stored.
-    pub fn merge(&self, period: CalendarPeriod, row: &UsageRow, node: u64, own_node: u64) {
+    /// Merges a row that another process of `writer` has stored.
+    pub fn merge(&self, period: CalendarPeriod, row: &UsageRow, writer: u64, own_writer: u64) {
         let mut partition = self.partitions[key_partition(row.key)].lock();
         let all = partition.entry(period).or_default();
         let account = all.open(row.key, &|| row.owner.clone(), &self.pinned);
@@ -173,28 +190,28 @@ impl AccountTable {
             account.at = row.at;
             account.limit = row.limit;
         }
-        if row.used <= account.stored_by(node) {
+        if row.used <= account.stored_by(writer) {
             return;
         }
-        account.stored.retain(|total| total.node != node);
+        account.stored.retain(|total| total.writer != writer);
         account.stored.reserve_exact(1);
-        account.stored.push(NodeTotal {
-            node,
+        account.stored.push(WriterTotal {
+            writer,
             used: row.used,
         });
-        // After a restore, the rows of this process lack the restored amount.
-        if node == own_node && account.own > 0.0 && !account.is_changed {
+        // A cluster can deliver the last rows of an earlier process after this process has saved.
+        if writer == own_writer && account.own > 0.0 && !account.is_changed {
             account.is_changed = true;
             all.changed.push(row.key);
         }
     }
 
-    /// Takes this node's totals that have changed in a partition. The totals count as unsaved
+    /// Takes this writer's totals that have changed in a partition. The totals count as unsaved
     /// until [`Self::confirm_saved`].
     pub fn take_changes(
         &self,
         partition: usize,
-        own_node: u64,
+        own_writer: u64,
     ) -> Vec<(CalendarPeriod, Vec<UsageRow>)> {
         let mut partition = self.partitions[partition].lock();
         let mut changes = Vec::new();
@@ -203,7 +220,7 @@ impl AccountTable {
             for key in std::mem::take(&mut all.changed) {
                 if let Some(account) = all.accounts.get_mut(&key) {
                     account.is_changed = false;
-                    rows.push(account.row(key, own_node));
+                    rows.push(account.row(key, own_writer));
                 }
             }
             if !rows.is_empty() {
@@ -235,14 +252,19 @@ impl AccountTable {
         partition.get(&period).map_or(0, |all| all.accounts.len())
     }
 
-    /// All of this node's totals in one partition of a period.
-    pub fn totals(&self, period: CalendarPeriod, partition: usize, own_node: u64) -> Vec<UsageRow> {
+    /// All of this writer's totals in one partition of a period.
+    pub fn totals(
+        &self,
+        period: CalendarPeriod,
+        partition: usize,
+        own_writer: u64,
+    ) -> Vec<UsageRow> {
         let partition = self.partitions[partition].lock();
         let accounts = partition
             .get(&period)
             .into_iter()
             .flat_map(|all| &all.accounts);
-        let rows = accounts.map(|(key, account)| account.row(*key, own_node));
+        let rows = accounts.map(|(key, account)| account.row(*key, own_writer));
         rows.filter(|row| row.used > 0.0).collect()
     }
 

@@ -8,16 +8,21 @@ use crate::blocking::run_blocking;
 use crate::call::{ApiResult, Call, raw_page};
 use crate::problem::ApiError;
 use data_encoding::BASE64URL_NOPAD;
+use dgate_api::WARNING_HEADER;
 use dgate_api::messages::{UsageItem, UsageQuery, page_size};
 use dgate_control::{Control, stored_usage};
 use dgate_core::internal::quota::{
     CalendarPeriod, PARTITIONS, UsageRow, consumer_partition, stored_name,
 };
 use dgate_core::quota::{AccountOwner, Period, UsageLabel};
+use http::HeaderValue;
 use serde::{Deserialize, Serialize};
 use serde_json::{Number, json};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+const NO_QUORUM: &str =
+    "this node has no quorum, so its totals may be too low: `dgate cluster status` shows the cause";
 
 /// The position of a row in the list.
 #[derive(Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -62,6 +67,13 @@ pub(super) async fn list(call: Call<UsageQuery>) -> ApiResult {
         Some(only) => only..only + 1,
         None => after.partition..PARTITIONS,
     };
+    let mut warnings = Vec::new();
+    if !catch_up(&control).await {
+        warnings.push(NO_QUORUM.to_owned());
+    }
+    if query.cursor.is_none() {
+        warnings.extend(redis_warning(&control, &periods));
+    }
     let consumer = query.consumer.map(stored_name);
     let namespaces = namespaces(query.namespace);
     let limit = page_size(query.limit);
@@ -89,7 +101,38 @@ pub(super) async fn list(call: Call<UsageQuery>) -> ApiResult {
         .into_iter()
         .map(|(position, total)| json!(item(position, &total)).to_string())
         .collect();
-    Ok(raw_page(&items, next, control.state().revision()))
+    let mut response = raw_page(&items, next, control.state().revision());
+    for warning in warnings.into_iter().flat_map(HeaderValue::try_from) {
+        response.headers_mut().append(WARNING_HEADER, warning);
+    }
+    Ok(response)
+}
+
+/// Waits for the usage that the cluster has committed. Returns false if this node has no quorum.
+async fn catch_up(control: &Control) -> bool {
+    let Some(log) = control.ledger().log().cloned() else {
+        return true;
+    };
+    log.leadership().is_some() && run_blocking(move || log.catch_up()).await.is_ok()
+}
+
+/// Explains why Redis may have lost usage of these periods.
+fn redis_warning(control: &Control, periods: &[CalendarPeriod]) -> Option<String> {
+    let durability = control.quota().metering().remote.get()?.durability();
+    let (time, event) = match durability.lost_at {
+        Some(time) => (time, "lost data"),
+        None => (
+            durability.volatile_since?,
+            "started without `appendonly yes`",
+        ),
+    };
+    if periods.iter().all(|period| period.start > time) {
+        return None;
+    }
+    let day = CalendarPeriod::containing(Period::Day, time).name();
+    Some(format!(
+        "Redis {event} on {day}, so earlier usage may be missing: compare with your last export"
+    ))
 }
 
 /// The sources of the consumers with this name that have used a quota in the current month or day.
@@ -155,19 +198,11 @@ async fn read_rows(
     let Some(remote) = metering.remote.get() else {
         return Ok(rows);
     };
-    let remote_rows = remote.report(period, partition).await.map_err(|error| {
+    let remote_rows = remote.report(period, partition, &rows).await.map_err(|error| {
         let detail = format!("cannot read the usage from Redis: {error}: check `dgate status`, and that the Redis user may run HVALS");
         ApiError::unavailable("counters_unavailable", detail)
     })?;
-    // A count in Redis includes what its account had used before the gateway got `counters`.
-    let mut earlier = HashMap::<u128, f64>::new();
-    for row in &rows {
-        *earlier.entry(row.key).or_default() += row.used;
-    }
-    for mut row in remote_rows {
-        row.used = (row.used - earlier.get(&row.key).copied().unwrap_or_default()).max(0.0);
-        rows.push(row);
-    }
+    rows.extend(remote_rows);
     Ok(rows)
 }
 

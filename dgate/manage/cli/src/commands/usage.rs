@@ -35,6 +35,9 @@ pub struct Usage {
     /// A month such as 2027-01 for monthly quotas, or a day such as 2027-01-15 for daily quotas [default: the current ones, in UTC]
     #[arg(long)]
     period: Option<String>,
+    /// Print this node's totals even if it has no quorum, in which case they may be too low
+    #[arg(long)]
+    allow_stale: bool,
     #[command(flatten)]
     connection: Connection,
     /// Output format
@@ -82,13 +85,16 @@ impl Usage {
             return Err(Failure::usage("--period", cause, hint));
         }
         let api = self.connection.open()?;
-        let line = LIST_USAGE.line_with_query(&UsageQuery {
+        let mut line = LIST_USAGE.line_with_query(&UsageQuery {
             namespace: self.namespace.clone(),
             consumer: self.consumer.clone(),
             period: self.period.clone(),
             ..UsageQuery::default()
         });
         require_support(&api, &line, "3.3.0", WHAT)?;
+        if !self.allow_stale {
+            line = line.with_parameter("consistent", "true");
+        }
         let mut items: Vec<Received<UsageItem>> = pages(&api, &line, None, WHAT)?;
         items.sort_by_cached_key(|item| cells(item));
         let output = Output {

@@ -1,10 +1,12 @@
 //! Stores the counts of calendar quotas in the ledger, which replicates them and includes them in backups.
 //!
-//! Each node appends its changed totals as immutable [segments](segment), and compacts them when most rows are superseded.
-//! A reader keeps the highest total per account and node. A restore can only add segments, so it never lowers a count.
+//! Each [writer](writer_id) appends its own changed totals as immutable [segments](segment), and
+//! compacts them when most rows are superseded. A reader adds up the highest total of each writer.
+//! A restore can only add segments, so it neither lowers a count nor includes a request twice.
 
 mod segment;
 mod writer;
+mod writer_id;
 
 use dgate_core::internal::quota::{CalendarPeriod, Metering, UsageRow};
 use dgate_ledger::{Ledger, LedgerError};
@@ -18,7 +20,7 @@ pub(crate) fn connect(metering: &Metering, ledger: &Arc<Ledger>) {
     metering.set_storage(move |metering| writer::start(metering, &ledger));
 }
 
-/// Reads one partition of a period, with one row per account and node. Blocks.
+/// Reads one partition of a period, with one row per account and writer. Blocks.
 ///
 /// # Errors
 /// The store cannot be read.
@@ -31,7 +33,7 @@ pub fn stored_usage(
     let prefix = segment::partition_prefix(period, partition);
     segment::scan(ledger, &prefix, None, |id, rows| {
         for row in rows {
-            match highest.entry((row.key, id.series.node)) {
+            match highest.entry((row.key, id.series.writer)) {
                 Entry::Occupied(known) if known.get().used > row.used => {}
                 entry => {
                     entry.insert_entry(row);

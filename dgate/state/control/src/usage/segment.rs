@@ -1,5 +1,8 @@
 //! The stored format of usage. A segment is a record with a list of rows and the id
-//! `END.UNIT.PARTITION.NODE.PROCESS.NUMBER`. Ids sort by the end of their period, so current periods come last.
+//! `END.UNIT.PARTITION.WRITER.PROCESS.NUMBER`. Ids sort by the end of their period, so current periods come last.
+//!
+//! Release 3.3 stores its node ID as `WRITER`. Both releases read each other's segments as those of
+//! additional writers, so stored usage needs no conversion.
 
 use dgate_core::internal::quota::{CalendarPeriod, PARTITIONS, UsageRow};
 use dgate_ledger::inventory::USAGE_RECORDS;
@@ -19,7 +22,7 @@ pub(super) const MAX_ROWS: usize = 128;
 pub(super) struct Series {
     pub(super) period: CalendarPeriod,
     pub(super) partition: usize,
-    pub(super) node: u64,
+    pub(super) writer: u64,
 }
 
 impl Series {
@@ -27,7 +30,7 @@ impl Series {
         format!(
             "{}{}.",
             partition_prefix(self.period, self.partition),
-            self.node
+            self.writer
         )
     }
 }
@@ -44,7 +47,7 @@ pub(super) fn partition_prefix(period: CalendarPeriod, partition: usize) -> Stri
 #[derive(Clone, Copy)]
 pub(super) struct SegmentId {
     pub(super) series: Series,
-    /// When the writer started, in microseconds since 1970.
+    /// When the process started, in microseconds since 1970.
     pub(super) process: u64,
     pub(super) number: u64,
 }
@@ -52,7 +55,7 @@ pub(super) struct SegmentId {
 impl SegmentId {
     pub(super) fn parse(id: &str) -> Option<Self> {
         let parts: Vec<_> = id.split('.').collect();
-        let [end, unit, partition, node, process, number] = parts[..] else {
+        let [end, unit, partition, writer, process, number] = parts[..] else {
             return None;
         };
         let unit = serde_json::from_value(unit.into()).ok()?;
@@ -63,7 +66,7 @@ impl SegmentId {
                 .parse::<usize>()
                 .ok()
                 .filter(|index| *index < PARTITIONS)?,
-            node: node.parse().ok()?,
+            writer: writer.parse().ok()?,
         };
         Some(Self {
             series,

@@ -1,6 +1,7 @@
 //! Keeps the in-memory quota accounts and the ledger in sync. One thread writes, so no request waits for the disk.
 
 use super::segment::{self, MAX_ROWS, SegmentId, Series};
+use super::writer_id;
 use crate::write_documents;
 use dgate_core::BoxError;
 use dgate_core::internal::plugin::RecordWatcher;
@@ -13,7 +14,7 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::thread;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
@@ -39,6 +40,7 @@ pub(super) fn start(metering: &Arc<Metering>, ledger: &Weak<Ledger>) -> Result<(
         process: dgate_core::clock::now()
             .duration_since(UNIX_EPOCH)?
             .as_micros() as u64,
+        writer: OnceLock::new(),
         sizes: Mutex::default(),
         needs_load: AtomicBool::new(true),
     });
@@ -64,6 +66,8 @@ pub(super) fn start(metering: &Arc<Metering>, ledger: &Weak<Ledger>) -> Result<(
 struct Replica {
     metering: Arc<Metering>,
     process: u64,
+    /// Chosen at the first write, because the node's ID is unknown at startup.
+    writer: OnceLock<u64>,
     /// The stored size of each current series.
     sizes: Mutex<BTreeMap<Series, usize>>,
     /// Set at startup, and after a cluster has replaced this node's whole state.
@@ -71,10 +75,6 @@ struct Replica {
 }
 
 impl Replica {
-    fn node(&self) -> u64 {
-        self.metering.node.get().copied().unwrap_or_default()
-    }
-
     fn on_event(&self, event: &RecordEvent) {
         match event {
             RecordEvent::All(_) => self.needs_load.store(true, SeqCst),
@@ -102,17 +102,17 @@ impl Replica {
     }
 
     fn merge(&self, id: SegmentId, rows: &[UsageRow]) {
-        let Series { period, node, .. } = id.series;
+        let Series { period, writer, .. } = id.series;
         if period.is_closed(self.metering.calendar.now()) {
             return;
         }
         *self.sizes.lock().entry(id.series).or_default() += rows.len() + SEGMENT_OVERHEAD;
-        let own_node = self.node();
-        if id.process == self.process && node == own_node {
+        let own_writer = self.writer.get().copied().unwrap_or_default();
+        if id.process == self.process && writer == own_writer {
             return;
         }
         for row in rows {
-            self.metering.table.merge(period, row, node, own_node);
+            self.metering.table.merge(period, row, writer, own_writer);
         }
     }
 }
@@ -178,19 +178,27 @@ impl UsageWriter {
         let metering = self.replica.metering.clone();
         let is_replicated = ledger.log().is_some();
         // Before anything that can fail, because closed periods would otherwise use up the account limit.
-        metering.table.drop_closed(metering.calendar.now());
+        let now = metering.calendar.now();
+        metering.table.drop_closed(now);
+        self.replica
+            .sizes
+            .lock()
+            .retain(|series, _| series.period.end > now);
         self.replica.load_if_needed(ledger)?;
+        let Some(writer) = self.writer_id(ledger)? else {
+            return Ok(());
+        };
         self.unsaved.commit(ledger)?;
-        let node = self.replica.node();
+
         let mut batches = Batches::default();
         for partition in 0..PARTITIONS {
-            for (period, rows) in metering.table.take_changes(partition, node) {
+            for (period, rows) in metering.table.take_changes(partition, writer) {
                 if is_replicated || period.unit != Period::Minute {
                     self.append(
                         Series {
                             period,
                             partition,
-                            node,
+                            writer,
                         },
                         &rows,
                         &mut batches,
@@ -202,7 +210,19 @@ impl UsageWriter {
         self.unsaved = batches;
         self.unsaved.commit(ledger)?;
         metering.table.confirm_saved();
-        self.compact(ledger, metering.calendar.now(), written)
+        self.compact(ledger, written)
+    }
+
+    /// Returns `None` until this process has charged an account.
+    fn writer_id(&mut self, ledger: &Ledger) -> Result<Option<u64>, LedgerError> {
+        let metering = &self.replica.metering;
+        if self.replica.writer.get().is_none() && metering.table.has_unsaved_changes() {
+            let node = metering.node.get().copied().unwrap_or_default();
+            let (id, record) = writer_id::choose(ledger, node, metering.calendar.now())?;
+            self.unsaved.push(record, SEGMENT_OVERHEAD);
+            let _ = self.replica.writer.set(id);
+        }
+        Ok(self.replica.writer.get().copied())
     }
 
     fn append(&mut self, series: Series, rows: &[UsageRow], batches: &mut Batches) {
@@ -218,12 +238,8 @@ impl UsageWriter {
     }
 
     /// Rewrites oversized series. The work is proportional to the `written` entries, so it delays new changes only briefly.
-    fn compact(&mut self, ledger: &Ledger, now: u64, written: usize) -> Result<(), BoxError> {
+    fn compact(&mut self, ledger: &Ledger, written: usize) -> Result<(), BoxError> {
         let replica = self.replica.clone();
-        replica
-            .sizes
-            .lock()
-            .retain(|series, _| series.period.end > now);
         if written == 0 {
             return Ok(());
         }
@@ -234,12 +250,13 @@ impl UsageWriter {
             let Series {
                 period,
                 partition,
-                node,
+                writer,
             } = series;
             if batches.entries.len() > written {
                 break;
             }
-            if node != replica.node()
+            if replica.writer.get() != Some(&writer)
+                || period.end <= replica.metering.calendar.now()
                 || size <= 2 * table.size(period, partition) + COMPACTION_SLACK
             {
                 continue;
@@ -251,7 +268,11 @@ impl UsageWriter {
                 replaced.push(id);
             })?;
             replica.sizes.lock().remove(&series);
-            self.append(series, &table.totals(period, partition, node), &mut batches);
+            self.append(
+                series,
+                &table.totals(period, partition, writer),
+                &mut batches,
+            );
             for id in replaced {
                 batches.push(id.delete(), 1);
             }

@@ -267,6 +267,7 @@ impl Store for DeferredStore {
         };
         let size = files::size_of_folder(&self.path.join("state"));
         Some(DiskStatus {
+            directory: self.path.join("state"),
             size,
             used: size,
             free: self.space.free(&self.path),

@@ -558,6 +558,7 @@ impl Store for SledStore {
             self.refusals.observe(&self.path, room.as_ref().err());
         }
         Some(DiskStatus {
+            directory: self.path.join("state"),
             size: files::size_of_folder(&self.path.join("state")),
             used,
             free: self.space.free(&self.path),

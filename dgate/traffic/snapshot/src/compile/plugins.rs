@@ -10,7 +10,7 @@ use dgate_core::internal::plugin::{AdminHandler, Declarations};
 use dgate_core::internal::secrets::{self, Registration, Scope};
 use dgate_core::plugin::{BudgetView, Fact, FieldError, Plugged, Setup};
 use dgate_core::{Hooks, Registry};
-use dgate_model::config::{Diagnostic, Node, PluginUse, join, validate_hiding};
+use dgate_model::config::{Diagnostic, Node, PluginUse, join, openapi, validate_hiding};
 use dgate_model::resource::masks::{self, MASK};
 use dgate_model::resource::{Key, Kind, SharedMap, Spec};
 use std::borrow::Cow;
@@ -24,7 +24,7 @@ pub(super) type PluginPosition = (Option<Key>, usize);
 #[derive(Clone, Default)]
 pub(super) struct PluginArtifacts {
     all: SharedMap<PluginPosition, Arc<PluginArtifact>>,
-    /// Those with references, notices or secrets. Each compilation reads them.
+    /// Those with references, notices, secrets or consumer limits. Each compilation reads them.
     declaring: SharedMap<PluginPosition, Arc<PluginArtifact>>,
 }
 
@@ -64,6 +64,7 @@ impl PluginArtifacts {
             && declared.consumers.is_empty()
             && declared.notices.is_empty()
             && plugin.secrets.is_none()
+            && plugin.limit_field().is_none()
         {
             drop(self.declaring.remove(&slot));
         } else {
@@ -72,7 +73,26 @@ impl PluginArtifacts {
         self.all.insert(slot, plugin);
     }
 
-    fn all_of(
+    /// The plugins that `newer` does not have at the same position, with their owners.
+    pub(super) fn changed_in<'a>(
+        &'a self,
+        newer: &'a Self,
+    ) -> impl Iterator<Item = (Option<&'a Key>, &'a Arc<PluginArtifact>)> {
+        let differences = self.all.differences(&newer.all, Arc::ptr_eq);
+        differences
+            .into_iter()
+            .filter_map(|((owner, _), old, _)| Some((owner.as_ref(), old?)))
+    }
+
+    /// See [`Snapshot::budgets`].
+    pub(super) fn budgets(&self) -> impl Iterator<Item = (Option<&str>, &Arc<dyn BudgetView>)> {
+        self.all.iter().filter_map(|((owner, _), plugin)| {
+            let namespace = owner.as_ref().map(|key| &*key.namespace);
+            Some((namespace, plugin.declared.budget.as_ref()?))
+        })
+    }
+
+    pub(super) fn all_of(
         &self,
         owner: Option<&Key>,
     ) -> impl Iterator<Item = (&PluginPosition, &Arc<PluginArtifact>)> {
@@ -128,6 +148,13 @@ pub(super) struct PluginArtifact {
     pub(super) secret_fields: Vec<String>,
     /// Keeps its secrets out of the log.
     pub(super) secrets: Option<Arc<Registration>>,
+}
+
+impl PluginArtifact {
+    /// The consumer metadata field that overrides the plugin's limit.
+    pub(super) fn limit_field(&self) -> Option<&str> {
+        self.declared.budget.as_ref()?.limit_field()
+    }
 }
 
 /// Whether a text that a plugin has declared contains the secret of a global plugin.
@@ -207,14 +234,7 @@ impl Snapshot {
 
     /// The budgets of the live version with their namespaces. That of a global plugin has none.
     pub fn budgets(&self) -> impl Iterator<Item = (Option<&str>, &Arc<dyn BudgetView>)> {
-        self.artifacts
-            .plugins
-            .all
-            .iter()
-            .filter_map(|((owner, _), plugin)| {
-                let namespace = owner.as_ref().map(|key| &*key.namespace);
-                Some((namespace, plugin.declared.budget.as_ref()?))
-            })
+        self.artifacts.plugins.budgets()
     }
 
     /// The resources of a kind in one namespace, or in all.
@@ -304,6 +324,12 @@ impl Compilation<'_> {
             if self.failed.contains(&slot) {
                 continue;
             }
+            if self.current_documents.contains(&slot)
+                && let Some(artifact) = self.artifacts.plugins.get(&slot)
+            {
+                instances.push(artifact.plugged.clone());
+                continue;
+            }
             let problems = self.problems.len();
             let Some(revealed) = self.revealed(owner, index, declared) else {
                 continue;
@@ -332,6 +358,9 @@ impl Compilation<'_> {
                     setup.to_mut().note_earlier_entry(name);
                 }
                 instances.push(artifact.plugged.clone());
+                if declared.document().is_some() {
+                    self.current_documents.insert(slot.clone());
+                }
                 self.artifacts.plugins.insert(slot, artifact);
             }
         }
@@ -390,7 +419,22 @@ impl Compilation<'_> {
     ) -> Option<ConfigWithSecrets> {
         let namespace = owner.map_or("default", |key| &key.namespace);
         let pointer = format!("/plugins/{index}/config");
-        let mut revealed = self.reveal(namespace, &usage.config, &pointer);
+        let mut revealed = self.reveal(namespace, &usage.settings(), &pointer);
+        if let Some(document) = usage.document() {
+            match openapi::normalize(document) {
+                Ok(text) => revealed.config["document"] = text,
+                Err(cause) => {
+                    let detail = format!("plugin `{}`: `document`: {cause}", usage.name);
+                    self.invalid(
+                        owner.unwrap_or(&Key::globals()),
+                        join(&pointer, "document"),
+                        detail,
+                    );
+                    self.failed.insert((owner.cloned(), index));
+                    return None;
+                }
+            }
+        }
         // At the first start, the secrets of global plugins are created together with the routes.
         let waits = owner.is_none() && self.state.of_kind(Kind::Route).next().is_none();
         if waits && !revealed.problems.is_empty() {

@@ -5,12 +5,13 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 const DAY: i64 = 86_400;
+const MONTH: i64 = 30 * DAY;
 const WINDOWS: [(&str, i64); 6] = [
     ("second", 1),
     ("minute", 60),
     ("hour", 3600),
     ("day", DAY),
-    ("month", 30 * DAY),
+    ("month", MONTH),
     ("year", 365 * DAY),
 ];
 
@@ -40,7 +41,15 @@ impl Limit {
         config["limit"] = amount.as_i64().map_or(amount.clone(), |number| {
             json!(number.min(seconds.saturating_mul(1_000_000)))
         });
-        config["window"] = json!(duration(seconds));
+        // A `window` would admit up to twice the limit in a day or month, and would record no usage.
+        match seconds {
+            DAY => config["period"] = json!("day"),
+            MONTH => config["period"] = json!("month"),
+            _ => config["window"] = json!(duration(seconds)),
+        }
+        if config.get("period").is_some() && config.get("scope").is_none() {
+            config["scope"] = json!("node");
+        }
         // Without a consumer, Kong counts by address.
         if self.is_by_consumer()
             && !has_login
@@ -93,6 +102,12 @@ pub(super) fn advanced_rate(reader: &mut Reader) -> Result<(), String> {
             "must have a positive number for each `limit`",
         ));
     }
+    if sizes.contains(&MONTH) {
+        reader.note(
+            "window_size",
+            "the window of 30 days becomes a calendar month",
+        );
+    }
     let windows = sizes.into_iter().zip(amounts.into_iter().map(Value::from));
     set_limit(reader, windows.collect(), "identifier", "strategy")
 }
@@ -113,6 +128,16 @@ fn set_limit(
                 reader.name
             ),
         ));
+    }
+    for seconds in windows
+        .keys()
+        .filter(|seconds| **seconds > DAY && **seconds != MONTH)
+    {
+        let detail = format!(
+            "the limit for {} refills continuously, so it can admit twice as many requests: for a quota, use `period: month`",
+            duration(*seconds)
+        );
+        reader.note("config", &detail);
     }
     let mut settings = json!({});
     let key = config.text(key_field)?.unwrap_or("consumer");

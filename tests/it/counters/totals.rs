@@ -1,0 +1,161 @@
+//! Random histories of two gateways, with restarts, backups, restores, copied and lost storage, and
+//! Redis. Each gateway must count exactly the requests that it can know of, once each.
+
+use super::redis::Redis;
+use crate::plugins::quotas::{
+    command, expect, expect_remaining, expect_usage, monthly, paid_api, restart,
+};
+use dgate_tests::client::DEADLINE;
+use dgate_tests::process::{Place, Process};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::process::Command;
+
+const LIMIT: u64 = 1000;
+
+/// The serial numbers of requests.
+type Requests = BTreeSet<u32>;
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Restart,
+    Backup,
+    /// Restores the backup with this index, modulo the number of backups.
+    Restore(usize),
+    /// Adds or removes `counters` on the primary.
+    ToggleRedis,
+    /// Replaces the standby with an empty gateway.
+    Replace,
+    /// Replaces the standby's storage directory with a copy of the primary's.
+    CopyFiles,
+}
+
+const PRIMARY: usize = 0;
+const STANDBY: usize = 1;
+
+fn config() -> Value {
+    json!({"storage": {"path": "data"}, "resources": paid_api(monthly(LIMIT))})
+}
+
+fn stop(mut gateway: Process) -> Place {
+    gateway.signal("TERM");
+    assert_eq!(gateway.wait(3 * DEADLINE), Some(0));
+    gateway.kill()
+}
+
+fn copy_files(gateways: Vec<Process>) -> Vec<Process> {
+    let places: Vec<_> = gateways.into_iter().map(stop).collect();
+    let [from, to] = [PRIMARY, STANDBY].map(|index| places[index].path().join("data"));
+    std::fs::remove_dir_all(&to).unwrap();
+    assert!(
+        Command::new("cp")
+            .arg("-a")
+            .args([from, to])
+            .status()
+            .unwrap()
+            .success()
+    );
+    places.into_iter().map(|place| place.serve(&[])).collect()
+}
+
+/// After each step, both gateways serve requests, and their totals are compared with the model.
+async fn check(history: &[(usize, Step)]) {
+    let redis = Redis::running().await;
+    let folder = Place::new();
+    let file = |index: usize| format!("{}/{index}.backup", folder.path().display());
+    let mut gateways = vec![Process::start(config()), Process::start(config())];
+    let mut stored = [Requests::new(), Requests::new()];
+    let mut backups = Vec::<Requests>::new();
+    let mut in_redis = 0;
+    let mut has_redis = false;
+    let mut serial = 0;
+    for &(target, step) in history {
+        println!("gateway {target}: {step:?}");
+        match step {
+            Step::Restart => {
+                let restarted = restart(gateways.remove(target));
+                gateways.insert(target, restarted);
+            }
+            Step::Restore(index) if !backups.is_empty() => {
+                let index = index % backups.len();
+                command(&gateways[target], &["restore", &file(index)]);
+                stored[target].extend(&backups[index]);
+            }
+            Step::Backup | Step::Restore(_) => {
+                command(&gateways[target], &["backup", &file(backups.len())]);
+                backups.push(stored[target].clone());
+            }
+            Step::ToggleRedis => {
+                has_redis = !has_redis;
+                let mut config = config();
+                if has_redis {
+                    config["counters"] = redis.counters();
+                }
+                gateways[PRIMARY].reload(config);
+                let restarted = restart(gateways.remove(PRIMARY));
+                gateways.insert(PRIMARY, restarted);
+            }
+            Step::Replace => {
+                gateways[STANDBY] = Process::start(config());
+                stored[STANDBY].clear();
+            }
+            Step::CopyFiles => {
+                gateways = copy_files(gateways);
+                stored[STANDBY] = stored[PRIMARY].clone();
+            }
+        }
+        for (index, gateway) in gateways.iter().enumerate() {
+            expect(gateway.addr(), &[200]).await;
+            let mut total = 0;
+            if has_redis && index == PRIMARY {
+                in_redis += 1;
+                total = in_redis;
+            } else {
+                serial += 1;
+                stored[index].insert(serial);
+            }
+            total += stored[index].len() as u64;
+            expect_usage(gateway.admin_addr(), "", total).await;
+            expect_remaining(gateway.admin_addr(), (LIMIT - total) as f64).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_failover_a_copy_and_late_restores_count_each_request_once() {
+    check(&[
+        (PRIMARY, Step::Restart),
+        (PRIMARY, Step::Backup),
+        (STANDBY, Step::Restore(0)),
+        (STANDBY, Step::Backup),
+        (PRIMARY, Step::Restore(1)),
+        (STANDBY, Step::CopyFiles),
+        (PRIMARY, Step::ToggleRedis),
+        (STANDBY, Step::Backup),
+        (PRIMARY, Step::Restore(2)),
+        (PRIMARY, Step::ToggleRedis),
+        (PRIMARY, Step::ToggleRedis),
+    ])
+    .await;
+}
+
+#[tokio::test]
+async fn random_histories_count_each_request_once() {
+    for seed in 0..dgate_core::fuzz::sample_size(4) {
+        println!("seed {seed}");
+        let mut random = fastrand::Rng::with_seed(seed);
+        let mut history = Vec::new();
+        for _ in 0..16 {
+            let step = match random.u8(..13) {
+                0..2 => Step::Restart,
+                2..5 => Step::Backup,
+                5..9 => Step::Restore(random.usize(..16)),
+                9..11 => Step::ToggleRedis,
+                11 => Step::Replace,
+                _ => Step::CopyFiles,
+            };
+            history.push((random.usize(..2), step));
+        }
+        check(&history).await;
+    }
+}

@@ -1,0 +1,157 @@
+//! Changes to limits and plans while their accounts are in use.
+
+use super::*;
+
+fn windows(window: &str, sizes: &[u32]) -> Value {
+    let mut plugins = vec![json!("key-auth")];
+    for size in sizes {
+        plugins.push(limit(
+            json!({"limit": size, "window": window, "scope": "cluster"}),
+        ));
+    }
+    plugins.push(json!("mock"));
+    with_plugins(plugins.into())
+}
+
+/// Sends a change, and returns its warnings as JSON.
+async fn post(admin: SocketAddr, path: &str, body: Value) -> String {
+    let reply = call(admin, "POST", &format!("/api/v1/{path}"), &[], Some(body)).await;
+    assert!(reply.status < 300, "{}", reply.text());
+    reply.json()["warnings"].to_string()
+}
+
+/// Inserts, reorders and removes other limits around a limit of 5.
+pub(crate) async fn expect_counts_to_follow_their_entry(
+    mut gateway: Process,
+    after_edit: fn(Process) -> Process,
+) {
+    for sizes in [&[5][..], &[100, 5], &[200, 100, 5], &[100, 5, 200], &[5]] {
+        post(gateway.admin_addr(), "apply", windows("30d", sizes)).await;
+        gateway = after_edit(gateway);
+        expect(gateway.addr(), &[200]).await;
+    }
+    let warnings = post(
+        gateway.admin_addr(),
+        "apply",
+        windows("30d", &[100, 5, 200]),
+    )
+    .await;
+    assert!(!warnings.contains("abandons"), "{warnings}");
+    expect(gateway.addr(), &[429]).await;
+}
+
+#[tokio::test]
+async fn an_unchanged_limit_keeps_its_count_at_another_position() {
+    let config = json!({"storage": {"path": "data"}});
+    expect_counts_to_follow_their_entry(Process::start(config), restart).await;
+}
+
+pub(crate) async fn expect_a_short_wait_after_lowering(gateway: &Process) {
+    post(gateway.admin_addr(), "apply", windows("1d", &[24])).await;
+    expect(gateway.addr(), &[200; 22]).await;
+    post(gateway.admin_addr(), "apply", windows("1d", &[4])).await;
+    for _ in 0..2 {
+        let rejected = send(gateway.addr(), "ann").await;
+        let wait: u64 = rejected.header("retry-after").unwrap().parse().unwrap();
+        // 18 requests at the old rate, and one at the new rate.
+        assert_eq!(wait.div_ceil(3600), 18 + 6);
+    }
+    post(gateway.admin_addr(), "apply", windows("1d", &[24])).await;
+    expect(gateway.addr(), &[200, 200, 429]).await;
+}
+
+#[tokio::test]
+async fn a_lowered_limit_repays_the_excess_at_the_old_rate() {
+    expect_a_short_wait_after_lowering(&Process::start(json!({}))).await;
+}
+
+#[tokio::test]
+async fn a_change_that_abandons_used_accounts_gets_a_warning() {
+    for long in long_limits(3) {
+        let gateway = TestGateway::start(json!({"namespaces": [{"name": "default"}]}));
+        let admin = gateway.admin_addr();
+        let warns = async |bundle: &Value| {
+            post(admin, "apply?prune=true&dry_run=true", bundle.clone())
+                .await
+                .contains("abandons the accounts of `route/api`")
+        };
+        let edited = |field: &str, value: Value| {
+            let mut entry = long.clone();
+            entry["config"][field] = value;
+            paid_api(entry)
+        };
+        let mut renamed = paid_api(long.clone());
+        renamed["routes"][0]["name"] = json!("api-v1");
+        let mut zoned = edited("zone", json!("plans"));
+        gateway.apply(paid_api(long.clone())).await;
+        assert!(!warns(&renamed).await, "nothing is used yet");
+        expect(gateway.addr(), &[200]).await;
+        assert!(warns(&renamed).await);
+        assert!(warns(&zoned).await);
+        assert!(warns(&edited("by", json!("global"))).await);
+        assert!(!warns(&edited("limit", json!(9))).await);
+        let rollout = json!({"changes": {"routes": zoned["routes"]}, "steps": ["50%"]});
+        assert!(
+            post(admin, "rollout?dry_run=true", rollout)
+                .await
+                .contains("abandons")
+        );
+
+        assert!(
+            post(admin, "apply", zoned.clone())
+                .await
+                .contains("abandons")
+        );
+        expect(gateway.addr(), &[200]).await;
+        zoned["routes"][0]["name"] = json!("api-v1");
+        assert!(
+            !post(admin, "apply?prune=true", zoned)
+                .await
+                .contains("abandons")
+        );
+        expect(gateway.addr(), &[200, 200, 429]).await;
+
+        post(admin, "apply?prune=true", paid_api(long.clone())).await;
+        expect(gateway.addr(), &[200, 200, 429]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_plan_that_is_not_a_number_is_reported() {
+    const WARNING: &str = "`metadata.monthly` is not a number";
+    let gateway = TestGateway::start(paid_api(monthly(2)));
+    let warns = async |bundle: Value| {
+        post(gateway.admin_addr(), "apply", bundle)
+            .await
+            .matches(WARNING)
+            .count()
+    };
+    let plan = |value: Value| json!({"consumers": [{"name": "ann", "metadata": {"monthly": value, "tier": "gold"}}]});
+    assert_eq!(
+        warns(plan(json!("50k"))).await,
+        0,
+        "nothing reads the field"
+    );
+    let mut bundle = paid_api(limit(
+        json!({"limit": 2, "period": "month", "limit_from": "monthly"}),
+    ));
+    assert_eq!(warns(json!({"routes": bundle["routes"]})).await, 1);
+    for valid in [json!(50_000), json!(" 50000"), json!(0), Value::Null] {
+        assert_eq!(warns(plan(valid)).await, 0);
+    }
+    for invalid in [
+        json!("50,000"),
+        json!(""),
+        json!("inf"),
+        json!(true),
+        json!([5]),
+    ] {
+        assert_eq!(warns(plan(invalid)).await, 1);
+    }
+    bundle["consumers"][0]["metadata"] = json!({"monthly": "50k"});
+    let config = json!({"version": 1, "resources": bundle});
+    let checked = Place::new()
+        .file("dgate.yaml", &config.to_string())
+        .run(&["check", "dgate.yaml"]);
+    assert!(checked.stderr.contains(WARNING), "{}", checked.stderr);
+}
