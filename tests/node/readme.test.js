@@ -46,6 +46,8 @@ class Terminals {
         await this.run(`cat > ${file} <<'EOF'\n${code}EOF`);
       } else if (language === "sh") {
         for (const line of code.trim().split("\n")) await this.type(line);
+      } else if (language === "console") {
+        await this.trace(code);
       } else {
         assert.match(language, /^(rust|toml)$/, `${page} has a block that nothing runs:\n${code}`);
       }
@@ -60,10 +62,22 @@ class Terminals {
     if (command.includes("dgate serve")) return this.startGateway(command);
 
     const output = await this.run(command);
+    this.lastCommand = command;
     assert.doesNotMatch(output, /dgate: warning/, command);
     const expected = command.match(/# prints: (.*)/)?.[1];
     if (expected) assert.ok(output.includes(expected), `${command}\n${output}`);
     if (/^export |\bcd /.test(command)) this.setup.push(command);
+  }
+
+  /** Repeats the last request during a trace, which must print what the page shows, apart from its numbers. */
+  async trace(transcript) {
+    const [prompt, ...expected] = transcript.split("\n");
+    const child = this.spawn(prompt.replace("$ ", ""));
+    const output = child.stdout.setEncoding("utf8").toArray();
+    await once(child.stderr, "data");
+    await this.run(this.lastCommand);
+    const shape = (text) => text.replace(/ *([\da-f]{32}|[\d.]+)/g, "#");
+    assert.equal(shape((await output).join("")), shape(expected.join("\n")));
   }
 
   /** Returns the output of a command, which must succeed. */

@@ -96,7 +96,19 @@ impl Plugin for Acl {
                 "the token leaves out the groups: configure the provider to include them (Entra ID includes at most 200)"
             }
             Some(identity) if self.0.allows(&identity.groups) => return Ok(Guard::Passed),
-            Some(_) => "no group of the consumer is allowed",
+            Some(identity) => {
+                ctx.trace_note(|| {
+                    match identity
+                        .groups
+                        .iter()
+                        .find(|group| self.0.deny.contains(group))
+                    {
+                        Some(group) => format!("the group `{group}` is in `deny`"),
+                        None => format!("none of the groups {:?} is in `allow`", identity.groups),
+                    }
+                });
+                "no group of the consumer is allowed"
+            }
             // Not 401, because this plugin does not know which credentials to request.
             None => "the request has no authenticated consumer",
         };

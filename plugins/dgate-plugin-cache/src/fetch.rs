@@ -26,6 +26,8 @@ use tokio::time::{Instant, timeout_at};
 /// How long the first client waits for the whole body. Then it gets what has arrived, and the rest streams.
 const MAX_BUFFER_TIME: Duration = Duration::from_millis(100);
 
+const DEPENDS_ON_CLIENT: &str = "a later handler or hook made the response depend on the client";
+
 /// A request to the upstream, whose response may go into the store.
 pub(crate) struct Fetch {
     cacheable: CacheableRequest,
@@ -288,23 +290,46 @@ impl Fetch {
 
     /// `None` if the response must not be stored.
     fn draft(&self, status: StatusCode, headers: &HeaderMap, tags: Vec<u8>) -> Option<Draft> {
+        let draft = self.try_draft(status, headers, tags);
+        draft
+            .inspect_err(|reason| self.explain_not_stored(reason))
+            .ok()
+    }
+
+    fn explain_not_stored(&self, reason: &str) {
+        self.cacheable
+            .ctx
+            .trace_note(|| format!("not stored: {reason}"));
+    }
+
+    fn try_draft(
+        &self,
+        status: StatusCode,
+        headers: &HeaderMap,
+        tags: Vec<u8>,
+    ) -> Result<Draft, &'static str> {
         let policy = &self.cacheable.shared.policy;
         let arrived = Instant::now();
         if declared_length(headers).is_some_and(|length| length > policy.max_body as u64) {
-            return None;
+            return Err("the body is larger than `max_body`");
         }
-        if !self.cacheable.may_store(status) || !policy.stores_type(headers) {
-            return None;
+        if !self.cacheable.may_store(status) {
+            return Err(DEPENDS_ON_CLIENT);
+        }
+        if !policy.stores_type(headers) {
+            return Err("the Content-Type is not in `content_types`");
         }
         let delay = arrived - self.started;
         let reuse = policy.reuse_policy(status, headers, self.cacheable.client, delay)?;
         let may_get_lifetime = self.cacheable.caller.is_some() && status == StatusCode::OK;
         if reuse.source == LifetimeSource::Missing && !may_get_lifetime {
-            return None;
+            return Err("the response has no `max-age` or Expires, and no `ttl` applies");
         }
-        Some(Draft {
+        Ok(Draft {
             reuse,
-            vary: vary::names(headers, &policy.vary_headers)?.into_vec(),
+            vary: vary::names(headers, &policy.vary_headers)
+                .ok_or("the response has an unusable Vary, such as `*`")?
+                .into_vec(),
             headers: headers.clone(),
             status,
             is_from_files: false,
@@ -358,6 +383,7 @@ impl Fetch {
         verdicts: Option<&[Arc<Verdict>]>,
     ) -> bool {
         let Some(draft) = verdicts.and_then(|verdicts| self.amended(draft, verdicts)) else {
+            self.explain_not_stored("the handler's response forbids it, or gives no lifetime");
             self.record_not_stored(unreviewed.status);
             return false;
         };
@@ -432,6 +458,7 @@ impl Fetch {
         let shared = &cacheable.shared;
         // A handler runs until the end of its body.
         if !cacheable.may_store(entry.status) {
+            self.explain_not_stored(DEPENDS_ON_CLIENT);
             self.record_not_stored(entry.status);
             return false;
         }
@@ -452,6 +479,11 @@ impl Fetch {
             .put(cacheable.url, entry, self.checkpoint, |old: &Entry| {
                 is_orphan(old) || is_same_variant(old)
             });
+        if is_stored {
+            cacheable
+                .ctx
+                .trace_note(|| format!("stored for {} s", entry.reuse.lifetime.as_secs()));
+        }
         let reuse = &entry.reuse;
         shared.flights.set_shared(
             self.flight_key,
@@ -576,7 +608,10 @@ impl Fetch {
         let (response, tags) = match result? {
             Reply::Received(response, tags) => (response, tags),
             Reply::PassedOn(response) => return Ok(response),
-            Reply::Fallback(response) => return report_miss(response, ""),
+            Reply::Fallback(response) => {
+                self.explain_not_stored("a circuit breaker's fallback responded");
+                return report_miss(response, "");
+            }
             Reply::Confirmed(entry, headers) => {
                 let response = self.cacheable.respond_with(
                     &entry,
@@ -593,12 +628,14 @@ impl Fetch {
         };
         let status = response.status();
         if sent_head {
+            self.explain_not_stored("the request is a HEAD");
             return report_miss(response, "");
         }
         if matches!(
             status,
             StatusCode::NOT_MODIFIED | StatusCode::PARTIAL_CONTENT
         ) {
+            self.explain_not_stored("the response is a 206 or a 304");
             // Otherwise clients that have a copy, or that ask for ranges, would never fill the cache.
             if self.is_worth_fetching_whole(&response, tags) {
                 self.in_background();
@@ -607,6 +644,7 @@ impl Fetch {
         }
         // The handler may have made its response from a part.
         if sent_range && self.cacheable.has_reached_handler() {
+            self.explain_not_stored("a handler responded to a Range request");
             return report_miss(response, "");
         }
         let Some(mut draft) = self.draft(status, response.headers(), tags) else {
@@ -669,8 +707,13 @@ impl Fetch {
             FillStop::Complete => drop(self.store(draft, fill.data(), OnceLock::new())),
             // The next attempt may succeed, and until then the stale entry is of use.
             FillStop::Broken(error) => self.fail(Failure::Error(broken_body_kind(error))),
-            FillStop::OverBudget(_) => {}
-            FillStop::TimedOut | FillStop::Unstorable(_) => self.record_not_stored(draft.status),
+            FillStop::OverBudget(_) => {
+                self.explain_not_stored("too many bodies are being buffered")
+            }
+            FillStop::TimedOut | FillStop::Unstorable(_) => {
+                self.explain_not_stored("the body is too slow, exceeds `max_body` or has trailers");
+                self.record_not_stored(draft.status);
+            }
         }
     }
 

@@ -58,6 +58,7 @@ pub(crate) async fn answer(
         target = shorter;
     }
     if !shared.policy.serves(req.method()) {
+        ctx.trace_note(|| format!("bypass: the method is {}", req.method()));
         return Box::pin(bypass(
             shared,
             ctx,
@@ -73,6 +74,13 @@ pub(crate) async fn answer(
     // A hit would skip the authentication and limits of the service that a handler has chosen.
     let choice = req.extensions().get::<ServiceChoice>();
     if directives.no_store || choice.is_some_and(|choice| choice.awaits_plugins) {
+        ctx.trace_note(|| {
+            if directives.no_store {
+                "bypass: the request has `no-store`"
+            } else {
+                "bypass: the selected service has its own plugins"
+            }
+        });
         return Box::pin(bypass(
             shared,
             ctx,
@@ -115,8 +123,10 @@ pub(crate) async fn answer(
         && is_fresh(entry, &directives, now)
     {
         let response = cacheable.respond(entry, req.headers(), Some(now));
+        ctx.trace_note(|| format!("hit: {} s old", entry.age(now).as_secs()));
         return Ok(shared.reporter.hit(ctx, response));
     }
+    ctx.trace_note(|| explain_miss(&cacheable, found.as_deref(), now));
     // This result stays if the request ends without a response.
     ctx.set_cache_result(CacheResult::Miss);
 
@@ -131,6 +141,28 @@ pub(crate) async fn answer(
         HoldCookies::release(ctx, response.headers_mut());
     }
     Ok(response)
+}
+
+/// Says why the store has no fresh response for a request.
+fn explain_miss(cacheable: &CacheableRequest, found: Option<&Entry>, now: Instant) -> &'static str {
+    if let Some(entry) = found {
+        if entry.age(now) < entry.reuse.lifetime {
+            return "miss: the request's Cache-Control asks for a newer response";
+        }
+        return "the stored response has expired";
+    }
+    let variants = cacheable.shared.store.get(cacheable.url);
+    let entries = variants.iter().flat_map(|all| &*all.entries);
+    let audiences = entries
+        .filter(|entry| entry.origin == cacheable.origin)
+        .map(|entry| entry.reuse.audience);
+    match audiences.max() {
+        None => "miss",
+        Some(audience) if cacheable.sender > audience => {
+            "miss: the request has credentials or cookies, and the stored response is not `public`"
+        }
+        Some(_) => "miss: the stored responses vary by a request header or the consumer",
+    }
 }
 
 /// Like [`CacheableRequest::find`]. If the plain response is not stored, the request gets its `Accept-Encoding` back: the
@@ -297,6 +329,9 @@ async fn wait_or_fetch(
             FlightRole::Leader(new_flight) => flight = Some(new_flight),
             FlightRole::Follower(_) if shared.policy.max_wait.is_zero() => break,
             FlightRole::Follower(waiter) => {
+                cacheable
+                    .ctx
+                    .trace_note(|| "waited for a concurrent request");
                 let stale_fallback = StaleFallback::new(&cacheable, found.as_ref(), &directives);
                 failure = wait(waiter, started + shared.policy.max_wait, stale_fallback).await;
             }

@@ -173,6 +173,10 @@ impl Policy {
     pub(crate) fn sender(&self, ctx: &Exchange, req: &Request) -> Option<SenderKind> {
         let headers = req.headers();
         let mut sender = SenderKind::Anonymous;
+        let bypass = |reason: &str| {
+            ctx.trace_note(|| format!("bypass: {reason}"));
+            None
+        };
         for (name, value) in headers {
             match *name {
                 header::AUTHORIZATION | header::PROXY_AUTHORIZATION => {
@@ -182,26 +186,32 @@ impl Policy {
                 header::COOKIE if !self.has_cookie_rules() => {
                     sender = sender.max(SenderKind::WithCookies)
                 }
-                header::COOKIE if self.has_bypass_cookie(value) => return None,
+                header::COOKIE if self.has_bypass_cookie(value) => {
+                    return bypass("a cookie matches `bypass.cookies`");
+                }
                 // Only the upstream can judge these (RFC 9111 §4.3.2).
-                header::IF_MATCH | header::IF_UNMODIFIED_SINCE => return None,
+                header::IF_MATCH | header::IF_UNMODIFIED_SINCE => {
+                    return bypass("the request has If-Match or If-Unmodified-Since");
+                }
                 // Java's client offers `h2c` with each request, and the gateway ignores that.
-                header::UPGRADE if value != "h2c" => return None,
-                header::ACCEPT if is_stream(value) => return None,
+                header::UPGRADE if value != "h2c" => return bypass("the request has Upgrade"),
+                header::ACCEPT if is_stream(value) => {
+                    return bypass("the request accepts a stream");
+                }
                 _ => {}
             }
         }
         // The response might depend on the body, which is not part of the key.
         let has_body = !req.body().is_end_stream() && req.body().size_hint().exact() != Some(0);
         if has_body {
-            return None;
+            return bypass("the request has a body");
         }
         if !self.covers_upstream(ctx) {
-            return None;
+            return bypass("a hook selects the upstream, and `vary_headers` is empty");
         }
         let was_sent = |name: &HeaderName| !shown(ctx, headers, name).is_empty();
         if ctx.is_shadow() || self.bypass_headers.iter().any(was_sent) {
-            return None;
+            return bypass("a header matches `bypass.headers`");
         }
         if ctx.is_personal() {
             return Some(SenderKind::Authenticated);
@@ -302,22 +312,21 @@ impl Policy {
         self.ttl(status).filter(|ttl| !ttl.is_zero())
     }
 
-    /// The terms of a response that has taken `delay` to arrive. `None` if it must not be stored.
+    /// The terms of a response that has taken `delay` to arrive, or why it must not be stored.
     pub(crate) fn reuse_policy(
         &self,
         status: StatusCode,
         headers: &HeaderMap,
         sender: SenderKind,
         delay: Duration,
-    ) -> Option<ReusePolicy> {
-        if is_never_stored(status, headers) || !self.stores_status(status) {
-            return None;
+    ) -> Result<ReusePolicy, &'static str> {
+        check_shareable(status, headers)?;
+        if !self.stores_status(status) {
+            return Err("the status is not in `statuses`");
         }
         let targeted = Directives::targeted(headers);
         let directives = targeted.unwrap_or_else(|| Directives::from_headers(headers));
-        if forbids_storing(&directives, status, sender) {
-            return None;
-        }
+        check_directives(&directives, status, sender)?;
         let now = SystemTime::now();
         let sent_at = date(headers, header::DATE).unwrap_or(now);
         let mut explicit_lifetime = directives.lifetime();
@@ -334,17 +343,24 @@ impl Policy {
             audience(&directives, explicit_lifetime)
         };
         if sender > audience {
-            return None;
+            return Err(match sender {
+                SenderKind::WithCookies => {
+                    "the request has cookies, and the response has neither `public` nor `max-age`"
+                }
+                _ => {
+                    "the request has Authorization or is authenticated, and the response is not `public`"
+                }
+            });
         }
         let lifetime = match forced_lifetime {
-            Some(Duration::ZERO) => return None,
-            Some(forced) => return Some(self.forced_reuse_policy(forced, audience)),
+            Some(Duration::ZERO) => return Err("`force_ttl` sets a lifetime of 0s"),
+            Some(forced) => return Ok(self.forced_reuse_policy(forced, audience)),
             None => explicit_lifetime.or_else(|| self.configured_lifetime(status, headers)),
         };
         let needs_validation =
             directives.no_cache || directives.must_revalidate || directives.proxy_revalidate;
         let Some(lifetime) = lifetime else {
-            return Some(ReusePolicy {
+            return Ok(ReusePolicy {
                 age: Duration::ZERO,
                 lifetime: Duration::ZERO,
                 source: LifetimeSource::Missing,
@@ -388,28 +404,47 @@ impl Policy {
             may_be_stale,
             audience,
         };
-        can_be_reused(&reuse, headers).then_some(reuse)
+        if !can_be_reused(&reuse, headers) {
+            return Err("the response expires immediately, and has neither ETag nor Last-Modified");
+        }
+        Ok(reuse)
     }
 }
 
-/// Whether a response is only for its own request, whatever its directives say.
-fn is_never_stored(status: StatusCode, headers: &HeaderMap) -> bool {
-    is_about_one_request(status)
-        || headers.contains_key(header::SET_COOKIE)
-        // With this header, the upstream permits a download for one client.
-        || headers.contains_key("x-accel-redirect")
-        || headers.get(header::CONTENT_TYPE).is_some_and(is_stream)
+/// Rejects a response that is only for its own request, whatever its directives say.
+fn check_shareable(status: StatusCode, headers: &HeaderMap) -> Result<(), &'static str> {
+    if is_about_one_request(status) {
+        return Err("the status applies only to this request");
+    }
+    if headers.contains_key(header::SET_COOKIE) {
+        return Err("the response has Set-Cookie");
+    }
+    // With this header, the upstream permits a download for one client.
+    if headers.contains_key("x-accel-redirect") {
+        return Err("the response has X-Accel-Redirect");
+    }
+    if headers.get(header::CONTENT_TYPE).is_some_and(is_stream) {
+        return Err("the response is a stream");
+    }
+    Ok(())
 }
 
-fn forbids_storing(directives: &Directives, status: StatusCode, sender: SenderKind) -> bool {
+fn check_directives(
+    directives: &Directives,
+    status: StatusCode,
+    sender: SenderKind,
+) -> Result<(), &'static str> {
     if directives.private && sender != SenderKind::Owner {
-        return true;
+        return Err("the response is `private`");
+    }
+    if directives.must_understand && status.canonical_reason().is_none() {
+        return Err("the response has `must-understand` and an unknown status");
     }
     // `must-understand` replaces `no-store` in a cache that knows the status.
-    if directives.must_understand {
-        return status.canonical_reason().is_none();
+    if directives.no_store && !directives.must_understand {
+        return Err("the response has `no-store`");
     }
-    directives.no_store
+    Ok(())
 }
 
 /// A response that expires at once is only of use if the upstream can confirm it.

@@ -62,6 +62,9 @@ impl Reporter {
         response: Response,
         parameters: std::fmt::Arguments<'_>,
     ) -> Response {
+        if matches!(result, CacheResult::Stale | CacheResult::Revalidated) {
+            ctx.trace_note(|| format!("served {} ({parameters})", result.as_str()));
+        }
         let value = HeaderValue::try_from(format!("dgate; {parameters}"));
         self.record(
             ctx,

@@ -111,8 +111,9 @@ impl Verdict {
             return None;
         }
         if !self.rules.is_empty() {
-            let of_handler =
-                policy.reuse_policy(draft.status, &self.rules, sender, Duration::ZERO)?;
+            let of_handler = policy
+                .reuse_policy(draft.status, &self.rules, sender, Duration::ZERO)
+                .ok()?;
             draft.reuse = combined(draft.reuse, of_handler);
         }
         for (name, values) in &self.vary {

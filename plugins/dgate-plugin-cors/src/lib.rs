@@ -21,9 +21,12 @@
 //!
 //! [`CorsLayer`]: tower_http::cors::CorsLayer
 
+mod preflight;
+
 use dgate_core::grpc::Variant;
 use dgate_core::origin_pattern::OriginPattern;
 use dgate_core::plugin::{Behavior, CacheRole};
+use dgate_core::reply::mark_plugin_reply;
 use dgate_core::units::Duration;
 use dgate_core::{
     Body, BoxError, BoxFuture, Error, Exchange, FieldError, Pipeline, PipelineLayer, Plugin,
@@ -31,6 +34,7 @@ use dgate_core::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use parking_lot::Mutex;
+use preflight::TracedPreflight;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::convert::Infallible;
@@ -311,15 +315,19 @@ impl Service<Request> for Cors {
             req.extensions_mut().insert(PlainOptions);
             *req.method_mut() = Method::GET;
         }
-        let exposed = self
-            .exposed
-            .as_deref()
-            .filter(|_| req.method() == Method::OPTIONS)
-            .cloned();
+        let responds = req.method() == Method::OPTIONS;
+        let traced = responds.then(|| TracedPreflight::new(&req)).flatten();
+        let exposed = self.exposed.as_deref().filter(|_| responds).cloned();
         let is_grpc_web = Variant::of_call(&req).is_some_and(Variant::is_web);
         let answer = self.inner.call(req);
         Box::pin(async move {
             let Ok(mut response) = answer.await;
+            if responds {
+                response = mark_plugin_reply(response, CorsLayer::NAME);
+            }
+            if let Some(preflight) = traced {
+                preflight.explain(response.headers());
+            }
             // tower-http sends the rest of the policy to every origin.
             if !response
                 .headers()

@@ -149,10 +149,11 @@ impl Plugin for FaultInjection {
         Ok(Self { abort, delay })
     }
 
-    async fn request_modifier(&self, _: &Exchange, req: Request) -> Flow<Request> {
+    async fn request_modifier(&self, ctx: &Exchange, req: Request) -> Flow<Request> {
         if let Some(delay) = &self.delay
             && is_sampled(delay.percentage)
         {
+            ctx.trace_note(|| format!("injected a delay of {}", delay.duration));
             tokio::time::sleep(delay.duration.get()).await;
         }
         if let Some(abort) = &self.abort

@@ -133,6 +133,11 @@ impl Plugin for IpRestriction {
             }
             return Ok(Guard::Passed);
         }
+        ctx.trace_note(|| match ctx.client_ip() {
+            Some(ip) if self.deny.contains(ip) => format!("{ip} is in `deny`"),
+            Some(ip) => format!("{ip} is not in `allow`"),
+            None => "the client has no IP address".to_owned(),
+        });
         Err(Error::new(ErrorKind::Forbidden)
             .with_status(self.status)
             .with_detail("requests from this address are not allowed")

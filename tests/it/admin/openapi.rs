@@ -106,6 +106,7 @@ async fn all_described_endpoints_exist_with_their_parameters() {
             assert!(p["description"].is_string(), "{path}: {p}");
             let other = match p["name"].as_str() {
                 Some("status") => "200",
+                Some("client") => "127.0.0.1",
                 Some("ttl" | "since" | "min_latency") => "1m",
                 Some("kind") => "namespace",
                 _ => "1",

@@ -211,6 +211,12 @@ pub trait Hooks: Send + Sync + 'static {
         true
     }
 
+    /// Whether these hooks are a part of the gateway that logs and traces do not name.
+    #[doc(hidden)]
+    fn is_internal(&self) -> bool {
+        false
+    }
+
     /// Returns whether the request handler is known not to perform authentication, so that a cache
     /// can safely respond without calling it.
     fn admits_everybody(&self) -> bool {

@@ -19,10 +19,10 @@ use super::single::hook_layer;
 use super::{Flow, Hooks, Interrupt, partial, prepare};
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::{Error, ErrorKind};
-use crate::exchange::Exchange;
+use crate::exchange::{Destination, Exchange};
 use crate::pipeline::next::{self, Handler, Next};
 use crate::pipeline::{Answer, Pipeline};
-use crate::reply::adopt_response;
+use crate::reply::{adopt_response, is_for_error};
 use http::StatusCode;
 use std::future::{Future, ready};
 use std::sync::Arc;
@@ -45,6 +45,17 @@ impl RequestHandlerLayer {
     {
         Self::new(super::from_fn::RequestHandlerFn(hook))
     }
+
+    /// Like [`Self::from_fn`], but passes a clone of `state` as the first argument. Use it instead
+    /// of capturing state in the closure, because the future cannot borrow from the closure.
+    pub fn from_fn_with_state<S, F, Fut>(state: S, hook: F) -> Self
+    where
+        S: Clone + Send + Sync + 'static,
+        F: Fn(S, Exchange, Request) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Flow<Response>> + Send + 'static,
+    {
+        Self::from_fn(move |ctx, req| hook(state.clone(), ctx, req))
+    }
 }
 
 fn answer(
@@ -58,6 +69,20 @@ fn answer(
 /// Adapts a set of hooks to a request handler.
 pub(super) fn handler_of(hooks: Arc<dyn Hooks>) -> Arc<dyn Handler> {
     Arc::new(hooks)
+}
+
+impl Destination for Arc<dyn Hooks> {
+    fn write_name(&self, _: bool, out: &mut Vec<u8>) {
+        out.extend_from_slice(self.name().as_bytes());
+    }
+}
+
+/// Remembers a handler for `responded_by`, unless its response only relays an error.
+#[inline]
+fn note_response(ctx: &Exchange, handler: Arc<Arc<dyn Hooks>>, response: &Response) {
+    if !is_for_error(response) && !handler.is_internal() {
+        let _ = ctx.responding_handler().set(handler);
+    }
 }
 
 impl Handler for Arc<dyn Hooks> {
@@ -80,15 +105,23 @@ impl Handler for Arc<dyn Hooks> {
                 Ok(part)
                     if part.status() == StatusCode::PARTIAL_CONTENT && !self.admits_everybody() =>
                 {
+                    note_response(&ctx, self.clone(), &part);
                     partial::check(&ctx, part, self.name(), "request_handler")
                 }
                 Ok(mut response) => {
                     adopt_response(&ctx, &mut response);
+                    note_response(&ctx, self, &response);
                     Ok(response)
                 }
-                Err(Interrupt::Reply(response)) => Ok(*response),
+                Err(Interrupt::Reply(response)) => {
+                    note_response(&ctx, self, &response);
+                    Ok(*response)
+                }
                 // The error may be one that the handler passes on, so it does not get the handler's name.
                 Err(Interrupt::Fail(error)) => {
+                    if !self.is_internal() {
+                        ctx.note_failed_handler(self.name());
+                    }
                     Err(Error::module(error, self.name(), "request_handler").into())
                 }
             }

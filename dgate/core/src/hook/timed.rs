@@ -7,6 +7,7 @@ use crate::exchange::Exchange;
 use crate::pipeline::Next;
 use crate::target::Target;
 use crate::timeline::Timing;
+use crate::timeline::live::{Phase, Reply, Step};
 use async_trait::async_trait;
 use http::request::Parts;
 use std::sync::Arc;
@@ -19,21 +20,59 @@ pub(super) struct Timed {
 
 impl Timed {
     /// The span is named after the phase, because hooks have different names in Rust and JavaScript.
-    fn begin(&self, ctx: &Exchange, phase: &str) -> Option<Timing> {
-        ctx.timeline()?
-            .begin_hook(self.kind, self.hooks.name(), phase)
+    fn begin(&self, ctx: &Exchange, phase: Phase) -> HookSpan {
+        let name = self.hooks.name();
+        let mut timing = ctx
+            .timeline()
+            .and_then(|timeline| timeline.begin_hook(self.kind, name, phase.as_str()));
+        let step = ctx.add_step(timing.as_mut(), name, phase);
+        if let Some(step) = &step {
+            step.update(|step| {
+                if self.hooks.is_internal() {
+                    "gateway".clone_into(&mut step.shown.name);
+                    step.is_optional = true;
+                } else {
+                    let module = name
+                        .strip_prefix("module/")
+                        .or((self.kind == "module").then_some(name));
+                    step.module = module.map(str::to_owned);
+                }
+            });
+        }
+        ctx.set_current_step(step);
+        HookSpan(timing)
     }
 }
 
-fn end<T>(timing: Option<Timing>, flow: Flow<T>) -> Flow<T> {
-    if let Some(mut timing) = timing {
-        if let Err(Interrupt::Fail(error)) = &flow {
+/// Empty if the request has too many spans.
+struct HookSpan(Option<Timing>);
+
+impl HookSpan {
+    /// Calls `record` if a live trace may show the hook.
+    fn trace(&self, record: impl FnOnce(&Step)) {
+        if let Some(step) = self.0.as_ref().and_then(Timing::step) {
+            record(step);
+        }
+    }
+
+    fn end<T>(mut self, flow: Flow<T>) -> Flow<T> {
+        if let Err(Interrupt::Reply(response)) = &flow {
+            self.trace(|step| step.pass_reply(Reply::from_response(response)));
+        }
+        if let (Some(timing), Err(Interrupt::Fail(error))) = (&mut self.0, &flow) {
             let kind = ErrorKind::of(&**error).unwrap_or(ErrorKind::Module);
             timing.fail(kind, &**error);
         }
-        timing.end();
+        self.0.into_iter().for_each(Timing::end);
+        flow
     }
-    flow
+
+    fn end_with_response(self, flow: Flow<Response>) -> Flow<Response> {
+        if let Ok(response) = &flow {
+            self.trace(|step| step.pass_reply(Reply::from_response(response)));
+        }
+        self.end(flow)
+    }
 }
 
 #[async_trait]
@@ -46,30 +85,45 @@ impl Hooks for Timed {
         self.hooks.name()
     }
 
+    fn is_internal(&self) -> bool {
+        self.hooks.is_internal()
+    }
+
     fn admits_everybody(&self) -> bool {
         self.hooks.admits_everybody()
     }
 
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
-        let timing = self.begin(ctx, "request");
-        match (self.hooks.guard(ctx, req), timing) {
+        let span = self.begin(ctx, Phase::Request);
+        span.trace(|step| step.receive_request(req));
+        let flow = self.hooks.guard(ctx, req);
+        span.trace(|step| step.pass_request(req));
+        if self.points().contains(HookSet::REQUEST_HANDLER) {
+            span.trace(Step::set_optional);
+        }
+        match (flow, span) {
             // `request_modifier` follows, with a span of the same name.
-            (Ok(Guard::Undecided), Some(timing)) => {
+            (Ok(Guard::Undecided), HookSpan(Some(timing))) => {
                 timing.discard();
                 Ok(Guard::Undecided)
             }
-            (flow, timing) => end(timing, flow),
+            (flow, span) => span.end(flow),
         }
     }
 
     async fn request_modifier(&self, ctx: &Exchange, req: Request) -> Flow<Request> {
-        let timing = self.begin(ctx, "request");
-        end(timing, self.hooks.request_modifier(ctx, req).await)
+        let span = self.begin(ctx, Phase::Request);
+        span.trace(|step| step.receive_request(&req));
+        let flow = self.hooks.request_modifier(ctx, req).await;
+        if let Ok(req) = &flow {
+            span.trace(|step| step.pass_request(req));
+        }
+        span.end(flow)
     }
 
     async fn fetch_upstream(&self, ctx: &Exchange, head: &Parts) -> Flow<Option<Target>> {
-        let timing = self.begin(ctx, "upstream");
-        end(timing, self.hooks.fetch_upstream(ctx, head).await)
+        let span = self.begin(ctx, Phase::Upstream);
+        span.end(self.hooks.fetch_upstream(ctx, head).await)
     }
 
     async fn request_handler_with_next(
@@ -78,21 +132,30 @@ impl Hooks for Timed {
         req: Request,
         next: Next,
     ) -> Flow<Response> {
-        let timing = self.begin(ctx, "handler");
+        let span = self.begin(ctx, Phase::Handler);
+        span.trace(|step| step.receive_request(&req));
         let flow = self.hooks.request_handler_with_next(ctx, req, next).await;
-        end(timing, flow)
+        span.end_with_response(flow)
     }
 
     async fn response_modifier(&self, ctx: &Exchange, res: Response) -> Flow<Response> {
-        let timing = self.begin(ctx, "response");
-        end(timing, self.hooks.response_modifier(ctx, res).await)
+        let span = self.begin(ctx, Phase::Response);
+        span.trace(|step| step.receive_reply(Reply::from_response(&res)));
+        span.end_with_response(self.hooks.response_modifier(ctx, res).await)
     }
 
     /// A hook that only passes an error on has not failed.
     async fn error_handler(&self, ctx: &Exchange, err: Error) -> Result<Response, Error> {
-        let timing = self.begin(ctx, "error");
+        let span = self.begin(ctx, Phase::Error);
+        span.trace(|step| step.receive_reply(Reply::from_error(err.kind(), &err)));
         let result = self.hooks.error_handler(ctx, err).await;
-        timing.into_iter().for_each(Timing::end);
+        span.trace(|step| {
+            step.pass_reply(match &result {
+                Ok(response) => Reply::from_response(response),
+                Err(error) => Reply::from_error(error.kind(), error),
+            })
+        });
+        span.0.into_iter().for_each(Timing::end);
         result
     }
 }

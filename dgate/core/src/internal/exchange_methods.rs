@@ -64,6 +64,7 @@ share! {
     fn request_locals(&self) -> MutexGuard<'_, Locals>;
     fn set_passed_module(&self);
     fn set_path_checked(&self);
+    fn trace_console(&self, module: &str, level: &str, text: &str);
     fn unchecked_params(&self) -> &[(String, String)];
 
     // For work that a module leaves behind.

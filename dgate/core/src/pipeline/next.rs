@@ -8,6 +8,7 @@ use super::{Answer, Pipeline};
 use crate::authenticate::set_identity_headers;
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::exchange::Exchange;
+use crate::timeline::live::{Phase, Reply, Step};
 use smallvec::SmallVec;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -77,7 +78,22 @@ impl Next {
     /// Returns any error from a later handler or the service, or
     /// [`NoRoute`](crate::ErrorKind::NoRoute) if neither exists.
     pub fn run(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        if let Some(step) = self.ctx.current_step() {
+            return self.run_traced(step, req);
+        }
         self.run_in(self.ctx.new_handler_call(&mut req), req)
+    }
+
+    /// Shows a live trace what the handler passes on, and what it gets back.
+    #[cold]
+    fn run_traced(&self, step: Step, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        step.pass_request(&req);
+        let response = self.run_in(self.ctx.new_handler_call(&mut req), req);
+        Box::pin(async move {
+            let result = response.await;
+            step.receive_reply(Reply::from_result(&result));
+            result
+        })
     }
 
     /// Like [`Self::run`], for the gateway's own handlers, which return the response that they get.
@@ -147,6 +163,10 @@ impl Next {
         let handler_report = Arc::<HandlerReport>::default();
         let interceptor = Interceptor {
             handler_report: handler_report.clone(),
+            traced_as: self
+                .ctx
+                .current_step()
+                .and_then(|step| step.update(|step| step.shown.name.clone())),
             wrapper,
         };
         self.handlers.insert(position + 1, Arc::new(interceptor));
@@ -206,6 +226,8 @@ impl std::fmt::Debug for Next {
 
 /// The handler of [`Next::intercept`].
 struct Interceptor<F> {
+    /// The name of the plugin that inserted it, if the request is traced live.
+    traced_as: Option<String>,
     handler_report: Arc<HandlerReport>,
     wrapper: F,
 }
@@ -216,7 +238,21 @@ where
 {
     fn call(self: Arc<Self>, next: Next, req: Request) -> BoxFuture<Result<Response, BoxError>> {
         self.handler_report.has_passed_on.store(true, Relaxed);
-        (self.wrapper)(next.ctx.clone(), req, next)
+        let step = self
+            .traced_as
+            .as_ref()
+            .and_then(|name| next.ctx.enter_step(name, Phase::Handler));
+        let Some(step) = step else {
+            return (self.wrapper)(next.ctx.clone(), req, next);
+        };
+        step.receive_request(&req);
+        let response = (self.wrapper)(next.ctx.clone(), req, next);
+        Box::pin(async move {
+            let result = response.await;
+            step.pass_reply(Reply::from_result(&result));
+            step.end();
+            result
+        })
     }
 
     fn handler_report(&self) -> Option<&HandlerReport> {

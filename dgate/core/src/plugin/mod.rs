@@ -52,7 +52,9 @@ pub use role::{Fact, GroupRule, Login};
 pub use secret_key::SecretKey;
 pub use sensitive::Sensitive;
 pub use setup::{ServiceRef, Setup};
-pub use standalone::{layer, new};
+#[allow(deprecated)]
+pub use standalone::layer;
+pub use standalone::new;
 pub use url::{HttpUrl, HttpUrlError};
 
 use crate::body::{BoxError, Request, Response};
@@ -216,6 +218,9 @@ impl FieldError {
 impl ModuleLayer {
     /// Creates the layer for a native plugin, without the plugin's own layer ([`Plugin::layer`]).
     /// Use [`HookLayer::plugin`](crate::HookLayer::plugin) in new code.
+    #[deprecated(
+        note = "can bypass authentication: use `HookLayer::plugin`, and put authentication first"
+    )]
     pub fn plugin<P: Plugin>(plugin: P) -> Self {
         let mut layer = Self::from_plugin(Arc::new(PluginHooks(plugin)));
         layer.authentication = P::CONSUMERS.then_some(P::NAME);
@@ -336,7 +341,7 @@ impl Plugged {
 
     fn with_own_layer(&self, inner: Pipeline) -> Pipeline {
         match &self.layer {
-            Some(own) => timed::around(own, self.hooks.clone(), inner),
+            Some(own) => timed::around(own, self.hooks.name(), inner),
             None => inner,
         }
     }

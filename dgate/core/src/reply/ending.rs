@@ -5,8 +5,10 @@
 
 use crate::body::{BoxError, Response};
 use crate::error::{Error, ErrorKind, Origin};
-use crate::exchange::Exchange;
+use crate::exchange::{AttemptState, CacheResult, Exchange};
 use std::sync::Arc;
+
+const GATEWAY: &str = "gateway";
 
 /// Who ended a call, and why. An error keeps its ending when it becomes a response, including an
 /// error page or an error handler's response.
@@ -77,6 +79,18 @@ impl Ending {
         ending
     }
 
+    /// Keeps the ending of a client request for [`write_responder`]. The response to an upstream's
+    /// failure is the gateway's.
+    pub(crate) fn record(&self, ctx: &Exchange) {
+        let name = match &self.by {
+            EndedBy::Plugin(name) => Some(name.clone()),
+            _ if self.error.is_none() => return,
+            EndedBy::Handler => ctx.failed_handler(),
+            EndedBy::Upstream | EndedBy::Gateway => None,
+        };
+        ctx.set_responder(name.unwrap_or_else(|| GATEWAY.into()));
+    }
+
     /// `kind` is `None` for an application's own error type.
     fn from_kind(ctx: &Exchange, kind: Option<ErrorKind>) -> Self {
         let by = match kind {
@@ -97,9 +111,34 @@ impl Ending {
     }
 }
 
-/// Records that a plugin's hook has produced this response.
+/// Appends the `responded_by` of logs and traces, or nothing if an upstream responded.
+#[inline]
+pub(crate) fn write_responder(ctx: &Exchange, out: &mut Vec<u8>) {
+    if let Some(name) = ctx.responder() {
+        return out.extend_from_slice(name.as_bytes());
+    }
+    // The cache may have called the upstream or a handler, and not used the result.
+    if matches!(
+        ctx.cache_result(),
+        Some(CacheResult::Hit | CacheResult::Stale)
+    ) {
+        return out.extend_from_slice(b"cache");
+    }
+    if let Some(last) = &*ctx.last_attempt()
+        && matches!(last.state, AttemptState::Ended { failure: None, .. })
+    {
+        return;
+    }
+    match ctx.responding_handler().get() {
+        Some(handler) if ctx.fallbacks().fixed == 0 => handler.write_name(true, out),
+        _ => out.extend_from_slice(GATEWAY.as_bytes()),
+    }
+}
+
+/// Records that a plugin has produced this response, for its [`Ending`] and for `responded_by` in
+/// logs and traces. Hooks are marked automatically, so only a plugin's tower layer needs this.
 #[cold]
-pub(crate) fn mark_plugin_reply(mut response: Response, plugin: &str) -> Response {
+pub fn mark_plugin_reply(mut response: Response, plugin: &str) -> Response {
     let by = EndedBy::Plugin(plugin.into());
     // The hook may have marked its response as the result of an error.
     let error = response

@@ -13,8 +13,8 @@ pub(crate) use early::{adopt_response, mark_handled, respond, restore_error, tak
 pub use early::{
     complete_handled, expose_module_errors, is_early, is_for_error, is_relayed_error, respond_early,
 };
-pub(crate) use ending::mark_plugin_reply;
-pub use ending::{EndedBy, Ending};
+pub(crate) use ending::write_responder;
+pub use ending::{EndedBy, Ending, mark_plugin_reply};
 pub use on_response::OnResponseLayer;
 
 use crate::body::{Body, BoxError, Request, Response};
@@ -42,6 +42,18 @@ pub fn problem_json(
     detail: &str,
     request_id: &str,
 ) -> Bytes {
+    problem_document(status, code, title, detail, request_id)
+        .to_string()
+        .into()
+}
+
+fn problem_document(
+    status: StatusCode,
+    code: &str,
+    title: &str,
+    detail: &str,
+    request_id: &str,
+) -> serde_json::Value {
     let mut document = serde_json::json!({
         "type": format!("urn:dgate:error:{code}"),
         "title": title,
@@ -52,7 +64,7 @@ pub fn problem_json(
     if !request_id.is_empty() {
         document["request_id"] = request_id.into();
     }
-    document.to_string().into()
+    document
 }
 
 /// Builds the default HTTP response for an error.
@@ -79,8 +91,12 @@ fn problem_with_detail(error: &Error, detail: &str, request_id: &str) -> Respons
         Some(html) => (HTML, Bytes::copy_from_slice(html.as_bytes())),
         None => {
             let title = error.kind().title();
-            let document = problem_json(error.status(), error.code(), title, detail, request_id);
-            (PROBLEM_JSON, document)
+            let mut document =
+                problem_document(error.status(), error.code(), title, detail, request_id);
+            if !error.errors().is_empty() {
+                document["errors"] = error.errors().into();
+            }
+            (PROBLEM_JSON, document.to_string().into())
         }
     };
     let mut response = Response::new(Body::from(text));

@@ -4,7 +4,7 @@
 //! All routes of an upstream share one stack of these layers, so that they keep their state. The endpoint and the settings
 //! of the route reach the end of that stack in the extensions of the request.
 
-use super::client::{Outgoing, Stream, UpstreamReply};
+use super::client::{Outgoing, ReportStage, StageCell, Stream, UpstreamReply, is_endpoint_fault};
 use super::dispatch::{AttemptParts, Dispatch, prepared};
 use super::endpoint::{Attempt, Endpoint};
 use crate::body::{BoxError, BoxFuture, Request, RequestBody, Response, Upload};
@@ -12,6 +12,8 @@ use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
 use crate::pipeline::step::{Call, Step};
 use crate::pipeline::{Answer, Pipeline, PipelineLayer};
+use crate::reply::take_error;
+use crate::timeline::{Timing, live};
 use bytes::Bytes;
 use http::StatusCode;
 use parking_lot::Mutex;
@@ -59,21 +61,14 @@ struct SharedAttempt {
     upload: Upload,
     endpoint: Arc<Endpoint>,
     has_alternatives: bool,
-    connecting: AtomicBool,
+    /// Whether the endpoint may have received the request.
+    was_sent: AtomicBool,
+    stage: StageCell,
+    step: Option<live::Step>,
+    /// A copy of the last error if the endpoint accepted no connection. A layer may discard the original.
+    connect_error: Mutex<Option<Error>>,
     /// The connection of a 101 response.
     switched: Mutex<Option<(Stream, Bytes)>>,
-}
-
-/// Reports whether an attempt was still connecting when it ended, for example by a timeout.
-struct ConnectingGuard<'a> {
-    from: &'a AtomicBool,
-    to: &'a AtomicBool,
-}
-
-impl Drop for ConnectingGuard<'_> {
-    fn drop(&mut self) {
-        self.to.store(self.from.load(Relaxed), Relaxed);
-    }
 }
 
 impl Step<Attempt> for Custom {
@@ -84,9 +79,16 @@ impl Step<Attempt> for Custom {
             upload: call.upload.clone(),
             endpoint: attempt.endpoint.clone(),
             has_alternatives: attempt.has_alternatives,
-            connecting: AtomicBool::new(false),
+            stage: StageCell::default(),
+            step: attempt.timing.as_ref().and_then(Timing::step).cloned(),
             switched: Mutex::new(None),
+            was_sent: AtomicBool::new(false),
+            connect_error: Mutex::new(None),
         });
+        if let Some(retry) = &self.inner.retry {
+            // A layer that signs the body reads it before the connection can fail.
+            call.body.keep_lent(retry.max_body());
+        }
         let answer = {
             let request = prepared(&mut attempt.request)?;
             request.join_cookies();
@@ -95,12 +97,25 @@ impl Step<Attempt> for Custom {
             req.extensions_mut().insert(shared.clone());
             self.layers.answer_in(call.ctx.clone(), req)
         };
-        let guard = ConnectingGuard {
-            from: &shared.connecting,
-            to: &attempt.connecting,
+        let guard = ReportStage {
+            from: || shared.stage.get(),
+            to: &attempt.stage,
         };
-        let response = answer.await?;
+        let result = answer.await;
+        if let Some(retry) = &self.inner.retry
+            && !retry.retries_method(&call.head.method)
+            && shared.was_sent.load(Relaxed)
+        {
+            // A later connection error in a layer must not make the request look unsent.
+            call.body = RequestBody::Gone;
+        }
+        let response = result?;
         drop(guard);
+        // The load balancer needs the error, even if a layer has turned it into a response.
+        if let Some(error) = take_error(&response).or_else(|| shared.connect_error.lock().take()) {
+            attempt.error_response = Some(Box::new(response));
+            return Err(error.into());
+        }
         let switched = shared.switched.lock().take();
         if let Some(connection) = switched
             && response.status() == StatusCode::SWITCHING_PROTOCOLS
@@ -128,6 +143,9 @@ async fn send(req: Request) -> Result<Response, Error> {
         return Err(Error::new(ErrorKind::Internal).with_cause(cause));
     };
     let mut request = Outgoing::from_head(head, &shared.endpoint.host);
+    if let Some(step) = &shared.step {
+        request.show_in(step);
+    }
     let sender = shared.inner.sender(
         &request.method,
         AttemptParts {
@@ -136,14 +154,21 @@ async fn send(req: Request) -> Result<Response, Error> {
             endpoint: &shared.endpoint,
             has_alternatives: shared.has_alternatives,
             begun: Instant::now(),
-            connecting: &shared.connecting,
+            stage: &shared.stage,
         },
     );
     // A layer may have replaced the body, so a second connection needs a copy of this one.
-    match sender
-        .send(&mut request, &mut RequestBody::new(body))
-        .await?
-    {
+    let sent = sender.send(&mut request, &mut RequestBody::new(body)).await;
+    if !sent.as_ref().is_err_and(Error::unsent) {
+        shared.was_sent.store(true, Relaxed);
+    }
+    *shared.connect_error.lock() = match &sent {
+        Err(error) if error.unsent() && is_endpoint_fault(error) => {
+            Some(Error::new(error.kind()).with_cause(error.cause_text().unwrap_or_default()))
+        }
+        _ => None,
+    };
+    match sent? {
         UpstreamReply::Answer(response, _) => Ok(response),
         UpstreamReply::Switched(response, connection) => {
             *shared.switched.lock() = Some(connection);

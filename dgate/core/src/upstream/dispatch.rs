@@ -1,6 +1,6 @@
 //! The innermost step of an upstream. It hands an attempt to the client, with the settings of the route.
 
-use super::client::{Client, Outgoing, Sender, Transfer};
+use super::client::{Client, Outgoing, Sender, StageCell, Transfer};
 use super::config::Timeouts;
 use super::endpoint::{Attempt, Endpoint};
 use super::hop::Via;
@@ -9,9 +9,9 @@ use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
 use crate::layer::retry::RetryPolicy;
 use crate::pipeline::step::{Call, Step};
+use crate::timeline::Timing;
 use http::Method;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -31,7 +31,7 @@ pub(super) struct AttemptParts<'a> {
     pub(super) endpoint: &'a Endpoint,
     pub(super) has_alternatives: bool,
     pub(super) begun: Instant,
-    pub(super) connecting: &'a AtomicBool,
+    pub(super) stage: &'a StageCell,
 }
 
 impl Dispatch {
@@ -43,7 +43,7 @@ impl Dispatch {
             endpoint,
             has_alternatives,
             begun,
-            connecting,
+            stage,
         } = attempt;
         Sender {
             client: &self.client,
@@ -61,7 +61,7 @@ impl Dispatch {
                 .as_ref()
                 .map_or(method.is_idempotent(), |retry| retry.retries_method(method)),
             begun,
-            connecting,
+            stage,
         }
     }
 }
@@ -86,6 +86,9 @@ pub(super) fn prepared(request: &mut Option<Outgoing>) -> Result<&mut Outgoing, 
 impl Step<Attempt> for Dispatch {
     async fn run(&self, call: &mut Call, attempt: &mut Attempt) -> Result<Response, BoxError> {
         let request = prepared(&mut attempt.request)?;
+        if let Some(step) = attempt.timing.as_ref().and_then(Timing::step) {
+            request.show_in(step);
+        }
         let sender = self.sender(
             &request.method,
             AttemptParts {
@@ -94,7 +97,7 @@ impl Step<Attempt> for Dispatch {
                 endpoint: &attempt.endpoint,
                 has_alternatives: attempt.has_alternatives,
                 begun: attempt.judge.begun(),
-                connecting: &attempt.connecting,
+                stage: &attempt.stage,
             },
         );
         let sent = sender.send(request, &mut call.body).await?;

@@ -134,6 +134,13 @@ impl SiteAlias {
         }
     }
 
+    /// Resolves the namespace of a filter in the body.
+    pub(super) fn resolve_name(&self, namespace: &mut String) {
+        if namespace == NAME && !self.is_undecided {
+            DEFAULT.clone_into(namespace);
+        }
+    }
+
     /// The URI for reading the query.
     pub(super) fn resolve_query(&self, uri: &Uri) -> Uri {
         let Some(text) = uri.query().filter(|_| !self.is_undecided) else {

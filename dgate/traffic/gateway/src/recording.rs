@@ -1,5 +1,5 @@
 //! Begins the exchanges that may get a [timeline](dgate_core::internal::timeline): those with a debug token, and all while the
-//! gateway exports traces.
+//! gateway exports traces or runs a live trace.
 
 use super::debug_token::{self, Reach};
 use super::ingress;
@@ -38,11 +38,15 @@ impl Recording {
         settings: &Settings,
     ) -> Exchange {
         let accepts_context = settings.accepts_trace_context(client.peer.as_ref());
-        if has_token || !accepts_context || self.has_tracer.load(Relaxed) {
+        let ctx = if has_token || !accepts_context || self.has_tracer.load(Relaxed) {
             self.begin_recorded(req, client, has_token.then_some(control), accepts_context)
         } else {
             trace::begin(req, client)
+        };
+        if control.traces().is_active() {
+            return begin_live(ctx, req, control);
         }
+        ctx
     }
 
     /// Applies the `trace_sample` of a route.
@@ -87,6 +91,12 @@ impl Recording {
         }
         ctx
     }
+}
+
+#[cold]
+fn begin_live(ctx: Exchange, req: &Request, control: &Control) -> Exchange {
+    let namespace = namespace_of(req, control);
+    trace::begin_live(ctx, req, control.traces(), namespace.as_deref())
 }
 
 /// The namespace that gets the requests for the host of this one.

@@ -150,6 +150,10 @@ pub(super) fn after_authenticating_handlers(stack: Pipeline) -> Pipeline {
     /// A `HookLayer` runs those handlers before its own.
     struct PassOn;
     impl Hooks for PassOn {
+        fn is_internal(&self) -> bool {
+            true
+        }
+
         fn points(&self) -> HookSet {
             HookSet::REQUEST_HANDLER
         }

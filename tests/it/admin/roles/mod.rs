@@ -10,6 +10,7 @@ mod plugin_paths;
 mod reads;
 mod streams;
 mod table;
+mod trace;
 mod writes;
 
 use dgate_tests::client::{Reply, ask};

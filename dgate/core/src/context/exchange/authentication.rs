@@ -28,6 +28,19 @@ pub struct SuppliedCredential {
 }
 
 impl Authentication {
+    fn describe(&self, consumer: &str) -> String {
+        if self.is_anonymous {
+            return format!("no credential: using the anonymous consumer {consumer}");
+        }
+        match &self.supplied {
+            Some(supplied) => format!(
+                "authenticated {consumer} with the `{}` that a plugin supplied",
+                supplied.field
+            ),
+            None => format!("authenticated {consumer}"),
+        }
+    }
+
     fn consumer(&self) -> Option<&Arc<Identity>> {
         self.identity.as_ref().filter(|_| !self.is_anonymous)
     }
@@ -99,6 +112,7 @@ impl AuthenticationRecord {
 #[derive(Clone, Default)]
 struct PendingCredentials(Vec<Arc<SuppliedCredential>>);
 
+/// # Authentication
 impl Exchange {
     /// Returns the authenticated consumer, falling back to the anonymous consumer if one is set.
     pub fn identity(&self) -> Option<&Identity> {
@@ -155,6 +169,9 @@ impl Exchange {
     pub(crate) fn record_authentication(&self, mut authentication: Authentication) {
         if let Some(PendingCredentials(pending)) = self.locals().get() {
             authentication.supplied = pending.last().cloned();
+        }
+        if let Some(identity) = &authentication.identity {
+            self.trace_note(|| authentication.describe(&identity.name));
         }
         let role = if self.has_own_consumer() {
             Role::ReportedAdditional

@@ -21,6 +21,7 @@ mod connection;
 mod error_slot;
 mod id;
 pub(crate) mod interim;
+mod live_trace;
 pub(crate) mod locals;
 mod log_fields;
 mod notes;
@@ -52,7 +53,7 @@ pub(crate) use id::{ExchangeId, random_u128, write_hex};
 pub(crate) use locals::Locals;
 pub use log_fields::LogFieldError;
 pub(crate) use log_fields::LogFields;
-pub(crate) use notes::{Destination, LastAttempt};
+pub(crate) use notes::{AttemptFailure, AttemptState, Destination, LastAttempt};
 pub use observer::Observer;
 pub(crate) use origin::{is_origin_header, is_spelling_of};
 pub(crate) use route_internals::Extractors;
@@ -81,6 +82,42 @@ const MAX_REPORTS: usize = 64;
 
 /// The context of one request and its response, passed to hooks as `ctx`. Cloning only increments a
 /// reference count.
+///
+/// # Methods for applications
+///
+/// | Purpose | Methods |
+/// | --- | --- |
+/// | Find the exchange in a tower layer | [`of`](Self::of), [`ensure`](Self::ensure), [`attach`](Self::attach) |
+/// | Request | [`id`](Self::id), [`id_value`](Self::id_value), [`started`](Self::started), [`wants_upgrade`](Self::wants_upgrade), [`max_buffered_body`](Self::max_buffered_body) |
+/// | Client | [`client_ip`](Self::client_ip), [`client`](Self::client), [`client_left`](Self::client_left) |
+/// | Route | [`param`](Self::param), [`params`](Self::params), [`route`](Self::route), [`namespace`](Self::namespace), [`revision`](Self::revision) |
+/// | Authentication | [`identity`](Self::identity), [`set_identity`](Self::set_identity), [`is_authenticated`](Self::is_authenticated), [`is_verified`](Self::is_verified), [`set_verified`](Self::set_verified), [`is_personal`](Self::is_personal), [`set_personal`](Self::set_personal) |
+/// | Your own values | [`vars`](Self::vars), [`state`](Self::state), [`call_var`](Self::call_var), [`set_call_var`](Self::set_call_var), [`downgrade`](Self::downgrade) |
+/// | Logs and traces | [`set_log_field`](Self::set_log_field), [`log_field`](Self::log_field), [`trace_id`](Self::trace_id) |
+/// | Upstream | [`attempt`](Self::attempt), [`endpoints`](Self::endpoints), [`target`](Self::target), [`set_target`](Self::set_target), [`set_attempt_headers`](Self::set_attempt_headers), [`has_reached_upstream`](Self::has_reached_upstream) |
+/// | Tests | [`new`](Self::new), [`with_id`](Self::with_id) |
+///
+/// # Methods for specialized plugins
+///
+/// | Purpose | Methods |
+/// | --- | --- |
+/// | Further requests | [`new_call`](Self::new_call), [`subrequest`](Self::subrequest), [`detach_client`](Self::detach_client), [`has_reached_handler`](Self::has_reached_handler) |
+/// | Service selection | [`chosen_service`](Self::chosen_service), [`choose_no_service`](Self::choose_no_service), [`take_target`](Self::take_target), [`has_fetch_upstream`](Self::has_fetch_upstream) |
+/// | Caches | [`cache_result`](Self::cache_result), [`set_cache_result`](Self::set_cache_result), [`cache_scope`](Self::cache_scope), [`begin_cache_miss`](Self::begin_cache_miss), [`end_cache_miss`](Self::end_cache_miss), [`fallbacks`](Self::fallbacks), [`response_deadline`](Self::response_deadline), [`note_dropped_parameter`](Self::note_dropped_parameter), [`consumer_key`](Self::consumer_key), [`identity_key`](Self::identity_key) |
+/// | Token usage | [`may_use_tokens`](Self::may_use_tokens), [`add_usage_payer`](Self::add_usage_payer), [`add_usage_meter`](Self::add_usage_meter), [`usage_refusal`](Self::usage_refusal), [`report_token_usage`](Self::report_token_usage), [`describe_token_usage`](Self::describe_token_usage), [`mark_tokens_uncounted`](Self::mark_tokens_uncounted), [`take_lost_attempts`](Self::take_lost_attempts) |
+/// | Request IDs | [`generated_id`](Self::generated_id), [`use_generated_id`](Self::use_generated_id), [`id_headers`](Self::id_headers), [`add_id_header`](Self::add_id_header) |
+/// | Rollouts and mirroring | [`is_candidate`](Self::is_candidate), [`candidate_id`](Self::candidate_id), [`diverting_rollout`](Self::diverting_rollout), [`is_shadow`](Self::is_shadow), [`discard_shadow`](Self::discard_shadow) |
+/// | Rejections | [`note_refusal`](Self::note_refusal) |
+///
+/// # Methods for the gateway
+///
+/// DGate calls these itself. Applications never need them.
+///
+/// | Purpose | Methods |
+/// | --- | --- |
+/// | Setup | [`set_route`](Self::set_route), [`set_revision`](Self::set_revision), [`set_max_buffered_body`](Self::set_max_buffered_body), [`set_attempt`](Self::set_attempt) |
+/// | Protocol upgrades | [`adopt_upgrade`](Self::adopt_upgrade), [`take_upgrade`](Self::take_upgrade) |
+/// | Rollout statistics | [`set_observer`](Self::set_observer), [`observer`](Self::observer) |
 #[derive(Clone)]
 pub struct Exchange(Arc<Inner>);
 
@@ -210,6 +247,7 @@ impl RouteInfo {
 /// Path parameters, percent-decoded, in the order of the pattern.
 pub type Params = Vec<(String, String)>;
 
+/// # Request, client and shared values
 impl Exchange {
     /// Creates an exchange with a random request ID and the current time as its start time.
     pub fn new(client: Client) -> Self {
@@ -284,17 +322,6 @@ impl Exchange {
         }
     }
 
-    /// Takes ownership of a request's pending protocol upgrade without attaching the exchange to
-    /// the request.
-    pub fn adopt_upgrade(&self, req: &mut Request) {
-        let extensions = req.extensions_mut();
-        if !extensions.is_empty()
-            && let Some(upgrade) = extensions.remove::<OnUpgrade>()
-        {
-            self.request().upgrade.set(Some(upgrade));
-        }
-    }
-
     /// The request id, as in `X-Request-Id` and in the logs.
     pub fn id(&self) -> &str {
         self.id_value().to_str().unwrap_or("")
@@ -319,22 +346,12 @@ impl Exchange {
     pub fn revision(&self) -> u64 {
         self.request().revision.load(Relaxed)
     }
-    /// Records the configuration revision that serves this request.
-    pub fn set_revision(&self, revision: u64) {
-        self.request().revision.store(revision, Relaxed);
-    }
     /// Maximum number of bytes of the request body that a hook may read into memory. Unlimited outside a gateway.
     pub fn max_buffered_body(&self) -> u64 {
         match self.route().and_then(|route| route.max_body) {
             Some(own) if !self.request().buffer_limit_is_fixed.load(Relaxed) => own,
             _ => self.request().max_buffered_body.load(Relaxed),
         }
-    }
-    /// Sets the size limit for buffered request bodies. A route's `max_body` setting overrides the
-    /// limit unless `fixed` is true.
-    pub fn set_max_buffered_body(&self, bytes: u64, fixed: bool) {
-        self.request().max_buffered_body.store(bytes, Relaxed);
-        self.request().buffer_limit_is_fixed.store(fixed, Relaxed);
     }
     /// The limit for the request body on routes without their own.
     pub(crate) fn max_body(&self) -> u64 {
@@ -377,10 +394,6 @@ impl Exchange {
             other.request().upgrade.set(Some(upgrade));
         }
     }
-    /// Takes the client's side of a pending upgrade. Only the upstream client calls it.
-    pub fn take_upgrade(&self) -> Option<OnUpgrade> {
-        self.request().upgrade.take()
-    }
     /// The client's side of a pending upgrade, which stays in the exchange.
     pub(crate) fn pending_upgrade(&self) -> Option<OnUpgrade> {
         self.request().upgrade.cloned()
@@ -407,6 +420,37 @@ impl Exchange {
     /// Records that a call has a hook for the end of its stack.
     pub(crate) fn note_recorded_hook(&self) {
         self.request().hooked.store(true, Relaxed);
+    }
+}
+
+/// # For the gateway only
+impl Exchange {
+    /// Takes ownership of a request's pending protocol upgrade without attaching the exchange to
+    /// the request.
+    pub fn adopt_upgrade(&self, req: &mut Request) {
+        let extensions = req.extensions_mut();
+        if !extensions.is_empty()
+            && let Some(upgrade) = extensions.remove::<OnUpgrade>()
+        {
+            self.request().upgrade.set(Some(upgrade));
+        }
+    }
+
+    /// Takes the client's side of a pending upgrade. Only the upstream client calls it.
+    pub fn take_upgrade(&self) -> Option<OnUpgrade> {
+        self.request().upgrade.take()
+    }
+
+    /// Records the configuration revision that serves this request.
+    pub fn set_revision(&self, revision: u64) {
+        self.request().revision.store(revision, Relaxed);
+    }
+
+    /// Sets the size limit for buffered request bodies. A route's `max_body` setting overrides the
+    /// limit unless `fixed` is true.
+    pub fn set_max_buffered_body(&self, bytes: u64, fixed: bool) {
+        self.request().max_buffered_body.store(bytes, Relaxed);
+        self.request().buffer_limit_is_fixed.store(fixed, Relaxed);
     }
 }
 

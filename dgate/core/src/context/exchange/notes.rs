@@ -5,6 +5,7 @@ use super::completion::CompletionState;
 use super::rare::RarelySet;
 use super::usage::Usage;
 use super::{ErrorSlot, Exchange, LogFields, ServiceChoice};
+use crate::body::Upload;
 use crate::consumer::IdentitySource;
 use crate::timeline::Recording;
 use parking_lot::{Mutex, MutexGuard};
@@ -18,7 +19,8 @@ pub(super) struct Notes {
     /// Present if the gateway exports traces, or the request has a debug token.
     pub(super) recording: Option<Box<Recording>>,
     attempt: Mutex<Option<LastAttempt>>,
-    refusal: OnceLock<Box<str>>,
+    /// The first request handler that returned a response, which is the innermost one.
+    handler: OnceLock<Arc<dyn Destination>>,
     counts_consumer: AtomicBool,
     /// The service of the latest call, if a request handler has selected one.
     pub(super) service_choice: RarelySet<ServiceChoice>,
@@ -32,6 +34,11 @@ pub(super) struct Extras {
     pub(super) log_fields: LogFields,
     pub(super) usage: Usage,
     pub(super) completion: CompletionState,
+    refusal: Option<String>,
+    /// The first request handler that returned an error.
+    failed_handler: Option<Arc<str>>,
+    /// Who responded, if the final result has named a plugin or was an error.
+    responder: Option<Arc<str>>,
 }
 
 impl Notes {
@@ -43,7 +50,7 @@ impl Notes {
     }
 }
 
-/// An endpoint, as the log names it.
+/// An endpoint or a request handler, as the log names it.
 pub(crate) trait Destination: Send + Sync {
     /// Appends the name. `configured` is false for a URL from a hook, whose path may contain a secret.
     fn write_name(&self, configured: bool, out: &mut Vec<u8>);
@@ -52,9 +59,27 @@ pub(crate) trait Destination: Send + Sync {
 pub(crate) struct LastAttempt {
     pub(crate) endpoint: Arc<dyn Destination>,
     pub(crate) configured: bool,
-    pub(crate) begun: Instant,
-    /// When the response head or the error arrived.
-    pub(crate) ended: Option<Instant>,
+    pub(crate) state: AttemptState,
+}
+
+pub(crate) enum AttemptState {
+    Running {
+        /// The start, moved back by the time that earlier attempts waited for the upload.
+        begun: Instant,
+        upload: Upload,
+    },
+    /// The response head or an error has arrived.
+    Ended {
+        upstream_micros: u64,
+        upload_micros: u64,
+        failure: Option<Box<AttemptFailure>>,
+    },
+}
+
+/// Where an attempt failed, in the terms of the access log.
+pub(crate) struct AttemptFailure {
+    pub(crate) phase: Option<&'static str>,
+    pub(crate) connection: Option<&'static str>,
 }
 
 impl Exchange {
@@ -76,11 +101,29 @@ impl Exchange {
         *self.last_attempt() = None;
     }
 
-    /// Names the plugin that ended the request in the access log, unless a module uses that field.
-    pub(crate) fn note_ended_by(&self, plugin: &str) {
-        if self.log_field("ended_by").is_none() {
-            super::log_fields::set(&mut self.extras().log_fields, "ended_by", plugin.into());
-        }
+    pub(crate) fn set_responder(&self, name: Arc<str>) {
+        self.extras().responder = Some(name);
+    }
+
+    #[inline]
+    pub(crate) fn responder(&self) -> Option<Arc<str>> {
+        self.existing_extras()?.responder.clone()
+    }
+
+    #[inline]
+    pub(crate) fn responding_handler(&self) -> &OnceLock<Arc<dyn Destination>> {
+        &self.request().notes.handler
+    }
+
+    #[cold]
+    pub(crate) fn note_failed_handler(&self, name: &str) {
+        self.extras()
+            .failed_handler
+            .get_or_insert_with(|| name.into());
+    }
+
+    pub(crate) fn failed_handler(&self) -> Option<Arc<str>> {
+        self.existing_extras()?.failed_handler.clone()
     }
 
     /// Lets the exchange count in `dgate_consumer_requests_total`.
@@ -107,11 +150,12 @@ impl Exchange {
     /// Sets `error.detail` in the access log to explain a denial that does not fail the request.
     /// Only the first call has an effect.
     pub fn note_refusal(&self, detail: String) {
-        let _ = self.request().notes.refusal.set(detail.into());
+        self.trace_note(|| &detail);
+        self.extras().refusal.get_or_insert(detail);
     }
 
-    pub(crate) fn noted_refusal(&self) -> Option<&str> {
-        self.request().notes.refusal.get().map(|detail| &**detail)
+    pub(crate) fn noted_refusal(&self) -> Option<String> {
+        self.existing_extras()?.refusal.clone()
     }
 
     pub(super) fn extras(&self) -> MutexGuard<'_, Extras> {

@@ -1,15 +1,17 @@
 //! The [timeline](crate::timeline) of an exchange, and the trace context for the requests that its hooks send.
 
 use super::{Client, Exchange, RouteInfo};
-use crate::timeline::{Context, Decision, Recording, Timeline, Timing};
+use crate::timeline::live::{Audience, Phase};
+use crate::timeline::{Context, Decision, LiveRecording, Recording, Timeline, Timing};
 use http::HeaderMap;
 use std::sync::Arc;
 
+/// # Tracing
 impl Exchange {
-    /// Present if the request is sampled or has a debug token. A copy has none.
+    /// Present if the request is sampled, has a debug token or is traced live. A copy has none.
     #[inline]
     pub(crate) fn timeline(&self) -> Option<&Timeline> {
-        self.recording()?.current().timeline.as_ref()
+        self.recording()?.timeline()
     }
 
     #[inline]
@@ -22,10 +24,16 @@ impl Exchange {
         self.recording()?.current().context.as_ref()
     }
 
-    /// Starts a span, if the exchange is recorded.
+    /// Starts the span of a wait, if the exchange is recorded.
     #[inline]
     pub(crate) fn start_span(&self, metric: &'static str, description: &str) -> Option<Timing> {
-        self.timeline()?.begin(metric, description)
+        let mut timing = self.timeline()?.begin(metric, description);
+        if let Some(step) = self.add_step(timing.as_mut(), metric, Phase::Queue)
+            && !description.is_empty()
+        {
+            step.add_note(description);
+        }
+        timing
     }
 
     /// Sets the recording of a new exchange.
@@ -76,6 +84,15 @@ impl Exchange {
         let Some(timeline) = self.timeline() else {
             return own;
         };
+        if let Some(capture) = self.capture() {
+            let own = own.with_live_recording(LiveRecording {
+                timeline: timeline.for_subrequest(owner),
+                capture: capture.clone(),
+                audience: Audience::default(),
+            });
+            own.set_current_step(self.step_of(owner));
+            return own;
+        }
         let decision = Decision {
             timeline: Some(timeline.for_subrequest(owner)),
             context: None,

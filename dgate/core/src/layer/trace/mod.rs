@@ -8,6 +8,7 @@
 pub mod access;
 mod failure;
 mod grpc;
+mod live;
 mod metered;
 #[doc(hidden)]
 pub mod policy;
@@ -20,6 +21,8 @@ mod traceparent;
 mod unlogged;
 
 #[doc(hidden)]
+pub use live::begin_live;
+#[doc(hidden)]
 pub use span::sample_by_route;
 
 use crate::authenticate::drop_all;
@@ -30,7 +33,7 @@ use crate::grpc::Code;
 use crate::metrics::{Head, RequestAttributes, RouteMetrics, exports_durations};
 use crate::pipeline::Inner;
 use crate::reply::grpc::Caller;
-use crate::reply::{EndedBy, Ending, is_early, problem, problem_exposed, take_error};
+use crate::reply::{Ending, is_early, problem, problem_exposed, take_error};
 use crate::timeline::{self, Arrival, Link, Tracer};
 use access::{AccessRecord, Outcome, Text};
 use axum_core::response::IntoResponse;
@@ -437,10 +440,8 @@ impl Record {
         if result.as_ref().is_ok_and(|response| !is_early(response)) {
             self.replaced_error = ending.error;
         }
-        if let EndedBy::Plugin(name) = &ending.by
-            && self.access.is_some()
-        {
-            self.ctx.note_ended_by(name);
+        if self.access.is_some() || self.ctx.is_traced() {
+            ending.record(&self.ctx);
         }
         let response = result.as_ref().ok();
         let (cause, is_superseded) = match response.and_then(take_error) {
@@ -469,6 +470,9 @@ impl Record {
         error: Option<ErrorKind>,
     ) -> http::Response<Recorded> {
         let status = response.status();
+        if let Some(capture) = self.ctx.capture() {
+            capture.set_response_headers(response.headers());
+        }
         let exact = response.body().size_hint().exact();
         let expected = exact.or_else(|| self.declared_length(&response));
         self.head = Head::from_response(&response, self.ctx.started());
@@ -526,6 +530,9 @@ impl Record {
     fn trace_failure(&self, kind: ErrorKind, cause: &(dyn std::error::Error + 'static)) {
         if let Some(timeline) = self.ctx.timeline() {
             timeline.note_failure(kind, cause);
+        }
+        if let Some(capture) = self.ctx.capture() {
+            capture.set_error(cause);
         }
     }
 
@@ -596,6 +603,8 @@ impl Record {
         };
         if let Some(timeline) = ctx.timeline() {
             span::end(timeline, ctx, &outcome());
+            let error = self.replaced_error.or(error);
+            live::end(ctx, &Outcome { error, ..outcome() });
         }
         self.complete(status, bytes, error, latency);
         if let Some(access) = self.access.take() {

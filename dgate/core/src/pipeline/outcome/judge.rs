@@ -3,7 +3,7 @@
 use super::{Blame, Ending, Outcome, is_unsupported_request};
 use crate::body::{Response, Upload};
 use crate::error::{Error, ErrorKind, Origin};
-use crate::exchange::Exchange;
+use crate::exchange::{AttemptState, Exchange};
 use crate::grpc::{Code, Deadline};
 use crate::pipeline::step::Call;
 use http::StatusCode;
@@ -79,6 +79,24 @@ impl Judge {
     #[inline]
     pub(crate) fn begun(&self) -> Instant {
         self.begun
+    }
+
+    /// The attempt's state for the access log, which may be written before the attempt ends.
+    #[inline]
+    pub(crate) fn running_state(&self) -> AttemptState {
+        let begun = match self.earlier_client_wait {
+            0 => self.begun,
+            micros => self.begun - Duration::from_micros(micros),
+        };
+        AttemptState::Running {
+            begun,
+            upload: self.upload.clone(),
+        }
+    }
+
+    /// Whether the attempt is waiting for the client's request body, or has lost it.
+    pub(crate) fn is_uploading(&self) -> bool {
+        self.upload.is_awaited() || self.upload.has_failed()
     }
 
     /// Excludes time that the request spent in one of the gateway's queues.
@@ -216,7 +234,7 @@ impl Judge {
     }
 
     #[inline]
-    fn waited_until(&self, time: Instant) -> Duration {
+    pub(crate) fn waited_until(&self, time: Instant) -> Duration {
         let elapsed = time.saturating_duration_since(self.begun);
         match self.client_wait_micros() {
             0 => elapsed,
@@ -229,7 +247,7 @@ impl Judge {
     }
 
     #[inline]
-    fn client_wait_micros(&self) -> u64 {
+    pub(crate) fn client_wait_micros(&self) -> u64 {
         self.upload
             .total_wait_micros()
             .saturating_sub(self.earlier_client_wait)

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 pub use index::Scope;
 
-const REPLACEMENT: &str = "<hidden>";
+pub(super) const REPLACEMENT: &str = "<hidden>";
 /// A URL in the query of another URL is encoded twice.
 const MAX_ENCODINGS: usize = 2;
 /// How long a secret stays hidden after its plugin has ended. Its tasks and its queued records may outlast it.
@@ -43,7 +43,7 @@ pub fn hide<'t>(text: &'t str, scope: Scope<'_>) -> Cow<'t, str> {
     if !exist() {
         return Cow::Borrowed(text);
     }
-    let found = find(text.as_bytes(), scope, MAX_ENCODINGS);
+    let found = find_with(text, scope, &|_| Vec::new());
     replace(text, found)
 }
 
@@ -63,14 +63,27 @@ pub(super) fn cut(text: &str, limit: usize) -> String {
     text[..text.floor_char_boundary(limit)].to_owned()
 }
 
-fn find(text: &[u8], scope: Scope<'_>, encodings: usize) -> Vec<Range<usize>> {
-    let mut found = index::find(text, scope);
-    found.extend(find_short_strings(text, scope));
+/// Finds values in one decoding of a string.
+type Search<'a> = &'a dyn Fn(&[u8]) -> Vec<Range<usize>>;
+
+/// Finds a scope's secrets and the matches of `others`, even if they are encoded.
+pub(super) fn find_with(text: &str, scope: Scope<'_>, others: Search<'_>) -> Vec<Range<usize>> {
+    let search = |bytes: &[u8]| {
+        let mut found = index::find(bytes, scope);
+        found.extend(find_short_strings(bytes, scope));
+        found.extend(others(bytes));
+        found
+    };
+    find(text.as_bytes(), &search, MAX_ENCODINGS)
+}
+
+fn find(text: &[u8], search: Search<'_>, encodings: usize) -> Vec<Range<usize>> {
+    let mut found = search(text);
     if encodings == 0 {
         return found;
     }
     for decoded in Decoded::readings(text) {
-        let inside = find(&decoded.bytes, scope, encodings - 1);
+        let inside = find(&decoded.bytes, search, encodings - 1);
         found.extend(inside.into_iter().map(|range| decoded.original(range)));
     }
     found
@@ -91,7 +104,7 @@ fn find_short_strings(text: &[u8], scope: Scope<'_>) -> Vec<Range<usize>> {
     found
 }
 
-fn replace(text: &str, mut ranges: Vec<Range<usize>>) -> Cow<'_, str> {
+pub(super) fn replace(text: &str, mut ranges: Vec<Range<usize>>) -> Cow<'_, str> {
     if ranges.is_empty() {
         return Cow::Borrowed(text);
     }

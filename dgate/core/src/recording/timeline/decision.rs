@@ -3,6 +3,7 @@
 
 use super::Timeline;
 use super::context::{Arrival, Context};
+use super::live::{Audience, Capture};
 use parking_lot::Mutex;
 use std::mem::take;
 use std::sync::OnceLock;
@@ -15,8 +16,18 @@ pub(crate) struct Recording {
     patterns: Mutex<Vec<Box<str>>>,
     /// Present if a route may decide again.
     pub(crate) arrival: Option<Arrival>,
+    /// Present if a live trace may show the request. Sampling does not depend on it.
+    pub(crate) live: Option<Box<LiveRecording>>,
 }
 
+pub(crate) struct LiveRecording {
+    /// Used while the request is neither sampled nor has a debug token.
+    pub(crate) timeline: Timeline,
+    pub(crate) capture: Capture,
+    pub(crate) audience: Audience,
+}
+
+#[derive(Default)]
 pub(crate) struct Decision {
     /// Present if the request is sampled or has a debug token.
     pub(crate) timeline: Option<Timeline>,
@@ -31,11 +42,17 @@ impl Recording {
             of_route: OnceLock::new(),
             patterns: Mutex::default(),
             arrival,
+            live: None,
         }
     }
 
     pub(crate) fn current(&self) -> &Decision {
         self.of_route.get().unwrap_or(&self.first)
+    }
+
+    pub(crate) fn timeline(&self) -> Option<&Timeline> {
+        let decided = self.current().timeline.as_ref();
+        decided.or_else(|| Some(&self.live.as_ref()?.timeline))
     }
 
     /// `may_revise`: the route with this pattern has its own share.

@@ -1,4 +1,5 @@
-//! Records what takes time in a request. The same spans become a trace, and `Server-Timing` for a debug token.
+//! Records what takes time in a request. The same spans become an exported trace, `Server-Timing`
+//! for a debug token, and the steps of a [live] trace.
 //!
 //! ```text
 //! GET /orders/{id}               the exchange, until the end of the response body    layer/trace/span.rs
@@ -16,12 +17,13 @@
 mod context;
 mod decision;
 mod exception;
+pub mod live;
 mod server_timing;
 mod span;
 mod tracer;
 
 pub(crate) use context::{Arrival, Context, TRACEPARENT, TRACESTATE};
-pub(crate) use decision::{Decision, Recording};
+pub(crate) use decision::{Decision, LiveRecording, Recording};
 pub use exception::Exception;
 pub use span::{Kind, Link, Span, Trace, Value};
 pub use tracer::{Sampling, Tracer};
@@ -226,6 +228,7 @@ impl Timeline {
         Some(Timing(Box::new(OpenSpan {
             shared,
             outcome: Outcome::Cancelled,
+            step: None,
             entry: Entry {
                 span,
                 ..Entry::new(metric, description)
@@ -361,6 +364,8 @@ struct OpenSpan {
     shared: Arc<Shared>,
     entry: Entry,
     outcome: Outcome,
+    /// The details of the span, if a live trace may show them.
+    step: Option<live::Step>,
 }
 
 #[derive(PartialEq)]
@@ -371,6 +376,14 @@ enum Outcome {
 }
 
 impl Timing {
+    pub(crate) fn step(&self) -> Option<&live::Step> {
+        self.0.step.as_ref()
+    }
+
+    pub(crate) fn set_step(&mut self, step: live::Step) {
+        self.0.step = Some(step);
+    }
+
     pub(crate) fn span(&mut self) -> &mut Span {
         &mut self.0.entry.span
     }
@@ -383,6 +396,9 @@ impl Timing {
     /// Names the error with which the work has ended.
     pub(crate) fn fail(&mut self, kind: ErrorKind, error: &(dyn std::error::Error + 'static)) {
         self.describe(kind.code());
+        if let Some(step) = self.step() {
+            step.pass_reply(live::Reply::from_error(kind, error));
+        }
         let span = self.span();
         span.set_error(kind);
         if span.error.is_some() {
@@ -411,6 +427,13 @@ impl Timing {
 
 impl Drop for OpenSpan {
     fn drop(&mut self) {
+        if let Some(step) = &self.step {
+            step.update(|step| {
+                step.shown.unfinished = self.outcome == Outcome::Cancelled;
+                step.is_optional |= self.outcome == Outcome::Discarded;
+            });
+            step.end();
+        }
         let mut entry = take(&mut self.entry);
         entry.span.end = self.shared.now();
         if self.outcome == Outcome::Cancelled {

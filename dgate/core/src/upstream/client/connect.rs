@@ -3,6 +3,7 @@
 use super::public::is_allowed_address;
 use super::race::{interleaved, race};
 use super::resolve::{LOOKUP_TIMEOUT, Resolve};
+use super::stage::{Stage, StageCell};
 use super::tls::Tls;
 use crate::body::BoxError;
 use crate::error::{Error, ErrorKind};
@@ -233,6 +234,7 @@ pub(super) async fn connect(
     protocol: Protocol,
     tls: &Tls,
     header: &[u8],
+    stage: &StageCell,
 ) -> Result<(Stream, bool), BoxError> {
     if target.is_unix() {
         let mut stream = BatchedStream::new(connect_unix(target).await?);
@@ -242,8 +244,9 @@ pub(super) async fn connect(
             protocol == Protocol::H2c,
         ));
     }
+    stage.set(Stage::Connect);
     let tcp = race(addresses, target.port()).await?;
-    establish(tcp, target, protocol, tls, header).await
+    establish(tcp, target, protocol, tls, header, stage).await
 }
 
 /// Like [`connect`], on a connection that leads to the target already.
@@ -253,11 +256,13 @@ pub(super) async fn establish(
     protocol: Protocol,
     tls: &Tls,
     header: &[u8],
+    stage: &StageCell,
 ) -> Result<(Stream, bool), BoxError> {
     tcp.set_nodelay(true)?;
     let mut tcp = BatchedStream::new(tcp);
     tcp.write_all(header).await?;
     if !target.https() {
+        stage.set(Stage::Established);
         return Ok((
             Stream::new(Io::Plain(tcp), true)?,
             protocol == Protocol::H2c,
@@ -265,8 +270,10 @@ pub(super) async fn establish(
     }
     #[cfg(feature = "tls")]
     {
+        stage.set(Stage::Tls);
         // Boxed, because the enclosing futures would reserve room for the handshake several times.
         let (stream, http2) = Box::pin(tls.connect(target, protocol, tcp)).await?;
+        stage.set(Stage::Established);
         Ok((Stream::new(Io::Tls(Box::new(stream)), true)?, http2))
     }
     #[cfg(not(feature = "tls"))]

@@ -6,6 +6,7 @@ use super::http2::{self, Needs};
 use super::https_proxy::ProxyRoute;
 use super::pool::Reusable;
 use super::race::race;
+use super::stage::{OpeningStage, Stage, StageCell};
 use super::tunnel::KEEP_ALIVE;
 use super::{Client, Peer, announce};
 use crate::body::BoxError;
@@ -37,11 +38,12 @@ impl Client {
         peer: &Peer,
         limit: Option<Duration>,
         http2: Option<Needs>,
+        stage: Arc<OpeningStage>,
     ) -> Result<(Opened, bool), Error> {
         let this = self.clone();
         let owned = peer.clone();
         let pools = peer.pools.clone();
-        let mut opening = Box::pin(async move { this.open(&owned, limit, http2).await });
+        let mut opening = Box::pin(async move { this.open(&owned, limit, http2, &stage).await });
         let (mut next, has_spare) = pools.next_free();
         let free = if has_spare {
             timeout(SPARE_WAIT, &mut next).await.ok()
@@ -80,22 +82,27 @@ impl Client {
         peer: &Peer,
         limit: Option<Duration>,
         http2: Option<Needs>,
+        stage: &OpeningStage,
     ) -> Result<(Opened, bool), Error> {
         let failed = |e: BoxError| Error::new(ErrorKind::UpstreamConnect).with_cause(e);
         if let Some(proxy) = &self.https_proxy
             && let Some(route) = proxy.route_to(&peer.target).map_err(failed)?
         {
             // Boxed, so that the requests of services need no room for it.
-            return Box::pin(self.open_through(route, peer, limit)).await;
+            return Box::pin(self.open_through(route, peer, limit, &stage.own)).await;
         }
+        stage.own.set(Stage::Dns);
         // `timeouts.connect` does not include name resolution, because slow DNS is not the endpoint's fault.
         let addresses = connect::addresses(&peer.target, &*self.resolver).await?;
+        stage.own.set(Stage::Connect);
         let connect = |protocol: Protocol| {
             let target = peer.target.clone();
             let tls = self.tls.clone();
             let addresses = addresses.clone();
             let header = announce::header(self.proxy_protocol, peer.addresses);
-            async move { connect::connect(&target, addresses, protocol, &tls, &header).await }
+            *stage.joined.lock() = None;
+            let stage = stage.own.clone();
+            async move { connect::connect(&target, addresses, protocol, &tls, &header, &stage).await }
         };
         let opening = async {
             let pools = &peer.pools;
@@ -103,7 +110,7 @@ impl Client {
                 Some(needs) => Some(
                     pools
                         .http2()
-                        .open(limit, needs, || {
+                        .open(limit, needs, stage, || {
                             connect(self.protocol.for_target(&peer.target))
                         })
                         .await?,
@@ -160,6 +167,7 @@ impl Client {
         route: ProxyRoute,
         peer: &Peer,
         limit: Option<Duration>,
+        stage: &StageCell,
     ) -> Result<(Opened, bool), Error> {
         let failed = |e: BoxError| Error::new(ErrorKind::UpstreamConnect).with_cause(e);
         let opening = async {
@@ -168,7 +176,7 @@ impl Client {
                 .await
                 .map_err(failed)?;
             let established =
-                connect::establish(tunnel, &peer.target, Protocol::Http1, &self.tls, &[]);
+                connect::establish(tunnel, &peer.target, Protocol::Http1, &self.tls, &[], stage);
             established.await.map_err(failed)
         };
         let (stream, _) = with_connect_timeout(limit, opening).await?;
@@ -181,7 +189,7 @@ impl Client {
 mod tests {
     use super::*;
 
-    fn future_size<A, B, C, D, F>(_: impl FnOnce(A, B, C, D) -> F) -> usize {
+    fn future_size<A, B, C, D, E, F>(_: impl FnOnce(A, B, C, D, E) -> F) -> usize {
         size_of::<F>()
     }
 

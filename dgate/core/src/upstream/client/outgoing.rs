@@ -4,6 +4,7 @@ use super::owned::has_login;
 use crate::body::{Body, Request};
 use crate::error::{Error, ErrorKind};
 use crate::target::Target;
+use crate::timeline::live::{RequestHead, Step};
 use crate::upstream::hop::join_cookies;
 use http::header::{CONNECTION, CONTENT_LENGTH, HOST, UPGRADE};
 use http::request::Parts;
@@ -42,6 +43,17 @@ impl Outgoing {
             has_split_cookies: false,
             headers: head.headers,
         }
+    }
+
+    /// Shows a live trace what an attempt sends.
+    #[cold]
+    pub(crate) fn show_in(&self, step: &Step) {
+        let head = RequestHead {
+            method: self.method.clone(),
+            target: self.path.to_string(),
+            headers: self.headers.clone(),
+        };
+        step.update(|step| step.request_out = Some(head));
     }
 
     /// gRPC needs HTTP/2.

@@ -9,6 +9,7 @@ use super::http2::{self, Needs, Reuse, Sharing};
 use super::open::Opened;
 use super::outgoing::Outgoing;
 use super::owned::{self, Owner};
+use super::stage::{OpeningStage, ReportStage, Stage, StageCell};
 use super::transfer::{Failure, Refusal, Transfer, UpstreamReply};
 use super::{Client, Peer, http1};
 use crate::body::{Body, RequestBody};
@@ -19,7 +20,6 @@ use http::{HeaderMap, StatusCode};
 use http_body::Body as _;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -39,8 +39,8 @@ pub(crate) struct Sender<'a> {
     /// Whether the method allows sending the request twice.
     pub(crate) is_repeatable: bool,
     pub(crate) begun: Instant,
-    /// Set while the request waits for a connection, for a caller that gives up.
-    pub(crate) connecting: &'a AtomicBool,
+    /// How far the request has come, for a caller that gives up.
+    pub(crate) stage: &'a StageCell,
 }
 
 /// Which connection a request may take. A failure narrows the choice for the next try.
@@ -102,6 +102,11 @@ impl Sender<'_> {
                 // requests stay small.
                 None => Box::pin(self.open(&choice)).await?,
             };
+            self.stage.set(if is_new {
+                Stage::SentOnNew
+            } else {
+                Stage::SentOnReused
+            });
             let is_http2 = matches!(connection, Opened::H2(_));
             let result = match connection {
                 Opened::H1(h1) => self.send_http1(h1, request, source, body).await,
@@ -270,15 +275,20 @@ impl Sender<'_> {
         let http2 = choice.http2.then_some(Needs { reuse, sharing });
         let peer = self.peer;
         let limit = self.connect_timeout;
-        self.connecting.store(true, Relaxed);
-        // A TLS handshake often takes longer than the requests on other connections.
-        let opened = if choice.takes_http1() && peer.target.https() && limit.is_some() {
-            self.client.open_or_wait(peer, limit, http2).await
-        } else {
-            self.client.open(peer, limit, http2).await
+        let stage = Arc::<OpeningStage>::default();
+        stage.own.set(Stage::Connect);
+        let _report = ReportStage {
+            from: || stage.get(),
+            to: self.stage,
         };
-        self.connecting.store(false, Relaxed);
-        opened
+        // A TLS handshake often takes longer than the requests on other connections.
+        if choice.takes_http1() && peer.target.https() && limit.is_some() {
+            self.client
+                .open_or_wait(peer, limit, http2, stage.clone())
+                .await
+        } else {
+            self.client.open(peer, limit, http2, &stage).await
+        }
     }
 
     /// Returns whether to use HTTP/2. Upgrades (RFC 9113 §8.6) and connection-based authentication

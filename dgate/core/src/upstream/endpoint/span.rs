@@ -1,9 +1,12 @@
 //! The span of an attempt or a `fetch`. It lasts until the response head or the error.
 
+use super::attempt::Attempt;
 use crate::body::Response;
 use crate::error::Error;
+use crate::layer::trace::access::MIN_UPLOAD_MICROS;
 use crate::pipeline::step::Call;
 use crate::target::Target;
+use crate::timeline::live::{Phase, Reply};
 use crate::timeline::{Kind, Timeline, Timing};
 
 /// `is_configured` is false for the target of a hook.
@@ -21,7 +24,23 @@ pub(super) fn begin(
         timeline.begin("fetch", &format!("{method} {origin}"))
     } else {
         timeline.begin("attempt", &format!("{number} {origin}"))
-    }?;
+    };
+    let step = if timeline.is_subrequest() {
+        call.ctx.add_step(timing.as_mut(), "fetch", Phase::Fetch)
+    } else {
+        call.ctx
+            .add_step(timing.as_mut(), "attempt", Phase::Upstream)
+    };
+    if let Some(step) = step {
+        step.update(|step| {
+            step.shown.attempt = (!timeline.is_subrequest()).then_some(number);
+            step.shown.url = Some(origin.clone());
+            if let Some((address, None)) = target.addresses() {
+                step.shown.address = Some(address);
+            }
+        });
+    }
+    let mut timing = timing?;
     let span = timing.span();
     span.kind = Kind::Client;
     span.set_method(method);
@@ -42,14 +61,29 @@ pub(super) fn begin(
 }
 
 #[cold]
-pub(super) fn answered(mut timing: Timing, response: &Response) {
+pub(super) fn answered(mut timing: Timing, attempt: &Attempt, response: &Response) {
+    describe_transfer(&timing, attempt, None);
+    if let Some(step) = timing.step() {
+        step.pass_reply(Reply::from_response(response));
+    }
     timing.describe(response.status().as_str());
     timing.span().set_status(response.status());
     timing.end();
 }
 
 #[cold]
-pub(super) fn failed(mut timing: Timing, error: &Error) {
+pub(super) fn failed(mut timing: Timing, attempt: &Attempt, error: &Error) {
+    describe_transfer(&timing, attempt, attempt.failure().phase);
     timing.fail(error.kind(), error);
     timing.end();
+}
+
+pub(super) fn describe_transfer(timing: &Timing, attempt: &Attempt, failed_in: Option<&str>) {
+    let Some(step) = timing.step() else { return };
+    let upload = attempt.judge.client_wait_micros();
+    step.update(|step| {
+        step.shown.connection = attempt.stage.get().connection().map(str::to_owned);
+        step.shown.failed_in = failed_in.map(str::to_owned);
+        step.shown.upload_ms = (upload >= MIN_UPLOAD_MICROS).then_some(upload as f64 / 1000.0);
+    });
 }

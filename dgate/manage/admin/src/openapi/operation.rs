@@ -182,6 +182,11 @@ fn add_content(to: &mut Value, content: Content, kind: Option<Kind>, types: &mut
             to["content"][JSON]["schema"] = schema(shape, kind, types);
             mention(to, "application/yaml");
         }
+        Content::Events(shape) => {
+            // OpenAPI has `itemSchema` only from version 3.2.
+            to["content"]["text/event-stream"] =
+                json!({"schema": {"type": "string"}, "x-itemSchema": schema(shape, kind, types)});
+        }
         Content::MergePatch => {
             to["content"][JSON]["schema"] = reference("MergePatch");
             mention(to, "application/merge-patch+json");

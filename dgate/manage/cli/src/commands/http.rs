@@ -411,11 +411,23 @@ impl Api {
         self.stream(line, request.timeout_recv_body(Some(within)).build())
     }
 
+    /// Like [`Self::events`], for a request with a JSON body.
+    pub(super) fn post_for_events(
+        &self,
+        line: &RequestLine,
+        body: &Value,
+    ) -> Result<Result<impl std::io::Read + Send + use<>, ApiResponse>, Failure> {
+        let mut request = self.request(line, EVENTS).map(|()| body.to_string());
+        let media = HeaderValue::from_static("application/json");
+        request.headers_mut().insert(header::CONTENT_TYPE, media);
+        self.stream(line, request)
+    }
+
     fn stream(
         &self,
         line: &RequestLine,
-        request: Request<()>,
-    ) -> Result<Result<impl std::io::Read + use<>, ApiResponse>, Failure> {
+        request: Request<impl ureq::AsSendBody>,
+    ) -> Result<Result<ureq::BodyReader<'static>, ApiResponse>, Failure> {
         let response = self.agent.run(request);
         let mut response = response.map_err(|e| unreachable(&self.base, line, &e))?;
         let from_gateway = has_revision_header(response.headers());

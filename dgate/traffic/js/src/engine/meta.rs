@@ -211,6 +211,9 @@ impl ModuleInfo {
 
     fn write(&self, exchange: &Exchange, level: &str, text: &str, cause: Cause) {
         let text = &*redact_credentials(exchange, self.env.redact(text));
+        if cause != Cause::Failure {
+            exchange.trace_console(&self.name, level, text);
+        }
         if let Some(host_environment) = &self.services.host_environment {
             host_environment.log(LogRecord {
                 level: LogRecord::level_of(level),

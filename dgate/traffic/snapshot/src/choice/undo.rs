@@ -100,6 +100,10 @@ pub(crate) fn record_handler_changes() -> LoginWatch {
 struct HandlerStep(fn(&Exchange, &mut Request));
 
 impl Hooks for HandlerStep {
+    fn is_internal(&self) -> bool {
+        true
+    }
+
     fn points(&self) -> HookSet {
         HookSet::REQUEST_HANDLER
     }

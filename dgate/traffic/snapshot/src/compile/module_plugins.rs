@@ -93,7 +93,11 @@ impl Compilation<'_> {
         }
 
         let secret_fields = revealed.secret_fields(&pointer);
-        let setup = Setup::default().for_instance("", &self.compiler.plugin_host, &secret_fields);
+        let setup = Setup::new(&*owner.namespace, "").for_instance(
+            "",
+            &self.compiler.plugin_host,
+            &secret_fields,
+        );
         let sensitive = marked_fields(schema.json(), &usage.config);
         // A mask remains if it is written together with the schema that marks its field.
         let mut pointers = sensitive.iter().map(|field| field.pointer.as_str());

@@ -64,6 +64,10 @@ fn limit_by_header(member: &Member<'_>) -> Option<Limit> {
 }
 
 impl Hooks for BeforeModules {
+    fn is_internal(&self) -> bool {
+        true
+    }
+
     fn points(&self) -> HookSet {
         HookSet::GUARD
     }
@@ -116,6 +120,10 @@ impl Limit {
 }
 
 impl Hooks for AfterModules {
+    fn is_internal(&self) -> bool {
+        true
+    }
+
     fn points(&self) -> HookSet {
         if self.follows_handler {
             HookSet::GUARD | HookSet::REQUEST_HANDLER

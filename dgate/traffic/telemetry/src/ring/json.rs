@@ -20,6 +20,8 @@ pub(crate) struct FieldPositions {
     pub(crate) texts: [Range<u32>; FILTER_FIELDS.len()],
     pub(crate) status: Range<u32>,
     pub(crate) latency: Range<u32>,
+    pub(crate) client: Range<u32>,
+    pub(crate) path: Range<u32>,
 }
 
 /// Writes a JSON string.

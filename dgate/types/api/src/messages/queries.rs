@@ -1,6 +1,7 @@
 //! The query parameters of the endpoints. All endpoints below `/api/v1` also take `consistent`.
 
 use crate::flag::flag;
+use dgate_core::internal::timeline::live::ClientNetwork;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -238,6 +239,11 @@ pub struct LogQuery {
     pub status: Option<StatusPattern>,
     /// Only requests that took at least this long, such as `500ms`.
     pub min_latency: Option<dgate_core::units::Duration>,
+    /// Filter by the client's IP address or a CIDR range.
+    #[schemars(with = "Option<String>")]
+    pub client: Option<ClientNetwork>,
+    /// Filter by the start of the request path.
+    pub path: Option<String>,
     /// Minimum level: `trace`, `debug`, `info`, `warn` or `error`.
     pub level: Option<Level>,
     /// Page size: 100 by default, at most 1000. 0 counts as 1.
@@ -254,24 +260,31 @@ impl LogQuery {
     /// The filters name different namespaces.
     pub fn split_names(&mut self) -> Result<(), String> {
         let keys = [&mut self.route, &mut self.service, &mut self.module];
-        for key in keys.into_iter().flatten() {
-            let Some((namespace, name)) = key.split_once('/') else {
-                continue;
-            };
-            // The routes of a program have names such as `/health` and `GET /health`.
-            if namespace.is_empty() || namespace.contains(' ') {
-                continue;
-            }
-            let chosen = self.namespace.get_or_insert_with(|| namespace.to_owned());
-            if chosen != namespace {
-                return Err(format!(
-                    "`{key}` is not in the namespace `{chosen}`, which another filter names"
-                ));
-            }
-            *key = name.to_owned();
-        }
-        Ok(())
+        split_names(&mut self.namespace, keys)
     }
+}
+
+pub(super) fn split_names(
+    common: &mut Option<String>,
+    keys: [&mut Option<String>; 3],
+) -> Result<(), String> {
+    for key in keys.into_iter().flatten() {
+        let Some((namespace, name)) = key.split_once('/') else {
+            continue;
+        };
+        // The routes of a program have names such as `/health` and `GET /health`.
+        if namespace.is_empty() || namespace.contains(' ') {
+            continue;
+        }
+        let chosen = common.get_or_insert_with(|| namespace.to_owned());
+        if chosen != namespace {
+            return Err(format!(
+                "`{key}` is not in the namespace `{chosen}`, which another filter names"
+            ));
+        }
+        *key = name.to_owned();
+    }
+    Ok(())
 }
 
 /// A status, or a class of them.
@@ -282,7 +295,12 @@ pub struct StatusPattern(String);
 impl StatusPattern {
     /// Whether the three digits of a status match.
     pub fn matches(&self, status: &str) -> bool {
-        status.len() == 3 && status.starts_with(self.0.trim_end_matches('x'))
+        status.len() == 3 && status.starts_with(self.digits())
+    }
+
+    /// The digits that a matching status starts with.
+    pub fn digits(&self) -> &str {
+        self.0.trim_end_matches('x')
     }
 }
 

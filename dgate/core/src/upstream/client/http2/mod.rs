@@ -15,6 +15,7 @@ mod sharing;
 mod stream;
 
 use super::connect::{Stream, with_connect_timeout};
+use super::stage::{OpeningStage, StageCell};
 use crate::body::BoxError;
 use crate::error::{Error, ErrorKind};
 use crate::frames::{RESET_MEMORY, RESET_STREAMS, TolerantStream};
@@ -83,6 +84,7 @@ struct PooledConnection {
 struct Opening {
     opened: WeakShared<BoxFuture<'static, Result<Opened, Arc<Error>>>>,
     waiting: usize,
+    stage: Arc<StageCell>,
 }
 
 #[derive(Clone)]
@@ -166,6 +168,7 @@ impl Connections {
         self: &Arc<Self>,
         limit: Option<Duration>,
         Needs { reuse, sharing }: Needs,
+        stage: &OpeningStage,
         connect: impl Fn() -> F,
     ) -> Result<Negotiated, Error>
     where
@@ -184,7 +187,7 @@ impl Connections {
                 // Boxed, so that requests which wait for any other connection need no room for it.
                 Box::pin(self.clone().establish(limit, connect())).await
             } else {
-                self.join(limit, &connect).await
+                self.join(limit, stage, &connect).await
             };
             match opened.map_err(|error| copy_error(&error))? {
                 Opened::Http2(mut connection) => {
@@ -228,6 +231,7 @@ impl Connections {
     fn join<F>(
         self: &Arc<Self>,
         limit: Option<Duration>,
+        stage: &OpeningStage,
         connect: impl Fn() -> F,
     ) -> Shared<BoxFuture<'static, Result<Opened, Arc<Error>>>>
     where
@@ -241,12 +245,15 @@ impl Connections {
             && opened.peek().is_none()
         {
             opening.waiting += 1;
+            *stage.joined.lock() = Some(opening.stage.clone());
             return opened;
         }
         let opened = self.clone().establish(limit, connect()).boxed().shared();
-        state.opening = opened
-            .downgrade()
-            .map(|opened| Opening { opened, waiting: 1 });
+        state.opening = opened.downgrade().map(|opened| Opening {
+            opened,
+            waiting: 1,
+            stage: stage.own.clone(),
+        });
         opened
     }
 

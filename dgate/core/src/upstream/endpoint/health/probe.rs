@@ -9,11 +9,11 @@ use super::{ActiveConfig, Health, cause_of};
 use crate::body::{Body, RequestBody, Response};
 use crate::error::{Error, ErrorKind, chain};
 use crate::target::Target;
-use crate::upstream::client::{Client, Outgoing, Peer, Sender, Transfer, UpstreamReply};
+use crate::upstream::client::{Client, Outgoing, Peer, Sender, StageCell, Transfer, UpstreamReply};
 use crate::upstream::config::{ConnectionsConfig, Limits, ProxyProtocol};
 use http::request::Builder;
 use http::{HeaderValue, Request, StatusCode, Version, header};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -208,7 +208,7 @@ async fn send(
         connect_timeout: None,
         is_repeatable: false,
         begun: Instant::now(),
-        connecting: &AtomicBool::new(false),
+        stage: &StageCell::default(),
     };
     let mut request = Outgoing::from_head(head, &host);
     match sender

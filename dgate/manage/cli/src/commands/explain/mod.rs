@@ -1,5 +1,6 @@
 //! `dgate explain`: what the gateway would do with a request, and with `--send` how long each part of it takes.
 
+mod own_trace;
 mod send;
 mod tree;
 
@@ -10,6 +11,7 @@ use super::output::{as_message, note};
 use super::received::Received;
 use dgate_api::endpoints::{DEBUG_TOKEN, EXPLAIN};
 use dgate_api::messages::{DebugToken, Explain as Question, HeaderValues, Problem};
+use own_trace::OwnTrace;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -31,7 +33,7 @@ pub struct Explain {
     /// IP address of the connecting peer [default: 127.0.0.1]
     #[arg(long, value_name = "IP")]
     client_ip: Option<std::net::IpAddr>,
-    /// Also send the request to the URL, with a debug token and without a body, and show its timings
+    /// Also send the request to the URL, with a debug token and without a body, and show its steps
     #[arg(long, conflicts_with = "client_ip")]
     send: bool,
     /// With --send, accept any certificate
@@ -60,7 +62,7 @@ impl Explain {
             }
             return Ok(());
         }
-        let question = self.question()?;
+        let mut question = self.question()?;
         if self.send {
             send::check(&question)?;
         }
@@ -74,7 +76,9 @@ impl Explain {
             let token = token(&api, Some("1m"))?;
             let ca_cert = self.client.connection.ca_cert.as_deref();
             let header = (token.header.as_str(), token.token.as_str());
-            let sent = send::send(&question, header, ca_cert, self.insecure)?;
+            let trace = OwnTrace::start(&api, &mut question);
+            let mut sent = send::send(&question, header, ca_cert, self.insecure)?;
+            sent.trace = trace.and_then(OwnTrace::record);
             timings = sent.text();
             if let Some(fields) = explanation.as_object_mut() {
                 fields.insert("sent".to_owned(), json!(sent));

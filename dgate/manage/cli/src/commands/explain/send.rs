@@ -2,9 +2,10 @@
 
 use super::super::failure::Failure;
 use super::super::http::{roots_in, system_roots, tls_with};
-use super::super::output::sanitize;
+use super::super::output::{Paint, sanitize};
 use super::super::table::Table;
-use dgate_api::messages::Explain;
+use super::super::trace::view;
+use dgate_api::messages::{Explain, TraceRecord};
 use http::Uri;
 use serde::Serialize;
 use std::path::Path;
@@ -25,6 +26,8 @@ pub(super) struct Sent {
     timings: Vec<Timing>,
     /// The entries that the upstream has sent.
     upstream_timings: Vec<Timing>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) trace: Option<TraceRecord>,
 }
 
 /// An entry of `Server-Timing`.
@@ -106,6 +109,7 @@ pub(super) fn send(
         request_id: values("x-request-id").first().map(|id| (*id).to_owned()),
         timings: timings(own.as_slice()),
         upstream_timings: timings(&lines),
+        trace: None,
     })
 }
 
@@ -193,7 +197,11 @@ impl Sent {
         let id = id
             .map(|id| format!(", request id {id}"))
             .unwrap_or_default();
-        let head = format!("\nSent: status {}{id}\n", self.status);
+        let mut head = format!("\nSent: status {}{id}\n", self.status);
+        if let Some(record) = &self.trace {
+            head += &view::steps(record, false, Paint::for_stdout());
+            head.push('\n');
+        }
         if !self.timings.iter().any(|timing| timing.name == "total") {
             return head
                 + "The response has no timings from the gateway. Do the URL and --admin point to the same gateway?\n";

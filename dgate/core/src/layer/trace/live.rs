@@ -1,0 +1,75 @@
+//! Starts and ends the capture of a request for [live traces](crate::timeline::live).
+
+use super::access::Outcome;
+use super::policy;
+use crate::body::Request;
+use crate::exchange::Exchange;
+use crate::reply::write_responder;
+use crate::timeline::live::{Capture, RequestPrivacy, TraceRecord, Traces, millis};
+use crate::timeline::{Context, LiveRecording, Span, TRACEPARENT, Timeline};
+
+/// Captures a new exchange if it may match a running trace. `namespace` is that of its host.
+pub fn begin_live(
+    ctx: Exchange,
+    req: &Request,
+    traces: &Traces,
+    namespace: Option<&str>,
+) -> Exchange {
+    let client = ctx.client_ip().and_then(policy::address);
+    let Some(audience) = traces.audience(req, namespace, client) else {
+        return ctx;
+    };
+    let Some(context) = req.headers().get(TRACEPARENT).and_then(Context::new) else {
+        return ctx;
+    };
+    let started = ctx.started();
+    ctx.with_live_recording(LiveRecording {
+        timeline: Timeline::new(Span::default(), &context, started, None, false),
+        capture: Capture::new(req, started),
+        audience,
+    })
+}
+
+#[cold]
+pub(super) fn end(ctx: &Exchange, outcome: &Outcome) {
+    let Some(live) = ctx.recording().and_then(|all| all.live.as_ref()) else {
+        return;
+    };
+    let summary = summarize(ctx, outcome);
+    let consumers = ctx.route().and_then(|route| route.consumers.as_ref());
+    let privacy = RequestPrivacy {
+        namespace: summary.namespace.as_deref(),
+        is_key: &|value| consumers.is_some_and(|all| all.by_key(value).is_some()),
+        mask_client: &|text| policy::text(text, ctx.client_ip()).into_owned(),
+    };
+    live.audience
+        .publish(&live.capture, &summary, outcome.latency, privacy);
+}
+
+fn summarize(ctx: &Exchange, outcome: &Outcome) -> TraceRecord {
+    let mut responder = Vec::new();
+    write_responder(ctx, &mut responder);
+    if responder.is_empty() {
+        responder.extend_from_slice(b"upstream");
+    }
+    let address = ctx.client().address.as_ref();
+    let host = address.and_then(|address| address.host.to_str().ok());
+    let chosen = ctx.service_choice().map(|choice| choice.name);
+    let service = chosen.or_else(|| ctx.route()?.service.clone());
+    TraceRecord {
+        request_id: ctx.id().to_owned(),
+        trace_id: ctx.trace_id().map(str::to_owned),
+        host: host.unwrap_or_default().to_owned(),
+        status: outcome.status.as_u16(),
+        duration_ms: millis(outcome.latency),
+        namespace: ctx.namespace().as_deref().map(str::to_owned),
+        route: ctx.route().map(|route| route.name.to_string()),
+        service: service.as_deref().map(str::to_owned),
+        consumer: ctx.identity().map(|identity| identity.name.clone()),
+        client: ctx.client_ip().and_then(policy::address),
+        rollout: outcome.rollout,
+        responded_by: String::from_utf8_lossy(&responder).into_owned(),
+        error: outcome.error.map(|kind| kind.code().to_owned()),
+        ..TraceRecord::default()
+    }
+}

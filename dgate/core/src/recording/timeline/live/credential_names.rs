@@ -1,0 +1,117 @@
+//! Knows which headers and query parameters carry credentials.
+//!
+//! A name that a plugin declares counts in the plugin's whole namespace, because clients also send
+//! their credentials in requests that never reach the plugin, such as those without a route.
+
+use arc_swap::ArcSwapOption;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// A name is a conventional credential name if one of its words ends with one of these.
+const ENDINGS: &str = "assertion auth authentication authorization bearer cookie credential \
+    credentials csrf hmac jwt key otp passwd password pwd secret session sessionid sid sig \
+    signature ticket token xsrf";
+
+/// Headers that only look like credentials.
+const PUBLIC_HEADERS: [&str; 4] = [
+    "access-control-allow-credentials",
+    "idempotency-key",
+    "surrogate-key",
+    "x-credential-identifier",
+];
+
+/// The number of plugins that declare each name, by namespace. Global plugins have an empty one.
+type Counts = BTreeMap<String, BTreeMap<String, usize>>;
+
+static DECLARED: Mutex<Counts> = Mutex::new(BTreeMap::new());
+/// A copy that requests read without the lock. A change clears it.
+static PUBLISHED: ArcSwapOption<Counts> = ArcSwapOption::const_empty();
+
+/// Whether a lowercase header name is conventionally used for credentials.
+pub fn is_credential_header(name: &str) -> bool {
+    let mut words = name.split(|c: char| !c.is_ascii_alphabetic());
+    !PUBLIC_HEADERS.contains(&name)
+        && words.any(|word| ENDINGS.split(' ').any(|ending| word.ends_with(ending)))
+}
+
+/// Some servers treat `_` and `-` alike, so plugins accept both.
+fn normalize(name: &str) -> String {
+    name.to_ascii_lowercase().replace('_', "-")
+}
+
+/// Keeps a header or parameter redacted while this value exists.
+pub(crate) struct CredentialName {
+    namespace: String,
+    name: String,
+}
+
+impl CredentialName {
+    /// A trailing `*` in `name` matches any suffix.
+    pub(crate) fn declare(namespace: &str, name: &str) -> Self {
+        let namespace = namespace.to_owned();
+        let name = normalize(name);
+        let mut declared = DECLARED.lock();
+        let names = declared.entry(namespace.clone()).or_default();
+        *names.entry(name.clone()).or_default() += 1;
+        PUBLISHED.store(None);
+        Self { namespace, name }
+    }
+
+    /// Keeps the name redacted until the process ends.
+    pub(crate) fn keep_forever(mut self) {
+        // Without a name, `drop` finds nothing to remove.
+        self.name.clear();
+    }
+}
+
+impl Drop for CredentialName {
+    fn drop(&mut self) {
+        let mut declared = DECLARED.lock();
+        let Some(names) = declared.get_mut(&self.namespace) else {
+            return;
+        };
+        if let Some(count @ 2..) = names.get_mut(&self.name) {
+            *count -= 1;
+            return;
+        }
+        names.remove(&self.name);
+        if names.is_empty() {
+            declared.remove(&self.namespace);
+        }
+        PUBLISHED.store(None);
+    }
+}
+
+/// The names that were declared when a request arrived.
+pub(super) struct CredentialNames(Arc<Counts>);
+
+impl CredentialNames {
+    pub(super) fn current() -> Self {
+        Self(PUBLISHED.load_full().unwrap_or_else(|| {
+            let declared = DECLARED.lock();
+            let copy = Arc::new(declared.clone());
+            PUBLISHED.store(Some(copy.clone()));
+            copy
+        }))
+    }
+
+    /// Without a namespace, the names of all namespaces count.
+    pub(super) fn contains(&self, namespace: Option<&str>, name: &str) -> bool {
+        let name = normalize(name);
+        let has_name = |names: &BTreeMap<String, usize>| {
+            names.keys().any(|pattern| match pattern.strip_suffix('*') {
+                Some(prefix) => name.starts_with(prefix),
+                None => *pattern == name,
+            })
+        };
+        let is_declared = match namespace {
+            Some(own) => ["", own]
+                .iter()
+                .filter_map(|key| self.0.get(*key))
+                .any(has_name),
+            None => self.0.values().any(has_name),
+        };
+        is_declared || is_credential_header(&name)
+    }
+}

@@ -1,0 +1,101 @@
+//! Selects the requests of a live trace.
+
+use super::record::TraceRecord;
+use crate::networks::parse_network;
+use http::HeaderMap;
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+/// An IP address or a CIDR range, as a filter of traces and logs.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(try_from = "String")]
+pub struct ClientNetwork(IpNet);
+
+impl ClientNetwork {
+    /// Whether a client's IP address is known and in the range.
+    pub fn matches(self, client: Option<IpAddr>) -> bool {
+        client.is_some_and(|ip| self.0.contains(&ip.to_canonical()))
+    }
+}
+
+impl TryFrom<String> for ClientNetwork {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        parse_network(&text).map(Self)
+    }
+}
+
+/// The conditions that a request must all meet. A node rejects a condition of a later release,
+/// because ignoring it would show other requests.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[allow(missing_docs, reason = "the Admin API documents the filters")]
+pub struct Filter {
+    /// The namespaces that the reader is limited to.
+    pub team: Option<BTreeSet<String>>,
+    pub namespace: Option<String>,
+    pub route: Option<String>,
+    pub service: Option<String>,
+    pub module: Option<String>,
+    pub consumer: Option<String>,
+    pub request_id: Option<String>,
+    pub trace_id: Option<String>,
+    /// The leading digits of the status.
+    pub status: String,
+    pub min_latency: Duration,
+    pub client: Option<ClientNetwork>,
+    pub path_prefix: String,
+    /// Names are in lower case.
+    pub headers: BTreeMap<String, String>,
+}
+
+impl Filter {
+    /// Checks what is known when a request arrives. Without a namespace, an application's layer may
+    /// still lead the request to one.
+    pub(super) fn may_match(
+        &self,
+        namespace: Option<&str>,
+        client: Option<IpAddr>,
+        path: &str,
+        headers: &HeaderMap,
+    ) -> bool {
+        (namespace.is_none() || self.matches_namespace(namespace))
+            && self.client.is_none_or(|network| network.matches(client))
+            && path.starts_with(&self.path_prefix)
+            && self
+                .headers
+                .iter()
+                .all(|(name, expected)| headers.get_all(name).iter().any(|value| value == expected))
+    }
+
+    /// Checks the outcome of a request.
+    pub(super) fn matches_summary(&self, summary: &TraceRecord) -> bool {
+        let fields = [
+            (&self.route, summary.route.as_ref()),
+            (&self.service, summary.service.as_ref()),
+            (&self.consumer, summary.consumer.as_ref()),
+            (&self.request_id, Some(&summary.request_id)),
+            (&self.trace_id, summary.trace_id.as_ref()),
+        ];
+        self.matches_namespace(summary.namespace.as_deref())
+            && fields
+                .iter()
+                .all(|(expected, actual)| expected.is_none() || expected.as_ref() == *actual)
+            && summary.status.to_string().starts_with(&self.status)
+            && summary.duration_ms / 1000.0 >= self.min_latency.as_secs_f64()
+    }
+
+    fn matches_namespace(&self, namespace: Option<&str>) -> bool {
+        let Some(namespace) = namespace else {
+            return self.team.is_none() && self.namespace.is_none();
+        };
+        self.team
+            .as_ref()
+            .is_none_or(|team| team.contains(namespace))
+            && self.namespace.as_ref().is_none_or(|name| name == namespace)
+    }
+}

@@ -1,0 +1,25 @@
+//! Live traces, as `dgate trace` shows them: a timeline's spans with what happened in each.
+//!
+//! 1. A reader subscribes to [`Traces`] with a [`Filter`].
+//! 2. Each arriving request that may match gets a `Capture`, and each of its spans gets a `Step`
+//!    with copies of the message heads.
+//! 3. When the request ends and matches, the heads are compared and redacted. Only the resulting
+//!    [`TraceRecord`] outlives the request.
+
+mod capture;
+mod credential_names;
+mod filter;
+mod record;
+mod redact;
+mod render;
+mod traces;
+
+pub(crate) use capture::{Capture, Phase, Reply, RequestHead, Step};
+pub(crate) use credential_names::CredentialName;
+pub use credential_names::is_credential_header;
+pub use filter::{ClientNetwork, Filter};
+pub use record::{HeaderChanges, TraceRecord, TraceStep, UnreachableNode};
+pub(crate) use redact::RequestPrivacy;
+pub(crate) use render::millis;
+pub(crate) use traces::Audience;
+pub use traces::{Batch, Subscription, TooManyTraces, Traces};

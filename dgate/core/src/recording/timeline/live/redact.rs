@@ -1,0 +1,239 @@
+//! Removes credentials and secrets from a captured request.
+//!
+//! A credential is first recognized by its location, in any of the captured heads. Its value is
+//! then also redacted wherever a plugin has copied it, such as another header or a console line.
+
+use super::capture::{CapturedRequest, Reply};
+use crate::recording::secrets::{self, REPLACEMENT, Scope};
+use crate::{cookie, query};
+use http::header::{AUTHORIZATION, CONTENT_ENCODING, COOKIE, PROXY_AUTHORIZATION, SET_COOKIE};
+use http::{HeaderMap, HeaderName, HeaderValue};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+/// Shorter values would match ordinary text, so they are redacted only in their own location.
+const MIN_SEARCHED_BYTES: usize = 6;
+/// Bounds the work per string, because a client can send thousands of cookies.
+const MAX_SEARCHED_VALUES: usize = 256;
+const MAX_SHOWN_BYTES: usize = 1024;
+const SCHEMES: [&str; 6] = ["basic", "bearer", "digest", "dpop", "negotiate", "ntlm"];
+/// The parameters of single sign-on that are credentials, although their names do not say so.
+const LOGIN_PARAMETERS: [&str; 3] = ["code", "code_verifier", "SAMLResponse"];
+
+/// What only the request's exchange knows about its private data.
+#[derive(Clone, Copy)]
+pub(crate) struct RequestPrivacy<'a> {
+    pub(crate) namespace: Option<&'a str>,
+    /// Whether a value is a consumer's API key.
+    pub(crate) is_key: &'a dyn Fn(&str) -> bool,
+    /// Masks the client's IP address in a string, as the log does.
+    pub(crate) mask_client: &'a dyn Fn(&str) -> String,
+}
+
+pub(super) struct Redactor<'a> {
+    captured: &'a CapturedRequest,
+    privacy: RequestPrivacy<'a>,
+    values: BTreeSet<String>,
+}
+
+impl<'a> Redactor<'a> {
+    pub(super) fn new(captured: &'a CapturedRequest, privacy: RequestPrivacy<'a>) -> Self {
+        let mut redactor = Self {
+            captured,
+            privacy,
+            values: BTreeSet::new(),
+        };
+        let mut requests = vec![&captured.request];
+        let mut heads = vec![&captured.response_headers];
+        for step in &captured.steps {
+            requests.extend(step.request_in.iter().chain(&step.request_out));
+            for reply in step.reply_in.iter().chain(&step.reply_out) {
+                if let Reply::Head(_, headers) = reply {
+                    heads.push(headers);
+                }
+            }
+        }
+        heads.extend(requests.iter().map(|request| &request.headers));
+        // Most headers are the same in all steps.
+        let fields = heads.into_iter().flatten();
+        let fields: BTreeMap<_, _> = fields
+            .map(|(name, value)| ((name.as_str(), value, value.is_sensitive()), (name, value)))
+            .collect();
+        let (cookies, others): (Vec<_>, Vec<_>) =
+            fields.into_values().partition(|(name, _)| **name == COOKIE);
+        // Headers come first, so that a flood of parameters or cookies cannot displace them.
+        for (name, value) in others {
+            redactor.learn_header(name, value);
+        }
+        let targets: BTreeSet<_> = requests.iter().map(|request| &request.target).collect();
+        for target in targets {
+            for range in redactor.credential_parameters(target) {
+                redactor.learn(&target[range]);
+            }
+        }
+        for cookie in cookies
+            .into_iter()
+            .flat_map(|(_, line)| cookie::in_line(line))
+        {
+            redactor.learn_cookie(cookie);
+        }
+        redactor
+    }
+
+    fn learn(&mut self, value: &str) {
+        let value = value.trim_matches([' ', '"']);
+        for spelling in [value, &*query::decode(value)] {
+            if spelling.len() >= MIN_SEARCHED_BYTES && self.values.len() < MAX_SEARCHED_VALUES {
+                self.values.insert(spelling.to_owned());
+            }
+        }
+    }
+
+    fn learn_cookie(&mut self, cookie: cookie::Cookie<'_>) {
+        self.learn(&String::from_utf8_lossy(cookie.value.unwrap_or(cookie.raw)));
+    }
+
+    fn learn_header(&mut self, name: &HeaderName, value: &HeaderValue) {
+        if name == SET_COOKIE {
+            if let Some(cookie) = cookie::in_line(value).next() {
+                self.learn_cookie(cookie);
+            }
+            return;
+        }
+        let text = String::from_utf8_lossy(value.as_bytes());
+        if !self.is_credential(name, value) && !(self.privacy.is_key)(&text) {
+            return;
+        }
+        let Some((scheme, token)) = text.split_once(' ') else {
+            return self.learn(&text);
+        };
+        self.learn(&text);
+        self.learn(token);
+        if scheme.eq_ignore_ascii_case("basic")
+            && let Ok(pair) = data_encoding::BASE64.decode(token.trim().as_bytes())
+            && let Some((user, password)) = String::from_utf8_lossy(&pair).split_once(':')
+        {
+            // Some APIs take their key as the user name.
+            self.learn(if password.is_empty() { user } else { password });
+        }
+    }
+
+    fn is_credential_name(&self, name: &str) -> bool {
+        self.captured
+            .credential_names
+            .contains(self.privacy.namespace, name)
+    }
+
+    fn is_credential(&self, name: &HeaderName, value: &HeaderValue) -> bool {
+        // The module runtime uses the same flag to mark UTF-8 values and content codings.
+        let is_marked =
+            value.is_sensitive() && value.as_bytes().is_ascii() && name != CONTENT_ENCODING;
+        is_marked || self.is_credential_name(name.as_str())
+    }
+
+    /// Finds the credentials in the queries and fragments of any URLs in a string.
+    fn credential_parameters(&self, text: &str) -> Vec<Range<usize>> {
+        let mut found: Vec<Range<usize>> = Vec::new();
+        for (separator, _) in text.match_indices(['?', '&', '#']) {
+            if found.last().is_some_and(|last| separator < last.end) {
+                continue;
+            }
+            let rest = &text[separator + 1..];
+            let pair = rest.split(['?', '&', '#', ' ']).next().unwrap_or(rest);
+            let Some(parameter) = query::parameters(pair).next() else {
+                continue;
+            };
+            let name = parameter.name();
+            let is_credential = self.is_credential_name(&name)
+                || LOGIN_PARAMETERS.contains(&&*name)
+                || (self.privacy.is_key)(&parameter.value());
+            if is_credential && let Some(equals) = pair.find('=') {
+                let end = rest.find(['&', '#', ' ']).unwrap_or(rest.len());
+                if equals + 1 < end {
+                    found.push(separator + equals + 2..separator + 1 + end);
+                }
+            }
+        }
+        found
+    }
+
+    /// Redacts and shortens any string.
+    pub(super) fn text(&self, text: &str) -> String {
+        let mut ranges = secrets::find_with(text, Scope::from(self.privacy.namespace), &|bytes| {
+            let mut found = Vec::new();
+            for value in self
+                .values
+                .iter()
+                .filter(|value| value.len() <= bytes.len())
+            {
+                let starts = memchr::memmem::find_iter(bytes, value.as_bytes());
+                found.extend(starts.map(|start| start..start + value.len()));
+            }
+            found
+        });
+        ranges.extend(self.credential_parameters(text));
+        ranges.extend(user_infos(text));
+        let mut shown = (self.privacy.mask_client)(&secrets::replace(text, ranges));
+        if shown.len() > MAX_SHOWN_BYTES {
+            shown.truncate(shown.floor_char_boundary(MAX_SHOWN_BYTES));
+            shown.push('…');
+        }
+        shown
+    }
+
+    /// Redacts one header value. Cookie names and attributes, and well-known schemes, stay visible.
+    pub(super) fn value(&self, name: &HeaderName, value: &HeaderValue) -> String {
+        if name == COOKIE || name == SET_COOKIE {
+            let parts = cookie::in_line(value).enumerate().map(|(index, part)| {
+                if name == SET_COOKIE && index > 0 {
+                    return String::from_utf8_lossy(part.raw).into_owned();
+                }
+                // What looks like a name may be a nameless value with Base64 padding.
+                if part
+                    .value
+                    .is_none_or(|value| value == b"=" || value.is_empty() && name == COOKIE)
+                {
+                    return REPLACEMENT.to_owned();
+                }
+                format!("{}={REPLACEMENT}", String::from_utf8_lossy(part.name))
+            });
+            return self.text(&parts.collect::<Vec<_>>().join("; "));
+        }
+        let text = String::from_utf8_lossy(value.as_bytes());
+        if (name == AUTHORIZATION || name == PROXY_AUTHORIZATION)
+            && let Some((scheme, _)) = text.split_once(' ')
+            && SCHEMES.contains(&&*scheme.to_ascii_lowercase())
+        {
+            return format!("{scheme} {REPLACEMENT}");
+        }
+        if self.is_credential(name, value) {
+            return REPLACEMENT.to_owned();
+        }
+        self.text(&text)
+    }
+
+    /// All values of one header.
+    pub(super) fn header(&self, headers: &HeaderMap, name: &HeaderName) -> String {
+        let values = headers
+            .get_all(name)
+            .iter()
+            .map(|value| self.value(name, value));
+        values.collect::<Vec<_>>().join(", ")
+    }
+
+    pub(super) fn headers(&self, headers: &HeaderMap) -> BTreeMap<String, String> {
+        headers
+            .keys()
+            .map(|name| (name.to_string(), self.header(headers, name)))
+            .collect()
+    }
+}
+
+/// Finds the `user:password` of any URLs in a string.
+fn user_infos(text: &str) -> impl Iterator<Item = Range<usize>> {
+    text.match_indices("://").filter_map(|(at, separator)| {
+        let start = at + separator.len();
+        let authority = text[start..].split(['/', '?', '#', ' ']).next()?;
+        Some(start..start + authority.rfind('@')?)
+    })
+}

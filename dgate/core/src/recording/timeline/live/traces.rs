@@ -1,0 +1,296 @@
+//! The traces that are running on a node, each with a bounded buffer that its reader polls.
+
+use super::capture::{Capture, CapturedRequest};
+use super::filter::Filter;
+use super::record::{TraceRecord, UnreachableNode};
+use super::redact::{Redactor, RequestPrivacy};
+use super::render::Renderer;
+use crate::body::Request;
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use std::cell::LazyCell;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+use tokio::time::Instant;
+
+const MAX_TRACES: usize = 8;
+const MAX_BUFFERED_RECORDS: usize = 256;
+const MAX_BUFFERED_BYTES: usize = 1 << 20;
+
+/// A node is already running its maximum number of traces.
+#[derive(Debug, thiserror::Error)]
+#[error("{MAX_TRACES} traces are already running: stop one, or try again later")]
+pub struct TooManyTraces;
+
+/// What a reader wants to see.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Subscription {
+    /// A random number that identifies the trace on all nodes.
+    pub id: u64,
+    /// The requests to trace.
+    pub filter: Filter,
+    /// The number of records after which the reader stops.
+    pub count: usize,
+}
+
+impl Subscription {
+    /// Creates a subscription with a new ID.
+    pub fn new(filter: Filter, count: usize) -> Self {
+        Self {
+            id: fastrand::u64(..),
+            filter,
+            count,
+        }
+    }
+}
+
+/// What a trace has collected since it was last read.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Batch {
+    /// [`TraceRecord`]s as JSON, so that a node can relay the fields of a later release.
+    pub records: Vec<String>,
+    /// The number of records that did not fit into the buffer.
+    pub lost: u64,
+    /// The nodes that have become unreachable.
+    pub unreachable: Vec<UnreachableNode>,
+}
+
+struct RunningTrace {
+    subscription: Subscription,
+    node: Option<u64>,
+    started: Instant,
+    /// In milliseconds after `started`.
+    lease_end: AtomicU64,
+    buffer: Mutex<Batch>,
+}
+
+impl RunningTrace {
+    fn renew(&self, lease: Duration) {
+        let end = self.started.elapsed() + lease;
+        self.lease_end.store(end.as_millis() as u64, Relaxed);
+    }
+
+    fn has_expired(&self) -> bool {
+        self.started.elapsed() >= Duration::from_millis(self.lease_end.load(Relaxed))
+    }
+
+    /// Counts a lost record if there is no room.
+    fn admits(&self, buffer: &mut Batch) -> bool {
+        let has_room = buffer.records.len() < self.subscription.count.min(MAX_BUFFERED_RECORDS)
+            && buffer.records.iter().map(String::len).sum::<usize>() < MAX_BUFFERED_BYTES;
+        buffer.lost += u64::from(!has_room);
+        has_room
+    }
+
+    fn push(&self, record: String) {
+        let mut buffer = self.buffer.lock();
+        if self.admits(&mut buffer) {
+            buffer.records.push(record);
+        }
+    }
+}
+
+/// The live traces of one gateway.
+#[derive(Default)]
+pub struct Traces {
+    is_active: AtomicBool,
+    running: ArcSwap<Vec<Arc<RunningTrace>>>,
+    /// Serializes changes to the other fields.
+    writer: Mutex<()>,
+}
+
+impl Traces {
+    /// Whether any trace is running.
+    #[inline]
+    pub fn is_active(&self) -> bool {
+        self.is_active.load(Relaxed)
+    }
+
+    /// Starts a trace, or renews its lease. The trace ends when the lease expires, so that it cannot
+    /// outlive a reader on a node that has crashed. `node` is this node's ID in its cluster.
+    ///
+    /// # Errors
+    /// The trace is new, and the limit is reached.
+    pub fn subscribe(
+        &self,
+        subscription: &Subscription,
+        node: Option<u64>,
+        lease: Duration,
+    ) -> Result<(), TooManyTraces> {
+        self.change(|running| {
+            if let Some(known) = running
+                .iter()
+                .find(|trace| trace.subscription.id == subscription.id)
+            {
+                known.renew(lease);
+                return Ok(());
+            }
+            if running.len() >= MAX_TRACES {
+                return Err(TooManyTraces);
+            }
+            running.push(Arc::new(RunningTrace {
+                subscription: subscription.clone(),
+                node,
+                started: Instant::now(),
+                lease_end: AtomicU64::new(lease.as_millis() as u64),
+                buffer: Mutex::default(),
+            }));
+            Ok(())
+        })
+    }
+
+    /// Ends a trace.
+    pub fn unsubscribe(&self, id: u64) {
+        if let Some(trace) = self.find(id) {
+            trace.lease_end.store(0, Relaxed);
+            self.change(|_| ());
+        }
+    }
+
+    /// Whether a trace has neither ended nor expired.
+    pub fn is_running(&self, id: u64) -> bool {
+        self.find(id).is_some_and(|trace| !trace.has_expired())
+    }
+
+    /// Empties a trace's buffer.
+    pub fn take(&self, id: u64) -> Batch {
+        self.find(id)
+            .map(|trace| std::mem::take(&mut *trace.buffer.lock()))
+            .unwrap_or_default()
+    }
+
+    /// Adds another node's batch to a trace's buffer.
+    pub fn relay(&self, id: u64, batch: Batch) {
+        let Some(trace) = self.find(id) else {
+            return;
+        };
+        for record in batch.records {
+            trace.push(record);
+        }
+        let mut buffer = trace.buffer.lock();
+        buffer.lost += batch.lost;
+        for node in batch.unreachable {
+            buffer.unreachable.retain(|known| known.node != node.node);
+            buffer.unreachable.push(node);
+        }
+    }
+
+    /// The traces that an arriving request may match, or `None` if there are none.
+    pub(crate) fn audience(
+        &self,
+        req: &Request,
+        namespace: Option<&str>,
+        client: Option<IpAddr>,
+    ) -> Option<Audience> {
+        let mut interested = Vec::new();
+        for trace in self.running.load().iter() {
+            let filter = &trace.subscription.filter;
+            if trace.has_expired() {
+                self.change(|_| ());
+            } else if filter.may_match(namespace, client, req.uri().path(), req.headers()) {
+                interested.push(trace.clone());
+            }
+        }
+        (!interested.is_empty()).then_some(Audience(interested))
+    }
+
+    fn find(&self, id: u64) -> Option<Arc<RunningTrace>> {
+        let running = self.running.load();
+        running
+            .iter()
+            .find(|trace| trace.subscription.id == id)
+            .cloned()
+    }
+
+    /// Removes the expired traces, and lets `edit` change the others.
+    fn change<T>(&self, edit: impl FnOnce(&mut Vec<Arc<RunningTrace>>) -> T) -> T {
+        let _writer = self.writer.lock();
+        let mut running = self.running.load().to_vec();
+        running.retain(|trace| !trace.has_expired());
+        let result = edit(&mut running);
+        self.is_active.store(!running.is_empty(), Relaxed);
+        self.running.store(Arc::new(running));
+        result
+    }
+}
+
+/// The traces that are waiting for the end of one request.
+#[derive(Default)]
+pub(crate) struct Audience(Vec<Arc<RunningTrace>>);
+
+impl Audience {
+    /// Ends the capture, and gives its record to each trace that it matches.
+    pub(crate) fn publish(
+        &self,
+        capture: &Capture,
+        summary: &TraceRecord,
+        duration: Duration,
+        privacy: RequestPrivacy<'_>,
+    ) {
+        if self.0.is_empty() {
+            return;
+        }
+        let Some(captured) = capture.take() else {
+            return;
+        };
+        let redactor = LazyCell::new(|| Redactor::new(&captured, privacy));
+        for trace in self.0.iter().filter(|trace| !trace.has_expired()) {
+            let filter = &trace.subscription.filter;
+            let has_module = filter.module.is_none()
+                || captured
+                    .steps
+                    .iter()
+                    .any(|step| step.module == filter.module);
+            if !has_module || !filter.matches_summary(summary) {
+                continue;
+            }
+            // Before a loss is counted, because the count would also confirm a guessed credential.
+            let reads_values = !filter.path_prefix.is_empty()
+                || !filter.headers.is_empty()
+                || filter.consumer.is_some();
+            if reads_values && !matches_after_redaction(filter, &captured, &redactor) {
+                continue;
+            }
+            if !trace.admits(&mut trace.buffer.lock()) {
+                continue;
+            }
+            let renderer = Renderer {
+                captured: &captured,
+                redactor: &redactor,
+                duration,
+                is_for_team: filter.team.is_some(),
+            };
+            let record = renderer.record(TraceRecord {
+                node: trace.node,
+                ..summary.clone()
+            });
+            if let Ok(json) = serde_json::to_string(&record) {
+                trace.push(json);
+            }
+        }
+    }
+}
+
+fn matches_after_redaction(
+    filter: &Filter,
+    captured: &CapturedRequest,
+    redactor: &Redactor<'_>,
+) -> bool {
+    let request = &captured.request;
+    redactor
+        .text(&request.target)
+        .starts_with(&filter.path_prefix)
+        && filter
+            .consumer
+            .as_ref()
+            .is_none_or(|name| redactor.text(name) == *name)
+        && filter.headers.iter().all(|(wanted, expected)| {
+            request.headers.iter().any(|(name, value)| {
+                name.as_str() == wanted && redactor.value(name, value) == *expected
+            })
+        })
+}

@@ -1,0 +1,37 @@
+//! Live traces with a team's role.
+
+use super::*;
+use crate::telemetry::live::Tracing;
+use dgate_tests::process::Place;
+use dgate_tests::upstream::TestUpstream;
+
+#[tokio::test]
+async fn a_team_traces_only_its_own_requests_and_is_audited() {
+    let auth = TestUpstream::echo();
+    let mut config = config(keys());
+    config["proxy"] =
+        json!({"plugins": [{"name": "forward-auth", "config": {"address": auth.url()}}]});
+    let teams = Teams(Process::start(config));
+    let [mut shop, mut ops] = ["shop", "ops"].map(|who| {
+        Tracing::start_in(
+            Place::new().variable("DGATE_ADMIN_KEY", &key(who)),
+            &teams.0,
+            &[],
+        )
+    });
+    for team in ["blog", "nobody", "shop"] {
+        teams.visit(team).await;
+    }
+    let record = ops.record();
+    assert_eq!(record["namespace"], "blog");
+    assert!(record.to_string().contains(&auth.url()), "{record}");
+    let record = shop.record();
+    assert_eq!(record["namespace"], "shop");
+    assert_eq!(record["responded_by"], "app");
+    assert!(
+        !record.to_string().contains(&auth.addr().to_string()),
+        "{record}"
+    );
+    assert!(teams.0.wait_for_line("trace started").contains("shop"));
+    teams.refused("intern", "POST trace", json!({})).await;
+}

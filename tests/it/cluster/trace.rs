@@ -1,0 +1,26 @@
+//! Live traces across nodes.
+
+use super::*;
+use crate::telemetry::live::Tracing;
+
+#[tokio::test]
+async fn a_trace_covers_three_nodes_and_names_one_that_is_down() {
+    let addresses = three_addresses();
+    let first = node(1, &addresses[0], json!({"bootstrap": true}));
+    let second = node(2, &addresses[1], json!({"seeds": [addresses[0]]}));
+    let third = node(3, &addresses[2], json!({"seeds": [addresses[0]]}));
+    has_voters(&second, 3).await;
+    let mut tracing = Tracing::start(&second, &["-n", "100", "--path", "/wanted"]);
+    for (id, process) in [(1, &first), (2, &second), (3, &third)] {
+        get(process.addr(), "/other").await;
+        get(process.addr(), "/wanted").await;
+        let record = tracing.record();
+        assert_eq!(record["node"], id);
+        assert_eq!(record["path"], "/wanted");
+    }
+    third.kill();
+    let warning = tracing.message();
+    assert!(warning.contains("node 3 is not traced"), "{warning}");
+    get(first.addr(), "/wanted").await;
+    assert_eq!(tracing.record()["node"], 1);
+}

@@ -1,0 +1,89 @@
+//! The phase, the cause and the connection of upstream attempts.
+
+use super::*;
+use dgate_tests::client::{Conn, DEADLINE, get, poll_until};
+use dgate_tests::upstream::{ClosedPort, RawUpstream};
+use std::time::Duration;
+
+#[tokio::test]
+async fn a_failed_attempt_names_its_phase() {
+    let silent = RawUpstream::silent();
+    let closed = ClosedPort::new();
+    let stalled = format!("https://{}", silent.addr());
+    for (url, timeout, phase, cause) in [
+        (
+            format!("http://{}", closed.addr()),
+            "connect",
+            "connect",
+            "refused",
+        ),
+        (stalled.clone(), "connect", "tls", "TLS handshake timed out"),
+        (stalled.clone(), "attempt", "tls", "TLS handshake timed out"),
+        (stalled, "request", "tls", "timeouts.request"),
+        (silent.url(), "request", "response", "timeouts.request"),
+    ] {
+        let mut bundle = proxy_to(url);
+        bundle["services"][0]["timeouts"] = json!({timeout: "1s"});
+        bundle["services"][0]["retry"] = json!({"attempts": 0});
+        let gateway = serve(bundle);
+        let mut tracing = Tracing::start(&gateway, &["-n", "2"]);
+        // With TLS, the second request waits for the connection of the first.
+        tokio::join!(get(gateway.addr(), "/"), get(gateway.addr(), "/"));
+        for record in [tracing.record(), tracing.record()] {
+            let attempt = step(&record, "attempt", "upstream");
+            assert_eq!(attempt["failed_in"], phase, "{timeout}: {attempt}");
+            assert!(attempt["cause"].to_string().contains(cause), "{attempt}");
+            let line = logged(&gateway, &record);
+            assert_eq!(line["failed_in"], phase);
+            assert_eq!(line["connection"], "new");
+            assert_eq!(line["responded_by"], "gateway");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_slow_upload_is_not_upstream_time() {
+    let upstream = TestUpstream::echo();
+    let gateway = serve(proxy_to(upstream.url()));
+    let mut tracing = Tracing::start(&gateway, &[]);
+    let mut client = Conn::open(gateway.addr()).await;
+    client
+        .send("POST / HTTP/1.1\r\nHost: a.test\r\nContent-Length: 2\r\n\r\na")
+        .await;
+    poll_until(DEADLINE, "the attempt", async || {
+        upstream.connections() == 1
+    })
+    .await;
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    client.send("b").await;
+    client.read_response().await;
+    let record = tracing.record();
+    let line = logged(&gateway, &record);
+    let millis = |name: &str| line[name].as_f64().unwrap();
+    assert!(
+        millis("upstream_ms") + millis("upload_ms") <= millis("latency_ms"),
+        "{line}"
+    );
+    assert_eq!(
+        step(&record, "attempt", "upstream")["upload_ms"],
+        line["upload_ms"]
+    );
+    let record = traced(&gateway, "GET /", &[]).await;
+    assert_eq!(step(&record, "attempt", "upstream")["connection"], "reused");
+}
+
+#[tokio::test]
+async fn an_attempt_that_a_plugin_cancels_names_its_phase() {
+    let silent = RawUpstream::silent();
+    let mut bundle = proxy_to(format!("https://{}", silent.addr()));
+    bundle["routes"][0]["plugins"] =
+        json!([{"name": "request-timeout", "config": {"timeout": "1s"}}]);
+    let gateway = serve(bundle);
+    let record = traced(&gateway, "GET /", &[]).await;
+    assert_eq!(step(&record, "attempt", "upstream")["failed_in"], "tls");
+    assert_eq!(
+        step(&record, "request-timeout", "response")["error"],
+        "upstream_timeout"
+    );
+    assert_eq!(logged(&gateway, &record)["failed_in"], "tls");
+}

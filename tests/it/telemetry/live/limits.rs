@@ -1,0 +1,93 @@
+//! The filters and the limits of traces.
+
+use super::*;
+use dgate_core::internal::timeline::live::{Batch, Filter, Subscription, Traces};
+use dgate_tests::client::{DEADLINE, get, poll_until};
+use std::time::Duration;
+
+#[tokio::test]
+async fn filters_select_the_same_request_in_traces_and_logs() {
+    let upstream = TestUpstream::echo();
+    let source = "export function requestModifier() {}";
+    let gateway = serve(with_plugins(
+        &upstream,
+        json!(["key-auth", "module/m"]),
+        source,
+    ));
+    let filters = [
+        ["--status", "2xx"],
+        ["--consumer", "acme"],
+        ["--path", "/ord"],
+        ["--module", "default/m"],
+        ["--header", "X-Tenant: a"],
+    ];
+    let traces = filters
+        .map(|filter| Tracing::start(&gateway, &[filter, ["--client", "127.0.0.0/8"]].concat()));
+    // A trace outlives a configuration change.
+    assert_eq!(
+        command(&gateway, &["put", "namespace", "other"]).code,
+        Some(0)
+    );
+    get(gateway.addr(), "/other").await;
+    call(
+        gateway.addr(),
+        "GET",
+        "/orders",
+        &[("apikey", KEY), ("x-tenant", "a")],
+        None,
+    )
+    .await;
+    for mut tracing in traces {
+        assert_eq!(tracing.record()["path"], "/orders");
+    }
+    let logs = |client| command(&gateway, &["logs", "--path", "/ord", "--client", client]).stdout;
+    poll_until(DEADLINE, "the line", async || {
+        logs("127.0.0.1").contains("/orders")
+    })
+    .await;
+    assert_eq!(logs("127.0.0.0/8").lines().count(), 1);
+    assert_eq!(logs("192.0.2.0/24"), "");
+
+    for (option, value, advice) in [
+        ("--for", "2h", "up to 1h"),
+        ("--path", "orders", "/orders"),
+        ("--header", "authorization: x", "redacted"),
+    ] {
+        let done = command(&gateway, &["trace", option, value]);
+        assert!(
+            done.code == Some(2) && done.stderr.contains(advice),
+            "{done:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_reader_that_disconnects_frees_one_of_eight_places() {
+    let gateway = serve(json!({}));
+    let mut traces: Vec<_> = (0..8).map(|_| Tracing::start(&gateway, &[])).collect();
+    let brief = || command(&gateway, &["trace", "--for", "10ms"]);
+    assert!(brief().stderr.contains("8 traces are already running"));
+    traces.pop();
+    poll_until(DEADLINE, "a free place", async || brief().code == Some(0)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unread_trace_counts_its_losses_and_expires() {
+    let traces = Traces::default();
+    let subscription = Subscription::new(Filter::default(), 1000);
+    let lease = Duration::from_secs(15);
+    traces.subscribe(&subscription, None, lease).unwrap();
+    traces.relay(
+        subscription.id,
+        Batch {
+            records: vec!["{}".to_owned(); 300],
+            ..Batch::default()
+        },
+    );
+    let batch = traces.take(subscription.id);
+    assert_eq!((batch.records.len(), batch.lost), (256, 44));
+    tokio::time::advance(lease).await;
+    let ctx = dgate_core::Exchange::new(Default::default());
+    let ctx = dgate_core::layer::trace::begin_live(ctx, &Default::default(), &traces, None);
+    assert!(!ctx.is_traced() && !traces.is_active());
+}

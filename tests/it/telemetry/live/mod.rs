@@ -1,0 +1,108 @@
+//! Live traces, through `dgate trace`.
+
+mod attempts;
+mod limits;
+mod redaction;
+mod steps;
+
+use dgate_tests::gateway::{call, proxy_to};
+use dgate_tests::process::{Place, Process};
+use dgate_tests::upstream::TestUpstream;
+use serde_json::{Value, json};
+use std::io::{BufRead, BufReader, Lines};
+use std::process::{Child, ChildStderr, ChildStdout, Stdio};
+
+const KEY: &str = "the-key-of-acme-0123456789";
+
+/// A running `dgate trace -o json`.
+pub(crate) struct Tracing {
+    child: Child,
+    stdout: Lines<BufReader<ChildStdout>>,
+    stderr: Lines<BufReader<ChildStderr>>,
+    _place: Place,
+}
+
+impl Tracing {
+    pub(crate) fn start(gateway: &Process, options: &[&str]) -> Self {
+        Self::start_in(Place::new(), gateway, options)
+    }
+
+    /// Returns when the trace is armed.
+    pub(crate) fn start_in(place: Place, gateway: &Process, options: &[&str]) -> Self {
+        let admin = format!("http://{}", gateway.admin_addr());
+        let command = ["trace", "--admin", &admin, "-o", "json", "--for", "1m"];
+        let mut child = place.spawn(&[&command[..], options].concat(), Stdio::piped());
+        let mut tracing = Self {
+            stdout: BufReader::new(child.stdout.take().unwrap()).lines(),
+            stderr: BufReader::new(child.stderr.take().unwrap()).lines(),
+            child,
+            _place: place,
+        };
+        let first = tracing.message();
+        assert!(first.starts_with("Waiting for"), "{first}");
+        tracing
+    }
+
+    pub(crate) fn record(&mut self) -> Value {
+        serde_json::from_str(&self.stdout.next().expect("a record").unwrap()).unwrap()
+    }
+
+    pub(crate) fn message(&mut self) -> String {
+        self.stderr.next().expect("a message").unwrap()
+    }
+}
+
+impl Drop for Tracing {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+fn serve(bundle: Value) -> Process {
+    Process::start(json!({"version": 1, "proxy": {"workers": 1}, "resources": bundle}))
+}
+
+/// A route with plugins, the consumer `acme`, and the module `m` unless `source` is empty.
+fn with_plugins(upstream: &TestUpstream, plugins: Value, source: &str) -> Value {
+    let mut bundle = proxy_to(upstream.url());
+    bundle["routes"][0]["plugins"] = plugins;
+    bundle["consumers"] = json!([{"name": "acme", "credentials": [{"key": KEY}]}]);
+    if !source.is_empty() {
+        bundle["modules"] =
+            json!([{"name": "m", "source": source, "permissions": {"net": [upstream.addr()]}}]);
+    }
+    bundle
+}
+
+/// Traces one request, such as `GET /orders`.
+async fn traced(gateway: &Process, request: &str, headers: &[(&str, &str)]) -> Value {
+    let mut tracing = Tracing::start(gateway, &[]);
+    let (method, path) = request.split_once(' ').unwrap();
+    let reply = call(gateway.addr(), method, path, headers, None).await;
+    assert_eq!(reply.header("server-timing"), None);
+    let record = tracing.record();
+    assert_eq!(record["status"], reply.status);
+    assert!(tracing.child.wait().unwrap().success());
+    record
+}
+
+fn step<'a>(record: &'a Value, name: &str, phase: &str) -> &'a Value {
+    let mut steps = record["steps"].as_array().unwrap().iter();
+    let found = steps.find(|step| step["name"] == name && step["phase"] == phase);
+    found.unwrap_or_else(|| panic!("no {name} in the phase {phase}: {record}"))
+}
+
+/// The access log line of a traced request.
+fn logged(gateway: &Process, record: &Value) -> Value {
+    let line = gateway.wait_for_line(&format!(
+        r#""exchange.id":{},"method""#,
+        record["request_id"]
+    ));
+    serde_json::from_str(&line).unwrap()
+}
+
+fn command(gateway: &Process, args: &[&str]) -> dgate_tests::process::Done {
+    let admin = format!("http://{}", gateway.admin_addr());
+    Place::new().run(&[args, &["--admin", &admin]].concat())
+}

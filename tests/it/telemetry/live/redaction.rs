@@ -1,0 +1,79 @@
+//! Credentials reach neither a trace nor its filters.
+
+use super::*;
+
+fn custom_key_auth() -> Value {
+    json!({"name": "key-auth", "config": {"key_names": ["x-badge", "b"]}})
+}
+
+#[tokio::test]
+async fn credentials_are_redacted_wherever_they_are_copied() {
+    let upstream = TestUpstream::with(|_| async {
+        http::Response::builder()
+            .header("set-cookie", "id=hush-new; HttpOnly")
+            .header(
+                "location",
+                "https://u:hush@a.test/?code=hush&page=1#id_token=hush",
+            )
+            .body("hush-body")
+            .unwrap()
+    });
+    let source = "export function requestModifier(ctx) {
+        const headers = ctx.request.headers;
+        console.log(JSON.stringify([...headers]), atob(headers.get('authorization').slice(6)));
+        headers.set('x-copy', encodeURIComponent(headers.get('cookie')));
+        headers.set('x-backend', ctx.config.value);
+    }";
+    let module = json!({"name": "module/m", "config": {"value": "${secret:backend}"}});
+    let mut bundle = with_plugins(&upstream, json!([module, custom_key_auth()]), source);
+    bundle["secrets"] = json!([{"name": "backend", "data": "hush-of-the-backend"}]);
+    let gateway = serve(bundle);
+    // The password is `hush-pass`.
+    let headers = [
+        ("x-badge", KEY),
+        ("authorization", "Basic YW5uOmh1c2gtcGFzcw=="),
+        ("cookie", "id=hush/old"),
+        ("x-vendor-token", "hush-vendor"),
+    ];
+    let record = traced(&gateway, "GET /?page=2&access_token=hush", &headers).await;
+    for secret in ["hush", KEY, "YW5u"] {
+        assert!(!record.to_string().contains(secret), "{record}");
+    }
+    assert_eq!(record["query"], "page=2&access_token=<hidden>");
+    assert_eq!(record["request_headers"]["authorization"], "Basic <hidden>");
+    assert_eq!(
+        record["response_headers"]["set-cookie"],
+        "id=<hidden>; HttpOnly"
+    );
+    assert_eq!(
+        upstream.requests()[0].header("x-backend"),
+        Some("hush-of-the-backend")
+    );
+}
+
+#[tokio::test]
+async fn a_custom_credential_is_redacted_and_unmatchable_even_without_a_route() {
+    let upstream = TestUpstream::echo();
+    let mut bundle = with_plugins(&upstream, json!([custom_key_auth()]), "");
+    bundle["routes"][0]["paths"] = json!(["/orders"]);
+    let gateway = serve(bundle);
+    let record = traced(&gateway, "GET /typo?%62=hush", &[("x-badge", "hush")]).await;
+    assert_eq!(record["responded_by"], "gateway");
+    assert!(!record.to_string().contains("hush"), "{record}");
+
+    for filter in [
+        ["--header", "x-copy: guessed-value"],
+        ["--path", "/guessed"],
+    ] {
+        let mut tracing = Tracing::start(&gateway, &filter);
+        for (id, badge) in [("secret", "guessed-value"), ("public", "another-value")] {
+            let headers = [
+                ("x-request-id", id),
+                ("x-badge", badge),
+                ("x-copy", "guessed-value"),
+            ];
+            call(gateway.addr(), "GET", "/guessed-value", &headers, None).await;
+        }
+        assert_eq!(tracing.record()["request_id"], "public");
+    }
+}

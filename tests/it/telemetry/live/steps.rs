@@ -1,0 +1,172 @@
+//! What a trace says about plugins and modules.
+
+use super::*;
+
+#[tokio::test]
+async fn each_change_console_line_and_fetch_belongs_to_its_plugin() {
+    let upstream = TestUpstream::echo();
+    let source = "export async function requestModifier(ctx) {
+        console.warn('looking up');
+        await fetch('URL/tenants');
+        ctx.request.headers.set('x-tenant', 'acme');
+        ctx.request.headers.delete('x-internal');
+    }
+    export function responseModifier(ctx) { ctx.response.headers.set('x-seen', '1'); }"
+        .replace("URL", &upstream.url());
+    let limit = json!({"name": "rate-limit", "config": {"limit": 1, "window": "1h"}});
+    let gateway = serve(with_plugins(
+        &upstream,
+        json!(["key-auth", limit, "module/m"]),
+        &source,
+    ));
+    let headers = [("apikey", KEY), ("x-internal", "1")];
+    let record = traced(&gateway, "GET /orders?page=2", &headers).await;
+    assert_eq!(
+        step(&record, "key-auth", "request")["note"],
+        "authenticated acme"
+    );
+    let module = step(&record, "module/m", "request");
+    assert_eq!(
+        module["headers"],
+        json!({"set": {"x-tenant": "acme"}, "removed": ["x-internal"]})
+    );
+    assert_eq!(module["console"], json!(["warn: looking up"]));
+    assert_eq!(
+        step(&record, "fetch", "fetch")["url"],
+        upstream.url() + "/tenants"
+    );
+    assert_eq!(step(&record, "fetch", "fetch")["depth"], 1);
+    assert_eq!(
+        step(&record, "attempt", "upstream")["url"],
+        upstream.url() + "/orders?page=2"
+    );
+    assert_eq!(
+        step(&record, "module/m", "response")["headers"]["set"],
+        json!({"x-seen": "1"})
+    );
+    assert!(
+        step(&record, "rate-limit", "response")["headers"]["set"]["ratelimit-policy"].is_string()
+    );
+    assert_eq!(record["responded_by"], "upstream");
+    assert_eq!(logged(&gateway, &record).get("responded_by"), None);
+
+    let record = traced(&gateway, "GET /", &headers).await;
+    assert!(
+        step(&record, "rate-limit", "request")["cause"]
+            .to_string()
+            .contains("limit of 1")
+    );
+    assert_eq!(logged(&gateway, &record)["responded_by"], "rate-limit");
+}
+
+#[tokio::test]
+async fn the_trace_and_the_log_name_who_responded() {
+    let upstream = TestUpstream::with(|_| async {
+        http::Response::builder()
+            .header("cache-control", "max-age=600")
+            .body("page")
+            .unwrap()
+    });
+    let source = "export function requestHandler(ctx) {
+        if (ctx.query.has('throw')) throw new Error('broken');
+        if (ctx.query.has('field')) ctx.log.responded_by = 'its own';
+        if (ctx.query.has('own')) return new Response('own');
+        return ctx.next();
+    }";
+    let gateway = serve(with_plugins(
+        &upstream,
+        json!(["cache", "module/m"]),
+        source,
+    ));
+    for (request, responder) in [
+        ("GET /", None),
+        ("GET /", Some("cache")),
+        ("GET /?own", Some("module/m")),
+        ("GET /?throw", Some("module/m")),
+    ] {
+        let record = traced(&gateway, request, &[]).await;
+        assert_eq!(
+            record["responded_by"],
+            responder.unwrap_or("upstream"),
+            "{record}"
+        );
+        assert_eq!(
+            logged(&gateway, &record)["responded_by"].as_str(),
+            responder
+        );
+        assert_eq!(step(&record, "module/m", "handler").get("note"), None);
+    }
+    let record = traced(&gateway, "GET /?own&field", &[]).await;
+    assert_eq!(record["responded_by"], "module/m");
+    assert_eq!(logged(&gateway, &record)["responded_by"], "its own");
+}
+
+#[tokio::test]
+async fn the_cache_and_cors_explain_their_decisions() {
+    let upstream = TestUpstream::with(|req| async move {
+        let control = req.header("x-control").unwrap_or("max-age=600");
+        http::Response::builder()
+            .header("cache-control", control)
+            .body("page")
+            .unwrap()
+    });
+    let cors = json!({"allow_origins": ["https://a.test"], "allow_methods": ["GET"], "allow_headers": ["x-a"]});
+    let gateway = serve(with_plugins(
+        &upstream,
+        json!([{"name": "cors", "config": cors}, "cache"]),
+        "",
+    ));
+    for (request, header, reason) in [
+        (
+            "GET /a",
+            ("x-control", "private"),
+            "the response is `private`",
+        ),
+        ("GET /b", ("x-control", "public"), "no `ttl` applies"),
+        (
+            "GET /c",
+            ("authorization", "x"),
+            "the request has Authorization",
+        ),
+        (
+            "GET /d",
+            ("if-match", "*"),
+            "bypass: the request has If-Match",
+        ),
+        ("GET /e", ("accept", "*/*"), "miss; stored for 600 s"),
+        ("GET /e", ("accept", "*/*"), "hit: "),
+    ] {
+        let record = traced(&gateway, request, &[header]).await;
+        let note = step(&record, "cache", "handler")["note"].to_string();
+        assert!(note.contains(reason), "{request}: {note}");
+    }
+    let preflight = [
+        ("origin", "https://b.test"),
+        ("access-control-request-method", "PUT"),
+        ("access-control-request-headers", "x-a, x-b"),
+    ];
+    let record = traced(&gateway, "OPTIONS /", &preflight).await;
+    assert_eq!(record["responded_by"], "cors");
+    let note = step(&record, "cors", "request")["note"].to_string();
+    for reason in ["origin `https://b.test`", "method PUT", "header x-b"] {
+        assert!(note.contains(reason) && !note.contains("x-a"), "{note}");
+    }
+}
+
+#[tokio::test]
+async fn explain_shows_the_steps_of_its_own_request() {
+    let upstream = TestUpstream::echo();
+    let gateway = serve(with_plugins(&upstream, json!(["key-auth"]), ""));
+    let url = format!("http://{}/", gateway.addr());
+    let done = command(
+        &gateway,
+        &["explain", "--send", &url, "-H", &format!("apikey: {KEY}")],
+    );
+    for expected in [
+        "+ x-consumer-username: acme",
+        "→ 200, new connection",
+        "responded by the upstream",
+    ] {
+        assert!(done.stdout.contains(expected), "{done:?}");
+    }
+}
