@@ -156,7 +156,11 @@ async fn an_unavailable_key_set_is_reported_until_its_plugin_is_removed() {
     let config = json!({"jwks_uri": url(&issuer), "issuer": "a", "audiences": ["b"]});
     let route = json!({"name": "all", "paths": ["/**"], "plugins": [{"name": "jwt", "config": config}, "mock"]});
     let process = Process::start(json!({"resources": {"routes": [route]}}));
-    let token = [("authorization", "Bearer eyJhbGciOiJSUzI1NiJ9.e30.AAAA")];
+    // The claims are valid, because they are checked before the key is fetched.
+    let token = [(
+        "authorization",
+        "Bearer eyJhbGciOiJSUzI1NiJ9.eyJpc3MiOiJhIiwiYXVkIjoiYiIsImV4cCI6OTk5OTk5OTk5OX0.AAAA",
+    )];
     call(process.addr(), "GET", "/", &token, None).await;
     until(&process, "status", "/problems/0/code", "jwks_unavailable").await;
     admin(&process, "DELETE", "route/default/all", None).await;
