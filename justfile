@@ -132,12 +132,13 @@ order:
     tests/node/node_modules/.bin/esbuild tests/compare/order.ts --bundle --platform=node --format=esm --log-level=warning \
         | node --input-type=module
 
-# Make the images of docs/operate/dashboard.md, in five minutes
+# Make the images of the dashboard and the developer portal, in five minutes
 screenshots:
     [ -n "${DGATE_BIN:-}" ] || cargo build --release --locked -p dgate
     [ -d tests/node/node_modules ] || npm --prefix tests/node ci --no-audit --no-fund --ignore-scripts
     export DGATE_BIN=$(realpath "${DGATE_BIN:-${CARGO_TARGET_DIR:-target}/release/dgate}") && cd tests/node && \
-        node_modules/.bin/esbuild screenshots.ts --log-level=warning | node --input-type=module
+        node_modules/.bin/esbuild screenshots.ts --log-level=warning | node --input-type=module && \
+        SCREENSHOTS=../../docs/images node --test portal.test.js
 
 # Build the packages in target/dist: tarballs, a .deb, the files of a container image, the Helm chart, dependencies and checksums
 dist:

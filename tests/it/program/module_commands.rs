@@ -542,3 +542,15 @@ fn a_template_passes_its_tests_under_another_name() {
     ended(&place.run(&command), 0);
     ended(&place.run(&["module", "test"]), 0);
 }
+
+#[test]
+fn a_template_writes_nothing_if_any_of_its_files_exists() {
+    let command = ["module", "new", "docs", "--template", "developer-portal"];
+    for existing in ["package.json", "docs-keys.js", "public/docs/style.css"] {
+        let done = Place::new().file(existing, "{}").run(&command);
+        ended(&done, 1);
+        let message = format!("{existing} exists already");
+        assert!(done.stderr.contains(&message), "{done:?}");
+        assert!(!done.stderr.contains("wrote"), "{done:?}");
+    }
+}

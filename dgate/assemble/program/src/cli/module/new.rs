@@ -1,7 +1,8 @@
-//! `dgate module new`: writes a function, its test and its types. It never overwrites a file.
+//! `dgate module new`: writes a function or a template, with tests and types. It never overwrites
+//! a file.
 
 use super::env_types::declarations;
-use super::templates::{NewSources, Template};
+use super::templates::{NewFile, Template};
 use super::types::{create_file, write_settings};
 use dgate_js::ModuleFile;
 use dgate_model::config::{is_name, text};
@@ -76,34 +77,37 @@ fn module_name(text: &str) -> Result<String, &'static str> {
 impl New {
     pub(super) fn run(self) -> Result<(), String> {
         let folder = self.out.clone().unwrap_or_default();
-        let function = folder.join(format!("{}.ts", self.name));
-        let test = folder.join(format!("{}.test.ts", self.name));
-        // `hello.js` would be a second module with this name.
-        let entry_files = ModuleFile::ENTRIES.iter();
-        let entry_files = entry_files.map(|extension| function.with_extension(extension));
-        let mut needed = entry_files.chain([test.clone()]);
-        if let Some(taken) = needed.find(|path| path.symlink_metadata().is_ok()) {
-            return Err(format!(
-                "{} exists already, so nothing was written: choose another name",
-                taken.display()
-            ));
+        let files = self.files();
+        check_paths_are_free(&folder, &files)?;
+        for file in &files {
+            let path = folder.join(&file.path);
+            let parent = path.parent().unwrap_or(&folder);
+            std::fs::create_dir_all(parent).map_err(|error| not_written(parent, &error))?;
+            create_file(&path, &file.contents).map_err(|error| not_written(&path, &error))?;
         }
-        std::fs::create_dir_all(&folder).map_err(|error| not_written(&folder, &error))?;
-        let sources = match self.template {
-            Some(template) => template.sources(&self.name),
-            None => NewSources {
-                module: FUNCTION.to_owned(),
-                test: TEST.replace("NAME", &self.name),
-            },
-        };
-        create_file(&function, &sources.module).map_err(|error| not_written(&function, &error))?;
-        create_file(&test, &sources.test).map_err(|error| not_written(&test, &error))?;
         write_types(&folder)?;
         write_manifest(&folder)
             .map_err(|error| not_written(&folder.join("package.json"), &error))?;
         write_settings(&folder).map_err(|(path, error)| not_written(&path, &error))?;
         self.print_next_steps(&folder);
         Ok(())
+    }
+
+    fn files(&self) -> Vec<NewFile> {
+        let name = &self.name;
+        if let Some(template) = self.template {
+            return template.files(name);
+        }
+        vec![
+            NewFile {
+                path: format!("{name}.ts"),
+                contents: FUNCTION.to_owned(),
+            },
+            NewFile {
+                path: format!("{name}.test.ts"),
+                contents: TEST.replace("NAME", name),
+            },
+        ]
     }
 
     fn print_next_steps(&self, folder: &Path) {
@@ -115,13 +119,34 @@ impl New {
         let mut configurations = CONFIGURATIONS.iter();
         let serving = match configurations.find(|file| folder.join(file).is_file()) {
             _ if self.template.is_some() => {
-                format!("the first lines of {name}.ts show how to list it in `plugins`")
+                format!("the first lines of {name}.ts show how to use it")
             }
             Some(file) => format!("`dgate dev` serves it after you add {name}.ts to {file}"),
             None => format!("`dgate dev` serves it at /{name}"),
         };
         eprintln!("hint:{place} `dgate module test` tests it, and {serving}");
     }
+}
+
+/// Checks all paths before the first write, so that a conflict leaves no partial project.
+fn check_paths_are_free(folder: &Path, files: &[NewFile]) -> Result<(), String> {
+    for file in files {
+        let path = folder.join(&file.path);
+        let mut needed = vec![path.clone()];
+        // `hello.js` beside `hello.ts` would be a second module with this name.
+        let stem = file.path.strip_suffix(".ts");
+        if stem.is_some_and(|stem| !stem.contains('.')) {
+            let extensions = ModuleFile::ENTRIES.iter();
+            needed.extend(extensions.map(|extension| path.with_extension(extension)));
+        }
+        if let Some(taken) = needed.iter().find(|path| path.symlink_metadata().is_ok()) {
+            return Err(format!(
+                "{} exists already, so nothing was written: choose another name, or another folder with --out",
+                taken.display()
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Lets a new project use the Node builds of packages. The bundles of an existing project must not change.

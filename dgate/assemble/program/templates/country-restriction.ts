@@ -1,1 +1,0 @@
-../../../../plugins/js/country-restriction/country-restriction.ts

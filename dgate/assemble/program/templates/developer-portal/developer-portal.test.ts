@@ -1,0 +1,1 @@
+../../../../../plugins/js/developer-portal/developer-portal.test.ts

@@ -1,1 +1,0 @@
-../../../../plugins/js/http-log/http-log.ts

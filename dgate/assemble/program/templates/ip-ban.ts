@@ -1,1 +1,0 @@
-../../../../plugins/js/ip-ban/ip-ban.ts

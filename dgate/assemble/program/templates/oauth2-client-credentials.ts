@@ -1,1 +1,0 @@
-../../../../plugins/js/oauth2-client-credentials/oauth2-client-credentials.ts

@@ -1,1 +1,0 @@
-../../../../plugins/js/oauth2-introspection/oauth2-introspection.test.ts

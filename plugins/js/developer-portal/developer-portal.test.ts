@@ -1,0 +1,108 @@
+import { expect, gateway, test, upstream } from "dgate/test";
+import type { Customer } from "./developer-portal-keys";
+
+const CUSTOMERS = "developer-portal-customers";
+const OWNERS = "developer-portal-key-owners";
+const collections = [CUSTOMERS, OWNERS];
+const headers = { "x-requested-with": "fetch" };
+
+/** The portal's backend, with Ann logged in. */
+function portal(iss = "https://id.example.com") {
+  const consumer = { name: "ann", metadata: { iss } };
+  const gw = gateway({ modules: ["./developer-portal"], collections, consumer });
+  const customers = gw.collection<Customer>(CUSTOMERS);
+  const service = upstream();
+  const post = (name: unknown) => gw.fetch("/keys", { method: "POST", headers, body: JSON.stringify({ name }) });
+  return {
+    gw,
+    customers,
+    service,
+    post,
+    create: async (): Promise<{ id: string; key: string }> => (await post("laptop")).json(),
+    revoke: async (id: string) => (await gw.fetch(`/keys?id=${id}`, { method: "DELETE", headers })).status,
+    async patch(fields: Partial<Customer>) {
+      const stored = await customers.get("ann");
+      await customers.put("ann", { ...(stored?.data as Customer), ...fields });
+    },
+    /** Calls the API. A test gateway has one route, so a second one gets a copy of the documents. */
+    async call(key: string) {
+      const api = gateway({ plugins: ["module/developer-portal-keys"], collections, service });
+      for (const name of collections) {
+        const { items } = await gw.collection(name).list();
+        for (const { id, data } of items) await api.collection(name).put(id, data);
+      }
+      return (await api.fetch("/", { headers: { "x-api-key": key } })).status;
+    },
+  };
+}
+
+test("a key identifies its customer and plan until it is revoked, and other keys keep working", async () => {
+  const { call, create, revoke, service } = portal();
+  const first = await create();
+  const second = await create();
+  expect(await call(first.key)).toBe(200);
+  const sent = service.requests[0].headers;
+  expect(sent.get("x-consumer-username")).toBe("ann");
+  expect(sent.get("x-consumer-groups")).toBe("free");
+  expect(sent.has("x-api-key")).toBe(false);
+  expect(await revoke(first.id)).toBe(204);
+  expect(await call(first.key)).toBe(401);
+  expect(await call(second.key)).toBe(200);
+});
+
+test("a key is neither stored nor shown again, and its hash is not a key", async () => {
+  const { call, create, customers, gw } = portal();
+  const { key } = await create();
+  const owners = await gw.collection(OWNERS).list();
+  const listed = await (await gw.fetch("/keys")).text();
+  expect(JSON.stringify([await customers.list(), owners, listed])).not.toContain(key);
+  expect(listed).not.toContain(owners.items[0].id);
+  expect(await call(owners.items[0].id)).toBe(401);
+});
+
+test("concurrent requests cannot exceed the key limit", async () => {
+  const { post } = portal();
+  const responses = await Promise.all(Array.from({ length: 7 }, () => post("laptop")));
+  expect(responses.map(({ status }) => status).sort()).toEqual([201, 201, 201, 201, 201, 409, 409]);
+});
+
+test("a suspended customer can only revoke keys", async () => {
+  const { call, create, patch, post, revoke } = portal();
+  const { id, key } = await create();
+  await patch({ suspended: true });
+  expect(await call(key)).toBe(403);
+  expect(await revoke(id)).toBe(204);
+  expect((await post("another")).status).toBe(403);
+});
+
+test("an operator can revoke all of a customer's keys", async () => {
+  const { call, create, patch } = portal();
+  const { key } = await create();
+  await patch({ keys: [] });
+  expect(await call(key)).toBe(401);
+});
+
+test("a customer cannot revoke another customer's key", async () => {
+  const { customers, revoke } = portal();
+  const keys = [{ id: "1", name: "laptop", hash: "0", suffix: "0", created: "" }];
+  await customers.put("bob", { issuer: "https://id.example.com", plan: "free", keys });
+  expect(await revoke("1")).toBe(404);
+});
+
+test("the same subject from another provider is rejected", async () => {
+  const { customers, post } = portal("https://other.example.com");
+  await customers.put("ann", { issuer: "https://id.example.com", plan: "pro", keys: [] });
+  expect((await post("laptop")).status).toBe(403);
+});
+
+test("invalid names and cross-site forms create nothing", async () => {
+  const { customers, gw, post } = portal();
+  for (const name of [" ", "a".repeat(61), "a\nb", "\ud800", 7, null]) expect((await post(name)).status).toBe(400);
+  expect((await gw.fetch("/keys", { method: "POST", body: '{"name":"form"}' })).status).toBe(403);
+  expect(await customers.get("ann")).toBe(null);
+});
+
+test("a route without a login rejects every request", async () => {
+  const gw = gateway({ modules: ["./developer-portal"], collections });
+  expect((await gw.fetch("/")).status).toBe(401);
+});
