@@ -128,7 +128,9 @@ fn handlers(c: &mut Criterion) {
     let end = Pipeline::new(tower::service_fn(|_: Request| async {
         Ok::<_, Infallible>(Response::new(Body::from("text")))
     }));
-    let stack = end.layer(ModuleLayer::new(compiled(&module(one))));
+    let stack = end.layer(ModuleLayer::shared(std::sync::Arc::new(compiled(&module(
+        one,
+    )))));
     c.bench_function("stack/a header on the way in and out", |b| {
         b.iter(|| {
             rt.block_on(stack.answer(request("")))

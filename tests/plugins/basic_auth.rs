@@ -1,5 +1,10 @@
 //! Tests `basic-auth` in a pipeline: which requests are accepted, and what the upstream gets.
 
+#![allow(
+    deprecated,
+    reason = "the layers that defer their handlers must keep working"
+)]
+
 use data_encoding::BASE64;
 use dgate_core::consumer::{BasicCredential, Consumer, Consumers, Credential};
 use dgate_core::{Body, BoxError, BoxFuture, Error, FieldError, ModuleLayer, Pipeline, Registry};

@@ -82,10 +82,13 @@ fn stacks(c: &mut Criterion) {
         ("pipeline/1 layer", deep(1)),
         ("pipeline/5 layers", deep(5)),
         ("pipeline/20 layers", deep(20)),
-        ("module/no hooks", end().layer(ModuleLayer::new(Idle))),
+        (
+            "module/no hooks",
+            end().layer(ModuleLayer::shared(std::sync::Arc::new(Idle))),
+        ),
         (
             "module/request_modifier",
-            end().layer(ModuleLayer::new(Modifier)),
+            end().layer(ModuleLayer::shared(std::sync::Arc::new(Modifier))),
         ),
         ("layer/timeout", end().layer(TimeoutLayer::deadline(second))),
         (

@@ -72,6 +72,10 @@ async fn friendly(ctx: Exchange, error: Error) -> Result<Response, Error> {
     let text = format!("sorry ({}), ask for {}\n", error.code(), ctx.id());
     let mut response = Response::new(Body::from(text));
     *response.status_mut() = error.status();
+    // Keeps `Retry-After` and `WWW-Authenticate`.
+    response
+        .headers_mut()
+        .extend(error.headers().iter().cloned());
     Ok(response)
 }
 

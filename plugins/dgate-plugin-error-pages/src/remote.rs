@@ -48,6 +48,7 @@ impl RemotePage {
             .parse()
             .map_err(|error| format!("{error}; an example is `http://app:3000/404.html`"))?;
         let upstream = Upstream::builder()
+            .unmonitored()
             .endpoint(url.origin())
             .via(VIA.clone())
             .hide_dgate_headers(true)

@@ -3,9 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
 use dgate_core::exchange::Client;
-use dgate_core::{
-    Body, Exchange, ModuleLayer, Pipeline, Plugin, Registry, Request, Response, Setup,
-};
+use dgate_core::{Body, Exchange, HookLayer, Pipeline, Plugin, Registry, Request, Response, Setup};
 use dgate_plugin_request_id::{RequestId, RequestIdConfig};
 use http::HeaderValue;
 use serde_json::json;
@@ -24,7 +22,7 @@ async fn send(config: serde_json::Value, name: &'static str, headers: &[(&str, &
         Ok::<_, std::convert::Infallible>(response)
     });
     let stack = Pipeline::builder()
-        .layer(ModuleLayer::plugin(plugin))
+        .layer(HookLayer::plugin(plugin))
         .service(upstream);
     let mut request = Request::new(Body::empty());
     for (name, value) in headers {

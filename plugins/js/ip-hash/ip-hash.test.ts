@@ -17,6 +17,12 @@ test("retries use the second choice", async () => {
   expect(up.requests).toHaveLength(12);
 });
 
+test("any number of dead endpoints is skipped", async () => {
+  const dead = Array.from({ length: 6 }, () => upstream.down());
+  const gw = gateway({ modules: ["./ip-hash"], service: [...dead, upstream(() => new Response("alive"))] });
+  for (const ip of clients.slice(0, 12)) expect((await gw.fetch("/", { client: { ip } })).status).toBe(200);
+});
+
 test("a backup gets clients only if all other upstreams fail", async () => {
   const working = () => upstream(() => new Response("primary"));
   const busy = () => upstream(() => new Response(null, { status: 503 }));

@@ -1,18 +1,16 @@
-// Sends each client to the same upstream by rendezvous hashing: each URL gets a score from itself and the client's
-// address, and the highest score wins. If a URL is added or removed, only its clients move. A retry uses the second
-// highest score.
+// Sends each client to the same endpoint by rendezvous hashing: each endpoint gets a score from its URL and the client's
+// IP address, and the highest score wins. If an endpoint is added, removed or unhealthy, only its clients move.
 
-import type { Context } from "dgate";
+import type { Context, Endpoint } from "dgate";
 
-export function fetchUpstream(ctx: Context): string | undefined {
+export function fetchUpstream(ctx: Context): Endpoint | undefined {
   const { ip } = ctx.client;
-  const urls = ctx.service?.urls ?? [];
-  if (ip === null || urls.length === 0) return undefined; // the load balancer of the service decides
-  // The load balancer makes the last retry, and goes on to the backups.
-  if (ctx.service?.backups && ctx.attempt >= 2) return undefined;
+  if (ip === null) return undefined; // the service's load balancer decides
 
-  const ranked = urls.map((url) => ({ url, score: hash(`${ip}|${url}`) })).sort((a, b) => b.score - a.score);
-  return ranked[ctx.attempt % ranked.length].url;
+  const score = (key: string) => hash(`${ip}|${key}`);
+  const untried = ctx.endpoints.filter((endpoint) => !endpoint.tried);
+  // The IP addresses of one host name share a URL, and differ in their IDs.
+  return untried.sort((a, b) => score(b.url) - score(a.url) || score(b.id) - score(a.id))[0];
 }
 
 /** FNV-1a with a final mix. Without it, URLs that differ in the last character only would have similar scores. */

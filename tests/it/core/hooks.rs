@@ -1,5 +1,10 @@
 //! Tests of the five hooks of `dgate-core` in stacks of several modules: their order, early responses, and errors.
 
+#![allow(
+    deprecated,
+    reason = "the layers that defer their handlers must keep working"
+)]
+
 use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;

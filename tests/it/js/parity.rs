@@ -3,6 +3,11 @@
 //!
 //! All of them record their calls in `ctx.state`.
 
+#![allow(
+    deprecated,
+    reason = "the layers that defer their handlers must keep working"
+)]
+
 use dgate::js::JsModule;
 use dgate::resource::{Language, Module, Permissions};
 use dgate::{

@@ -1,5 +1,10 @@
 //! `per_consumer`: each consumer gets its own responses, and never those of another one.
 
+#![allow(
+    deprecated,
+    reason = "the layers that defer their handlers must keep working"
+)]
+
 use super::{Site, bundle, obedient};
 use dgate_core::exchange::Identity;
 use dgate_core::{

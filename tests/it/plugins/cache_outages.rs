@@ -4,7 +4,7 @@ use super::{bundle, obedient};
 use crate::tables::responds;
 use dgate_core::layer::TimeoutLayer;
 use dgate_core::{
-    Body, BoxError, Error, ErrorKind, ModuleLayer, Pipeline, Plugin, Request, Response, Setup,
+    Body, BoxError, Error, ErrorKind, HookLayer, Pipeline, Plugin, Request, Response, Setup,
 };
 use dgate_plugin_cache::Cache;
 use dgate_tests::gateway::TestGateway;
@@ -45,7 +45,7 @@ fn failing(kind: Option<ErrorKind>, delay: Duration, calls: Arc<AtomicUsize>) ->
     let cache = Cache::new(Default::default(), &Setup::default()).unwrap();
     Pipeline::builder()
         .layer(TimeoutLayer::deadline(Duration::from_secs(30)))
-        .layer(ModuleLayer::plugin(cache))
+        .layer(HookLayer::plugin(cache))
         .service(upstream)
 }
 
@@ -169,7 +169,7 @@ async fn an_answer_just_before_the_timeout_refreshes_the_page() {
     let cache = Cache::new(Default::default(), &Setup::default()).unwrap();
     let stack = Pipeline::builder()
         .layer(TimeoutLayer::deadline(Duration::from_secs(1)))
-        .layer(ModuleLayer::plugin(cache))
+        .layer(HookLayer::plugin(cache))
         .service(upstream);
     for (pause, status) in [
         (0, "dgate; fwd=miss; stored"),

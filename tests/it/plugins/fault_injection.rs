@@ -2,7 +2,7 @@
 
 use super::{Site, metrics};
 use crate::tables::{diagnoses, send};
-use dgate_core::{Body, Exchange, ModuleLayer, Pipeline, Plugin, Request, Setup};
+use dgate_core::{Body, Exchange, HookLayer, Pipeline, Plugin, Request, Setup};
 use dgate_plugin_fault_injection::FaultInjection;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -29,7 +29,7 @@ async fn an_abort_is_a_usual_error_that_reaches_no_upstream() {
 async fn run(config: Value) -> (usize, Duration) {
     let plugin =
         FaultInjection::new(serde_json::from_value(config).unwrap(), &Setup::default()).unwrap();
-    let stack = Pipeline::handler(|_: Exchange| async {}).layer(ModuleLayer::plugin(plugin));
+    let stack = Pipeline::handler(|_: Exchange| async {}).layer(HookLayer::plugin(plugin));
     let mut aborts = 0;
     let begun = Instant::now();
     fastrand::seed(7);

@@ -1,5 +1,10 @@
 //! Plugins and upstreams in an axum router, without a gateway.
 
+#![allow(
+    deprecated,
+    reason = "the layers that defer their handlers must keep working"
+)]
+
 use super::request;
 use axum::Router;
 use axum::extract::ConnectInfo;

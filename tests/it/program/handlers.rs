@@ -1,5 +1,10 @@
 //! Request handlers in front of any service, and the extractors of axum.
 
+#![allow(
+    deprecated,
+    reason = "the layers that defer their handlers must keep working"
+)]
+
 use super::{around, end, fetch};
 use axum::extract::{ConnectInfo, MatchedPath, OriginalUri, Path, State};
 use axum::{Extension, Router, handler::Handler, middleware, routing::get};

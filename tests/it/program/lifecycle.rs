@@ -1,7 +1,12 @@
 //! An application that embeds its configuration, and decides when the gateway stops.
 
+use dgate::config::Node;
+use dgate::control::{ChangeSet, Options};
+use dgate::resource::read_bundle;
 use dgate::{DGate, Exchange, Pipeline};
 use dgate_tests::client::{DEADLINE, get, poll_until};
+use dgate_tests::gateway::proxy_to;
+use dgate_tests::upstream::TestUpstream;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use tokio::net::TcpStream;
@@ -75,6 +80,71 @@ async fn a_future_closes_every_listener_and_lets_requests_finish() {
         serving.await.unwrap().unwrap();
         assert_no_signal_handlers();
     }
+}
+
+#[tokio::test]
+async fn start_opens_everything_and_its_changes_survive_a_restart() {
+    let storage = tempfile::tempdir().unwrap();
+    let free = "127.0.95.3:0";
+    let config = serde_json::json!({
+        "version": 1,
+        "log": {"level": "error", "access": false},
+        "storage": {"path": storage.path().join("data")},
+        "proxy": {"listen": free, "workers": 1, "tls": {"listen": "127.0.95.4:0", "self_signed": true}},
+    });
+    let upstream = TestUpstream::echo();
+    for is_restart in [false, true] {
+        let builder = DGate::builder().config_yaml(config.to_string(), &[]);
+        let builder = builder.listen(free).admin(dgate::Admin::on(free));
+        let gateway = builder.start().await.unwrap();
+        let [plain, tls, own]: [SocketAddr; 3] = gateway.addresses().try_into().unwrap();
+        assert_eq!(tls.ip().to_string(), "127.0.95.4");
+        let admin = gateway.admin_address().unwrap();
+        assert_eq!(get(admin, "/healthz").await.status, 200);
+        if !is_restart {
+            assert_eq!(get(plain, "/").await.status, 404);
+            let bundle = read_bundle(&Node::from_json(&proxy_to(upstream.url()))).unwrap();
+            gateway
+                .control()
+                .apply(ChangeSet::bundle(bundle), &Options::default())
+                .unwrap();
+        }
+        assert_eq!(get(own, "/").await.status, 200);
+        gateway.shutdown().await.unwrap();
+        for address in [plain, tls, own, admin] {
+            assert!(TcpStream::connect(address).await.is_err());
+        }
+    }
+    assert_no_signal_handlers();
+}
+
+#[tokio::test]
+async fn a_started_gateway_ends_with_its_handle_or_its_future() {
+    for drops_handle in [false, true] {
+        let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
+        let builder = DGate::builder()
+            .config_yaml(CONFIG, &[("LISTEN", "127.0.95.5:0")])
+            .listen("127.0.95.6:0")
+            .with_graceful_shutdown(async { stopped.await.unwrap_or_default() });
+        let gateway = builder.start().await.unwrap();
+        let addresses = gateway.addresses().try_into().unwrap();
+        if drops_handle {
+            drop(gateway);
+        } else {
+            stop.send(()).unwrap();
+            gateway.wait().await.unwrap();
+        }
+        wait_until_open(addresses, false).await;
+    }
+}
+
+#[tokio::test]
+async fn start_reports_an_address_that_is_in_use() {
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = taken.local_addr().unwrap().to_string();
+    let builder = DGate::builder().config_yaml(CONFIG, &[("LISTEN", &address)]);
+    let error = builder.start().await.unwrap_err();
+    assert!(error.to_string().contains(&address), "{error}");
 }
 
 #[tokio::test]

@@ -7,6 +7,7 @@ mod calls;
 mod config;
 mod daily_loop;
 mod dev;
+mod endpoints;
 mod environment;
 mod errors;
 mod for_axum;

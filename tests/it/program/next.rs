@@ -1,5 +1,10 @@
 //! Request handlers that pass a request on with `Next`.
 
+#![allow(
+    deprecated,
+    reason = "the layers that defer their handlers must keep working"
+)]
+
 use super::{around, end, fetch, request, send};
 use dgate::hook::{Handlers, RequestModifierLayer, ResponseModifierLayer};
 use dgate::layer::{RetryConfig, RetryLayer};

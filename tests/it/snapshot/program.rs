@@ -1,5 +1,10 @@
 //! Routing in programs: `RouteMatch`, `UpstreamPathLayer`, and placeholders in stacks that are built by hand.
 
+#![allow(
+    deprecated,
+    reason = "the layers that defer their handlers must keep working"
+)]
+
 use super::hosts::send;
 use dgate::layer::UpstreamPathLayer;
 use dgate::placeholder::{Escape, Template};

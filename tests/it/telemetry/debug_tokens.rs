@@ -219,7 +219,7 @@ async fn many_spans_and_long_names_fit_into_a_small_header() {
 
 #[tokio::test]
 async fn any_name_gives_a_valid_header() {
-    use dgate::{DGate, Exchange, Flow, Guard, HookSet, Hooks, ModuleLayer, Request};
+    use dgate::{DGate, Exchange, Flow, Guard, HookLayer, HookSet, Hooks, Request};
     struct Odd;
     impl Hooks for Odd {
         fn points(&self) -> HookSet {
@@ -232,7 +232,7 @@ async fn any_name_gives_a_valid_header() {
             Ok(Guard::Passed)
         }
     }
-    let gateway = TestGateway::serving(DGate::builder().layer(ModuleLayer::new(Odd)));
+    let gateway = TestGateway::serving(DGate::builder().layer(HookLayer::new(Odd)));
     let reply = debugged(&gateway, "/").await;
     assert_eq!(entries(&reply), ["module a_b_c_d_e___ request", "total"]);
 }

@@ -24,6 +24,8 @@ mod start;
 pub use admin::{Admin, openapi};
 pub use gateway::DGate;
 pub use server::Server;
+#[cfg(feature = "cli")]
+pub use start::RunningGateway;
 pub use start::{Builder, RouteMatch};
 
 use dgate_core::Registry;

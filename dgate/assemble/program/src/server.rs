@@ -11,6 +11,8 @@ use std::time::Duration;
 
 /// A running server for a gateway. Dropping it stops the workers immediately, so use
 /// [`Server::shutdown`] for a graceful shutdown.
+///
+/// It serves only plain HTTP. Prefer `Builder::start`, which includes TLS and the Admin API.
 pub struct Server(dgate_server::Server);
 
 impl Server {

@@ -29,6 +29,9 @@ hook_layer! {
     /// Runs a `fetch_upstream` hook at its position in a stack. The selected target applies to all
     /// attempts inside the layer. To select again for each attempt, put the layer inside a
     /// [`RetryLayer`](crate::layer::RetryLayer).
+    ///
+    /// To select among an upstream's own endpoints, use
+    /// [`balance_with`](crate::upstream::UpstreamBuilder::balance_with) instead.
     FetchUpstreamLayer,
     /// The service created by [`FetchUpstreamLayer`].
     FetchUpstream,
@@ -43,6 +46,17 @@ impl FetchUpstreamLayer {
         Fut: Future<Output = Flow<Option<Target>>> + Send + 'static,
     {
         Self::new(super::from_fn::FetchUpstreamFn(hook))
+    }
+
+    /// Like [`Self::from_fn`], but passes a clone of `state` as the first argument. Use it instead
+    /// of capturing state in the closure, because the future cannot borrow from the closure.
+    pub fn from_fn_with_state<S, F, Fut>(state: S, hook: F) -> Self
+    where
+        S: Clone + Send + Sync + 'static,
+        F: Fn(S, Exchange, Parts) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Flow<Option<Target>>> + Send + 'static,
+    {
+        Self::from_fn(move |ctx, head| hook(state.clone(), ctx, head))
     }
 
     /// Creates a layer that calls the hooks that outer modules registered in the exchange.
@@ -145,18 +159,28 @@ fn answer(
     })
 }
 
+/// A load balancer that shows its endpoints to `fetch_upstream` hooks. `X` is its state.
+pub(crate) trait OfferEndpoints<X> {
+    fn offer_endpoints(&self, ctx: &Exchange, state: &X);
+    fn withdraw_endpoints(&self, ctx: &Exchange);
+}
+
 /// Applies the call's selection to an attempt.
-impl<X: Send, S: Step<X>> Step<X> for FetchUpstream<S> {
+impl<X: Send, S: Step<X> + OfferEndpoints<X>> Step<X> for FetchUpstream<S> {
     async fn run(&self, call: &mut Call, state: &mut X) -> Result<Response, BoxError> {
         let mut original_headers = None;
         if call.ctx.has_target() {
             call.target = call.ctx.target().map(Box::new);
         } else if call.ctx.has_recorded_hook()
             && let Some(recorded) = call.ctx.call_var::<RecordedHooks>()
-            && let Some(result) = choose_target(&recorded.hooks, call, &mut original_headers).await
         {
-            restore_headers(call, original_headers);
-            return result;
+            self.0.inner.offer_endpoints(&call.ctx, state);
+            let interrupted = choose_target(&recorded.hooks, call, &mut original_headers).await;
+            self.0.inner.withdraw_endpoints(&call.ctx);
+            if let Some(result) = interrupted {
+                restore_headers(call, original_headers);
+                return result;
+            }
         }
         let result = self.0.inner.run(call, state).await;
         restore_headers(call, original_headers);

@@ -45,6 +45,9 @@ pub struct ModuleLayer {
 
 impl ModuleLayer {
     /// Creates the layer.
+    #[deprecated(
+        note = "can bypass authentication: use `HookLayer::new`, and put authentication first"
+    )]
     pub fn new(hooks: impl Hooks) -> Self {
         Self {
             trusts_unknown_end: false,

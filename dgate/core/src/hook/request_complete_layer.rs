@@ -42,6 +42,17 @@ impl RequestCompleteLayer {
     {
         Self(HookLayer::new(RequestCompleteFn(hook)))
     }
+
+    /// Like [`Self::from_fn`], but passes a clone of `state` as the first argument. Use it instead
+    /// of capturing state in the closure, because the future cannot borrow from the closure.
+    pub fn from_fn_with_state<S, F, Fut>(state: S, hook: F) -> Self
+    where
+        S: Clone + Send + Sync + 'static,
+        F: Fn(S, Exchange, Parts, Completion) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result<(), BoxError>> + Send + 'static,
+    {
+        Self::from_fn(move |ctx, head, result| hook(state.clone(), ctx, head, result))
+    }
 }
 
 impl<S: Inner> Layer<S> for RequestCompleteLayer {

@@ -41,4 +41,27 @@ impl RequestModifierLayer {
     {
         Self::new(super::from_fn::RequestModifierFn(hook))
     }
+
+    /// Like [`Self::from_fn`], but passes a clone of `state` as the first argument. Use it instead
+    /// of capturing state in the closure, because the future cannot borrow from the closure.
+    ///
+    /// ```
+    /// use dgate_core::hook::RequestModifierLayer;
+    /// use std::sync::{Arc, atomic::{AtomicU64, Ordering}};
+    ///
+    /// let count = Arc::new(AtomicU64::new(0));
+    /// let layer = RequestModifierLayer::from_fn_with_state(count, async |count, _ctx, mut req| {
+    ///     let number = count.fetch_add(1, Ordering::Relaxed);
+    ///     req.headers_mut().insert("x-number", number.into());
+    ///     Ok(req)
+    /// });
+    /// ```
+    pub fn from_fn_with_state<S, F, Fut>(state: S, hook: F) -> Self
+    where
+        S: Clone + Send + Sync + 'static,
+        F: Fn(S, Exchange, Request) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Flow<Request>> + Send + 'static,
+    {
+        Self::from_fn(move |ctx, req| hook(state.clone(), ctx, req))
+    }
 }

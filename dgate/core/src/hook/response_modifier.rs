@@ -39,4 +39,15 @@ impl ResponseModifierLayer {
     {
         Self::new(super::from_fn::ResponseModifierFn(hook))
     }
+
+    /// Like [`Self::from_fn`], but passes a clone of `state` as the first argument. Use it instead
+    /// of capturing state in the closure, because the future cannot borrow from the closure.
+    pub fn from_fn_with_state<S, F, Fut>(state: S, hook: F) -> Self
+    where
+        S: Clone + Send + Sync + 'static,
+        F: Fn(S, Exchange, Response) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Flow<Response>> + Send + 'static,
+    {
+        Self::from_fn(move |ctx, res| hook(state.clone(), ctx, res))
+    }
 }

@@ -28,7 +28,10 @@ pub struct Target {
     reach: Reach,
     /// The address to connect to, instead of resolving `host`.
     pinned_ip: Option<IpAddr>,
-    alternative: Alternative,
+    /// A second address of the same host.
+    alternative: Hint<Option<IpAddr>>,
+    /// Whether the target stands for one of the endpoints that the load balancer has offered.
+    is_selection: Hint<bool>,
 }
 
 const HTTP_SCHEMES: &str =
@@ -56,16 +59,16 @@ enum Reach {
     Public,
 }
 
-/// A second address of the same host. It does not affect equality and hashing.
-#[derive(Clone, Copy, Default)]
-struct Alternative(Option<IpAddr>);
+/// A value that does not affect equality and hashing.
+#[derive(Clone, Copy)]
+struct Hint<T>(T);
 
-impl PartialEq for Alternative {
+impl<T> PartialEq for Hint<T> {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
-impl Eq for Alternative {}
+impl<T> Eq for Hint<T> {}
 
 // These fields distinguish nearly all targets. Every `fetch` of a module looks up its target by this hash.
 impl Hash for Target {
@@ -226,7 +229,8 @@ impl Target {
             ends_in_slash: false,
             reach: Reach::Any,
             pinned_ip: None,
-            alternative: Alternative::default(),
+            alternative: Hint(None),
+            is_selection: Hint(false),
         })
     }
     /// Restricts the target to public IP addresses, excluding loopback, link-local, private and
@@ -258,9 +262,19 @@ impl Target {
     pub(crate) fn pinned(&self, pinned_ip: IpAddr, alternative: Option<IpAddr>) -> Self {
         Self {
             pinned_ip: Some(pinned_ip),
-            alternative: Alternative(alternative),
+            alternative: Hint(alternative),
             ..self.clone()
         }
+    }
+    /// Marks the target as one of the endpoints that the load balancer has offered.
+    pub(crate) fn into_selection(self) -> Self {
+        Self {
+            is_selection: Hint(true),
+            ..self
+        }
+    }
+    pub(crate) fn is_selection(&self) -> bool {
+        self.is_selection.0
     }
     /// Whether the host starts like `_web._tcp.`. The second label is not always a protocol: Consul has a tag there.
     #[doc(hidden)]
@@ -473,7 +487,8 @@ impl FromStr for Target {
             ends_in_slash: uri.path().len() > 1 && uri.path().ends_with('/'),
             reach: Reach::Any,
             pinned_ip: None,
-            alternative: Alternative::default(),
+            alternative: Hint(None),
+            is_selection: Hint(false),
         })
     }
 }

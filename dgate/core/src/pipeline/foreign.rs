@@ -63,7 +63,19 @@ pub(super) fn call<S: Inner>(
         offer_upgrade(&mut req);
         overflow = BodyOverflow::watch(&mut req);
     }
-    Box::pin(async move { overflow.check(call_when_ready(&mut service, req).await?) })
+    let ctx = match recipient {
+        Recipient::Unknown => Exchange::of(&req).cloned(),
+        _ => None,
+    };
+    Box::pin(async move {
+        let response = overflow.check(call_when_ready(&mut service, req).await?)?;
+        if let Some(ctx) = &ctx
+            && let Some(extractors) = extractors(ctx)
+        {
+            extractors.diagnose(ctx, &response);
+        }
+        Ok(response)
+    })
 }
 
 /// Adds the extensions that axum's extractors read.

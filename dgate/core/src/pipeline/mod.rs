@@ -221,6 +221,17 @@ impl Pipeline {
         Self::of(Handler(handler)).with_handlers()
     }
 
+    /// Like [`Self::handler`], but passes a clone of `state` as the first argument.
+    pub fn handler_with_state<S, F, Fut>(state: S, handler: F) -> Self
+    where
+        S: Clone + Send + Sync + 'static,
+        F: Fn(S, Exchange) -> Fut + Send + Sync + 'static,
+        Fut: Future + Send + 'static,
+        Fut::Output: IntoResponse,
+    {
+        Self::handler(move |ctx| handler(state.clone(), ctx))
+    }
+
     /// Creates a pipeline builder. The first layer added is the outermost.
     pub fn builder() -> PipelineBuilder {
         PipelineBuilder { layers: Vec::new() }

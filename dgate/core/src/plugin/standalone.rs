@@ -36,6 +36,7 @@ pub fn new<P: Plugin>(config: P::Config) -> Result<HookLayer, BoxError> {
 ///
 /// # Errors
 /// The same as for [`new`].
+#[deprecated(note = "can bypass authentication: use `plugin::new`, and put authentication first")]
 pub fn layer<P: Plugin>(config: P::Config) -> Result<PipelineLayer, BoxError> {
     let (plugin, declared) = create::<P>(config)?;
     let hooks = ModuleLayer::from_plugin(plugin.hooks.clone());

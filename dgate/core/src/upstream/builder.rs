@@ -7,9 +7,10 @@ use super::config::{
     TlsConfig, TlsFields,
 };
 use super::custom::CustomLayers;
+use super::discovery::{self, DiscoveryRules, EndpointLists};
 use super::endpoint::{
-    ActiveConfig, EndpointUrl, Endpoints, EndpointsConfig, HealthConfig, LoadBalancerConfig,
-    SystemResolver,
+    ActiveConfig, CustomPolicy, EndpointStatus, EndpointUrl, Endpoints, EndpointsConfig,
+    HealthConfig, LoadBalancerConfig, SystemResolver,
 };
 use super::forward::{CookieRules, ForwardLayer, HostAdvice};
 use super::hop::Via;
@@ -18,6 +19,7 @@ use super::request_buffer::RequestBuffer;
 use super::require_auth::AuthRequirement;
 use super::stack::UpstreamParts;
 use crate::body::BoxError;
+use crate::exchange::Exchange;
 use crate::layer::RequireAuthLayer;
 use crate::layer::breaker::{BreakerConfig, FallbackLayer, Scope};
 use crate::layer::inflight::MaxInflightConfig;
@@ -25,6 +27,9 @@ use crate::layer::retry::{RetryConfig, RetryPolicy};
 use crate::layer::rewrite::StripRule;
 use crate::pipeline::{Inner, Pipeline, PipelineLayer};
 use crate::target::Target;
+use futures_util::{Stream, StreamExt};
+use http::request::Parts;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use tower_layer::Layer;
 
@@ -40,6 +45,9 @@ struct AddedUrl {
 #[derive(Default)]
 pub struct UpstreamBuilder {
     urls: Vec<AddedUrl>,
+    /// The mutex only makes the builder `Sync`.
+    discovery: Option<Mutex<EndpointLists>>,
+    custom_policy: Option<Arc<CustomPolicy>>,
     balancing: LoadBalancerConfig,
     sticky_key: Option<Vec<u8>>,
     retry: Option<RetryConfig>,
@@ -67,6 +75,7 @@ pub struct UpstreamBuilder {
     older: Option<Upstream>,
     live: Option<Upstream>,
     name: Option<(String, String)>,
+    is_unmonitored: bool,
     resolver: Option<Arc<dyn Resolve>>,
     follows_https_proxy: bool,
     allows_tcp: bool,
@@ -97,6 +106,84 @@ impl UpstreamBuilder {
             weight,
             is_backup: true,
         });
+        self
+    }
+    /// Enables service discovery. Each item of the stream is the complete list of URLs and weights,
+    /// which is applied as by [`Upstream::set_endpoints`].
+    ///
+    /// A background task polls the stream until the upstream is dropped, so call [`Self::build`]
+    /// inside a Tokio runtime. After an error, an invalid list or the end of the stream, the last
+    /// endpoints stay and the cause is logged. Endpoints that you add to this builder serve until
+    /// the first list arrives. Without any, requests wait up to 20 s for that list.
+    ///
+    /// ```
+    /// use dgate_core::{BoxError, Upstream};
+    /// use futures_util::{StreamExt, stream};
+    /// use std::time::Duration;
+    ///
+    /// async fn ask_registry() -> Result<Vec<(String, u32)>, BoxError> {
+    ///     Ok(vec![("http://10.0.0.1:8080".to_owned(), 1)])
+    /// }
+    ///
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), BoxError> {
+    /// let timer = tokio::time::interval(Duration::from_secs(5));
+    /// let lists = stream::unfold(timer, |mut timer| async move {
+    ///     timer.tick().await;
+    ///     Some((ask_registry().await, timer))
+    /// });
+    /// let upstream = Upstream::builder().named("default", "orders").discover(lists).build()?;
+    ///
+    /// // A source that cannot fail has to name an error type.
+    /// let lists = stream::iter([vec![("http://10.0.0.2:8080", 1)]]).map(Ok::<_, BoxError>);
+    /// let upstream = Upstream::builder().discover(lists).build()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn discover<L, U, E>(
+        mut self,
+        lists: impl Stream<Item = Result<L, E>> + Send + 'static,
+    ) -> Self
+    where
+        L: IntoIterator<Item = (U, u32)>,
+        U: Into<String>,
+        E: Into<BoxError>,
+    {
+        let lists = lists.map(|list| list.map(discovery::collect).map_err(Into::into));
+        self.discovery = Some(Mutex::new(lists.boxed()));
+        self
+    }
+    /// Sets a custom load balancing policy, which selects the endpoint of each attempt. It must not
+    /// block.
+    ///
+    /// The policy receives the available endpoints, and never an empty list. The list omits
+    /// endpoints that are unhealthy, paused or have weight 0, but includes one that is due for a
+    /// trial request. Backups replace the primaries once no untried primary is available.
+    ///
+    /// The [built-in policy](Self::load_balancer) decides if yours returns `None`, or if no
+    /// endpoint is available. A sticky cookie takes precedence, and slow start does not apply.
+    /// Caches treat all endpoints as replicas, so select a tenant's own backend with a
+    /// [`FetchUpstreamLayer`](crate::hook::FetchUpstreamLayer) instead.
+    ///
+    /// ```
+    /// use dgate_core::{Upstream, layer::RetryConfig};
+    /// # fn main() -> Result<(), dgate_core::BoxError> {
+    /// let upstream = Upstream::builder()
+    ///     .endpoint("http://10.0.0.1:8080")
+    ///     .endpoint("http://10.0.0.2:8080")
+    ///     .retry(RetryConfig::default())
+    ///     .balance_with(|_ctx, _head, endpoints| {
+    ///         endpoints.iter().filter(|e| !e.was_tried()).min_by_key(|e| e.in_flight())
+    ///     })
+    ///     .build()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn balance_with<F>(mut self, policy: F) -> Self
+    where
+        F: for<'a> Fn(&Exchange, &Parts, &'a [EndpointStatus]) -> Option<&'a EndpointStatus>
+            + Send
+            + Sync
+            + 'static,
+    {
+        self.custom_policy = Some(Arc::new(policy));
         self
     }
     /// Enables retries. They are disabled by default in this builder, unlike in a gateway's
@@ -136,6 +223,8 @@ impl UpstreamBuilder {
     /// Adds a layer around each attempt, inside any previously added layers. The layer sees the
     /// final URL and headers, so it is suitable for request signing. It may change anything except
     /// the endpoint, and must preserve the request's extensions.
+    ///
+    /// If the layer reads the request body, failover works for bodies up to [`RetryConfig`]'s `max_body`.
     pub fn layer<L>(mut self, layer: L) -> Self
     where
         L: Layer<Pipeline> + Send + Sync + 'static,
@@ -237,9 +326,18 @@ impl UpstreamBuilder {
         self.resolver = Some(resolver);
         self
     }
-    /// Sets the namespace and the name for logs and statistics.
+    /// Sets the namespace and the name for logs, metrics and `dgate status`.
+    ///
+    /// The default is the namespace `default` and the first endpoint's host and port, or the name
+    /// `discovered` without an endpoint. Upstreams with the same name share their statistics.
     pub fn named(mut self, namespace: impl Into<String>, name: impl Into<String>) -> Self {
         self.name = Some((namespace.into(), name.into()));
+        self
+    }
+    /// Omits the [default name](Self::named), so that the upstream has no endpoint metrics and does
+    /// not affect `dgate status`. Use it for a plugin's private client.
+    pub fn unmonitored(mut self) -> Self {
+        self.is_unmonitored = true;
         self
     }
     /// Reuses an older upstream's idle connections and its circuit breaker, health check and limit
@@ -247,6 +345,44 @@ impl UpstreamBuilder {
     pub fn inherit(mut self, older: &Upstream) -> Self {
         self.older = Some(older.clone());
         self
+    }
+
+    /// The namespace and name under which the upstream is monitored.
+    fn monitored_name(&self, urls: &[EndpointUrl]) -> Option<(String, String)> {
+        if self.name.is_some() || self.is_unmonitored {
+            return self.name.clone();
+        }
+        let name = match urls.first() {
+            Some(url) if url.target.is_unix() => url.target.origin(),
+            Some(url) => format!("{}:{}", url.target.host(), url.target.port()),
+            None => "discovered".to_owned(),
+        };
+        Some(("default".to_owned(), name))
+    }
+
+    /// `urls` are the parsed forms of `self.urls`.
+    fn discovery_rules(&self, urls: &[EndpointUrl]) -> Option<Arc<DiscoveryRules>> {
+        // Only configured services have these settings.
+        if self.allows_tcp || self.require_auth.is_some() {
+            return None;
+        }
+        let active = self
+            .health
+            .as_ref()
+            .and_then(|health| health.active.as_ref());
+        let uses_grpc = self.grpc_web || active.is_some_and(|active| active.grpc.is_some());
+        let backups = urls
+            .iter()
+            .zip(&self.urls)
+            .filter(|(_, added)| added.is_backup);
+        let backups = backups.map(|(url, _)| EndpointUrl {
+            is_backup: true,
+            ..url.clone()
+        });
+        Some(Arc::new(DiscoveryRules {
+            backups: backups.collect(),
+            needs_http2_urls: uses_grpc && self.protocol == Protocol::Auto,
+        }))
     }
 
     fn cookie_rules(&self) -> Result<CookieRules, String> {
@@ -304,12 +440,20 @@ impl UpstreamBuilder {
             urls.push(EndpointUrl {
                 target,
                 weight: url.weight,
-                is_backup: url.is_backup && has_primary,
+                is_backup: url.is_backup && (has_primary || self.discovery.is_some()),
             });
         }
         Self::check_one_kind(self.urls.iter().map(|url| url.text.as_str()))?;
         let cookies = self.cookie_rules()?;
         let older = self.older.as_ref().map(Upstream::parts);
+        let monitored_name = self.monitored_name(&urls);
+        let discovery_rules = self.discovery_rules(&urls);
+        if let Some(older) = older
+            && self.discovery.is_some()
+            && !has_primary
+        {
+            urls.extend(older.endpoints.primary_urls());
+        }
         let host_advice = match older {
             Some(older) => older.forward.host_advice.clone(),
             None => Arc::new(HostAdvice::new(self.name.clone())),
@@ -350,12 +494,14 @@ impl UpstreamBuilder {
             Arc::new(AuthRequirement::new(policy, service, targets))
         });
         let config = EndpointsConfig {
-            urls,
+            // An unnamed upstream without endpoints is a general HTTP client.
+            records_hook_targets: self.name.is_some() || !urls.is_empty(),
+            has_custom_policy: self.custom_policy.is_some(),
             balancing: self.balancing,
             sticky_key: configured_key.or(self.sticky_key),
             breaker: breaker(Scope::Endpoint),
             health: self.health,
-            name: self.name,
+            name: monitored_name,
             client: Arc::new(client),
         };
         let live = self.live.as_ref().map(Upstream::parts);
@@ -367,8 +513,16 @@ impl UpstreamBuilder {
             live.map(|live| &*live.protection),
             config.names(""),
         );
-        let endpoints = Endpoints::new(config, older.map(|older| &*older.endpoints))?;
+        let endpoints = Endpoints::new(config, urls, older.map(|older| &*older.endpoints))?;
+        if let Some(lists) = self.discovery
+            && let Some(rules) = discovery_rules.clone()
+        {
+            let task = discovery::follow(lists.into_inner(), rules, Arc::downgrade(&endpoints));
+            endpoints.start_discovery(task)?;
+        }
         Ok(Upstream::new(UpstreamParts {
+            discovery: discovery_rules,
+            custom_policy: self.custom_policy,
             forward: ForwardLayer {
                 via: self.via.unwrap_or_else(|| Via::process().clone()),
                 keep_query: !self.drop_query,

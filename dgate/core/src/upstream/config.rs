@@ -80,6 +80,43 @@ pub struct TimeoutsConfig {
     pub ping: Option<Limit<Text>>,
 }
 
+/// Each method takes a `std::time::Duration`, or `None` to disable the timeout.
+///
+/// ```
+/// use dgate_core::upstream::TimeoutsConfig;
+/// let timeouts = TimeoutsConfig::default().connect(std::time::Duration::from_secs(1)).idle(None);
+/// let upstream = dgate_core::Upstream::builder().timeouts(&timeouts);
+/// ```
+impl TimeoutsConfig {
+    /// Sets the maximum time to connect.
+    #[must_use]
+    pub fn connect(mut self, limit: impl Into<Option<Duration>>) -> Self {
+        self.connect = Some(limit.into().map(Text::from).into());
+        self
+    }
+
+    /// Sets the maximum time until the response headers, across all attempts.
+    #[must_use]
+    pub fn request(mut self, limit: impl Into<Option<Duration>>) -> Self {
+        self.request = Some(limit.into().map(Text::from).into());
+        self
+    }
+
+    /// Sets the maximum time until the response headers of one attempt.
+    #[must_use]
+    pub fn attempt(mut self, limit: impl Into<Option<Duration>>) -> Self {
+        self.attempt = Some(limit.into().map(Text::from).into());
+        self
+    }
+
+    /// Sets the maximum time between chunks of a response body.
+    #[must_use]
+    pub fn idle(mut self, limit: impl Into<Option<Duration>>) -> Self {
+        self.idle = Some(limit.into().map(Text::from).into());
+        self
+    }
+}
+
 /// Connection pool settings and limits for an upstream. Omitted fields use their defaults.
 #[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -101,6 +138,20 @@ pub struct ConnectionsConfig {
 impl ConnectionsConfig {
     /// The highest `max_response_header_bytes`, as in Envoy.
     pub(crate) const LARGEST_HEAD: Size = Size::mib(8);
+
+    /// Sets how long an idle connection stays in the pool.
+    #[must_use]
+    pub fn idle_timeout(mut self, time: Duration) -> Self {
+        self.idle_timeout = Some(time.into());
+        self
+    }
+
+    /// Sets the maximum number of idle HTTP/1.1 connections per endpoint and worker.
+    #[must_use]
+    pub fn max_idle(mut self, count: u32) -> Self {
+        self.max_idle = Some(count);
+        self
+    }
 
     /// Checks `max_response_header_bytes`, whose range the schema cannot express.
     #[doc(hidden)]
@@ -171,6 +222,30 @@ pub struct TlsConfig {
     /// Minimum TLS version: `1.2` or `1.3`. Default 1.2.
     #[schemars(regex(pattern = "^1\\.[23]$"))]
     pub min_version: String,
+}
+
+impl TlsConfig {
+    /// Sets the host name for SNI and certificate verification.
+    #[must_use]
+    pub fn server_name(mut self, name: impl Into<String>) -> Self {
+        self.server_name = Some(name.into());
+        self
+    }
+
+    /// Sets the PEM-encoded CA certificates to trust instead of the system's.
+    #[must_use]
+    pub fn ca_cert(mut self, pem: impl Into<String>) -> Self {
+        self.ca_cert = Some(pem.into());
+        self
+    }
+
+    /// Sets the PEM-encoded certificate chain and private key for mutual TLS.
+    #[must_use]
+    pub fn client_cert(mut self, chain: impl Into<String>, key: impl Into<String>) -> Self {
+        self.client_cert = Some(chain.into());
+        self.client_key = Some(key.into());
+        self
+    }
 }
 
 /// Identifies where a client's [`TlsConfig`] is configured, so that errors can name the right

@@ -9,11 +9,20 @@
 //!     .service(Upstream::builder().endpoint("http://10.0.0.1:8080").weighted("http://10.0.0.2:8080", 3).build()?);
 //! # Ok(()) }
 //! ```
+//!
+//! | To | Use |
+//! | --- | --- |
+//! | fail over to another endpoint | [`UpstreamBuilder::retry`], [`UpstreamBuilder::backup`] |
+//! | follow a service registry | [`UpstreamBuilder::discover`], or [`Upstream::set_endpoints`] |
+//! | select endpoints with your own policy | [`UpstreamBuilder::balance_with`] |
+//! | check and observe endpoint health | [`HealthConfig`], [`Upstream::health_events`] |
+//! | sign each attempt | [`UpstreamBuilder::layer`] |
 
 mod builder;
 pub(crate) mod client;
 pub(crate) mod config;
 mod custom;
+mod discovery;
 mod dispatch;
 pub(crate) mod endpoint;
 mod fetcher;
@@ -39,8 +48,8 @@ pub use config::{
 };
 pub use endpoint::HoldCookies;
 pub use endpoint::{
-    ActiveConfig, Balancing, GrpcCheckConfig, HashKey, HealthConfig, LoadBalancerConfig,
-    PassiveConfig, StickyCookieConfig, StickySameSite,
+    ActiveConfig, Balancing, EndpointStatus, GrpcCheckConfig, HashKey, HealthConfig,
+    LoadBalancerConfig, PassiveConfig, StickyCookieConfig, StickySameSite,
 };
 pub use fetcher::Fetcher;
 pub use forward::PassProxyAuthorization;
@@ -53,6 +62,7 @@ use crate::layer::breaker::FallbackLayer;
 use crate::layer::rewrite::StripRule;
 use crate::pipeline::{Answer, Pipeline};
 use crate::target::Target;
+use futures_util::stream::BoxStream;
 use stack::UpstreamParts;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -99,6 +109,63 @@ impl Upstream {
     /// Creates a builder for an upstream client.
     pub fn builder() -> UpstreamBuilder {
         UpstreamBuilder::default()
+    }
+
+    /// Atomically replaces the endpoints of this upstream and its clones with a list of URLs and
+    /// weights. [`UpstreamBuilder::discover`] does this for each item of a stream.
+    ///
+    /// Endpoints that remain keep their connections, health and circuit breakers, even if their
+    /// weights change. Requests in flight to a removed endpoint finish normally.
+    /// [Backups](UpstreamBuilder::backup) stay; without any, an empty list makes requests fail with
+    /// 503. If a URL is repeated, its first entry counts.
+    ///
+    /// ```
+    /// # fn main() -> Result<(), dgate_core::BoxError> {
+    /// let upstream = dgate_core::Upstream::builder().named("default", "orders").build()?;
+    /// upstream.set_endpoints([("http://10.0.0.1:8080", 1), ("http://10.0.0.2:9090", 3)])?;
+    /// assert_eq!(upstream.endpoints()[1].weight(), 3);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// Nothing changes if a URL is invalid or an SRV name, if the list has more than 4,096 entries,
+    /// or if the upstream belongs to a configured service.
+    pub fn set_endpoints<U: Into<String>>(
+        &self,
+        endpoints: impl IntoIterator<Item = (U, u32)>,
+    ) -> Result<(), BoxError> {
+        let parts = self.parts();
+        let Some(rules) = &parts.discovery else {
+            return Err("this upstream is a configured service: change its `urls` instead".into());
+        };
+        rules.apply(discovery::collect(endpoints), &parts.endpoints)
+    }
+
+    /// Returns the current state of all endpoints, including unhealthy ones and backups.
+    pub fn endpoints(&self) -> Vec<EndpointStatus> {
+        self.parts().endpoints.statuses()
+    }
+
+    /// Returns a stream that yields an endpoint whenever its [health](EndpointStatus::is_healthy)
+    /// changes, starting with the endpoints that are already unhealthy.
+    ///
+    /// While you poll the stream, it samples the state every 100 ms, so it can miss a shorter
+    /// outage. Adding or removing an endpoint is not an event. The stream ends when the upstream
+    /// and all its clones have been dropped.
+    ///
+    /// ```
+    /// use futures_util::StreamExt;
+    /// # fn watch(upstream: dgate_core::Upstream) {
+    /// let mut events = upstream.health_events();
+    /// tokio::spawn(async move {
+    ///     while let Some(endpoint) = events.next().await {
+    ///         println!("{endpoint}: {}", endpoint.reason().unwrap_or("healthy"));
+    ///     }
+    /// });
+    /// # }
+    /// ```
+    pub fn health_events(&self) -> BoxStream<'static, EndpointStatus> {
+        self.parts().endpoints.health_events()
     }
 
     /// Returns a copy of this upstream with a route's settings for path stripping, the `Host`

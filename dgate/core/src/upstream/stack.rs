@@ -4,8 +4,9 @@
 use super::Upstream;
 use super::config::Timeouts;
 use super::custom::CustomLayers;
+use super::discovery::DiscoveryRules;
 use super::dispatch::Dispatch;
-use super::endpoint::{BalanceLayer, Endpoints, Progress};
+use super::endpoint::{BalanceLayer, CustomPolicy, Endpoints, Progress};
 use super::forward::ForwardLayer;
 use super::grpc::Calls;
 use super::protection::Protection;
@@ -33,6 +34,9 @@ use std::time::Duration;
 #[derive(Clone)]
 pub(super) struct UpstreamParts {
     pub(super) endpoints: Arc<Endpoints>,
+    /// `None` for a configured service, whose endpoints only the control plane changes.
+    pub(super) discovery: Option<Arc<DiscoveryRules>>,
+    pub(super) custom_policy: Option<Arc<CustomPolicy>>,
     pub(super) protection: Arc<Protection>,
     pub(super) require_auth: Option<Arc<AuthRequirement>>,
     pub(super) request_buffer: Option<Arc<RequestBuffer>>,
@@ -118,13 +122,16 @@ pub(super) fn assemble(parts: &UpstreamParts) -> Pipeline {
         .inside_if(attempt_timeout.map(|limit| TimeoutLayer::from_setting(attempt_setting, limit)))
         // The balancer also applies per-endpoint breakers, because an open circuit affects the
         // selection.
-        .inside(BalanceLayer::new(
-            parts.endpoints.clone(),
-            retry.clone(),
-            timeouts.request,
-            slow_call,
-            parts.require_auth.clone(),
-        ))
+        .inside(
+            BalanceLayer::new(
+                parts.endpoints.clone(),
+                retry.clone(),
+                timeouts.request,
+                slow_call,
+                parts.require_auth.clone(),
+            )
+            .with_custom_policy(parts.custom_policy.clone()),
+        )
         // Hooks run for each attempt, before the balancer.
         .inside(FetchUpstreamLayer::recorded())
         // Each retry chooses an endpoint again.

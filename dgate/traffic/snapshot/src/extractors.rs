@@ -16,12 +16,16 @@ use dgate_core::pipeline::Answer;
 use dgate_core::{Body, BoxError, BoxFuture, Exchange, Pipeline, Request, Response};
 use dgate_pattern::route::{Pattern, Rest, Segment};
 use futures_util::FutureExt;
-use http::{Extensions, Uri};
+use http::header::CONTENT_TYPE;
+use http::{Extensions, StatusCode, Uri};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{LazyLock, OnceLock};
 use tower_layer::layer_fn;
 use tower_service::Service;
+
+const LOG_TARGET: &str = "dgate::snapshot::extractors";
 
 /// axum's router panics with more parameters.
 const MAX_PARAMETERS: usize = 25;
@@ -107,8 +111,7 @@ impl OuterMatch {
 fn with_params(params: &[(String, String)]) -> Option<Extensions> {
     let mut segments = vec!["params".to_owned()];
     segments.extend(params.iter().map(|(name, _)| format!("{{{name}}}")));
-    let router = OnceLock::new();
-    RouteExtractors { segments, router }.routed(params)
+    RouteExtractors::from_segments(segments).routed(params)
 }
 
 /// The extractors of one route.
@@ -117,6 +120,7 @@ pub(super) struct RouteExtractors {
     /// The segments of the pattern in axum's syntax. `*` and `**` are literal there.
     segments: Vec<String>,
     router: OnceLock<Router>,
+    has_warned: AtomicBool,
 }
 
 impl RouteExtractors {
@@ -141,8 +145,13 @@ impl RouteExtractors {
             // The named groups of a regular expression.
             None => segments.extend(names.map(parameter)),
         }
+        Self::from_segments(segments)
+    }
+
+    fn from_segments(segments: Vec<String>) -> Self {
         Self {
             segments,
+            has_warned: AtomicBool::new(false),
             router: OnceLock::new(),
         }
     }
@@ -222,6 +231,29 @@ fn has_inner_match(extensions: &Extensions) -> bool {
 }
 
 impl Extractors for RouteExtractors {
+    /// `Path` rejects repeated parameters as plain text: with 400 for a struct, and otherwise with 500.
+    fn diagnose(&self, ctx: &Exchange, response: &Response) {
+        let status = response.status();
+        if !matches!(
+            status,
+            StatusCode::BAD_REQUEST | StatusCode::INTERNAL_SERVER_ERROR
+        ) {
+            return;
+        }
+        let content_type = response.headers().get(CONTENT_TYPE);
+        let is_text = content_type.is_some_and(|value| value.as_bytes().starts_with(b"text/plain"));
+        let got_parameters = !self.is_mount() && !ctx.unchecked_params().is_empty();
+        if is_text && got_parameters && !self.has_warned.swap(true, Relaxed) {
+            tracing::warn!(
+                target: LOG_TARGET,
+                route = ctx.route().map(|route| &*route.name),
+                status = status.as_u16(),
+                "if this route's service is a boxed or wrapped axum `Router`, `Path` failed because it got each \
+                 parameter twice: pass `Router::new().fallback_service(service)` to `route`"
+            );
+        }
+    }
+
     fn prepare(&self, ctx: &Exchange, req: &mut Request, recipient: Recipient) {
         add_connect_info(ctx, req);
         match recipient {

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
+mod discovery;
 mod without_sockets;
 
 use dgate_tests::client::{DEADLINE, get};

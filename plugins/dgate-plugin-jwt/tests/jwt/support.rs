@@ -8,7 +8,7 @@ use aws_lc_rs::signature as sig;
 use aws_lc_rs::signature::{EcdsaKeyPair, Ed25519KeyPair, KeyPair, RsaKeyPair};
 use data_encoding::{BASE64, BASE64URL_NOPAD};
 use dgate_core::consumer::{Consumer, Consumers, Credential};
-use dgate_core::{Body, Error, ErrorKind, ModuleLayer, Pipeline, Plugin, Request, Response, Setup};
+use dgate_core::{Body, Error, ErrorKind, HookLayer, Pipeline, Plugin, Request, Response, Setup};
 use dgate_plugin_jwt::{Jwt, JwtConfig};
 use http::HeaderMap;
 use serde_json::{Value, json};
@@ -193,7 +193,7 @@ pub(crate) fn stack(jwt: Jwt) -> Pipeline {
         Ok::<_, std::convert::Infallible>(response)
     });
     Pipeline::builder()
-        .layer(ModuleLayer::plugin(jwt))
+        .layer(HookLayer::plugin(jwt))
         .service(end)
 }
 

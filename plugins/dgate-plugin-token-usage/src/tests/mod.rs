@@ -19,6 +19,7 @@ const EVENTS: &str = "text/event-stream";
 const JSON: &str = "application/json";
 const DONE: &str = "data: [DONE]\n\n";
 
+#[allow(deprecated, reason = "defers the handler, as a configured route does")]
 fn plugin(config: Value) -> ModuleLayer {
     let config = serde_json::from_value(config).unwrap();
     ModuleLayer::plugin(TokenUsage::new(config, &Setup::default()).unwrap())

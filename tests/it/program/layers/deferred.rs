@@ -1,5 +1,10 @@
 //! `ModuleLayer`, `plugin::layer` and global plugins defer their handlers, and never bypass authentication silently.
 
+#![allow(
+    deprecated,
+    reason = "the layers that defer their handlers must keep working"
+)]
+
 use super::*;
 use dgate::hook::{RequestHandlerLayer, RequestModifierLayer};
 use dgate::layer::{RetryConfig, RetryLayer, TimeoutLayer};

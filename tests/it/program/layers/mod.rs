@@ -2,6 +2,7 @@
 
 mod adapters;
 mod deferred;
+mod diagnostics;
 mod in_place;
 mod random;
 mod shutdown;

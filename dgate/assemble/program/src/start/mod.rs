@@ -35,6 +35,8 @@ mod reset_secret;
 mod route_match;
 #[cfg(feature = "cli")]
 mod run;
+#[cfg(feature = "cli")]
+mod running;
 mod serve;
 #[cfg(feature = "cli")]
 mod serving;
@@ -53,6 +55,8 @@ mod watch;
 
 pub use builder::Builder;
 pub use route_match::RouteMatch;
+#[cfg(feature = "cli")]
+pub use running::RunningGateway;
 pub(crate) use storage::open as open_storage;
 
 use dgate_model::StartError;

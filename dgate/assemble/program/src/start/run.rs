@@ -4,8 +4,9 @@ use super::builder::ConfigFile;
 #[cfg(feature = "cluster")]
 use super::cluster::PendingFile;
 use super::reloader::start_watch;
+use super::running::{self, RunningGateway, StartReport};
 use super::serving::{ReloadSettings, StartConfig, StartPlan};
-use super::signals::Signals;
+use super::signals::{Signals, Trigger};
 use super::site::{self, Site};
 use super::status_endpoints::StatusEndpoints;
 use super::watch::Watch;
@@ -24,6 +25,13 @@ use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::oneshot;
 
 const LOG_TARGET: &str = "dgate::start::run";
+
+/// The channels between a gateway and the code that has started it.
+struct Caller {
+    /// Closes when the caller drops its future.
+    future_dropped: oneshot::Receiver<()>,
+    started: Option<oneshot::Sender<StartReport>>,
+}
 
 impl Builder {
     /// Runs the full gateway as `dgate serve` does, including listeners, certificates, the Admin
@@ -46,9 +54,67 @@ impl Builder {
     ///
     /// # Errors
     /// Fails if [`Self::build`] fails or a listener cannot be opened.
-    pub async fn run(mut self) -> Result<(), StartError> {
+    pub async fn run(self) -> Result<(), StartError> {
+        self.run_in_thread(None).await
+    }
+
+    /// Starts everything that [`Self::run`] starts, and returns a handle once the listeners accept
+    /// connections. It installs no signal handlers. Requires the `cli` feature.
+    ///
+    /// A configuration's listeners, including its default ones, are opened in addition to the
+    /// builder's. DGate sets up logging, unless you have installed a `tracing` subscriber. Install
+    /// one if the process starts several gateways, because DGate's log ends with the first gateway.
+    ///
+    /// ```no_run
+    /// # use dgate_program as dgate;
+    /// # async fn run() -> Result<(), dgate_core::BoxError> {
+    /// let gateway = dgate::DGate::builder()
+    ///     .proxy("/**", "http://127.0.0.1:9000")
+    ///     .listen("127.0.0.1:0")
+    ///     .admin(dgate::Admin::on("127.0.0.1:0"))
+    ///     .start()
+    ///     .await?;
+    /// println!("listening on {}", gateway.addresses()[0]);
+    /// tokio::signal::ctrl_c().await?;
+    /// gateway.shutdown().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// Fails if [`Self::build`] fails, a listener cannot be opened, or the shutdown begins first.
+    pub async fn start(mut self) -> Result<RunningGateway, StartError> {
+        let (keep_running, handle_dropped) = oneshot::channel();
+        let mut signal = self.shutdown.take().map_or(Trigger::Never, Trigger::Future);
+        let builder = self.with_graceful_shutdown(async move {
+            tokio::select! {
+                _ = handle_dropped => {}
+                _ = signal.recv() => {}
+            }
+        });
+        let (started, report) = oneshot::channel();
+        let task = tokio::spawn(builder.run_in_thread(Some(started)));
+        let Ok(report) = report.await else {
+            running::join(task).await?;
+            let cause = std::io::Error::other("the shutdown began before startup was complete");
+            return Err(StartError::io("start")(cause));
+        };
+        Ok(RunningGateway {
+            report,
+            keep_running,
+            task,
+        })
+    }
+
+    async fn run_in_thread(
+        mut self,
+        started: Option<oneshot::Sender<StartReport>>,
+    ) -> Result<(), StartError> {
         // Nothing is sent. The channel closes when the caller drops this future.
         let (_held_by_future, future_dropped) = oneshot::channel();
+        let caller = Caller {
+            future_dropped,
+            started,
+        };
         // A reload blocks its thread, so it must not run on the program's runtime.
         let run = move || {
             let site = self.check_site()?;
@@ -71,8 +137,7 @@ impl Builder {
             // Only the watch reads this copy of `loaded.resources`.
             loaded.config.resources = None;
             let runtime = control_runtime()?;
-            let running =
-                self.run_until_stopped(loaded, file, watch, site, log_ring, future_dropped);
+            let running = self.run_until_stopped(loaded, file, watch, site, log_ring, caller);
             let result = runtime.block_on(running);
             runtime.shutdown_timeout(BLOCKING_THREADS_TIMEOUT);
             match result {
@@ -157,8 +222,9 @@ impl Builder {
         watch: Option<Watch>,
         site: Option<Site>,
         log_ring: LogRing,
-        mut future_dropped: oneshot::Receiver<()>,
+        caller: Caller,
     ) -> Result<Option<Instant>, StartError> {
+        let mut future_dropped = caller.future_dropped;
         let program_listeners = self.own_listeners()?;
         let program_admin = self.admin.take();
         let is_demo = self.demo;
@@ -238,6 +304,10 @@ impl Builder {
             log_ring,
         };
         let serving = plan.start(&gateway, &start_config, &mut inherited).await?;
+        if let Some(started) = caller.started {
+            // If the caller has stopped waiting, the shutdown follows immediately.
+            let _ = started.send(serving.report(&gateway));
+        }
         let reload_settings = ReloadSettings {
             file,
             watch,

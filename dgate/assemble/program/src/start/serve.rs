@@ -32,7 +32,7 @@ impl Builder {
         #[cfg(feature = "admin")]
         let admin = builder.admin.clone();
         let delay = builder.config.as_ref().and_then(|c| c.proxy.drain_delay);
-        let DGate(gateway) = builder.build().await?;
+        let DGate(gateway) = builder.build_service().await?;
         let mut signals = match shutdown_future {
             Some(future) => Signals::from_future(future),
             None => Signals::without_reload().map_err(StartError::io("signal handler"))?,

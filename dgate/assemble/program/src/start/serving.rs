@@ -8,6 +8,7 @@ use super::cluster::{PendingFile, declare_in_cluster, start_cluster};
 use super::listeners::listeners;
 use super::reload_socket::ReloadSocket;
 use super::reloader::Reloader;
+use super::running::StartReport;
 use super::shutdown::Shutdown;
 use super::signals::Signals;
 use super::status_endpoints::StatusEndpoints;
@@ -210,6 +211,16 @@ pub(super) struct Serving {
 }
 
 impl Serving {
+    pub(super) fn report(&self, gateway: &Gateway) -> StartReport {
+        let streams = self.server.stream_listeners();
+        StartReport {
+            control: gateway.control().clone(),
+            addresses: self.server.addresses().to_vec(),
+            stream_addresses: streams.map(|address| address.socket_addr()).collect(),
+            admin_address: self.admin.as_ref().map(Running::address),
+        }
+    }
+
     /// Reports readiness, reloads until a signal comes or `future_dropped` closes, and shuts down. Returns the time by
     /// which the process should have ended, if there is one.
     pub(super) async fn until_stopped(

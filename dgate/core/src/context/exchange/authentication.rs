@@ -3,7 +3,8 @@
 
 use super::append_list::AppendList;
 use super::{Exchange, Identity, MAX_REPORTS};
-use http::HeaderValue;
+use http::{HeaderName, HeaderValue};
+use smallvec::SmallVec;
 use std::sync::Arc;
 
 /// One check that a request has passed.
@@ -18,6 +19,11 @@ pub(crate) struct Authentication {
     /// Set if a plugin has supplied the credential instead of the client.
     pub(crate) supplied: Option<Arc<SuppliedCredential>>,
 }
+
+/// The credential headers that plugins have removed. A call has its own list. The client request has
+/// another one, with the headers that were removed in the calls of request handlers.
+#[derive(Clone, Default)]
+pub(crate) struct HiddenHeaders(pub(crate) SmallVec<[(HeaderName, HeaderValue); 1]>);
 
 /// A credential that the client did not send.
 pub struct SuppliedCredential {

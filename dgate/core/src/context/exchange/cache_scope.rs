@@ -86,6 +86,7 @@ impl CacheScope {
     }
 }
 
+/// # For cache plugins: scopes and misses
 impl Exchange {
     /// Returns the route's cache scope. If the route was compiled without a declared cache, each
     /// [`RouteInfo`] gets a new scope.

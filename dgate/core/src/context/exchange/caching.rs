@@ -67,13 +67,14 @@ pub struct ResponseDeadline {
 }
 
 /// The decoded names of query parameters that do not affect the response.
-/// [`Exchange::note_dropped_parameter`] records them for one call. A value in
-/// [`Exchange::vars`] applies to all calls.
+/// [`Exchange::vars`] contains the names of all calls, and [`Exchange::dropped_parameters`] returns
+/// the names that apply to one call.
 #[derive(Clone, Debug, Default)]
 pub struct DroppedParameters(pub BTreeSet<String>);
 
-/// The origin of a credential that a plugin adds to the upstream request. See
-/// [`Exchange::note_credential_source`]. If absent, the credential is treated as the client's own.
+/// The origin of a credential that a plugin adds to the upstream request. If absent, the
+/// credential is treated as the client's own. [`Exchange::vars`] contains one value for all calls,
+/// and [`Exchange::credential_source`] returns the value that applies to one call.
 #[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CredentialSource {
@@ -81,6 +82,14 @@ pub enum CredentialSource {
     Configuration,
     /// The credential is derived from the request, so it is specific to the client.
     Request,
+}
+
+/// The parts of the values in [`Exchange::vars`] that apply only to the calls that noted them.
+/// Values that a plugin inserts there directly apply to all calls.
+#[derive(Clone, Default)]
+struct NotedByCalls {
+    parameters: BTreeSet<String>,
+    has_credential_source: bool,
 }
 
 /// # For cache plugins: results and fallbacks
@@ -91,23 +100,66 @@ impl Exchange {
     /// The plugin must [declare](crate::Setup::overwrites) that it removes the parameter, and must
     /// set a [`CACHE_ROLE`](crate::Plugin::CACHE_ROLE).
     pub fn note_dropped_parameter(&self, name: &str) {
-        if self
+        if !self
             .route()
             .is_some_and(|route| route.notes_dropped_parameters)
         {
-            let mut locals = self.locals();
-            let DroppedParameters(names) = locals.get_or_insert_default();
-            names.insert(name.to_owned());
+            return;
+        }
+        // The caller may hold the guard. The parameter then stays in the key, which is safe.
+        let Some(mut vars) = self.request().vars.try_lock() else {
+            return;
+        };
+        let DroppedParameters(in_any_call) = vars.get_or_insert_default();
+        if in_any_call.insert(name.to_owned()) {
+            let mut request_locals = self.request_locals();
+            let noted = request_locals.get_or_insert_default::<NotedByCalls>();
+            noted.parameters.insert(name.to_owned());
+        }
+        let mut locals = self.locals();
+        let DroppedParameters(in_this_call) = locals.get_or_insert_default();
+        in_this_call.insert(name.to_owned());
+    }
+
+    /// Returns the query parameters that a cache can ignore for this call. Locks [`Self::vars`].
+    pub fn dropped_parameters(&self) -> Option<DroppedParameters> {
+        let DroppedParameters(mut names) = self.vars().get::<DroppedParameters>()?.clone();
+        let own = self.call_var::<DroppedParameters>();
+        if let Some(noted) = self.request_locals().get::<NotedByCalls>() {
+            names.retain(|name| {
+                !noted.parameters.contains(name)
+                    || own.as_ref().is_some_and(|own| own.0.contains(name))
+            });
+        }
+        (!names.is_empty()).then_some(DroppedParameters(names))
+    }
+
+    /// Tells a cache where the credential that a plugin adds to this call comes from. A credential
+    /// from the request takes precedence, because it may still be present. Locks [`Self::vars`].
+    pub fn note_credential_source(&self, source: CredentialSource) {
+        self.set_call_var(source);
+        let mut vars = self.vars();
+        if vars.get::<CredentialSource>() != Some(&CredentialSource::Request)
+            && vars.insert(source).is_none()
+        {
+            let mut request_locals = self.request_locals();
+            let noted = request_locals.get_or_insert_default::<NotedByCalls>();
+            noted.has_credential_source = true;
         }
     }
 
-    /// Tells a cache where the credential that a plugin adds to this call comes from. Once a call
-    /// has a credential from the request, that takes precedence, because it may still be present.
-    pub fn note_credential_source(&self, source: CredentialSource) {
-        let mut locals = self.locals();
-        if locals.get::<CredentialSource>() != Some(&CredentialSource::Request) {
-            locals.insert(source);
+    /// Returns the origin of the credential that plugins have added to this call. As a precaution,
+    /// [`CredentialSource::Request`] in any call applies to all calls. Locks [`Self::vars`].
+    pub fn credential_source(&self) -> Option<CredentialSource> {
+        let in_any_call = *self.vars().get::<CredentialSource>()?;
+        let is_per_call = self
+            .request_locals()
+            .get::<NotedByCalls>()
+            .is_some_and(|noted| noted.has_credential_source);
+        if in_any_call == CredentialSource::Request || !is_per_call {
+            return Some(in_any_call);
         }
+        self.locals().get().copied()
     }
 
     /// Returns how the cache handled the most recent request in this exchange, or `None` if no

@@ -70,6 +70,7 @@ pub(super) struct RareResults {
     pub(super) chosen_service: Option<Arc<str>>,
 }
 
+/// # Calls and attempts
 impl Exchange {
     /// Starts another pass through a stack for the same client request, and returns its exchange.
     /// An exchange in the extensions of `req` is replaced with the new one.

@@ -57,6 +57,7 @@ impl Locals {
     }
 }
 
+/// # Values of one call
 impl Exchange {
     /// Stores a value for this [call](Self::new_call) and for the calls that it starts later,
     /// replacing any value of the same type.

@@ -36,6 +36,7 @@ pub enum LogFieldError {
     TooMany,
 }
 
+/// # Access log fields
 impl Exchange {
     /// Sets a custom field in the access log record, or removes the field if the value is `null`.
     /// Arrays and objects are serialized to strings, because log records are flat.

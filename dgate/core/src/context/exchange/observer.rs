@@ -53,6 +53,7 @@ impl Observers {
     }
 }
 
+/// # Rollout statistics
 impl Exchange {
     /// Sets the application's observer, unless it already has one. Rollouts are not affected.
     pub fn set_observer(&self, observer: impl Observer) {

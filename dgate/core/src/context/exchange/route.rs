@@ -35,6 +35,7 @@ impl Routing {
 /// The namespace in which a request has no route.
 struct SearchedNamespace(Arc<str>);
 
+/// # Route and path parameters
 impl Exchange {
     /// Returns the matched route, or `None` if the router has not selected one.
     pub fn route(&self) -> Option<&Arc<RouteInfo>> {

@@ -2,7 +2,7 @@
 
 use super::Exchange;
 use super::cache_scope::CacheScope;
-use crate::body::Request;
+use crate::body::{Request, Response};
 use std::sync::{Arc, OnceLock};
 
 /// The part of a [`RouteInfo`](super::RouteInfo) that is not a public API.
@@ -38,6 +38,9 @@ pub struct RouteInternals {
 pub trait Extractors: std::fmt::Debug + Send + Sync {
     /// Adds the peer address, and the matched path and its parameters if the recipient needs them.
     fn prepare(&self, ctx: &Exchange, req: &mut Request, recipient: Recipient);
+
+    /// Explains a response of a [`Recipient::Unknown`] that may be an extractor's rejection.
+    fn diagnose(&self, ctx: &Exchange, response: &Response);
 }
 
 /// The kind of service that receives a request next.

@@ -13,6 +13,7 @@ struct AttemptHeaders(HeaderMap);
 /// The service that replaces the route's service.
 struct ChosenService(Arc<str>);
 
+/// # Upstream selection
 impl Exchange {
     /// Sets the target of this [call](Self::new_call)'s upstream attempts, including retries. It
     /// takes precedence over `fetch_upstream` hooks of modules and plugins, and over the load

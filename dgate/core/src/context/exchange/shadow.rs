@@ -22,6 +22,7 @@ pub struct Background {
     _running: watch::Receiver<()>,
 }
 
+/// # Shadow requests
 impl Exchange {
     /// Returns whether this is a shadow request: a copy whose response is never sent to a client,
     /// as in a rollout's `shadow` step.

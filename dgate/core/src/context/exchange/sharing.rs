@@ -29,6 +29,7 @@ impl Hash for ConsumerKey<'_> {
     }
 }
 
+/// # Personal and shared responses
 impl Exchange {
     /// Returns whether the response may be specific to one user, even if the credentials have been
     /// removed from the headers.

@@ -42,6 +42,7 @@ pub(super) struct Usage {
     lost_attempts: u64,
 }
 
+/// # For plugins that meter tokens
 impl Exchange {
     /// Returns whether a request could consume LLM tokens, which is true of `POST` requests and
     /// WebSocket handshakes.

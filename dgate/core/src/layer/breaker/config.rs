@@ -95,6 +95,41 @@ impl Default for BreakerConfig {
 }
 
 impl BreakerConfig {
+    /// Sets the time over which failed and slow requests are counted.
+    #[must_use]
+    pub fn window(mut self, time: std::time::Duration) -> Self {
+        self.window = time.into();
+        self
+    }
+
+    /// Sets the ratio of failed requests that opens the circuit.
+    #[must_use]
+    pub fn error_ratio(mut self, ratio: f64) -> Self {
+        self.error_ratio = ratio;
+        self
+    }
+
+    /// Sets the number of consecutive failures that opens the circuit.
+    #[must_use]
+    pub fn consecutive_failures(mut self, count: u32) -> Self {
+        self.consecutive_failures = Some(count);
+        self
+    }
+
+    /// Sets the time after which a request counts as slow.
+    #[must_use]
+    pub fn slow_call(mut self, time: std::time::Duration) -> Self {
+        self.slow_call = Some(time.into());
+        self
+    }
+
+    /// Sets whether an upstream has one breaker, or one for each endpoint.
+    #[must_use]
+    pub fn scope(mut self, scope: Scope) -> Self {
+        self.scope = scope;
+        self
+    }
+
     /// Sets the minimum number of calls required before the failure or slow-call ratio can open the
     /// circuit.
     pub fn min_requests(mut self, calls: u32) -> Self {

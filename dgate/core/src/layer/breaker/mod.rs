@@ -39,6 +39,9 @@ use tower_service::Service;
 /// The `scope` and `fallback` settings apply only to an [`Upstream`](crate::Upstream). In a custom
 /// stack, use an outer error handler for fallbacks.
 ///
+/// Logs, metrics and `dgate status` show the breaker as the service `route:NAME`, after the route of
+/// its first request.
+///
 /// ```
 /// use dgate_core::{Body, Error, ErrorKind, Pipeline, layer::{BreakerConfig, CircuitBreakerLayer}};
 /// use tower::{ServiceExt, service_fn};
@@ -100,6 +103,7 @@ impl<S: Inner> Service<Request> for CircuitBreaker<S> {
     fn call(&mut self, req: Request) -> Self::Future {
         let steps = CircuitBreakerLayer::shared(self.breaker.clone()).layer(TowerStep);
         let mut call = step::call_of(req);
+        self.breaker.ensure_name(&call.ctx);
         call.track_upload();
         step::serve(steps, &mut self.inner, call)
     }

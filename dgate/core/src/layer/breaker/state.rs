@@ -7,13 +7,13 @@ use super::config::BreakerConfig;
 use super::window::Window;
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
-use crate::metrics::{BreakerMetrics, Names};
+use crate::metrics::{self, BreakerMetrics, Names, Seen, Watched};
 use crate::pipeline::outcome::{Blame, Ending, Outcome, is_unsupported_request};
 use crate::units::Statuses;
 use http::{HeaderValue, StatusCode, header};
 use parking_lot::Mutex;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -44,7 +44,7 @@ impl BreakerState {
 #[derive(Debug)]
 pub struct Breaker {
     config: BreakerConfig,
-    metrics: Option<Arc<BreakerMetrics>>,
+    metrics: OnceLock<Arc<BreakerMetrics>>,
     begun: Instant,
     window: Window,
     /// Number of failures since the last success.
@@ -102,13 +102,22 @@ enum CallResult {
     Abandoned,
 }
 
+impl Watched for Breaker {
+    fn seen(&self) -> Seen {
+        Seen {
+            breaker: Some(self.state_label()),
+            ..Seen::default()
+        }
+    }
+}
+
 impl Breaker {
     /// Creates a circuit breaker in the closed state.
     pub fn new(config: BreakerConfig) -> Self {
         Self {
             window: Window::new(config.window.get()),
             config,
-            metrics: None,
+            metrics: OnceLock::new(),
             begun: Instant::now(),
             failure_streak: AtomicU32::new(0),
             phase: AtomicU64::new(0),
@@ -121,9 +130,25 @@ impl Breaker {
     /// namespace, service and endpoint.
     pub fn named(config: BreakerConfig, names: Names) -> Self {
         Self {
-            metrics: Some(BreakerMetrics::new(names)),
+            metrics: BreakerMetrics::new(names).into(),
             ..Self::new(config)
         }
+    }
+
+    /// Names an unnamed breaker after the route of its first request, so that it is monitored.
+    pub(super) fn ensure_name(self: &Arc<Self>, ctx: &Exchange) {
+        self.metrics.get_or_init(|| {
+            let names: Names = match ctx.route() {
+                Some(route) => [
+                    route.namespace.clone(),
+                    format!("route:{}", route.name).into(),
+                    "".into(),
+                ],
+                None => ["default".into(), "route:*".into(), "".into()],
+            };
+            metrics::watch(names.clone(), Arc::<Self>::downgrade(self));
+            BreakerMetrics::new(names)
+        });
     }
 
     /// Returns the circuit breaker's configuration.
@@ -364,7 +389,7 @@ impl Breaker {
     /// Must be called with the lock held.
     fn change_state(&self, phase: Phase, to: BreakerState) {
         self.phase.store(phase.next(to).0, SeqCst);
-        let Some(metrics) = &self.metrics else {
+        let Some(metrics) = self.metrics.get() else {
             return;
         };
         let [namespace, service, endpoint] = &metrics.names;

@@ -205,6 +205,28 @@ impl RetryConfig {
         self.retry_if = Some(RetryIf(Arc::new(decide)));
         self
     }
+    /// Sets the errors and statuses that are retried.
+    #[must_use]
+    pub fn on(mut self, conditions: impl IntoIterator<Item = Condition>) -> Self {
+        self.on = conditions.into_iter().collect();
+        self
+    }
+
+    /// Sets the maximum size of a request body that is buffered for a retry.
+    #[must_use]
+    pub fn max_body(mut self, size: Size) -> Self {
+        self.max_body = size;
+        self
+    }
+
+    /// Sets the maximum delays before the first retry (`base`) and before any retry (`max`).
+    #[must_use]
+    pub fn backoff(mut self, base: time::Duration, max: time::Duration) -> Self {
+        self.backoff.base = base.into();
+        self.backoff.max = max.into();
+        self
+    }
+
     /// Sets the timeout for each attempt.
     pub fn per_try_timeout(mut self, limit: time::Duration) -> Self {
         self.per_try_timeout = Some(limit.into());
@@ -266,7 +288,7 @@ impl RetryPolicy {
             &self.budget
         }
     }
-    pub(super) fn max_body(&self) -> u64 {
+    pub(crate) fn max_body(&self) -> u64 {
         self.config.max_body.bytes()
     }
     pub(crate) fn retries_method(&self, method: &Method) -> bool {

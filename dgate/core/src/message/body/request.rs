@@ -39,6 +39,13 @@ impl RequestBody {
         }
     }
 
+    /// Keeps up to `limit` bytes of a lent body, for a reader that runs before anything is sent.
+    pub(crate) fn keep_lent(&mut self, limit: u64) {
+        if let Self::Lent(_) = self {
+            *self = Self::Replay(Replay::new(self.take(), limit));
+        }
+    }
+
     /// The body for an attempt.
     pub(crate) fn take(&mut self) -> Body {
         match self {

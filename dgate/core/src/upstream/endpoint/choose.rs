@@ -214,6 +214,27 @@ impl EndpointSet {
             .any(|index| self.is_available(index, ctx, tried))
     }
 
+    /// Whether pausing an endpoint leaves half of its tier unpaused. One pause is always allowed.
+    pub(super) fn has_room_for_pause(&self, endpoint: &Endpoint) -> bool {
+        let Some(own) = self
+            .list
+            .iter()
+            .position(|known| known.id() == endpoint.id())
+        else {
+            return true;
+        };
+        let tier = || {
+            self.serving()
+                .filter(move |index| self.tiers[*index] == self.tiers[own])
+        };
+        let already_paused = tier()
+            .filter(|index| *index != own)
+            .map(|index| &self.list[index].reach)
+            .filter(|reach| reach.is_set_aside() && !reach.is_down())
+            .count();
+        already_paused < (tier().count() / 2).max(1)
+    }
+
     fn has_another_primary(&self, ctx: &Exchange, tried: &[usize]) -> bool {
         self.serving()
             .any(|index| !self.is_backup(index) && self.is_available(index, ctx, tried))

@@ -318,6 +318,12 @@ impl BalanceLayer {
         true
     }
 
+    /// Keeps repeated requests for one unavailable path from pausing most endpoints.
+    #[cold]
+    fn may_pause(&self, endpoint: &Endpoint) -> bool {
+        endpoint.reach.extend_busy_streak() || self.endpoints.current().has_room_for_pause(endpoint)
+    }
+
     /// Records a response, which counts as load until its body or tunnel ends. Shadow requests are
     /// not recorded.
     fn record_response(
@@ -345,11 +351,15 @@ impl BalanceLayer {
             if pause.is_some() && self.is_last_resort(ctx, tried, &attempt.endpoint) {
                 pause = None;
             }
-            pause =
-                pause.filter(|time| !time.is_zero() && attempt.is_pending && self.claim_pause(ctx));
         }
         let mut load = None;
         if std::mem::take(&mut attempt.is_pending) {
+            if pause.is_none() {
+                attempt.endpoint.reach.end_busy_streak();
+            }
+            let pause = pause.filter(|time| {
+                !time.is_zero() && self.claim_pause(ctx) && self.may_pause(&attempt.endpoint)
+            });
             attempt.endpoint.note_head(pause);
             if attempt.has_alternatives {
                 attempt.endpoint.reach.note_response_time(time);

@@ -15,6 +15,7 @@ const SRV_WEIGHT_SCALE: u32 = 720_720;
 pub(super) const BACKUP_TIER: usize = MAX_ENDPOINTS;
 
 /// A URL of a service with its settings.
+#[derive(Clone, PartialEq, Eq, Hash)]
 pub(crate) struct EndpointUrl {
     pub(crate) target: Target,
     pub(crate) weight: u32,
@@ -33,6 +34,8 @@ pub(super) struct Share<'a> {
     pub(super) url: &'a Target,
     pub(super) target: Target,
     pub(super) weight: u32,
+    /// The weight of its URL or SRV record, before scaling.
+    pub(super) declared_weight: u32,
     /// 0 for the first priority of an SRV name and for other URLs, 1 for the second priority, and so on. Backups
     /// count from [`BACKUP_TIER`].
     pub(super) tier: usize,
@@ -68,6 +71,7 @@ pub(super) fn distribute<'a>(urls: &'a [EndpointUrl], found: &LookupResults) -> 
             target,
             weight,
             tier,
+            declared_weight: entry.weight,
             record: None,
         };
         match (found.instances(url), found.addresses(url)) {
@@ -117,6 +121,7 @@ fn distribute_among_records<'a>(
                 target,
                 weight,
                 tier,
+                declared_weight: instance.weight.into(),
                 record: Some(SrvSeen {
                     name: url.host().into(),
                     priority: instance.priority,

@@ -10,6 +10,8 @@ use std::str::FromStr;
 
 /// A duration such as `250ms`, `1.5s` or `1m30s`. The units are `ns`, `us`, `ms`, `s`, `m`, `h` and `d`.
 ///
+/// This is the type of configuration *fields*. Methods take a [`std::time::Duration`], which converts with `.into()`.
+///
 /// Derefs to [`std::time::Duration`]. Parsed values are at most 36500 days, so that adding one to an instant cannot
 /// overflow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, JsonSchema)]

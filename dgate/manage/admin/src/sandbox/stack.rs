@@ -214,7 +214,9 @@ impl StackParts<'_> {
         info.name = "try".into();
         info.consumers.clone_from(&self.consumers);
         ctx.set_route(Arc::new(info), Params::new());
-        let echo = Upstream::builder().endpoint("http://upstream");
+        let echo = Upstream::builder()
+            .unmonitored()
+            .endpoint("http://upstream");
         let echo = self.upstream(echo, false)?;
         let mut hooks = self.plugin_entries()?;
         if self.placement.is_in_modules {

@@ -17,7 +17,8 @@ use std::sync::Arc;
 
 /// The names that `ctx` has got since its first release. Each new one needs a row, here and in `usage.rs`,
 /// which `tests/modules/context.test.ts` checks.
-const LATER_NAMES: [(&str, Kind); 5] = [
+const LATER_NAMES: [(&str, Kind); 6] = [
+    ("endpoints", Kind::Values),
     ("env", Kind::Values),
     ("log", Kind::Fields),
     ("next", Kind::Method),

@@ -193,7 +193,25 @@ impl<'js> FinishedHook<'_, 'js> {
         Ok(ModifiedResponse::Replaced(Box::new(response)))
     }
 
-    /// A URL, or nothing.
+    /// The target for an item of `ctx.endpoints`, or `None` if that is no longer available. The
+    /// service's own endpoints need no permission.
+    fn endpoint_target(&self, value: &Value<'js>) -> rquickjs::Result<Option<Target>> {
+        let item = value
+            .as_object()
+            .filter(|o| o.contains_key("tried").unwrap_or(false));
+        let id = item.map(|o| o.get::<_, Value>("id"));
+        let Some(id) = id.transpose()?.and_then(Value::into_string) else {
+            return Err(self.type_error(
+                "fetchUpstream must return a URL or nothing, or an item of ctx.endpoints",
+            ));
+        };
+        let id = id.to_string()?;
+        let endpoints = self.context.borrow().call().exchange().endpoints();
+        let selected = endpoints.iter().find(|endpoint| endpoint.to_string() == id);
+        Ok(selected.map(|endpoint| endpoint.target()))
+    }
+
+    /// A URL, an item of `ctx.endpoints`, or nothing.
     pub(super) fn target(&self, value: Value<'js>) -> rquickjs::Result<Option<Target>> {
         if value.is_undefined() || value.is_null() {
             return Ok(None);
@@ -204,9 +222,7 @@ impl<'js> FinishedHook<'_, 'js> {
                 let href = value.as_object().map(|o| o.get::<_, Value>("href"));
                 match href.transpose()?.as_ref().and_then(Value::as_string) {
                     Some(href) => text(href)?,
-                    None => {
-                        return Err(self.type_error("fetchUpstream must return a URL or nothing"));
-                    }
+                    None => return self.endpoint_target(&value),
                 }
             }
         };

@@ -29,7 +29,7 @@ async fn outcome(code: &str, wall: Option<u64>) -> Result<String, ErrorKind> {
     ));
     module.limits.wall = wall.map(dgate_core::units::Duration::from_secs);
     let route = Pipeline::builder()
-        .layer(ModuleLayer::new(compiled(&module)))
+        .layer(ModuleLayer::shared(std::sync::Arc::new(compiled(&module))))
         .service(Pipeline::handler(slow_service));
     let response = route.oneshot(Request::new(Body::empty())).await;
     let body = text(response.map_err(Interrupt::Fail)).await;

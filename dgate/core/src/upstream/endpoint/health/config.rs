@@ -84,7 +84,98 @@ pub struct PassiveConfig {
     pub max_ejected: f64,
 }
 
+/// ```
+/// use dgate_core::upstream::{ActiveConfig, HealthConfig, PassiveConfig};
+/// use std::time::Duration;
+///
+/// let checks = HealthConfig::default()
+///     .active(ActiveConfig::new("/healthz").interval(Duration::from_secs(2)))
+///     .passive(PassiveConfig::default().failures(3));
+/// let upstream = dgate_core::Upstream::builder().health_check(checks);
+/// ```
+impl HealthConfig {
+    /// Enables active health checks.
+    #[must_use]
+    pub fn active(mut self, config: ActiveConfig) -> Self {
+        self.active = Some(config);
+        self
+    }
+
+    /// Enables passive health checks.
+    #[must_use]
+    pub fn passive(mut self, config: PassiveConfig) -> Self {
+        self.passive = Some(config);
+        self
+    }
+}
+
+impl PassiveConfig {
+    /// Sets the number of failures that ejects an endpoint.
+    #[must_use]
+    pub fn failures(mut self, count: u32) -> Self {
+        self.failures = count;
+        self
+    }
+
+    /// Sets the time over which failures are counted.
+    #[must_use]
+    pub fn window(mut self, time: std::time::Duration) -> Self {
+        self.window = time.into();
+        self
+    }
+
+    /// Sets how long an endpoint stays ejected.
+    #[must_use]
+    pub fn eject_for(mut self, time: std::time::Duration) -> Self {
+        self.eject_for = time.into();
+        self
+    }
+
+    /// Sets the fraction of endpoints that can be ejected at the same time.
+    #[must_use]
+    pub fn max_ejected(mut self, fraction: f64) -> Self {
+        self.max_ejected = fraction;
+        self
+    }
+}
+
 impl ActiveConfig {
+    /// Creates a check that requests `path`, with the default timing.
+    pub fn new(path: impl Into<String>) -> Self {
+        Self {
+            path: path.into(),
+            ..Self::default()
+        }
+    }
+
+    /// Sets the time between two checks.
+    #[must_use]
+    pub fn interval(mut self, time: std::time::Duration) -> Self {
+        self.interval = time.into();
+        self
+    }
+
+    /// Sets the timeout for a check.
+    #[must_use]
+    pub fn timeout(mut self, time: std::time::Duration) -> Self {
+        self.timeout = time.into();
+        self
+    }
+
+    /// Sets the number of consecutive successes that make an endpoint healthy.
+    #[must_use]
+    pub fn healthy(mut self, count: u32) -> Self {
+        self.healthy = count;
+        self
+    }
+
+    /// Sets the number of consecutive failures that make an endpoint unhealthy.
+    #[must_use]
+    pub fn unhealthy(mut self, count: u32) -> Self {
+        self.unhealthy = count;
+        self
+    }
+
     /// Returns whether any HTTP-specific setting differs from its default, in which case health
     /// checks send a request even to `tcp://` endpoints.
     pub fn describes_request(&self) -> bool {

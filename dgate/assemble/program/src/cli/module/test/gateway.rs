@@ -8,7 +8,7 @@ use crate::start::Builder;
 use async_trait::async_trait;
 use dgate_core::exchange::Identity;
 use dgate_core::hook::{Flow, HookSet, Hooks};
-use dgate_core::{Exchange, ModuleLayer, Request};
+use dgate_core::{Exchange, HookLayer, Request};
 use dgate_js::ModuleFile;
 use dgate_js::testing::{BuiltGateway, GatewayPlan, Serve};
 use dgate_model::config::{Config, PluginUse};
@@ -207,7 +207,7 @@ pub(super) fn build_gateway(
         identity.name = consumer.name;
         identity.groups = consumer.groups;
         identity.metadata = consumer.metadata;
-        builder = builder.layer(ModuleLayer::new(FixedIdentity(identity)));
+        builder = builder.layer(HookLayer::new(FixedIdentity(identity)));
     }
     let gateway = serving(builder, &bundle, &files).map_err(|e| report(&e))?;
     let serve: Serve = Arc::new(move |mut request: Request, ip| {

@@ -1,0 +1,119 @@
+//! Custom load balancing: an application's policy or a `fetch_upstream` hook selects one of the
+//! available endpoints.
+
+use super::Endpoint;
+use super::choose::{Choice, TriedEndpoints, admit};
+use super::set::EndpointSet;
+use super::status::EndpointStatus;
+use crate::exchange::Exchange;
+use crate::pipeline::step::Call;
+use http::request::Parts;
+use std::sync::Arc;
+
+/// The function of `UpstreamBuilder::balance_with`.
+pub(crate) type CustomPolicy = dyn for<'a> Fn(&Exchange, &Parts, &'a [EndpointStatus]) -> Option<&'a EndpointStatus>
+    + Send
+    + Sync;
+
+/// The call variable from which [`Exchange::endpoints`] is computed, while hooks select a target.
+#[derive(Clone)]
+pub(super) struct EndpointOffer {
+    pub(super) set: Arc<EndpointSet>,
+    pub(super) tried: TriedEndpoints,
+}
+
+/// # Load balancing
+impl Exchange {
+    /// Returns the endpoints among which a plugin's `fetch_upstream` hook can select, by returning
+    /// an endpoint's [`target`](EndpointStatus::target). The list is the same as for
+    /// [`balance_with`](crate::upstream::UpstreamBuilder::balance_with).
+    ///
+    /// The list is empty in other hooks, and in a
+    /// [`FetchUpstreamLayer`](crate::hook::FetchUpstreamLayer), which runs outside the upstream.
+    ///
+    /// ```
+    /// # fn select(ctx: &dgate_core::Exchange) -> Option<dgate_core::Target> {
+    /// let endpoints = ctx.endpoints();
+    /// let least_busy = endpoints.iter().min_by_key(|e| (e.was_tried(), e.in_flight()));
+    /// least_busy.map(|endpoint| endpoint.target())
+    /// # }
+    /// ```
+    pub fn endpoints(&self) -> Vec<EndpointStatus> {
+        match self.call_var::<EndpointOffer>() {
+            Some(offer) => offer.set.offered(self, &offer.tried),
+            None => Vec::new(),
+        }
+    }
+}
+
+impl EndpointSet {
+    /// The available endpoints of the first tier that has an untried one, or else of the first tier.
+    fn offered(&self, ctx: &Exchange, tried: &[usize]) -> Vec<EndpointStatus> {
+        let available = || {
+            self.serving()
+                .filter(|index| self.is_available(*index, ctx, &[]))
+        };
+        let ranks =
+            available().map(|index| (tried.contains(&self.list[index].id()), self.tiers[index]));
+        let Some((_, tier)) = ranks.min() else {
+            return Vec::new();
+        };
+        available()
+            .filter(|index| self.tiers[*index] == tier)
+            .map(|index| EndpointStatus::new(self, index, tried))
+            .collect()
+    }
+
+    /// Admits the endpoint that a hook or the policy selects. `None` leaves the attempt to
+    /// `call.target`, or else to the built-in policy.
+    #[inline(never)]
+    pub(super) fn custom_choice(
+        &self,
+        policy: Option<&CustomPolicy>,
+        call: &mut Call,
+        tried: &mut TriedEndpoints,
+    ) -> Option<Choice> {
+        let endpoint = self.selected_endpoint(policy, call, tried)?;
+        if tried.contains(&endpoint.id()) {
+            // A balanced attempt is exempt from the retry limit while untried endpoints remain, so
+            // a policy that insists on one endpoint would be retried forever.
+            call.target = Some(Box::new(endpoint.peer.target.clone()));
+            return None;
+        }
+        let choice = admit(&endpoint, &call.ctx).ok()?;
+        if !call.ctx.is_shadow() {
+            endpoint.reach.note_attempt();
+            if self.has_backups {
+                self.log_failover(&call.ctx, &endpoint);
+            }
+        }
+        tried.push(endpoint.id());
+        Some(choice)
+    }
+
+    fn selected_endpoint(
+        &self,
+        policy: Option<&CustomPolicy>,
+        call: &mut Call,
+        tried: &TriedEndpoints,
+    ) -> Option<Arc<Endpoint>> {
+        if call.target.is_some() {
+            let target = call.target.take_if(|target| target.is_selection())?;
+            let index = self
+                .serving()
+                .find(|index| self.list[*index].peer.target == *target)?;
+            return self
+                .is_available(index, &call.ctx, &[])
+                .then(|| self.list[index].clone());
+        }
+        let policy = policy?;
+        if let Some(bound) = self.bound_endpoint(&call.ctx, tried) {
+            return Some(bound.clone());
+        }
+        let offered = self.offered(&call.ctx, tried);
+        if offered.is_empty() {
+            return None;
+        }
+        policy(&call.ctx, &call.head, &offered).map(|status| status.endpoint.clone())
+    }
+}

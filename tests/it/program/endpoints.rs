@@ -1,0 +1,398 @@
+//! Service discovery, custom load balancing and monitoring of upstreams that are built in code.
+
+use super::{around, fetch, request, send};
+use axum::middleware::{Next, from_fn};
+use axum::response::IntoResponse;
+use dgate::hook::{RequestModifierLayer, ResponseModifierLayer};
+use dgate::layer::{BreakerConfig, CircuitBreakerLayer, RetryConfig};
+use dgate::upstream::{ActiveConfig, HealthConfig, LoadBalancerConfig, UpstreamBuilder};
+use dgate::{BoxError, Request, Upstream, metrics};
+use dgate_tests::client::{DEADLINE, get, poll_until};
+use dgate_tests::gateway::{TestGateway, proxy_to};
+use dgate_tests::upstream::{ClosedPort, TestUpstream};
+use futures_util::{FutureExt, StreamExt, stream};
+use serde_json::{Value, json};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::{Notify, mpsc};
+use tokio::time::timeout;
+use tower::ServiceExt;
+
+fn backend(name: &'static str, status: u16) -> TestUpstream {
+    TestUpstream::with(move |_| async move {
+        http::Response::builder().status(status).body(name).unwrap()
+    })
+}
+
+/// A backend that responds once for each notification.
+fn held_backend() -> (TestUpstream, Arc<Notify>) {
+    let release = Arc::new(Notify::new());
+    let released = release.clone();
+    let backend = TestUpstream::with(move |_| {
+        let released = released.clone();
+        async move {
+            released.notified().await;
+            http::Response::new("held")
+        }
+    });
+    (backend, release)
+}
+
+async fn until_requested(backend: &TestUpstream) {
+    poll_until(DEADLINE, "a request", async || {
+        !backend.requests().is_empty()
+    })
+    .await;
+}
+
+fn url(port: &ClosedPort) -> String {
+    format!("http://{}", port.addr())
+}
+
+fn retrying() -> UpstreamBuilder {
+    Upstream::builder().retry(RetryConfig::default())
+}
+
+/// The response body, or the error's code.
+async fn ask(upstream: &Upstream) -> String {
+    match upstream.clone().oneshot(request("GET", "/", "")).await {
+        Ok(response) => {
+            let body = axum::body::to_bytes(response.into_body(), 4096).await;
+            String::from_utf8(body.unwrap().to_vec()).unwrap()
+        }
+        Err(error) => dgate::Error::classify(error).code().to_owned(),
+    }
+}
+
+#[tokio::test]
+async fn remaining_endpoints_keep_connections_and_health_when_weights_change() {
+    let [a, b] = ["a", "b"].map(|name| backend(name, 200));
+    let dead = ClosedPort::new();
+    let upstream = retrying().build().unwrap();
+    upstream
+        .set_endpoints([(url(&dead), 1), (a.url(), 1)])
+        .unwrap();
+    for _ in 0..2 {
+        assert_eq!(ask(&upstream).await, "a");
+    }
+    let list = [(url(&dead), 2), (a.url(), 3), (b.url(), 1), (b.url(), 9)];
+    upstream.set_endpoints(list).unwrap();
+    let endpoints = upstream.endpoints();
+    let states: Vec<_> = endpoints
+        .iter()
+        .map(|e| (e.weight(), e.is_healthy()))
+        .collect();
+    assert_eq!(states, [(2, false), (3, true), (1, true)]);
+    for _ in 0..8 {
+        ask(&upstream).await;
+    }
+    assert_eq!([a.requests().len(), b.requests().len()], [8, 2]);
+    assert_eq!(a.connections(), 1);
+}
+
+#[tokio::test]
+async fn an_invalid_list_changes_nothing_and_an_empty_one_leaves_the_backups() {
+    let [a, backup] = ["a", "backup"].map(|name| backend(name, 200));
+    let upstream = retrying().backup(backup.url(), 1).build().unwrap();
+    upstream.set_endpoints([(a.url(), 1)]).unwrap();
+    for (url, count, expected) in [
+        ("ftp://a.test", 1, "scheme"),
+        ("http://_web._tcp.a.test", 1, "SRV name"),
+        (&*backup.url(), usize::MAX, "more than 4096"),
+    ] {
+        let error = upstream.set_endpoints(std::iter::repeat_n((url, 1), count));
+        assert!(error.unwrap_err().to_string().contains(expected));
+        assert_eq!(ask(&upstream).await, "a");
+    }
+    upstream.set_endpoints::<String>([]).unwrap();
+    assert_eq!(ask(&upstream).await, "backup");
+}
+
+#[tokio::test]
+async fn host_names_in_later_lists_are_resolved() {
+    let a = backend("a", 200);
+    let upstream = retrying().endpoint(a.url()).build().unwrap();
+    let named = format!("http://localhost:{}", a.addr().port());
+    for _ in 0..2 {
+        upstream.set_endpoints([(&named, 5)]).unwrap();
+        assert_eq!(ask(&upstream).await, "a");
+        poll_until(DEADLINE, "an address", async || {
+            upstream.endpoints()[0].ip().is_some()
+        })
+        .await;
+        assert_eq!(upstream.endpoints()[0].weight(), 5);
+        upstream.set_endpoints::<String>([]).unwrap();
+        assert_eq!(ask(&upstream).await, "no_endpoint");
+    }
+}
+
+#[tokio::test]
+async fn requests_wait_for_the_first_list_and_the_stream_ends_with_the_upstream() {
+    let a = backend("a", 200);
+    let (lists, mut received) = mpsc::unbounded_channel();
+    let source = stream::poll_fn(move |cx| received.poll_recv(cx));
+    let upstream = retrying().discover(source).build().unwrap();
+    let mut waiting = Box::pin(ask(&upstream));
+    assert_eq!(waiting.as_mut().now_or_never(), None);
+    for list in [Err("down"), Ok([(a.url(), 1)]), Err("down")] {
+        lists.send(list).unwrap();
+    }
+    assert_eq!(waiting.await, "a");
+    assert_eq!(ask(&upstream).await, "a");
+    drop(upstream);
+    timeout(DEADLINE, lists.closed()).await.unwrap();
+}
+
+#[test]
+fn discovery_without_a_runtime_is_an_error() {
+    let lists = stream::empty::<Result<Vec<(String, u32)>, BoxError>>();
+    let error = retrying().discover(lists).build().unwrap_err();
+    assert!(error.to_string().contains("Tokio runtime"));
+}
+
+#[tokio::test]
+async fn load_survives_a_new_list_and_a_removed_endpoint_finishes_its_requests() {
+    let (held, release) = held_backend();
+    let idle = backend("idle", 200);
+    let builder = retrying().balance_with(|_, _, all| all.iter().min_by_key(|e| e.in_flight()));
+    let upstream = builder.endpoint(held.url()).build().unwrap();
+    let (first, ()) = tokio::join!(ask(&upstream), async {
+        until_requested(&held).await;
+        upstream
+            .set_endpoints([(held.url(), 2), (idle.url(), 1)])
+            .unwrap();
+        assert_eq!(upstream.endpoints()[0].in_flight(), 1);
+        assert_eq!(ask(&upstream).await, "idle");
+        upstream.set_endpoints([(idle.url(), 1)]).unwrap();
+        release.notify_one();
+    });
+    assert_eq!(first, "held");
+}
+
+#[tokio::test]
+async fn a_policy_sees_available_endpoints_and_fails_over_beyond_the_retry_limit() {
+    let dead = ClosedPort::new();
+    let busy = backend("busy", 503);
+    let backup = backend("backup", 200);
+    let offers = Arc::new(Mutex::new(Vec::new()));
+    let recorded = offers.clone();
+    let builder = Upstream::builder()
+        .retry(RetryConfig::default().attempts(1))
+        .weighted(url(&dead), 1)
+        .weighted(busy.url(), 2)
+        .weighted(busy.url() + "/other", 3)
+        .weighted(busy.url() + "/drained", 0)
+        .backup(backup.url(), 4)
+        .balance_with(move |_, head, all| {
+            assert_eq!(head.headers["x-zone"], "1");
+            let offer: Vec<_> = all.iter().map(|e| (e.weight(), e.was_tried())).collect();
+            recorded.lock().unwrap().push(offer);
+            all.iter().find(|e| !e.was_tried())
+        });
+    let mut req = request("GET", "/", "");
+    req.headers_mut().insert("x-zone", 1.into());
+    assert_eq!(
+        send(around(builder.build().unwrap()), req).await.body(),
+        "backup"
+    );
+    let expected = [
+        vec![(1, false), (2, false), (3, false)],
+        vec![(2, false), (3, false)],
+        vec![(2, true), (3, false)],
+        vec![(4, false)],
+    ];
+    assert_eq!(*offers.lock().unwrap(), expected);
+}
+
+#[tokio::test]
+async fn a_policy_that_insists_is_limited_and_a_sticky_cookie_precedes_it() {
+    let busy = backend("busy", 503);
+    let [a, b] = ["a", "b"].map(|name| backend(name, 200));
+    let sticky = retrying().load_balancer(LoadBalancerConfig::default().sticky("lb"));
+    let upstream = sticky
+        .balance_with(|_, _, all| all.first())
+        .build()
+        .unwrap();
+    upstream
+        .set_endpoints([(busy.url(), 1), (a.url(), 1)])
+        .unwrap();
+    assert_eq!(ask(&upstream).await, "busy");
+    assert_eq!(busy.requests().len(), 3);
+
+    upstream
+        .set_endpoints([(a.url(), 1), (b.url(), 1)])
+        .unwrap();
+    let first = fetch(around(upstream.clone()), "/").await;
+    let (cookie, _) = first.headers()["set-cookie"]
+        .to_str()
+        .unwrap()
+        .split_once(';')
+        .unwrap();
+    upstream
+        .set_endpoints([(b.url(), 2), (a.url(), 1)])
+        .unwrap();
+    assert_eq!(ask(&upstream).await, "b");
+    let mut req = request("GET", "/", "");
+    req.headers_mut().insert("cookie", cookie.parse().unwrap());
+    assert_eq!(send(around(upstream), req).await.body(), "a");
+}
+
+#[tokio::test]
+async fn a_module_gets_the_same_view() {
+    let (held, release) = held_backend();
+    let busy = backend("busy", 503);
+    let idle = backend("idle", 200);
+    let source = "
+        export function fetchUpstream(ctx) {
+          ctx.request.headers.set('x-view', JSON.stringify(ctx.endpoints.map((e) => [e.url, e.inFlight, e.tried])));
+          return ctx.endpoints.find((e) => !e.tried && e.inFlight === 0);
+        }
+        export function responseModifier(ctx) {
+          ctx.response.headers.set('x-count', ctx.endpoints.length);
+        }";
+    let mut bundle = proxy_to("");
+    bundle["services"][0]["urls"] = json!([held.url(), busy.url(), idle.url()]);
+    bundle["modules"] = json!([{"name": "m", "source": source}]);
+    bundle["routes"][0]["modules"] = json!(["m"]);
+    let gateway = TestGateway::start(bundle);
+    let (first, ()) = tokio::join!(get(gateway.addr(), "/"), async {
+        until_requested(&held).await;
+        assert_eq!(get(gateway.addr(), "/").await.text(), "idle");
+        release.notify_one();
+    });
+    assert_eq!(first.header("x-count"), Some("0"));
+    let view: Value = idle.requests()[0]
+        .header("x-view")
+        .unwrap()
+        .parse()
+        .unwrap();
+    let expected = json!([
+        [held.url(), 1, false],
+        [busy.url(), 0, true],
+        [idle.url(), 0, false]
+    ]);
+    assert_eq!(view, expected);
+}
+
+#[tokio::test]
+async fn health_events_arrive_without_requests_and_end_with_the_upstream() {
+    let port = ClosedPort::new();
+    let check = ActiveConfig::new("/health").interval(Duration::from_millis(20));
+    let builder = retrying().health_check(HealthConfig::default().active(check));
+    let upstream = builder.build().unwrap();
+    let mut events = upstream.health_events();
+    let mut next = async || timeout(DEADLINE, events.next()).await.unwrap();
+    upstream.set_endpoints([(url(&port), 1)]).unwrap();
+    let down = next().await.unwrap();
+    assert_eq!(down.url(), url(&port));
+    assert!(down.reason().is_some());
+    let _backend = port.open();
+    assert!(next().await.unwrap().is_healthy());
+    drop(upstream);
+    assert!(next().await.is_none());
+}
+
+#[tokio::test]
+async fn unnamed_upstreams_and_breakers_are_monitored() {
+    let [dead, private] = [ClosedPort::new(), ClosedPort::new()];
+    let unmonitored = retrying()
+        .endpoint(url(&private))
+        .unmonitored()
+        .build()
+        .unwrap();
+    ask(&unmonitored).await;
+    let breaker = CircuitBreakerLayer::new(BreakerConfig::default().consecutive_failures(1));
+    let upstream = retrying().endpoint(url(&dead)).build().unwrap();
+    let stack = upstream.pipeline().layer(breaker);
+    fetch(
+        dgate::DGate::builder().route("/monitored", stack.clone()),
+        "/monitored",
+    )
+    .await;
+
+    let down = dgate::internal::metrics::unreachable_endpoints();
+    let down: Vec<_> = down.into_iter().map(|failure| failure.names).collect();
+    let expected = ["default".to_owned(), dead.addr().to_string(), url(&dead)];
+    assert!(down.contains(&expected.map(Into::into)), "{down:?}");
+    assert!(down.iter().all(|names| *names[2] != url(&private)));
+    let states = metrics::watched();
+    let state = states
+        .iter()
+        .find(|(names, _)| &*names[1] == "route:/monitored");
+    assert_eq!(state.unwrap().1.breaker, Some("open"));
+}
+
+#[tokio::test]
+async fn a_post_that_a_layer_has_read_fails_over_only_if_it_is_small_and_unsent() {
+    let dead = ClosedPort::new();
+    let busy = backend("busy", 503);
+    let backup = backend("backup", 200);
+    let read = RequestModifierLayer::from_fn_with_state(usize::MAX, async |limit, _, req| {
+        let (head, body) = req.into_parts();
+        Ok(Request::from_parts(
+            head,
+            axum::body::to_bytes(body, limit).await?.into(),
+        ))
+    });
+    for (primary, size, status) in [
+        (url(&dead), 3, 200),
+        (url(&dead), 70_000, 502),
+        (busy.url(), 3, 503),
+    ] {
+        let builder = retrying().endpoint(primary).backup(backup.url(), 1);
+        let upstream = builder.layer(read.clone()).build().unwrap();
+        let response = send(around(upstream), request("POST", "/", "x".repeat(size))).await;
+        assert_eq!(response.status(), status);
+    }
+    let bodies: Vec<_> = backup.requests().into_iter().map(|req| req.body).collect();
+    assert_eq!(bodies, ["xxx"]);
+}
+
+#[tokio::test]
+async fn a_connection_error_in_a_layer_does_not_repeat_a_delivered_post() {
+    let a = backend("a", 200);
+    let fail = ResponseModifierLayer::from_fn(async |_, _| {
+        Err(dgate::Error::new(dgate::ErrorKind::UpstreamConnect).into())
+    });
+    let upstream = retrying().endpoint(a.url()).layer(fail).build().unwrap();
+    assert_eq!(
+        send(around(upstream), request("POST", "/", "order"))
+            .await
+            .status(),
+        502
+    );
+    assert_eq!(a.requests().len(), 1);
+}
+
+#[tokio::test]
+async fn axum_middleware_keeps_its_response_and_does_not_hide_a_dead_endpoint() {
+    let dead = ClosedPort::new();
+    let alive = backend("alive", 200);
+    for rebuilds_response in [false, true] {
+        let middleware = from_fn(move |req: Request, next: Next| async move {
+            let mut response = next.run(req).await;
+            if rebuilds_response {
+                response = response.status().into_response();
+            }
+            ([("x-seen", "1")], response)
+        });
+        let builder = Upstream::builder()
+            .endpoint(url(&dead))
+            .endpoint(alive.url());
+        let upstream = builder
+            .layer(dgate::layer::axum(middleware))
+            .build()
+            .unwrap();
+        let mut failures = 0;
+        for _ in 0..8 {
+            let response = upstream
+                .clone()
+                .oneshot(request("GET", "/", ""))
+                .await
+                .unwrap();
+            assert_eq!(response.headers()["x-seen"], "1");
+            failures += u32::from(response.status() == 502);
+        }
+        assert_eq!(failures, 1);
+    }
+}

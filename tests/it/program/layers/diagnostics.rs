@@ -1,0 +1,38 @@
+//! Warnings that name the remedy for a mistake in an application.
+
+use super::{Log, fetch, request};
+use axum::{Router, extract::Path, routing::get};
+use dgate::{DGate, Request};
+use tower::ServiceExt;
+
+#[tokio::test]
+async fn a_wrapped_router_that_fails_logs_a_remedy_that_works() {
+    let users = Router::new().route("/users/{id}", get(async |Path(id): Path<String>| id));
+    let wrapped = tower::service_fn(move |req: Request| users.clone().oneshot(req));
+    let log = Log::capture();
+    let builder = DGate::builder().route("/users/{id}", wrapped.clone());
+    let gateway = builder.build().await.unwrap();
+    for _ in 0..2 {
+        let Ok(response) = gateway
+            .clone()
+            .oneshot(request("GET", "/users/7", ""))
+            .await;
+        assert_eq!(response.status(), 500);
+    }
+    let fixed = DGate::builder().route("/users/{id}", Router::new().fallback_service(wrapped));
+    assert_eq!(fetch(fixed, "/users/7").await.body(), "7");
+    assert_eq!(log.lines_with("Router::new().fallback_service").len(), 1);
+}
+
+#[tokio::test]
+async fn build_warns_about_the_listeners_that_it_ignores() {
+    for (builder, warnings) in [
+        (DGate::builder(), 0),
+        (DGate::builder().listen("127.0.0.1:0"), 1),
+        (DGate::builder().admin(dgate::Admin::on("127.0.0.1:0")), 1),
+    ] {
+        let log = Log::capture();
+        builder.build().await.unwrap();
+        assert_eq!(log.lines_with("use `start()`").len(), warnings);
+    }
+}
