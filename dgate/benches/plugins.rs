@@ -229,9 +229,66 @@ fn plugins(c: &mut Criterion) {
     );
 }
 
+/// An OpenAPI document in which each operation has three parameters and its own body schema.
+fn openapi_document(operations: usize) -> String {
+    let mut document = json!({"openapi": "3.1.0"});
+    for n in 0..operations {
+        let field = |at| {
+            (
+                format!("field{at}"),
+                json!({"type": "string", "maxLength": 100 + n}),
+            )
+        };
+        let schema = json!({"type": "object", "properties": Value::from_iter((0..20).map(field))});
+        document["paths"][format!("/items{n}/{{id}}")]["post"] = json!({
+            "parameters": [
+                {"name": "id", "in": "path", "schema": {"type": "integer"}},
+                {"name": "x", "in": "query", "schema": {"type": "integer", "minimum": 1}},
+                {"name": "origin", "in": "header", "schema": {"type": "string"}},
+            ],
+            "requestBody": {"content": {"application/json": {"schema": schema}}},
+        });
+    }
+    document.to_string()
+}
+
+/// Loading a document, and validating a 1 KiB request, whose cost must not grow with the document.
+fn openapi(c: &mut Criterion) {
+    let rt = runtime();
+    let gateway = rt
+        .block_on(DGate::builder().build())
+        .expect("an empty gateway");
+    let registry = gateway.control().registry().clone();
+    let entry = registry.get("openapi").expect("a plugin of the binary");
+    let body =
+        Value::from_iter((0..20).map(|at| (format!("field{at}"), "x".repeat(39)))).to_string();
+    for operations in [1, 700] {
+        let config = json!({"document": openapi_document(operations)});
+        let load = || {
+            entry
+                .plug(config.clone(), &Setup::default())
+                .expect("valid")
+        };
+        c.bench_function(&format!("openapi/load {operations} operations"), |b| {
+            b.iter(load)
+        });
+        let stack = load().layer(Pipeline::new(End));
+        c.bench_function(
+            &format!("openapi/validate among {operations} operations"),
+            |b| {
+                b.iter(|| {
+                    let mut req = request("POST").map(|_| Body::from(body.clone()));
+                    *req.uri_mut() = http::Uri::from_static("/items0/7?x=1");
+                    rt.block_on(stack.answer(req)).expect("a valid request")
+                });
+            },
+        );
+    }
+}
+
 criterion_group! {
     name = benches;
     config = Criterion::default().sample_size(50).measurement_time(Duration::from_secs(1)).warm_up_time(Duration::from_millis(300));
-    targets = plugins
+    targets = plugins, openapi
 }
 criterion_main!(benches);

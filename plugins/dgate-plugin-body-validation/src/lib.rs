@@ -15,17 +15,14 @@
 
 mod check;
 
-use bytes::Bytes;
-use dgate_core::body::patient;
-use dgate_core::content::{MediaTypes, is_encoded, list_items};
+use dgate_core::content::{JsonBody, MediaTypes, media_type};
 use dgate_core::plugin::{CacheRole, Fact};
 use dgate_core::{
-    Body, BoxError, Error, ErrorKind, Exchange, FieldError, Flow, Plugin, Request, Setup,
-    json_schema, plugin,
+    BoxError, Error, ErrorKind, Exchange, FieldError, Flow, Plugin, Request, Setup, json_schema,
+    plugin,
 };
-use http::{HeaderMap, HeaderValue, Method, header};
+use http::{HeaderMap, Method, header};
 use http_body::Body as _;
-use http_body_util::{BodyExt, Limited};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::Deserialize;
 use std::sync::Arc;
@@ -78,6 +75,10 @@ impl Plugin for BodyValidation {
 
     fn new(config: BodyValidationConfig, setup: &Setup) -> Result<Self, BoxError> {
         warn_of_no_effect(&config, setup);
+        for name in json_schema::unchecked_formats(&config.body_schema) {
+            let detail = format!("the format `{name}` is not checked: use `pattern` or a range");
+            setup.warn("/body_schema", detail);
+        }
         setup.reads("", Fact::Body);
         setup.reads("", Fact::header(header::CONTENT_TYPE));
         let validator = json_schema::compile(&config.body_schema, true).map_err(|error| {
@@ -106,58 +107,31 @@ impl Plugin for BodyValidation {
         if body.size_hint().lower() > 0 {
             self.check_type(&head.headers)?;
         }
-        let bytes = read(ctx, body).await?;
-        if bytes.is_empty() && needs_body {
+        let json = JsonBody::read_request(ctx, &mut head.headers, body).await?;
+        if json.is_empty() && needs_body {
             return Err(Error::new(ErrorKind::InvalidBody)
                 .with_detail("the request has no body")
                 .into());
         }
-        if !bytes.is_empty() {
+        if !json.is_empty() {
             self.check_type(&head.headers)?;
-            self.check(bytes.clone()).await?;
-            head.headers
-                .insert(header::CONTENT_LENGTH, bytes.len().into());
+            self.check(json.clone()).await?;
         }
-        head.headers.remove(header::TRANSFER_ENCODING);
-        Ok(Request::from_parts(head, Body::from(bytes)))
+        Ok(Request::from_parts(head, json.into_body()))
     }
 }
 
 impl BodyValidation {
     /// The upstream must read the bytes in the way in which they are checked.
     fn check_type(&self, headers: &HeaderMap) -> Result<(), Error> {
-        let refused =
-            |detail: String| Error::new(ErrorKind::UnsupportedMediaType).with_detail(detail);
-        if is_encoded(headers) {
-            let error = refused("send the body without Content-Encoding".to_owned());
-            return Err(error.with_header(
-                header::ACCEPT_ENCODING,
-                HeaderValue::from_static("identity"),
-            ));
+        if media_type(headers).is_some_and(|declared| self.types.contains(&declared)) {
+            return Ok(());
         }
-        let Some(content_type) = self.accepted_type(headers) else {
-            return Err(refused(format!(
-                "Content-Type must be one of: {}",
-                self.accepted
-            )));
-        };
-        if content_type.split(';').any(is_other_charset) {
-            return Err(refused("send the body in UTF-8".to_owned()));
-        }
-        Ok(())
+        let detail = format!("Content-Type must be one of: {}", self.accepted);
+        Err(Error::new(ErrorKind::UnsupportedMediaType).with_detail(detail))
     }
 
-    /// The `Content-Type`, if there is exactly one and it is accepted.
-    fn accepted_type<'a>(&self, headers: &'a HeaderMap) -> Option<&'a str> {
-        let value = headers.get(header::CONTENT_TYPE)?;
-        let is_single = list_items(headers, header::CONTENT_TYPE).count() == 1;
-        if !is_single || !self.types.contains(value) {
-            return None;
-        }
-        value.to_str().ok()
-    }
-
-    async fn check(&self, body: Bytes) -> Result<(), Error> {
+    async fn check(&self, body: JsonBody) -> Result<(), Error> {
         if body.len() <= MAX_INLINE_SIZE {
             return check::check(&self.schema, &body, true);
         }
@@ -171,30 +145,6 @@ impl BodyValidation {
             .await
             .map_err(|error| Error::new(ErrorKind::Internal).with_cause(error))?
     }
-}
-
-/// Whether a parameter of a media type names a charset that is not read like UTF-8.
-fn is_other_charset(parameter: &str) -> bool {
-    let (name, value) = parameter.split_once('=').unwrap_or_default();
-    if !name.trim().eq_ignore_ascii_case("charset") {
-        return false;
-    }
-    let charset = value.trim().trim_matches('"');
-    !["utf-8", "utf8", "us-ascii"]
-        .iter()
-        .any(|accepted| charset.eq_ignore_ascii_case(accepted))
-}
-
-async fn read(ctx: &Exchange, body: Body) -> Result<Bytes, Error> {
-    let limit = ctx.max_buffered_body();
-    if body.size_hint().lower() > limit {
-        return Err(ErrorKind::BodyTooLarge.into());
-    }
-    let body = patient(body, ctx.route().and_then(|route| route.body_timeout));
-    let whole = Limited::new(body, usize::try_from(limit).unwrap_or(usize::MAX))
-        .collect()
-        .await;
-    Ok(whole.map_err(Error::classify)?.to_bytes())
 }
 
 /// Warns about the schema of a field outside `properties`. JSON Schema ignores it as an unknown keyword.

@@ -1,8 +1,13 @@
 //! `dgate import` for files of OpenAPI: the output is served, and gets requests.
 
+use super::does;
 use super::import_kong::serve_imported;
+use crate::tables::{responds, send};
 use dgate_tests::client::ask;
+use dgate_tests::gateway::TestGateway;
+use dgate_tests::process::Place;
 use dgate_tests::upstream::TestUpstream;
+use serde_json::json;
 
 #[tokio::test]
 async fn only_valid_requests_for_operations_pass() {
@@ -68,4 +73,88 @@ components:
         };
         assert_eq!(outcome, expected, "{start} {body}");
     }
+}
+
+#[tokio::test]
+async fn referenced_files_are_embedded_and_diffs_list_operations() {
+    let main = "openapi: 3.1.0\ninfo: {description: '${UNSET} ${secret:none}'}\npaths: {/a: {$ref: parts/a.yaml}, /b: {get: {}}}";
+    let item = "get: {parameters: [{name: n, in: query, schema: {$ref: '../types.yaml#/Count'}}]}";
+    let types = "Count: {$ref: '#/Number'}\nNumber: {type: integer}\nUnused: {}";
+    let bundle = "routes: [{name: mock, paths: ['/mock/**'], plugins: [{name: openapi, config:
+      {document_file: api.yaml, base_path: /mock, mock: true, publish: /mock/api.json}}]}]";
+    let upstream = TestUpstream::echo();
+    let gateway = TestGateway::start(json!({}));
+    let place = Place::new()
+        .variable(
+            "DGATE_ADMIN_API",
+            &format!("http://{}", gateway.admin_addr()),
+        )
+        .file("api.yaml", main)
+        .file("parts/a.yaml", item)
+        .file("types.yaml", types)
+        .file("mock.yaml", bundle);
+    let imported = does(
+        &place,
+        &[
+            "import",
+            "api.yaml",
+            "--validate",
+            "--upstream",
+            &upstream.url(),
+        ],
+    );
+    let place = place.file("imported.yaml", &imported);
+    does(&place, &["apply", "-f", "imported.yaml", "-f", "mock.yaml"]);
+    responds(
+        &gateway,
+        json!([
+            ["GET /a?n=1", 200],
+            ["GET /a?n=x", 400],
+            ["GET /mock/a?n=x", 400]
+        ]),
+    )
+    .await;
+    assert!(
+        !send(&gateway, "GET /mock/api.json")
+            .await
+            .text()
+            .contains("Unused")
+    );
+
+    let exported = does(&place, &["export"]);
+    let place = place
+        .file("exported.yaml", &exported)
+        .file("types.yaml", "Count: {type: string}");
+    assert_eq!(does(&place, &["diff", "-f", "exported.yaml"]), "");
+    let diff = does(&place, &["diff", "-f", "mock.yaml"]);
+    let added: String = diff
+        .lines()
+        .filter(|line| line.starts_with("    +"))
+        .collect();
+    assert!(
+        added.contains("GET /a") && !added.contains("GET /b") && !diff.contains("string"),
+        "{diff}"
+    );
+}
+
+#[test]
+fn route_names_do_not_depend_on_the_order_of_operations() {
+    let routes = |paths: &str| {
+        let place = Place::new().file("api.yaml", &format!("openapi: 3.1.0\npaths: {{{paths}}}"));
+        let output = does(&place, &["import", "api.yaml", "--upstream", "http://app"]);
+        let mut lines = Vec::from_iter(
+            output
+                .lines()
+                .filter(|line| line.contains("name: get-"))
+                .map(str::to_owned),
+        );
+        lines.sort();
+        lines
+    };
+    let first = routes("/a/id: {get: {}}, '/a/{id}': {get: {}}, /b: {get: {}}");
+    assert_eq!(
+        first,
+        routes("/b: {get: {}}, '/a/{id}': {get: {}}, /a/id: {get: {}}")
+    );
+    assert!(first[2].contains("name: get-b,"), "{first:?}");
 }

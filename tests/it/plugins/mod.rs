@@ -30,6 +30,7 @@ mod jwt;
 mod lifecycle;
 mod mirror;
 mod oidc;
+mod openapi;
 pub(crate) mod quotas;
 mod request_transform;
 mod response_transform;

@@ -24,6 +24,7 @@ use dgate_plugin_key_auth::KeyAuth;
 use dgate_plugin_mirror::Mirror;
 use dgate_plugin_mock::Mock;
 use dgate_plugin_oidc::Oidc;
+use dgate_plugin_openapi::OpenApi;
 use dgate_plugin_rate_limit::RateLimitLayer;
 use dgate_plugin_redirect::Redirect;
 use dgate_plugin_request_id::RequestId;
@@ -56,6 +57,7 @@ pub fn built_in() -> Registry {
         .add_stateless::<RequestSizeLimit>()
         .add_stateless::<RequestTimeoutLayer>()
         .add_stateless::<BodyValidation>()
+        .add::<OpenApi>()
         // Changes to requests and responses.
         .add::<CompressLayer>()
         .add_stateless::<RequestTransform>()

@@ -226,6 +226,7 @@ struct Inner {
     detail: Option<String>,
     is_detail_private: bool,
     page: Option<Box<str>>,
+    errors: Vec<serde_json::Value>,
     headers: Vec<(HeaderName, HeaderValue)>,
     attempts: u32,
     upstream: Option<String>,
@@ -247,6 +248,7 @@ impl Error {
             detail: None,
             is_detail_private: false,
             page: None,
+            errors: Vec::new(),
             headers: Vec::new(),
             attempts: 0,
             upstream: None,
@@ -288,6 +290,16 @@ impl Error {
 
     pub(crate) fn page(&self) -> Option<&str> {
         self.0.page.as_deref()
+    }
+
+    /// Sets the problem document's `errors` list, which describes individual problems to the client.
+    pub fn with_errors(mut self, errors: Vec<serde_json::Value>) -> Self {
+        self.0.errors = errors;
+        self
+    }
+
+    pub(crate) fn errors(&self) -> &[serde_json::Value] {
+        &self.0.errors
     }
 
     /// Returns the client-facing message: the detail, or the title if the detail is private.

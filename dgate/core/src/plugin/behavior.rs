@@ -55,4 +55,7 @@ pub enum Behavior {
     ComputesHeader(String),
     /// Like `ComputesHeader`, for a query parameter.
     ComputesQuery(String),
+    /// The plugin sets [`PASSES_ON`](super::Plugin::PASSES_ON), but this instance responds to some
+    /// requests itself, so its route needs no service.
+    MayRespond,
 }

@@ -267,7 +267,7 @@ fn close(route: &mut Value) {
     route["plugins"] = Value::Array(plugins);
 }
 
-fn valid_name(wish: &str) -> String {
+pub(super) fn valid_name(wish: &str) -> String {
     let words = wish
         .split(|letter: char| !letter.is_ascii_alphanumeric())
         .filter(|word| !word.is_empty());

@@ -33,7 +33,8 @@ use std::process::ExitCode;
 
 const UNKNOWN_FORMAT: &str = "unknown format: a file of Kong has `_format_version`, one of OpenAPI has `openapi`, and one of DGate 1 or 2 has `version: v1`; --from sets the format";
 
-const ONLY_FOR_OPENAPI: &str = "--upstream and --validate-bodies apply only to a file of OpenAPI";
+const ONLY_FOR_OPENAPI: &str =
+    "--upstream, --validate and --validate-bodies apply only to a file of OpenAPI";
 
 const ONLY_FOR_A_URL: &str = "--auth, --key and --ca-cert apply only to a URL";
 
@@ -49,7 +50,10 @@ pub struct Import {
     /// For OpenAPI: upstream URL to use instead of the first server. If the URL has no path, the server's path is kept
     #[arg(long, value_name = "URL")]
     upstream: Option<String>,
-    /// For OpenAPI: reject JSON bodies that do not match their schemas
+    /// For OpenAPI: add the `openapi` plugin, which validates parameters and bodies
+    #[arg(long)]
+    validate: bool,
+    /// For OpenAPI: like --validate, but only for bodies
     #[arg(long)]
     validate_bodies: bool,
     /// Username and password for the source Admin API
@@ -176,10 +180,13 @@ impl Import {
             Some(Format::Openapi) => {
                 let options = openapi::Options {
                     upstream: self.upstream.as_deref(),
+                    validate: self.validate,
                     validate_bodies: self.validate_bodies,
                 };
-                let tree = tree.or_else(|_| openapi::parse_rounded(path, &bytes))?;
-                openapi::translate(path, &tree, &options)?
+                let tree = tree.or_else(|error| {
+                    config::openapi::parse(&String::from_utf8_lossy(&bytes)).map_err(|_| error)
+                })?;
+                openapi::translate(path, tree, &options)?
             }
             Some(Format::Dgate1 | Format::Dgate2) | None => {
                 return self.old_file(&bytes, &tree?, notes);
@@ -190,7 +197,7 @@ impl Import {
     }
 
     fn has_options_for_openapi(&self) -> bool {
-        self.upstream.is_some() || self.validate_bodies
+        self.upstream.is_some() || self.validate || self.validate_bodies
     }
 
     fn old_file(&self, bytes: &[u8], tree: &Node, notes: &mut Notes) -> Result<String, String> {

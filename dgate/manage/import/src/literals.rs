@@ -47,6 +47,10 @@ pub(super) fn escape_plugins(resource: &mut Value) -> bool {
     let plugins = resource.get_mut("plugins").and_then(Value::as_array_mut);
     let mut needs_secret = false;
     for plugin in plugins.into_iter().flatten() {
+        // The gateway does not expand an OpenAPI document.
+        if plugin["name"] == "openapi" {
+            continue;
+        }
         let has_placeholders =
             plugin["config"]["placeholders"] == true || plugin["name"] == "forward-auth";
         for text in texts_in(plugin) {

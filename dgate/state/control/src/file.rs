@@ -309,7 +309,7 @@ impl Control {
             .flat_map(|spec| references_among(spec, |key| deleted.contains_key(key)))
             .collect();
         for plugin in globals.iter().flat_map(|globals| &globals.plugins) {
-            let config = plugin.config.to_string();
+            let config = plugin.settings().to_string();
             needed.extend(secrets(&config).map(|name| Key::new(Kind::Secret, "default", name)));
         }
         while let Some(key) = needed.pop() {

@@ -199,7 +199,7 @@ fn plugins_of(op: &Op) -> &[PluginUse] {
 /// Whether the compiler removes a `null` from the configuration of a plugin.
 fn has_nulls(usage: &PluginUse, registry: &Registry) -> bool {
     registry.get(&usage.name).is_some_and(|plugin| {
-        let mut node = Node::from_json(&usage.config);
+        let mut node = Node::from_json(&usage.settings());
         let written = node.to_json();
         dgate_model::input::drop_nulls(&mut node, plugin.schema());
         node.to_json() != written

@@ -49,7 +49,7 @@ impl Control {
         let writer = self.writer.lock();
         let mut keys = BTreeSet::new();
         for plugin in &writer.compiler.globals().plugins {
-            let config = plugin.config.to_string();
+            let config = plugin.settings().to_string();
             keys.extend(secrets(&config).map(|name| Key::new(Kind::Secret, NAMESPACE, name)));
         }
         keys

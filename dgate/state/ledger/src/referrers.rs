@@ -173,6 +173,6 @@ fn texts_with_secrets(spec: &Spec) -> impl Iterator<Item = String> {
         Spec::Service(service) => (&service.plugins[..], service.tls.as_ref()),
         _ => (&[][..], None),
     };
-    let configs = plugins.iter().map(|usage| usage.config.to_string());
+    let configs = plugins.iter().map(|usage| usage.settings().to_string());
     configs.chain(tls.and_then(|tls| tls.client_key.clone()))
 }

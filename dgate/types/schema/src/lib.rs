@@ -6,8 +6,9 @@
 //! speed-optimized crate such as `dgate-core` would get a second copy.
 
 use jsonschema::error::ValidationErrorKind;
-use jsonschema::{PatternOptions, Validator};
+use jsonschema::{Draft, PatternOptions, Validator};
 use serde_json::Value;
+use std::collections::BTreeSet;
 
 /// Compiles a JSON Schema. External references are not supported. If `formats` is true, the
 /// `format` keyword is enforced regardless of the schema's draft.
@@ -24,6 +25,11 @@ pub fn compile(schema: &Value, formats: bool) -> Result<Validator, String> {
     };
     options.build(schema).map_err(|error| {
         let what = match error.kind() {
+ValidationErrorKind::Referencing(_) if Draft::default().detect(schema) == Draft::Unknown => format!(
+    "unknown `$schema` {}: use draft 4, 6, 7, 2019-09 or 2020-12, or remove it", schema["$schema"]),
+ValidationErrorKind::Format { format } if format == "regex" && needs_backtracking(error.instance()) => format!(
+    "{} uses lookaround or a backreference, which cannot be matched in linear time: \
+                     combine simpler patterns with `allOf` and `not`", error.instance()),
             // The text of the library suggests a build option for external references, which users do not have.
             ValidationErrorKind::Referencing(_) => {
                 "`$ref` must point to a part of the same schema".to_owned()
@@ -35,6 +41,30 @@ pub fn compile(schema: &Value, formats: bool) -> Result<Validator, String> {
             path => format!("{path}: {what}"),
         }
     })
+}
+
+/// Whether a pattern that the linear-time engine has rejected is valid for a backtracking one.
+fn needs_backtracking(pattern: &Value) -> bool {
+    jsonschema::options()
+        .build(&serde_json::json!({"pattern": pattern}))
+        .is_ok()
+}
+
+/// Returns the `format` names in a schema that [`compile`] ignores even if `formats` is true.
+pub fn unchecked_formats(schema: &Value) -> BTreeSet<&str> {
+    let options = jsonschema::options();
+    let draft = Draft::default().detect(schema);
+    let mut unchecked = BTreeSet::new();
+    let mut pending = vec![schema];
+    while let Some(part) = pending.pop() {
+        unchecked.extend(
+            part["format"]
+                .as_str()
+                .filter(|name| !options.is_known_format(draft, name)),
+        );
+        pending.extend(draft.subresources_of(part));
+    }
+    unchecked
 }
 
 /// Returns whether detailed validation errors can be collected at a bounded cost. For `anyOf` and

@@ -7,7 +7,7 @@ use similar::{DiffOp, DiffTag, DiffableStr, group_diff_ops};
 use super::bundled_source::{has_map, shortened, without_map};
 use super::output::{Paint, sanitize};
 use dgate_api::messages::{Change, RevertedChange, SettingChange};
-use dgate_model::config::to_yaml;
+use dgate_model::config::{openapi, to_yaml};
 
 /// Number of unchanged lines around a change.
 const CONTEXT: usize = 2;
@@ -120,7 +120,9 @@ fn lines(before: &Value, after: &Value, paint: Paint, select: Selection) -> Stri
         if value.is_null() {
             String::new()
         } else {
-            to_yaml(value)
+            let mut value = value.clone();
+            openapi::summarize(&mut value);
+            to_yaml(&value)
         }
     };
     let before = yaml(before);

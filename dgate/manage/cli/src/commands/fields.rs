@@ -12,7 +12,7 @@ use serde_json::{Map, Value};
 use super::failure::Failure;
 use super::output::note;
 use dgate_model::config::text::read_argument;
-use dgate_model::config::{items as item_schema, schema_at, types as allowed_types};
+use dgate_model::config::{items as item_schema, openapi, schema_at, types as allowed_types};
 use dgate_pattern::path_regex::has_regex;
 
 const HINT: &str =
@@ -75,9 +75,18 @@ fn parse_field(field: &str, schema: &Value) -> Result<(Vec<String>, Value), Fail
         return Err(invalid("the name is empty".to_owned()));
     }
     let file = text.strip_prefix('@');
+    let steps: Vec<&str> = path.iter().map(String::as_str).collect();
+    let field_schema = schema_at(schema, &steps);
+    if let Some(file) = file.filter(|file| *file != "-")
+        && field_schema.is_some_and(|field| field["contentMediaType"] == openapi::MEDIA_TYPE)
+    {
+        let (document, _) = openapi::load(Path::new(file)).map_err(|cause| {
+            let hint = "`@` must be followed by the name of an OpenAPI document in YAML or JSON";
+            Failure::new(format_args!("field `{name}`"), cause, hint)
+        })?;
+        return Ok((path, Value::String(document)));
+    }
     if !is_json && file.is_none() {
-        let steps: Vec<&str> = path.iter().map(String::as_str).collect();
-        let field_schema = schema_at(schema, &steps);
         if is_meant_as_json(text, field_schema, schema) {
             return Err(invalid(format!(
                 "the value is JSON: write `{name}:=` instead of `{name}=`, in single quotes for the shell"

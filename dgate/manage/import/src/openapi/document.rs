@@ -3,7 +3,6 @@
 use crate::draft::Place;
 use dgate_model::config::{Key, Node, Span, Value};
 use dgate_pattern::path::decode;
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -13,12 +12,6 @@ const MAX_REFERENCES: usize = 32;
 pub(super) struct Document<'a> {
     file: String,
     pub(super) root: &'a Node,
-    /// Version 3.0 has its own dialect of JSON Schema.
-    pub(super) is_3_0: bool,
-    /// The number of schemas in the output. Each route has its own copies.
-    pub(super) copied_schemas: Cell<usize>,
-    /// How often a schema has been read, also for bodies that are left out.
-    pub(super) visited_schemas: Cell<usize>,
     /// The entries below `components` by their pointers, because a search in a map takes as long as the map is.
     components: BTreeMap<String, &'a Node>,
 }
@@ -30,9 +23,6 @@ impl<'a> Document<'a> {
         let document = Self {
             file: file.display().to_string(),
             root,
-            is_3_0: version == "3" || version.starts_with("3.0"),
-            copied_schemas: Cell::new(0),
-            visited_schemas: Cell::new(0),
             components: components(root),
         };
         if let Some((key, _)) = root.entry("swagger") {
@@ -57,7 +47,7 @@ impl<'a> Document<'a> {
     }
 
     /// The target of the value of a `$ref`. It is missing if it is outside of the file.
-    pub(super) fn target(&self, reference: &Node) -> Result<Option<&'a Node>, String> {
+    fn target(&self, reference: &Node) -> Result<Option<&'a Node>, String> {
         let text = reference.as_str().ok_or_else(|| {
             self.error(reference.span, "`$ref` must be a string: put it in quotes")
         })?;

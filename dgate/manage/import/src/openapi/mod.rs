@@ -1,20 +1,18 @@
 //! Translates a description in OpenAPI 3: each operation becomes a route to its first server.
 
-mod bodies;
 mod document;
-mod numbers;
+mod names;
 mod paths;
-mod schemas;
 mod security;
 mod servers;
 #[cfg(test)]
 mod tests;
 
 use super::draft::{Draft, Kind, Place, Remark, closes_route};
-use dgate_model::config::{Key, Node};
+use dgate_model::config::{Key, Node, openapi};
 use document::{Document, entries};
-pub(super) use numbers::parse_rounded;
-use serde_json::json;
+use names::UnnamedRoute;
+use serde_json::{Value, json};
 use servers::Servers;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -31,7 +29,29 @@ const MAX_OPERATIONS: usize = 20_000;
 pub(super) struct Options<'a> {
     /// Replaces the first server.
     pub(super) upstream: Option<&'a str>,
+    pub(super) validate: bool,
     pub(super) validate_bodies: bool,
+}
+
+impl Options<'_> {
+    /// The entry for the `openapi` plugin, if validation is requested.
+    fn plugin(&self, document: &Document) -> Result<Option<Value>, String> {
+        if !self.validate && !self.validate_bodies {
+            return Ok(None);
+        }
+        let text = openapi::to_text(document.root);
+        if text.len() > openapi::MAX_BYTES {
+            let problem = "the document is larger than 16MiB: import it without validation";
+            return Err(document.error(document.root.span, problem));
+        }
+        // The routes omit the server's path, which is part of the service's URL.
+        let mut config = json!({"base_path": "/", "document": text});
+        if !self.validate {
+            config["validate"] = json!(["body"]);
+            config["unknown_operations"] = json!("allow");
+        }
+        Ok(Some(json!({"name": "openapi", "config": config})))
+    }
 }
 
 /// Swagger 2 counts too, so that it gets its own error.
@@ -40,12 +60,14 @@ pub(super) fn recognizes(tree: &Node) -> bool {
 }
 
 /// The error has the form `file:line: message`.
-pub(super) fn translate(file: &Path, tree: &Node, options: &Options) -> Result<Draft, String> {
-    let document = Document::read(file, tree)?;
+pub(super) fn translate(file: &Path, mut tree: Node, options: &Options) -> Result<Draft, String> {
+    let embedded = openapi::embed_references(file, &mut tree)
+        .map_err(|cause| format!("{}: {cause}", file.display()))?;
+    let document = Document::read(file, &tree)?;
     let mut translation = Translation {
         document: &document,
-        options,
-        servers: Servers::new(&document, options.upstream)?,
+        routes: Vec::new(),
+        servers: Servers::new(&document, options.upstream, options.plugin(&document)?)?,
         draft: Draft::default(),
         lines_of_routes: BTreeMap::new(),
         security_note: None,
@@ -59,9 +81,19 @@ pub(super) fn translate(file: &Path, tree: &Node, options: &Options) -> Result<D
     }
     if translation.lines_of_routes.is_empty() {
         let span = tree.entry("paths").map_or(tree.span, |(key, _)| key.span);
-        let problem = "`paths` has no operation that can become a route; if it refers to other files, bundle them into one";
+        let problem = "`paths` has no operation that can become a route; if it refers to other files, check that they exist";
         return Err(document.error(span, problem));
     }
+    for (span, text) in embedded.unresolved {
+        translation
+            .draft
+            .remarks
+            .push(Remark::note(&document.place(span), text));
+    }
+    names::add_routes(
+        &mut translation.draft,
+        std::mem::take(&mut translation.routes),
+    );
     translation.add_preflights();
     translation.draft.remarks.extend(translation.security_note);
     Ok(translation.draft)
@@ -69,7 +101,7 @@ pub(super) fn translate(file: &Path, tree: &Node, options: &Options) -> Result<D
 
 struct Translation<'a> {
     document: &'a Document<'a>,
-    options: &'a Options<'a>,
+    routes: Vec<UnnamedRoute>,
     servers: Servers<'a>,
     draft: Draft,
     /// By method and shape of the path.
@@ -109,7 +141,7 @@ impl Translation<'_> {
         }
         for (service, paths) in by_service {
             let route = json!({
-                "name": self.draft.reserve_name(Kind::Route, "preflights"),
+                "name": self.draft.reserve_name(Kind::Route, &names::preflights(service)),
                 "paths": paths,
                 "methods": ["OPTIONS"],
                 "headers": {"Access-Control-Request-Method": "//"},
@@ -127,10 +159,7 @@ impl Translation<'_> {
             return Err(self.document.error(path.span, "a path must begin with `/`"));
         }
         let Some(referred) = self.document.resolve(item)? else {
-            let text = format!(
-                "`{}` is left out: its `$ref` leads to another file",
-                path.text
-            );
+            let text = format!("`{}` is left out: its `$ref` cannot be followed", path.text);
             self.draft.remarks.push(Remark::note(&place, text));
             return Ok(());
         };
@@ -202,20 +231,14 @@ impl Translation<'_> {
             _ => separate_words(&format!("{method} {}", template.pattern)),
         };
         let mut route = json!({
-            "name": self.draft.reserve_name(Kind::Route, &wish),
             "paths": [template.pattern],
             "service": self.servers.service(&owners, &mut self.draft)?,
         });
         if key.text != ANY_METHOD {
             route["methods"] = json!([method]);
         }
-        if self.options.validate_bodies
-            && let Some(config) = bodies::validation(self.document, operation, &mut remarks)?
-        {
-            route["plugins"] = json!([{"name": "body-validation", "config": config}]);
-        }
         if closes_route(&remarks) {
-            self.first_closed.get_or_insert(place);
+            self.first_closed.get_or_insert(place.clone());
         }
         self.open_paths
             .entry(template.shape.clone())
@@ -223,7 +246,13 @@ impl Translation<'_> {
                 pattern: template.pattern.clone(),
                 service: route["service"].as_str().unwrap_or_default().to_owned(),
             });
-        self.draft.add(Kind::Route, route, remarks);
+        self.routes.push(UnnamedRoute {
+            fields: route,
+            remarks,
+            place,
+            wish,
+            identity: format!("{method} {}", template.shape),
+        });
         Ok(())
     }
 }

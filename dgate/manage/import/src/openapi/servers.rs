@@ -3,10 +3,13 @@
 use super::document::{Document, entries, items};
 use crate::draft::{Draft, Kind};
 use dgate_model::config::Node;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 const NAME_THE_UPSTREAM: &str = "name the upstream, as in --upstream http://127.0.0.1:3000";
+
+/// Each service has its own copy of the document.
+const MAX_EMBEDDED_BYTES: usize = 32 << 20;
 
 struct Url {
     /// The scheme and the host. A relative URL has none.
@@ -18,12 +21,18 @@ struct Url {
 pub(super) struct Servers<'a> {
     document: &'a Document<'a>,
     upstream: Option<Url>,
+    /// The `openapi` plugin for each service.
+    plugin: Option<Value>,
     /// The name of the service for each URL.
     names: BTreeMap<String, String>,
 }
 
 impl<'a> Servers<'a> {
-    pub(super) fn new(document: &'a Document<'a>, upstream: Option<&str>) -> Result<Self, String> {
+    pub(super) fn new(
+        document: &'a Document<'a>,
+        upstream: Option<&str>,
+        plugin: Option<Value>,
+    ) -> Result<Self, String> {
         let upstream = upstream.map(Url::parse);
         if upstream.as_ref().is_some_and(|url| url.origin.is_none()) {
             return Err("--upstream must be a URL such as http://127.0.0.1:3000".into());
@@ -32,6 +41,7 @@ impl<'a> Servers<'a> {
         Ok(Self {
             document,
             upstream,
+            plugin,
             names,
         })
     }
@@ -52,11 +62,17 @@ impl<'a> Servers<'a> {
         let title = title.filter(|title| own_server.is_none() && title.is_ascii());
         let wish = title.unwrap_or(address);
         let name = draft.reserve_name(Kind::Service, wish);
-        draft.add(
-            Kind::Service,
-            json!({"name": name, "urls": [url]}),
-            Vec::new(),
-        );
+        let mut service = json!({"name": name, "urls": [url]});
+        if let Some(plugin) = &self.plugin {
+            let size = plugin["config"]["document"].as_str().map_or(0, str::len);
+            if size * (self.names.len() + 1) > MAX_EMBEDDED_BYTES {
+                let problem = "a copy of the document for each server exceeds 32MiB: \
+                               import without validation, and add the `openapi` plugin to the namespace";
+                return Err(self.document.error(self.document.root.span, problem));
+            }
+            service["plugins"] = json!([plugin]);
+        }
+        draft.add(Kind::Service, service, Vec::new());
         self.names.insert(url, name.clone());
         Ok(name)
     }

@@ -11,26 +11,14 @@ fn translate(text: &str, upstream: Option<&str>) -> Result<String, String> {
     let tree = parse(text, Format::Yaml).unwrap();
     let options = Options {
         upstream,
+        validate: false,
         validate_bodies: true,
     };
-    Ok(super::translate(Path::new("api.yaml"), &tree, &options)?.to_yaml())
+    Ok(super::translate(Path::new("api.yaml"), tree, &options)?.to_yaml())
 }
 
 fn resources(output: &str) -> Value {
     parse(output, Format::Yaml).unwrap().to_json()["resources"].take()
-}
-
-fn with_body(schema: &str, schemas: &str) -> String {
-    let body = format!("{{required: true, content: {{application/json: {{schema: {schema}}}}}}}");
-    let file = format!(
-        "{HEAD}paths: {{/a: {{post: {{requestBody: {body}}}}}}}\ncomponents: {{schemas: {{{schemas}}}}}"
-    );
-    translate(&file, None).unwrap()
-}
-
-fn body_schema(schema: &str, schemas: &str) -> Value {
-    resources(&with_body(schema, schemas))["routes"][0]["plugins"][0]["config"]["body_schema"]
-        .take()
 }
 
 #[test]
@@ -66,7 +54,7 @@ fn of_two_paths_with_the_same_shape_the_first_stays() {
             .iter()
             .map(|route| &route["name"]),
     );
-    assert_eq!(names, ["show-pet", "put-a-name", "preflights"]);
+    assert_eq!(names, ["show-pet", "put-a-name", "preflights-app"]);
     assert!(
         output.contains("api.yaml:5: `GET /a/{name}` is left out"),
         "{output}"
@@ -125,56 +113,6 @@ fn a_relative_or_missing_server_needs_the_option() {
 }
 
 #[test]
-fn the_dialect_of_3_0_is_converted() {
-    let schema = "{type: object, description: text, required: [id, size], properties: {
-        id: {type: integer, readOnly: true},
-        size: {type: number, minimum: 0, exclusiveMinimum: true, maximum: 9, exclusiveMaximum: false},
-        nullable: {type: string, enum: [a], nullable: true}}}";
-    let expected = json!({"type": "object", "required": ["size"], "properties": {
-        "id": {"type": "integer"},
-        "size": {"type": "number", "exclusiveMinimum": 0, "maximum": 9},
-        "nullable": {"type": ["string", "null"], "enum": ["a", null]},
-    }});
-    assert_eq!(body_schema(schema, ""), expected);
-}
-
-#[test]
-fn a_recursive_schema_is_copied_once_and_an_unused_one_never() {
-    let reference = "{$ref: '#/components/schemas/Tree'}";
-    let schema = body_schema(
-        reference,
-        &format!("Tree: {{items: {reference}}}, Unused: {{type: string}}"),
-    );
-    let items = json!({"$ref": "#/$defs/Tree"});
-    assert_eq!(
-        schema,
-        json!({"items": items, "$defs": {"Tree": {"items": items}}})
-    );
-}
-
-#[test]
-fn what_cannot_be_checked_gets_a_note() {
-    let pet = "{$ref: '#/components/schemas/Pet'}";
-    let cases = [
-        (
-            pet,
-            format!("Pet: {{oneOf: [{{allOf: [{pet}]}}]}}"),
-            "contains itself",
-        ),
-        ("{$ref: 'pet.yaml'}", String::new(), "another file"),
-        (
-            "{pattern: '^(?!a)'}",
-            String::new(),
-            "`pattern` is not checked",
-        ),
-    ];
-    for (schema, schemas, note) in cases {
-        let output = with_body(schema, &schemas);
-        assert!(output.contains(note), "{output}");
-    }
-}
-
-#[test]
 fn security_closes_a_route_only_if_another_gateway_has_checked_it() {
     let rest = "security: [{key: []}]
 paths: {/a: {get: {}, put: {security: [{lambda: []}]}, post: {x-kong-plugin-acl: {}}}}
@@ -219,8 +157,8 @@ fn operations_for_other_methods_become_routes() {
 
 #[test]
 fn a_bound_beyond_64_bits_is_rounded() {
-    let text = b"{minimum: -9223372036854776000, maximum: 7}";
-    let tree = super::parse_rounded(Path::new("api.yaml"), text).unwrap();
+    let text = "{minimum: -9223372036854776000, maximum: 7}";
+    let tree = dgate_model::config::openapi::parse(text).unwrap();
     assert_eq!(
         tree.to_json(),
         json!({"minimum": -9.223372036854776e18, "maximum": 7})
@@ -267,19 +205,4 @@ fn preflights_reach_the_upstream_unless_a_route_is_closed() {
     let closed = translate(&format!("{file}x-kong-plugin-acl: {{}}"), None).unwrap();
     assert!(resources(&closed)["routes"][2].is_null());
     assert!(closed.contains("`cors`"), "{closed}");
-}
-
-#[test]
-fn the_copies_of_a_shared_schema_have_a_limit() {
-    let body = "{content: {application/json: {schema: {$ref: '#/components/schemas/A'}}}}";
-    let paths = String::from_iter(
-        (0..101).map(|n| format!("  /a{n}: {{post: {{requestBody: {body}}}}}\n")),
-    );
-    let long = "a".repeat(50_000);
-    let file = format!("{HEAD}paths:\n{paths}components: {{schemas: {{A: {{const: {long}}}}}}}");
-    assert!(
-        translate(&file, None)
-            .unwrap_err()
-            .contains("leave out --validate-bodies")
-    );
 }

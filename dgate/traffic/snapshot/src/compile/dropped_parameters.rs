@@ -51,7 +51,7 @@ fn passes_on_dropped_value(member: &Member<'_>, later: &[Member<'_>]) -> bool {
 }
 
 fn has_query_placeholder(plugin: &PluginUse) -> bool {
-    let config = plugin.config.to_string();
+    let config = plugin.settings().to_string();
     let config = config.replace("{raw.", "{");
     let starts = [
         "{request.query",

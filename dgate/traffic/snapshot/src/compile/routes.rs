@@ -498,7 +498,10 @@ impl Compilation<'_> {
             return None;
         }
         self.check_named_consumers(key, spec, inputs, &plugins);
-        if service.is_none() && !self.has_handler(&plugins, &inputs.modules) {
+        if service.is_none()
+            && !self.has_handler(&plugins, &inputs.modules)
+            && !self.has_responding_plugin(key)
+        {
             self.report_missing_handler(key, spec);
             return None;
         }
@@ -650,6 +653,16 @@ impl Compilation<'_> {
             is_handler(&plugin.hooks) && !entry.is_some_and(|entry| entry.passes_on())
         };
         plugins.iter().any(answers) || modules.iter().any(is_handler)
+    }
+
+    /// Whether a plugin that usually passes requests on is configured to respond on this route.
+    fn has_responding_plugin(&self, route: &Key) -> bool {
+        let owners = [Key::namespace(route.namespace.as_str()), route.clone()];
+        let plugins = self.artifacts.plugins_of(owners.into_iter());
+        let mut behaviors = plugins
+            .iter()
+            .flat_map(|plugin| &plugin.declared.role.behaviors);
+        behaviors.any(|(_, behavior)| *behavior == Behavior::MayRespond)
     }
 
     fn report_missing_handler(&mut self, key: &Key, spec: &resource::Route) {

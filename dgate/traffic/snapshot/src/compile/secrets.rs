@@ -33,7 +33,16 @@ fn names_in_text(text: &str) -> impl Iterator<Item = &str> {
 pub(super) fn names_in_plugins<'a>(
     plugins: impl IntoIterator<Item = &'a PluginUse>,
 ) -> Vec<&'a str> {
-    let mut pending: Vec<_> = plugins.into_iter().map(|usage| &usage.config).collect();
+    let mut pending = Vec::new();
+    for usage in plugins {
+        match &usage.config {
+            Json::Object(fields) if usage.document().is_some() => {
+                let settings = fields.iter().filter(|(name, _)| *name != "document");
+                pending.extend(settings.map(|(_, value)| value));
+            }
+            config => pending.push(config),
+        }
+    }
     let mut names = Vec::new();
     while let Some(value) = pending.pop() {
         match value {

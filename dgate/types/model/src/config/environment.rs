@@ -5,8 +5,8 @@ use std::path::Path;
 
 use serde_json::Value as Json;
 
-use super::credentials;
 use super::expression::{Expansion, is_single_expression};
+use super::{credentials, openapi};
 use crate::input::diagnostic::{Diagnostic, join, steps};
 use crate::input::{Node, Value, text};
 
@@ -107,7 +107,7 @@ impl Environment {
     /// file that `DGATE_NAME_FILE` names.
     ///
     /// With the colon, an empty variable counts as not set. Other forms stay unchanged, and so does the source of
-    /// modules, where `${…}` is JavaScript.
+    /// modules, where `${…}` is JavaScript, and an OpenAPI document.
     ///
     /// # Errors
     /// Variables that are not set and have no default, with their positions.
@@ -141,7 +141,10 @@ impl Environment {
             }
             Value::List(items) => {
                 for (i, item) in items.iter_mut().enumerate() {
-                    self.substitute_at(item, &join(pointer, &i.to_string()), found);
+                    let pointer = join(pointer, &i.to_string());
+                    openapi::without_document(item, &pointer, |item| {
+                        self.substitute_at(item, &pointer, found)
+                    });
                 }
             }
             Value::Map(entries) => {
@@ -214,7 +217,15 @@ fn escape_at(json: &mut Json, pointer: &str) {
         Json::String(text) => escape_text(text, pointer),
         Json::Array(items) => {
             for (i, item) in items.iter_mut().enumerate() {
-                escape_at(item, &join(pointer, &i.to_string()));
+                let pointer = join(pointer, &i.to_string());
+                let mut document = None;
+                if openapi::is_entry(item["name"].as_str(), &pointer) {
+                    document = item.pointer_mut("/config/document").map(Json::take);
+                }
+                escape_at(item, &pointer);
+                if let Some(document) = document {
+                    item["config"]["document"] = document;
+                }
             }
         }
         Json::Object(fields) => {
@@ -232,7 +243,8 @@ pub(super) fn escape_node(node: &mut Node, pointer: &str) {
         Value::String(text) => escape_text(text, pointer),
         Value::List(items) => {
             for (i, item) in items.iter_mut().enumerate() {
-                escape_node(item, &join(pointer, &i.to_string()));
+                let pointer = join(pointer, &i.to_string());
+                openapi::without_document(item, &pointer, |item| escape_node(item, &pointer));
             }
         }
         Value::Map(entries) => {

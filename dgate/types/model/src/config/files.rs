@@ -70,6 +70,7 @@ pub(super) fn inline(bundle: &mut Node, dir: &dyn Fn(Span) -> PathBuf) -> (Files
         }
     }
     errors.extend(inline_assets(bundle, dir, &mut files));
+    errors.extend(super::openapi::inline_in_bundle(bundle, dir, &mut files));
     (files, errors)
 }
 

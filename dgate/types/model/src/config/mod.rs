@@ -37,6 +37,7 @@ mod log;
 mod misspelt;
 mod numbers;
 mod old;
+pub mod openapi;
 mod origins;
 mod overrides;
 mod preview;

@@ -4,6 +4,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
+use std::borrow::Cow;
 
 /// A plugin by name, with its configuration.
 #[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
@@ -35,6 +36,31 @@ impl PluginUse {
 impl PluginUse {
     /// The prefix of a plugin name that refers to a module.
     pub const MODULE_PREFIX: &'static str = "module/";
+
+    /// The name of the plugin whose `document` is data, in which `${…}` has no meaning.
+    pub const OPENAPI: &'static str = "openapi";
+
+    /// The OpenAPI document, if this entry has one.
+    pub fn document(&self) -> Option<&serde_json::Value> {
+        if self.name != Self::OPENAPI {
+            return None;
+        }
+        self.config.get("document")
+    }
+
+    /// The configuration without the [document](Self::document).
+    pub fn settings(&self) -> Cow<'_, serde_json::Value> {
+        if self.document().is_none() {
+            return Cow::Borrowed(&self.config);
+        }
+        let fields = self.config.as_object().into_iter().flatten();
+        let others = fields.filter(|(name, _)| *name != "document");
+        Cow::Owned(
+            others
+                .map(|(name, value)| (name.clone(), value.clone()))
+                .collect(),
+        )
+    }
 
     /// The name of the module, if this is a `module/NAME` entry.
     pub fn module(&self) -> Option<&str> {

@@ -384,6 +384,10 @@ fn load_tree(
     {
         (files, read_errors) = files::inline(bundle, &|_| base_dir.clone());
     }
+    if let Some(proxy) = tree.at_mut("/proxy") {
+        let errors = super::openapi::inline_in_owner(proxy, &|_| base_dir.clone(), &mut files);
+        input_errors.extend(errors.into_iter().map(|error| error.below("/proxy")));
+    }
     for link in super::assets::asset_link_warnings(&files) {
         warnings.push(tree.diagnose("/resources/modules", link));
     }

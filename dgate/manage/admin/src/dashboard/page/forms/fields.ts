@@ -1,6 +1,7 @@
 // Turns a schema into controls: objects with their fields, unions, and values that only YAML can show.
 
 import { type Child, fill, h } from "../dom.ts";
+import { summarize } from "../editor/openapi.ts";
 import { toYaml } from "../editor/yaml.ts";
 import { select } from "../ui.ts";
 import { type Lead, type Leads, SWITCHES } from "./leading.ts";
@@ -13,6 +14,9 @@ import { action, fieldSlot, focusIn, frame, named, newId, type Slot, summaryOf }
 const FEW = 4;
 
 export function control(slot: Slot, schema: Schema): HTMLElement {
+  if (fieldOf(schema, "contentMediaType") === "application/openapi+yaml" && slot.get()) {
+    return foreign(slot, () => control(slot, schema), summarize(slot.get()));
+  }
   const shapes = shapesOf(schema, slot.context.root);
   const shape = shapeOf(slot.get(), shapes);
   if (!shape) return foreign(slot, () => control(slot, schema));
@@ -33,7 +37,7 @@ function shaped(slot: Slot, schema: Schema, shape: Shape): HTMLElement {
 }
 
 /** A value that does not match its schema. It stays until somebody removes it. */
-export function foreign(slot: Slot, instead: () => Child): HTMLElement {
+export function foreign(slot: Slot, instead: () => Child, shown = slot.get()): HTMLElement {
   const remove = () => {
     slot.set(undefined);
     fill(element, instead() || "Removed.");
@@ -43,7 +47,7 @@ export function foreign(slot: Slot, instead: () => Child): HTMLElement {
   const element = h(
     "div",
     { class: "rows", tabindex: -1 },
-    h("pre", { class: "code" }, toYaml(slot.get()).trimEnd()),
+    h("pre", { class: "code" }, toYaml(shown).trimEnd()),
     h(
       "div",
       { class: "row muted" },

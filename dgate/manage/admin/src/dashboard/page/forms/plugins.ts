@@ -25,7 +25,7 @@ export async function loadPlugins(namespace: string, signal: AbortSignal): Promi
 /** The built-in plugins by purpose, the most used first. */
 const PURPOSES: Record<string, string[]> = {
   Authentication: ["key-auth", "basic-auth", "oidc", "jwt", "forward-auth", "hmac-auth"],
-  "Access control": ["acl", "ip-restriction", "cors", "csrf", "body-validation"],
+  "Access control": ["acl", "ip-restriction", "cors", "csrf", "body-validation", "openapi"],
   Limits: ["rate-limit", "concurrency-limit", "request-size-limit", "request-timeout", "token-usage"],
   "Files, redirects and pages": ["files", "redirect", "error-pages", "mock"],
   Performance: ["cache", "compress"],

@@ -3,6 +3,7 @@
 import { ApiError, get, path } from "../api.ts";
 import { type Child, h } from "../dom.ts";
 import { diffView, onlyMapDiffers, withoutMap } from "../editor/diff.ts";
+import { withSummaries } from "../editor/openapi.ts";
 import { toYaml } from "../editor/yaml.ts";
 import { count } from "../format.ts";
 import { resourceHref } from "../router.ts";
@@ -60,7 +61,9 @@ export const looksSame = ({ before, after }: Change) => JSON.stringify(before) =
 function textOf(kind: string, spec: unknown): string {
   if (!spec) return "";
   const { source } = spec as { source?: unknown };
-  return toYaml(kind === "module" && typeof source === "string" ? { ...spec, source: withoutMap(source) } : spec);
+  return toYaml(
+    kind === "module" && typeof source === "string" ? { ...spec, source: withoutMap(source) } : withSummaries(spec),
+  );
 }
 
 function difference(change: Change): HTMLElement {

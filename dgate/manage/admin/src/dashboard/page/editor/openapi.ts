@@ -1,0 +1,70 @@
+// Summarizes an OpenAPI document as one digest per operation, because it is too long to show.
+
+type Fields = Record<string, unknown>;
+
+const METHODS = ["get", "put", "post", "delete", "options", "head", "patch", "trace", "query"];
+
+const fieldsOf = (value: unknown) => (typeof value === "object" && value ? value : {}) as Fields;
+
+/** FNV-1a. `crypto.subtle` is unavailable over plain HTTP. */
+function digest(text: string): string {
+  let hash = 0x811c9dc5;
+  for (let at = 0; at < text.length; at++) hash = Math.imul(hash ^ text.charCodeAt(at), 0x01000193);
+  return (hash >>> 0).toString(16).padStart(8, "0");
+}
+
+function lookup(root: unknown, reference: string): unknown {
+  const keys = reference.split("/").slice(1);
+  return keys.reduce((parent, key) => fieldsOf(parent)[key.replaceAll("~1", "/").replaceAll("~0", "~")], root);
+}
+
+function scan(value: unknown): { hash: string; references: string[] } {
+  const references: string[] = [];
+  const text = JSON.stringify(value ?? null, (key, child) => {
+    if (key === "$ref" && typeof child === "string") references.push(child);
+    return child;
+  });
+  return { hash: digest(text), references };
+}
+
+/** An operation's digest covers everything that it references. YAML text gets only an overall digest. */
+export function summarize(document: unknown): Record<string, string> {
+  const text = typeof document === "string" ? document : JSON.stringify(document);
+  const summary: Record<string, string> = { "(whole document)": digest(text) };
+  let root: Fields;
+  try {
+    root = fieldsOf(JSON.parse(text));
+  } catch {
+    return summary;
+  }
+  const targets = new Map<string, ReturnType<typeof scan>>();
+  for (const [path, written] of Object.entries(fieldsOf(root.paths))) {
+    const { $ref } = fieldsOf(written);
+    const item = fieldsOf(typeof $ref === "string" ? lookup(root, $ref) : written);
+    for (const method of METHODS.filter((name) => name in item)) {
+      const own = scan([item[method], item.parameters]);
+      const hashes = [own.hash];
+      const references = new Set(own.references);
+      for (const reference of references) {
+        const target = targets.get(reference) ?? scan(lookup(root, reference));
+        targets.set(reference, target);
+        hashes.push(target.hash);
+        for (const further of target.references) references.add(further);
+      }
+      summary[`${method.toUpperCase()} ${path}`] = digest(hashes.join(""));
+    }
+  }
+  return summary;
+}
+
+/** A copy of a resource with summaries in place of its documents. */
+export function withSummaries(resource: object): object {
+  const { plugins } = fieldsOf(resource);
+  if (!Array.isArray(plugins)) return resource;
+  const summarized = plugins.map((entry) => {
+    const config = fieldsOf(entry.config);
+    if (entry.name !== "openapi" || !config.document) return entry;
+    return { ...entry, config: { ...config, document: summarize(config.document) } };
+  });
+  return { ...resource, plugins: summarized };
+}

@@ -1,0 +1,198 @@
+//! Validates a request body according to its media type.
+
+use crate::document::{Document, entries};
+use crate::media::{essence, includes, is_json};
+use crate::parameters::{Form, Shapes};
+use crate::recording::Recording;
+use crate::schema::{SchemaCompiler, SchemaId, Schemas};
+use crate::violation::{Violation, about_body, rejection};
+use bytes::Bytes;
+use dgate_core::content::{JsonBody, is_encoded, media_type};
+use dgate_core::{Error, ErrorKind, Exchange, Request, query};
+use http::{HeaderMap, header};
+use http_body::Body as _;
+use serde_json::Value;
+use std::cmp::Reverse;
+
+const FORM: &str = "application/x-www-form-urlencoded";
+const MAX_FORM_FIELDS: usize = 10_000;
+
+enum Format {
+    Json(SchemaId),
+    Form(SchemaId, Form),
+    /// The body streams through.
+    Opaque,
+}
+
+struct Content {
+    range: String,
+    format: Format,
+}
+
+/// The bodies that an operation accepts.
+pub(crate) struct BodyRules {
+    is_required: bool,
+    /// The most specific range comes first.
+    contents: Vec<Content>,
+}
+
+/// What remains to be done about a request's body after authentication.
+pub(crate) enum BodyCheck {
+    Missing,
+    /// The media type is not declared, so the body must turn out to be empty.
+    Undeclared(Recording),
+    /// The body's encoding or charset, which are in these headers, cannot be read.
+    Unreadable(Box<HeaderMap>),
+    /// The number is an argument for [`BodyRules::check`].
+    Content(Recording, usize),
+}
+
+impl BodyRules {
+    /// Reads a Request Body Object.
+    pub(crate) fn new<'a>(
+        document: &Document<'a>,
+        definition: &'a Value,
+        schemas: &mut SchemaCompiler<'a>,
+        shapes: &mut Shapes,
+    ) -> Option<Self> {
+        let mut contents = Vec::new();
+        for (name, media) in entries(&definition["content"]) {
+            let range = essence(name).to_ascii_lowercase();
+            let schema = &media["schema"];
+            let parts = document.with_bases(schema);
+            let is_file = parts.iter().any(|part| part["format"] == "binary");
+            let is_text = schema.is_null() || parts.iter().any(|part| part["type"] == "string");
+            let format = if range == FORM
+                && let Some(form) = Form::new(document, media, shapes)
+            {
+                Format::Form(schemas.add(schema), form)
+            } else if !is_file && (is_json(&range) || range.ends_with('*') && !is_text) {
+                Format::Json(schemas.add(schema))
+            } else {
+                Format::Opaque
+            };
+            contents.push(Content { range, format });
+        }
+        if contents.is_empty() || contents.iter().any(|content| !content.range.contains('/')) {
+            document.warn(definition, "`content` must be a map of media types");
+            return None;
+        }
+        contents.sort_by_key(|content| (content.range.contains('*'), Reverse(content.range.len())));
+        Some(Self {
+            is_required: definition["required"] == true,
+            contents,
+        })
+    }
+
+    /// Decides how to check a request's body, and starts to record it if necessary.
+    pub(crate) fn prepare(&self, ctx: &Exchange, req: &mut Request) -> Option<BodyCheck> {
+        if req.body().is_end_stream() {
+            // Browsers cannot send a body with GET, whatever a document demands.
+            let can_have_body = !matches!(req.method().as_str(), "GET" | "HEAD");
+            return can_have_body.then_some(BodyCheck::Missing);
+        }
+        let headers = req.headers();
+        let value = media_type(headers);
+        let sent = match &value {
+            Some(value) => std::str::from_utf8(value.as_bytes()).ok().map(essence),
+            None if headers.contains_key(header::CONTENT_TYPE) => None,
+            None => Some("application/octet-stream"),
+        };
+        let is_declared =
+            |content: &Content| sent.is_some_and(|sent| includes(&content.range, sent));
+        let Some(index) = self.contents.iter().position(is_declared) else {
+            return Some(BodyCheck::Undeclared(Recording::start(
+                ctx,
+                req.body_mut(),
+                0,
+            )));
+        };
+        let is_readable = match self.contents[index].format {
+            Format::Json(_) if sent.is_some_and(is_json) => {
+                JsonBody::check_request_headers(headers).is_ok()
+            }
+            Format::Form(..) => !is_encoded(headers),
+            Format::Json(_) | Format::Opaque => return None,
+        };
+        if !is_readable {
+            return Some(BodyCheck::Unreadable(Box::new(headers.clone())));
+        }
+        let recording = Recording::start(ctx, req.body_mut(), ctx.max_buffered_body());
+        Some(BodyCheck::Content(recording, index))
+    }
+
+    /// Waits for the body. Returns the arguments for [`Self::check`], unless the body is empty.
+    pub(crate) async fn receive(&self, check: &BodyCheck) -> Result<Option<(usize, Bytes)>, Error> {
+        match check {
+            BodyCheck::Missing => {}
+            BodyCheck::Undeclared(recording) => {
+                recording
+                    .finish()
+                    .await
+                    .map_err(|_| self.unsupported_type())?;
+            }
+            BodyCheck::Unreadable(headers) => {
+                JsonBody::check_request_headers(headers)?;
+            }
+            BodyCheck::Content(recording, index) => {
+                let bytes = recording.finish().await?;
+                if !bytes.is_empty() {
+                    return Ok(Some((*index, bytes)));
+                }
+            }
+        }
+        if self.is_required {
+            return Err(Error::new(ErrorKind::InvalidBody).with_detail("the request has no body"));
+        }
+        Ok(None)
+    }
+
+    fn unsupported_type(&self) -> Error {
+        let ranges = Vec::from_iter(self.contents.iter().map(|content| content.range.as_str()));
+        Error::new(ErrorKind::UnsupportedMediaType).with_detail(format!(
+            "Content-Type must be one of: {}",
+            ranges.join(", ")
+        ))
+    }
+
+    /// Media types that differ only in parameters, such as `version`, are alternatives.
+    pub(crate) fn check(&self, schemas: &Schemas, index: usize, body: &Bytes) -> Result<(), Error> {
+        let first = &self.contents[index];
+        let result = first.check(schemas, body);
+        let mut others = self.contents[index + 1..]
+            .iter()
+            .filter(|other| other.range == first.range);
+        if result.is_err() && others.any(|other| other.check(schemas, body).is_ok()) {
+            return Ok(());
+        }
+        result
+    }
+}
+
+impl Content {
+    fn check(&self, schemas: &Schemas, body: &Bytes) -> Result<(), Error> {
+        let result = match &self.format {
+            Format::Json(schema) => {
+                let value = JsonBody::new(&HeaderMap::new(), body.clone()).parse();
+                schemas.check(schema, value.map_err(about_body)?)
+            }
+            Format::Form(schema, form) => {
+                let text = String::from_utf8_lossy(body);
+                if query::parameters(&text).nth(MAX_FORM_FIELDS).is_some() {
+                    let detail = format!("the form has more than {MAX_FORM_FIELDS} fields");
+                    return Err(about_body(
+                        Error::new(ErrorKind::BodyTooLarge).with_detail(detail),
+                    ));
+                }
+                form.check(schemas, schema, &text)
+            }
+            Format::Opaque => Ok(()),
+        };
+        result.map_err(|value| {
+            let errors = schemas.explain(&value).into_iter();
+            let violations =
+                errors.map(|error| Violation::new("body", &error.pointer, &error.message));
+            rejection(ErrorKind::InvalidBody, &Vec::from_iter(violations))
+        })
+    }
+}

@@ -1,0 +1,218 @@
+//! A parsed document during compilation: its references, and warnings about its defects.
+
+use percent_encoding::percent_decode_str;
+use serde_json::Value;
+use std::cell::RefCell;
+use std::collections::{BTreeSet, HashMap, HashSet};
+
+const MAX_REFERENCE_CHAIN: usize = 32;
+const MAX_WARNINGS: usize = 20;
+/// The maximum number of schemas that [`Document::related`] returns.
+const MAX_RELATED: usize = 1024;
+
+/// Identifies a value in the document by its address.
+pub(crate) type NodeId = *const Value;
+
+pub(crate) fn id_of(value: &Value) -> NodeId {
+    value
+}
+
+/// The entries of an object. Other values have none.
+pub(crate) fn entries(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    value.as_object().into_iter().flatten()
+}
+
+/// The items of an array. Other values have none.
+pub(crate) fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// The items of an array, or else the value itself, unless it is null.
+pub(crate) fn one_or_many(value: &Value) -> &[Value] {
+    match value {
+        Value::Array(_) | Value::Null => items(value),
+        _ => std::slice::from_ref(value),
+    }
+}
+
+/// Appends a key to a JSON pointer.
+pub(crate) fn join(pointer: &str, key: &str) -> String {
+    format!("{pointer}/{}", key.replace('~', "~0").replace('/', "~1"))
+}
+
+pub(crate) struct Document<'a> {
+    pub(crate) root: &'a Value,
+    /// Version 3.0 ignores the keywords next to a `$ref`.
+    pub(crate) is_3_0: bool,
+    defects: RefCell<HashMap<NodeId, BTreeSet<String>>>,
+}
+
+impl<'a> Document<'a> {
+    pub(crate) fn new(root: &'a Value) -> Result<Self, &'static str> {
+        if root.get("swagger").is_some() {
+            return Err(
+                "this is Swagger 2: convert it to OpenAPI 3, for example with swagger2openapi",
+            );
+        }
+        let version = root["openapi"].to_string();
+        let mut numbers = version.trim_matches('"').split('.');
+        if numbers.next() != Some("3") {
+            return Err(
+                "not an OpenAPI 3 document: `openapi` must be a version such as 3.1.0 \
+                        (to read a file, use `document_file` or `document=@FILE`)",
+            );
+        }
+        if !root["paths"].is_object() && !root["paths"].is_null() {
+            return Err("the document's `paths` must be a map");
+        }
+        Ok(Self {
+            root,
+            is_3_0: matches!(numbers.next(), None | Some("0")),
+            defects: RefCell::default(),
+        })
+    }
+
+    /// The path of the first server, with the defaults of its variables.
+    pub(crate) fn server_path(&self) -> String {
+        let server = &self.root["servers"][0];
+        let mut url = String::new();
+        for part in server["url"]
+            .as_str()
+            .unwrap_or_default()
+            .split_inclusive('}')
+            .take(32)
+        {
+            let (literal, name) = part.split_once('{').unwrap_or((part, ""));
+            match &server["variables"][name.trim_end_matches('}')]["default"] {
+                Value::String(default) => url.extend([literal, default.as_str()]),
+                Value::Number(default) => url += &format!("{literal}{default}"),
+                _ => url += part,
+            }
+        }
+        let url = url.trim().split(['?', '#']).next().unwrap_or_default();
+        let address = url.split_once("//").map(|(_, address)| address);
+        let rest = address.unwrap_or(url);
+        let (first, path) = rest.split_once('/').unwrap_or((rest, ""));
+        let has_host = address.is_some() || first.contains(['.', ':', '{']) || first == "localhost";
+        format!(
+            "/{}",
+            if has_host {
+                path
+            } else {
+                rest.trim_start_matches('/')
+            }
+        )
+    }
+
+    /// Looks up a reference within the document.
+    pub(crate) fn lookup(&self, reference: &str) -> Option<&'a Value> {
+        let pointer = reference
+            .strip_prefix('#')
+            .filter(|rest| !rest.is_empty())?;
+        self.root
+            .pointer(&percent_decode_str(pointer).decode_utf8_lossy())
+    }
+
+    /// The direct target of a value's `$ref`.
+    pub(crate) fn target(&self, value: &Value) -> Option<&'a Value> {
+        self.lookup(value["$ref"].as_str()?)
+    }
+
+    /// Follows any `$ref` to its end, and warns if that is impossible.
+    pub(crate) fn resolve(&self, start: &'a Value) -> Option<&'a Value> {
+        let mut value = start;
+        for _ in 0..MAX_REFERENCE_CHAIN {
+            let Some(reference) = value.get("$ref") else {
+                return Some(value);
+            };
+            let Some(target) = self.target(value) else {
+                // The gateway records why it could not embed a file.
+                let cause = value["x-unresolved"]
+                    .as_str()
+                    .unwrap_or("is not in the document");
+                self.warn(value, format!("`$ref` {reference} {cause}"));
+                return None;
+            };
+            value = target;
+        }
+        self.warn(start, "`$ref` is circular");
+        None
+    }
+
+    /// The schemas in `start`, and those that they include through `$ref` and these keywords.
+    pub(crate) fn related(&self, start: &[&'a Value], keywords: &[&str]) -> Vec<&'a Value> {
+        let mut found = start.to_vec();
+        let mut seen = HashSet::new();
+        let mut next = 0;
+        while let Some(&schema) = found.get(next) {
+            let members = keywords.iter().flat_map(|name| one_or_many(&schema[*name]));
+            let room = MAX_RELATED.saturating_sub(found.len());
+            let included = self.target(schema).into_iter().chain(members).take(room);
+            found.extend(included.filter(|member| seen.insert(id_of(member))));
+            next += 1;
+        }
+        found
+    }
+
+    /// A schema with everything that it inherits.
+    pub(crate) fn with_bases(&self, schema: &'a Value) -> Vec<&'a Value> {
+        self.related(&[schema], &["allOf"])
+    }
+
+    /// Whether a schema sets or inherits a flag such as `readOnly`.
+    pub(crate) fn has_flag(&self, schema: &'a Value, flag: &str) -> bool {
+        self.with_bases(schema)
+            .iter()
+            .any(|part| part[flag] == true)
+    }
+
+    /// Records why a part of the document is not checked.
+    pub(crate) fn warn(&self, part: &Value, cause: impl Into<String>) {
+        let mut defects = self.defects.borrow_mut();
+        defects.entry(id_of(part)).or_default().insert(cause.into());
+    }
+
+    /// The warnings, each with its location.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let total: usize = self.defects.borrow().values().map(BTreeSet::len).sum();
+        let mut found = Vec::new();
+        self.locate(
+            self.root,
+            &mut Vec::new(),
+            total.min(MAX_WARNINGS),
+            &mut found,
+        );
+        if total > found.len() {
+            found.push(format!(
+                "{} more parts of the document are not checked",
+                total - found.len()
+            ));
+        }
+        found
+    }
+
+    fn locate(&self, value: &Value, keys: &mut Vec<String>, limit: usize, found: &mut Vec<String>) {
+        if found.len() >= limit {
+            return;
+        }
+        for cause in self
+            .defects
+            .borrow()
+            .get(&id_of(value))
+            .into_iter()
+            .flatten()
+        {
+            let pointer = keys
+                .iter()
+                .fold(String::new(), |path, key| join(&path, key));
+            found.push(format!("`#{pointer}` is not checked: {cause}"));
+        }
+        let fields = entries(value).map(|(key, child)| (key.clone(), child));
+        let numbered = items(value).iter().enumerate();
+        for (key, child) in fields.chain(numbered.map(|(at, child)| (at.to_string(), child))) {
+            keys.push(key);
+            self.locate(child, keys, limit, found);
+            keys.pop();
+        }
+    }
+}

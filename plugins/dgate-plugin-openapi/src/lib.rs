@@ -1,0 +1,381 @@
+//! `openapi`: validates requests against an OpenAPI document, mocks its operations, and publishes
+//! it.
+//!
+//! ```
+//! use dgate_core::{Body, Error, Exchange, Pipeline, plugin};
+//! use dgate_plugin_openapi::OpenApi;
+//! use serde_json::json;
+//! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), dgate_core::BoxError> {
+//! let limit = json!({"name": "limit", "in": "query", "schema": {"type": "integer"}});
+//! let document = json!({"openapi": "3.1.0", "paths": {"/pets": {"get": {"parameters": [limit]}}}});
+//! let layer = plugin::new::<OpenApi>(serde_json::from_value(json!({"document": document}))?)?;
+//! let stack = Pipeline::handler(|_: Exchange| async { "pets" }).layer(layer);
+//! let req = http::Request::get("/pets?limit=five").body(Body::empty())?;
+//! assert_eq!(Error::classify(stack.answer(req).await.unwrap_err()).status(), 400);
+//! # Ok(()) }
+//! ```
+//!
+//! The plugin works in two steps. Its `guard` inspects the request where the plugin is listed,
+//! before later plugins and `upstream_path` change it. Its request handler acts on the result after
+//! all request modifiers, so that no plugin order reveals the API before authentication.
+//!
+//! A gateway converts YAML documents to JSON. Outside a gateway, pass an object or JSON text.
+
+mod api;
+mod body;
+mod config;
+mod document;
+mod media;
+mod mock;
+mod parameters;
+mod paths;
+mod publish;
+mod recording;
+mod sample;
+mod schema;
+mod shared;
+mod violation;
+
+pub use config::{OpenApiConfig, RequestPart, UnknownOperations};
+
+use api::Api;
+use body::BodyCheck;
+use dgate_core::log_limit::LogRateLimit;
+use dgate_core::metrics::Counter;
+use dgate_core::plugin::{Behavior, CacheRole, Fact};
+use dgate_core::{
+    Body, BoxError, Error, ErrorKind, Exchange, FieldError, Flow, Guard, Next, Pipeline, Plugin,
+    Request, Response, Setup, plugin,
+};
+use http::{HeaderMap, HeaderValue, Method, header};
+use publish::Publication;
+use shared::NodeResources;
+use std::sync::Arc;
+use violation::{Violation, about_body, rejection};
+
+/// Larger bodies are checked on another thread.
+const MAX_INLINE_SIZE: usize = 16 * 1024;
+const WARNINGS_PER_SECOND: u32 = 10;
+/// The field in the access log and in `ctx.state`.
+const OPERATION: &str = "operation";
+
+/// The `openapi` plugin, which validates requests against an OpenAPI document.
+pub struct OpenApi {
+    /// The settings, without the document.
+    config: OpenApiConfig,
+    api: Arc<Api>,
+    base_path: Arc<str>,
+    publication: Option<Arc<Publication>>,
+    node: Arc<NodeResources>,
+    violations: Counter,
+    log_limit: LogRateLimit,
+}
+
+impl std::fmt::Debug for OpenApi {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("OpenApi")
+            .field("config", &self.config)
+            .finish_non_exhaustive()
+    }
+}
+
+/// What an instance's `guard` has found, for its request handler.
+struct Inspection {
+    /// The address of the instance, because a route can have several.
+    instance: usize,
+    finding: Finding,
+    earlier: Option<Arc<Inspection>>,
+}
+
+enum Finding {
+    Exempt,
+    Document(Arc<Publication>),
+    UnknownOperation { allowed_methods: String },
+    Operation(OperationRequest),
+}
+
+struct OperationRequest {
+    index: usize,
+    url_violations: Vec<Violation>,
+    has_valid_headers: bool,
+    body: Option<BodyCheck>,
+}
+
+#[plugin]
+impl Plugin for OpenApi {
+    const NAME: &'static str = "openapi";
+    const PASSES_ON: bool = true;
+    const ADMITS_EVERYBODY: bool = true;
+    const CACHE_ROLE: CacheRole = CacheRole::Shapes;
+    type Config = OpenApiConfig;
+
+    fn new(mut config: OpenApiConfig, setup: &Setup) -> Result<Self, BoxError> {
+        config.check_paths()?;
+        let json = config.take_document()?;
+        let node = setup.shared(|| Ok(NodeResources::new()))?;
+        let api = node
+            .api(&json, config.mock)
+            .map_err(|detail| FieldError::new("/document", detail))?;
+        let base_path = config.base_path.as_deref().unwrap_or(&api.server_path);
+        if base_path.contains('{') {
+            let detail = "a variable in the first server's path has no default: set `base_path`";
+            return Err(FieldError::new("/document", detail).into());
+        }
+        if !config.validate.is_empty() {
+            api.warnings
+                .iter()
+                .for_each(|detail| setup.warn("/document", detail));
+        }
+        if config.validate.contains(&RequestPart::Body) {
+            setup.reads("", Fact::Body);
+        }
+        if config.mock || config.publish.is_some() {
+            setup.declare("", Behavior::MayRespond);
+        }
+        let publication = config
+            .publish
+            .clone()
+            .map(|path| Publication::new(path, &json));
+        let labels = [
+            ("namespace", setup.namespace.as_str()),
+            ("place", setup.place.as_str()),
+        ];
+        Ok(Self {
+            base_path: base_path.into(),
+            publication: publication.transpose()?.map(Arc::new),
+            violations: setup.counter("dgate_openapi_violations_total", &labels),
+            log_limit: LogRateLimit::new(WARNINGS_PER_SECOND),
+            config,
+            api,
+            node,
+        })
+    }
+
+    fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
+        ctx.set_call_var(self.inspect(ctx, req));
+        Ok(Guard::Passed)
+    }
+
+    async fn request_handler(
+        &self,
+        ctx: &Exchange,
+        mut req: Request,
+        next: Next,
+    ) -> Flow<Response> {
+        let inspection =
+            std::iter::successors(ctx.call_var::<Inspection>(), |one| one.earlier.clone())
+                .find(|one| one.instance == self.address())
+                .unwrap_or_else(|| Arc::new(self.inspect(ctx, &mut req)));
+        match &inspection.finding {
+            Finding::Exempt => {}
+            Finding::Document(publication) => {
+                let publication = publication.clone();
+                let base_path = self.base_path.clone();
+                let create = move |ctx: &Exchange| publication.respond(ctx, &base_path);
+                return respond(ctx, req, next, create).await;
+            }
+            Finding::UnknownOperation { allowed_methods } => {
+                self.report(ctx, None, unknown_operation(allowed_methods))?;
+            }
+            Finding::Operation(found) => {
+                let operation = &self.api.operations[found.index];
+                let mut result = self.check_parameters(ctx, found, req.headers());
+                if result.is_ok() {
+                    result = self.check_body(found).await;
+                }
+                if let Err(error) = result {
+                    self.report(ctx, Some(&operation.name), error)?;
+                }
+                if self.config.mock {
+                    let response = operation.mock.respond(req.headers())?;
+                    let create = move |_: &Exchange| response.clone().map(Body::from);
+                    return respond(ctx, req, next, create).await;
+                }
+            }
+        }
+        Ok(next.run(req).await?)
+    }
+}
+
+impl OpenApi {
+    fn address(&self) -> usize {
+        std::ptr::from_ref(self).addr()
+    }
+
+    fn inspect(&self, ctx: &Exchange, req: &mut Request) -> Inspection {
+        let mut finding = self.inspect_head(ctx, req);
+        if let Finding::Operation(found) = &mut finding
+            && let Some(rules) = &self.api.operations[found.index].body
+            && self.config.validate.contains(&RequestPart::Body)
+        {
+            found.body = rules.prepare(ctx, req);
+        }
+        Inspection {
+            instance: self.address(),
+            finding,
+            earlier: ctx.call_var(),
+        }
+    }
+
+    fn inspect_head(&self, ctx: &Exchange, req: &Request) -> Finding {
+        let method = req.method();
+        let path = req.uri().path();
+        if method == Method::OPTIONS
+            && req
+                .headers()
+                .contains_key(header::ACCESS_CONTROL_REQUEST_METHOD)
+        {
+            return Finding::Exempt;
+        }
+        if let Some(publication) = &self.publication
+            && publication.path == path
+            && (method == Method::GET || method == Method::HEAD)
+        {
+            return Finding::Document(publication.clone());
+        }
+        if let Some(found) = self.match_operation(ctx, req, path) {
+            return Finding::Operation(found);
+        }
+        if self.config.unknown_operations == UnknownOperations::Reject {
+            let path = paths::strip_base(path, &self.base_path);
+            let allowed_methods = path
+                .map(|path| self.api.allowed_methods(path))
+                .unwrap_or_default();
+            return Finding::UnknownOperation { allowed_methods };
+        }
+        // Many upstreams ignore extra slashes, which must not switch validation off.
+        let segments = path.split('/').filter(|segment| !segment.is_empty());
+        let plain: String = segments.flat_map(|segment| ["/", segment]).collect();
+        self.match_operation(ctx, req, &plain)
+            .or_else(|| self.match_operation(ctx, req, &format!("{plain}/")))
+            .map_or(Finding::Exempt, Finding::Operation)
+    }
+
+    fn match_operation(
+        &self,
+        ctx: &Exchange,
+        req: &Request,
+        path: &str,
+    ) -> Option<OperationRequest> {
+        let mut variables = Vec::new();
+        let path = paths::strip_base(path, &self.base_path)?;
+        let index = self.api.find(req, path, &mut variables)?;
+        let operation = &self.api.operations[index];
+        let name = operation.name.as_str();
+        ctx.state().entry(OPERATION).or_insert_with(|| name.into());
+        if ctx.log_field(OPERATION).is_none() {
+            // A full log record is no reason to fail the request.
+            let _ = ctx.set_log_field(OPERATION, name.into());
+        }
+        let mut found = OperationRequest {
+            index,
+            url_violations: Vec::new(),
+            has_valid_headers: true,
+            body: None,
+        };
+        if self.config.validate.contains(&RequestPart::Parameters) {
+            let schemas = &self.api.schemas;
+            let query = req.uri().query().unwrap_or_default();
+            found.url_violations = operation
+                .parameters
+                .check_url(schemas, ctx, &variables, query);
+            found.has_valid_headers = operation
+                .parameters
+                .check_headers(schemas, ctx, req.headers())
+                .is_empty();
+        }
+        Some(found)
+    }
+
+    fn check_parameters(
+        &self,
+        ctx: &Exchange,
+        found: &OperationRequest,
+        headers: &HeaderMap,
+    ) -> Result<(), Error> {
+        let mut violations = found.url_violations.clone();
+        if !found.has_valid_headers {
+            // Authentication may have added a required header since, such as the consumer's name.
+            let parameters = &self.api.operations[found.index].parameters;
+            violations.extend(parameters.check_headers(&self.api.schemas, ctx, headers));
+        }
+        if violations.is_empty() {
+            return Ok(());
+        }
+        Err(rejection(ErrorKind::BadRequest, &violations))
+    }
+
+    async fn check_body(&self, found: &OperationRequest) -> Result<(), Error> {
+        let Some((rules, check)) = self.api.operations[found.index]
+            .body
+            .as_ref()
+            .zip(found.body.as_ref())
+        else {
+            return Ok(());
+        };
+        let Some((content, bytes)) = rules.receive(check).await.map_err(about_body)? else {
+            return Ok(());
+        };
+        if bytes.len() <= MAX_INLINE_SIZE {
+            return rules.check(&self.api.schemas, content, &bytes);
+        }
+        let api = self.api.clone();
+        let rules = rules.clone();
+        self.node
+            .offload(move || rules.check(&api.schemas, content, &bytes))
+            .await
+    }
+
+    /// Counts a violation. Returns it if it is enforced, and logs it otherwise.
+    fn report(&self, ctx: &Exchange, operation: Option<&str>, error: Error) -> Result<(), Error> {
+        if matches!(
+            error.kind(),
+            ErrorKind::ClientClosed | ErrorKind::RequestTimeout
+        ) {
+            return Err(error);
+        }
+        if !ctx.is_shadow() {
+            self.violations.add(1);
+        }
+        if self.config.enforce {
+            return Err(error);
+        }
+        ctx.note_refusal(error.detail().to_owned());
+        if let Some(suppressed) = self.log_limit.admit() {
+            let namespace = ctx.namespace();
+            tracing::warn!(
+                exchange.id = ctx.id(),
+                namespace = namespace.as_deref(),
+                operation,
+                error.detail = error.detail(),
+                suppressed,
+                "request violates the OpenAPI document"
+            );
+        }
+        Ok(())
+    }
+}
+
+fn unknown_operation(allowed_methods: &str) -> Error {
+    match HeaderValue::from_str(allowed_methods) {
+        Ok(allow) if !allow.is_empty() => {
+            Error::new(ErrorKind::MethodNotAllowed).with_header(header::ALLOW, allow)
+        }
+        _ => Error::new(ErrorKind::NoRoute)
+            .with_detail("the OpenAPI document has no operation at this path"),
+    }
+}
+
+/// Responds in place of the service, after any later request handlers that may authenticate.
+async fn respond(
+    ctx: &Exchange,
+    req: Request,
+    next: Next,
+    create: impl Fn(&Exchange) -> Response + Clone + Send + Sync + 'static,
+) -> Flow<Response> {
+    if next.possible_logins() == 0 {
+        return Ok(create(ctx));
+    }
+    let service = Pipeline::handler(move |ctx: Exchange| std::future::ready(create(&ctx)));
+    Ok(next.with_service(service).run(req).await?)
+}

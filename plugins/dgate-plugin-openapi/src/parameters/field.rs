@@ -1,0 +1,275 @@
+//! Converts the strings of a parameter or a form field to JSON.
+
+use super::shape::{Shape, Types};
+use crate::schema::{InvalidValue, SchemaId, Schemas};
+use bytes::Bytes;
+use dgate_core::content::JsonBody;
+use dgate_core::{Error, query};
+use http::HeaderMap;
+use percent_encoding::percent_decode_str;
+use serde_json::{Map, Number, Value};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+/// The maximum number of brackets that are interpreted in a name such as `a[b][0]`.
+const MAX_NESTING: usize = 16;
+
+#[derive(Clone, Copy)]
+pub(super) enum Escaping {
+    /// Percent-encoding, with `+` for a space.
+    Form,
+    Percent,
+    /// Header values are only trimmed.
+    None,
+}
+
+impl Escaping {
+    pub(super) fn decode(self, raw: &str) -> Cow<'_, str> {
+        match self {
+            Self::Form => query::decode(raw),
+            Self::Percent => percent_decode_str(raw).decode_utf8_lossy(),
+            Self::None => raw.trim().into(),
+        }
+    }
+}
+
+/// How a value is written.
+#[derive(Clone, Copy)]
+pub(super) struct Syntax {
+    pub(super) escaping: Escaping,
+    /// Separates the items within one string.
+    pub(super) delimiter: Option<char>,
+    /// Whether an object is written as `a=1,b=2` instead of `a,1,b,2`.
+    pub(super) explode: bool,
+}
+
+impl Syntax {
+    /// Reads `style` and `explode` of a query parameter or a form field.
+    pub(super) fn for_form(definition: &Value) -> Self {
+        let style = definition["style"].as_str().unwrap_or("form");
+        let explode = definition["explode"].as_bool().unwrap_or(style == "form");
+        let delimiter = match style {
+            _ if explode => None,
+            "deepObject" => None,
+            "spaceDelimited" => Some(' '),
+            "pipeDelimited" => Some('|'),
+            _ => Some(','),
+        };
+        Self {
+            escaping: Escaping::Form,
+            delimiter,
+            explode,
+        }
+    }
+
+    fn split(self, raw: &str, reading: Reading) -> Vec<String> {
+        match self.delimiter {
+            None => vec![self.escaping.decode(raw).into_owned()],
+            Some(_) if raw.is_empty() => Vec::new(),
+            Some(delimiter @ (',' | '.' | ';')) if reading.keeps_escaped_delimiters => raw
+                .split(delimiter)
+                .map(|item| self.escaping.decode(item).into_owned())
+                .collect(),
+            Some(delimiter) if matches!(self.escaping, Escaping::None) => raw
+                .split(delimiter)
+                .map(|item| item.trim().to_owned())
+                .collect(),
+            Some(delimiter) => self
+                .escaping
+                .decode(raw)
+                .split(delimiter)
+                .map(str::to_owned)
+                .collect(),
+        }
+    }
+}
+
+/// One way to resolve the ambiguities of a string.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Reading {
+    prefers_strings: bool,
+    prefers_lists: bool,
+    /// By the specification, `%2C` is part of an item, but many clients also escape the delimiter.
+    keeps_escaped_delimiters: bool,
+}
+
+/// Accepts a value if any reading of it is valid.
+pub(super) fn check_readings(
+    schemas: &Schemas,
+    schema: &SchemaId,
+    read: impl Fn(Reading) -> Value,
+) -> Result<(), InvalidValue> {
+    let result = schemas.check(schema, read(Reading::default()));
+    let mut others = (1..8).map(|bits| Reading {
+        prefers_strings: bits & 1 != 0,
+        prefers_lists: bits & 2 != 0,
+        keeps_escaped_delimiters: bits & 4 != 0,
+    });
+    if result.is_err() && others.any(|reading| schemas.check(schema, read(reading)).is_ok()) {
+        return Ok(());
+    }
+    result
+}
+
+/// The undecoded values that a request contains for one name.
+#[derive(Default)]
+pub(super) struct Field<'r> {
+    pub(super) values: Vec<&'r str>,
+    /// The values of names with brackets, by the first key.
+    pub(super) children: BTreeMap<String, Field<'r>>,
+}
+
+impl<'r> Field<'r> {
+    pub(super) fn is_empty(&self) -> bool {
+        self.values.is_empty() && self.children.is_empty()
+    }
+
+    /// Adds a value. `brackets` is the end of its name, such as `[a][0]`, or is empty.
+    pub(super) fn insert(&mut self, brackets: &str, raw: &'r str) {
+        let mut field = self;
+        for key in brackets.splitn(MAX_NESTING, '[').skip(1) {
+            field = field.child(key.strip_suffix(']').unwrap_or(key));
+        }
+        field.values.push(raw);
+    }
+
+    pub(super) fn child(&mut self, key: &str) -> &mut Self {
+        self.children.entry(key.to_owned()).or_default()
+    }
+
+    /// Values that do not fit the shape keep their own type, so that the schema rejects them.
+    pub(super) fn to_json(&self, shape: &Shape, syntax: Syntax, reading: Reading) -> Value {
+        if self.children.is_empty() {
+            if let [raw] = self.values[..]
+                && let Some(value) = single_value(raw, shape, syntax, reading)
+            {
+                return value;
+            }
+        } else if self.values.is_empty() && !self.is_list(shape) {
+            let children = self.children.iter();
+            return children
+                .map(|(key, child)| {
+                    (
+                        key.clone(),
+                        child.to_json(shape.property(key), syntax, reading),
+                    )
+                })
+                .collect();
+        }
+        let mut list = Vec::new();
+        for raw in &self.values {
+            list.extend(
+                syntax
+                    .split(raw, reading)
+                    .iter()
+                    .map(|item| scalar(item, shape.item(), reading)),
+            );
+        }
+        for (key, child) in &self.children {
+            if key.is_empty() {
+                list.extend(
+                    child
+                        .unzip()
+                        .iter()
+                        .map(|item| item.to_json(shape.item(), syntax, reading)),
+                );
+            } else {
+                list.push(child.to_json(shape.item(), syntax, reading));
+            }
+        }
+        Value::Array(list)
+    }
+
+    fn is_list(&self, shape: &Shape) -> bool {
+        let is_index = |key: &String| key.bytes().all(|byte| byte.is_ascii_digit());
+        self.children.contains_key("")
+            || shape.allows(Types::ARRAY) && self.children.keys().all(is_index)
+    }
+
+    /// Separates the items in `a[]=1&a[]=2` or `a[][id]=1&a[][id]=2`.
+    fn unzip(&self) -> Vec<Self> {
+        let single = |raw: &&'r str| Self {
+            values: vec![*raw],
+            children: BTreeMap::new(),
+        };
+        let mut list: Vec<_> = self.values.iter().map(single).collect();
+        for (key, child) in &self.children {
+            for (index, item) in child.unzip().into_iter().enumerate() {
+                list.resize_with(list.len().max(index + 1), Self::default);
+                *list[index].child(key) = item;
+            }
+        }
+        list
+    }
+}
+
+/// Converts a field's only string. Returns `None` if it is a list.
+fn single_value(raw: &str, shape: &Shape, syntax: Syntax, reading: Reading) -> Option<Value> {
+    let value = scalar(&syntax.escaping.decode(raw), shape, reading);
+    let fits = !value.is_string() || shape.allows(Types::SCALAR);
+    if fits && !reading.prefers_lists {
+        return Some(value);
+    }
+    if shape.allows(Types::ARRAY) {
+        return None;
+    }
+    Some(delimited_object(raw, shape, syntax, reading).unwrap_or(value))
+}
+
+fn delimited_object(raw: &str, shape: &Shape, syntax: Syntax, reading: Reading) -> Option<Value> {
+    if !shape.allows(Types::OBJECT) || syntax.delimiter.is_none() {
+        return None;
+    }
+    let parts = syntax.split(raw, reading);
+    let mut parts = parts.iter().map(String::as_str);
+    let mut object = Map::new();
+    while let Some(part) = parts.next() {
+        let (key, text) = if syntax.explode {
+            part.split_once('=')?
+        } else {
+            (part, parts.next()?)
+        };
+        if object
+            .insert(key.to_owned(), scalar(text, shape.property(key), reading))
+            .is_some()
+        {
+            return None;
+        }
+    }
+    Some(Value::Object(object))
+}
+
+fn scalar(text: &str, shape: &Shape, reading: Reading) -> Value {
+    if shape.allows(Types::STRING) && (reading.prefers_strings || shape.literals.contains(text)) {
+        return text.into();
+    }
+    if let Some(number) = number(text, shape) {
+        return Value::Number(number);
+    }
+    match text {
+        // Python capitalizes booleans, and PHP sends digits.
+        "true" | "True" | "1" if shape.allows(Types::BOOLEAN) => true.into(),
+        "false" | "False" | "0" if shape.allows(Types::BOOLEAN) => false.into(),
+        "" | "null" if shape.allows(Types::NULL) => Value::Null,
+        _ if text.starts_with('{') && shape.allows(Types::OBJECT) => {
+            parse_json(text).unwrap_or_else(|_| text.into())
+        }
+        _ => text.into(),
+    }
+}
+
+fn number(text: &str, shape: &Shape) -> Option<Number> {
+    if !shape.allows(Types::INTEGER) {
+        return None;
+    }
+    match text.parse::<i128>() {
+        Ok(integer) => Number::from_i128(integer).or_else(|| Number::from_f64(integer as f64)),
+        Err(_) if shape.allows(Types::FRACTION) => Number::from_f64(text.parse().ok()?),
+        Err(_) => None,
+    }
+}
+
+/// Parses JSON by the same rules as a body.
+pub(super) fn parse_json(text: &str) -> Result<Value, Error> {
+    JsonBody::new(&HeaderMap::new(), Bytes::copy_from_slice(text.as_bytes())).parse()
+}

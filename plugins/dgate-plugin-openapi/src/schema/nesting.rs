@@ -1,0 +1,109 @@
+//! Bounds the validator's recursion, so that no document can overflow the stack.
+//!
+//! A schema's *height* is the longest chain of schemas that it applies to the same value, through
+//! `$ref`, `allOf` and the like. The validator can descend that far at each level of a value.
+
+use super::keywords::{holds_list, holds_map, holds_schema};
+use super::{DEFINITIONS, INEXACT};
+use serde_json::{Value, json};
+
+const MAX_HEIGHT: usize = 128;
+const MAX_RECURSION: usize = 2048;
+
+pub(super) struct NestingLimits {
+    /// The definitions to which a reference was removed, because it is circular or too deep.
+    pub(super) cut: Vec<usize>,
+    /// The number of levels that a value may have.
+    pub(super) max_value_depth: usize,
+}
+
+pub(super) fn limit(definitions: &mut [Value]) -> NestingLimits {
+    let count = definitions.len();
+    let mut meter = HeightMeter {
+        definitions,
+        heights: vec![None; count],
+        cut: Vec::new(),
+    };
+    for index in 0..count {
+        meter.definition(index, 0);
+    }
+    let mut tallest = 1;
+    for index in 0..count {
+        let mut schema = meter.definitions[index].take();
+        tallest = tallest.max(meter.tallest_within(&mut schema));
+        meter.definitions[index] = schema;
+    }
+    NestingLimits {
+        cut: meter.cut,
+        max_value_depth: MAX_RECURSION / tallest,
+    }
+}
+
+struct HeightMeter<'a> {
+    /// A definition is null while it is being measured.
+    definitions: &'a mut [Value],
+    heights: Vec<Option<usize>>,
+    cut: Vec<usize>,
+}
+
+impl HeightMeter<'_> {
+    /// The height of a definition, unless that is too much below `depth` other schemas.
+    fn definition(&mut self, index: usize, depth: usize) -> Option<usize> {
+        if self.heights[index].is_none() && !self.definitions[index].is_null() && depth < MAX_HEIGHT
+        {
+            let mut schema = self.definitions[index].take();
+            self.heights[index] = Some(self.height(&mut schema, depth));
+            self.definitions[index] = schema;
+        }
+        self.heights[index].filter(|height| depth + height <= MAX_HEIGHT)
+    }
+
+    fn height(&mut self, schema: &mut Value, depth: usize) -> usize {
+        let mut below = 0;
+        if let Some(target) = schema["$ref"].as_str()
+            && let Ok(index) = target.trim_start_matches(DEFINITIONS).parse()
+        {
+            below = self.definition(index, depth + 1).unwrap_or_else(|| {
+                self.cut.push(index);
+                *schema = json!({INEXACT: true});
+                0
+            });
+        }
+        for child in subschemas(schema, applies_to_same_value) {
+            below = below.max(self.height(child, depth + 1));
+        }
+        below + 1
+    }
+
+    fn tallest_within(&mut self, schema: &mut Value) -> usize {
+        let own = self.height(schema, 0);
+        let children = subschemas(schema, |_| true).into_iter();
+        children
+            .map(|child| self.tallest_within(child))
+            .fold(own, usize::max)
+    }
+}
+
+fn applies_to_same_value(keyword: &str) -> bool {
+    matches!(
+        keyword,
+        "allOf" | "anyOf" | "oneOf" | "not" | "if" | "then" | "else" | "dependentSchemas"
+    )
+}
+
+fn subschemas(schema: &mut Value, is_wanted: fn(&str) -> bool) -> Vec<&mut Value> {
+    let mut found = Vec::new();
+    let fields = schema.as_object_mut().into_iter().flatten();
+    for (keyword, value) in fields.filter(|(keyword, _)| is_wanted(keyword)) {
+        if holds_schema(keyword) {
+            found.push(value);
+        } else if holds_list(keyword) {
+            found.extend(value.as_array_mut().into_iter().flatten());
+        } else if holds_map(keyword)
+            && let Value::Object(map) = value
+        {
+            found.extend(map.values_mut());
+        }
+    }
+    found
+}

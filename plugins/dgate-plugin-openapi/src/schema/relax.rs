@@ -1,0 +1,90 @@
+//! Keeps an omitted constraint from rejecting a valid value.
+//!
+//! A schema that accepts too much makes `not` accept too little, lets two branches of `oneOf`
+//! match, and sends `if` down the wrong branch. These keywords are weakened around such a schema.
+
+use super::keywords::{holds_list, holds_map, holds_schema};
+use super::{DEFINITIONS, INEXACT, add_constraint};
+use serde_json::{Value, json};
+
+pub(super) fn relax_all(definitions: &mut [Value]) {
+    let mut referrers = vec![Vec::new(); definitions.len()];
+    let mut pending = Vec::new();
+    for (index, definition) in definitions.iter_mut().enumerate() {
+        let mut note_reference = |target: usize| {
+            referrers[target].push(index);
+            false
+        };
+        if relax(definition, &mut note_reference) {
+            pending.push(index);
+        }
+    }
+    let mut is_inexact = vec![false; definitions.len()];
+    while let Some(index) = pending.pop() {
+        is_inexact[index] = true;
+        pending.append(&mut referrers[index]);
+    }
+    for (index, definition) in definitions.iter_mut().enumerate() {
+        if is_inexact[index] {
+            relax(definition, &mut |target| is_inexact[target]);
+        }
+    }
+}
+
+/// Returns whether the schema is inexact. `is_inexact` tells the same about a definition.
+fn relax(schema: &mut Value, is_inexact: &mut dyn FnMut(usize) -> bool) -> bool {
+    let Value::Object(fields) = schema else {
+        return false;
+    };
+    let mut affected = Vec::new();
+    for (keyword, value) in fields.iter_mut() {
+        let mut found = keyword == INEXACT;
+        match value {
+            Value::String(target) if keyword == "$ref" => {
+                found = target
+                    .trim_start_matches(DEFINITIONS)
+                    .parse()
+                    .is_ok_and(&mut *is_inexact);
+            }
+            Value::Array(list) if holds_list(keyword) => {
+                list.iter_mut()
+                    .for_each(|child| found |= relax(child, is_inexact));
+            }
+            Value::Object(map) if holds_map(keyword) => {
+                map.values_mut()
+                    .for_each(|child| found |= relax(child, is_inexact));
+            }
+            child if holds_schema(keyword) => found = relax(child, is_inexact),
+            _ => {}
+        }
+        if found {
+            affected.push(keyword.clone());
+        }
+    }
+    if affected.is_empty() {
+        return false;
+    }
+    let mut replacements = Vec::new();
+    for keyword in &affected {
+        match keyword.as_str() {
+            "not" => _ = fields.remove("not"),
+            "contains" => _ = fields.remove("maxContains"),
+            "oneOf" => replacements.push(json!({"anyOf": fields.remove("oneOf")})),
+            "if" if fields.contains_key("then") => {
+                let both = json!({"allOf": [fields.remove("if"), fields.remove("then")]});
+                fields.insert("if".to_owned(), both);
+            }
+            _ => {}
+        }
+        // The omitted part may have declared further properties or items.
+        if !matches!(keyword.as_str(), "properties" | "items") {
+            fields.remove("unevaluatedProperties");
+            fields.remove("unevaluatedItems");
+        }
+    }
+    fields.insert(INEXACT.to_owned(), true.into());
+    for replacement in replacements {
+        add_constraint(schema, replacement);
+    }
+    true
+}

@@ -1,0 +1,367 @@
+//! Translates the schemas that requests use to JSON Schema 2020-12.
+
+use super::keywords::{has_impossible_enum, holds_list, holds_map, holds_schema, is_supported};
+use super::{DEFINITIONS, INEXACT, SchemaId, Schemas, add_constraint};
+use super::{discriminator, nesting, patterns, relax};
+use crate::document::{Document, NodeId, entries, id_of, items};
+use dgate_core::json_schema;
+use serde_json::{Map, Value, json};
+use std::collections::{BTreeSet, HashMap};
+
+const MAX_SCHEMAS: usize = 500_000;
+/// OpenAPI's formats that only tell code generators how to represent a value.
+const REPRESENTATIONS: [&str; 5] = ["double", "float", "int32", "int64", "password"];
+
+/// What a schema's meaning depends on, besides the schema itself.
+#[derive(Clone, Default, PartialEq, Eq, Hash)]
+struct Context<'a> {
+    /// The properties that other schemas of the same object declare as `readOnly`.
+    read_only: BTreeSet<&'a str>,
+    /// Whether one of the schema's own subtypes includes it.
+    is_base: bool,
+}
+
+pub(crate) struct SchemaCompiler<'a> {
+    document: &'a Document<'a>,
+    /// The source of each definition. Translating a definition may append others.
+    sources: Vec<(&'a Value, Context<'a>)>,
+    indexes: HashMap<(NodeId, Context<'a>), usize>,
+    entry_points: Map<String, Value>,
+    patterns: HashMap<&'a str, Result<Value, String>>,
+    checked_formats: HashMap<&'a str, bool>,
+    translated_count: usize,
+}
+
+impl<'a> SchemaCompiler<'a> {
+    pub(crate) fn new(document: &'a Document<'a>) -> Self {
+        Self {
+            document,
+            sources: Vec::new(),
+            indexes: HashMap::new(),
+            entry_points: Map::new(),
+            patterns: HashMap::new(),
+            checked_formats: HashMap::new(),
+            translated_count: 0,
+        }
+    }
+
+    /// Registers the schema of a parameter or a body. A missing schema accepts everything.
+    pub(crate) fn add(&mut self, schema: &'a Value) -> SchemaId {
+        let name = self.define(schema, Context::default()).to_string();
+        self.entry_points.insert(
+            name.clone(),
+            json!({"$ref": format!("{DEFINITIONS}{name}")}),
+        );
+        SchemaId(name)
+    }
+
+    /// Returns the translation, which no longer needs the document.
+    pub(crate) fn finish(mut self) -> Result<Translation, String> {
+        let mut definitions = Vec::new();
+        while let Some((schema, context)) = self.sources.get(definitions.len()).cloned() {
+            definitions.push(self.translate(schema, context));
+            if self.translated_count > MAX_SCHEMAS {
+                return Err(format!(
+                    "requests use more than {MAX_SCHEMAS} schemas: split the document"
+                ));
+            }
+        }
+        let limits = nesting::limit(&mut definitions);
+        for index in limits.cut {
+            self.document.warn(
+                self.sources[index].0,
+                "a reference to it is circular or nested too deeply",
+            );
+        }
+        relax::relax_all(&mut definitions);
+        let numbered = definitions.into_iter().enumerate();
+        let mut root = json!({});
+        root["$defs"] = numbered
+            .map(|(index, schema)| (index.to_string(), schema))
+            .collect();
+        root["properties"] = self.entry_points.into();
+        Ok(Translation {
+            root,
+            max_value_depth: limits.max_value_depth,
+        })
+    }
+
+    fn define(&mut self, schema: &'a Value, mut context: Context<'a>) -> usize {
+        // Most schemas need only one definition, because the context does not affect them.
+        if !context.read_only.is_empty() {
+            let parts = self
+                .document
+                .related(&[schema], &["allOf", "anyOf", "oneOf"]);
+            let required = parts.into_iter().flat_map(|part| items(&part["required"]));
+            let required: BTreeSet<_> = required.filter_map(Value::as_str).collect();
+            context.read_only = &(&context.read_only & &required) - &self.read_only(schema);
+        }
+        *self
+            .indexes
+            .entry((id_of(schema), context.clone()))
+            .or_insert_with(|| {
+                self.sources.push((schema, context));
+                self.sources.len() - 1
+            })
+    }
+
+    fn reference(&mut self, schema: &'a Value, context: Context<'a>) -> Value {
+        json!({"$ref": format!("{DEFINITIONS}{}", self.define(schema, context))})
+    }
+
+    fn read_only(&self, schema: &'a Value) -> BTreeSet<&'a str> {
+        let parts = self.document.with_bases(schema).into_iter();
+        parts
+            .flat_map(|part| entries(&part["properties"]))
+            .filter(|(_, property)| self.document.has_flag(property, "readOnly"))
+            .map(|(name, _)| name.as_str())
+            .collect()
+    }
+
+    fn translate(&mut self, schema: &'a Value, mut context: Context<'a>) -> Value {
+        self.translated_count += 1;
+        let mut out = json!({});
+        match schema {
+            Value::Object(_) => {}
+            Value::Bool(_) => return schema.clone(),
+            Value::Null => out[INEXACT] = true.into(),
+            _ => self.omit(schema, "a schema must be an object", &mut out),
+        }
+        if ["required", "allOf", "anyOf", "oneOf", "properties"]
+            .iter()
+            .any(|name| schema.get(name).is_some())
+        {
+            context.read_only.extend(self.read_only(schema));
+        }
+        let is_reference = schema.get("$ref").is_some();
+        if is_reference {
+            out = match self
+                .document
+                .resolve(schema)
+                .and(self.document.target(schema))
+            {
+                Some(target) => self.reference(target, context.clone()),
+                None => json!({INEXACT: true}),
+            };
+        }
+        if !(is_reference && self.document.is_3_0) {
+            self.add_keywords(schema, context, &mut out);
+        }
+        // Documents that were converted to 3.1 often still use `nullable`.
+        if schema["nullable"] == true {
+            or_null(out)
+        } else {
+            out
+        }
+    }
+
+    fn omit(&self, part: &Value, cause: &str, out: &mut Value) {
+        self.document.warn(part, cause);
+        out[INEXACT] = true.into();
+    }
+
+    fn add_keywords(&mut self, schema: &'a Value, mut context: Context<'a>, out: &mut Value) {
+        let is_base = std::mem::take(&mut context.is_base);
+        for (keyword, value) in entries(schema) {
+            match is_supported(keyword, value) {
+                Some(true) => self.add_keyword(schema, keyword, &context, out),
+                Some(false) => self.omit(value, "the value is invalid or unsupported", out),
+                None => {}
+            }
+        }
+        for (omitted, dependent) in [
+            ("properties", "additionalProperties"),
+            ("patternProperties", "additionalProperties"),
+            ("prefixItems", "items"),
+        ] {
+            if schema.get(omitted).is_some() && out.get(omitted).is_none() {
+                out[dependent] = true.into();
+            }
+        }
+        if !is_base {
+            self.add_choices(schema, &context, out);
+        }
+    }
+
+    fn add_keyword(
+        &mut self,
+        schema: &'a Value,
+        keyword: &str,
+        context: &Context<'a>,
+        out: &mut Value,
+    ) {
+        let mut value = &schema[keyword];
+        // OpenAPI allows no reference here, but bundlers resolve it.
+        if keyword == "properties" && value["$ref"].is_string() {
+            let Some(target) = self.document.resolve(value) else {
+                out[INEXACT] = true.into();
+                return;
+            };
+            value = target;
+        }
+        match keyword {
+            // See `add_choices`.
+            "oneOf" | "anyOf" => {}
+            "allOf" => {
+                for member in items(value) {
+                    let mut context = context.clone();
+                    context.is_base = self
+                        .document
+                        .target(member)
+                        .is_some_and(|base| discriminator::is_subtype(self.document, schema, base));
+                    add_constraint(out, self.translate(member, context));
+                }
+            }
+            "required" => {
+                let names: BTreeSet<_> = items(value).iter().filter_map(Value::as_str).collect();
+                out[keyword] = names.difference(&context.read_only).copied().collect();
+                if !names.is_disjoint(&context.read_only) {
+                    out[INEXACT] = true.into();
+                }
+            }
+            "exclusiveMinimum" | "exclusiveMaximum" if value.is_boolean() => {
+                let bound = &schema[keyword.replace("exclusiveM", "m")];
+                if value == true && bound.is_number() {
+                    out[keyword] = bound.clone();
+                }
+            }
+            "enum" if has_impossible_enum(schema) => {
+                self.omit(value, "none of the values has the schema's `type`", out);
+            }
+            "format" => self.add_format(value, out),
+            "pattern" => match self.pattern(value.as_str().unwrap_or_default()) {
+                Ok(split) if split.get(keyword).is_none() => add_constraint(out, split),
+                Ok(_) => out[keyword] = value.clone(),
+                Err(cause) => self.omit(value, &cause, out),
+            },
+            "patternProperties" if !entries(value).all(|(name, _)| self.is_plain_pattern(name)) => {
+                self.omit(value, "a pattern is invalid or uses lookaround", out);
+            }
+            _ if holds_schema(keyword) => out[keyword] = self.translate(value, Context::default()),
+            _ if holds_list(keyword) => {
+                out[keyword] = items(value)
+                    .iter()
+                    .map(|item| self.translate(item, Context::default()))
+                    .collect();
+            }
+            _ if holds_map(keyword) => {
+                out[keyword] = entries(value)
+                    .map(|(name, child)| (name.clone(), self.translate(child, Context::default())))
+                    .collect();
+            }
+            _ => out[keyword] = value.clone(),
+        }
+    }
+
+    fn pattern(&mut self, pattern: &'a str) -> Result<Value, String> {
+        self.patterns
+            .entry(pattern)
+            .or_insert_with(|| patterns::translate(pattern))
+            .clone()
+    }
+
+    fn is_plain_pattern(&mut self, pattern: &'a str) -> bool {
+        self.pattern(pattern)
+            .is_ok_and(|schema| schema.get("pattern").is_some())
+    }
+
+    fn add_format(&mut self, format: &'a Value, out: &mut Value) {
+        let name = format.as_str().unwrap_or_default();
+        if name == "int32" {
+            add_constraint(out, json!({"minimum": i32::MIN, "maximum": i32::MAX}));
+        }
+        if REPRESENTATIONS.contains(&name) {
+            return;
+        }
+        let is_checked = *self.checked_formats.entry(name).or_insert_with(|| {
+            let is_known = json_schema::unchecked_formats(&json!({"format": name})).is_empty();
+            if !is_known && !matches!(name, "binary" | "byte") {
+                self.document.warn(
+                    format,
+                    format!("the format `{name}` is unknown, here and elsewhere"),
+                );
+            }
+            is_known
+        });
+        if is_checked {
+            out["format"] = format.clone();
+        } else {
+            out[INEXACT] = true.into();
+        }
+    }
+
+    /// Translates `oneOf`, `anyOf` and `discriminator`.
+    fn add_choices(&mut self, schema: &'a Value, context: &Context<'a>, out: &mut Value) {
+        let mut choices = Vec::new();
+        for keyword in ["oneOf", "anyOf"] {
+            let branches = Vec::from_iter(items(&schema[keyword]));
+            if !branches.is_empty() {
+                choices.push(self.choice(keyword, &branches, context));
+            }
+        }
+        let Some(property) = schema["discriminator"]["propertyName"].as_str() else {
+            return choices
+                .into_iter()
+                .for_each(|choice| add_constraint(out, choice));
+        };
+        let has_value = |values: Vec<&str>| json!({"type": "object", "required": [property], "properties": {property: {"enum": values}}});
+        let cases = discriminator::cases(self.document, schema, property);
+        for (value, branches) in &cases {
+            if !branches.iter().any(|branch| std::ptr::eq(*branch, schema)) {
+                let selected = self.choice("anyOf", branches, context);
+                add_constraint(
+                    out,
+                    json!({"if": has_value(vec![*value]), "then": selected}),
+                );
+            }
+        }
+        for choice in choices {
+            if cases.is_empty() {
+                add_constraint(out, choice);
+                continue;
+            }
+            let is_selected = has_value(cases.keys().copied().collect());
+            add_constraint(out, json!({"if": is_selected, "else": choice}));
+        }
+    }
+
+    fn choice(&mut self, keyword: &str, branches: &[&'a Value], context: &Context<'a>) -> Value {
+        self.translated_count += branches.len();
+        let mut others = Vec::new();
+        for branch in branches.iter().filter(|branch| branch["type"] != "null") {
+            others.push(self.reference(branch, context.clone()));
+        }
+        let allows_null = others.len() < branches.len();
+        let choice = match others.len() {
+            0 if allows_null => json!({"type": "null"}),
+            0 => json!({INEXACT: true}),
+            1 => others.remove(0),
+            // Inside `if`, the validator does not collect the errors of every branch, which takes
+            // exponential time with a recursive schema.
+            _ => json!({"if": {keyword: others}, "else": false}),
+        };
+        if allows_null { or_null(choice) } else { choice }
+    }
+}
+
+/// Unlike `anyOf`, this form reports the location of an error inside the value.
+fn or_null(schema: Value) -> Value {
+    let mut out = json!({"if": {"type": "null"}});
+    out["else"] = schema;
+    out
+}
+
+/// All request schemas as one JSON Schema.
+pub(crate) struct Translation {
+    root: Value,
+    max_value_depth: usize,
+}
+
+impl Translation {
+    pub(crate) fn compile(self) -> Result<Schemas, String> {
+        Ok(Schemas {
+            validator: json_schema::compile(&self.root, true)?,
+            max_value_depth: self.max_value_depth,
+        })
+    }
+}

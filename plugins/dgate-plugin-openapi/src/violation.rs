@@ -1,0 +1,52 @@
+//! Describes what is wrong with a request. Messages contain no values, because they are logged.
+
+use dgate_core::{Error, ErrorKind};
+use serde_json::json;
+
+pub(crate) const MAX_VIOLATIONS: usize = 10;
+const MAX_CHARS: usize = 200;
+
+/// An item of `errors` in the problem document.
+#[derive(Clone)]
+pub(crate) struct Violation {
+    location: &'static str,
+    name: String,
+    message: String,
+}
+
+impl Violation {
+    pub(crate) fn new(location: &'static str, name: &str, message: &str) -> Self {
+        Self {
+            location,
+            name: name.chars().take(MAX_CHARS).collect(),
+            message: message.chars().take(MAX_CHARS).collect(),
+        }
+    }
+}
+
+/// Creates the error that lists these violations.
+pub(crate) fn rejection(kind: ErrorKind, violations: &[Violation]) -> Error {
+    let mut details = Vec::new();
+    let mut errors = Vec::new();
+    for Violation {
+        location,
+        name,
+        message,
+    } in violations.iter().take(MAX_VIOLATIONS)
+    {
+        details.push(match name.as_str() {
+            "" => format!("{location}: {message}"),
+            _ => format!("{location} `{name}`: {message}"),
+        });
+        errors.push(json!({"in": location, "name": name, "message": message}));
+    }
+    Error::new(kind)
+        .with_detail(details.join("; "))
+        .with_errors(errors)
+}
+
+/// Adds `errors` to an error that concerns the whole body.
+pub(crate) fn about_body(error: Error) -> Error {
+    let item = json!({"in": "body", "name": "", "message": error.public_detail()});
+    error.with_errors(vec![item])
+}

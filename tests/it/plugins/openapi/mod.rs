@@ -1,0 +1,215 @@
+//! Tests of `openapi`: operations, bodies, mocks, publication, and its place among other plugins.
+
+mod parameters;
+mod schemas;
+
+use super::{Site, bundle, metrics, obedient};
+use crate::tables::{responds, send};
+use dgate_tests::client::ask;
+use dgate_tests::gateway::TestGateway;
+use serde_json::{Value, json};
+
+const JSON: &str = "Content-Type: application/json";
+
+const PETS: &str = r##"
+openapi: 3.1.0
+info: { description: "${secret:none} ${UNSET}" }
+servers: [{ url: "https://internal.test/{version}", variables: { version: { default: v1 } } }]
+paths:
+  /pets/{id}:
+    servers: [{ url: "https://internal.test/v1" }]
+    parameters: [{ name: id, in: path, schema: { type: integer } }]
+    get:
+      operationId: showPet
+      responses:
+        200: { content: { application/json: { schema: { $ref: "#/components/schemas/Pet" } } } }
+        4XX: { content: { text/plain: { examples: { gone: { value: no pet } } } } }
+  /pets/mine:
+    get:
+      parameters:
+        - { name: apikey, in: header, required: true }
+        - { name: X-Consumer-Username, in: header, required: true }
+  /pets:
+    post:
+      requestBody:
+        required: true
+        content:
+          application/json: { schema: { $ref: "#/components/schemas/Pet" } }
+          image/*: {}
+components:
+  schemas:
+    Pet:
+      additionalProperties: false
+      properties:
+        age: { type: integer, exclusiveMinimum: 0 }
+        password: { type: string, writeOnly: true }
+        mother: { anyOf: [{ $ref: "#/components/schemas/Pet" }, { type: "null" }] }
+"##;
+
+fn document(paths: Value) -> Value {
+    json!({"openapi": "3.0.3", "paths": paths})
+}
+
+fn post(schema: Value) -> Value {
+    json!({"post": {"requestBody": {"content": {"application/json": {"schema": schema}}}}})
+}
+
+fn plugin(config: Value) -> Value {
+    json!({"name": "openapi", "config": config})
+}
+
+fn site(config: Value) -> Site {
+    Site::with(json!([plugin(config)]))
+}
+
+#[tokio::test]
+async fn only_valid_requests_for_operations_pass() {
+    let site = site(json!({"document": PETS}));
+    let post = format!("POST /v1/pets\n{JSON}");
+    let padding = " ".repeat(20_000);
+    site.responds(json!([
+        [format!("{post}\n\n{{ \"age\":1.0 }}"), 200],
+        [format!("{post}\n\n{{\"age\": 0}}{padding}"), 422],
+        [format!("{post}\n\n{{\"age\": 0, \"age\": 1}}"), 400],
+        [format!("{post}\nContent-Encoding: gzip\n\n{{}}"), 415],
+        [format!("{post}\nContent-Type: image/png\n\n{{}}"), 415],
+        [post, 422],
+        ["POST /v1/pets\nContent-Type: IMAGE/png\n\nx", 200],
+        ["POST /v1/pets\n\n{}", 415],
+        ["GET /v1/p%65ts/7", 200],
+        ["GET /v1pets/7", 404],
+        ["GET /v1/pets/", 404],
+        ["PUT /v1/pets/7", 405, {"allow": "GET, HEAD"}],
+        ["OPTIONS /v1/pets\nOrigin: http://b.test\nAccess-Control-Request-Method: POST", 200],
+    ]))
+    .await;
+    assert_eq!(&site.upstream.requests()[0].body[..], br#"{ "age":1.0 }"#);
+    let reply = send(
+        &site.gateway,
+        &format!("{post}\n\n{}", json!({"mother": {"age": "private"}})),
+    )
+    .await;
+    let error =
+        json!({"in": "body", "name": "/mother/age", "message": "value is not of type \"integer\""});
+    assert_eq!(reply.json()["errors"], json!([error]));
+}
+
+#[tokio::test]
+async fn each_of_several_instances_checks_its_own_operations() {
+    let at =
+        |base| plugin(json!({"document": PETS, "base_path": base, "unknown_operations": "allow"}));
+    let site = Site::with(json!([at("/a"), at("/b/")]));
+    site.responds(json!([
+        ["GET /a/pets/x", 400],
+        ["GET /b/pets/x/", 400],
+        ["GET /c/pets/x", 200]
+    ]))
+    .await;
+}
+
+#[tokio::test]
+async fn a_body_above_the_limit_is_rejected_or_forwarded_whole() {
+    for (enforce, status) in [(true, 413), (false, 200)] {
+        let upstream = obedient();
+        let plugins = json!([plugin(json!({"document": PETS, "enforce": enforce}))]);
+        let limits = json!({"proxy": {"limits": {"max_buffered_body": 1024}}});
+        let gateway = TestGateway::configured(bundle(upstream.url(), plugins), limits);
+        let chunks = format!("400\r\n{}\r\n", "x".repeat(1024)).repeat(3);
+        let head = format!(
+            "POST /v1/pets HTTP/1.1\r\nHost: a.test\r\n{JSON}\r\nTransfer-Encoding: chunked"
+        );
+        let reply = ask(gateway.addr(), format!("{head}\r\n\r\n{chunks}0\r\n\r\n")).await;
+        assert_eq!(reply.status, status);
+        let received: usize = upstream.requests().iter().map(|req| req.body.len()).sum();
+        assert_eq!(received, if enforce { 0 } else { 3072 });
+        let text = metrics(&gateway).await;
+        assert!(text.lines().any(
+            |line| line.starts_with("dgate_openapi_violations_total") && !line.ends_with(" 0")
+        ));
+    }
+}
+
+#[tokio::test]
+async fn it_judges_the_clients_request_after_authentication() {
+    let upstream = obedient();
+    let transform =
+        json!({"name": "request-transform", "config": {"add": {"json": {"/added": 1}}}});
+    let mut resources = bundle(upstream.url(), json!(["key-auth", transform, "cache"]));
+    resources["services"][0]["plugins"] = json!([plugin(json!({"document": PETS}))]);
+    resources["routes"][0]["upstream_path"] = json!("/elsewhere");
+    resources["consumers"] =
+        json!([{"name": "ann", "credentials": [{"key": "the-key-of-ann-1234"}]}]);
+    let gateway = TestGateway::start(resources);
+    let key = "apikey: the-key-of-ann-1234";
+    responds(
+        &gateway,
+        json!([
+            ["GET /v1/pets/x", 401],
+            ["GET /unknown", 401],
+            [format!("POST /v1/pets\n{JSON}\nContent-Length: 9"), 401],
+            [format!("POST /v1/pets\n{JSON}\n{key}\n\n{{}}"), 200],
+            [
+                format!("POST /v1/pets\n{JSON}\n{key}\n\n{{\"age\": 0}}"),
+                422
+            ],
+            [format!("GET /v1/pets/mine\n{key}"), 200],
+        ]),
+    )
+    .await;
+    assert_eq!(&upstream.requests()[0].body[..], br#"{"added":1}"#);
+}
+
+#[tokio::test]
+async fn mocks_and_the_document_need_no_service_and_follow_handlers() {
+    let source = "export const requestHandler = async (ctx) => {
+        if (!ctx.request.headers.has('pass')) return new Response(String(ctx.state.operation), { status: 403 });
+        return ctx.next();
+    };";
+    let plugins = json!([plugin(
+        json!({"document": PETS, "mock": true, "publish": "/api.json"})
+    )]);
+    let gateway = TestGateway::start(json!({
+        "modules": [{"name": "gate", "source": source}],
+        "routes": [
+            {"name": "open", "paths": ["/**"], "plugins": plugins},
+            {"name": "gated", "paths": ["/v1/pets/9"], "plugins": plugins, "modules": ["gate"]},
+        ],
+    }));
+    let pet = r#"{"age":1,"mother":null}"#;
+    responds(&gateway, json!([
+        ["GET /v1/pets/7", 200, {"body": pet, "vary": "Prefer"}],
+        ["GET /v1/pets/7\nPrefer: wait=1, code=404", 404, {"body": "no pet", "content-type": "text/plain"}],
+        ["GET /v1/pets/7\nPrefer: code=500", 400],
+        ["GET /v1/pets/x", 400],
+        ["GET /v1/pets/9", 403, {"body": "showPet"}],
+        ["GET /v1/pets/9\nPass: 1", 200, {"body": pet}],
+    ])).await;
+    let reply = send(&gateway, "GET /api.json").await;
+    assert_eq!(
+        reply.json()["servers"],
+        json!([{"url": "http://a.test/v1"}])
+    );
+    assert_eq!(
+        reply.json()["info"]["description"],
+        "${secret:none} ${UNSET}"
+    );
+    let text = reply.text();
+    assert!(
+        !text.contains("internal.test") && text.find("/pets/{id}") < text.find("/pets/mine"),
+        "{text}"
+    );
+}
+
+#[tokio::test]
+async fn a_fixed_query_selects_an_operation_but_a_fragment_cannot() {
+    let only = |value: u8| post(json!({"enum": [value]}));
+    let paths = json!({"/a": only(1), "/a?beta=true": only(2), "/b": only(1), "/b#other": only(2)});
+    site(json!({"document": document(paths)}))
+        .responds(json!([
+            [format!("POST /a\n{JSON}\n\n2"), 422],
+            [format!("POST /a?x&beta=true\n{JSON}\n\n2"), 200],
+            [format!("POST /a?beta=true\n{JSON}\n\n1"), 422],
+            [format!("POST /b\n{JSON}\n\n2"), 200],
+        ]))
+        .await;
+}

@@ -1,0 +1,105 @@
+//! Parameters and forms, as common clients encode them.
+
+use super::{document, site};
+use serde_json::{Value, json};
+
+/// Each row has a parameter named `p`, and the ends of valid and of invalid requests.
+async fn check(location: &str, suffix: &str, rows: Value) {
+    let mut paths = json!({});
+    let mut requests = Vec::new();
+    for (at, row) in rows.as_array().unwrap().iter().enumerate() {
+        let mut parameter = row[0].clone();
+        parameter["name"] = "p".into();
+        parameter["in"] = location.into();
+        paths[format!("/{at}{suffix}")] = json!({"get": {"parameters": [parameter]}});
+        for (ends, status) in [(&row[1], 200), (&row[2], 400)] {
+            for end in ends.as_array().unwrap() {
+                requests.push(json!([
+                    format!("GET /{at}{}", end.as_str().unwrap()),
+                    status
+                ]));
+            }
+        }
+    }
+    site(json!({"document": document(paths)}))
+        .responds(requests.into())
+        .await;
+}
+
+fn integers() -> Value {
+    json!({"type": "array", "items": {"type": "integer"}})
+}
+
+fn point() -> Value {
+    json!({"type": "object", "required": ["x"], "properties": {"x": {"type": "integer"}, "y": {"type": "string"}}})
+}
+
+#[tokio::test]
+async fn query_parameters() {
+    check("query", "", json!([
+        [{"required": true, "schema": {"type": "integer"}}, ["?p=-1&other=x", "?%70=1"], ["", "?p=", "?p=1.5", "?p=1&p=1"]],
+        [{"schema": {"type": "number"}}, ["", "?p=1e3"], ["?p=NaN", "?p=inf"]],
+        [{"schema": {"type": "boolean"}, "allowEmptyValue": true}, ["?p=True", "?p=0", "?p"], ["?p=maybe"]],
+        [{"schema": {"type": "string", "enum": ["007", "a b"]}}, ["?p=007", "?p=a+b", "?p=a%20b"], ["?p=7"]],
+        [{"schema": {"anyOf": [{"type": "integer", "minimum": 50}, {"type": "string", "maxLength": 1}]}}, ["?p=7", "?p=70"], ["?p=17"]],
+        [{"schema": {"anyOf": [integers(), {"type": "null"}]}}, ["?p=1", "?p=1&p=2", "?p[]=1&p[]=2", "?p%5B0%5D=1", "?p="], ["?p=1,2", "?p[]=x"]],
+        [{"explode": false, "schema": integers()}, ["?p=1,2", "?p=1%2C2", "?p="], ["?p=1,x"]],
+        [{"explode": false, "schema": {"type": "array", "items": {"enum": ["a,b", "c"]}}}, ["?p=a%2Cb,c"], ["?p=a,b"]],
+        [{"style": "pipeDelimited", "schema": integers()}, ["?p=1%7C2"], ["?p=1,2"]],
+        [{"style": "spaceDelimited", "schema": integers()}, ["?p=1%202+3"], ["?p=1,2"]],
+        [{"required": true, "schema": point()}, ["?x=1&y=2&z=3"], ["", "?y=2", "?x=a", "?x=1&x=2"]],
+        [{"explode": false, "schema": point()}, ["?p=x,1,y,2"], ["?p=x", "?p=x,a,x,1"]],
+        [{"style": "deepObject", "schema": point()}, ["?p[x]=1&p[y]=2"], ["?p=1", "?p[]=1", "?p[x]=a"]],
+        [{"style": "deepObject", "schema": {"type": "array", "items": point()}}, ["?p[0][x]=1&p[1][x]=2", "?p[][x]=1&p[][x]=2"], ["?p[0][y]=1"]],
+        [{"content": {"application/json": {"schema": point()}}}, ["?p=%7B%22x%22:1%7D"], ["?p=%7B", "?p=%7B%7D"]],
+    ])).await;
+}
+
+#[tokio::test]
+async fn path_parameters() {
+    check(
+        "path",
+        "/{p}",
+        json!([
+            [{"schema": {"enum": ["a+b", "a b"]}}, ["/a+b", "/a%20b"], ["/ab"]],
+            [{"schema": integers()}, ["/1,2"], ["/1,x"]],
+            [{"explode": true, "schema": point()}, ["/x=1,y=2"], ["/x,1"]],
+            [{"style": "label", "explode": true, "schema": integers()}, ["/.1.2"], ["/1"]],
+            [{"style": "matrix", "explode": true, "schema": integers()}, ["/;p=1;p=2"], ["/;q=1"]],
+        ]),
+    )
+    .await;
+    let row =
+        json!([{"schema": {"enum": ["json"]}}, ["/a.b.json:get", "/a.json%3Aget"], ["/a.xml:get"]]);
+    check("path", "/{name}.{p}:get", json!([row])).await;
+}
+
+#[tokio::test]
+async fn header_and_cookie_parameters() {
+    check("header", "", json!([
+        [{"required": true, "schema": {"type": "integer"}}, ["\nP: 1"], ["", "\nP: 1\nP: 2", "\nP: %31"]],
+        [{"schema": integers()}, ["\nP: 1, 2\nP: 3"], ["\nP: 1, x"]],
+    ])).await;
+    check("cookie", "", json!([
+        [{"required": true, "schema": {"type": "integer"}}, ["\nCookie: a=b; p=\"1\""], ["", "\nCookie: p=x"]],
+    ])).await;
+}
+
+#[tokio::test]
+async fn form_fields() {
+    let media = json!({
+        "schema": {"required": ["ids"], "properties": {"ids": integers(), "at": point()}},
+        "encoding": {"ids": {"explode": false}},
+    });
+    let body = json!({"content": {"application/x-www-form-urlencoded": media}});
+    let site = site(json!({"document": document(json!({"/": {"post": {"requestBody": body}}}))}));
+    let post = "POST /\nContent-Type: application/x-www-form-urlencoded; charset=ISO-8859-1\n\n";
+    site.responds(json!([
+        [format!("{post}ids=1,2&at[x]=1&at[y]=2"), 200],
+        [format!("{post}ids=1&at=%7B%22x%22:1%7D"), 200],
+        [format!("{post}ids=1&at[x]=1&at[x]=2"), 422],
+        [format!("{post}other=1"), 422],
+        ["POST /", 200],
+    ]))
+    .await;
+}
