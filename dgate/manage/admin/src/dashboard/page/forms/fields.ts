@@ -36,8 +36,8 @@ function shaped(slot: Slot, schema: Schema, shape: Shape): HTMLElement {
   });
 }
 
-/** A value that does not match its schema. It stays until somebody removes it. */
-export function foreign(slot: Slot, instead: () => Child, shown = slot.get()): HTMLElement {
+/** A value that does not match its schema, or is too long to show. It stays until somebody removes it. */
+export function foreign(slot: Slot, instead: () => Child, summary?: object): HTMLElement {
   const remove = () => {
     slot.set(undefined);
     fill(element, instead() || "Removed.");
@@ -47,12 +47,12 @@ export function foreign(slot: Slot, instead: () => Child, shown = slot.get()): H
   const element = h(
     "div",
     { class: "rows", tabindex: -1 },
-    h("pre", { class: "code" }, toYaml(shown).trimEnd()),
+    h("pre", { class: "code" }, toYaml(summary ?? slot.get()).trimEnd()),
     h(
       "div",
       { class: "row muted" },
       action("Clear", () => `Clear ${slot.label()}`, remove),
-      "Only the YAML view can edit this value.",
+      summary ? "This is a summary. The YAML view shows the whole value." : "Only the YAML view can edit this value.",
     ),
   );
   return element;
