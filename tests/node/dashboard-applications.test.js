@@ -346,7 +346,7 @@ test("an endpoint is not healthy without evidence, and an edit does not heal a d
   await row(page, "Endpoints", "not checked").waitFor();
   await gateway.api("PUT", "service/default/dead", { ...dead, timeouts: { connect: "2s" } });
   await visit(page, "#/resources/service/default/dead");
-  await row(page, "Endpoints", "The last attempts got no response").waitFor();
+  await row(page, "Endpoints", "refused").waitFor();
   assert.equal(await row(page, "Endpoints", DEAD).count(), 1);
   await visit(page, "#/resources/service/default/probed");
   await row(page, "Endpoints", "unhealthy").waitFor();

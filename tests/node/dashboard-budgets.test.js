@@ -1,4 +1,4 @@
-// The dashboard shows what is left of each budget.
+// The dashboard shows what is left of each quota.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -23,11 +23,11 @@ async function prepare(gateway) {
   }
 }
 
-test("the overview has the lowest budgets first, and a consumer has its own, also on a phone", async (t) => {
+test("the overview has the lowest quotas first, and a consumer has its own, also on a phone", async (t) => {
   const viewport = { width: 360, height: 700 };
   const { page } = await dashboard(t, { prepare, viewport });
-  const table = page.getByRole("table", { name: "Budgets" });
-  assert.match(await table.innerText(), /bob.*refused for.*cy.*ann.*46.*50 in 30d.*Shared by all/s);
+  const table = page.getByRole("table", { name: "Quotas" });
+  assert.match(await table.innerText(), /bob.*used up.*cy.*ann.*46.*50 in 30d.*Shared by all/s);
   const { x, width } = await table.boundingBox();
   assert.ok(x + width <= viewport.width);
   await accessible(page);
@@ -55,7 +55,7 @@ test("a consumer's page shows its quota and usage, and resets and disables it", 
   await page.getByRole("img", { name: "2 of 2 requests" }).waitFor();
   await page.getByText("2 requests per month").waitFor();
   await accessible(page);
-  await confirm("Reset allowance…", "Reset");
+  await confirm("Reset quotas…", "Reset");
   assert.equal(await send(), 200);
   await confirm("Disable…", "Disable");
   assert.equal(await send(), 403);

@@ -44,7 +44,7 @@ async function addPlugin(page, name) {
 
 async function assertOrder(page, expected) {
   await page.waitForFunction((expected) => {
-    const parts = [...document.querySelectorAll(".order li > :is(code, .badge)")];
+    const parts = [...document.querySelectorAll(".order li > :is(code, .badge), .way :is(strong, .badge)")];
     return parts.map((one) => one.textContent).join(" ") === expected;
   }, expected);
 }

@@ -19,14 +19,29 @@ export function requestHandler(ctx: Context) {
 }
 `;
 
+const TENANT = `export function requestModifier(ctx) {
+  console.log("tenant of", ctx.consumer.name);
+  ctx.request.headers.set("x-tenant", "eu-7");
+}`;
+const headers = { apikey: "trial-key-of-acme" };
+
 /** The share of the traffic that has passed. The checkout has an outage at two thirds. */
 let passed = 0;
-const upstream = await world.listen(async (req: IncomingMessage, res: ServerResponse) => {
+let failsOnce = false;
+async function respond(req: IncomingMessage, res: ServerResponse) {
+  if (failsOnce && req.url === "/products/7") {
+    failsOnce = false;
+    await sleep(12);
+    return res.writeHead(503).end();
+  }
   const isOut = req.url?.startsWith("/checkout") && passed > 0.62 && passed < 0.74;
   await sleep(4 + Math.random() ** 4 * 40 + (isOut ? 50 : 0));
   if (isOut && Math.random() < 0.7) return res.destroy();
   res.writeHead(req.url?.endsWith("/0") ? 404 : 200).end("{}");
-});
+}
+const orders = await world.listen(respond);
+const upstreams = await Promise.all([1, 2, 3].map(() => world.listen(respond)));
+const urls = upstreams.map(({ url }) => url);
 
 // Names below `.localhost` get local certificates, so the directory is never asked.
 const gateway = await configured({
@@ -35,10 +50,23 @@ const gateway = await configured({
 const apply = (message: string, bundle: object) => gateway.api("POST", `apply?message=${message}`, bundle);
 await apply("Open the shop", {
   domains: [{ name: "shop", patterns: ["shop.localhost"] }],
-  services: ["catalog", "orders"].map((name) => ({ name, urls: [upstream.url] })),
-  modules: [{ name: "price", source: price("") }],
+  consumers: [{ name: "acme", credentials: [{ key: headers.apikey }] }],
+  services: [
+    {
+      name: "catalog",
+      urls,
+      health_check: { active: { interval: "5s" } },
+      retry: { attempts: 1 },
+      plugins: ["key-auth"],
+    },
+    { name: "orders", urls: [orders.url] },
+  ],
+  modules: [
+    { name: "price", source: price("") },
+    { name: "tenant", source: TENANT },
+  ],
   routes: [
-    { name: "products", paths: ["/products/{id}"], service: "catalog" },
+    { name: "products", paths: ["/products/{id}"], service: "catalog", plugins: ["module/tenant", "compress"] },
     { name: "search", paths: ["/search"], service: "catalog" },
     { name: "price", paths: ["/price/{item}"], modules: ["price"] },
     { name: "carts", paths: ["/checkout/{cart}"], methods: ["GET"], service: "orders" },
@@ -56,7 +84,7 @@ await apply("Accept payments", {
   ],
 });
 await apply("Fail sooner if orders is slow", {
-  services: [{ name: "orders", urls: [upstream.url], timeouts: { request: "5s" } }],
+  services: [{ name: "orders", urls: [orders.url], timeouts: { request: "5s" } }],
 });
 await gateway.api("POST", "rollout", {
   message: "Give a discount",
@@ -73,20 +101,23 @@ const paths = ["products", "products", "products", "products", "search", "search
 for (const start = Date.now(); passed < 1; passed = (Date.now() - start) / 1000 / SECONDS) {
   const path = paths[Math.floor(Math.random() * paths.length)];
   const url = `${gateway.proxy}/${path}${path === "search" ? "" : `/${Math.floor(Math.random() * 20)}`}`;
-  void fetch(url, { method: path === "checkout" ? "POST" : "GET" }).then((response) => response.text());
+  void fetch(url, { method: path === "checkout" ? "POST" : "GET", headers }).then((response) => response.text());
   await sleep(30 + 8 * Math.sin(passed * 7));
 }
 
 const shots = [
   ["overview", "overview", 796, "light"],
   ["routes", "routes", 560, "light"],
-  ["logs", "logs?q=checkout%20reset", 392, "dark"],
+  ["traffic", "resources/route/default/products", 620, "light"],
+  ["trace", "trace?route=products&start=1", 740, "dark"],
+  ["service", "resources/service/default/catalog", 540, "light"],
+  ["logs", "logs?q=checkout%20reset", 402, "dark"],
   ["explain", "explain?method=POST&url=http://shop.example.com/checkout/7", 720, "light"],
   ["revision", "revisions/3", 368, "light"],
   ["rollout", "rollouts/1", 628, "dark"],
   ["application", "resources/application", 520, "light"],
   ["route", "resources/route/default/checkout?edit=1", 1000, "light"],
-  ["module", "modules/default/price", 516, "light"],
+  ["module", "modules/default/price", 584, "light"],
 ] as const;
 for (const [name, view, height, colorScheme] of shots) {
   if (name === "module") await gateway.api("POST", "rollout/1/abort");
@@ -104,6 +135,16 @@ for (const [name, view, height, colorScheme] of shots) {
     await page.getByLabel("URL").fill("/price/7");
     await page.getByRole("button", { name: "Send" }).click();
   }
+  if (name === "trace") {
+    await page.getByText("Waiting for").waitFor();
+    await sleep(1500);
+    failsOnce = true;
+    for (const id of [7, 12]) await (await fetch(`${gateway.proxy}/products/${id}`, { headers })).text();
+  }
+  if (name === "service") {
+    await page.getByRole("button", { name: "Drain…" }).last().click();
+    await page.getByRole("button", { name: "Drain", exact: true }).click();
+  }
   if (name === "application") {
     await page.getByLabel("Host", { exact: true }).fill("wiki.example.com");
     await page.getByLabel("Upstream").fill("127.0.0.1:3000");
@@ -116,4 +157,4 @@ for (const [name, view, height, colorScheme] of shots) {
 }
 await browser.close();
 await gateway.close();
-upstream.close();
+for (const upstream of [orders, ...upstreams]) upstream.close();

@@ -34,6 +34,13 @@ export interface Options {
   type?: string;
   headers?: Record<string, string>;
   signal?: AbortSignal;
+  /** Receives the events of a `text/event-stream` response. The request resolves when it closes. */
+  onEvent?: (event: ServerEvent) => void;
+}
+
+export interface ServerEvent {
+  name: string;
+  data: unknown;
 }
 
 export interface Reply<T> {
@@ -176,6 +183,11 @@ async function send<T>(method: string, path: string, options: Options, credentia
       "A proxy in front of the gateway asks for a login. Open the dashboard in a second tab, and come back.";
     throw new ApiError({ status: 401, code: "unreachable", detail });
   }
+  if (options.onEvent && response.ok && response.body) {
+    await readEvents(response.body, options.onEvent);
+    options.signal?.throwIfAborted();
+    return { status: response.status, headers: response.headers, etag: undefined, data: undefined as T };
+  }
   const text = await response.text().catch(lost);
   const { status } = response;
   const data = text && response.headers.get("content-type")?.includes("json") ? JSON.parse(text) : text;
@@ -188,6 +200,24 @@ async function send<T>(method: string, path: string, options: Options, credentia
   // A proxy that compresses responses makes their tags weak, and `If-Match` accepts only strong ones.
   const etag = response.headers.get("etag")?.replace(/^W\//, "");
   return { status, headers: response.headers, etag, data };
+}
+
+/** Reads events with JSON data until the stream ends or breaks. `EventSource` cannot send headers. */
+async function readEvents(body: NonNullable<Response["body"]>, onEvent: (event: ServerEvent) => void): Promise<void> {
+  const reader = body.pipeThrough(new TextDecoderStream()).getReader();
+  let incomplete = "";
+  for (;;) {
+    const chunk = await reader.read().catch(() => undefined);
+    if (!chunk || chunk.done) return;
+    const events = (incomplete + chunk.value).split("\n\n");
+    incomplete = events.pop() ?? "";
+    for (const event of events) {
+      const lines = event.split("\n");
+      const field = (prefix: string) => lines.find((line) => line.startsWith(prefix))?.slice(prefix.length);
+      const data = field("data:");
+      if (data) onEvent({ name: field("event:")?.trim() ?? "message", data: JSON.parse(data) });
+    }
+  }
 }
 
 export async function get<T>(path: string, query?: Query, signal?: AbortSignal): Promise<T> {

@@ -6,12 +6,25 @@ import { askForLogin } from "./login.ts";
 import { type Entry, href, route } from "./router.ts";
 import { badge, button, dialog, heading, problem } from "./ui.ts";
 
+function listView(title: string, kind: string): Entry {
+  return {
+    title,
+    async load() {
+      const { showList } = await import("./resources/list.ts");
+      return { show: (view) => showList(view, title, kind) };
+    },
+  };
+}
+
 const VIEWS = new Map<string, Entry>([
   ["overview", { title: "Overview", load: () => import("./overview/view.ts") }],
-  ["routes", { title: "Routes", load: async () => ({ show: (await import("./resources/list.ts")).showRoutes }) }],
-  ["resources", { title: "Resources", load: () => import("./resources/view.ts") }],
+  ["routes", listView("Routes", "route")],
+  ["services", listView("Services", "service")],
+  ["consumers", listView("Consumers", "consumer")],
   ["modules", { title: "Modules", load: () => import("./modules/view.ts") }],
+  ["resources", { title: "Resources", load: () => import("./resources/view.ts") }],
   ["logs", { title: "Logs", load: () => import("./logs/view.ts") }],
+  ["trace", { title: "Trace", load: () => import("./trace/view.ts") }],
   ["revisions", { title: "Revisions", load: () => import("./revisions/view.ts") }],
   ["rollouts", { title: "Rollouts", load: () => import("./rollouts/view.ts") }],
   ["explain", { title: "Explain", load: () => import("./explain/view.ts") }],

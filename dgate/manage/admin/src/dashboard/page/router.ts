@@ -35,8 +35,12 @@ export function resourceHref(kind: string, key: string): string {
   return href(["resources", kind, ...(parts.length === 1 ? ["-", key] : parts)]);
 }
 
+const KINDS_WITH_A_VIEW = ["route", "service", "consumer", "module"];
+
+const listName = (kind = "") => (KINDS_WITH_A_VIEW.includes(kind) ? `${kind}s` : "resources");
+
 /** The link to the list that has the resources of a kind. */
-export const listHref = (kind: string) => href([kind === "module" || kind === "route" ? `${kind}s` : "resources"]);
+export const listHref = (kind: string) => href([listName(kind)]);
 
 /** Navigates. The URL of the present view shows it again. */
 export function go(target: string): void {
@@ -89,7 +93,7 @@ export function route(main: HTMLElement, entries: Map<string, Entry>, onshow: (n
       },
     };
     fill(main, root);
-    onshow(name);
+    onshow(name === "resources" ? listName(rest[0]) : name);
     view.title(entry?.title ?? "Not found");
     if (!isFirst) {
       // Screen readers and the Tab key continue in the new view.

@@ -84,6 +84,11 @@ export function facts(pairs: (readonly [Child, Child])[]): HTMLElement {
   );
 }
 
+/** A statistic in a `dl` with the class `tiles`. */
+export function tile(name: string, value: string, isBad = false): HTMLElement {
+  return h("div", {}, h("dt", {}, name), h("dd", { class: isBad && "bad" }, value));
+}
+
 export function empty(title: string, ...children: Child[]): HTMLElement {
   return h("div", { class: "empty" }, h("p", {}, h("strong", {}, title)), children);
 }

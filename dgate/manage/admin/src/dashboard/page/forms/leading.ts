@@ -134,7 +134,7 @@ export const PLUGIN_LEADS: Record<string, Leads> = {
   },
   "rate-limit": {
     limit: { title: "Limit", example: "100", help: "The number of requests, unless `count` chooses tokens or cost." },
-    window: { title: "Time window", help: "Such as `1s`, `1m` or `24h`. The allowance refills continuously." },
+    window: { title: "Time window", help: "Such as `1s`, `1m` or `24h`. The quota refills continuously." },
     period: { title: "Quota period", help: "Instead of a time window: the count resets on the calendar, in UTC." },
     by: { title: "Limit by" },
   },

@@ -3,41 +3,80 @@
 import { isAbort, mayWrite, request } from "../api.ts";
 import { type Child, fill, h } from "../dom.ts";
 import type { Checked } from "../editor/draft.ts";
-import type { Resource } from "../editor/stored.ts";
+import { linkTo, type Resource } from "../editor/stored.ts";
+import { moduleOf } from "../format.ts";
 import { href, resourceHref, type View } from "../router.ts";
 import { badge, panel, problem, sentence } from "../ui.ts";
 
-export function runningOrder({ plugins, resource }: Pick<Checked, "plugins" | "resource">): Child {
+type PluginOrder = Pick<Checked, "plugins" | "resource">;
+
+/** Where a plugin is listed, as a link if that is another resource. */
+function originBadge(origin: string, route: Resource | null): HTMLElement {
+  const keys: Record<string, unknown> = {
+    namespace: route?.namespace,
+    service: `${route?.namespace}/${route?.service}`,
+  };
+  if (!(origin in keys)) return badge(origin);
+  return h("a", { class: "badge", href: resourceHref(origin, `${keys[origin]}`) }, origin);
+}
+
+function overridden(plugins: Checked["plugins"] = []): Child {
+  const unused = plugins.filter(({ runs }) => !runs);
+  return unused.map(({ name, origin }) =>
+    h("p", { class: "help" }, sentence(`\`${name}\` (${origin}) does not run: only the most specific one applies.`)),
+  );
+}
+
+export function runningOrder({ plugins, resource }: PluginOrder): Child {
   if (!plugins) return h("p", { class: "muted" }, "The plugin order is shown when the route is valid.");
   if (plugins.length === 0) return h("p", { class: "muted" }, "No plugin runs on this route.");
-  const keys: Record<string, unknown> = {
-    namespace: resource?.namespace,
-    service: `${resource?.namespace}/${resource?.service}`,
-  };
-  const source = (origin: string) =>
-    origin in keys ? h("a", { class: "badge", href: resourceHref(origin, `${keys[origin]}`) }, origin) : badge(origin);
   const running = plugins.filter(({ runs }) => runs);
   const items = running.map(({ name, origin, moved }) =>
-    h("li", {}, h("code", {}, name), " ", source(origin), moved && h("p", { class: "help" }, sentence(moved))),
+    h(
+      "li",
+      {},
+      h("code", {}, name),
+      " ",
+      originBadge(origin, resource),
+      moved && h("p", { class: "help" }, sentence(moved)),
+    ),
   );
-  const unused = plugins.filter(({ runs }) => !runs);
   return [
     h("p", { class: "muted" }, "Plugins run in this order:"),
     h("ol", { class: "order", "aria-label": "Running order" }, items),
-    unused.map(({ name, origin }) =>
-      h("p", { class: "help" }, sentence(`\`${name}\` (${origin}) does not run: only the most specific one applies.`)),
-    ),
+    overridden(plugins),
   ];
+}
+
+/** The stages of a request on a stored route: its plugins, its modules and its service. */
+function chain(route: Resource, plugins: Checked["plugins"] = []): Child {
+  const { methods = [], hosts = [], paths = [] } = route as Record<string, string[] | undefined>;
+  const { modules = [], service } = route as { modules?: (string | { name: string })[]; service?: string };
+  const stage = (name: string, ...content: Child[]) =>
+    h("li", {}, h("span", { class: "muted" }, name), h("div", { class: "row" }, content));
+  const link = (kind: string, name: string, text = name) => linkTo({ kind, key: `${route.namespace}/${name}` }, text);
+  const running = plugins.filter(({ runs }) => runs);
+  const stages = [
+    stage("Request", h("code", {}, [methods, hosts, paths].map((list) => list.join(", ")).join(" "))),
+    running.map(({ name, origin, moved }) => {
+      const module = moduleOf(name);
+      const title = h("strong", {}, module ? link("module", module, name) : name);
+      return stage("Plugin", title, originBadge(origin, route), moved && h("p", { class: "help" }, sentence(moved)));
+    }),
+    modules.map((entry) => stage("Module", link("module", typeof entry === "string" ? entry : entry.name))),
+    service && stage("Service", link("service", service)),
+  ];
+  return [h("ol", { class: "way", "aria-label": "Plugin chain" }, stages), overridden(plugins)];
 }
 
 /** The panel for a stored route. It fills itself, so that the rest of the view does not wait for it. */
 export function pluginsPanel(view: View, route: Resource): HTMLElement {
   const body = h("div", { class: "rows" });
   request<Checked>("POST", "check/route", { json: route, signal: view.signal }).then(
-    ({ data }) => fill(body, runningOrder(data)),
+    ({ data }) => fill(body, data.plugins ? chain(route, data.plugins) : runningOrder(data)),
     (error) => isAbort(error) || fill(body, problem(error)),
   );
   const edit = h("a", { class: "button", href: href(["resources", ...view.path], { edit: 1 }) }, "Add a plugin");
   const canWrite = mayWrite("route", String(route.namespace));
-  return panel("Plugins", h("div", { class: "body stack" }, body, canWrite && h("div", {}, edit)));
+  return panel("Plugin chain", h("div", { class: "body stack" }, body, canWrite && h("div", {}, edit)));
 }

@@ -3,6 +3,7 @@
 import { type Child, h } from "../dom.ts";
 import { clock, milliseconds } from "../format.ts";
 import { href } from "../router.ts";
+import { traceLink } from "../trace/link.ts";
 import { badge, statusBadge } from "../ui.ts";
 
 export interface Line {
@@ -43,6 +44,13 @@ function text(line: Line): Child {
   return [line.message || "(no message)", h("span", { class: "muted" }, rest)];
 }
 
+/** Traces the next requests with this line's route, consumer and, if it failed, status. */
+export function traceSimilar(line: Line, label?: string): Child {
+  const { namespace, route, consumer, status = 0 } = line;
+  const path = route ? undefined : line.path;
+  return traceLink({ namespace, route, consumer, path, status: status >= 400 ? status : undefined }, label);
+}
+
 /** With `linked`, a line of a request opens that request. */
 export function row(line: Line, linked: boolean): HTMLElement {
   const target = linked && line.exchange_id && href(["logs"], { request: line.exchange_id });
@@ -56,11 +64,12 @@ export function row(line: Line, linked: boolean): HTMLElement {
     h("td", { class: "muted" }, source && `${line.namespace}/${source}`),
     h("td", {}, target ? h("a", { href: target }, text(line)) : text(line)),
     h("td", { class: "number muted" }, line.kind === "access" && milliseconds(line.latency_ms)),
+    h("td", { class: "number" }, linked && line.kind === "access" && traceSimilar(line)),
   );
 }
 
 export function lines(label: string, body: HTMLElement): HTMLElement {
-  const titles = ["Time", "Status", "Route or module", "Message", "Latency"];
+  const titles = ["Time", "Status", "Route or module", "Message", "Latency", h("span", { class: "unseen" }, "Action")];
   const head = titles.map((title) => h("th", { scope: "col", class: title === "Latency" && "number" }, title));
   return h("table", { class: "log", "aria-label": label }, h("thead", {}, h("tr", {}, head)), body);
 }

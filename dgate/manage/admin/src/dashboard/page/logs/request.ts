@@ -6,7 +6,7 @@ import { milliseconds, time } from "../format.ts";
 import type { Status } from "../overview/status.ts";
 import { href, resourceHref, type View } from "../router.ts";
 import { empty, facts, heading, panel, statusBadge, table } from "../ui.ts";
-import { type Line, lines, row } from "./lines.ts";
+import { type Line, lines, row, traceSimilar } from "./lines.ts";
 
 /** The fields of an access record with their labels. */
 const PARTS = {
@@ -24,16 +24,18 @@ const PARTS = {
   Routing: {
     namespace: "Namespace",
     route: "Route",
+    operation: "Operation",
     service: "Service",
     endpoint: "Endpoint",
     attempt: "Attempts",
     revision: "Revision",
     rollout: "Rollout",
-    trace_id: "Trace",
+    trace_id: "Trace ID",
   },
   Response: {
     status: "Status",
     grpc_status: "gRPC status",
+    responded_by: "Responded by",
     error_kind: "Error",
     error_detail: "Detail",
     cache: "Cache",
@@ -102,6 +104,7 @@ export async function showRequest(view: View, id: string): Promise<void> {
     view.root,
     heading(
       [request?.status && statusBadge(request.status), " ", title],
+      request && traceSimilar(request, "Trace similar requests"),
       explain && h("a", { class: "button primary", href: explain }, "Explain this request"),
     ),
     causes.map(({ error }) => h("pre", { class: "notice bad cause" }, String(error))),

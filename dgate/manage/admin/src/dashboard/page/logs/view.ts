@@ -26,6 +26,11 @@ const PAGE = 100;
 /** The number of rows above which a live list drops its oldest. */
 const KEPT = 300;
 
+interface LogPage extends Page<Line> {
+  /** Set if older matching lines may have been evicted. */
+  complete_since?: string;
+}
+
 export async function show(view: View): Promise<void> {
   const id = view.path[0] ?? view.query.get("request");
   if (id) return showRequest(view, id);
@@ -78,7 +83,7 @@ export async function show(view: View): Promise<void> {
     let waiting: Line[] = [];
     let cursor: string | null = null;
 
-    const read = (cursor?: string) => get<Page<Line>>("logs", { ...query, cursor }, signal);
+    const read = (cursor?: string) => get<LogPage>("logs", { ...query, cursor }, signal);
 
     function begin(page: Page<Line>): void {
       waiting = page.items.filter(matches);
@@ -113,6 +118,9 @@ export async function show(view: View): Promise<void> {
       if (!isFirst && isInUse()) return fill(state, "Held while you point at a line");
       const page = await read();
       if (!isFirst && (!live || isInUse())) return;
+      const since = page.complete_since;
+      const isIncomplete = since && (given("since") || from < Date.parse(since));
+      fill(notes, isIncomplete && h("p", { class: "notice" }, `Lines before ${clock(since)} may have been evicted.`));
       const fresh = page.items.filter((line) => !seen.has(identity(line)));
       const hasGap = fresh.length === page.items.length && page.next !== null;
       const added = fresh.filter(matches);
@@ -137,7 +145,7 @@ export async function show(view: View): Promise<void> {
       chips,
       remove(`From ${from > 0 ? clock(from) : "the start"} to ${to > 0 ? clock(to) : "now"}`, "from", "to"),
       remove(`Consumer ${given("consumer")}`, "consumer"),
-      remove(`Trace ${given("trace_id")}`, "trace_id"),
+      remove(`Trace ID ${given("trace_id")}`, "trace_id"),
     );
     // No new line can match a time that is over.
     setLive(!(to > 0));

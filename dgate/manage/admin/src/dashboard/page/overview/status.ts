@@ -4,8 +4,8 @@
 import type { Identity } from "../api.ts";
 import { type Child, h } from "../dom.ts";
 import { count, now, plural, span, time } from "../format.ts";
-import { href, resourceHref } from "../router.ts";
-import { badge, type Column, facts, panel, sentence, table } from "../ui.ts";
+import { href, listHref, resourceHref } from "../router.ts";
+import { badge, type Column, facts, panel, prose, sentence, table } from "../ui.ts";
 
 export interface Bounded<T> {
   items: T[];
@@ -48,6 +48,9 @@ export interface Status extends Identity {
   resources: { namespaces: number; routes: number; services: number; modules: number };
   listeners: Listener[];
   automatic_certificates: boolean;
+  requests_in_flight?: number;
+  in_flight?: Bounded<{ namespace: string; service: string; url: string | null; requests: number }>;
+  module_memory?: Bounded<{ namespace: string; module: string; bytes: number }>;
   endpoints_down: Bounded<Endpoint>;
   open_circuits: Bounded<Endpoint>;
   certificates: Bounded<Certificate>;
@@ -60,22 +63,24 @@ export interface Status extends Identity {
 const MORE: Record<string, [text: string, target: string]> = {
   traffic: ["Show the failed requests", href(["logs"], { status: "5xx" })],
   rollouts: ["Show the rollouts", href(["rollouts"])],
+  plugins: ["Show the warnings", href(["logs"], { level: "warn" })],
   side_door: ["Show the routes", href(["routes"])],
 };
 
 function cause(detail: string, code?: string): Child {
   if (code === "side_door") return detail.split("\n").map((door) => h("p", { class: "muted" }, sentence(door)));
-  return detail.includes("\n") ? h("pre", { class: "code" }, detail) : h("span", { class: "muted" }, detail);
+  return detail.includes("\n") ? h("pre", { class: "code" }, detail) : h("span", { class: "muted" }, prose(detail));
 }
 
 export function health(status: Status): Child {
   const line = (tone: string, ...text: Child[]) => h("div", { class: "health" }, h("i", { class: tone }), text);
   const problems = status.problems.map(({ severity, subject, summary, detail, code }) => {
-    const more = MORE[code ?? subject];
+    const more = MORE[code ?? subject] ?? MORE[subject];
     return line(
       severity === "error" ? "red" : "amber",
       h("span", { class: "unseen" }, `${severity}: `),
       h("strong", {}, sentence(summary)),
+      code && badge(h("code", {}, code)),
       detail && cause(detail, code),
       more && h("a", { href: more[1] }, more[0]),
     );
@@ -88,6 +93,9 @@ export function named(target: string, namespace: string, name: string): HTMLElem
   return h("a", { href: target, class: "name" }, h("span", { class: "muted" }, `${namespace}/`), name);
 }
 
+const resource = (kind: string, namespace: string, name: string) =>
+  named(resourceHref(kind, `${namespace}/${name}`), namespace, name);
+
 function listed<T>(title: string, list: Bounded<T>, columns: Column[], row: (item: T) => Child[]): Child {
   const more = list.omitted > 0 && h("p", { class: "body muted" }, `and ${count(list.omitted)} more`);
   return list.items.length > 0 && panel(title, table(title, columns, list.items.map(row)), more);
@@ -95,8 +103,6 @@ function listed<T>(title: string, list: Bounded<T>, columns: Column[], row: (ite
 
 /** A panel for each list that is not empty. */
 export function attention(status: Status): Child {
-  const resource = (kind: string, namespace: string, name: string) =>
-    named(resourceHref(kind, `${namespace}/${name}`), namespace, name);
   const endpoint = ({ namespace, service, url, state, reason }: Endpoint) => [
     resource("service", namespace, service),
     [url ? h("code", {}, url) : "all", reason && h("div", { class: "muted" }, reason)],
@@ -117,6 +123,23 @@ export function attention(status: Status): Child {
       badge(one.status, one.status === "paused" ? "warn" : "info"),
     ]),
     notices(status),
+  ];
+}
+
+/** Where requests are waiting, and which modules use memory. */
+export function load({ in_flight, module_memory }: Status): Child {
+  return [
+    in_flight &&
+      listed("Requests in flight", in_flight, ["Service", "Endpoint", { title: "Requests", number: true }], (one) => [
+        resource("service", one.namespace, one.service),
+        h("code", {}, one.url),
+        count(one.requests),
+      ]),
+    module_memory &&
+      listed("Module memory", module_memory, ["Module", { title: "Memory", number: true }], (one) => [
+        resource("module", one.namespace, one.module),
+        `${(one.bytes / 2 ** 20).toFixed(1)} MiB`,
+      ]),
   ];
 }
 
@@ -141,7 +164,7 @@ export function gateway(status: Status): HTMLElement {
   const { cluster, resources, revision } = status;
   const kinds = (["route", "service", "module"] as const).map((kind, at) => [
     at > 0 && ", ",
-    h("a", { href: href(["resources"], { kind }) }, plural(resources[`${kind}s`], kind)),
+    h("a", { href: listHref(kind) }, plural(resources[`${kind}s`], kind)),
   ]);
   const listeners = status.listeners.map(({ role, address, tls, protocols }) => {
     const spoken = [tls && "TLS", ...protocols].filter(Boolean).join(", ");
@@ -153,6 +176,7 @@ export function gateway(status: Status): HTMLElement {
     ["Uptime", span((now() - Date.parse(status.started_at)) / 1000)],
     ["Revision", revision ? h("a", { href: href(["revisions", revision]) }, revision) : "0"],
     ["Resources", kinds],
+    ["Requests in flight", status.requests_in_flight],
     ["Newest backup", status.backups && age(status.backups.newest_at)],
     ...listeners,
     ["This node", cluster && `${cluster.node}, ${cluster.role}`],

@@ -4,10 +4,10 @@ import { adopt, get, mayWrite, poll, session } from "../api.ts";
 import { type Child, fill, h, update } from "../dom.ts";
 import { count, milliseconds, percent, rate } from "../format.ts";
 import { href, type View } from "../router.ts";
-import { budgetPanel } from "../state/budgets.ts";
-import { empty, heading, panel, table } from "../ui.ts";
+import { quotaPanel } from "../state/quotas.ts";
+import { empty, heading, panel, table, tile } from "../ui.ts";
 import { chart, type Series } from "./chart.ts";
-import { attention, type Bounded, gateway, health, named, type Status } from "./status.ts";
+import { attention, type Bounded, gateway, health, load, named, type Status } from "./status.ts";
 import { type TokenFigures, tokens } from "./tokens.ts";
 import { welcome } from "./welcome.ts";
 
@@ -80,8 +80,6 @@ function charts(signal: AbortSignal) {
 
 function tiles({ total }: Traffic): Child {
   const upstream = total.upstream_errors;
-  const tile = (name: string, value: string, isBad = false) =>
-    h("div", {}, h("dt", {}, name), h("dd", { class: isBad && "bad" }, value));
   return [
     tile("Requests/s", rate(total.requests_per_second)),
     tile("Error rate", percent(total.error_rate), total.errors > 0),
@@ -149,10 +147,10 @@ export async function show({ root, signal }: View): Promise<void> {
       !isIdle && routes("Failing routes", traffic.failing, "No route has failed", "5xx"),
     );
     update(troubled, attention(status));
-    update(spent, traffic.tokens && tokens(traffic.tokens));
+    update(spent, load(status), traffic.tokens && tokens(traffic.tokens));
     update(about, gateway(status));
     for (const plot of plots) plot.draw(traffic.history, traffic.step_seconds);
   });
-  const budgets = budgetPanel(signal);
-  root.append(heading("Overview", period, add), state, start, numbers, drawn, troubled, lists, budgets, spent, about);
+  const quotas = quotaPanel(signal);
+  root.append(heading("Overview", period, add), state, start, numbers, drawn, troubled, lists, quotas, spent, about);
 }

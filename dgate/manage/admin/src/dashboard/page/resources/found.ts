@@ -11,6 +11,13 @@ import { badge } from "../ui.ts";
 /** The gateway sends at most so many items in one response. */
 const MAX_PAGE = 1000;
 
+interface RouteStats extends Record<`latency_p${50 | 95 | 99}_ms`, number | null> {
+  requests: number;
+  errors: number;
+  client_errors: number;
+  error_rate: number | null;
+}
+
 interface ListState {
   services: Record<string, ListedService>;
   endpoints: Counts[];
@@ -19,7 +26,7 @@ interface ListState {
   namespace_hosts: Record<string, string[]>;
   certificates: Certificate[];
   has_default_certificate: boolean;
-  traffic: Record<string, { requests: number; errors: number; client_errors: number; error_rate: number | null }>;
+  traffic: Record<string, RouteStats>;
 }
 
 export interface Found extends Summary {

@@ -31,6 +31,14 @@ const PAGE = 100;
 const PURPOSES: Record<string, string> = {
   module: "A module is a function in TypeScript that handles requests inside the gateway.",
   route: "A route sends the requests for a host or a path to an application.",
+  service: "A service is a group of endpoints that run the same application.",
+  consumer: "A consumer is a client with credentials, such as an API key.",
+};
+
+const SEARCH_HINTS: Record<string, string> = {
+  module: "Name or tag:NAME",
+  service: "Name, URL or tag:NAME",
+  consumer: "Name, group or tag:NAME",
 };
 
 /** The health of a service, or the certificates of a domain. */
@@ -76,7 +84,7 @@ export async function showList(view: View, title: string, only?: string): Promis
   const input = h("input", {
     type: "search",
     value: view.query.get("q"),
-    placeholder: only === "module" ? "Name or tag:NAME" : "Name, host, path, upstream or tag:NAME",
+    placeholder: SEARCH_HINTS[only ?? ""] ?? "Name, host, path, upstream or tag:NAME",
     oninput: () => {
       clearTimeout(timer);
       timer = setTimeout(refresh, 120);
@@ -146,11 +154,9 @@ export async function showList(view: View, title: string, only?: string): Promis
   const kinds = filters.map(({ element }) => element);
   fill(
     view.root,
-    heading(title, only !== "module" && mayWrite("route") && add, session.canWrite && create),
+    heading(title, (!only || only === "route") && mayWrite("route") && add, session.canWrite && create),
     h("div", { class: "toolbar search" }, field("Search", input), total),
     !only && h("div", { class: "kinds", role: "group", "aria-label": "Kind" }, kinds),
     results,
   );
 }
-
-export const showRoutes = (view: View) => showList(view, "Routes", "route");

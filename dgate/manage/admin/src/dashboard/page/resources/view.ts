@@ -1,4 +1,4 @@
-// The view Resources: the list, and one resource as YAML with links to what it uses and to what uses it.
+// The view Resources: the list, and one resource with its live state, its YAML and its references.
 
 import { get, mayWrite, type Page } from "../api.ts";
 import { showApplication } from "../application/form.ts";
@@ -9,12 +9,14 @@ import * as stored from "../editor/stored.ts";
 import { pluginsPanel } from "../forms/order.ts";
 import { href, resourceHref, type View } from "../router.ts";
 import { accessPanel } from "../state/access.ts";
-import { budgetPanel } from "../state/budgets.ts";
 import { certificatePanel } from "../state/certificates.ts";
 import { resetButton, suspendButton } from "../state/consumer.ts";
 import { credentialPanel } from "../state/credentials.ts";
 import { endpointPanel } from "../state/endpoints.ts";
+import { quotaPanel } from "../state/quotas.ts";
+import { trafficPanel } from "../state/traffic.ts";
 import { usagePanel } from "../state/usage.ts";
+import { traceLink } from "../trace/link.ts";
 import { badge, empty, heading, panel, prose } from "../ui.ts";
 import { showEditor } from "./edit.ts";
 import { showList } from "./list.ts";
@@ -45,35 +47,37 @@ export async function show(view: View): Promise<void> {
   const hidden = kind !== "consumer" && references?.sensitive?.slice(1).replace("/", ".");
   const rounded = "The browser rounds a large integer of this resource. Read and change it with the command line.";
   const consumer = kind === "consumer" && { namespace, consumer: name };
+  const traffic = ["route", "service", "consumer"].includes(kind) && { namespace, [kind]: name };
   const isDisabled = kind === "consumer" && found.resource.disabled === true;
   view.title(`${kind} ${key}`);
   fill(
     view.root,
     heading(
       [h("span", { class: "muted" }, `${kind} `), key],
-      kind === "route" && h("a", { class: "button", href: href(["logs"], { namespace, route: name }) }, "Logs"),
-      consumer && h("a", { class: "button", href: href(["logs"], consumer) }, "Requests"),
+      traffic && h("a", { class: "button", href: href(["logs"], traffic) }, consumer ? "Requests" : "Logs"),
+      traffic && traceLink(traffic),
       consumer && canWrite && suspendButton(key, isDisabled),
       canWrite && deleteButton(kind, key, found, references?.from_file),
       canEdit && h("a", { class: "button primary", href: href(["resources", ...view.path], { edit: 1 }) }, "Edit"),
     ),
     isDisabled && h("p", { class: "notice warn" }, "This consumer is disabled, so its requests get 403."),
     isRounded && h("p", { class: "notice warn" }, rounded),
+    kind === "route" && trafficPanel(key, view.signal),
+    kind === "service" && endpointPanel(key, !!references?.from_file, view.signal),
     h(
       "div",
       { class: "workbench" },
       h(
         "div",
         { class: "stack" },
+        kind === "route" && pluginsPanel(view, found.resource),
         references?.access && accessPanel(references.access, references.side_doors),
-        kind === "service" && endpointPanel(key, found.resource, view.signal),
         kind === "domain" && certificatePanel(key, found.resource.patterns as string[], view.signal),
         kind === "consumer" && (await credentialPanel(key, view.signal)),
-        consumer && budgetPanel(view.signal, consumer, () => canWrite && resetButton(key)),
+        consumer && quotaPanel(view.signal, consumer, () => canWrite && resetButton(key)),
         consumer && usagePanel(view.signal, consumer),
         listing(stored.yamlOf(found.resource), references?.uses ?? []),
         hidden && h("p", { class: "muted" }, prose(`\`${hidden}\` is set, and is never shown.`)),
-        kind === "route" && pluginsPanel(view, found.resource),
         kind === "collection" && (await documents(view, namespace, name)),
       ),
       stored.about(found.resource, references),

@@ -23,10 +23,10 @@ export function suspendButton(key: string, isDisabled: boolean): HTMLElement {
 
 export function resetButton(key: string): HTMLElement {
   const action = () => request("POST", `${pathOf("consumer", key)}/reset-budgets`);
-  return button("Reset allowance…", async () => {
-    const body = h("p", {}, "This refills all of the consumer's quotas and budgets. Recorded usage does not change.");
-    if (!(await dialog({ title: `Reset the allowance of ${key}?`, body, confirm: "Reset", action }))) return;
-    toast(`Reset the allowance of ${key}.`);
+  return button("Reset quotas…", async () => {
+    const body = h("p", {}, "This refills all of the consumer's quotas. Recorded usage does not change.");
+    if (!(await dialog({ title: `Reset the quotas of ${key}?`, body, confirm: "Reset", action }))) return;
+    toast(`Reset the quotas of ${key}.`);
     go(location.hash);
   });
 }

@@ -1,11 +1,19 @@
 // The health of the endpoints of a service. Without evidence, an endpoint does not count as healthy.
 
-import { get } from "../api.ts";
-import { h } from "../dom.ts";
-import type { Resource } from "../editor/stored.ts";
+import { get, mayWrite } from "../api.ts";
+import { type Child, h } from "../dom.ts";
+import { pathOf } from "../editor/stored.ts";
 import { count } from "../format.ts";
 import type { Status } from "../overview/status.ts";
-import { badge, prose, sentence, type Tone, table } from "../ui.ts";
+import { badge, type Column, prose, sentence, type Tone, table } from "../ui.ts";
+import {
+  areAllDrained,
+  configuredEndpoints,
+  drainButton,
+  drainProgress,
+  type NodeLoad,
+  type Service,
+} from "./drain.ts";
 import { livePanel } from "./live.ts";
 
 export interface Counts {
@@ -14,6 +22,7 @@ export interface Counts {
   url: string;
   requests: number;
   errors: number;
+  inflight?: number;
   health?: string;
 }
 
@@ -96,27 +105,48 @@ export function worstHealth(
   return all.find(({ tone }) => tone === "warn") ?? all.find(({ tone }) => !tone) ?? all[0];
 }
 
-export function endpointPanel(key: string, service: Resource, signal: AbortSignal): HTMLElement {
-  const { urls = [], health_check } = service as {
-    urls?: (string | { url: string })[];
-    health_check?: { active?: object };
-  };
-  const plain = urls.map((one) => (typeof one === "string" ? one : one.url));
-  const hint = "Without `health_check.active`, the gateway notices a failure only when it sends a request.";
+const NO_ACTIVE_CHECKS = "Without `health_check.active`, the gateway notices a failure only when it sends a request.";
+
+const NUMBER_COLUMNS: Column[] = ["Weight", "In flight", "Attempts", "Failed"].map((title) => ({
+  title,
+  number: true,
+}));
+
+export function endpointPanel(key: string, isFromFile: boolean, signal: AbortSignal): HTMLElement {
+  const [namespace, name] = key.split("/");
   return livePanel("Endpoints", signal, async () => {
-    const all = endpointsOf(await loadHealth(signal), key, plain, !!health_check?.active);
-    const rows = all.map(({ url, state, tone, reason, counts }) => [
-      h("code", {}, url),
-      [
-        badge(state, tone),
-        reason && h("div", {}, sentence(reason)),
-        !!counts?.requests &&
-          h("div", { class: "muted" }, `Failed attempts: ${count(counts.errors)} of ${count(counts.requests)}`),
-      ],
+    const service = await get<Service>(pathOf("service", key), {}, signal);
+    const [health, { nodes }] = await Promise.all([
+      loadHealth(signal),
+      get<{ nodes: NodeLoad[] }>("in-flight", { namespace, service: name }, signal),
     ]);
+    const configured = configuredEndpoints(service);
+    const ignoresWeights = configured.length > 0 && areAllDrained(configured);
+    const isProbed = !!service.health_check?.active;
+    const canWrite = mayWrite("service", namespace);
+
+    function row({ url, state, tone, reason, counts }: Endpoint): Child[] {
+      const entry = configured.find((one) => isNameOf(url, one.url));
+      const progress = entry?.weight === 0 && !ignoresWeights && drainProgress(service, nodes, entry.url);
+      const cells: Child[] = [
+        [h("code", {}, url), " ", entry?.backup && badge("backup")],
+        [badge(state, tone), " ", progress, reason && h("div", {}, sentence(reason))],
+        count(entry && (entry.weight ?? 1)),
+        count(counts?.inflight ?? 0),
+        count(counts?.requests ?? 0),
+        h("span", { class: !!counts?.errors && "bad" }, count(counts?.errors ?? 0)),
+      ];
+      if (canWrite) cells.push(entry && drainButton(key, entry, isFromFile));
+      return cells;
+    }
+
+    const urls = configured.map(({ url }) => url);
+    const columns = ["Endpoint", "State", ...NUMBER_COLUMNS];
+    if (canWrite) columns.push({ title: "Action", number: true });
     return [
-      table("Endpoints", ["Endpoint", "State"], rows),
-      !health_check?.active && h("p", { class: "body muted" }, prose(hint)),
+      table("Endpoints", columns, endpointsOf(health, key, urls, isProbed).map(row)),
+      ignoresWeights && h("p", { class: "body warn" }, "All endpoints have weight 0, so they all receive requests."),
+      !isProbed && h("p", { class: "body muted" }, prose(NO_ACTIVE_CHECKS)),
     ];
   });
 }

@@ -5,7 +5,7 @@ import { type Child, fill, h, update } from "../dom.ts";
 import { panel, problem } from "../ui.ts";
 
 /** If `content` fails, the rest of the view still works. */
-export function livePanel(title: string, signal: AbortSignal, content: () => Promise<Child>): HTMLElement {
+export function livePanel(title: Child, signal: AbortSignal, content: () => Promise<Child>): HTMLElement {
   const body = h("div", { class: "live state" });
   const refresh = async () => update(body, await content());
   poll(signal, 5000, refresh).catch((error) => isAbort(error) || fill(body, problem(error)));

@@ -1,5 +1,4 @@
-// Shows how many tokens or how much money is left under `rate-limit`: for all clients in the overview, and for one
-// consumer on its page.
+// Shows what is left of each quota: for all clients in the overview, and on a consumer's page.
 
 import { ApiError, get, isAbort, type Page, poll } from "../api.ts";
 import { type Child, fill, h, update } from "../dom.ts";
@@ -23,7 +22,7 @@ interface Account {
   retry_after_seconds: number | null;
 }
 
-const TITLE = "Budgets";
+const TITLE = "Quotas";
 const MAX_READ = 1000;
 const MAX_SHOWN = 20;
 
@@ -42,7 +41,7 @@ function amount(account: Account, value: number): string {
 function gauge(account: Account): HTMLElement {
   const wait = account.retry_after_seconds;
   if (account.exhausted && account.enforce === false) return badge("over the limit", "warn");
-  if (account.exhausted) return badge(wait === null ? "refused" : `refused for ${span(wait)}`, "bad");
+  if (account.exhausted) return badge(wait === null ? "used up" : `used up, retry in ${span(wait)}`, "bad");
   return h("meter", { value: shareLeft(account), low: 0.2, optimum: 1, "aria-label": "Remaining share" });
 }
 
@@ -60,17 +59,17 @@ function content({ items, next }: Page<Account>, action: Child): Child {
   if (items.length === 0) return undefined;
   const lowest = [...items].sort((a, b) => shareLeft(a) - shareLeft(b)).slice(0, MAX_SHOWN);
   const among = next ? `the first ${count(MAX_READ)}` : count(items.length);
-  const rest = `These have the least left among ${among} accounts. \`dgate budgets\` lists all.`;
+  const rest = `These have the least left among ${among} quotas. \`dgate budgets\` lists all.`;
   return panel(
     TITLE,
-    table(TITLE, ["Account", "Left", "Limit"], lowest.map(row)),
+    table(TITLE, ["Client", "Left", "Limit"], lowest.map(row)),
     (next || items.length > MAX_SHOWN) && h("p", { class: "body muted" }, prose(rest)),
     action && h("div", { class: "body" }, action),
   );
 }
 
-/** It is empty while there are no budgets. */
-export function budgetPanel(
+/** It is empty while there are no quotas. */
+export function quotaPanel(
   signal: AbortSignal,
   filter: { namespace?: string; consumer?: string } = {},
   action?: () => Child,
