@@ -141,10 +141,11 @@ export function endpointPanel(key: string, isFromFile: boolean, signal: AbortSig
     }
 
     const urls = configured.map(({ url }) => url);
+    const rows = endpointsOf(health, key, urls, isProbed).map(row);
     const columns = ["Endpoint", "State", ...NUMBER_COLUMNS];
     if (canWrite) columns.push({ title: "Action", number: true });
     return [
-      table("Endpoints", columns, endpointsOf(health, key, urls, isProbed).map(row)),
+      h("div", { class: "endpoints" }, table("Endpoints", columns, rows)),
       ignoresWeights && h("p", { class: "body warn" }, "All endpoints have weight 0, so they all receive requests."),
       !isProbed && h("p", { class: "body muted" }, prose(NO_ACTIVE_CHECKS)),
     ];
