@@ -1,5 +1,7 @@
+import type { Context } from "dgate";
 import { expect, gateway, test, upstream } from "dgate/test";
-import type { Customer } from "./developer-portal-keys";
+import { requestHandler } from "./developer-portal";
+import { type Customer, customers as customerStore } from "./developer-portal-keys";
 
 const CUSTOMERS = "developer-portal-customers";
 const OWNERS = "developer-portal-key-owners";
@@ -105,4 +107,15 @@ test("invalid names and cross-site forms create nothing", async () => {
 test("a route without a login rejects every request", async () => {
   const gw = gateway({ modules: ["./developer-portal"], collections });
   expect((await gw.fetch("/")).status).toBe(401);
+});
+
+test("a storage outage returns 503", async () => {
+  const consumer = { name: "ann", metadata: { iss: "https://id.example.com" } };
+  const url = new URL("https://example.com/keys");
+  const ctx = { consumer, url, request: new Request(url) } as unknown as Context;
+  const { get } = customerStore;
+  customerStore.get = () => Promise.reject(Object.assign(new Error("no quorum"), { code: "unavailable" }));
+  const result = await requestHandler(ctx).catch((error) => error);
+  customerStore.get = get;
+  expect(result.status).toBe(503);
 });

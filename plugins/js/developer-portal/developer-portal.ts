@@ -27,6 +27,16 @@ interface Login {
 }
 
 export async function requestHandler(ctx: Context): Promise<Response> {
+  try {
+    return await dispatch(ctx);
+  } catch (error) {
+    const { code, message } = error as StateError;
+    if (code !== "unavailable") throw error;
+    throw new HttpError(503, { detail: "Key management is unavailable. Try again later.", reason: message });
+  }
+}
+
+async function dispatch(ctx: Context): Promise<Response> {
   const login = currentLogin(ctx);
   const { method, headers } = ctx.request;
   const id = ctx.url.searchParams.get("id");
