@@ -149,3 +149,25 @@ async fn library_output_needs_the_trace_level() {
         assert_eq!(gateway.output().contains("h2::"), is_shown, "{level}");
     }
 }
+
+#[tokio::test]
+async fn a_flood_of_module_logs_does_not_hide_failures_from_the_ranking() {
+    let source = "export function requestHandler(ctx) {
+        if (ctx.query.has('fail')) return new Response('', { status: 500 });
+        for (let i = 0; i < 500; i++) console.log('x');
+        return new Response('');
+    }";
+    let gateway = Process::start(json!({"resources": {
+        "modules": [{"name": "m", "source": source}],
+        "routes": [{"name": "r", "paths": ["/"], "modules": ["m"]}],
+    }}));
+    get(gateway.addr(), "/?fail").await;
+    for _ in 0..12 {
+        get(gateway.addr(), "/").await;
+    }
+    let place = client(&gateway);
+    let evicted = ends(place.run(&["logs", "--request-id", "old"]), 0);
+    assert!(evicted.stderr.contains("may be missing"), "{evicted:?}");
+    let top = json_of(&place, &["logs", "--top", "path", "--status", "5xx"]);
+    assert_eq!(top["requests"], 1);
+}

@@ -80,8 +80,12 @@ impl Destination for Arc<dyn Hooks> {
 /// Remembers a handler for `responded_by`, unless its response only relays an error.
 #[inline]
 fn note_response(ctx: &Exchange, handler: Arc<Arc<dyn Hooks>>, response: &Response) {
-    if !is_for_error(response) && !handler.is_internal() {
-        let _ = ctx.responding_handler().set(handler);
+    let source = ctx.response_source();
+    if is_for_error(response) {
+        source.begin(response.status());
+    } else if !handler.is_internal() {
+        let may_replace = !handler.admits_everybody();
+        source.pass_handler(handler, response.status(), may_replace);
     }
 }
 

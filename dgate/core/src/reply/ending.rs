@@ -5,7 +5,7 @@
 
 use crate::body::{BoxError, Response};
 use crate::error::{Error, ErrorKind, Origin};
-use crate::exchange::{AttemptState, CacheResult, Exchange};
+use crate::exchange::{CacheResult, Exchange};
 use std::sync::Arc;
 
 const GATEWAY: &str = "gateway";
@@ -113,23 +113,20 @@ impl Ending {
 
 /// Appends the `responded_by` of logs and traces, or nothing if an upstream responded.
 #[inline]
-pub(crate) fn write_responder(ctx: &Exchange, out: &mut Vec<u8>) {
+pub(crate) fn write_responder(ctx: &Exchange, has_upstream_response: bool, out: &mut Vec<u8>) {
     if let Some(name) = ctx.responder() {
         return out.extend_from_slice(name.as_bytes());
     }
-    // The cache may have called the upstream or a handler, and not used the result.
-    if matches!(
-        ctx.cache_result(),
-        Some(CacheResult::Hit | CacheResult::Stale)
-    ) {
-        return out.extend_from_slice(b"cache");
+    let source = ctx.response_source();
+    match ctx.cache_result() {
+        // The cache may have called the upstream or a handler, and not used the result.
+        Some(CacheResult::Stale) => return out.extend_from_slice(b"cache"),
+        _ if source.is_replaced() => {}
+        Some(CacheResult::Hit) => return out.extend_from_slice(b"cache"),
+        _ if has_upstream_response => return,
+        _ => {}
     }
-    if let Some(last) = &*ctx.last_attempt()
-        && matches!(last.state, AttemptState::Ended { failure: None, .. })
-    {
-        return;
-    }
-    match ctx.responding_handler().get() {
+    match &*source.handler() {
         Some(handler) if ctx.fallbacks().fixed == 0 => handler.write_name(true, out),
         _ => out.extend_from_slice(GATEWAY.as_bytes()),
     }

@@ -292,6 +292,15 @@ pub struct Handling {
     work: Result<BoxFuture<Result<Response, BoxError>>, Option<Error>>,
 }
 
+impl Drop for Handling {
+    #[inline]
+    fn drop(&mut self) {
+        if let Some(record) = self.record.take() {
+            record.abandon(&mut || self.work = Err(None));
+        }
+    }
+}
+
 impl Future for Handling {
     type Output = http::Response<trace::Recorded>;
 

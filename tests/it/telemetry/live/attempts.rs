@@ -87,3 +87,23 @@ async fn an_attempt_that_a_plugin_cancels_names_its_phase() {
     );
     assert_eq!(logged(&gateway, &record)["failed_in"], "tls");
 }
+
+#[tokio::test]
+async fn an_attempt_names_its_phase_when_the_client_disconnects() {
+    for (scheme, phase) in [("https", "tls"), ("http", "response")] {
+        let silent = RawUpstream::silent();
+        let gateway = serve(proxy_to(format!("{scheme}://{}", silent.addr())));
+        let mut tracing = Tracing::start(&gateway, &[]);
+        let mut client = Conn::open(gateway.addr()).await;
+        client.send("GET / HTTP/1.1\r\nHost: a.test\r\n\r\n").await;
+        poll_until(DEADLINE, "the attempt", async || {
+            silent.connections() > 0 && !silent.received(0).is_empty()
+        })
+        .await;
+        drop(client);
+        let record = tracing.record();
+        assert_eq!(record["status"], 499);
+        assert_eq!(step(&record, "attempt", "upstream")["failed_in"], phase);
+        assert_eq!(logged(&gateway, &record)["failed_in"], phase);
+    }
+}

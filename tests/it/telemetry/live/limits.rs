@@ -91,3 +91,17 @@ async fn an_unread_trace_counts_its_losses_and_expires() {
     let ctx = dgate_core::layer::trace::begin_live(ctx, &Default::default(), &traces, None);
     assert!(!ctx.is_traced() && !traces.is_active());
 }
+
+#[tokio::test]
+async fn teams_leave_two_places_for_operators() {
+    let traces = Traces::default();
+    let team = Filter {
+        team: Some(["shop".to_owned()].into()),
+        ..Filter::default()
+    };
+    let places = [team, Filter::default()].map(|filter| {
+        let subscribe = || traces.subscribe(&Subscription::new(filter.clone(), 1), None, DEADLINE);
+        (0..9).filter(|_| subscribe().is_ok()).count()
+    });
+    assert_eq!(places, [6, 2]);
+}

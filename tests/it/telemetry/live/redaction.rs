@@ -77,3 +77,60 @@ async fn a_custom_credential_is_redacted_and_unmatchable_even_without_a_route() 
         assert_eq!(tracing.record()["request_id"], "public");
     }
 }
+
+#[tokio::test]
+async fn jwts_and_credentials_in_nested_urls_are_redacted() {
+    let gateway = serve(json!({}));
+    let protocols = format!("chat, {JWT}");
+    let headers = [
+        ("sec-websocket-protocol", protocols.as_str()),
+        ("referer", "http://a.test/cart;jsessionid=hush"),
+    ];
+    let record = traced(&gateway, "GET /?next=%2Fa%3Ftoken%3Dhush&page=2", &headers).await;
+    assert_eq!(record["query"], "next=%2Fa%3Ftoken%3D<hidden>&page=2");
+    let shown = &record["request_headers"];
+    assert_eq!(shown["sec-websocket-protocol"], "chat, <hidden>");
+    assert_eq!(shown["referer"], "http://a.test/cart;jsessionid=<hidden>");
+}
+
+#[tokio::test]
+async fn an_ordinary_cookie_does_not_hide_a_request_from_filters() {
+    let upstream = TestUpstream::echo();
+    let mut bundle = with_plugins(&upstream, json!(["key-auth"]), "");
+    bundle["consumers"][0]["name"] = "acme-corp".into();
+    let gateway = serve(bundle);
+    let mut tracing = Tracing::start(&gateway, &["--consumer", "acme-corp", "--path", "/orders"]);
+    let headers = [
+        ("apikey", KEY),
+        ("cookie", "user=acme-corp; back=%2Forders; tab=orders"),
+    ];
+    call(gateway.addr(), "GET", "/orders/7", &headers, None).await;
+    assert_eq!(
+        tracing.record()["request_headers"]["cookie"],
+        "user=<hidden>; back=<hidden>; tab=<hidden>"
+    );
+}
+
+#[tokio::test]
+async fn a_rollout_is_traced_and_its_credentials_are_redacted_in_both_versions() {
+    let upstream = TestUpstream::echo();
+    let gateway = serve(json!({"services": [{"name": "api", "urls": [upstream.url()]}]}));
+    for line in [
+        "put route r paths=/ service=api",
+        "plugin add route r key-auth key_names=x-badge --rollout --steps 0%,hold,50% --preview x-preview=yes",
+    ] {
+        let done = command(&gateway, &Vec::from_iter(line.split(' ')));
+        assert_eq!(done.code, Some(0), "{done:?}");
+    }
+    for (preview, rollout, responder) in [("no", None, "upstream"), ("yes", Some(1), "key-auth")] {
+        let record = traced(
+            &gateway,
+            "GET /",
+            &[("x-badge", "hush"), ("x-preview", preview)],
+        )
+        .await;
+        assert_eq!(record["rollout"].as_u64(), rollout);
+        assert_eq!(record["responded_by"], responder);
+        assert!(!record.to_string().contains("hush"), "{record}");
+    }
+}

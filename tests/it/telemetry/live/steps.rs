@@ -71,6 +71,7 @@ async fn the_trace_and_the_log_name_who_responded() {
         if (ctx.query.has('throw')) throw new Error('broken');
         if (ctx.query.has('field')) ctx.log.responded_by = 'its own';
         if (ctx.query.has('own')) return new Response('own');
+        if (ctx.query.has('replace')) return ctx.next().then(() => new Response('', { status: 403 }));
         return ctx.next();
     }";
     let gateway = serve(with_plugins(
@@ -82,6 +83,7 @@ async fn the_trace_and_the_log_name_who_responded() {
         ("GET /", None),
         ("GET /", Some("cache")),
         ("GET /?own", Some("module/m")),
+        ("GET /?replace", Some("module/m")),
         ("GET /?throw", Some("module/m")),
     ] {
         let record = traced(&gateway, request, &[]).await;
@@ -143,12 +145,17 @@ async fn the_cache_and_cors_explain_their_decisions() {
     let preflight = [
         ("origin", "https://b.test"),
         ("access-control-request-method", "PUT"),
-        ("access-control-request-headers", "x-a, x-b"),
+        ("access-control-request-headers", "x-a, x-b, authorization"),
     ];
     let record = traced(&gateway, "OPTIONS /", &preflight).await;
     assert_eq!(record["responded_by"], "cors");
     let note = step(&record, "cors", "request")["note"].to_string();
-    for reason in ["origin `https://b.test`", "method PUT", "header x-b"] {
+    for reason in [
+        "origin `https://b.test`",
+        "method PUT",
+        "header x-b",
+        "authorization is not in `allow_headers` (`*` does not include it)",
+    ] {
         assert!(note.contains(reason) && !note.contains("x-a"), "{note}");
     }
 }
@@ -168,5 +175,59 @@ async fn explain_shows_the_steps_of_its_own_request() {
         "responded by the upstream",
     ] {
         assert!(done.stdout.contains(expected), "{done:?}");
+    }
+}
+
+#[tokio::test]
+async fn access_and_traffic_plugins_explain_their_decisions() {
+    let upstream = TestUpstream::echo();
+    let closed = dgate_tests::upstream::ClosedPort::new();
+    let dead = format!("http://{}", closed.addr());
+    let cases = [
+        ("acl", json!({"allow": ["staff"]}), "none of the groups []"),
+        (
+            "ip-restriction",
+            json!({"deny": ["127.0.0.1"]}),
+            "127.0.0.1 is in `deny`",
+        ),
+        (
+            "fault-injection",
+            json!({"delay": {"duration": "1ms"}}),
+            "a delay of 1ms",
+        ),
+        (
+            "forward-auth",
+            json!({"address": dead, "fail_open": true}),
+            "`fail_open` let",
+        ),
+        ("jwt", json!({}), "the claim `iss` is \"nobody\""),
+        (
+            "rate-limit",
+            json!({"limit": 1, "window": "1h", "enforce": false}),
+            "not enforced",
+        ),
+        (
+            "traffic-split",
+            json!({"rules": [{"backends": [{"service": "api"}]}]}),
+            "selected the service api",
+        ),
+    ];
+    let mut bundle = with_plugins(&upstream, json!([]), "");
+    bundle["services"] = json!([{"name": "api", "urls": [upstream.url()]}]);
+    bundle["routes"] = Value::from_iter(cases.iter().map(|(name, config, _)| {
+        let plugins = json!(["key-auth", {"name": name, "config": config}]);
+        json!({"name": name, "paths": [format!("/{name}")], "service": "api", "plugins": plugins})
+    }));
+    let gateway = serve(bundle);
+    let bearer = format!("Bearer {JWT}");
+    let headers = [("apikey", KEY), ("authorization", bearer.as_str())];
+    call(gateway.addr(), "GET", "/rate-limit", &headers, None).await;
+    for (name, _, expected) in cases {
+        let record = traced(&gateway, &format!("GET /{name}"), &headers).await;
+        let steps = record["steps"].as_array().unwrap().iter();
+        let mut notes = steps
+            .filter(|step| step["name"] == name)
+            .filter_map(|step| step["note"].as_str());
+        assert!(notes.any(|note| note.contains(expected)), "{record}");
     }
 }

@@ -8,8 +8,9 @@ use super::{ErrorSlot, Exchange, LogFields, ServiceChoice};
 use crate::body::Upload;
 use crate::consumer::IdentitySource;
 use crate::timeline::Recording;
+use http::StatusCode;
 use parking_lot::{Mutex, MutexGuard};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use tokio::time::Instant;
 
@@ -19,8 +20,7 @@ pub(super) struct Notes {
     /// Present if the gateway exports traces, or the request has a debug token.
     pub(super) recording: Option<Box<Recording>>,
     attempt: Mutex<Option<LastAttempt>>,
-    /// The first request handler that returned a response, which is the innermost one.
-    handler: OnceLock<Arc<dyn Destination>>,
+    response_source: ResponseSource,
     counts_consumer: AtomicBool,
     /// The service of the latest call, if a request handler has selected one.
     pub(super) service_choice: RarelySet<ServiceChoice>,
@@ -56,10 +56,69 @@ pub(crate) trait Destination: Send + Sync {
     fn write_name(&self, configured: bool, out: &mut Vec<u8>);
 }
 
+/// Follows a response outwards through the request handlers, for `responded_by`.
+#[derive(Default)]
+pub(crate) struct ResponseSource {
+    /// The latest status that an upstream or a handler has returned, or 0.
+    status: AtomicU16,
+    /// Whether `handler` has returned a different status than it received.
+    is_replaced: AtomicBool,
+    /// The handler that replaced the response, or else the innermost one that returned any.
+    handler: Mutex<Option<Arc<dyn Destination>>>,
+}
+
+impl ResponseSource {
+    /// Records a new response, which no handler has replaced yet.
+    #[inline]
+    pub(crate) fn begin(&self, status: StatusCode) {
+        self.status.store(status.as_u16(), Relaxed);
+        self.is_replaced.store(false, Relaxed);
+    }
+
+    /// Records a handler's response. `may_replace` is false for handlers such as the cache, which
+    /// only convert between statuses such as 200 and 304.
+    #[inline]
+    pub(crate) fn pass_handler(
+        &self,
+        handler: Arc<dyn Destination>,
+        status: StatusCode,
+        may_replace: bool,
+    ) {
+        let received = self.status.load(Relaxed);
+        let mut known = self.handler.lock();
+        let mut replaces = false;
+        if received != status.as_u16() {
+            replaces = may_replace && received != 0;
+            self.status.store(status.as_u16(), Relaxed);
+            self.is_replaced.store(replaces, Relaxed);
+        }
+        if replaces || known.is_none() {
+            *known = Some(handler);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_replaced(&self) -> bool {
+        self.is_replaced.load(Relaxed)
+    }
+
+    #[inline]
+    pub(crate) fn handler(&self) -> MutexGuard<'_, Option<Arc<dyn Destination>>> {
+        self.handler.lock()
+    }
+}
+
 pub(crate) struct LastAttempt {
     pub(crate) endpoint: Arc<dyn Destination>,
     pub(crate) configured: bool,
     pub(crate) state: AttemptState,
+}
+
+impl LastAttempt {
+    #[inline]
+    pub(crate) fn has_response(&self) -> bool {
+        matches!(self.state, AttemptState::Ended { failure: None, .. })
+    }
 }
 
 pub(crate) enum AttemptState {
@@ -111,8 +170,8 @@ impl Exchange {
     }
 
     #[inline]
-    pub(crate) fn responding_handler(&self) -> &OnceLock<Arc<dyn Destination>> {
-        &self.request().notes.handler
+    pub(crate) fn response_source(&self) -> &ResponseSource {
+        &self.request().notes.response_source
     }
 
     #[cold]
@@ -133,7 +192,7 @@ impl Exchange {
 
     /// Counts the response for the consumer. Only declared consumers count, because the names in tokens have no limit.
     #[inline]
-    pub(crate) fn count_for_consumer(&self, status: http::StatusCode) {
+    pub(crate) fn count_for_consumer(&self, status: StatusCode) {
         if self.request().notes.counts_consumer.load(Relaxed)
             && let Some(identity) = self.identity()
             && !matches!(identity.source, IdentitySource::Module(_))

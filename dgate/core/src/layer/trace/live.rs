@@ -3,7 +3,7 @@
 use super::access::Outcome;
 use super::policy;
 use crate::body::Request;
-use crate::exchange::Exchange;
+use crate::exchange::{Exchange, LastAttempt};
 use crate::reply::write_responder;
 use crate::timeline::live::{Capture, RequestPrivacy, TraceRecord, Traces, millis};
 use crate::timeline::{Context, LiveRecording, Span, TRACEPARENT, Timeline};
@@ -39,6 +39,7 @@ pub(super) fn end(ctx: &Exchange, outcome: &Outcome) {
     let consumers = ctx.route().and_then(|route| route.consumers.as_ref());
     let privacy = RequestPrivacy {
         namespace: summary.namespace.as_deref(),
+        consumer: summary.consumer.as_deref(),
         is_key: &|value| consumers.is_some_and(|all| all.by_key(value).is_some()),
         mask_client: &|text| policy::text(text, ctx.client_ip()).into_owned(),
     };
@@ -48,7 +49,11 @@ pub(super) fn end(ctx: &Exchange, outcome: &Outcome) {
 
 fn summarize(ctx: &Exchange, outcome: &Outcome) -> TraceRecord {
     let mut responder = Vec::new();
-    write_responder(ctx, &mut responder);
+    let has_response = ctx
+        .last_attempt()
+        .as_ref()
+        .is_some_and(LastAttempt::has_response);
+    write_responder(ctx, has_response, &mut responder);
     if responder.is_empty() {
         responder.extend_from_slice(b"upstream");
     }

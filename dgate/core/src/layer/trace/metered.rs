@@ -7,20 +7,29 @@ use std::sync::Arc;
 /// Writes a record as soon as no meter holds it.
 #[inline]
 pub(super) fn write_after_meters(access: Box<AccessRecord>, ctx: &Exchange, outcome: Outcome) {
-    let meters = ctx.usage_meters();
-    if meters.is_empty() {
+    if ctx.usage_meters().is_empty() {
         return access.write(ctx, outcome);
     }
+    drop(hold(access, ctx, outcome));
+}
+
+/// Writes a record as soon as neither a meter nor the caller holds it.
+pub(super) fn hold(
+    access: Box<AccessRecord>,
+    ctx: &Exchange,
+    outcome: Outcome,
+) -> Arc<WrittenOnDrop> {
     let record = Arc::new(WrittenOnDrop {
         ctx: ctx.clone(),
         unwritten: Some((access, outcome)),
     });
-    for meter in meters {
+    for meter in ctx.usage_meters() {
         meter.settle(record.clone());
     }
+    record
 }
 
-struct WrittenOnDrop {
+pub(super) struct WrittenOnDrop {
     ctx: Exchange,
     unwritten: Option<(Box<AccessRecord>, Outcome)>,
 }

@@ -557,7 +557,32 @@ impl Record {
         length.to_str().ok()?.parse().ok()
     }
 
+    /// Like dropping the record and then calling `cancel`, which drops the request's stack, except
+    /// that the log and live traces can say where the last attempt was.
+    #[doc(hidden)]
+    #[cold]
+    pub fn abandon(mut self, cancel: &mut dyn FnMut()) {
+        if self.written || self.is_unlogged {
+            drop(self);
+            return cancel();
+        }
+        let closed = ErrorKind::ClientClosed;
+        Ending::from_error(&self.ctx, &Error::new(closed)).record(&self.ctx);
+        self.write_and_cancel(closed.status(), 0, Some(closed), Some(cancel));
+    }
+
+    #[inline(always)]
     fn write(&mut self, status: StatusCode, bytes: u64, error: Option<ErrorKind>) {
+        self.write_and_cancel(status, bytes, error, None);
+    }
+
+    fn write_and_cancel(
+        &mut self,
+        status: StatusCode,
+        bytes: u64,
+        error: Option<ErrorKind>,
+        cancel: Option<&mut dyn FnMut()>,
+    ) {
         static UNROUTED: LazyLock<RouteMetrics> =
             LazyLock::new(|| RouteMetrics::new("".into(), "".into()));
         self.written = true;
@@ -601,15 +626,27 @@ impl Record {
             rollout,
             error,
         };
+        let logged = || Outcome {
+            error: self.replaced_error.or(error),
+            ..outcome()
+        };
         if let Some(timeline) = ctx.timeline() {
             span::end(timeline, ctx, &outcome());
-            let error = self.replaced_error.or(error);
-            live::end(ctx, &Outcome { error, ..outcome() });
+            if cancel.is_none() {
+                live::end(ctx, &logged());
+            }
         }
         self.complete(status, bytes, error, latency);
-        if let Some(access) = self.access.take() {
-            let error = self.replaced_error.or(error);
-            metered::write_after_meters(access, ctx, Outcome { error, ..outcome() });
+        if let Some(cancel) = cancel {
+            // The stack owns the meters, so they must get the record before it is dropped.
+            let _held = self
+                .access
+                .take()
+                .map(|access| metered::hold(access, ctx, logged()));
+            cancel();
+            live::end(ctx, &logged());
+        } else if let Some(access) = self.access.take() {
+            metered::write_after_meters(access, ctx, logged());
         }
     }
 

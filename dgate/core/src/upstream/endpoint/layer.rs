@@ -339,6 +339,7 @@ impl BalanceLayer {
         let status = status_of(response, call.is_grpc);
         let time = attempt.head.map_or_else(Instant::now, |head| head.time);
         record_end(ctx, &attempt.judge, time, None);
+        ctx.response_source().begin(response.status());
         if let Some(timing) = attempt.timing.take() {
             span::answered(timing, attempt, response);
         }
@@ -549,7 +550,7 @@ fn record_failure(call: &Call, attempt: &mut Attempt, error: &Error) {
     }
 }
 
-/// Like [`record_failure`], for an attempt that an outer timeout or a handler has dropped.
+/// Like [`record_failure`], for an attempt that a disconnect, a timeout or a handler has dropped.
 #[cold]
 fn record_cancellation(ctx: &Exchange, attempt: &Attempt) {
     if let Some(timing) = &attempt.timing {

@@ -104,6 +104,18 @@ struct Buffer {
     bytes: usize,
     /// The time of the newest line of this class that is gone.
     evicted_until: Option<SystemTime>,
+    /// The same for messages with a status or a latency. Other messages never match such filters.
+    outcomes_evicted_until: Option<SystemTime>,
+}
+
+fn has_outcome(line: &Line) -> bool {
+    match &line.content {
+        Content::Json(_, positions) => {
+            !positions.status.is_empty() || !positions.latency.is_empty()
+        }
+        #[cfg(feature = "logging")]
+        Content::Access(_) => true,
+    }
 }
 
 /// One buffer for each [`Class`].
@@ -128,8 +140,11 @@ impl Buffers {
         while let Some(oldest) = self.pop_excess(class) {
             let own_class = Class::from_line(&oldest);
             if own_class == class {
-                let until = &mut self.0[class as usize].evicted_until;
-                *until = Some(oldest.time).max(*until);
+                let buffer = &mut self.0[class as usize];
+                buffer.evicted_until = Some(oldest.time).max(buffer.evicted_until);
+                if class == Class::Message && has_outcome(&oldest) {
+                    buffer.outcomes_evicted_until = buffer.evicted_until;
+                }
                 evicted.push(oldest);
             } else {
                 self.push_to(own_class, oldest, evicted);
@@ -184,8 +199,12 @@ impl Buffers {
         let classes = Class::ALL
             .into_iter()
             .filter(|class| class.may_match(filter));
+        let needs_outcome = filter.status.is_some() || filter.min_latency.is_some();
         let until = classes
-            .filter_map(|class| self.0[class as usize].evicted_until)
+            .filter_map(|class| match class {
+                Class::Message if needs_outcome => self.0[class as usize].outcomes_evicted_until,
+                _ => self.0[class as usize].evicted_until,
+            })
             .max()?;
         filter
             .since

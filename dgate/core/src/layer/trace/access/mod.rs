@@ -280,14 +280,16 @@ impl AccessRecord {
         if let Some(identity) = ctx.identity() {
             self.set_text(Text::Consumer, identity.name.as_bytes());
         }
+        let mut has_upstream_response = false;
         if let Some(last) = &*ctx.last_attempt() {
+            has_upstream_response = last.has_response();
             let start = self.texts.len();
             last.endpoint.write_name(last.configured, &mut self.texts);
             self.set_range(Text::Endpoint, start);
             self.add_attempt(&last.state);
         }
         let start = self.texts.len();
-        write_responder(ctx, &mut self.texts);
+        write_responder(ctx, has_upstream_response, &mut self.texts);
         self.set_range(Text::Responder, start);
         self.request_bytes = self.request_size.bytes();
         self.client = ctx.client_ip().and_then(policy::address);

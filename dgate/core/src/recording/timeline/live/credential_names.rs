@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 /// A name is a conventional credential name if one of its words ends with one of these.
 const ENDINGS: &str = "assertion auth authentication authorization bearer cookie credential \
-    credentials csrf hmac jwt key otp passwd password pwd secret session sessionid sid sig \
-    signature ticket token xsrf";
+    credentials csrf hmac jwt key otp passcode passphrase passwd password pwd secret session \
+    sessionid sid sig signature ticket token xsrf";
 
 /// Headers that only look like credentials.
 const PUBLIC_HEADERS: [&str; 4] = [

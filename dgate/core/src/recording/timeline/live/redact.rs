@@ -24,6 +24,7 @@ const LOGIN_PARAMETERS: [&str; 3] = ["code", "code_verifier", "SAMLResponse"];
 #[derive(Clone, Copy)]
 pub(crate) struct RequestPrivacy<'a> {
     pub(crate) namespace: Option<&'a str>,
+    pub(crate) consumer: Option<&'a str>,
     /// Whether a value is a consumer's API key.
     pub(crate) is_key: &'a dyn Fn(&str) -> bool,
     /// Masks the client's IP address in a string, as the log does.
@@ -90,7 +91,28 @@ impl<'a> Redactor<'a> {
     }
 
     fn learn_cookie(&mut self, cookie: cookie::Cookie<'_>) {
-        self.learn(&String::from_utf8_lossy(cookie.value.unwrap_or(cookie.raw)));
+        let value = String::from_utf8_lossy(cookie.value.unwrap_or(cookie.raw));
+        if value.len() >= MIN_SEARCHED_BYTES
+            && !self.repeats_consumer_or_path(&query::decode(&value))
+        {
+            self.learn(&value);
+        }
+    }
+
+    /// Recognizes the values of cookies such as `user=acme-corp` and `return_to=/orders`. The access
+    /// log shows them anyway, and searching for them would make filters miss the request.
+    fn repeats_consumer_or_path(&self, value: &str) -> bool {
+        let path = self
+            .captured
+            .request
+            .target
+            .split('?')
+            .next()
+            .unwrap_or_default();
+        let is_word = value.bytes().all(|byte| byte.is_ascii_lowercase());
+        self.privacy.consumer == Some(value)
+            || path.starts_with(value)
+            || (is_word && path.split('/').any(|segment| segment == value))
     }
 
     fn learn_header(&mut self, name: &HeaderName, value: &HeaderValue) {
@@ -131,15 +153,15 @@ impl<'a> Redactor<'a> {
         is_marked || self.is_credential_name(name.as_str())
     }
 
-    /// Finds the credentials in the queries and fragments of any URLs in a string.
+    /// Finds the credentials in the parameters and fragments of any URLs in a string.
     fn credential_parameters(&self, text: &str) -> Vec<Range<usize>> {
         let mut found: Vec<Range<usize>> = Vec::new();
-        for (separator, _) in text.match_indices(['?', '&', '#']) {
+        for (separator, _) in text.match_indices(['?', '&', '#', ';']) {
             if found.last().is_some_and(|last| separator < last.end) {
                 continue;
             }
             let rest = &text[separator + 1..];
-            let pair = rest.split(['?', '&', '#', ' ']).next().unwrap_or(rest);
+            let pair = rest.split(['?', '&', '#', ';', ' ']).next().unwrap_or(rest);
             let Some(parameter) = query::parameters(pair).next() else {
                 continue;
             };
@@ -159,7 +181,7 @@ impl<'a> Redactor<'a> {
 
     /// Redacts and shortens any string.
     pub(super) fn text(&self, text: &str) -> String {
-        let mut ranges = secrets::find_with(text, Scope::from(self.privacy.namespace), &|bytes| {
+        let ranges = secrets::find_with(text, Scope::from(self.privacy.namespace), &|bytes| {
             let mut found = Vec::new();
             for value in self
                 .values
@@ -169,10 +191,13 @@ impl<'a> Redactor<'a> {
                 let starts = memchr::memmem::find_iter(bytes, value.as_bytes());
                 found.extend(starts.map(|start| start..start + value.len()));
             }
+            if let Ok(decoded) = std::str::from_utf8(bytes) {
+                found.extend(self.credential_parameters(decoded));
+                found.extend(user_infos(decoded));
+            }
+            found.extend(jwts(bytes));
             found
         });
-        ranges.extend(self.credential_parameters(text));
-        ranges.extend(user_infos(text));
         let mut shown = (self.privacy.mask_client)(&secrets::replace(text, ranges));
         if shown.len() > MAX_SHOWN_BYTES {
             shown.truncate(shown.floor_char_boundary(MAX_SHOWN_BYTES));
@@ -236,4 +261,20 @@ fn user_infos(text: &str) -> impl Iterator<Item = Range<usize>> {
         let authority = text[start..].split(['/', '?', '#', ' ']).next()?;
         Some(start..start + authority.rfind('@')?)
     })
+}
+
+/// Finds JWTs under any name. They start with the Base64 of `{"`, and have at least three parts.
+fn jwts(text: &[u8]) -> Vec<Range<usize>> {
+    let is_in_token = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.=".contains(byte);
+    let mut found = Vec::new();
+    let mut offset = 0;
+    for word in text.split(|byte| !is_in_token(byte)) {
+        if let Some(start) = memchr::memmem::find(word, b"eyJ")
+            && memchr::memchr_iter(b'.', &word[start..]).count() >= 2
+        {
+            found.push(offset + start..offset + word.len());
+        }
+        offset += word.len() + 1;
+    }
+    found
 }

@@ -17,13 +17,15 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const MAX_TRACES: usize = 8;
+/// Teams cannot take all places, because an operator has no way to end their traces.
+const MAX_TEAM_TRACES: usize = 6;
 const MAX_BUFFERED_RECORDS: usize = 256;
 const MAX_BUFFERED_BYTES: usize = 1 << 20;
 
 /// A node is already running its maximum number of traces.
 #[derive(Debug, thiserror::Error)]
-#[error("{MAX_TRACES} traces are already running: stop one, or try again later")]
-pub struct TooManyTraces;
+#[error("{0} traces are already running: stop one, or try again later")]
+pub struct TooManyTraces(usize);
 
 /// What a reader wants to see.
 #[derive(Clone, Serialize, Deserialize)]
@@ -129,8 +131,15 @@ impl Traces {
                 known.renew(lease);
                 return Ok(());
             }
-            if running.len() >= MAX_TRACES {
-                return Err(TooManyTraces);
+            let is_for_team = |subscription: &Subscription| subscription.filter.team.is_some();
+            let team_traces = running
+                .iter()
+                .filter(|trace| is_for_team(&trace.subscription))
+                .count();
+            if running.len() >= MAX_TRACES
+                || (is_for_team(subscription) && team_traces >= MAX_TEAM_TRACES)
+            {
+                return Err(TooManyTraces(running.len()));
             }
             running.push(Arc::new(RunningTrace {
                 subscription: subscription.clone(),
