@@ -143,6 +143,52 @@ async fn requests_wait_for_the_first_list_and_the_stream_ends_with_the_upstream(
     timeout(DEADLINE, lists.closed()).await.unwrap();
 }
 
+#[tokio::test]
+async fn failing_discovery_is_reported_until_it_recovers_or_the_upstream_is_dropped() {
+    let until_reported = async |expected: Option<&str>| {
+        poll_until(DEADLINE, "the reported failure changes", async || {
+            let failures = dgate::internal::metrics::unresolved_hosts();
+            let own = failures
+                .iter()
+                .find(|one| &*one.names[1] == "flaky-registry");
+            own.and_then(|one| one.reason.rsplit(": ").next()) == expected
+        })
+        .await;
+    };
+    let a = backend("a", 200);
+    let (lists, mut received) = mpsc::unbounded_channel::<Option<_>>();
+    let source = stream::poll_fn(move |cx| received.poll_recv(cx));
+    let builder = retrying().discover(source.map(|list| list.expect("a bug")));
+    let upstream = builder.named("default", "flaky-registry").build().unwrap();
+    for (list, failure) in [
+        (Some(Err("down")), Some("down")),
+        (Some(Ok([(a.url(), 1)])), None),
+        (None, Some("a bug")),
+    ] {
+        lists.send(list).unwrap();
+        until_reported(failure).await;
+    }
+    assert_eq!(ask(&upstream).await, "a");
+    until_reported(Some("a bug")).await;
+    drop(upstream);
+    until_reported(None).await;
+}
+
+#[tokio::test]
+async fn an_upstream_is_not_named_after_its_backup() {
+    let [primary, backup] = [ClosedPort::new(), ClosedPort::new()];
+    let builder = retrying().backup(url(&backup), 1).endpoint(url(&primary));
+    let _upstream = builder.build().unwrap();
+    let expected: metrics::Names = [
+        "default".to_owned(),
+        primary.addr().to_string(),
+        url(&backup),
+    ]
+    .map(Into::into);
+    let tallies = metrics::tallies(metrics::Subject::Endpoint);
+    assert!(tallies.iter().any(|(names, _)| *names == expected));
+}
+
 #[test]
 fn discovery_without_a_runtime_is_an_error() {
     let lists = stream::empty::<Result<Vec<(String, u32)>, BoxError>>();
@@ -282,7 +328,11 @@ async fn health_events_arrive_without_requests_and_end_with_the_upstream() {
     let upstream = builder.build().unwrap();
     let mut events = upstream.health_events();
     let mut next = async || timeout(DEADLINE, events.next()).await.unwrap();
-    upstream.set_endpoints([(url(&port), 1)]).unwrap();
+    // A file watcher's callback, for example, runs on a thread without a runtime.
+    let list = [(url(&port), 1)];
+    std::thread::scope(|scope| {
+        scope.spawn(|| upstream.set_endpoints(list).unwrap());
+    });
     let down = next().await.unwrap();
     assert_eq!(down.url(), url(&port));
     assert!(down.reason().is_some());

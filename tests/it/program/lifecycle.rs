@@ -101,6 +101,14 @@ async fn start_opens_everything_and_its_changes_survive_a_restart() {
         assert_eq!(tls.ip().to_string(), "127.0.95.4");
         let admin = gateway.admin_address().unwrap();
         assert_eq!(get(admin, "/healthz").await.status, 200);
+        let marker = format!("logged with is_restart={is_restart}");
+        tracing::error!(target: "dgate::test", "{marker}");
+        assert!(
+            get(admin, "/api/v1/logs?level=error")
+                .await
+                .text()
+                .contains(&marker)
+        );
         if !is_restart {
             assert_eq!(get(plain, "/").await.status, 404);
             let bundle = read_bundle(&Node::from_json(&proxy_to(upstream.url()))).unwrap();

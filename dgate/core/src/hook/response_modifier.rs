@@ -24,6 +24,10 @@ use crate::exchange::Exchange;
 
 hook_layer! {
     /// Runs one `response_modifier` on responses of the inner service.
+    ///
+    /// It skips errors, such as the 502 for an unreachable upstream, and responses from error
+    /// handlers. Use [`ErrorHandlerLayer`](crate::hook::ErrorHandlerLayer) for errors, or
+    /// [`RequestCompleteLayer`](crate::hook::RequestCompleteLayer) to observe every result.
     ResponseModifierLayer,
     /// The service created by [`ResponseModifierLayer`].
     ResponseModifier,

@@ -113,8 +113,9 @@ impl UpstreamBuilder {
     ///
     /// A background task polls the stream until the upstream is dropped, so call [`Self::build`]
     /// inside a Tokio runtime. After an error, an invalid list or the end of the stream, the last
-    /// endpoints stay and the cause is logged. Endpoints that you add to this builder serve until
-    /// the first list arrives. Without any, requests wait up to 20 s for that list.
+    /// endpoints stay. A failure is logged, and `dgate status` shows it until a valid list arrives.
+    /// Endpoints that you add to this builder serve until the first list arrives. Without any,
+    /// requests wait up to 20 s for that list.
     ///
     /// ```
     /// use dgate_core::{BoxError, Upstream};
@@ -328,14 +329,15 @@ impl UpstreamBuilder {
     }
     /// Sets the namespace and the name for logs, metrics and `dgate status`.
     ///
-    /// The default is the namespace `default` and the first endpoint's host and port, or the name
-    /// `discovered` without an endpoint. Upstreams with the same name share their statistics.
+    /// The default is the namespace `default` and the first primary endpoint's host and port, or
+    /// the name `discovered` without one. Upstreams with the same name share their statistics.
     pub fn named(mut self, namespace: impl Into<String>, name: impl Into<String>) -> Self {
         self.name = Some((namespace.into(), name.into()));
         self
     }
     /// Omits the [default name](Self::named), so that the upstream has no endpoint metrics and does
-    /// not affect `dgate status`. Use it for a plugin's private client.
+    /// not affect `dgate status`. Use it for a plugin's private client, or for an upstream that
+    /// serves only one request.
     pub fn unmonitored(mut self) -> Self {
         self.is_unmonitored = true;
         self
@@ -352,7 +354,8 @@ impl UpstreamBuilder {
         if self.name.is_some() || self.is_unmonitored {
             return self.name.clone();
         }
-        let name = match urls.first() {
+        let first_primary = self.urls.iter().position(|url| !url.is_backup);
+        let name = match first_primary.and_then(|index| urls.get(index)) {
             Some(url) if url.target.is_unix() => url.target.origin(),
             Some(url) => format!("{}:{}", url.target.host(), url.target.port()),
             None => "discovered".to_owned(),
@@ -381,6 +384,7 @@ impl UpstreamBuilder {
         });
         Some(Arc::new(DiscoveryRules {
             backups: backups.collect(),
+            runtime: tokio::runtime::Handle::try_current().ok(),
             needs_http2_urls: uses_grpc && self.protocol == Protocol::Auto,
         }))
     }

@@ -3,13 +3,22 @@
 
 use super::endpoint::{EndpointUrl, Endpoints};
 use crate::body::BoxError;
+use crate::error::panic_to_error;
+use crate::metrics::NameMetrics;
 use crate::target::Target;
-use futures_util::stream::{BoxStream, StreamExt};
+use futures_util::stream::{self, BoxStream, StreamExt};
 use std::collections::HashSet;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::time::Instant;
 
 /// The maximum length of a list, which is also the length of the round robin's order.
 const MAX_URLS: usize = 4096;
+/// How often a lasting failure is logged. The first record may precede the gateway's log setup.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// Failing discovery is reported as an unresolved host with this name.
+const STATUS_LABEL: &str = "(discovery)";
 
 /// URLs with their weights.
 pub(super) type EndpointList = Vec<(String, u32)>;
@@ -27,6 +36,8 @@ pub(super) struct DiscoveryRules {
     pub(super) backups: Vec<EndpointUrl>,
     /// Whether each URL must enable HTTP/2, for gRPC-Web or gRPC health checks.
     pub(super) needs_http2_urls: bool,
+    /// Runs the lookups and health checks for a list that comes from a thread without a runtime.
+    pub(super) runtime: Option<Handle>,
 }
 
 impl DiscoveryRules {
@@ -59,6 +70,8 @@ impl DiscoveryRules {
                 .filter(|url| !targets.contains(&url.target))
                 .cloned(),
         );
+        let runtime = Handle::try_current().ok().or_else(|| self.runtime.clone());
+        let _context = runtime.as_ref().map(Handle::enter);
         endpoints.set_urls(urls)
     }
 
@@ -75,33 +88,63 @@ impl DiscoveryRules {
     }
 }
 
+/// Consecutive discovery failures, which appear in the status until this value is dropped.
+struct Outage {
+    status: Arc<NameMetrics>,
+    next_warning: Instant,
+}
+
+impl Outage {
+    fn new(endpoints: &Endpoints) -> Self {
+        Self {
+            status: NameMetrics::new(endpoints.metric_names(STATUS_LABEL)),
+            next_warning: Instant::now(),
+        }
+    }
+
+    fn report(&mut self, endpoints: &Endpoints, error: &BoxError) {
+        self.status
+            .set_failure(Some(format!("service discovery failed: {error}")));
+        if Instant::now() >= self.next_warning {
+            self.next_warning = Instant::now() + WARNING_INTERVAL;
+            let (namespace, upstream) = endpoints.name();
+            tracing::warn!(namespace, upstream, %error, "service discovery failed, so the previous endpoints stay");
+        }
+    }
+}
+
+/// Returns the stream's next item. A panic becomes an error and ends the stream.
+async fn next_list(lists: &mut EndpointLists) -> Option<Result<EndpointList, BoxError>> {
+    let next = panic_to_error(async { Ok(lists.next().await) }).await;
+    next.unwrap_or_else(|panic| {
+        *lists = stream::empty().boxed();
+        Some(Err(panic.into()))
+    })
+}
+
 /// Applies each list until the stream ends. The endpoints own this task.
 pub(super) async fn follow(
     mut lists: EndpointLists,
     rules: Arc<DiscoveryRules>,
     weak: Weak<Endpoints>,
 ) {
-    let mut is_failing = false;
-    while let Some(list) = lists.next().await {
+    let mut outage = None;
+    while let Some(list) = next_list(&mut lists).await {
         let Some(endpoints) = weak.upgrade() else {
             return;
         };
-        let result = list.and_then(|list| rules.apply(list, &endpoints));
-        let (namespace, upstream) = endpoints.name();
-        match &result {
-            Err(error) if !is_failing => {
-                tracing::warn!(namespace, upstream, %error, "service discovery failed, so the previous endpoints stay");
-            }
-            Ok(()) if is_failing => {
-                tracing::info!(namespace, upstream, "service discovery works again")
-            }
-            _ => {}
+        if let Err(error) = list.and_then(|list| rules.apply(list, &endpoints)) {
+            let outage = outage.get_or_insert_with(|| Outage::new(&endpoints));
+            outage.report(&endpoints, &error);
+        } else if outage.take().is_some() {
+            let (namespace, upstream) = endpoints.name();
+            tracing::info!(namespace, upstream, "service discovery works again");
         }
-        is_failing = result.is_err();
         drop(endpoints);
         // A stream that is always ready must not starve the runtime.
         tokio::task::yield_now().await;
     }
+    drop(lists);
     if let Some(endpoints) = weak.upgrade() {
         let (namespace, upstream) = endpoints.name();
         tracing::info!(
@@ -110,5 +153,9 @@ pub(super) async fn follow(
             "service discovery ended, so the last endpoints stay"
         );
         endpoints.end_waiting();
+    }
+    if outage.is_some() {
+        // The stream cannot recover, so its failure is reported until the upstream is dropped.
+        std::future::pending::<()>().await;
     }
 }

@@ -187,7 +187,8 @@ impl DGate {
 }
 
 impl Builder {
-    /// Adds a layer around the router. The layer sees inner errors as responses.
+    /// Adds a layer around the router. A tower layer sees inner errors as responses. Hooks, modules
+    /// and plugins receive them in their error handler, and their response modifier is skipped.
     ///
     /// `dgate::layer::trace()` is always included, so adding it has no effect.
     pub fn layer<L>(mut self, layer: L) -> Self

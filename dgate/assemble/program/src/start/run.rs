@@ -62,8 +62,8 @@ impl Builder {
     /// connections. It installs no signal handlers. Requires the `cli` feature.
     ///
     /// A configuration's listeners, including its default ones, are opened in addition to the
-    /// builder's. DGate sets up logging, unless you have installed a `tracing` subscriber. Install
-    /// one if the process starts several gateways, because DGate's log ends with the first gateway.
+    /// builder's. DGate sets up logging, unless you have installed a `tracing` subscriber. All
+    /// gateways in a process share one log, which starts with the first gateway's `log` settings.
     ///
     /// ```no_run
     /// # use dgate_program as dgate;

@@ -93,7 +93,7 @@ const MAX_REPORTS: usize = 64;
 /// | Route | [`param`](Self::param), [`params`](Self::params), [`route`](Self::route), [`namespace`](Self::namespace), [`revision`](Self::revision) |
 /// | Authentication | [`identity`](Self::identity), [`set_identity`](Self::set_identity), [`is_authenticated`](Self::is_authenticated), [`is_verified`](Self::is_verified), [`set_verified`](Self::set_verified), [`is_personal`](Self::is_personal), [`set_personal`](Self::set_personal) |
 /// | Your own values | [`vars`](Self::vars), [`state`](Self::state), [`call_var`](Self::call_var), [`set_call_var`](Self::set_call_var), [`downgrade`](Self::downgrade) |
-/// | Logs and traces | [`set_log_field`](Self::set_log_field), [`log_field`](Self::log_field), [`trace_id`](Self::trace_id) |
+/// | Logs and traces | [`set_log_field`](Self::set_log_field), [`log_field`](Self::log_field), [`trace_id`](Self::trace_id), [`trace_note`](Self::trace_note), [`is_traced`](Self::is_traced) |
 /// | Upstream | [`attempt`](Self::attempt), [`endpoints`](Self::endpoints), [`target`](Self::target), [`set_target`](Self::set_target), [`set_attempt_headers`](Self::set_attempt_headers), [`has_reached_upstream`](Self::has_reached_upstream) |
 /// | Tests | [`new`](Self::new), [`with_id`](Self::with_id) |
 ///
@@ -103,7 +103,7 @@ const MAX_REPORTS: usize = 64;
 /// | --- | --- |
 /// | Further requests | [`new_call`](Self::new_call), [`subrequest`](Self::subrequest), [`detach_client`](Self::detach_client), [`has_reached_handler`](Self::has_reached_handler) |
 /// | Service selection | [`chosen_service`](Self::chosen_service), [`choose_no_service`](Self::choose_no_service), [`take_target`](Self::take_target), [`has_fetch_upstream`](Self::has_fetch_upstream) |
-/// | Caches | [`cache_result`](Self::cache_result), [`set_cache_result`](Self::set_cache_result), [`cache_scope`](Self::cache_scope), [`begin_cache_miss`](Self::begin_cache_miss), [`end_cache_miss`](Self::end_cache_miss), [`fallbacks`](Self::fallbacks), [`response_deadline`](Self::response_deadline), [`note_dropped_parameter`](Self::note_dropped_parameter), [`consumer_key`](Self::consumer_key), [`identity_key`](Self::identity_key) |
+/// | Caches | [`cache_result`](Self::cache_result), [`set_cache_result`](Self::set_cache_result), [`cache_scope`](Self::cache_scope), [`begin_cache_miss`](Self::begin_cache_miss), [`end_cache_miss`](Self::end_cache_miss), [`fallbacks`](Self::fallbacks), [`response_deadline`](Self::response_deadline), [`note_dropped_parameter`](Self::note_dropped_parameter), [`note_credential_source`](Self::note_credential_source), [`consumer_key`](Self::consumer_key), [`identity_key`](Self::identity_key) |
 /// | Token usage | [`may_use_tokens`](Self::may_use_tokens), [`add_usage_payer`](Self::add_usage_payer), [`add_usage_meter`](Self::add_usage_meter), [`usage_refusal`](Self::usage_refusal), [`report_token_usage`](Self::report_token_usage), [`describe_token_usage`](Self::describe_token_usage), [`mark_tokens_uncounted`](Self::mark_tokens_uncounted), [`take_lost_attempts`](Self::take_lost_attempts) |
 /// | Request IDs | [`generated_id`](Self::generated_id), [`use_generated_id`](Self::use_generated_id), [`id_headers`](Self::id_headers), [`add_id_header`](Self::add_id_header) |
 /// | Rollouts and mirroring | [`is_candidate`](Self::is_candidate), [`candidate_id`](Self::candidate_id), [`diverting_rollout`](Self::diverting_rollout), [`is_shadow`](Self::is_shadow), [`discard_shadow`](Self::discard_shadow) |

@@ -12,7 +12,7 @@ use super::set::{EndpointSet, EndpointsConfig, urls_to_resolve};
 use super::shares::EndpointUrl;
 use crate::body::BoxError;
 use crate::error::{Error, ErrorKind};
-use crate::metrics::{EndpointMetrics, NameMetrics};
+use crate::metrics::{EndpointMetrics, NameMetrics, Names};
 use crate::target::Target;
 use crate::upstream::client::{Client, LOOKUP_TIMEOUT};
 use arc_swap::{ArcSwap, Guard};
@@ -290,6 +290,11 @@ impl Endpoints {
     /// The namespace and name for logs.
     pub(crate) fn name(&self) -> (Option<&str>, Option<&str>) {
         self.config.name_of()
+    }
+
+    /// The metric labels for one part of the upstream, unless the upstream is unmonitored.
+    pub(crate) fn metric_names(&self, part: &str) -> Option<Names> {
+        self.config.names(part)
     }
 
     pub(crate) fn primary_urls(&self) -> Vec<EndpointUrl> {

@@ -27,6 +27,7 @@ use event::EventFormat;
 use filter::TargetFilter;
 use format::Format;
 use line::Style;
+use parking_lot::Mutex;
 use queue::{Entry, Queue};
 use record::{FieldValue, Record};
 use std::io::{IsTerminal, Write};
@@ -38,6 +39,9 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 /// Whether the subscriber of the process is that of [`init`].
 static INSTALLED: AtomicBool = AtomicBool::new(false);
+
+/// The process's log. Its subscriber and threads cannot be replaced, so later gateways reuse it.
+static LOG: Mutex<Option<(Arc<Queue>, LogRing)>> = Mutex::new(None);
 
 /// Flushes the queued log lines when dropped.
 pub struct Guard(Arc<Queue>);
@@ -73,6 +77,10 @@ fn start(
     config: &LogConfig,
     source_lines: Option<SourceLines>,
 ) -> Result<(Guard, LogRing), StartError> {
+    let mut log = LOG.lock();
+    if let Some((queue, ring)) = &*log {
+        return Ok((Guard(queue.clone()), ring.clone()));
+    }
     let is_text = matches!(config.format, LogFormat::Text | LogFormat::Combined);
     let is_brief = is_text && source_lines.is_some();
     let terminal = std::io::stderr().is_terminal();
@@ -116,6 +124,7 @@ fn start(
         let queue = queue.clone();
         divert(move |record| queue.push(Entry::Access(SystemTime::now(), record)));
     }
+    *log = Some((queue.clone(), ring.clone()));
     Ok((Guard(queue), ring))
 }
 
