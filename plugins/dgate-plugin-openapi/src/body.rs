@@ -1,7 +1,7 @@
 //! Validates a request body according to its media type.
 
 use crate::document::{Document, entries};
-use crate::media::{essence, includes, is_json};
+use crate::media::{essence, has_form_charset, includes, is_json};
 use crate::parameters::{Form, Shapes};
 use crate::recording::Recording;
 use crate::schema::{SchemaCompiler, SchemaId, Schemas};
@@ -9,7 +9,7 @@ use crate::violation::{Violation, about_body, rejection};
 use bytes::Bytes;
 use dgate_core::content::{JsonBody, is_encoded, media_type};
 use dgate_core::{Error, ErrorKind, Exchange, Request, query};
-use http::{HeaderMap, header};
+use http::{HeaderMap, Version, header};
 use http_body::Body as _;
 use serde_json::Value;
 use std::cmp::Reverse;
@@ -45,6 +45,14 @@ pub(crate) enum BodyCheck {
     Unreadable(Box<HeaderMap>),
     /// The number is an argument for [`BodyRules::check`].
     Content(Recording, usize),
+}
+
+/// Whether a request's head announces a body. HTTP/3 signals the end of a request only later.
+pub(crate) fn is_announced(req: &Request) -> bool {
+    !req.body().is_end_stream()
+        && (req.version() != Version::HTTP_3
+            || req.headers().contains_key(header::CONTENT_TYPE)
+            || req.body().size_hint().lower() > 0)
 }
 
 impl BodyRules {
@@ -86,12 +94,15 @@ impl BodyRules {
 
     /// Decides how to check a request's body, and starts to record it if necessary.
     pub(crate) fn prepare(&self, ctx: &Exchange, req: &mut Request) -> Option<BodyCheck> {
-        if req.body().is_end_stream() {
-            // Browsers cannot send a body with GET, whatever a document demands.
-            let can_have_body = !matches!(req.method().as_str(), "GET" | "HEAD");
-            return can_have_body.then_some(BodyCheck::Missing);
+        // Browsers cannot send a body with GET, whatever a document demands.
+        if matches!(req.method().as_str(), "GET" | "HEAD") && !is_announced(req) {
+            return None;
         }
         let headers = req.headers();
+        let is_empty = req.body().is_end_stream();
+        if is_empty && !(self.is_required && headers.contains_key(header::CONTENT_TYPE)) {
+            return Some(BodyCheck::Missing);
+        }
         let value = media_type(headers);
         let sent = match &value {
             Some(value) => std::str::from_utf8(value.as_bytes()).ok().map(essence),
@@ -111,7 +122,8 @@ impl BodyRules {
             Format::Json(_) if sent.is_some_and(is_json) => {
                 JsonBody::check_request_headers(headers).is_ok()
             }
-            Format::Form(..) => !is_encoded(headers),
+            Format::Form(..) => !is_encoded(headers) && has_form_charset(headers),
+            Format::Json(_) if is_empty => return Some(BodyCheck::Missing),
             Format::Json(_) | Format::Opaque => return None,
         };
         if !is_readable {
@@ -121,7 +133,7 @@ impl BodyRules {
         Some(BodyCheck::Content(recording, index))
     }
 
-    /// Waits for the body. Returns the arguments for [`Self::check`], unless the body is empty.
+    /// Waits for the body. Returns the arguments for [`Self::check`], unless there is no body.
     pub(crate) async fn receive(&self, check: &BodyCheck) -> Result<Option<(usize, Bytes)>, Error> {
         match check {
             BodyCheck::Missing => {}
@@ -133,10 +145,13 @@ impl BodyRules {
             }
             BodyCheck::Unreadable(headers) => {
                 JsonBody::check_request_headers(headers)?;
+                return Err(self.unsupported_type());
             }
             BodyCheck::Content(recording, index) => {
                 let bytes = recording.finish().await?;
-                if !bytes.is_empty() {
+                // A form without fields is empty too.
+                let is_form = matches!(self.contents[*index].format, Format::Form(..));
+                if !bytes.is_empty() || is_form && self.is_required {
                     return Ok(Some((*index, bytes)));
                 }
             }
@@ -184,7 +199,8 @@ impl Content {
                         Error::new(ErrorKind::BodyTooLarge).with_detail(detail),
                     ));
                 }
-                form.check(schemas, schema, &text)
+                // Some upstreams remove a byte order mark, which must not hide the first field.
+                form.check(schemas, schema, text.trim_start_matches('\u{feff}'))
             }
             Format::Opaque => Ok(()),
         };

@@ -220,11 +220,7 @@ impl OpenApi {
     fn inspect_head(&self, ctx: &Exchange, req: &Request) -> Finding {
         let method = req.method();
         let path = req.uri().path();
-        if method == Method::OPTIONS
-            && req
-                .headers()
-                .contains_key(header::ACCESS_CONTROL_REQUEST_METHOD)
-        {
+        if is_preflight(req) {
             return Finding::Exempt;
         }
         if let Some(publication) = &self.publication
@@ -354,6 +350,14 @@ impl OpenApi {
         }
         Ok(())
     }
+}
+
+/// A browser's preflight has no body, so imitating one must not exempt a body from validation.
+fn is_preflight(req: &Request) -> bool {
+    let headers = req.headers();
+    req.method() == Method::OPTIONS
+        && headers.contains_key(header::ACCESS_CONTROL_REQUEST_METHOD)
+        && !body::is_announced(req)
 }
 
 fn unknown_operation(allowed_methods: &str) -> Error {

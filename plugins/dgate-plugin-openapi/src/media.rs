@@ -1,5 +1,10 @@
 //! Compares media types.
 
+use http::{HeaderMap, header};
+
+/// Java's HTTP clients declare Latin-1 for forms by default.
+const FORM_CHARSETS: [&str; 5] = ["utf-8", "utf8", "us-ascii", "iso-8859-1", "windows-1252"];
+
 /// A media type without its parameters.
 pub(crate) fn essence(media_type: &str) -> &str {
     media_type.split(';').next().unwrap_or_default().trim()
@@ -17,4 +22,14 @@ pub(crate) fn includes(range: &str, media_type: &str) -> bool {
     };
     let media_type = media_type.to_ascii_lowercase();
     range == "*/*" || media_type.starts_with(start) && media_type.ends_with(end)
+}
+
+/// Whether a form's charset is supported. In UTF-16 or EBCDIC, its fields would look undeclared.
+pub(crate) fn has_form_charset(headers: &HeaderMap) -> bool {
+    headers.get_all(header::CONTENT_TYPE).iter().all(|line| {
+        let line = String::from_utf8_lossy(line.as_bytes()).to_ascii_lowercase();
+        line.split([';', ','])
+            .filter_map(|parameter| parameter.trim().strip_prefix("charset"))
+            .all(|label| FORM_CHARSETS.contains(&label.trim_matches(['=', ' ', '"'])))
+    })
 }

@@ -2,9 +2,9 @@
 //!
 //! The body must not be buffered before authentication, but by then a later plugin may have
 //! transformed it. The request therefore continues with a body that keeps a copy of what is read
-//! from it. The validator reads the remainder ahead, and those frames are forwarded unchanged.
+//! from it. The validator reads the remainder ahead, and that data is forwarded unchanged.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use dgate_core::body::patient;
 use dgate_core::{Body, Error, ErrorKind, Exchange};
 use http_body::{Body as _, Frame, SizeHint};
@@ -20,11 +20,15 @@ struct Recorder {
     source: Body,
     has_ended: bool,
     /// The data so far, or the reason why it is incomplete.
-    copy: Result<Vec<Bytes>, ErrorKind>,
+    copy: Result<BytesMut, ErrorKind>,
+    /// Receives the data of `copy` when the body is complete.
+    whole: Option<Bytes>,
     remaining_limit: u64,
-    /// The frames that have been read, but not yet forwarded.
-    queue: VecDeque<Result<Frame<Bytes>, Error>>,
-    queued_bytes: u64,
+    /// The data that has been read, but not yet forwarded. As a list of tiny frames, it could take
+    /// a hundred times the memory.
+    queued_data: BytesMut,
+    /// The trailers and errors that follow the data.
+    ending: VecDeque<Result<Frame<Bytes>, Error>>,
     /// The source wakes only its latest reader, which wakes the others.
     readers: Vec<Waker>,
 }
@@ -38,13 +42,14 @@ impl Recording {
             source: patient(std::mem::take(body), timeout),
             has_ended: false,
             copy: if fits {
-                Ok(Vec::new())
+                Ok(BytesMut::new())
             } else {
                 Err(ErrorKind::BodyTooLarge)
             },
+            whole: None,
             remaining_limit: limit,
-            queue: VecDeque::new(),
-            queued_bytes: 0,
+            queued_data: BytesMut::new(),
+            ending: VecDeque::new(),
             readers: Vec::new(),
         }));
         *body = Body::new(RecordedBody(recorder.clone()));
@@ -53,21 +58,30 @@ impl Recording {
 
     /// Waits for the whole body.
     pub(crate) async fn finish(&self) -> Result<Bytes, ErrorKind> {
-        let chunks = std::future::poll_fn(|cx| {
+        std::future::poll_fn(|cx| {
             let mut recorder = self.0.lock();
             while !recorder.has_ended && recorder.copy.is_ok() {
                 ready!(recorder.poll_source(cx));
             }
-            Poll::Ready(recorder.copy.clone())
-        });
-        Ok(match &chunks.await?[..] {
-            [only] => only.clone(),
-            several => several.concat().into(),
+            Poll::Ready(recorder.whole_body())
         })
+        .await
     }
 }
 
 impl Recorder {
+    fn whole_body(&mut self) -> Result<Bytes, ErrorKind> {
+        let copy = self.copy.as_mut().map_err(|kind| *kind)?;
+        let whole = self
+            .whole
+            .get_or_insert_with(|| std::mem::take(copy).freeze());
+        Ok(whole.clone())
+    }
+
+    fn is_drained(&self) -> bool {
+        self.queued_data.is_empty() && self.ending.is_empty()
+    }
+
     fn poll_source(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.readers.retain(|reader| !reader.will_wake(cx.waker()));
         let Poll::Ready(next) = Pin::new(&mut self.source).poll_frame(cx) else {
@@ -77,16 +91,14 @@ impl Recorder {
         self.readers.drain(..).for_each(Waker::wake);
         self.has_ended = !matches!(next, Some(Ok(_))) || self.source.is_end_stream();
         match next {
-            Some(Ok(frame)) => {
-                if let Some(data) = frame.data_ref() {
-                    self.record(data);
-                }
-                self.queue.push_back(Ok(frame));
-            }
+            Some(Ok(frame)) => match frame.into_data() {
+                Ok(data) => self.record(&data),
+                Err(trailers) => self.ending.push_back(Ok(trailers)),
+            },
             Some(Err(error)) => {
                 let error = Error::classify(error.into());
                 self.copy = Err(error.kind());
-                self.queue.push_back(Err(error));
+                self.ending.push_back(Err(error));
             }
             None => {}
         }
@@ -95,12 +107,12 @@ impl Recorder {
 
     fn record(&mut self, data: &Bytes) {
         let size = data.len() as u64;
-        self.queued_bytes += size;
+        self.queued_data.extend_from_slice(data);
         if size > self.remaining_limit {
             self.copy = Err(ErrorKind::BodyTooLarge);
-        } else if let Ok(chunks) = &mut self.copy {
+        } else if let Ok(copy) = &mut self.copy {
             self.remaining_limit -= size;
-            chunks.push(data.clone());
+            copy.extend_from_slice(data);
         }
     }
 }
@@ -116,25 +128,27 @@ impl http_body::Body for RecordedBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Error>>> {
         let mut recorder = self.0.lock();
-        if recorder.queue.is_empty() && !recorder.has_ended {
+        while recorder.is_drained() && !recorder.has_ended {
             ready!(recorder.poll_source(cx));
         }
-        let next = recorder.queue.pop_front();
-        if let Some(Ok(frame)) = &next {
-            recorder.queued_bytes -= frame.data_ref().map_or(0, |data| data.len() as u64);
+        if recorder.queued_data.is_empty() {
+            return Poll::Ready(recorder.ending.pop_front());
         }
-        Poll::Ready(next)
+        let data = std::mem::take(&mut recorder.queued_data);
+        Poll::Ready(Some(Ok(Frame::data(data.freeze()))))
     }
 
     fn is_end_stream(&self) -> bool {
         let recorder = self.0.lock();
-        recorder.has_ended && recorder.queue.is_empty()
+        recorder.has_ended && recorder.is_drained()
     }
 
     fn size_hint(&self) -> SizeHint {
         let recorder = self.0.lock();
         match recorder.source.size_hint().exact() {
-            Some(unread) => SizeHint::with_exact(unread.saturating_add(recorder.queued_bytes)),
+            Some(unread) => {
+                SizeHint::with_exact(unread.saturating_add(recorder.queued_data.len() as u64))
+            }
             None => SizeHint::default(),
         }
     }

@@ -25,11 +25,23 @@ pub fn compile(schema: &Value, formats: bool) -> Result<Validator, String> {
     };
     options.build(schema).map_err(|error| {
         let what = match error.kind() {
-ValidationErrorKind::Referencing(_) if Draft::default().detect(schema) == Draft::Unknown => format!(
-    "unknown `$schema` {}: use draft 4, 6, 7, 2019-09 or 2020-12, or remove it", schema["$schema"]),
-ValidationErrorKind::Format { format } if format == "regex" && needs_backtracking(error.instance()) => format!(
-    "{} uses lookaround or a backreference, which cannot be matched in linear time: \
-                     combine simpler patterns with `allOf` and `not`", error.instance()),
+            ValidationErrorKind::Referencing(_)
+                if Draft::default().detect(schema) == Draft::Unknown =>
+            {
+                format!(
+                    "unknown `$schema` {}: use draft 4, 6, 7, 2019-09 or 2020-12, or remove it",
+                    schema["$schema"]
+                )
+            }
+            ValidationErrorKind::Format { format }
+                if format == "regex" && needs_backtracking(error.instance()) =>
+            {
+                format!(
+                    "{} uses lookaround or a backreference, which cannot be matched in linear \
+                     time: combine simpler patterns with `allOf` and `not`",
+                    error.instance()
+                )
+            }
             // The text of the library suggests a build option for external references, which users do not have.
             ValidationErrorKind::Referencing(_) => {
                 "`$ref` must point to a part of the same schema".to_owned()

@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 
 /// Returns a schema that is equivalent to the pattern, or the reason why there is none.
 pub(super) fn translate(pattern: &str) -> Result<Value, String> {
-    if let Some(schema) = split_lookaheads(pattern)
+    let pattern = normalize_escapes(pattern);
+    if let Some(schema) = split_lookaheads(&pattern)
         && json_schema::compile(&schema, false).is_ok()
     {
         return Ok(schema);
@@ -21,6 +22,34 @@ pub(super) fn translate(pattern: &str) -> Result<Value, String> {
         Ok(_) => Ok(schema),
         Err(cause) => Err(cause.trim_start_matches("/pattern: ").to_owned()),
     }
+}
+
+/// Rewrites literals that JavaScript and the engine read differently. The engine takes `\<` and
+/// `\>` for word boundaries, and the hyphen in `[\w-.]` for an invalid range.
+fn normalize_escapes(pattern: &str) -> String {
+    let mut out = String::new();
+    let mut is_in_class = false;
+    let mut characters = pattern.chars();
+    while let Some(character) = characters.next() {
+        if character != '\\' {
+            is_in_class = character == '[' || is_in_class && character != ']';
+            out.push(character);
+            continue;
+        }
+        let escaped = characters.next();
+        if !matches!(escaped, Some('<' | '>')) {
+            out.push('\\');
+        }
+        out.extend(escaped);
+        if is_in_class
+            && matches!(escaped, Some('d' | 'D' | 's' | 'S' | 'w' | 'W'))
+            && let Some(rest) = characters.as_str().strip_prefix('-')
+            && !rest.starts_with([']', '-'])
+        {
+            out.push('\\');
+        }
+    }
+    out
 }
 
 fn split_lookaheads(pattern: &str) -> Option<Value> {

@@ -91,7 +91,7 @@ impl<'a> SchemaCompiler<'a> {
         if !context.read_only.is_empty() {
             let parts = self
                 .document
-                .related(&[schema], &["allOf", "anyOf", "oneOf"]);
+                .related(&[schema], &["allOf", "anyOf", "oneOf", "then", "else"]);
             let required = parts.into_iter().flat_map(|part| items(&part["required"]));
             let required: BTreeSet<_> = required.filter_map(Value::as_str).collect();
             context.read_only = &(&context.read_only & &required) - &self.read_only(schema);
@@ -231,12 +231,13 @@ impl<'a> SchemaCompiler<'a> {
             "format" => self.add_format(value, out),
             "pattern" => match self.pattern(value.as_str().unwrap_or_default()) {
                 Ok(split) if split.get(keyword).is_none() => add_constraint(out, split),
-                Ok(_) => out[keyword] = value.clone(),
+                Ok(mut plain) => out[keyword] = plain[keyword].take(),
                 Err(cause) => self.omit(value, &cause, out),
             },
             "patternProperties" if !entries(value).all(|(name, _)| self.is_plain_pattern(name)) => {
-                self.omit(value, "a pattern is invalid or uses lookaround", out);
+                self.omit(value, "a pattern is invalid or unsupported", out);
             }
+            "then" | "else" => out[keyword] = self.translate(value, context.clone()),
             _ if holds_schema(keyword) => out[keyword] = self.translate(value, Context::default()),
             _ if holds_list(keyword) => {
                 out[keyword] = items(value)
@@ -262,7 +263,7 @@ impl<'a> SchemaCompiler<'a> {
 
     fn is_plain_pattern(&mut self, pattern: &'a str) -> bool {
         self.pattern(pattern)
-            .is_ok_and(|schema| schema.get("pattern").is_some())
+            .is_ok_and(|schema| schema["pattern"] == pattern)
     }
 
     fn add_format(&mut self, format: &'a Value, out: &mut Value) {
@@ -304,7 +305,10 @@ impl<'a> SchemaCompiler<'a> {
                 .into_iter()
                 .for_each(|choice| add_constraint(out, choice));
         };
-        let has_value = |values: Vec<&str>| json!({"type": "object", "required": [property], "properties": {property: {"enum": values}}});
+        let has_value = |values: Vec<&str>| {
+            let properties = json!({property: {"enum": values}});
+            json!({"type": "object", "required": [property], "properties": properties})
+        };
         let cases = discriminator::cases(self.document, schema, property);
         for (value, branches) in &cases {
             if !branches.iter().any(|branch| std::ptr::eq(*branch, schema)) {
@@ -315,8 +319,9 @@ impl<'a> SchemaCompiler<'a> {
                 );
             }
         }
-        for choice in choices {
-            if cases.is_empty() {
+        for (at, choice) in choices.into_iter().enumerate() {
+            // Next to `oneOf`, an `anyOf` is a constraint of its own.
+            if cases.is_empty() || at > 0 {
                 add_constraint(out, choice);
                 continue;
             }

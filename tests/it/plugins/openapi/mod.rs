@@ -76,6 +76,9 @@ async fn only_valid_requests_for_operations_pass() {
         [post, 422],
         ["POST /v1/pets\nContent-Type: IMAGE/png\n\nx", 200],
         ["POST /v1/pets\n\n{}", 415],
+        ["POST /v1/pets\nContent-Type: image/png", 200],
+        ["POST /v1/pets\nContent-Type: text/plain", 422],
+        ["OPTIONS /v1/pets\nAccess-Control-Request-Method: POST\n\n{}", 405],
         ["GET /v1/p%65ts/7", 200],
         ["GET /v1pets/7", 404],
         ["GET /v1/pets/", 404],
@@ -212,4 +215,20 @@ async fn a_fixed_query_selects_an_operation_but_a_fragment_cannot() {
             [format!("POST /b\n{JSON}\n\n2"), 200],
         ]))
         .await;
+}
+
+#[tokio::test]
+async fn a_body_in_tiny_chunks_is_validated_and_forwarded_whole() {
+    let site = site(json!({"document": PETS}));
+    let head = format!("POST /v1/pets HTTP/1.1\r\nHost: a.test\r\n{JSON}\r\n");
+    for (body, status) in [(r#"{"age": 0}"#, 422), (r#"{"age": 1}"#, 200)] {
+        let mut request = format!("{head}Transfer-Encoding: chunked\r\n\r\n");
+        request.extend(
+            body.chars()
+                .map(|character| format!("1\r\n{character}\r\n")),
+        );
+        let reply = ask(site.gateway.addr(), request + "0\r\n\r\n").await;
+        assert_eq!(reply.status, status);
+    }
+    assert_eq!(&site.upstream.requests()[0].body[..], br#"{"age": 1}"#);
 }

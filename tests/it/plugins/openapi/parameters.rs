@@ -103,3 +103,18 @@ async fn form_fields() {
     ]))
     .await;
 }
+
+#[tokio::test]
+async fn a_form_can_be_empty_but_cannot_hide_its_fields() {
+    let media = json!({"schema": {"properties": {"ids": integers()}}});
+    let body = json!({"required": true, "content": {"application/x-www-form-urlencoded": media}});
+    let site = site(json!({"document": document(json!({"/": {"post": {"requestBody": body}}}))}));
+    let post = "POST /\nContent-Type: application/x-www-form-urlencoded";
+    site.responds(json!([
+        [post, 200],
+        ["POST /", 422],
+        [format!("{post}\n\n\u{feff}ids=x"), 422],
+        [format!("{post}; charset=IBM037\n\n%89%84%A2=x"), 415],
+    ]))
+    .await;
+}

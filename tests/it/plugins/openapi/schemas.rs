@@ -46,6 +46,8 @@ async fn the_dialect_of_openapi_applies() {
         [{"format": "int32"}, [7], [3_000_000_000_u32]],
         [{"oneOf": [{"minimum": 1}, {"maximum": 2}]}, [0, 3], [1]],
         [{"pattern": "^(?!^[-+.]*$)[+-]?0*\\d*\\.?\\d*$"}, ["1.5", 7], ["+", "a"]],
+        [{"pattern": "^\\<[\\w-.]+\\>$"}, ["<a-b.c>"], ["a", "<,>"]],
+        [{"allOf": [named("HasId")], "if": {"required": ["a"]}, "then": named("NeedsId")}, [{"a": 1, "name": 1}], [{"a": 1}]],
         [named("Tree"), [deep(json!("a"))], [deep(json!(1))]],
     ])).await;
 }
@@ -65,6 +67,7 @@ async fn a_discriminator_selects_the_schema() {
     check(components, json!([
         [named("Pet"), [{"kind": "Dog", "lives": "x"}], [{}, {"kind": "Dog", "bones": "x"}, {"kind": "kitten", "lives": "x"}]],
         [{"oneOf": [named("Cat"), named("Dog")], "discriminator": choice}, [{"kind": "kitten"}], [{"kind": "Fish"}]],
+        [{"oneOf": [named("Dog")], "anyOf": [{"required": ["a"]}], "discriminator": choice}, [{"kind": "Dog", "a": 1}], [{"kind": "Dog"}]],
         [named("Vehicle"), [{"kind": "Car"}], [{"kind": "Car", "doors": "x"}]],
         [named("Car"), [{"doors": 2}], [{"doors": "x"}]],
     ])).await;
