@@ -314,3 +314,15 @@ test("a reader searches many routes, sees the file, and is offered no write", as
   assert.equal(await box(page, "Source").isEditable(), false);
   assert.equal(await writes.count(), 0);
 });
+
+test("a service's page summarizes its OpenAPI document, and the editor keeps it whole", async (t) => {
+  const document = JSON.stringify({ openapi: "3.1.0", paths: { [`/${MARKUP}`]: { get: { summary: "lengthy" } } } });
+  const prepare = apply({ services: [{ ...SERVICE, plugins: [{ name: "openapi", config: { document } }] }] });
+  const { page } = await dashboard(t, { prepare, at: "#/resources/service/default/users" });
+  const listing = await page.getByRole("group", { name: "YAML" }).innerText();
+  assert.match(listing, /GET .*data-markup/);
+  assert.doesNotMatch(listing, /lengthy/);
+  await assertNoMarkup(page);
+  await page.getByRole("link", { name: "Edit" }).click();
+  assert.match(await (await yaml(page)).inputValue(), /lengthy/);
+});

@@ -58,7 +58,7 @@ export function summarize(document: unknown): Record<string, string> {
 }
 
 /** A copy of a resource with summaries in place of its documents. */
-export function withSummaries(resource: object): object {
+export function withSummaries<T extends object>(resource: T): T {
   const { plugins } = fieldsOf(resource);
   if (!Array.isArray(plugins)) return resource;
   const summarized = plugins.map((entry) => {

@@ -4,6 +4,7 @@ import { get, mayWrite, type Page } from "../api.ts";
 import { showApplication } from "../application/form.ts";
 import { type Child, fill, h } from "../dom.ts";
 import { coloured, tokenize } from "../editor/highlight.ts";
+import { withSummaries } from "../editor/openapi.ts";
 import { deleteButton } from "../editor/review.ts";
 import * as stored from "../editor/stored.ts";
 import { pluginsPanel } from "../forms/order.ts";
@@ -76,7 +77,7 @@ export async function show(view: View): Promise<void> {
         kind === "consumer" && (await credentialPanel(key, view.signal)),
         consumer && quotaPanel(view.signal, consumer, () => canWrite && resetButton(key)),
         consumer && usagePanel(view.signal, consumer),
-        listing(stored.yamlOf(found.resource), references?.uses ?? []),
+        listing(stored.yamlOf(withSummaries(found.resource)), references?.uses ?? []),
         hidden && h("p", { class: "muted" }, prose(`\`${hidden}\` is set, and is never shown.`)),
         kind === "collection" && (await documents(view, namespace, name)),
       ),
