@@ -11,7 +11,7 @@ async fn cpu_limit_holds_between_native_calls() {
     // Each loop takes seconds, in fewer steps than the engine makes between two of its own checks.
     for call in ["JSON.parse(text)", "text.indexOf('y')"] {
         let source = format!(
-            "const text = JSON.stringify('x'.repeat(4 << 20));
+            "const text = ['', 'x'.repeat(1024).repeat(4096), ''].join('\"');
             export const requestHandler = () => {{ for (let i = 0; i < 2000; i++) {call}; return 'all'; }};"
         );
         let resources = bundle(&[("m", &source, json!({"limits": {"cpu": "50ms"}}))], None);
