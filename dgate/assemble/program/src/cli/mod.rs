@@ -101,7 +101,7 @@ enum Command {
     #[cfg(feature = "js")]
     Dev(dev::Dev),
     #[command(flatten)]
-    Client(client::Command),
+    Client(Box<client::Command>),
     /// Manage a gateway's storage
     #[cfg(feature = "sled")]
     Storage {
