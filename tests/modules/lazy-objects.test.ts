@@ -41,6 +41,10 @@ describe("the stream of a body", () => {
     }
   });
 
+  test("cannot be replaced by a proxy", () => {
+    expect(() => new Response(new Proxy(bodyOf(new Response("tea")), {}))).toThrow("not a ReadableStream");
+  });
+
   test("can be split, also for a blob", async () => {
     const streams = [...bodyOf(new Response("tea")).tee(), new Blob(["tea"]).stream()];
     for (const stream of streams) expect(await new Response(stream).text()).toBe("tea");

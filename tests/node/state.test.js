@@ -54,7 +54,7 @@ test("writes honor their conditions, and revisions never repeat", async () => {
     assert.equal(await call("put", "a", 3, condition), "conflict not_applied");
     assert.equal(await call("delete", "a", condition), "conflict not_applied");
   }
-  for (const if_revision of [null, -1, 0.5])
+  for (const if_revision of [null, -1, 0.5, "3"])
     assert.equal(await call("delete", "a", { if_revision }), "invalid not_applied");
   assert.deepEqual(await call("list", { revision: true, consistent: true }), { items: [second], next: null });
   assert.deepEqual(await call("get", "a", { strong: true }), { id: "a", data: 2, version: 1 });
@@ -128,6 +128,19 @@ test("an acknowledged upload reaches the background work", async (t) => {
   }
 });
 
+test("an upload that fails beyond the buffering limit is not acknowledged", async (t) => {
+  const service = await recordingService(t);
+  const url = await deploy("cut", acknowledging("requestHandler", "sleep(300).then(() => ctx.next())"), service.url);
+  await gateway.api("PATCH", "route/default/cut", { max_body: "140KiB" });
+  // The body is chunked, so only the background call notices its size.
+  const req = request(url, { method: "POST", agent: false });
+  req.on("error", () => {}).flushHeaders();
+  setTimeout(() => req.write(Buffer.alloc(150_000)), 100);
+  const [response] = await once(req, "response");
+  req.destroy();
+  assert.equal(response.statusCode, 413);
+});
+
 test("rejections, streams and finished background work do not wait for the upload", async () => {
   for (const [work, response, status] of [
     ["ctx.request.text()", "new Response(null, { status: 401 })", 401],
@@ -142,6 +155,12 @@ test("a failed background call is logged", async (t) => {
   const service = await recordingService(t, () => 502);
   await fetch(await deploy("lost", acknowledging("requestHandler", "ctx.next()"), service.url));
   await logged("ctx.next failed in the background: status 502");
+});
+
+test("a failed stream is logged as a stream", async () => {
+  const source = `export const requestHandler = () => new Response(new ReadableStream({ start: (c) => c.error(new Error("torn")) }));`;
+  await assert.rejects(fetch(await deploy("torn", source)).then((response) => response.json()));
+  await logged("sending a stream: Error: torn");
 });
 
 test("a job calls a service through its current plugins, without an identity", async (t) => {

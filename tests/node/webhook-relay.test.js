@@ -100,7 +100,7 @@ test("an operator lists and replays dead letters", async (t) => {
   const { gateway, dgate, run } = await relay(t, service.url, { MAX_ATTEMPTS: "1" });
   for (const id of ["a", "b", "c"]) assert.equal(await post(gateway, id), 202);
   await run();
-  const dead = async () => (await dgate("list documents --collection hooks-dead")).match(/\d{13}-[\w-]{36}/g) ?? [];
+  const dead = async () => (await dgate("list documents --collection hooks-dead")).match(/\b0\d{8}\b/g) ?? [];
   status = 200;
   await dgate(`put document hooks-replay/${(await dead())[0]} data=now`);
   await run();
@@ -112,6 +112,15 @@ test("an operator lists and replays dead letters", async (t) => {
   assert.match(metrics, /^dgate_function_webhook_attempts_total\{.*"dead".*\} 3$/m);
   assert.match(metrics, /^dgate_function_webhook_attempts_total\{.*"delivered".*\} 3$/m);
   assert.match(metrics, /^dgate_function_current_webhook_backlog\{.*\} 0$/m);
+});
+
+test("an event stays in the backlog while the dead letters are full", async (t) => {
+  const service = await recordingService(t, () => 500);
+  const { gateway, run } = await relay(t, service.url, { MAX_ATTEMPTS: "1", MAX_DEAD_LETTERS: "2" });
+  for (const id of ["a", "b", "c"]) assert.equal(await post(gateway, id), 202);
+  await run();
+  const size = async (name) => (await gateway.api("GET", `document?namespace=default&collection=${name}`)).items.length;
+  assert.deepEqual([await size("hooks-dead"), await size("hooks-queue")], [2, 1]);
 });
 
 test("every acknowledged event arrives, through an outage and a killed leader", async (t) => {

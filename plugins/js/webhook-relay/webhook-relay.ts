@@ -20,6 +20,7 @@ interface Env {
   SERVICE: string;
   MAX_BACKLOG?: string;
   MAX_ATTEMPTS?: string;
+  MAX_DEAD_LETTERS?: string;
 }
 
 interface StoredEvent {
@@ -52,7 +53,7 @@ const MAX_BATCHES = 300;
 const queue = collection<StoredEvent>("webhook-relay-queue");
 const deadLetters = collection<StoredEvent>("webhook-relay-dead");
 const replayRequests = collection("webhook-relay-replay");
-/** The `backlog` counter, and the expiring `seen:` and `lease:` markers. */
+/** The `backlog` and `dead` counters, and the expiring `seen:` and `lease:` markers. */
 const state = collection<number>("webhook-relay-state");
 
 export default { fetch: receive, scheduled: deliverDueEvents } satisfies ExportedHandler<Env>;
@@ -186,8 +187,16 @@ function rejection(status: number, result: string, detail: string): HttpError {
 
 type Outcome = "delivered" | "retry" | "dead" | "skipped";
 
+interface Limits {
+  attempts: number;
+  deadLetters: number;
+}
+
 async function deliverDueEvents(_: ScheduledController, env: Env, ctx: Context): Promise<void> {
-  const maxAttempts = integerSetting(env, "MAX_ATTEMPTS", 36);
+  const limits = {
+    attempts: integerSetting(env, "MAX_ATTEMPTS", 36),
+    deadLetters: integerSetting(env, "MAX_DEAD_LETTERS", 10_000),
+  };
   const deadline = Date.now() + MAX_RUN_MS;
   await replayDeadLetters();
 
@@ -195,7 +204,7 @@ async function deliverDueEvents(_: ScheduledController, env: Env, ctx: Context):
   for (let batch = 0; batch < MAX_BATCHES && Date.now() < deadline; batch++) {
     const page = await queue.list({ limit: CONCURRENCY, cursor });
     const due = page.items.filter(({ id }) => Number.parseInt(id, 10) <= Date.now());
-    const outcomes = await allFinished(due.map(({ id }) => attempt(id, maxAttempts, ctx)));
+    const outcomes = await allFinished(due.map(({ id }) => attempt(id, limits, ctx)));
     await adjustBacklog(-outcomes.filter((outcome) => outcome === "delivered" || outcome === "dead").length);
     // If a whole batch fails, the service is probably down, so the rest can wait for the next run.
     if (!page.next || due.length < page.items.length || outcomes.every((outcome) => outcome === "retry")) break;
@@ -210,7 +219,7 @@ async function allFinished<T>(work: Promise<T>[]): Promise<T[]> {
   return Promise.all(work);
 }
 
-async function attempt(key: string, maxAttempts: number, ctx: Context): Promise<Outcome> {
+async function attempt(key: string, limits: Limits, ctx: Context): Promise<Outcome> {
   // Runs can overlap in a cluster. The lease is never released, because a retry gets a new key.
   if (!(await createMarker(`lease:${key}`, LEASE))) return "skipped";
   // After its write, this node sees everything that an earlier holder of the lease has done.
@@ -224,14 +233,12 @@ async function attempt(key: string, maxAttempts: number, ctx: Context): Promise<
     outcome = "delivered";
     const seconds = Math.max(Date.now() - event.receivedAt, 0) / 1000;
     observe("webhook_delay_seconds", seconds, {}, [1, 5, 10, 60, 600, 3600, 86_400]);
-  } else if (event.attempts < maxAttempts) {
+  } else if (event.attempts >= limits.attempts && (await storeDeadLetter(event, limits.deadLetters))) {
+    outcome = "dead";
+  } else {
     outcome = "retry";
     const backoff = Math.min(FIRST_RETRY_MS * 2 ** (event.attempts - 1), MAX_RETRY_MS);
     await enqueue(event, backoff * (0.75 + Math.random() / 4));
-  } else {
-    outcome = "dead";
-    await deadLetters.put(key, event);
-    console.error(`event ${event.id} is now the dead letter ${key}: ${event.lastError}`);
   }
   await queue.delete(key);
   count("webhook_attempts", 1, { result: outcome });
@@ -257,15 +264,30 @@ async function send(event: StoredEvent, ctx: Context): Promise<string | undefine
   }
 }
 
+/**
+ * Returns false if there is no room. Dead letters take turns among `capacity` IDs, which bounds them
+ * without a count that an operator's deletions would invalidate.
+ */
+async function storeDeadLetter(event: StoredEvent, capacity: number): Promise<boolean> {
+  const id = String((await state.increment("dead")) % capacity).padStart(9, "0");
+  if (!(await unlessConflict(deadLetters.put(id, event, { if_version: 0 })))) {
+    console.error(`event ${event.id} stays in the backlog: replay or delete dead letters to make room`);
+    return false;
+  }
+  console.error(`event ${event.id} is now the dead letter ${id}: ${event.lastError}`);
+  return true;
+}
+
 /** The ID of a replay request is the ID of a dead letter, or `all`. */
 async function replayDeadLetters(): Promise<void> {
   const requests = await replayRequests.list({ limit: CONCURRENCY });
   for (const { id } of requests.items) {
-    const letters = await deadLetters.list({ prefix: id === "all" ? "" : id });
+    const letters = await deadLetters.list({ prefix: id === "all" ? "" : id, revision: true });
     if (letters.items.length === 0) console.warn(`cannot replay \`${id}\`: no dead letter matches`);
     for (const letter of letters.items) {
       await enqueue({ ...letter.data, attempts: 0 }, 0);
-      await deadLetters.delete(letter.id);
+      // An overlapping run may have reused the ID.
+      await unlessConflict(deadLetters.delete(letter.id, { if_revision: letter.revision }));
     }
     await adjustBacklog(letters.items.length);
     if (!letters.next) await replayRequests.delete(id);
@@ -281,9 +303,14 @@ async function enqueue(event: StoredEvent, delayMs: number): Promise<string> {
 }
 
 /** Returns false if the marker exists. */
-async function createMarker(id: string, ttl: Duration): Promise<boolean> {
+function createMarker(id: string, ttl: Duration): Promise<boolean> {
+  return unlessConflict(state.put(id, Date.now(), { if_version: 0, ttl }));
+}
+
+/** Returns whether a conditional write was applied. */
+async function unlessConflict(write: Promise<unknown>): Promise<boolean> {
   try {
-    await state.put(id, Date.now(), { if_version: 0, ttl });
+    await write;
     return true;
   } catch (error) {
     if (hasCode(error, "conflict")) return false;
@@ -305,7 +332,7 @@ async function recountBacklog(): Promise<void> {
   setGauge("webhook_backlog", backlog);
 }
 
-function integerSetting(env: Env, name: "MAX_BACKLOG" | "MAX_ATTEMPTS", fallback: number): number {
+function integerSetting(env: Env, name: keyof Env, fallback: number): number {
   const value = Number(env[name] ?? fallback);
   if (!Number.isInteger(value) || value < 1) throw new Error(`env.${name} must be a positive integer`);
   return value;

@@ -5,13 +5,17 @@ use dgate::resource::{Language, Module};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A store whose writes time out.
+/// A store whose documents are at version 2, and whose writes time out.
 struct Unresponsive;
 
 #[async_trait::async_trait]
 impl StateStore for Unresponsive {
     async fn get(&self, _: &str, _: &str, _: &str) -> Result<Option<Document>, StoreError> {
-        Ok(None)
+        Ok(Some(Document {
+            id: "a".to_owned(),
+            data: "1".to_owned(),
+            version: 2,
+        }))
     }
 
     async fn put(
@@ -46,6 +50,7 @@ async fn results(store: Arc<dyn StateStore>) -> Vec<String> {
             await result(collection(name).put(id, 1)),
             await result(collection(name).put(id, 2, { if_revision: 1 })),
             await result(collection(name).delete(id, { if_version: 1 })),
+            await result(collection(name).delete(id, { if_version: 2 })),
         ];";
     let module = &Module::new("default", "m", Language::JavaScript, source);
     let engine = Engine::with_stores(Some(store), None);
@@ -66,14 +71,15 @@ async fn results(store: Arc<dyn StateStore>) -> Vec<String> {
 async fn a_condition_is_enforced_or_rejected() {
     assert_eq!(
         results(Arc::new(MemoryState::default())).await,
-        ["ok", "ok", "conflict not_applied"]
+        ["ok", "ok", "conflict not_applied", "ok"]
     );
     assert_eq!(
         results(Arc::new(Unresponsive)).await,
         [
             "unavailable unknown",
             "invalid not_applied",
-            "invalid not_applied"
+            "conflict not_applied",
+            "unavailable unknown"
         ]
     );
 }

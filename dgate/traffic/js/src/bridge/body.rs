@@ -550,7 +550,7 @@ impl<'js> OutBody<'js> {
                 let glue = vm.glue()?;
                 let pumped: Value = glue.pump.call((stream, sink))?;
                 vm.background_begins(&call);
-                glue.until.call::<_, ()>((pumped, call.id as f64))?;
+                glue.until.call::<_, ()>((pumped, call.id as f64, true))?;
                 Ok(body)
             }
         }

@@ -229,6 +229,10 @@ impl Tape {
         Some(chunks.collect::<Option<Vec<&[u8]>>>()?.concat().into())
     }
 
+    fn has_readers(&self) -> bool {
+        self.at_end > 0 || self.stored.iter().any(|stored| stored.cursors > 0)
+    }
+
     fn has_ended(&self) -> bool {
         matches!(self.source, Input::Ended)
     }
@@ -459,41 +463,11 @@ impl http_body::Body for Cursor {
 pub(crate) struct BodyStart(Weak<Mutex<Tape>>);
 
 impl BodyStart {
-    /// Whether a part of the body has yet to arrive.
-    pub(super) fn is_arriving(&self) -> bool {
-        let tape = self.0.upgrade();
-        tape.is_some_and(|tape| matches!(tape.lock().source, Input::Open(_)))
-    }
-
-    /// Receives the rest of the body for its readers, if any remain. While `limit` bytes are
-    /// stored or the budget is tight, this returns `Pending` without arranging a wakeup.
-    pub(super) fn poll_receive(
-        &self,
-        cx: &mut Context<'_>,
-        budget: &Budget,
-        limit: u64,
-    ) -> Poll<Result<(), BoxError>> {
-        let Some(shared) = self.0.upgrade() else {
-            return Poll::Ready(Ok(()));
-        };
-        let mut tape = shared.lock();
-        // `Cursor::into_body` leaves this error when it takes the body from the tape.
-        while !matches!(tape.source, Input::Ended | Input::Failed(ErrorKind::Module)) {
-            let share = tape.share.get_or_insert_with(|| budget.share());
-            if share.size() as u64 > limit || share.is_tight() {
-                tape.wake();
-                return Poll::Pending;
-            }
-            std::task::ready!(tape.poll_source(cx, true))?;
-        }
-        Poll::Ready(Ok(()))
-    }
-
-    /// Lets the readers register with the source again, after [`Self::poll_receive`].
-    pub(super) fn wake_readers(&self) {
-        if let Some(tape) = self.0.upgrade() {
-            tape.lock().wake();
-        }
+    /// `None` unless a part of the body has yet to arrive.
+    pub(super) fn arriving(&self) -> Option<ArrivingBody> {
+        let tape = self.0.upgrade()?;
+        let is_open = matches!(tape.lock().source, Input::Open(_));
+        is_open.then(|| ArrivingBody(tape))
     }
 
     /// A new reader of the whole body, while a [`BodyBackup`] keeps it.
@@ -507,6 +481,49 @@ impl BodyStart {
         let side = tape.side;
         drop(tape);
         Some(Cursor::start(shared, side))
+    }
+}
+
+/// Receives a body on behalf of its readers. It keeps the tape, so that a failure is still known
+/// after the reader that saw it is gone.
+#[derive(Clone)]
+pub(super) struct ArrivingBody(Arc<Mutex<Tape>>);
+
+impl ArrivingBody {
+    /// Receives the rest of the body for its readers, if any remain. While `limit` bytes are
+    /// stored or the budget is tight, this returns `Pending` without arranging a wakeup.
+    pub(super) fn poll_receive(
+        &self,
+        cx: &mut Context<'_>,
+        budget: &Budget,
+        limit: u64,
+    ) -> Poll<Result<(), BoxError>> {
+        let mut tape = self.0.lock();
+        while matches!(tape.source, Input::Open(_)) && tape.has_readers() {
+            let share = tape.share.get_or_insert_with(|| budget.share());
+            if share.size() as u64 > limit || share.is_tight() {
+                tape.wake();
+                return Poll::Pending;
+            }
+            std::task::ready!(tape.poll_source(cx, true))?;
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Why the body has failed to arrive.
+    pub(super) fn failure(&self) -> Option<ErrorKind> {
+        match self.0.lock().source {
+            // `Cursor::into_body` leaves this error when it takes the body from the tape.
+            Input::Failed(ErrorKind::Module) | Input::Open(_) | Input::Ended => None,
+            Input::Failed(kind) => Some(kind),
+        }
+    }
+}
+
+impl Drop for ArrivingBody {
+    /// Lets the readers register with the source again.
+    fn drop(&mut self) {
+        self.0.lock().wake();
     }
 }
 

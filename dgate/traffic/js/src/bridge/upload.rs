@@ -7,7 +7,7 @@
 
 use super::budget::Budget;
 use super::response::as_response;
-use super::tape::BodyStart;
+use super::tape::{ArrivingBody, BodyStart};
 use crate::engine::call::Call;
 use crate::engine::vm::Vm;
 use dgate_core::internal::hook::Modification;
@@ -26,7 +26,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// An unfinished upload. It leaves the engine in the extensions of the hook's response.
 #[derive(Clone)]
 pub(crate) struct PendingUpload {
-    body: BodyStart,
+    body: ArrivingBody,
     call: Arc<Call>,
     budget: Budget,
 }
@@ -42,7 +42,7 @@ impl PendingUpload {
     ) -> Option<Self> {
         let body = body?;
         let call = vm.current.borrow().clone()?;
-        if call.background.load(Relaxed) == 0 || !body.is_arriving() {
+        if call.background.load(Relaxed) == 0 {
             return None;
         }
         if let Some(response) = as_response(value)
@@ -51,7 +51,7 @@ impl PendingUpload {
             return None;
         }
         Some(Self {
-            body: body.clone(),
+            body: body.arriving()?,
             call,
             budget: Budget::current(ctx, vm),
         })
@@ -78,6 +78,9 @@ impl PendingUpload {
                 break;
             }
         }
+        if let Some(kind) = body.failure() {
+            return Err(Error::new(kind));
+        }
         if let Some(exceeded) = call.exceeded.get() {
             let detail = call.module.limit_message(*exceeded);
             return Err(Error::new(ErrorKind::ModuleLimit).with_private_detail(detail));
@@ -90,12 +93,6 @@ impl PendingUpload {
             Some(position) => Err(errors.swap_remove(position)),
             None => Ok(()),
         }
-    }
-}
-
-impl Drop for PendingUpload {
-    fn drop(&mut self) {
-        self.body.wake_readers();
     }
 }
 

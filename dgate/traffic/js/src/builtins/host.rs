@@ -4,7 +4,7 @@ use crate::bridge::request::Request;
 use crate::engine::call::Timeout;
 use crate::engine::exception::thrown;
 use crate::engine::host_environment::log_while_loading;
-use crate::engine::metrics::WAIT_UNTIL;
+use crate::engine::metrics::{SENDING_STREAM, WAIT_UNTIL};
 use crate::engine::operation::Outcome;
 use crate::engine::raw::native::{self, NativeCall, Returned};
 use crate::engine::text::Text;
@@ -98,7 +98,12 @@ fn settle<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
     Ok(Returned::UNDEFINED)
 }
 
-fn background_ended<'js>(ctx: Ctx<'js>, call: f64, error: Opt<Value<'js>>) -> Result<()> {
+fn background_ended<'js>(
+    ctx: Ctx<'js>,
+    call: f64,
+    is_stream: bool,
+    error: Opt<Value<'js>>,
+) -> Result<()> {
     let Some(call) = vm(&ctx)?.background_ended(call as u64) else {
         return Ok(());
     };
@@ -106,9 +111,14 @@ fn background_ended<'js>(ctx: Ctx<'js>, call: f64, error: Opt<Value<'js>>) -> Re
         let thrown = thrown(&ctx, CaughtError::Value(error));
         let text = call.module.describe(&thrown);
         let exchange = call.exchange();
-        call.module.count_failure(&exchange, WAIT_UNTIL);
+        let work = if is_stream {
+            SENDING_STREAM
+        } else {
+            WAIT_UNTIL
+        };
+        call.module.count_failure(&exchange, work);
         call.module
-            .log_uncaught(&exchange, "error", &format!("{WAIT_UNTIL}: {text}"));
+            .log_uncaught(&exchange, "error", &format!("{work}: {text}"));
     }
     Ok(())
 }

@@ -86,8 +86,8 @@ export const watch = async (promise, call) => {
   }
   native.settle(call, fulfilled, value);
 };
-export const until = (work, call) => {
-  Promise.resolve(work).then(() => native.ended(call), (error) => native.ended(call, error));
+export const until = (work, call, isStream = false) => {
+  Promise.resolve(work).then(() => native.ended(call, isStream), (error) => native.ended(call, isStream, error));
 };
 const cancelBody = async (result) => {
   const body = result instanceof Response ? result.body : result;

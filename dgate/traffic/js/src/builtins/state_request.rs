@@ -216,7 +216,10 @@ impl<'js> OptionReader<'js> {
         let Some(value) = self.get::<Value<'js>>(name)? else {
             return Ok(None);
         };
-        let number: f64 = value.get()?;
+        let Some(number) = value.as_number() else {
+            let message = format!("{name} must be a number: convert it with `Number()`");
+            return Err(throw_invalid(value.ctx(), message));
+        };
         if number.trunc() == number && (0.0..=MAX_SAFE_INTEGER).contains(&number) {
             return Ok(Some(number as u64));
         }

@@ -1,4 +1,4 @@
-//! Adapts an application's [`StateStore`]. Conditions that it cannot enforce are rejected.
+//! Adapts an application's [`StateStore`], which has no revisions.
 
 use super::store::{
     DocumentPath, DocumentStore, Page, Precondition, Query, RecordPage, StateFailure, StateRecord,
@@ -18,10 +18,12 @@ pub(crate) fn adapt(store: Arc<dyn StateStore>) -> Arc<dyn DocumentStore> {
 
 struct ApplicationStore(Arc<dyn StateStore>);
 
-fn unsupported(feature: &str) -> StateFailure {
-    let message =
-        format!("this application's store does not support {feature}: use `put` with `if_version`");
-    StoreError::new("invalid", message).into()
+fn reject_revision(condition: Precondition) -> Result<(), StoreError> {
+    if condition.revision.is_some() {
+        let message = "this application's store does not support `if_revision`: use `if_version`";
+        return Err(StoreError::new("invalid", message));
+    }
+    Ok(())
 }
 
 /// The store may have become unavailable after it applied the write.
@@ -46,9 +48,7 @@ impl DocumentStore for ApplicationStore {
         condition: Precondition,
         ttl: Option<Duration>,
     ) -> Result<StateRecord, StateFailure> {
-        if condition.revision.is_some() {
-            return Err(unsupported("`if_revision`"));
-        }
+        reject_revision(condition)?;
         let put = self.0.put(
             path.namespace,
             path.collection,
@@ -76,10 +76,16 @@ impl DocumentStore for ApplicationStore {
         path: DocumentPath<'_>,
         condition: Precondition,
     ) -> Result<(), StateFailure> {
-        if condition.version.is_some() || condition.revision.is_some() {
-            return Err(unsupported("conditional deletes"));
-        }
-        let deleted = self.0.delete(path.namespace, path.collection, path.id);
+        reject_revision(condition)?;
+        let DocumentPath {
+            namespace,
+            collection,
+            id,
+        } = path;
+        let deleted = match condition.version {
+            Some(version) => self.0.delete_if_version(namespace, collection, id, version),
+            None => self.0.delete(namespace, collection, id),
+        };
         deleted.await.map_err(write_failure)
     }
 

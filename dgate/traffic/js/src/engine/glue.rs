@@ -34,7 +34,7 @@ pub(crate) struct Glue<'js> {
     pub(crate) pump: Function<'js>,
     /// `abortOnSignal(signal, operation, promise)`: the signal aborts the operation.
     pub(crate) abort_on_signal: Function<'js>,
-    /// `until(promise, id)`: reports the end of background work.
+    /// `until(promise, id, isStream)`: reports the end of background work.
     pub(crate) until: Function<'js>,
     /// `discard(result, id)`: cancels the stream in a hook's result, and reports the end like `until`.
     pub(crate) discard: Function<'js>,

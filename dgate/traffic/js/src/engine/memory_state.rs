@@ -225,6 +225,18 @@ impl StateStore for MemoryState {
         removed.map_err(|failure| failure.error)
     }
 
+    async fn delete_if_version(
+        &self,
+        namespace: &str,
+        collection: &str,
+        id: &str,
+        version: u64,
+    ) -> Result<(), StoreError> {
+        let path = DocumentPath::new(namespace, collection, id);
+        let removed = self.remove(path, Precondition::from_version(version)).await;
+        removed.map_err(|failure| failure.error)
+    }
+
     async fn list(
         &self,
         namespace: &str,

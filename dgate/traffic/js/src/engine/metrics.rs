@@ -3,6 +3,8 @@
 use super::custom_metrics::{CustomMetrics, CustomSeries, Measurement, Recording};
 use super::failure::Limit;
 use super::hook::{HOOKS, Hook};
+use super::outages::Outages;
+use dgate_core::condition::Condition;
 use dgate_core::hook::HookSet;
 use dgate_core::internal::metrics::Family;
 use dgate_core::metrics::{Names, Subject, Tally, tally};
@@ -15,6 +17,9 @@ use std::time::Duration;
 
 /// The label `hook` for work that goes on after its hook.
 pub(crate) const WAIT_UNTIL: &str = "waitUntil";
+
+/// The label `hook` for a module's stream that the gateway sends.
+pub(crate) const SENDING_STREAM: &str = "sending a stream";
 
 /// The label `hook` for code that belongs to no request.
 pub(crate) const CALLBACK: &str = "callback";
@@ -48,6 +53,7 @@ pub struct ModuleMetrics {
     /// Only failures and scrapes use them.
     counters: Mutex<BTreeMap<Series, OnceLock<Counter>>>,
     custom: CustomMetrics,
+    pub(crate) outages: Outages,
     /// The TCP sockets of all engines, including those of earlier versions.
     open_sockets: AtomicUsize,
     socket_gauge: OnceLock<Gauge>,
@@ -229,4 +235,18 @@ pub fn publish_metrics() {
             module.count(series, 0);
         }
     }
+}
+
+/// Returns the conditions of the modules that `includes` selects by namespace and name.
+pub fn module_conditions(includes: impl Fn(&str, &str) -> bool) -> Vec<Condition> {
+    let mut found = Vec::new();
+    for module in MODULES.live_values() {
+        let [namespace, name, _] = &module.names;
+        let conditions = module.outages.conditions(namespace, name);
+        if !conditions.is_empty() && includes(namespace, name) {
+            found.extend(conditions);
+        }
+    }
+    found.sort_by(|a, b| a.detail.cmp(&b.detail));
+    found
 }

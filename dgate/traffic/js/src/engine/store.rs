@@ -119,6 +119,30 @@ pub trait StateStore: Send + Sync + 'static {
     }
     /// Deletes a document, if it exists.
     async fn delete(&self, namespace: &str, collection: &str, id: &str) -> Result<(), StoreError>;
+    /// Deletes a document if its version matches, and fails with `conflict` otherwise. A missing
+    /// document has version 0.
+    ///
+    /// The default implementation calls `get` and then `delete`, so it can delete a concurrent
+    /// write. Override it with an atomic operation if modules use documents as locks.
+    async fn delete_if_version(
+        &self,
+        namespace: &str,
+        collection: &str,
+        id: &str,
+        version: u64,
+    ) -> Result<(), StoreError> {
+        self.catch_up().await?;
+        let stored = self
+            .get(namespace, collection, id)
+            .await?
+            .map(StateRecord::from);
+        let path = DocumentPath::new(namespace, collection, id);
+        Precondition::from_version(version).check(path, stored.as_ref())?;
+        if stored.is_some() {
+            self.delete(namespace, collection, id).await?;
+        }
+        Ok(())
+    }
     /// Returns a page of documents.
     async fn list(
         &self,
@@ -209,6 +233,13 @@ pub struct Precondition {
 }
 
 impl Precondition {
+    pub(crate) fn from_version(version: u64) -> Self {
+        Self {
+            version: Some(version),
+            revision: None,
+        }
+    }
+
     /// Fails with `conflict` unless the stored document matches.
     pub fn check(
         self,
@@ -249,7 +280,7 @@ impl From<StoreError> for StateFailure {
     }
 }
 
-/// A [`StateStore`] that also supports revisions, conditional deletes and unknown outcomes.
+/// A [`StateStore`] that also supports revisions and unknown outcomes.
 #[async_trait]
 pub trait DocumentStore: Send + Sync + 'static {
     async fn read(&self, path: DocumentPath<'_>) -> Result<Option<StateRecord>, StoreError>;

@@ -13,7 +13,7 @@ use crate::engine::call::{Call, Role};
 use crate::engine::code::Hook;
 use crate::engine::failure::{Failure, Limit};
 use crate::engine::lasting::Lifetimes;
-use crate::engine::metrics::WAIT_UNTIL;
+use crate::engine::metrics::{SENDING_STREAM, WAIT_UNTIL};
 use crate::engine::pausable::Pausable;
 use dgate_core::internal::ExchangeInternals;
 use std::future::poll_fn;
@@ -169,7 +169,7 @@ impl Invocation {
         if is_needed && !is_reported && !self.slot.lasting.discards_copies() {
             let what = match self.call.open_streams() {
                 0 => WAIT_UNTIL,
-                _ => "sending a stream",
+                _ => SENDING_STREAM,
             };
             self.call.report_failure(what, &failure);
         }

@@ -261,7 +261,11 @@ export class ReadableStream {
     };
     nativeBodyOf = (stream) => stream.#body;
     isDisturbed = (stream) => stream.#s !== undefined && stream.#s.disturbed;
-    isUnusable = (stream) => stream.#s !== undefined && (stream.#s.disturbed || stream.#s.reader !== null);
+    isUnusable = (stream) => {
+      // `stateOf` reports an object that only inherits from ReadableStream, such as a proxy.
+      const s = #s in stream ? stream.#s : stateOf(stream);
+      return s !== undefined && (s.disturbed || s.reader !== null);
+    };
   }
 
   static from(iterable) {
