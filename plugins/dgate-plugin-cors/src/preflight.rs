@@ -36,8 +36,13 @@ impl TracedPreflight {
             if !allowed
                 .any(|item| item.eq_ignore_ascii_case(name) || item == "*" && matches_wildcard)
             {
+                let hint = if matches_wildcard {
+                    ""
+                } else {
+                    " (`*` does not include it)"
+                };
                 self.ctx
-                    .trace_note(|| format!("the header {name} is not in `allow_headers`"));
+                    .trace_note(|| format!("the header {name} is not in `allow_headers`{hint}"));
             }
         }
     }

@@ -141,6 +141,34 @@ async fn failures_name_their_request_without_an_access_log() {
     assert!(!process.output().contains("dgate::access"));
 }
 
+#[tokio::test]
+async fn an_incomplete_response_names_its_upstream() {
+    let upstream = RawUpstream::start(|mut conn| async move {
+        conn.read_head().await?;
+        conn.write("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nabc")
+            .await?;
+        conn.close().await
+    });
+    let process = Process::start(json!({"resources": proxy_to(upstream.url())}));
+    exchange(process.addr(), request("/", "Connection: close\r\n")).await;
+    let fields = json!({"upstream": upstream.url()});
+    assert_has(&record(&process, "response body incomplete"), fields);
+}
+
+#[tokio::test]
+async fn an_invalid_response_header_is_named_without_its_value() {
+    let upstream = RawUpstream::start(|mut conn| async move {
+        conn.read_head().await?;
+        conn.write("HTTP/1.1 200 OK\r\nAge: 1\r\nSet-Cookie: id=\x01\r\n\r\n")
+            .await?;
+        conn.close().await
+    });
+    let process = Process::start(json!({"resources": proxy_to(upstream.url())}));
+    exchange(process.addr(), request("/", "Connection: close\r\n")).await;
+    let error = "upstream_protocol: the response header `Set-Cookie` has a control character";
+    assert_has(&record(&process, "request failed"), json!({"error": error}));
+}
+
 /// The site, in which `/keyed` responds with 503.
 fn failing_site() -> Value {
     let mut site = site();

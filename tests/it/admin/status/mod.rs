@@ -189,7 +189,7 @@ async fn services_that_share_an_endpoint_have_their_own_health_and_circuit() {
         get(process.addr(), "/500").await;
     }
     let down = json!([{"namespace": "default", "service": "sick", "url": upstream.url(), "state": "unhealthy",
-        "reason": "health check returned status 500 Internal Server Error"}]);
+        "reason": format!("health check returned status 500 Internal Server Error for GET /500 with Host {}", upstream.addr())}]);
     let status = until(&process, "status", "/endpoints_down/items", down).await;
     let open = json!([{"namespace": "default", "service": "cut", "url": null, "state": "open"}]);
     assert_eq!(status["open_circuits"]["items"], open);

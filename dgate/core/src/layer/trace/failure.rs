@@ -93,7 +93,19 @@ impl RequestFailure<'_> {
 
     /// Logs a response that breaks off after its head.
     pub(super) fn log_incomplete(&self, kind: ErrorKind, cause: &dyn Display) {
-        record!(self, Level::WARN, kind, cause, "response body incomplete");
+        let upstream = self.ctx.last_attempt().as_ref().map(|last| {
+            let mut name = Vec::new();
+            last.endpoint.write_name(last.configured, &mut name);
+            String::from_utf8_lossy(&name).into_owned()
+        });
+        record!(
+            self,
+            Level::WARN,
+            kind,
+            cause,
+            "response body incomplete",
+            upstream = upstream.as_deref()
+        );
     }
 
     /// See [`LogRateLimit::admit`]. Somebody who turns on `debug`, or sends a debug token, wants all records.

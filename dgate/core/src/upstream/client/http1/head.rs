@@ -77,6 +77,24 @@ impl HeadReader {
     }
 }
 
+/// Names the header with an invalid value. The value is omitted, because it may be a credential.
+#[cold]
+fn invalid_value(input: &[u8]) -> BoxError {
+    for line in input.split_inclusive(|byte| *byte == b'\n').skip(1) {
+        let mut room = [httparse::EMPTY_HEADER];
+        match httparse::parse_headers(line, &mut room) {
+            Ok(Status::Partial) => {}
+            Err(httparse::Error::HeaderValue) => {
+                let name = line.split(|byte| *byte == b':').next().unwrap_or_default();
+                let name = String::from_utf8_lossy(name);
+                return format!("the response header `{name:.64}` has a control character").into();
+            }
+            _ => break,
+        }
+    }
+    httparse::Error::HeaderValue.into()
+}
+
 /// The head with its length in bytes, if it is complete. Folded lines are rare, so only a second attempt accepts them.
 fn parse<'a>(
     input: &'a Bytes,
@@ -97,6 +115,7 @@ fn parse<'a>(
             let mut more_lines = vec![MaybeUninit::uninit(); MAX_HEADERS];
             return parse(input, &mut more_lines, allows_folding);
         }
+        Err(httparse::Error::HeaderValue) => return Err(invalid_value(input)),
         Err(error) => return Err(error.into()),
     };
     let mut head = http::Response::new(());

@@ -31,6 +31,10 @@ impl Probe {
         self.target.is_tcp() && active.describes_request()
     }
 
+    fn host<'a>(&'a self, active: &'a ActiveConfig) -> &'a str {
+        active.host.as_deref().unwrap_or(self.target.authority())
+    }
+
     fn with_settings(mut self, active: &ActiveConfig) -> Self {
         if self.is_http_for_tcp(active) {
             self.target = self.target.with_http();
@@ -86,6 +90,12 @@ pub(super) async fn run(health: Weak<Health>, active: ActiveConfig, probe: Probe
             Ok(Err(CheckFailure::NoResponse(error))) if error.is_resource_shortage() => {
                 // The check says nothing about the endpoint.
                 continue;
+            }
+            Ok(Err(failure @ CheckFailure::Status(_))) => {
+                // The query may contain a credential.
+                let path = active.path.split('?').next().unwrap_or_default();
+                let host = probe.host(&active);
+                Err(format!("{failure} for GET {path} with Host {host}"))
             }
             Ok(Err(failure)) => Err(failure.to_string()),
             Err(_) => Err(format!("no response to the health check within {limit:?}")),
@@ -188,7 +198,7 @@ async fn send(
         ..probe.client.limits
     };
     let invalid = |error: http::Error| Error::new(ErrorKind::Internal).with_cause(error);
-    let host = active.host.as_deref().unwrap_or(probe.target.authority());
+    let host = probe.host(active);
     let host = HeaderValue::from_str(host).map_err(|error| invalid(error.into()))?;
     let request = request.header(
         header::USER_AGENT,
