@@ -151,7 +151,7 @@ impl Clients {
             assurance: Assurance::from_parameters(&config.parameters),
             cookie_domain: config.cookie_domain.as_deref().map(Arc::from),
             seal: Seal::new(setup.secret_key(), token_digest)?,
-            provider: Provider::new(&config, setup.namespace_for_log())?,
+            provider: Provider::new(&config, setup)?,
             uses_other_auth_method: AtomicBool::new(false),
             history,
             refresher: setup.shared(|| Refresher::new(&setup.records()))?,

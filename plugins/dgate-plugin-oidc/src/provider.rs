@@ -6,9 +6,10 @@ use crate::internal::InternalAddress;
 use crate::verifier::{KeySource, MAX_TOKEN, Verifier};
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
-use dgate_core::BoxError;
+use dgate_core::condition::{Condition, ConditionFlag};
 use dgate_core::upstream::{Fetcher, TlsConfig};
-use http::{HeaderMap, Request, Response, header};
+use dgate_core::{BoxError, Setup};
+use http::{HeaderMap, Request, Response, StatusCode, header};
 use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +22,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const DISCOVERY_TTL: Duration = Duration::from_secs(3600);
 /// How long the result of a failed request counts for other logins too.
 const FAILURE_TTL: Duration = Duration::from_secs(1);
+/// Only a request can clear an outage, so its condition expires on a route without traffic.
+const OUTAGE_TTL: Duration = Duration::from_secs(300);
 
 /// The fields of the discovery document that the plugin needs.
 #[derive(PartialEq, Deserialize)]
@@ -86,16 +89,20 @@ pub(crate) struct Provider {
     cached: ArcSwapOption<CachedDiscovery>,
     /// Makes logins share one request for the document.
     discovering: Mutex<()>,
+    outage: ConditionFlag,
+    key_set_outage: ConditionFlag,
 }
 
 impl Provider {
-    pub(crate) fn new(config: &OidcConfig, namespace: Option<String>) -> Result<Self, BoxError> {
+    pub(crate) fn new(config: &OidcConfig, setup: &Setup) -> Result<Self, BoxError> {
         Ok(Self {
-            namespace,
+            namespace: setup.namespace_for_log(),
             client: Fetcher::new(TlsConfig::default(), TIMEOUT, MAX_TOKEN)?,
             internal: InternalAddress::from_config(config),
             cached: ArcSwapOption::empty(),
             discovering: Mutex::default(),
+            outage: setup.condition_flag(),
+            key_set_outage: setup.condition_flag(),
         })
     }
 
@@ -113,7 +120,24 @@ impl Provider {
             .map_err(|error| failed(error.into()))?;
         let headers = self.headers_for(&request.uri().to_string());
         request.headers_mut().extend(headers);
-        self.client.send(request).await.map_err(failed)
+        let result = self.client.send(request).await.map_err(failed);
+        match result.as_ref().map(Response::status) {
+            Ok(status) if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS => {
+                self.report_outage(format!("{endpoint}: status {status}"));
+            }
+            Ok(_) => self.outage.clear(),
+            Err(failure) => self.report_outage(failure.to_string()),
+        }
+        result
+    }
+
+    fn report_outage(&self, cause: String) {
+        let condition = Condition::warning(
+            "oidc_unavailable",
+            "an OpenID Connect provider is unavailable",
+        );
+        self.outage
+            .raise_for(OUTAGE_TTL, condition.with_detail(cause));
     }
 
     fn headers_for(&self, url: &str) -> HeaderMap {
@@ -140,7 +164,11 @@ impl Provider {
         if let Some(result) = self.fresh_result() {
             return result;
         }
-        let (result, ttl) = match (self.discover(config).await, old) {
+        let fetched = self.discover(config).await;
+        if let Err(failure) = &fetched {
+            self.report_outage(failure.to_string());
+        }
+        let (result, ttl) = match (fetched, old) {
             (Ok(document), Some(old)) if document == old.document => (Ok(old), DISCOVERY_TTL),
             (Ok(document), _) => match self.with_keys(document, config) {
                 Ok(new) => (Ok(Arc::new(new)), DISCOVERY_TTL),
@@ -247,6 +275,7 @@ impl Provider {
             .flatten();
         let source = KeySource {
             namespace: self.namespace.as_deref(),
+            outage: &self.key_set_outage,
             issuer: &document.issuer,
             url: &document.jwks_uri,
             headers: self.headers_for(&document.jwks_uri),

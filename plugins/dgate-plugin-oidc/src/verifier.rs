@@ -4,6 +4,7 @@
 use crate::config::OidcConfig;
 use crate::failure::Failure;
 use crate::time::now;
+use dgate_core::condition::ConditionFlag;
 use dgate_core::jwt::bearer::MIN_FETCH_INTERVAL;
 use dgate_core::jwt::{Algorithm, Claims, Issuer, Key, Refresh, Refused, Rejected, Rules};
 use dgate_core::units;
@@ -28,6 +29,7 @@ const LOGOUT_EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
 pub(crate) struct KeySource<'a> {
     /// The namespace of the plugin, for the log.
     pub(crate) namespace: Option<&'a str>,
+    pub(crate) outage: &'a ConditionFlag,
     pub(crate) issuer: &'a str,
     pub(crate) url: &'a str,
     pub(crate) headers: HeaderMap,
@@ -65,7 +67,10 @@ impl Verifier {
                 algorithms.collect(),
                 refresh,
             )
-            .inspect(|issuer| issuer.log_in_namespace(source.namespace))
+            .inspect(|issuer| {
+                issuer.log_in_namespace(source.namespace);
+                issuer.report_outages(source.outage.clone());
+            })
         };
         let secret = match &config.client_secret {
             Some(secret) if source.signs_with_secret => {

@@ -6,17 +6,21 @@ use dgate_tests::gateway::proxy_to;
 use dgate_tests::upstream::{ClosedPort, RawUpstream};
 
 #[tokio::test]
-async fn failures_outlive_other_traffic_and_gaps_are_reported() {
+async fn failed_and_slow_requests_outlive_other_traffic_and_gaps_are_reported() {
     let dead = ClosedPort::new();
     let gateway = Process::start(json!({"resources": {
         "services": [{"name": "svc", "urls": [format!("http://{}", dead.addr())]}],
         "routes": [
             {"name": "pay", "paths": ["/pay"], "service": "svc"},
             {"name": "ok", "paths": ["/ok"], "plugins": ["mock"]},
+            {"name": "slow", "paths": ["/slow"], "plugins": [
+                {"name": "fault-injection", "config": {"delay": {"duration": "1100ms"}}}, "mock",
+            ]},
         ],
     }}));
     let place = client(&gateway);
     assert_eq!(get(gateway.addr(), "/pay").await.status, 502);
+    assert_eq!(get(gateway.addr(), "/slow").await.status, 200);
     let mut busy = Conn::open(gateway.addr()).await;
     for path in ["/ok", "/ok", "/missing"].repeat(1_700) {
         busy.send(format!("GET {path} HTTP/1.1\r\nhost: a.test\r\n\r\n"))
@@ -29,6 +33,8 @@ async fn failures_outlive_other_traffic_and_gaps_are_reported() {
         failures.stderr.contains("when the gateway started"),
         "{failures:?}"
     );
+    let slow = does(&place, &["logs", "--min-latency", "1s"]);
+    assert!(slow.contains("/slow 200"), "{slow}");
     let evicted = ends(place.run(&["logs", "--request-id", "old"]), 0);
     assert!(evicted.stderr.contains("may be missing"), "{evicted:?}");
     let warnings = does(
@@ -40,7 +46,7 @@ async fn failures_outlive_other_traffic_and_gaps_are_reported() {
         "{warnings}"
     );
 
-    // The retained failure is older than the evicted successes, so it is not ranked.
+    // The retained requests are older than the evicted ones, so they are not ranked.
     let top = json_of(&place, &["logs", "--top", "path"]);
     let [first, second] = &top["items"].as_array().unwrap()[..] else {
         panic!("{top}")

@@ -98,6 +98,8 @@ pub(super) enum BodySchema {
     Resource,
     Object,
     PageOf(&'static BodySchema),
+    /// A page of log lines, with the period that it covers.
+    LogPage,
 }
 
 pub(super) fn typed<T: JsonSchema>() -> BodySchema {

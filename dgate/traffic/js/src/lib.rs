@@ -103,6 +103,8 @@ pub use engine::links::JobServices;
 pub use engine::memory_state::MemoryState;
 pub use engine::memory_usage::module_memory;
 pub use engine::metrics::ModuleMetrics;
+#[doc(hidden)]
+pub use engine::metrics::module_conditions;
 pub use engine::metrics::publish_metrics;
 pub use engine::raw::regexp::RegexpCall;
 pub use engine::store::check_id;

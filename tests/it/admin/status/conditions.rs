@@ -166,3 +166,66 @@ async fn an_unavailable_key_set_is_reported_until_its_plugin_is_removed() {
     admin(&process, "DELETE", "route/default/all", None).await;
     until(&process, "status", "/health", "ok").await;
 }
+
+async fn find_problem(process: &Process, code: &str) -> Option<serde_json::Value> {
+    let status = admin(process, "GET", "status", None).await;
+    let mut problems = status["problems"].as_array().unwrap().iter();
+    problems.find(|problem| problem["code"] == code).cloned()
+}
+
+#[tokio::test]
+async fn repeated_module_failures_are_reported_but_rejections_are_not() {
+    let open = Some("module_failing_open");
+    let outage = Some("auth_unavailable");
+    for (hook, body, status, expected) in [
+        ("requestModifier", "throw new Error('x')", 200, open),
+        ("responseModifier", "throw new Error('x')", 200, open),
+        ("requestModifier", "throw new HttpError(403)", 403, None),
+        ("authenticate", "throw new HttpError(401)", 401, None),
+        ("authenticate", "throw new HttpError(503)", 503, outage),
+        (
+            "authenticate",
+            "return new Response('', { status: 503 })",
+            503,
+            outage,
+        ),
+    ] {
+        let source =
+            format!("import {{ HttpError }} from 'dgate'; export function {hook}() {{ {body}; }}");
+        let on_error = if hook == "authenticate" {
+            "fail"
+        } else {
+            "continue"
+        };
+        let process = Process::start(json!({"resources": {
+            "modules": [{"name": "guard", "source": source, "on_error": on_error}],
+            "routes": [{"name": "all", "paths": ["/**"], "plugins": ["module/guard", "mock"]}],
+        }}));
+        for count in 1..=5 {
+            assert_eq!(get(process.addr(), "/").await.status, status, "{source}");
+            for code in ["module_failing_open", "auth_unavailable"] {
+                let found = find_problem(&process, code).await;
+                let is_reported =
+                    found.is_some_and(|problem| problem.to_string().contains("default/guard"));
+                assert_eq!(
+                    is_reported,
+                    count == 5 && expected == Some(code),
+                    "{source}"
+                );
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_unavailable_oidc_provider_is_reported() {
+    let provider = ClosedPort::new();
+    let config = json!({"issuer": url(&provider), "client_id": "a", "client_secret": "b", "emails": ["*@a.test"]});
+    let route = json!({"name": "all", "paths": ["/**"], "plugins": [{"name": "oidc", "config": config}, "mock"]});
+    let process = Process::start(json!({"resources": {"routes": [route]}}));
+    let browser = [("accept", "text/html"), ("sec-fetch-mode", "navigate")];
+    call(process.addr(), "GET", "/", &browser, None).await;
+    let problem = find_problem(&process, "oidc_unavailable").await.unwrap();
+    let detail = problem["detail"].as_str().unwrap();
+    assert!(detail.contains(&url(&provider)), "{detail}");
+}

@@ -83,6 +83,12 @@ fn check_resources(components: &Components, caller: &Caller) -> Vec<Condition> {
     let mut found = Vec::from_iter(traffic::check_errors(components, caller));
     found.extend(traffic::check_hanging(components, caller));
     found.extend_from_slice(&resource_health::current(components, &state, caller).problems);
+    #[cfg(feature = "js")]
+    found.extend(dgate_js::module_conditions(|namespace, name| {
+        use dgate_model::resource::{Key, Kind};
+        let key = Key::new(Kind::Module, namespace, name);
+        caller.sees_namespace(namespace) && state.get(&key).is_some()
+    }));
     found.extend(traffic::check_rollouts(components, caller));
     found.extend(bypasses::check(components, caller));
     found.extend(notices::check_drift(components, caller));

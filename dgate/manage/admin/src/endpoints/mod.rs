@@ -49,7 +49,7 @@ mod usage;
 mod warning_headers;
 
 use super::call::{ApiResult, Call, json_response};
-use super::endpoint::BodySchema::{Named, Object, PageOf, Resource};
+use super::endpoint::BodySchema::{LogPage, Named, Object, PageOf, Resource};
 use super::endpoint::Content::{self, Empty, Json, JsonOrYaml, MergePatch, Other};
 use super::endpoint::{Access, EndpointRules, Handler, Operation, RoleRule, operations, typed};
 use super::{logs, metrics};
@@ -200,7 +200,7 @@ operations! {
     STATS_FIGURES = Read(Filtered), stats::figures() -> RecentFigures { .without_state() };
     IN_FLIGHT = Read(Filtered), in_flight::get() -> ServiceInFlight { .fails_with(&[400, 404]).without_state() };
     LOGS = Read(Filtered), logs::logs() {
-        .with_response(200, Json(PageOf(&Object))).with_response(200, Other("text/event-stream"))
+        .with_response(200, Json(LogPage)).with_response(200, Other("text/event-stream"))
         .fails_with(&[400, 503]).without_state()
     };
     TRACE = Write(Filtered), trace::start(TraceRequest) {

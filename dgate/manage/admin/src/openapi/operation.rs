@@ -226,6 +226,15 @@ fn schema(shape: BodySchema, kind: Option<Kind>, types: &mut SchemaGenerator) ->
         (BodySchema::Named(name), _) => reference(name),
         (BodySchema::Resource, Some(kind)) => reference(&name_of(kind)),
         (BodySchema::Resource | BodySchema::Object, _) => json!({"type": "object"}),
+        (BodySchema::LogPage, _) => {
+            let mut page = schema(BodySchema::PageOf(&BodySchema::Object), kind, types);
+            let time = |text: &str| json!({"description": text, "type": "string"});
+            page["properties"]["complete_since"] =
+                time("Present if matching lines up to this time may have been evicted.");
+            page["properties"]["started_at"] =
+                time("When the gateway started. Present if `since` is earlier.");
+            page
+        }
         (BodySchema::PageOf(item), _) => {
             let mut page = types.subschema_for::<Page<Value>>().to_value();
             page["properties"]["items"]["items"] = schema(*item, kind, types);

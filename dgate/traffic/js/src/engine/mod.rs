@@ -43,6 +43,7 @@ pub(super) mod meta;
 pub(super) mod metrics;
 mod missing_members;
 pub(super) mod operation;
+mod outages;
 pub(super) mod pass_on;
 pub(super) mod pausable;
 pub(super) mod plugin_entry;

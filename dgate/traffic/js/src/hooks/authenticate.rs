@@ -102,10 +102,14 @@ impl JsModule {
             let nothing = Value::new_undefined(finished.ctx.clone());
             Ok((verdict, finished.request(nothing, &negotiation)?))
         });
-        let (verdict, modified) = step.await?;
+        let (verdict, modified) = step.await.inspect_err(|error| {
+            if error.kind() == ErrorKind::AuthUnavailable {
+                self.0.meta.metrics.outages.authentication.record();
+            }
+        })?;
         modified
             .apply_to(req)
-            .map_err(|interrupt| mark_outage(ctx, interrupt))?;
+            .map_err(|interrupt| mark_outage(self, ctx, interrupt))?;
         for credential in revealed {
             credential.conceal(ctx, req)?;
         }
@@ -146,10 +150,11 @@ impl JsModule {
 }
 
 /// Marks a 5xx response as an outage, so that it does not count as a failed authentication attempt.
-fn mark_outage(ctx: &Exchange, mut interrupt: Interrupt) -> Interrupt {
+fn mark_outage(module: &JsModule, ctx: &Exchange, mut interrupt: Interrupt) -> Interrupt {
     if let Interrupt::Reply(response) = &mut interrupt
         && response.status().is_server_error()
     {
+        module.0.meta.metrics.outages.authentication.record();
         let error = Error::new(ErrorKind::AuthUnavailable);
         response
             .extensions_mut()

@@ -120,6 +120,10 @@ impl JsModule {
         self.0.meta.on_error == OnError::Continue
     }
 
+    fn record_ignored_failure(&self) {
+        self.0.meta.metrics.outages.ignored.record();
+    }
+
     #[inline]
     fn run_request_modifier<'a>(
         &'a self,
@@ -172,6 +176,7 @@ impl JsModule {
                     let Some(body) = backup.take() else {
                         return Err(error.into());
                     };
+                    self.record_ignored_failure();
                     *req.headers_mut() = *headers;
                     *req.body_mut() = body;
                 }
@@ -247,6 +252,7 @@ impl InPlaceModifiers for JsModule {
                     let Some(body) = backup.take() else {
                         return Err(error.into());
                     };
+                    self.record_ignored_failure();
                     *res.headers_mut() = *headers;
                     *res.body_mut() = body;
                 }
@@ -305,7 +311,10 @@ impl Hooks for JsModule {
             })
             .await;
         match chosen {
-            Err(error) if self.continues_on_error() && !is_rejection(&error) => Ok(None),
+            Err(error) if self.continues_on_error() && !is_rejection(&error) => {
+                self.record_ignored_failure();
+                Ok(None)
+            }
             Err(error) => Err(error.into()),
             Ok((target, headers)) => {
                 if let Some(mut headers) = headers.filter(|headers| *headers != head.headers) {
@@ -378,7 +387,10 @@ impl Hooks for JsModule {
         match answer {
             Ok(Some(response)) => Ok(*response),
             Ok(None) => Err(err),
-            Err(error) if self.continues_on_error() && !is_rejection(&error) => Err(err),
+            Err(error) if self.continues_on_error() && !is_rejection(&error) => {
+                self.record_ignored_failure();
+                Err(err)
+            }
             Err(hook_error) => Err(hook_error),
         }
     }

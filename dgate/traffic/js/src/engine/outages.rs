@@ -1,0 +1,56 @@
+//! Detects repeated failures of a module for the gateway's conditions. Successful hooks record nothing.
+
+use dgate_core::condition::Condition;
+use parking_lot::Mutex;
+use std::collections::VecDeque;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// This many failures within [`WINDOW`] raise a condition.
+const THRESHOLD: usize = 5;
+const WINDOW: Duration = Duration::from_secs(300);
+
+/// The times of the latest failures, oldest first.
+#[derive(Default)]
+pub(crate) struct RecentFailures(Mutex<VecDeque<Instant>>);
+
+impl RecentFailures {
+    #[cold]
+    pub(crate) fn record(&self) {
+        let mut times = self.0.lock();
+        if times.len() == THRESHOLD {
+            times.pop_front();
+        }
+        times.push_back(Instant::now());
+    }
+
+    fn are_frequent(&self) -> bool {
+        let times = self.0.lock();
+        times.len() == THRESHOLD && times.iter().all(|time| time.elapsed() < WINDOW)
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Outages {
+    /// Hook failures that `on_error: continue` ignored.
+    pub(crate) ignored: RecentFailures,
+    /// Deliberate 5xx results of `authenticate`.
+    pub(crate) authentication: RecentFailures,
+}
+
+impl Outages {
+    /// The details omit the errors, because those can quote requests and secrets.
+    pub(super) fn conditions(&self, namespace: &str, module: &str) -> Vec<Condition> {
+        let detail = || format!("module {namespace}/{module}: see `dgate logs` for the cause");
+        let mut found = Vec::new();
+        if self.ignored.are_frequent() {
+            let summary = "a module keeps failing, and `on_error: continue` skips its hooks";
+            found.push(Condition::warning("module_failing_open", summary).with_detail(detail()));
+        }
+        if self.authentication.are_frequent() {
+            let summary = "a module's authentication service is unavailable";
+            found.push(Condition::error("auth_unavailable", summary).with_detail(detail()));
+        }
+        found
+    }
+}
