@@ -69,11 +69,27 @@ async fn remove_applies_to_every_item_of_a_list() {
             [after; 2]
         );
     }
+    let numbers = format!("{}1{}", "[".repeat(40), "]".repeat(40));
+    assert_eq!(
+        transformed(remove("/p"), JSON, numbers.as_bytes()).await,
+        [numbers.as_str(); 2]
+    );
     let deep = format!(r#"{}{{"p":1}}{}"#, "[".repeat(10_000), "]".repeat(10_000));
     assert_eq!(
         transformed(remove("/p"), JSON, deep.as_bytes()).await,
         ["400", "502"]
     );
+}
+
+#[tokio::test]
+async fn remove_uses_the_original_positions_of_list_items() {
+    for pointers in [["/0", "/1", "/2/p"], ["/2/p", "/0", "/0"]] {
+        let config = json!({"remove": {"json": pointers}});
+        assert_eq!(
+            transformed(config, JSON, br#"[0,1,{"p":2},3]"#).await,
+            ["[{},3]"; 2]
+        );
+    }
 }
 
 #[tokio::test]
@@ -120,7 +136,7 @@ async fn any_listed_json_type_is_transformed() {
 
 #[tokio::test]
 async fn characters_keep_their_meaning_in_the_declared_charset() {
-    let rows: [(&str, &[u8], [&str; 2]); 8] = [
+    let rows: [(&str, &[u8], [&str; 2]); 9] = [
         (
             "ISO-8859-1",
             b"{\"\xe4\":1,\"a\":\"\xf6\"}",
@@ -136,7 +152,8 @@ async fn characters_keep_their_meaning_in_the_declared_charset() {
         ("utf8mb4", "\"ö\"".as_bytes(), ["\"ö\""; 2]),
         ("utf-8", b"\"\xf6\"", ["400", "\"\u{fffd}\""]),
         ("shift_jis", b"\"\x82\xa0\"", ["400", "502"]),
-        ("UTF-7", b"{}", ["415", "{}"]),
+        ("UTF-7", b"{}", ["{}"; 2]),
+        ("UTF-7", br#"{"+AOQ-":1}"#, ["415", r#"{"+AOQ-":1}"#]),
     ];
     for (charset, body, expected) in rows {
         let media_type = format!("{JSON}; charset={charset}");

@@ -310,19 +310,24 @@ async fn notes_for_the_cache_stay_in_their_call() {
     let mut request = get("/?a=1", &[]);
     let call = ctx.new_call(&mut request);
     assert!(plugin.request_modifier(&call, request).await.is_ok());
-    assert_eq!(
-        *call.call_var::<CredentialSource>().unwrap(),
-        CredentialSource::Configuration
-    );
-    assert!(
-        call.call_var::<DroppedParameters>()
-            .unwrap()
-            .0
-            .contains("a")
-    );
+    let configured = Some(CredentialSource::Configuration);
+    assert_eq!(call.credential_source(), configured);
+    assert!(call.dropped_parameters().unwrap().0.contains("a"));
 
     let sibling = ctx.new_call(&mut get("/", &[]));
-    assert!(sibling.call_var::<CredentialSource>().is_none());
-    assert!(sibling.call_var::<DroppedParameters>().is_none());
-    assert!(sibling.vars().is_empty());
+    assert_eq!(sibling.credential_source(), None);
+    assert!(sibling.dropped_parameters().is_none());
+
+    // Plugins for release 3.3 read and write the values in `vars`.
+    let mut vars = ctx.vars();
+    assert_eq!(vars.insert(CredentialSource::Request), configured);
+    let DroppedParameters(names) = vars.get_mut().unwrap();
+    assert!(names.contains("a"));
+    names.insert("b".to_owned());
+    drop(vars);
+    assert_eq!(call.credential_source(), Some(CredentialSource::Request));
+    assert_eq!(
+        Vec::from_iter(sibling.dropped_parameters().unwrap().0),
+        ["b"]
+    );
 }

@@ -25,6 +25,7 @@
 
 use crate::consumer::{Consumers, Found};
 use crate::error::{Error, ErrorKind};
+use crate::exchange::authentication::HiddenHeaders;
 use crate::exchange::{Authentication, Exchange, Identity};
 use crate::{cookie, query};
 use http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
@@ -264,11 +265,6 @@ pub fn omits_claim(claims: &Map<String, Value>, name: &str) -> bool {
         .is_some_and(|names| names.get(name).is_some());
     is_distributed || name == "groups" && claims.contains_key("hasgroups")
 }
-
-/// The credential headers that plugins have removed. A call has its own list. The client request has
-/// another one, with the headers that were removed in the calls of request handlers.
-#[derive(Clone, Default)]
-struct HiddenHeaders(SmallVec<[(HeaderName, HeaderValue); 1]>);
 
 /// Like [`HiddenHeaders`], for single cookies in the form `name=value`.
 #[derive(Clone, Default)]

@@ -205,13 +205,7 @@ impl CacheableRequest {
         if before_plugins == self.sender || self.ctx.is_personal() {
             return;
         }
-        // A third-party plugin may declare a source for all calls in `vars`.
-        let for_all_calls = self.ctx.vars().get::<CredentialSource>().copied();
-        let for_this_call = self.ctx.call_var::<CredentialSource>().as_deref().copied();
-        let sources = [for_all_calls, for_this_call];
-        if sources.contains(&Some(CredentialSource::Configuration))
-            && !sources.contains(&Some(CredentialSource::Request))
-        {
+        if self.ctx.credential_source() == Some(CredentialSource::Configuration) {
             self.client = before_plugins;
         }
     }

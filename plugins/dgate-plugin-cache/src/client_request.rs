@@ -53,15 +53,9 @@ pub(crate) fn without_dropped_parameters(ctx: &Exchange, target: &Uri) -> Option
     if !ctx.route()?.notes_dropped_parameters {
         return None;
     }
-    let for_this_call = ctx.call_var::<DroppedParameters>();
-    let vars = ctx.vars();
-    let lists = [for_this_call.as_deref(), vars.get::<DroppedParameters>()];
-    if lists.iter().all(Option::is_none) {
-        return None;
-    }
-    let is_dropped = |name: &str| lists.iter().flatten().any(|list| list.0.contains(name));
+    let DroppedParameters(dropped) = ctx.dropped_parameters()?;
     let kept: Vec<_> = query::parameters(query)
-        .filter(|parameter| !is_dropped(&parameter.name()))
+        .filter(|parameter| !dropped.contains(&*parameter.name()))
         .map(|parameter| parameter.raw)
         .collect();
     if kept.is_empty() {

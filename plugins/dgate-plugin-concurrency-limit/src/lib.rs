@@ -126,7 +126,7 @@ impl Plugin for ConcurrencyLimitLayer {
     fn new(config: ConcurrencyLimitConfig, setup: &Setup) -> Result<Self, BoxError> {
         warn_of_no_effect(&config, setup);
         if let Some(fact) = Fact::from_key(&config.by) {
-            setup.reads("/by", fact);
+            setup.reads_even_if_hidden("/by", fact);
         }
         let live = setup.handover.live::<Slots>();
         let slots = Arc::new(match live.filter(|live| *live.keys.by() == config.by) {

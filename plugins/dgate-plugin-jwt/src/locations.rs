@@ -113,6 +113,7 @@ impl TokenLocations {
         named
             .filter_map(|cookie| cookie.value)
             .map(unquote)
+            .map(without_scheme)
             .filter(|token| !token.is_empty())
     }
 
@@ -149,4 +150,16 @@ fn unquote(value: &[u8]) -> &[u8] {
         [b'"', inner @ .., b'"'] => inner,
         _ => value,
     }
+}
+
+/// Some applications store the whole `Authorization` value in a cookie, often URL-encoded.
+fn without_scheme(value: &[u8]) -> &[u8] {
+    for prefix in ["bearer ", "bearer%20", "bearer+"] {
+        if let Some((start, token)) = value.split_at_checked(prefix.len())
+            && start.eq_ignore_ascii_case(prefix.as_bytes())
+        {
+            return token;
+        }
+    }
+    value
 }

@@ -179,7 +179,7 @@ impl Plugin for RateLimitLayer {
 
     fn new(config: RateLimitConfig, setup: &Setup) -> Result<Self, BoxError> {
         if let Some(fact) = Fact::from_key(&config.by) {
-            setup.reads("/by", fact);
+            setup.reads_even_if_hidden("/by", fact);
         }
         if config.limit_from.is_some() && config.by != Key::Consumer {
             setup.reads("/limit_from", Fact::Consumer);

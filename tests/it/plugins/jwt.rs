@@ -376,6 +376,8 @@ async fn tokens_in_cookies_and_parameters_are_optional_and_hidden() {
     let valid = signed(None, "ann-1");
     for (request, consumer, cookie) in [
         ("GET /\nCookie: a=1; t=TOKEN", "ann", Some("a=1")),
+        ("GET /\nCookie: t=\"Bearer TOKEN\"", "ann", None),
+        ("GET /\nCookie: t=Bearer%20TOKEN", "ann", None),
         ("GET /?t=\nCookie: t=\nCookie: t=\"TOKEN\"", "ann", None),
         ("GET /?t=TOKEN\nCookie: t=stale", "ann", None),
         ("GET /?t=stale\nAuthorization: Bearer TOKEN", "ann", None),

@@ -121,15 +121,10 @@ pub async fn rewrite(
     let changed = if json.is_empty() {
         Vec::new()
     } else {
-        let text = if !operations.is_for_requests() {
-            json.lossy_text()
-        } else if json.is_utf_7() {
-            // The upstream would read different field names.
-            return Err(
-                Error::new(ErrorKind::UnsupportedMediaType).with_detail("send the body in UTF-8")
-            );
-        } else {
+        let text = if operations.is_for_requests() {
             json.text()
+        } else {
+            json.lossy_text()
         };
         let text = text.ok_or_else(|| {
             Error::new(invalid).with_detail("the body cannot be transformed, because it is neither valid UTF-8 nor declared as ISO-8859-1")
@@ -143,6 +138,12 @@ pub async fn rewrite(
             Error::new(invalid).with_detail(detail).with_cause(error)
         })?
     };
+    // In UTF-7, `+` starts an escape, so the upstream could read different field names.
+    if operations.is_for_requests() && json.is_utf_7() && changed.contains(&b'+') {
+        return Err(
+            Error::new(ErrorKind::UnsupportedMediaType).with_detail("send the body in UTF-8")
+        );
+    }
     let changed = json.encode_replacement(changed);
     headers.remove(header::TRANSFER_ENCODING);
     headers.insert(header::CONTENT_LENGTH, changed.len().into());

@@ -97,6 +97,7 @@ impl JsonOperations {
         for steps in &self.operations.remove {
             root.remove(steps, 0)?;
         }
+        root.close_gaps();
         if !self.operations.rename.is_empty() {
             self.rename(&mut root);
         }
@@ -204,7 +205,7 @@ enum Node {
     Array(Vec<Node>),
     /// An object with a name that is not Unicode, such as `"\ud800"`. Other parsers accept it, so it must not pass unchanged.
     Unreadable,
-    /// The position of a list item that `rename` has taken. It keeps the other indexes stable.
+    /// The position of a list item that was removed or renamed. It keeps the other indexes stable.
     Gap,
 }
 
@@ -270,6 +271,10 @@ impl Node {
         let Some((step, rest)) = steps.split_first() else {
             return Ok(());
         };
+        // A list without objects, such as a list of coordinates, has no field to remove.
+        if matches!(&*self, Self::Raw(raw) if !raw.get().contains('{')) && index(step).is_none() {
+            return Ok(());
+        }
         self.open();
         match self {
             Self::Object(fields) => {
@@ -281,7 +286,15 @@ impl Node {
             }
             Self::Array(items) => match index(step) {
                 Some(at) if at >= items.len() => {}
-                Some(at) if rest.is_empty() => drop(items.remove(at)),
+                Some(at) if rest.is_empty() => {
+                    // A repeated index removes the next item, as in release 3.3.
+                    if let Some(item) = items[at..]
+                        .iter_mut()
+                        .find(|item| !matches!(item, Self::Gap))
+                    {
+                        *item = Self::Gap;
+                    }
+                }
                 Some(at) => items[at].remove(rest, outer_lists)?,
                 None if outer_lists == MAX_NESTED_LISTS => {
                     return Err(serde_json::Error::custom(format!(

@@ -3,6 +3,7 @@
 
 use super::allowance::Allowance;
 use crate::gcra::SHARDS;
+use dgate_core::authenticate::shown;
 use dgate_core::plugin::BudgetHolder;
 use dgate_core::{Exchange, Key};
 use http::HeaderMap;
@@ -106,7 +107,7 @@ fn holder(by: &Key, key: u128, ctx: &Exchange, headers: &HeaderMap) -> BudgetHol
             ctx.identity().map(|consumer| consumer.name.clone()),
         ),
         // The value is often a credential.
-        Key::Header(name) if headers.contains_key(name) => {
+        Key::Header(name) if !shown(ctx, headers, name).is_empty() => {
             BudgetHolder::new(by.word(), None, Some(format!("#{:012x}", key >> 80)))
         }
         _ => BudgetHolder::new(Key::ClientIp.word(), None, Some(network(ctx))),

@@ -27,6 +27,32 @@ async fn one_request_pauses_one_endpoint() {
 }
 
 #[tokio::test]
+async fn repeated_requests_for_one_path_leave_half_of_the_endpoints() {
+    let all = ["a", "b", "c", "d"].map(|name| busy_on_one_path(name, 60));
+    let urls: Vec<_> = all.iter().map(TestUpstream::url).collect();
+    let gateway = TestGateway::start(bundle(json!({"urls": urls, "retry": {"attempts": 0}})));
+    for _ in 0..24 {
+        assert_eq!(get(gateway.addr(), "/report").await.status, 503);
+        assert!(counts(gateway.addr(), 4).await.len() >= 2);
+    }
+}
+
+#[tokio::test]
+async fn endpoints_that_are_always_busy_are_all_paused() {
+    let busy = ["a", "b", "c"].map(|name| busy_on_one_path(name, 60));
+    let healthy = Server::new("d");
+    let mut urls: Vec<_> = busy.iter().map(TestUpstream::url).collect();
+    urls.push(healthy.url());
+    let gateway = TestGateway::start(bundle(json!({"urls": urls, "retry": {"attempts": 0}})));
+    for _ in 0..40 {
+        get(gateway.addr(), "/report").await;
+    }
+    let mut received = busy.map(|server| server.requests().len());
+    received.sort_unstable();
+    assert_eq!(received, [1, 1, 10]);
+}
+
+#[tokio::test]
 async fn a_sticky_client_returns_after_a_pause() {
     let home = busy_on_one_path("a", 1);
     let other = Server::new("b");

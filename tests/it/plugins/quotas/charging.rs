@@ -288,3 +288,17 @@ async fn every_long_wait_tells_sdks_not_to_retry() {
         assert_eq!(rejected.header("x-should-retry"), expected, "{span}");
     }
 }
+
+#[tokio::test]
+async fn a_limit_counts_by_a_key_that_authentication_has_removed() {
+    for (field, span) in [("window", "30m"), ("period", "month")] {
+        let by_key = limit(json!({"limit": 1, field: span, "by": "header:apikey"}));
+        let gateway = TestGateway::start(paid_api(by_key));
+        expect(gateway.addr(), &[200, 429]).await;
+        assert_eq!(send(gateway.addr(), "bob").await.status, 200);
+        let budgets = get(gateway.admin_addr(), "/api/v1/budgets").await;
+        assert_eq!(budgets.status, 200);
+        assert!(!budgets.text().contains(&key("ann")));
+        assert!(!budgets.text().contains("127.0.0.1"));
+    }
+}

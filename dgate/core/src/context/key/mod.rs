@@ -41,8 +41,8 @@ pub enum Key {
     /// Groups requests by authenticated consumer. Unauthenticated and anonymous requests are
     /// grouped by client IP address.
     Consumer,
-    /// Groups requests by a header's value. Requests without the header are grouped by client IP
-    /// address.
+    /// Groups requests by a header's value, even if authentication has removed the header.
+    /// Requests without the header are grouped by client IP address.
     Header(HeaderName),
     /// Groups requests by route.
     Route,

@@ -2,6 +2,7 @@
 //! splits and limits all read requests through [`HashKey`]. They use different hash functions,
 //! because endpoint placement and stored quota accounts must stay the same across releases.
 
+use crate::exchange::authentication::HiddenHeaders;
 use crate::exchange::{Exchange, Identity};
 use crate::{cookie, query};
 use http::header::COOKIE;
@@ -120,7 +121,9 @@ impl HashKey {
         match self {
             Self::ClientIp => ctx.client_ip().map(KeyValue::Ip),
             Self::Consumer => ctx.identity().map(KeyValue::Consumer),
-            Self::Header(name) => self.value_in_lines(headers.get(name)),
+            Self::Header(name) => self
+                .value_in_lines(headers.get(name))
+                .or_else(|| hidden_header(ctx, name)),
             Self::Cookie(_) => self.value_in_lines(headers.get_all(COOKIE)),
             Self::Path => Some(KeyValue::Bytes(uri?.path().as_bytes().into())),
             Self::Query(name) => query::first_value(uri?.query()?, name).map(KeyValue::Bytes),
@@ -138,4 +141,13 @@ impl HashKey {
         };
         Some(KeyValue::Bytes(bytes.into()))
     }
+}
+
+/// The value of a header that authentication has removed.
+#[inline(never)]
+fn hidden_header<'a>(ctx: &Exchange, name: &HeaderName) -> Option<KeyValue<'a>> {
+    let locals = ctx.locals();
+    let HiddenHeaders(all) = locals.get()?;
+    let (_, value) = all.iter().find(|(hidden, _)| hidden == name)?;
+    Some(KeyValue::Bytes(Cow::Owned(value.as_bytes().to_vec())))
 }

@@ -18,6 +18,8 @@ pub(super) const SET_ASIDE_TIME: Duration = Duration::from_secs(10);
 const MAX_BUSY_TIME: Duration = SET_ASIDE_TIME;
 /// The number of requests in a row without a response that set an endpoint aside. One slow path must not be enough.
 const SILENCE_THRESHOLD: u32 = 3;
+/// The number of consecutive requests for a pause that show that a whole endpoint is busy, not only one path.
+const BUSY_THRESHOLD: u32 = 10;
 /// A request whose client gives up after this time counts as unanswered, unless `slow_call` is shorter.
 const LONG_WAIT: Duration = Duration::from_millis(900);
 /// The time of the last response is coarse, so that workers rarely write it.
@@ -39,6 +41,8 @@ pub(super) struct Reachability {
     unanswered: AtomicU32,
     /// The number of requests that have tried the endpoint since it is silent.
     probes: AtomicU32,
+    /// How often the endpoint has asked for a pause since its last other response.
+    busy_streak: AtomicU32,
     /// Set for endpoints of a named upstream.
     names: Option<Names>,
 }
@@ -52,6 +56,7 @@ impl Reachability {
             answered: AtomicU64::new(0),
             unanswered: AtomicU32::new(0),
             probes: AtomicU32::new(0),
+            busy_streak: AtomicU32::new(0),
             names,
         }
     }
@@ -175,6 +180,19 @@ impl Reachability {
         }
         if !time.is_zero() {
             self.set_aside(time.min(MAX_BUSY_TIME));
+        }
+    }
+
+    /// Counts a request for a pause, and returns whether the endpoint has recently sent nothing else.
+    pub(super) fn extend_busy_streak(&self) -> bool {
+        self.busy_streak.fetch_add(1, Relaxed) >= BUSY_THRESHOLD - 1
+    }
+
+    /// Records a response that asks for no pause.
+    #[inline]
+    pub(super) fn end_busy_streak(&self) {
+        if self.busy_streak.load(Relaxed) != 0 {
+            self.busy_streak.store(0, Relaxed);
         }
     }
 
