@@ -144,7 +144,8 @@ impl Translation<'_> {
                 "name": self.draft.reserve_name(Kind::Route, &names::preflights(service)),
                 "paths": paths,
                 "methods": ["OPTIONS"],
-                "headers": {"Access-Control-Request-Method": "//"},
+                // `Origin` also prevents a conflict with the `preflights` route of a 3.3 import.
+                "headers": {"Access-Control-Request-Method": "//", "Origin": "//"},
                 "service": service,
             });
             let purpose = "The upstream answers the CORS preflights of browsers.".to_owned();

@@ -200,7 +200,7 @@ fn preflights_reach_the_upstream_unless_a_route_is_closed() {
     assert_eq!(route["methods"], json!(["OPTIONS"]));
     assert_eq!(
         route["headers"],
-        json!({"Access-Control-Request-Method": "//"})
+        json!({"Access-Control-Request-Method": "//", "Origin": "//"})
     );
     let closed = translate(&format!("{file}x-kong-plugin-acl: {{}}"), None).unwrap();
     assert!(resources(&closed)["routes"][2].is_null());
