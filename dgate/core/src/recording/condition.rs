@@ -17,6 +17,7 @@
 //! assert!(!flag.is_raised());
 //! ```
 
+use super::secrets::{self, Scope};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -167,7 +168,15 @@ impl ConditionFlag {
         self.0.unexpired().is_some()
     }
 
-    fn set(&self, value: Option<RaisedCondition>) {
+    fn set(&self, mut value: Option<RaisedCondition>) {
+        // A plugin may quote its configuration, such as a URL that contains a secret.
+        if let Some(RaisedCondition { condition, .. }) = &mut value {
+            let scope = Scope::from(self.0.namespace.as_deref());
+            secrets::hide_in(&mut condition.summary, scope);
+            if let Some(detail) = &mut condition.detail {
+                secrets::hide_in(detail, scope);
+            }
+        }
         let mut raised = self.0.raised.lock();
         self.0.is_set.store(value.is_some(), Relaxed);
         *raised = value;
