@@ -1,7 +1,7 @@
 // `dgate/storage` of version 1: the values of `dgate/cache`, without promises.
 import native from "dgate:native";
 
-export const getCache = (key: string): unknown => JSON.parse(native.cacheGet(String(key)) ?? "null");
+export const getCache = (key: string): unknown => native.cacheGet(String(key)) ?? null;
 
 export function setCache(key: string, value: unknown, options?: { ttl?: number }): void {
   const ttl = options?.ttl ? `${Math.ceil(options.ttl * 1000)}ms` : undefined;
