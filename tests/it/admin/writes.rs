@@ -228,6 +228,7 @@ async fn writes_without_a_dry_run_refuse_the_flag() {
         "renew",
         "reset-budgets",
         "run",
+        "trace",
         "try",
         "{change}",
     ];

@@ -147,7 +147,8 @@ async fn a_body_that_a_module_keeps_does_not_delay_the_next_request() {
         const request = ctx.request;
         read = new Promise((resolve) => { go = resolve; }).then(() => request.text());
         ctx.waitUntil(read);
-        return 'accepted';
+        // A 2xx response would wait for the upload.
+        return new Response('accepted', { status: 303 });
     };";
     let resources = json!({
         "namespaces": [{"name": "default"}],
