@@ -61,7 +61,7 @@ pub(super) fn check_endpoints(down: &[EndpointDown]) -> Option<Condition> {
     )
 }
 
-/// A half-open circuit is no problem: it lets requests through, and stays half-open while there are none.
+/// Ignores half-open circuits, which accept requests and stay half-open while idle.
 pub(super) fn check_circuits(circuits: &[OpenCircuit]) -> Option<Condition> {
     let open = circuits.iter().filter(|circuit| circuit.state == "open");
     let summary = counted(open.count(), "circuit is open", "circuits are open")?;

@@ -80,7 +80,7 @@ fn is_expected(load: &EndpointLoad, state: &State) -> bool {
         .is_none_or(|timeout| load.silent_for < timeout.get() / 6)
 }
 
-/// A rollout that a person has paused has no reason, and is no problem.
+/// Ignores manually paused rollouts, which have no recorded reason.
 pub(super) fn check_rollouts(node: &Components, caller: &Caller) -> Option<Condition> {
     let state = node.gateway.control().state();
     let mut reasons = Vec::new();

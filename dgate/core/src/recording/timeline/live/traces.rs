@@ -80,7 +80,7 @@ impl RunningTrace {
         self.started.elapsed() >= Duration::from_millis(self.lease_end.load(Relaxed))
     }
 
-    /// Counts a lost record if there is no room.
+    /// Returns whether the buffer has room. If it is full, the record is counted as dropped.
     fn admits(&self, buffer: &mut Batch) -> bool {
         let has_room = buffer.records.len() < self.subscription.count.min(MAX_BUFFERED_RECORDS)
             && buffer.records.iter().map(String::len).sum::<usize>() < MAX_BUFFERED_BYTES;

@@ -68,7 +68,7 @@ function content({ items, next }: Page<Account>, action: Child): Child {
   );
 }
 
-/** It is empty while there are no quotas. */
+/** The quota panel, which is empty until a quota is configured. */
 export function quotaPanel(
   signal: AbortSignal,
   filter: { namespace?: string; consumer?: string } = {},
