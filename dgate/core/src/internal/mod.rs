@@ -10,6 +10,7 @@ mod exchange_methods;
 pub use crate::message::retry_after::retry_after;
 pub use crate::recording::{secrets, timeline};
 pub use crate::sharing::buckets;
+pub use crate::values::backoff;
 pub use crate::wire::{alive, batch, buffer, frames, headers, proxy_protocol, trailers};
 pub use exchange_methods::ExchangeInternals;
 

@@ -1,5 +1,6 @@
 //! The values that configurations contain.
 
+pub mod backoff;
 pub mod base64;
 #[cfg(feature = "json-schema")]
 pub mod json_schema;
