@@ -1,7 +1,7 @@
 //! Parses a body, and compares it with the schema.
 
 use dgate_core::content::JsonBody;
-use dgate_core::json_schema::can_explain;
+use dgate_core::json_schema::{RecursionGuard, can_explain};
 use dgate_core::{Error, ErrorKind};
 use jsonschema::{ValidationError, Validator};
 use serde_json::Value;
@@ -15,6 +15,7 @@ const MAX_MESSAGE: usize = 200;
 #[derive(Debug)]
 pub(crate) struct CompiledSchema {
     pub(crate) validator: Validator,
+    pub(crate) guard: RecursionGuard,
     pub(crate) source: Value,
 }
 
@@ -25,20 +26,30 @@ pub(crate) fn check(
     lists_all: bool,
 ) -> Result<(), Error> {
     let value = body.parse()?;
-    if schema.validator.is_valid(&value) {
+    schema
+        .guard
+        .run(&value, || validate(schema, &value, lists_all))
+        .ok_or_else(|| {
+            Error::new(ErrorKind::InvalidBody)
+                .with_detail("the body is nested too deeply to be validated")
+        })?
+}
+
+fn validate(schema: &CompiledSchema, value: &Value, lists_all: bool) -> Result<(), Error> {
+    if schema.validator.is_valid(value) {
         return Ok(());
     }
-    let errors: Vec<_> = if !can_explain(&schema.source, &value) {
+    let errors: Vec<_> = if !can_explain(&schema.source, value) {
         vec!["the body does not match the schema".to_owned()]
     } else if lists_all {
         schema
             .validator
-            .iter_errors(&value)
+            .iter_errors(value)
             .take(MAX_ERRORS)
             .map(message)
             .collect()
     } else {
-        let first = schema.validator.validate(&value).err();
+        let first = schema.validator.validate(value).err();
         first.into_iter().map(message).collect()
     };
     Err(Error::new(ErrorKind::InvalidBody).with_detail(errors.join("; ")))

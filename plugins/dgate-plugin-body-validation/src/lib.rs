@@ -87,6 +87,7 @@ impl Plugin for BodyValidation {
         Ok(Self {
             schema: Arc::new(check::CompiledSchema {
                 validator,
+                guard: json_schema::RecursionGuard::new(&config.body_schema),
                 source: config.body_schema,
             }),
             types: MediaTypes::parse(&config.content_types).map_err(|(index, detail)| {

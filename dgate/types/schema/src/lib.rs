@@ -5,17 +5,28 @@
 //! compiler is generic: a size-optimized crate shares that code with the library, whereas a
 //! speed-optimized crate such as `dgate-core` would get a second copy.
 
+mod recursion;
+
+pub use recursion::RecursionGuard;
+
 use jsonschema::error::ValidationErrorKind;
 use jsonschema::{Draft, PatternOptions, Validator};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// Compiles a JSON Schema. External references are not supported. If `formats` is true, the
-/// `format` keyword is enforced regardless of the schema's draft.
+/// `format` keyword is enforced regardless of the schema's draft. Run the validator inside a
+/// [`RecursionGuard`], unless the schema's depth is limited in another way.
 ///
 /// # Errors
 /// Returns a message with the error's location if the schema is invalid.
 pub fn compile(schema: &Value, formats: bool) -> Result<Validator, String> {
+    RecursionGuard::new(schema)
+        .run(&Value::Null, || build(schema, formats))
+        .ok_or("a chain of `$ref` is too long: refer to the final schema directly")?
+}
+
+fn build(schema: &Value, formats: bool) -> Result<Validator, String> {
     // This engine takes linear time for every pattern. It rejects look-around and back references.
     let options = jsonschema::options().with_pattern_options(PatternOptions::regex());
     let options = if formats {
@@ -24,7 +35,7 @@ pub fn compile(schema: &Value, formats: bool) -> Result<Validator, String> {
         options
     };
     options.build(schema).map_err(|error| {
-        let what = match error.kind() {
+        let message = match error.kind() {
             ValidationErrorKind::Referencing(_)
                 if Draft::default().detect(schema) == Draft::Unknown =>
             {
@@ -42,15 +53,15 @@ pub fn compile(schema: &Value, formats: bool) -> Result<Validator, String> {
                     error.instance()
                 )
             }
-            // The text of the library suggests a build option for external references, which users do not have.
+            // The library's message suggests a cargo feature, which users cannot enable.
             ValidationErrorKind::Referencing(_) => {
                 "`$ref` must point to a part of the same schema".to_owned()
             }
             _ => error.to_string(),
         };
         match error.instance_path().as_str() {
-            "" => what,
-            path => format!("{path}: {what}"),
+            "" => message,
+            path => format!("{path}: {message}"),
         }
     })
 }
@@ -85,28 +96,31 @@ pub fn unchecked_formats(schema: &Value) -> BTreeSet<&str> {
 pub fn can_explain(schema: &Value, value: &Value) -> bool {
     const MAX_VALUES: usize = 2000;
     const MAX_RECURSIVE_DEPTH: usize = 4;
-    fn children(value: &Value) -> impl Iterator<Item = &Value> {
-        let fields = value
-            .as_object()
-            .into_iter()
-            .flat_map(|fields| fields.values());
-        fields.chain(value.as_array().into_iter().flatten())
-    }
-    fn has(schema: &Value, keywords: &[&str]) -> bool {
+    fn uses_keyword(schema: &Value, keywords: &[&str]) -> bool {
         keywords.iter().any(|keyword| schema.get(keyword).is_some())
-            || children(schema).any(|part| has(part, keywords))
+            || children(schema).any(|part| uses_keyword(part, keywords))
     }
-    fn fits(value: &Value, depth: usize, left: &mut usize) -> bool {
+    fn is_within_limits(value: &Value, depth: usize, remaining: &mut usize) -> bool {
         children(value).all(|child| {
-            *left = left.saturating_sub(1);
-            depth > 0 && *left > 0 && fits(child, depth - 1, left)
+            *remaining = remaining.saturating_sub(1);
+            depth > 0 && *remaining > 0 && is_within_limits(child, depth - 1, remaining)
         })
     }
-    let may_recurse = has(schema, &["$ref", "$dynamicRef", "$recursiveRef"]);
+    let may_recurse = uses_keyword(schema, &recursion::REFERENCE_KEYWORDS);
     let depth = if may_recurse {
         MAX_RECURSIVE_DEPTH
     } else {
         usize::MAX
     };
-    !has(schema, &["anyOf", "oneOf"]) || fits(value, depth, &mut { MAX_VALUES })
+    !uses_keyword(schema, &["anyOf", "oneOf"])
+        || is_within_limits(value, depth, &mut { MAX_VALUES })
+}
+
+/// Returns an object's values or an array's items.
+fn children(value: &Value) -> impl Iterator<Item = &Value> {
+    let fields = value
+        .as_object()
+        .into_iter()
+        .flat_map(|fields| fields.values());
+    fields.chain(value.as_array().into_iter().flatten())
 }
