@@ -1,8 +1,9 @@
-//! Decides whether an unknown server name may get a certificate on demand, in one task on each node. Anybody can send any
-//! name in a handshake, so it asks once for concurrent handshakes, and everything has a limit.
+//! Decides whether an unknown server name may get an on-demand certificate.
+//!
+//! One task per node makes these decisions. Any client can send any name in a TLS handshake, so concurrent handshakes for a name share one check, and all work is bounded.
 
 use super::Acme;
-use super::demand::{Question, count};
+use super::demand::{AdmissionRequest, record_outcome};
 use super::names::WantedName;
 use super::records::Demand;
 use dgate_model::resource::Kind;
@@ -15,63 +16,63 @@ use tokio::time::Instant;
 
 const LOG_TARGET: &str = "dgate::acme::admission";
 
-/// The number of concurrent decisions.
+/// The maximum number of concurrent decisions.
 const MAX_DECISIONS: usize = 16;
-/// The number of calls of a module in a second. Each starts an engine, and may send a request.
+/// The rate limit for module calls. Each call starts an engine and may send a request.
 const MAX_CALLS_PER_SECOND: u32 = 50;
-/// How long a module is not asked again about a name. With the limit on calls, this bounds the number of such names.
-const REFUSAL_TTL: Duration = Duration::from_secs(5);
-/// The number of names on demand.
+/// How long a module's rejection is cached. Together with the rate limit, this bounds the cache size.
+const REJECTION_TTL: Duration = Duration::from_secs(5);
+/// The maximum number of on-demand names.
 const MAX_NAMES: usize = 50_000;
-/// The shortest pause between two warnings.
+/// The minimum interval between warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Why a name is not admitted.
-enum Refusal {
+enum Rejection {
     Denied,
     Limited(String),
     Failed(String),
 }
 
 /// A decision in progress.
-struct Pending {
+struct PendingDecision {
     task: Id,
-    asks_module: bool,
+    calls_module: bool,
     handshakes: Vec<oneshot::Sender<()>>,
 }
 
 struct Admissions {
     acme: Arc<Acme>,
-    tasks: JoinSet<Result<(), Refusal>>,
-    pending: HashMap<String, Pending>,
-    /// The names that a module has not allowed, with the time.
-    refused: HashMap<String, Instant>,
-    /// The start of the second in which `calls` counts.
-    second: Instant,
+    tasks: JoinSet<Result<(), Rejection>>,
+    pending: HashMap<String, PendingDecision>,
+    /// Names that were rejected after a module call, with the time of the rejection.
+    rejected: HashMap<String, Instant>,
+    /// The start of the one-second window that `calls` covers.
+    window_start: Instant,
     calls: u32,
     last_warning: Option<Instant>,
-    /// Held from the count of the names to the write of a new one.
+    /// Makes checking the limits and storing a new name atomic.
     writing: Arc<Mutex<()>>,
 }
 
-/// Answers the questions of handshakes.
-pub(super) async fn run(acme: Arc<Acme>, mut queue: mpsc::Receiver<Question>) {
+/// Processes admission requests until the queue closes.
+pub(super) async fn run(acme: Arc<Acme>, mut queue: mpsc::Receiver<AdmissionRequest>) {
     let mut admissions = Admissions {
         acme,
         tasks: JoinSet::new(),
         pending: HashMap::new(),
-        refused: HashMap::new(),
-        second: Instant::now(),
+        rejected: HashMap::new(),
+        window_start: Instant::now(),
         calls: 0,
         last_warning: None,
         writing: Arc::default(),
     };
     loop {
         tokio::select! {
-            Some(question) = queue.recv(), if admissions.tasks.len() < MAX_DECISIONS => admissions.begin(question),
+            Some(request) = queue.recv(), if admissions.tasks.len() < MAX_DECISIONS => admissions.begin(request),
             Some(ended) = admissions.tasks.join_next_with_id() => match ended {
                 Ok((task, decision)) => admissions.finish(task, decision),
-                Err(error) => admissions.finish(error.id(), Err(Refusal::Failed(error.to_string()))),
+                Err(error) => admissions.finish(error.id(), Err(Rejection::Failed(error.to_string()))),
             },
             else => return,
         }
@@ -79,12 +80,12 @@ pub(super) async fn run(acme: Arc<Acme>, mut queue: mpsc::Receiver<Question>) {
 }
 
 impl Admissions {
-    fn begin(&mut self, question: Question) {
-        let Question {
+    fn begin(&mut self, request: AdmissionRequest) {
+        let AdmissionRequest {
             name,
             wanted,
             admitted,
-        } = question;
+        } = request;
         if let Some(pending) = self.pending.get_mut(&name) {
             pending
                 .handshakes
@@ -97,17 +98,17 @@ impl Admissions {
             return;
         }
         if self
-            .refused
+            .rejected
             .get(&name)
-            .is_some_and(|at| at.elapsed() < REFUSAL_TTL)
+            .is_some_and(|at| at.elapsed() < REJECTION_TTL)
         {
             return;
         }
-        let asks_module = wanted.owner.kind == Kind::Module;
-        if asks_module && !self.may_call() {
+        let calls_module = wanted.owner.kind == Kind::Module;
+        if calls_module && !self.may_call() {
             let reason =
                 format!("the module is asked at most {MAX_CALLS_PER_SECOND} times a second");
-            return self.report(&name, &Refusal::Limited(reason));
+            return self.report(&name, &Rejection::Limited(reason));
         }
         let decision = decide(
             self.acme.clone(),
@@ -115,25 +116,25 @@ impl Admissions {
             wanted,
             self.writing.clone(),
         );
-        let pending = Pending {
+        let pending = PendingDecision {
             task: self.tasks.spawn(decision).id(),
-            asks_module,
+            calls_module,
             handshakes: vec![admitted],
         };
         self.pending.insert(name, pending);
     }
 
     fn may_call(&mut self) -> bool {
-        if self.second.elapsed() >= Duration::from_secs(1) {
-            self.second = Instant::now();
+        if self.window_start.elapsed() >= Duration::from_secs(1) {
+            self.window_start = Instant::now();
             self.calls = 0;
-            self.refused.retain(|_, at| at.elapsed() < REFUSAL_TTL);
+            self.rejected.retain(|_, at| at.elapsed() < REJECTION_TTL);
         }
         self.calls = self.calls.saturating_add(1);
         self.calls <= MAX_CALLS_PER_SECOND
     }
 
-    fn finish(&mut self, task: Id, decision: Result<(), Refusal>) {
+    fn finish(&mut self, task: Id, decision: Result<(), Rejection>) {
         let Some((name, pending)) = self
             .pending
             .extract_if(|_, pending| pending.task == task)
@@ -141,28 +142,28 @@ impl Admissions {
         else {
             return;
         };
-        if let Err(refusal) = decision {
-            self.report(&name, &refusal);
-            if pending.asks_module {
-                self.refused.insert(name, Instant::now());
+        if let Err(rejection) = decision {
+            self.report(&name, &rejection);
+            if pending.calls_module {
+                self.rejected.insert(name, Instant::now());
             }
             return;
         }
-        count("allowed");
+        record_outcome("allowed");
         for handshake in pending.handshakes {
             let _ = handshake.send(());
         }
     }
 
-    fn report(&mut self, name: &str, refusal: &Refusal) {
-        let error = match refusal {
-            Refusal::Denied => return count("denied"),
-            Refusal::Limited(reason) => {
-                count("limited");
+    fn report(&mut self, name: &str, rejection: &Rejection) {
+        let error = match rejection {
+            Rejection::Denied => return record_outcome("denied"),
+            Rejection::Limited(reason) => {
+                record_outcome("limited");
                 reason
             }
-            Refusal::Failed(reason) => {
-                count("failed");
+            Rejection::Failed(reason) => {
+                record_outcome("failed");
                 reason
             }
         };
@@ -176,19 +177,19 @@ impl Admissions {
     }
 }
 
-/// Asks about a name, and stores its demand.
+/// Checks that a name is allowed and within the limits, then stores its `Demand` record.
 async fn decide(
     acme: Arc<Acme>,
     name: String,
     wanted: WantedName,
     writing: Arc<Mutex<()>>,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     if !acme
         .is_allowed(&wanted.owner, &name)
         .await
-        .map_err(Refusal::Failed)?
+        .map_err(Rejection::Failed)?
     {
-        return Err(Refusal::Denied);
+        return Err(Rejection::Denied);
     }
     let _writing = writing.lock().await;
     let demand = Demand {
@@ -201,14 +202,14 @@ async fn decide(
         .demands
         .put(&name, &demand, Some(expires_at))
         .await;
-    written.map_err(|error| Refusal::Failed(format!("cannot write to the storage: {error}")))
+    written.map_err(|error| Rejection::Failed(format!("cannot write to the storage: {error}")))
 }
 
-/// The records are the count, so it covers all nodes and outlasts a restart.
-fn check_limits(acme: &Acme, new: &Demand) -> Result<(), Refusal> {
+/// Checks the total and hourly limits. They are computed from stored records, so they apply across nodes and restarts.
+fn check_limits(acme: &Acme, new: &Demand) -> Result<(), Rejection> {
     let demands = &acme.records.demands;
     if demands.count(|_| true) >= MAX_NAMES {
-        return Err(Refusal::Limited(format!(
+        return Err(Rejection::Limited(format!(
             "the gateway has its maximum of {MAX_NAMES} names on demand"
         )));
     }
@@ -217,7 +218,7 @@ fn check_limits(acme: &Acme, new: &Demand) -> Result<(), Refusal> {
         .as_ref()
         .map_or(0, |on_demand| on_demand.config.names_per_hour);
     if demands.count(|demand| new.since - demand.since < time::Duration::HOUR) >= limit as usize {
-        return Err(Refusal::Limited(format!(
+        return Err(Rejection::Limited(format!(
             "the limit of {limit} new names in an hour is reached: raise `proxy.tls.acme.on_demand.names_per_hour`"
         )));
     }

@@ -1,33 +1,33 @@
-//! Tries once to get the certificate of a host name, or asks the certificate authority when to renew it. Each returns the
-//! pause until the next question.
+//! The jobs that the supervisor runs for a host name: one issuance attempt, or one renewal information (ARI) check. Both return the delay until the next ARI check.
 
 use super::authority::Authority;
 use super::failure::{Failure, FailureKind};
 use super::names::WantedName;
 use super::records::{Certificate, Demand, FailedOrder, Renewal};
-use super::schedule::{RenewalPlan, usual_renewal};
+use super::schedule::{RenewalPlan, default_renewal_time};
 use super::stored::RETENTION;
 use super::{Acme, order};
 use dgate_control::clock;
 use dgate_core::BoxError;
+use dgate_core::internal::backoff::ExponentialBackoff;
 use dgate_model::resource::rfc3339;
 use std::time::Duration;
 use tokio::time::sleep;
 
 const LOG_TARGET: &str = "dgate::acme::supervisor";
 
-/// The usual and the shortest pause between two questions about one certificate (RFC 9773 §4.3).
+/// The default interval between ARI checks for a certificate (RFC 9773 §4.3).
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_hours(6);
 pub(super) const MIN_CHECK_INTERVAL: Duration = Duration::from_mins(1);
-/// The pause after such a question without a response.
+/// The interval after an ARI check that received no response.
 const OUTAGE_CHECK_INTERVAL: Duration = Duration::from_hours(1);
-/// The pause between attempts to write a result.
-const WRITE_RETRY_PAUSE: Duration = Duration::from_secs(5);
-/// How long the permission that a handshake has got counts for the first order.
+/// The backoff between attempts to store a result.
+const WRITE_BACKOFF: ExponentialBackoff =
+    ExponentialBackoff::new(Duration::from_secs(5), MIN_CHECK_INTERVAL);
+/// How long the permission granted during a handshake remains valid for the first order.
 const PERMISSION_TTL: time::Duration = time::Duration::MINUTE;
 
-/// Tries to get a certificate, and stores the result. The name stays busy until that is done, so a storage that fails
-/// causes no further orders.
+/// Attempts to obtain a certificate and stores the result. The name stays busy until the write succeeds, so a storage failure cannot trigger further orders.
 pub(super) async fn get_certificate(
     authority: &Authority,
     name: &str,
@@ -48,7 +48,7 @@ pub(super) async fn get_certificate(
     match result {
         Ok(certificate) => {
             write_until_stored(name, || store_certificate(acme, name, &certificate)).await;
-            // The authority is asked about a new certificate at once.
+            // Fetch renewal information for the new certificate immediately.
             Duration::ZERO
         }
         Err(failure) => {
@@ -63,7 +63,7 @@ pub(super) async fn get_certificate(
     }
 }
 
-/// A name on demand needs a new permission for each order.
+/// Returns whether to proceed with an order. On-demand names are reauthorized for each order.
 async fn is_still_wanted(
     acme: &Acme,
     name: &str,
@@ -80,8 +80,8 @@ async fn is_still_wanted(
     if is_first && clock::now() - demand.since < PERMISSION_TTL {
         return Ok(true);
     }
-    let answer = acme.is_allowed(&wanted.owner, name).await;
-    answer.map_err(|reason| Failure::new(FailureKind::Outage, reason))
+    let decision = acme.is_allowed(&wanted.owner, name).await;
+    decision.map_err(|reason| Failure::new(FailureKind::Outage, reason))
 }
 
 async fn issue(
@@ -103,12 +103,12 @@ async fn write_until_stored<F>(name: &str, write: impl Fn() -> F)
 where
     F: Future<Output = Result<(), BoxError>>,
 {
-    let mut pause = WRITE_RETRY_PAUSE;
+    let mut delay = WRITE_BACKOFF.initial();
     while let Err(error) = write().await {
         let error = Failure::from_storage_error(error);
         tracing::error!(target: LOG_TARGET, name, %error, "cannot store the result of an order: trying again");
-        sleep(pause).await;
-        pause = MIN_CHECK_INTERVAL.min(2 * pause);
+        sleep(delay).await;
+        delay = WRITE_BACKOFF.after(delay);
     }
 }
 
@@ -126,7 +126,7 @@ async fn store_certificate(
     certificate: &Certificate,
 ) -> Result<(), BoxError> {
     let records = &acme.records;
-    // The request goes first: an operator who sees the result may ask again at once, and that request must stay.
+    // Delete the renewal request first: an operator who sees the result may immediately request another renewal, which must not be lost.
     records.renewals.delete(name).await?;
     if let Some(demand) = records.demands.get(name) {
         records
@@ -145,14 +145,14 @@ async fn store_failure(acme: &Acme, name: &str, failed: &FailedOrder) -> Result<
     ) {
         records.renewals.delete(name).await?;
     }
-    // The time of the next try must hold after a crash, once the status has shown it.
+    // Once the status API has reported the retry time, it must survive a crash.
     records
         .failures
-        .put_then_show(name, failed, Some(failed.next_try + RETENTION))
+        .put_hidden_until_durable(name, failed, Some(failed.next_try + RETENTION))
         .await
 }
 
-/// Asks the authority when to renew a certificate, and stores a time that is earlier than the usual one.
+/// Fetches the CA's suggested renewal time and stores it if it is earlier than the default.
 pub(super) async fn check_renewal(
     authority: &Authority,
     name: &str,
@@ -162,7 +162,7 @@ pub(super) async fn check_renewal(
     let Some(certificate) = &authority.acme.certificate(name, wanted) else {
         return CHECK_INTERVAL;
     };
-    // Clients must not ask about an expired certificate.
+    // RFC 9773 forbids requesting renewal information for an expired certificate.
     let Some(facts) = certificate
         .facts()
         .filter(|facts| facts.not_after > clock::now())
@@ -188,7 +188,7 @@ pub(super) async fn check_renewal(
             serial,
             at: stored_at,
         }) if *serial == facts.serial && *stored_at == at => Ok(()),
-        _ if at >= usual_renewal(facts, certificate.obtained) => renewals.delete(name).await,
+        _ if at >= default_renewal_time(facts, certificate.obtained) => renewals.delete(name).await,
         _ => {
             if let Some(explanation) = &suggestion.explanation {
                 let renew_at = rfc3339(at);
@@ -205,6 +205,6 @@ pub(super) async fn check_renewal(
         }
     };
     written.map_or(MIN_CHECK_INTERVAL, |()| {
-        suggestion.pause.max(MIN_CHECK_INTERVAL)
+        suggestion.delay.max(MIN_CHECK_INTERVAL)
     })
 }

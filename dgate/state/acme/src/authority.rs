@@ -1,4 +1,4 @@
-//! The account at the certificate authority, and its advice on renewals (ARI, RFC 9773).
+//! Manages the account at the certificate authority (CA) and fetches renewal information (ARI, RFC 9773).
 
 use super::Acme;
 use super::failure::Failure;
@@ -17,24 +17,24 @@ use tokio::time::Instant;
 
 const LOG_TARGET: &str = "dgate::acme::authority";
 
-/// How long the directory of the authority is used before it is read again.
+/// How long the account and the CA's directory are cached.
 const ACCOUNT_TTL: Duration = Duration::from_secs(600);
-/// How long a failed connection counts for other names too.
+/// How long a connection failure is cached and shared with other orders.
 const FAILURE_TTL: Duration = Duration::from_secs(2);
 
-/// The connection to the authority.
+/// A client for the configured CA.
 pub(super) struct Authority {
     pub(super) acme: Arc<Acme>,
-    /// The lock makes orders wait for the first one, so that there is one account.
+    /// The lock prevents concurrent orders from registering multiple accounts.
     cached_account: Mutex<Option<(Instant, Result<Account, Failure>)>>,
 }
 
-/// What the authority says about the renewal of a certificate.
+/// The CA's renewal suggestion for a certificate.
 pub(super) struct Suggestion {
     pub(super) renew_at: OffsetDateTime,
-    /// The pause until the next question.
-    pub(super) pause: Duration,
-    /// The URL of a page with the reason.
+    /// The delay until the next ARI check.
+    pub(super) delay: Duration,
+    /// The URL of a page that explains the suggestion.
     pub(super) explanation: Option<String>,
 }
 
@@ -46,7 +46,7 @@ impl Authority {
         }
     }
 
-    /// The stored account, or a new one.
+    /// Returns the stored account, registering one if necessary.
     pub(super) async fn account(&self) -> Result<Account, Failure> {
         let mut cached_account = self.cached_account.lock().await;
         match &*cached_account {
@@ -63,7 +63,7 @@ impl Authority {
         result
     }
 
-    /// Replaces an account that the authority no longer accepts, unless another order has done that.
+    /// Replaces an account that the CA no longer accepts, unless another order already replaced it.
     pub(super) async fn replace(&self, lost: &Account) -> Result<Account, Failure> {
         let mut cached_account = self.cached_account.lock().await;
         if let Some((_, Ok(account))) = &*cached_account
@@ -81,7 +81,7 @@ impl Authority {
         Ok(account)
     }
 
-    /// The id of the record for the configuration. Each authority has its own account, and so has each external one.
+    /// Returns the record ID of the configured account. Each combination of CA and external account binding has a separate account.
     fn id(&self) -> String {
         let eab = self.acme.settings.config.eab.as_ref();
         self.id_for(eab.map_or("", |eab| &eab.kid))
@@ -92,8 +92,7 @@ impl Authority {
         HEXLOWER.encode(&Sha256::digest(format!("{url} {kid}"))[..16])
     }
 
-    /// The id of the account that was used last at this authority. Among those of releases without a `sequence`, the one
-    /// without a binding comes first.
+    /// Returns the ID of the most recently used account at this CA. Among records without a `sequence`, the account without an external binding is preferred.
     fn last_used_id(&self) -> Option<String> {
         let accounts = &self.acme.records.accounts;
         let unbound = self.id_for("");
@@ -137,7 +136,7 @@ impl Authority {
         let account = self.builder().from_credentials(credentials).await?;
         let mut email = &stored.email;
         if stored.email != self.acme.settings.config.email {
-            // Certificates matter more than notices, so orders go on.
+            // A failed contact update only affects notification emails, so it must not block orders.
             match account
                 .update_contacts(self.contact().as_deref().as_slice())
                 .await
@@ -155,8 +154,7 @@ impl Authority {
         Ok(account)
     }
 
-    /// Registers an account. Its key is stored first, so a later attempt finds an account whose response was lost.
-    /// `predecessor` names the account that it replaces.
+    /// Registers an account. The key is stored first so that a retry can find the account if the response is lost. `predecessor` identifies the account being replaced.
     async fn register(&self, predecessor: &str) -> Result<Account, Failure> {
         let settings = &self.acme.settings;
         let accounts = &self.acme.records.accounts;
@@ -189,7 +187,7 @@ impl Authority {
         let credentials = json!({"id": url, "key_pkcs8": key, "directory": settings.config.url()});
         let email = settings.config.email.clone();
         self.store(&self.id(), email, credentials.clone()).await?;
-        // If it stays, nothing reads it again.
+        // A leftover key record is harmless because it is never read again.
         let _ = accounts.delete(&key_id).await;
         let credentials = serde_json::from_value(credentials).map_err(Error::Json)?;
         let account = self.builder().from_credentials(credentials).await?;
@@ -201,7 +199,7 @@ impl Authority {
         Ok(account)
     }
 
-    /// Stores an account as the one that was used last.
+    /// Stores an account and marks it as the most recently used.
     async fn store(
         &self,
         id: &str,
@@ -222,7 +220,7 @@ impl Authority {
             .map_err(Failure::from_storage_error)
     }
 
-    /// Asks when to renew a certificate. `None` if the authority gives no advice.
+    /// Fetches the suggested renewal time. Returns `None` if the CA provides none.
     pub(super) async fn suggested_renewal(
         &self,
         certificate: &Certificate,
@@ -230,11 +228,11 @@ impl Authority {
         let Some(id) = identifier(certificate) else {
             return Ok(None);
         };
-        let (info, pause) = match self.account().await?.renewal_info(&id).await {
+        let (info, delay) = match self.account().await?.renewal_info(&id).await {
             Err(Error::Unsupported(_)) => return Ok(None),
             result => result?,
         };
-        // Clients choose a random time in the window. This one stays the same for a certificate.
+        // Clients should pick a random time in the window. Hashing the serial number keeps the choice stable across checks.
         let share = f64::from(Sha256::digest(&*id.serial)[0]) / 256.0;
         let start = info.suggested_window.start;
         let end = info.suggested_window.end;
@@ -243,13 +241,13 @@ impl Authority {
         }
         Ok(Some(Suggestion {
             renew_at: start + (end - start) * share,
-            pause,
+            delay,
             explanation: info.explanation_url,
         }))
     }
 }
 
-/// The name of a certificate in ARI.
+/// Returns a certificate's ARI identifier.
 pub(super) fn identifier(certificate: &Certificate) -> Option<CertificateIdentifier<'static>> {
     let chain = dgate_core::pem::certificates(certificate.chain.as_bytes()).ok()?;
     CertificateIdentifier::try_from(chain.first()?)

@@ -1,4 +1,4 @@
-//! The responses to the challenges HTTP-01 (RFC 8555 §8.3) and TLS-ALPN-01 (RFC 8737), on every node.
+//! Responds to HTTP-01 (RFC 8555 §8.3) and TLS-ALPN-01 (RFC 8737) challenges on every node.
 
 use super::Acme;
 use dgate_core::BoxError;
@@ -12,13 +12,13 @@ use std::sync::Arc;
 
 const LOG_TARGET: &str = "dgate::acme::challenges";
 
-/// The start of the paths of HTTP-01.
+/// The path prefix of HTTP-01 challenges.
 pub const PATH: &str = "/.well-known/acme-challenge/";
-/// The protocol of TLS-ALPN-01.
+/// The ALPN protocol ID of TLS-ALPN-01 challenges.
 pub const ALPN: &[u8] = b"acme-tls/1";
 
 impl Acme {
-    /// The body for a token of HTTP-01. `None` if the token is not of this gateway.
+    /// Returns the response body for an HTTP-01 token, or `None` if the token is unknown.
     pub fn http_challenge(&self, token: &str) -> Option<String> {
         let has_token = |text: &str| {
             text.split_once('.')
@@ -31,7 +31,7 @@ impl Acme {
         Some(found.key_authorization.clone())
     }
 
-    /// The configuration for a handshake of TLS-ALPN-01. `None` if the name has no open challenge.
+    /// Returns the TLS configuration for a TLS-ALPN-01 handshake, or `None` if the name has no pending challenge.
     pub fn tls_challenge(&self, name: &str) -> Option<Arc<ServerConfig>> {
         let challenge = self.records.challenges.get(name)?;
         let make = || {

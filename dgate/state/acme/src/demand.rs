@@ -1,5 +1,6 @@
-//! The handshake for a name that may get a certificate on demand. It has the name [admitted](super::admission), which
-//! stores a record. The leader orders for that record, and the handshake waits until the view has the certificate.
+//! Suspends a TLS handshake while its certificate is issued on demand.
+//!
+//! The handshake requests [admission](super::admission) for its server name, which stores a `Demand` record. The leader orders a certificate for that record, and the handshake resumes when the certificate becomes available.
 
 use super::Acme;
 use super::names::WantedName;
@@ -10,44 +11,44 @@ use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
 
-/// The number of handshakes that wait on one node.
+/// The maximum number of waiting handshakes per node.
 pub(super) const MAX_WAITING: usize = 1024;
 
-/// The state of `on_demand`.
+/// Runtime state for the `on_demand` setting.
 pub(super) struct OnDemand {
     pub(super) config: OnDemandConfig,
-    questions: mpsc::Sender<Question>,
+    requests: mpsc::Sender<AdmissionRequest>,
     waiting: Semaphore,
 }
 
-/// The question of a handshake whether its name is admitted.
-pub(super) struct Question {
+/// A handshake's request to admit its server name.
+pub(super) struct AdmissionRequest {
     pub(super) name: String,
     pub(super) wanted: WantedName,
-    /// Dropping it is the refusal.
+    /// Signals admission. Dropping the sender rejects the request.
     pub(super) admitted: oneshot::Sender<()>,
 }
 
 impl OnDemand {
     pub(super) fn from_config(
         config: &AcmeConfig,
-        questions: mpsc::Sender<Question>,
+        requests: mpsc::Sender<AdmissionRequest>,
     ) -> Option<Self> {
         Some(Self {
             config: config.on_demand.clone()?,
-            questions,
+            requests,
             waiting: Semaphore::new(MAX_WAITING),
         })
     }
 }
 
-/// Counts the decision about a name without a certificate.
-pub(super) fn count(result: &'static str) {
+/// Records the outcome of an admission request in the metrics.
+pub(super) fn record_outcome(result: &'static str) {
     metrics::counter!("dgate_certificate_demands_total", "result" => result).increment(1);
 }
 
 impl Acme {
-    /// What a handshake waits for, if its name lacks a certificate and may get one on demand.
+    /// Returns a future for the handshake to await if `name` has no certificate but is eligible for one on demand.
     #[inline]
     pub fn demand(
         self: &Arc<Self>,
@@ -79,35 +80,35 @@ impl Acme {
             return;
         };
         let Ok(_permit) = on_demand.waiting.try_acquire() else {
-            return count("limited");
+            return record_outcome("limited");
         };
-        let arrival = timeout(
+        let wait_for_certificate = timeout(
             on_demand.config.timeout.get(),
-            self.arrival(on_demand, &name, wanted),
+            self.wait_for_certificate(on_demand, &name, wanted),
         );
         tokio::select! {
             biased;
-            _ = arrival => {}
+            _ = wait_for_certificate => {}
             // A reload has replaced this instance.
-            () = on_demand.questions.closed() => {}
+            () = on_demand.requests.closed() => {}
         }
     }
 
-    /// Returns when the certificate is there, or cannot come in time.
-    async fn arrival(&self, on_demand: &OnDemand, name: &str, wanted: WantedName) {
+    /// Waits until the certificate is available or can no longer be issued before the timeout.
+    async fn wait_for_certificate(&self, on_demand: &OnDemand, name: &str, wanted: WantedName) {
         let deadline = dgate_control::clock::now() + on_demand.config.timeout.get();
         let mut views = self.refreshed.subscribe();
         if self.records.demands.get(name).is_none() {
-            let (admitted, answer) = oneshot::channel();
-            let question = Question {
+            let (admitted, decision) = oneshot::channel();
+            let request = AdmissionRequest {
                 name: name.to_owned(),
                 wanted: wanted.clone(),
                 admitted,
             };
-            if on_demand.questions.try_send(question).is_err() {
-                return count("limited");
+            if on_demand.requests.try_send(request).is_err() {
+                return record_outcome("limited");
             }
-            if answer.await.is_err() {
+            if decision.await.is_err() {
                 return;
             }
         }

@@ -1,39 +1,39 @@
-//! Why an attempt to get a certificate has failed. The kind decides when the next one follows.
+//! The error type for certificate issuance. Its kind determines when the attempt is retried.
 
 use dgate_core::BoxError;
 use dgate_model::config::shortened;
 use instant_acme::{Error, Problem};
 use time::OffsetDateTime;
 
-/// A failed attempt. Its text is for the status and the log, and has no keys.
+/// A failed issuance attempt. The message appears in the status API and the log, so it never contains keys.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{text}")]
 pub(super) struct Failure {
     pub(super) text: String,
     pub(super) kind: FailureKind,
-    /// The time in `Retry-After`.
+    /// The earliest retry time according to `Retry-After`.
     pub(super) retry_after: Option<OffsetDateTime>,
-    /// Whether an outage has ended DNS-01. That challenge can be repeated soon, also if others have failed.
+    /// Whether an outage interrupted DNS-01. If so, DNS-01 can be retried soon even if other challenges failed.
     pub(super) is_dns_interrupted: bool,
 }
 
-/// The kinds of failures.
+/// The cause of a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FailureKind {
-    /// No useful response has arrived, or the storage has failed. Another attempt does not count against limits.
+    /// No usable response arrived, or storage failed. A retry does not count against the CA's rate limits.
     Outage,
-    /// The hook has failed, and may work again soon.
+    /// The DNS hook failed, possibly temporarily.
     HookOutage,
-    /// A limit of the authority is reached.
+    /// A rate limit at the certificate authority (CA) was reached.
     RateLimited,
-    /// The authority does not know the account.
+    /// The CA does not recognize the account.
     UnknownAccount,
-    /// The authority has not accepted the proof of control. It allows only a few such failures in an hour.
-    Unproven,
-    /// Like `Unproven`, but its resolver may have had the value of the previous proof.
+    /// Domain validation failed. CAs allow only a few such failures per hour.
+    ValidationFailed,
+    /// Validation failed, possibly because the CA's resolver had cached the previous challenge value.
     StaleRecord,
-    /// The authority or a DNS provider has refused for another reason.
-    Refused,
+    /// The CA or a DNS provider rejected the request for another reason.
+    Rejected,
 }
 
 impl FailureKind {
@@ -52,8 +52,8 @@ impl Failure {
         }
     }
 
-    pub(super) fn refused(text: impl AsRef<str>) -> Self {
-        Self::new(FailureKind::Refused, text)
+    pub(super) fn rejected(text: impl AsRef<str>) -> Self {
+        Self::new(FailureKind::Rejected, text)
     }
 
     pub(super) fn from_storage_error(error: BoxError) -> Self {
@@ -74,7 +74,7 @@ impl From<&Problem> for Failure {
             Some("badNonce" | "serverInternal") => FailureKind::Outage,
             Some("rateLimited") => FailureKind::RateLimited,
             Some("accountDoesNotExist") => FailureKind::UnknownAccount,
-            _ => FailureKind::Refused,
+            _ => FailureKind::Rejected,
         };
         let parts = problem.subproblems.iter().map(|part| &part.detail);
         let details: Vec<_> = [&problem.detail]
@@ -96,14 +96,14 @@ impl From<Error> for Failure {
             Error::Api(problem) => Self::from(&problem),
             Error::Other(other) => match other.downcast::<Self>() {
                 Ok(failure) => *failure,
-                Err(other) => Self::refused(other.to_string()),
+                Err(other) => Self::rejected(other.to_string()),
             },
             Error::Json(error) => {
                 let text =
                     format!("the response is not ACME: check `proxy.tls.acme.directory` ({error})");
                 Self::new(FailureKind::Outage, text)
             }
-            other => Self::refused(format!("the order has failed: {other}")),
+            other => Self::rejected(format!("the order has failed: {other}")),
         }
     }
 }

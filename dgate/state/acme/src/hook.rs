@@ -3,9 +3,9 @@
 use super::Acme;
 use super::children;
 use super::dns::Provider;
+use super::dns_locks::{self, PastChallenge, RecordNameGuard};
 use super::failure::{Failure, FailureKind};
 use super::settings::DnsRecordHook;
-use super::turns::{self, Proof, Turn};
 use dgate_model::resource::Key;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::path::Path;
@@ -20,22 +20,22 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 const LOG_TARGET: &str = "dgate::acme::hook";
 
-/// The time for one call. For a program or a module, it includes the wait for name servers.
+/// The timeout for one hook call. For a program or module, this includes waiting for propagation.
 const TIMEOUT: Duration = Duration::from_secs(300);
-/// How much of the end of a program's output an error quotes, in bytes.
+/// The number of trailing output bytes that an error message quotes.
 const MAX_QUOTED: usize = 800;
 
-/// The error of a wildcard without a hook.
+/// The error message for a wildcard name when no hook is configured.
 pub(super) const MISSING: &str = "a wildcard needs `proxy.tls.acme.dns_hook`";
 
-/// Whether authorities accept only DNS-01 for a name.
+/// Returns whether a name can be validated only with DNS-01.
 pub(super) fn is_needed(name: &str) -> bool {
     name.starts_with("*.")
 }
 
-/// The turn that all records of a program or a module share. So its calls do not overlap.
-const OWN_HOOK_TURN: &str = "own hook";
-/// Each call of a built-in provider has a JavaScript engine, and the APIs limit their requests.
+/// The lock key shared by all records of a program or module hook, so that its calls never overlap.
+const CUSTOM_HOOK_LOCK_KEY: &str = "own hook";
+/// Limits concurrent calls, because each built-in provider call starts a JavaScript engine and the APIs are rate limited.
 static CALLS: Semaphore = Semaphore::const_new(4);
 
 /// The DNS record of a challenge. It is removed even if its order is cancelled.
@@ -48,10 +48,10 @@ struct ActiveRecord {
     /// The name that the hook is called with.
     record_name: String,
     value: String,
-    /// Set once the authority may look the record up. See [`Proof::ttl`].
+    /// Set once the authority may look the record up. See [`PastChallenge::ttl`].
     ttl: Option<Duration>,
     was_accepted: bool,
-    _turn: Turn,
+    _guard: RecordNameGuard,
 }
 
 fn provider(acme: &Acme) -> Option<&Provider> {
@@ -66,13 +66,13 @@ impl Record {
     pub(super) async fn new(acme: &Arc<Acme>, name: &str, value: String) -> Result<Self, Failure> {
         let domain = name.trim_start_matches("*.");
         let mut record_name = format!("_acme-challenge.{domain}.");
-        let turn = if let Some(provider) = provider(acme) {
+        let guard = if let Some(provider) = provider(acme) {
             let target = provider.record_name(&record_name).await;
-            record_name = target.map_err(Failure::refused)?;
-            turns::take(&record_name).await
+            record_name = target.map_err(Failure::rejected)?;
+            dns_locks::acquire(&record_name).await
         } else {
             // The hook may follow aliases to one record, or rewrite a whole zone.
-            turns::take(OWN_HOOK_TURN).await
+            dns_locks::acquire(CUSTOM_HOOK_LOCK_KEY).await
         };
         Ok(Self(Some(ActiveRecord {
             acme: acme.clone(),
@@ -81,11 +81,11 @@ impl Record {
             value,
             ttl: None,
             was_accepted: false,
-            _turn: turn,
+            _guard: guard,
         })))
     }
 
-    /// Returns when the authority can see the record.
+    /// Creates the record and waits until the certificate authority (CA) can see it.
     pub(super) async fn present(&mut self) -> Result<(), Failure> {
         match &mut self.0 {
             Some(record) => record.present().await,
@@ -93,12 +93,13 @@ impl Record {
         }
     }
 
-    /// Whether the authority has just accepted another value under this DNS name.
-    pub(super) fn follows_accepted_proof(&self) -> bool {
+    /// Returns whether the CA recently validated a different value at this DNS name.
+    pub(super) fn follows_accepted_challenge(&self) -> bool {
         let Some(record) = &self.0 else {
             return false;
         };
-        turns::recent_proof(&record.record_name).is_some_and(|proof| proof.was_accepted)
+        dns_locks::recent_challenge(&record.record_name)
+            .is_some_and(|challenge| challenge.was_accepted)
     }
 
     pub(super) async fn remove(mut self, was_accepted: bool) {
@@ -120,7 +121,7 @@ impl ActiveRecord {
             }
             None => Duration::ZERO,
         };
-        if let Some(previous) = turns::recent_proof(&self.record_name)
+        if let Some(previous) = dns_locks::recent_challenge(&self.record_name)
             && let Some(wait) = previous
                 .cached_until()
                 .checked_duration_since(Instant::now())
@@ -137,12 +138,12 @@ impl ActiveRecord {
 
     async fn remove(self) {
         if let Some(ttl) = self.ttl {
-            let proof = Proof {
+            let challenge = PastChallenge {
                 ended: Instant::now(),
                 ttl,
                 was_accepted: self.was_accepted,
             };
-            turns::remember(&self.record_name, proof);
+            dns_locks::record_challenge(&self.record_name, challenge);
         }
         if let Err(error) = call(&self.acme, "cleanup", &self.record_name, &self.value).await {
             tracing::warn!(target: LOG_TARGET, name = self.name, %error, "cannot remove the response to a challenge");
@@ -160,7 +161,7 @@ impl Drop for Record {
     }
 }
 
-/// The processes of a call that has not ended. A script that is killed would leave its commands running.
+/// Kills a hook's process group on drop. Killing only the script would leave its subprocesses running.
 struct ProcessGroup(Option<Pid>);
 
 impl Drop for ProcessGroup {
@@ -171,10 +172,10 @@ impl Drop for ProcessGroup {
     }
 }
 
-/// `action` is `present` or `cleanup`.
+/// Calls the configured hook. `action` is `present` or `cleanup`.
 async fn call(acme: &Acme, action: &'static str, record: &str, value: &str) -> Result<(), Failure> {
     let _permit = CALLS.acquire().await;
-    // Programs and modules do not tell an outage from a refusal, and another try costs no validation.
+    // Programs and modules do not distinguish transient from permanent errors. Assume an outage, because a retry does not count as a failed validation.
     let outage = |reason: String| Failure::new(FailureKind::HookOutage, reason);
     let work = async {
         match &acme.settings.hook {
@@ -187,7 +188,7 @@ async fn call(acme: &Acme, action: &'static str, record: &str, value: &str) -> R
                     .map_err(outage)
             }
             Some(DnsRecordHook::Provider(provider)) => provider.call(action, record, value).await,
-            None => Err(Failure::refused(MISSING)),
+            None => Err(Failure::rejected(MISSING)),
         }
     };
     let result = timeout(TIMEOUT, work).await;
@@ -210,7 +211,7 @@ async fn run_hook_program(path: &Path, arguments: [&str; 3]) -> Result<(), Strin
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .process_group(0);
-    // The program needs the credentials of the DNS provider, but not those of the gateway.
+    // Pass on the DNS provider's credentials, but not the gateway's.
     for (name, _) in
         std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"DGATE_"))
     {
@@ -229,7 +230,7 @@ async fn run_hook_program(path: &Path, arguments: [&str; 3]) -> Result<(), Strin
         });
         tokio::select! {
             _ = &mut read => children::wait_for_exit(&mut child).await,
-            // A process that it has left in the background may keep the pipes open.
+            // A background process started by the hook may keep the pipes open.
             status = children::wait_for_exit(&mut child) => {
                 let _ = timeout(Duration::from_millis(200), read).await;
                 status

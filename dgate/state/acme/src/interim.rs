@@ -1,21 +1,19 @@
-//! Keeps a certificate that was removed from a domain in favour of an automatic one. It serves its names after its
-//! removal, until their orders are done.
+//! Keeps serving a manually configured certificate after it is removed from a domain, until its automatic replacement is issued.
 //!
-//! The view has each `cert` in advance, because handshakes see the new snapshot before the new view. After a start, the
-//! history of the domain has it.
+//! Every configured `cert` is recorded in advance, because handshakes see the new snapshot before the certificate view is refreshed. After a restart, removed certificates are recovered from the revision history.
 
 use super::Acme;
-use super::names::{self, Names, WantedName};
+use super::names::{self, CertificateNames, WantedName};
 use dgate_model::resource::{Kind, Spec, State};
 use dgate_model::tls::Served;
 use std::collections::HashMap;
 
-/// The present and the former certificates of domains, by name.
+/// Current and recently removed domain certificates, by host name.
 #[derive(Default)]
 pub(super) struct InterimCertificates(HashMap<String, Served>);
 
 impl InterimCertificates {
-    /// The certificate for a server name, unless it has expired.
+    /// Returns an unexpired certificate for a server name.
     pub(super) fn find(&self, name: &str) -> Option<&Served> {
         if self.0.is_empty() {
             return None;
@@ -25,12 +23,12 @@ impl InterimCertificates {
     }
 }
 
-/// The interim certificates for the `names` of a new state. Blocks.
+/// Collects the interim certificates for a new state. Performs blocking I/O.
 pub(super) fn collect(
     acme: &Acme,
     state: &State,
-    names: &Names,
-    old_names: &Names,
+    names: &CertificateNames,
+    old_names: &CertificateNames,
     old: &InterimCertificates,
 ) -> InterimCertificates {
     let mut all = names.own.clone();
@@ -73,13 +71,13 @@ pub(super) fn collect(
     InterimCertificates(all)
 }
 
-/// Whether a name has no automatic certificate that clients accept.
+/// Returns whether a name still lacks a valid automatic certificate.
 fn is_waiting(acme: &Acme, name: &str, wanted: &WantedName) -> bool {
     let stored = acme.certificate(name, wanted);
     !stored.is_some_and(|stored| stored.is_current())
 }
 
-/// The certificates that the domains of a revision had before it, by namespace. The history may have dropped it.
+/// Returns the previous certificates of the domains that `revision` changed, by namespace. The result is empty if the revision was pruned.
 fn certificates_before(acme: &Acme, revision: u64) -> HashMap<String, Vec<Served>> {
     let changes = acme.control.ledger().changes(revision, revision);
     let mut all: HashMap<_, Vec<_>> = HashMap::new();

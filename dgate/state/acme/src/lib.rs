@@ -8,7 +8,7 @@
 //! - `records`, `stored`, `schedule`: stored state and renewal times
 //! - `view`, `interim`: the certificate for each name
 //! - `authority`, `registration`, `transport`, `order`, `hook`, `local`: certificate issuance
-//! - `dns`, `turns`: the built-in DNS providers, and challenges that share a DNS name
+//! - `dns`, `dns_locks`: the built-in DNS providers, and challenges that share a DNS name
 //! - `restore`: detection of outdated certificates in a backup
 //! - `demand`, `admission`, `permission`: certificates on demand
 //! - `supervisor`, `attempt`: the task that starts orders, and one issuance attempt
@@ -29,6 +29,7 @@ mod challenges;
 mod children;
 mod demand;
 mod dns;
+mod dns_locks;
 mod failure;
 mod hook;
 mod interim;
@@ -45,7 +46,6 @@ mod status;
 mod stored;
 mod supervisor;
 mod transport;
-mod turns;
 mod view;
 
 pub use challenges::{ALPN, PATH};
@@ -64,17 +64,17 @@ use records::Records;
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
-use view::View;
+use view::CertificateView;
 
 /// The automatic certificates of a gateway.
 pub struct Acme {
     control: Arc<Control>,
     settings: Settings,
     records: Records,
-    view: ArcSwap<View>,
+    view: ArcSwap<CertificateView>,
     /// Held while the view is replaced.
     refreshing: Mutex<()>,
-    /// Announces each new view.
+    /// Notifies waiting handshakes when the view is replaced.
     refreshed: watch::Sender<()>,
     on_demand: Option<OnDemand>,
 }
@@ -97,10 +97,10 @@ impl Acme {
     /// # Errors
     /// The storage cannot be read.
     pub async fn start(control: Arc<Control>, settings: Settings) -> Result<Running, BoxError> {
-        let (questions, queue) = mpsc::channel(demand::MAX_WAITING);
+        let (requests, queue) = mpsc::channel(demand::MAX_WAITING);
         let acme = Arc::new(Self {
             records: Records::open(control.ledger())?,
-            on_demand: OnDemand::from_config(&settings.config, questions),
+            on_demand: OnDemand::from_config(&settings.config, requests),
             control,
             settings,
             view: ArcSwap::default(),

@@ -1,4 +1,4 @@
-//! The local authority, which signs the certificates for names that the configured authority cannot certify.
+//! The built-in local certificate authority (CA). It signs certificates for names that the configured CA cannot certify, such as `localhost`.
 
 use super::Acme;
 use super::failure::Failure;
@@ -16,27 +16,26 @@ use tokio::sync::Mutex;
 /// Apple's systems reject server certificates that are valid for more than 825 days.
 const LIFETIME: Duration = Duration::days(820);
 const ROOT_LIFETIME: Duration = Duration::days(20 * 365);
-/// The id of the root among the certificates. It has a space, so it cannot be a host name.
+/// The record ID of the root certificate. The space prevents a collision with host names.
 pub(super) const ROOT_ID: &str = "local authority";
 
-/// Makes concurrent names wait for the first one, also across a reload, so that there is one root.
+/// Ensures that concurrent issuances create only one root, even across a reload.
 static ROOT_LOCK: Mutex<()> = Mutex::const_new(());
 
 impl Acme {
-    /// The root of the local authority in PEM. `None` until it has signed a certificate.
+    /// Returns the local root certificate as PEM, or `None` before the first local certificate is issued.
     pub fn local_root(&self) -> Option<String> {
         Some(self.records.certificates.get(ROOT_ID)?.chain.clone())
     }
 
-    /// Makes the certificate for a name. That of `localhost` has the loopback addresses too.
+    /// Issues a local certificate. The certificate for `localhost` also covers the loopback addresses.
     pub(super) async fn issue_local(&self, name: &str) -> Result<Certificate, Failure> {
         let root = self.root().await?;
         sign(name, &root).map_err(failure)
     }
 
-    /// Whether a local certificate is from a root that a restore or its age has replaced. One of an earlier release has
-    /// no root: it stays, because clients trust it.
-    pub(super) fn has_former_root(&self, certificate: &Certificate) -> bool {
+    /// Returns whether a local certificate's root has been replaced by a restore or by rotation. Self-signed certificates from earlier releases have no root and are kept, because clients already trust them.
+    pub(super) fn has_replaced_root(&self, certificate: &Certificate) -> bool {
         if !certificate.is_local() || certificate.chain.matches("BEGIN CERTIFICATE").count() < 2 {
             return false;
         }
@@ -44,7 +43,7 @@ impl Acme {
         root.is_some_and(|root| !certificate.chain.ends_with(&root.chain))
     }
 
-    /// The stored root, or a new one if that would end before a new certificate.
+    /// Returns the stored root, creating a new one if it is missing or would expire before a newly issued certificate.
     async fn root(&self) -> Result<Arc<Certificate>, Failure> {
         let _lock = ROOT_LOCK.lock().await;
         let certificates = &self.records.certificates;
@@ -57,19 +56,21 @@ impl Acme {
             return Ok(root);
         }
         let root = make_root().map_err(failure)?;
-        let written = certificates.put_then_show(ROOT_ID, &root, None).await;
+        let written = certificates
+            .put_hidden_until_durable(ROOT_ID, &root, None)
+            .await;
         written.map_err(Failure::from_storage_error)?;
         Ok(Arc::new(root))
     }
 }
 
 fn failure(error: rcgen::Error) -> Failure {
-    Failure::refused(format!("cannot make a local certificate: {error}"))
+    Failure::rejected(format!("cannot make a local certificate: {error}"))
 }
 
 fn make_root() -> Result<Certificate, rcgen::Error> {
     let key = KeyPair::generate()?;
-    // Trust stores find a root by its subject, so those of two gateways must differ.
+    // Trust stores look up roots by subject, so each gateway needs a unique subject.
     let mark = HEXLOWER.encode(&Sha256::digest(key.public_key_raw())[..4]);
     let mut params = parameters(
         Vec::new(),
@@ -94,7 +95,7 @@ fn sign(name: &str, root: &Certificate) -> Result<Certificate, rcgen::Error> {
     params.use_authority_key_identifier_extension = true;
     let issuer = Issuer::from_ca_cert_pem(&root.chain, KeyPair::from_pem(&root.key)?)?;
     let key = KeyPair::generate()?;
-    // With the root, the printed chain of one name works as a file of trusted certificates.
+    // Including the root lets clients use any printed chain as a CA file.
     let chain = params.signed_by(&key, &issuer)?.pem() + &root.chain;
     Ok(Certificate::new(chain, key.serialize_pem(), LOCAL))
 }
@@ -106,7 +107,7 @@ fn parameters(
 ) -> Result<CertificateParams, rcgen::Error> {
     let mut params = CertificateParams::new(names)?;
     params.distinguished_name = DistinguishedName::new();
-    // A common name may have 64 characters.
+    // Common names are limited to 64 characters.
     let subject: String = subject.chars().take(64).collect();
     params.distinguished_name.push(DnType::CommonName, subject);
     params.not_before = OffsetDateTime::now_utc() - Duration::HOUR;

@@ -1,4 +1,4 @@
-//! The names that need a certificate: the patterns of domains, and the hosts of routes. Others may get one on demand.
+//! Determines which names need a certificate, based on domain patterns and route hosts, and which other names are eligible for one on demand.
 
 use super::settings::{DnsRecordHook, Settings};
 use dgate_model::config::OnDemandConfig;
@@ -9,7 +9,7 @@ use dgate_snapshot::domain::{DomainPattern, DomainTable};
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 
-/// Suffixes that the public DNS does not have: RFC 6761, RFC 6762 and RFC 8375, and those that ICANN keeps back.
+/// Suffixes that do not exist in the public DNS, reserved by RFC 6761, RFC 6762, RFC 8375 or ICANN.
 const PRIVATE_SUFFIXES: [&str; 10] = [
     ".test",
     ".example",
@@ -23,23 +23,23 @@ const PRIVATE_SUFFIXES: [&str; 10] = [
     ".localdomain",
 ];
 
-/// The names of a state.
+/// The certificate names derived from the configured resources.
 #[derive(Default)]
-pub(super) struct Names {
+pub(super) struct CertificateNames {
     pub(super) wanted: BTreeMap<String, WantedName>,
-    /// Wanted names that another one covers, each with that name.
+    /// Pairs of a wanted name and another name whose certificate covers it.
     pub(super) covered: Vec<(String, String)>,
-    /// The names for which a domain has a `cert`.
+    /// The names whose domain configures its own `cert`.
     pub(super) own: HashMap<String, Served>,
-    sites: DomainTable<Site>,
-    /// The collection or the module of `on_demand`.
+    domain_policies: DomainTable<DomainPolicy>,
+    /// The collection or module that authorizes on-demand names.
     demand_source: Option<Key>,
     is_public_authority: bool,
     settings_digest: String,
 }
 
-/// What the domain of a host says.
-struct Site {
+/// The issuance settings of the domain that matches a host.
+struct DomainPolicy {
     namespace: String,
     allows_orders: bool,
 }
@@ -47,8 +47,7 @@ struct Site {
 /// A name that needs a certificate.
 #[derive(Clone)]
 pub(super) struct WantedName {
-    /// The first domain or route with the name, or the source of `on_demand`. The namespace that gets its requests has
-    /// precedence.
+    /// The first domain or route that lists the name, or the `on_demand` source. Resources in the namespace that serves the name take precedence.
     pub(super) owner: Key,
     /// Whether the gateway signs the certificate itself, because the authority cannot.
     pub(super) local: bool,
@@ -61,21 +60,20 @@ impl WantedName {
         matches!(self.owner.kind, Kind::Collection | Kind::Module)
     }
 
-    /// Whether its certificate may stand in for those of a namespace. The `hosts` of a route need no permission, so a
-    /// team could otherwise take over the certificates of others with a wildcard.
+    /// Returns whether this name's certificate may cover names in `namespace`. Setting a route's `hosts` requires no permission, so a wildcard there must not take over other namespaces' certificates.
     fn may_cover(&self, namespace: &str) -> bool {
         self.owner.kind != Kind::Route || self.owner.namespace == namespace
     }
 }
 
-impl Names {
+impl CertificateNames {
     pub(super) fn from_state(state: &State, snapshot: &Snapshot, settings: &Settings) -> Self {
         let on_demand = settings.config.on_demand.as_ref();
         let mut names = Self {
-            sites: sites(state),
+            domain_policies: domain_policies(state),
             demand_source: on_demand.and_then(OnDemandConfig::source),
             is_public_authority: settings.config.is_public(),
-            settings_digest: inputs(state, settings),
+            settings_digest: settings_digest(state, settings),
             ..Self::default()
         };
         for (key, stored) in state
@@ -125,28 +123,28 @@ impl Names {
         names
     }
 
-    /// The namespace that gets the requests for a host.
+    /// Returns the namespace that serves a host.
     fn namespace_of(&self, host: &str) -> &str {
-        self.sites
+        self.domain_policies
             .find(host)
-            .map_or("default", |site| site.namespace.as_str())
+            .map_or("default", |policy| policy.namespace.as_str())
     }
 
-    /// Whether a namespace may cause an order for a host. It must get the requests, so a team cannot order for others.
+    /// Returns whether a namespace may order a certificate for a host. Only the namespace that serves the host may do so.
     pub(super) fn may_order(&self, namespace: &str, host: &str) -> bool {
-        match self.sites.find(host) {
-            Some(site) => site.allows_orders && site.namespace == namespace,
+        match self.domain_policies.find(host) {
+            Some(policy) => policy.allows_orders && policy.namespace == namespace,
             None => namespace == "default",
         }
     }
 
-    /// The collection or the module that may allow a host.
+    /// Returns the collection or module that can authorize an on-demand certificate for a host.
     fn source_for(&self, host: &str) -> Option<&Key> {
         let source = self.demand_source.as_ref()?;
         self.may_order(&source.namespace, host).then_some(source)
     }
 
-    /// `None` if a host cannot get a certificate on demand, or gets one in another way.
+    /// Describes an on-demand name. Returns `None` if the host is ineligible or gets its certificate another way.
     pub(super) fn on_demand(&self, host: &str, snapshot: &Snapshot) -> Option<WantedName> {
         let source = self.source_for(host)?;
         let cover = covering_name(host).and_then(|cover| self.wanted.get(&cover));
@@ -163,7 +161,7 @@ impl Names {
     }
 }
 
-/// A host for which the certificate of a name is valid.
+/// Returns a concrete host that matches a possibly wildcard name.
 pub(super) fn example_host(name: &str) -> String {
     name.replace('*', "any-name")
 }
@@ -174,7 +172,7 @@ fn is_host_name(text: &str) -> bool {
     is_name && !text.contains('*') && text.parse::<IpAddr>().is_err()
 }
 
-/// The names that another one covers, each with that name.
+/// Pairs each covered name with the name whose certificate covers it.
 fn covered(wanted: &BTreeMap<String, WantedName>, settings: &Settings) -> Vec<(String, String)> {
     let mut covered = Vec::new();
     for (name, own) in wanted {
@@ -189,7 +187,7 @@ fn covered(wanted: &BTreeMap<String, WantedName>, settings: &Settings) -> Vec<(S
     covered
 }
 
-/// The other name whose certificate is valid for this one too.
+/// Returns another name whose certificate is also valid for `name`.
 fn covering_name(name: &str) -> Option<String> {
     match name {
         "127.0.0.1" | "::1" => Some("localhost".to_owned()),
@@ -198,29 +196,29 @@ fn covering_name(name: &str) -> Option<String> {
     }
 }
 
-/// The domain of each host. As for requests, one with `certificate_only` gives way to all others.
-fn sites(state: &State) -> DomainTable<Site> {
+/// Builds the table that maps hosts to domains. As in request routing, `certificate_only` domains have the lowest priority.
+fn domain_policies(state: &State) -> DomainTable<DomainPolicy> {
     let mut entries = Vec::new();
     let mut certified = BTreeMap::new();
     for (key, stored) in state.of_kind(Kind::Domain) {
         let Spec::Domain(domain) = &stored.spec else {
             continue;
         };
-        // It says nothing about the other listeners.
+        // A domain restricted to some ports does not own the host on other listeners.
         if !domain.ports.is_empty() && !domain.certificate_only {
             continue;
         }
         let patterns = domain.patterns.iter();
         for pattern in patterns.filter_map(|text| DomainPattern::parse(text).ok()) {
-            let site = Site {
+            let policy = DomainPolicy {
                 namespace: domain.namespace.clone(),
                 allows_orders: domain.acme,
             };
             if domain.certificate_only {
                 let text = pattern.as_str().to_owned();
-                certified.insert(text, (pattern, i32::MIN, key.path(), site));
+                certified.insert(text, (pattern, i32::MIN, key.path(), policy));
             } else {
-                entries.push((pattern, domain.priority, key.path(), site));
+                entries.push((pattern, domain.priority, key.path(), policy));
             }
         }
     }
@@ -231,8 +229,8 @@ fn sites(state: &State) -> DomainTable<Site> {
     DomainTable::build(entries).unwrap_or_default()
 }
 
-/// A digest of the settings, and of the module of the hook. It is the same on nodes with the same configuration.
-fn inputs(state: &State, settings: &Settings) -> String {
+/// Hashes the settings and the hook module's revision. Nodes with the same configuration compute the same digest.
+fn settings_digest(state: &State, settings: &Settings) -> String {
     let module = match &settings.hook {
         Some(DnsRecordHook::Module(key)) => state.get(key).map(|stored| stored.revision),
         _ => None,
@@ -262,19 +260,19 @@ pub(super) fn wildcard_of(name: &str) -> Option<String> {
     Some(format!("*.{rest}"))
 }
 
-/// Whether a host is always this machine.
+/// Returns whether a host always refers to the local machine.
 pub fn is_loopback(name: &str) -> bool {
     name == "localhost"
         || name.ends_with(".localhost")
         || name.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
-/// Whether the certificate of a name has IP addresses.
+/// Returns whether the certificate for a name includes IP addresses.
 pub(super) fn serves_addresses(name: &str) -> bool {
     name == "localhost" || name.parse::<IpAddr>().is_ok()
 }
 
-/// A private authority may certify private names.
+/// Returns whether the local CA must sign a name. Private names need it only if the configured CA is public.
 fn is_local(name: &str, is_public: bool) -> bool {
     let is_private =
         !name.contains('.') || PRIVATE_SUFFIXES.iter().any(|suffix| name.ends_with(suffix));

@@ -1,13 +1,14 @@
-//! One attempt to get a certificate from the authority: an order for each type of challenge, until one succeeds.
+//! Obtains a certificate from the certificate authority (CA), placing one order per challenge type until one succeeds.
 
 use super::authority::{Authority, identifier};
+use super::dns_locks::MAX_CACHE_TIME;
 use super::failure::{Failure, FailureKind};
 use super::names::{WantedName, example_host};
 use super::records::{Certificate, Challenge};
 use super::schedule::RenewalPlan;
-use super::transport::requested_pause;
-use super::turns::MAX_CACHE_TIME;
+use super::transport::capture_retry_after;
 use super::{Acme, hook};
+use dgate_core::internal::backoff::ExponentialBackoff;
 use instant_acme::{
     Account, AuthorizationStatus, ChallengeHandle, ChallengeType, Identifier, NewOrder, Order,
     OrderStatus,
@@ -19,27 +20,26 @@ use tokio::time::{Instant, sleep};
 
 const LOG_TARGET: &str = "dgate::acme::order";
 
-/// The time that the authority has for a validation, and again for signing.
+/// The timeout applied separately to validation and signing.
 const STEP_TIMEOUT: Duration = Duration::from_secs(300);
-/// The time for signing at an authority that says when to ask again. Some wait for the approval of a person.
-const ANNOUNCED_SIGNING_TIMEOUT: Duration = Duration::from_hours(1);
-/// The first and the longest pause between two questions about an order, unless the authority asks for more.
-const FIRST_POLL: Duration = Duration::from_millis(250);
-const LONGEST_POLL: Duration = Duration::from_secs(10);
-/// The pauses before DNS-01 is repeated after a [`FailureKind::StaleRecord`]. They outlast a TTL of one minute, and
-/// together one of [`MAX_CACHE_TIME`].
-const STALE_RECORD_PAUSES: [Duration; 2] = [Duration::from_secs(61), Duration::from_mins(4)];
+/// The signing timeout if the CA sends `Retry-After`. Some CAs wait for manual approval.
+const EXTENDED_SIGNING_TIMEOUT: Duration = Duration::from_hours(1);
+/// The backoff for polling an order, unless the CA requests a longer delay.
+const POLL_BACKOFF: ExponentialBackoff =
+    ExponentialBackoff::new(Duration::from_millis(250), Duration::from_secs(10));
+/// The delays before retrying DNS-01 after a [`FailureKind::StaleRecord`]. The first exceeds a one-minute TTL, and their sum exceeds [`MAX_CACHE_TIME`].
+const STALE_RECORD_DELAYS: [Duration; 2] = [Duration::from_secs(61), Duration::from_mins(4)];
 const DNS_01: &str = "DNS-01";
 
-/// A type of challenge, with its name in messages and records.
+/// A challenge type and its label in messages and stored records.
 struct Method {
     kind: ChallengeType,
     label: &'static str,
 }
 
-/// The types of challenges for a name. The one that has proved it before comes first.
+/// Returns the challenge types to try, starting with the one that succeeded last time.
 fn methods(name: &str, may_use_hook: bool, plan: &RenewalPlan) -> Vec<Method> {
-    // A name that port 80 cannot prove is usually not public, so the hook comes before port 443.
+    // A name that fails HTTP-01 is usually not publicly reachable, so DNS-01 precedes TLS-ALPN-01.
     let mut all = vec![
         Method {
             kind: ChallengeType::Http01,
@@ -65,25 +65,25 @@ fn methods(name: &str, may_use_hook: bool, plan: &RenewalPlan) -> Vec<Method> {
     all
 }
 
-/// Gets a certificate for a name. It replaces that of the plan.
+/// Obtains a certificate to replace the one in `plan`, if any.
 pub(super) async fn obtain(
     authority: &Authority,
     name: &str,
     wanted: &WantedName,
     plan: &RenewalPlan,
 ) -> Result<Certificate, Failure> {
-    // The hook has no access to the zones of customers.
+    // On-demand names belong to customers, whose DNS zones the hook cannot access.
     let may_use_hook = authority.acme.settings.hook.is_some() && !wanted.is_on_demand();
     let mut failures = Vec::new();
     for Method { kind, label } in methods(name, may_use_hook, plan) {
-        match prove(authority, name, &kind, plan.certificate.as_deref()).await {
+        match validated_order(authority, name, &kind, plan.certificate.as_deref()).await {
             Ok(order) => {
                 let mut certificate = finalize(authority, order, name).await?;
                 certificate.proven_by = Some(label.to_owned());
                 return Ok(certificate);
             }
-            Err(Setback::OfMethod(failure)) => failures.push((label, failure)),
-            Err(Setback::OfAttempt(failure)) => {
+            Err(OrderError::Challenge(failure)) => failures.push((label, failure)),
+            Err(OrderError::Fatal(failure)) => {
                 if failures.is_empty() || failure.kind == FailureKind::RateLimited {
                     return Err(failure);
                 }
@@ -92,31 +92,32 @@ pub(super) async fn obtain(
             }
         }
     }
-    Err(combined(&failures))
+    Err(merge_failures(&failures))
 }
 
-/// A failure, by what it ends.
-enum Setback {
+/// An order failure, classified by whether the attempt can continue.
+enum OrderError {
     /// Another type of challenge may succeed.
-    OfMethod(Failure),
-    OfAttempt(Failure),
+    Challenge(Failure),
+    /// The whole attempt must stop.
+    Fatal(Failure),
 }
 
-/// The failure of an attempt, from those of its methods.
-fn combined(failures: &[(&str, Failure)]) -> Failure {
+/// Merges the failures of all challenge types into one.
+fn merge_failures(failures: &[(&str, Failure)]) -> Failure {
     let mut kind = FailureKind::Outage;
     let mut reasons = Vec::new();
     let mut retry_after = None;
     let mut is_dns_interrupted = false;
     for (label, failure) in failures {
-        // A failed validation counts against the limits, whatever happens after it.
+        // A failed validation counts against the CA's rate limits regardless of later errors.
         if matches!(
             failure.kind,
-            FailureKind::Unproven | FailureKind::StaleRecord
+            FailureKind::ValidationFailed | FailureKind::StaleRecord
         ) {
-            kind = FailureKind::Unproven;
+            kind = FailureKind::ValidationFailed;
         } else if kind.is_outage() && !failure.kind.is_outage() {
-            kind = FailureKind::Refused;
+            kind = FailureKind::Rejected;
         }
         is_dns_interrupted |= *label == DNS_01 && failure.kind.is_outage();
         retry_after = retry_after.max(failure.retry_after);
@@ -129,39 +130,39 @@ fn combined(failures: &[(&str, Failure)]) -> Failure {
     }
 }
 
-/// Returns an order that is ready to be signed. A failed challenge ends its order, so each try has a new one.
-async fn prove(
+/// Returns a validated order that is ready to be finalized. A failed challenge invalidates its order, so each retry places a new one.
+async fn validated_order(
     authority: &Authority,
     name: &str,
     kind: &ChallengeType,
     old: Option<&Certificate>,
-) -> Result<Order, Setback> {
-    let mut pauses = STALE_RECORD_PAUSES.into_iter();
+) -> Result<Order, OrderError> {
+    let mut delays = STALE_RECORD_DELAYS.into_iter();
     let mut suspects_cache = false;
     loop {
         let placed = place_order(authority, name, old).await;
-        let mut order = placed.map_err(Setback::OfAttempt)?;
+        let mut order = placed.map_err(OrderError::Fatal)?;
         let Err(failure) = validate(authority, &mut order, name, kind).await else {
             return Ok(order);
         };
         match failure.kind {
             FailureKind::StaleRecord => suspects_cache = true,
-            FailureKind::Unproven if suspects_cache => {}
-            FailureKind::Unproven | FailureKind::Refused | FailureKind::HookOutage => {
-                return Err(Setback::OfMethod(failure));
+            FailureKind::ValidationFailed if suspects_cache => {}
+            FailureKind::ValidationFailed | FailureKind::Rejected | FailureKind::HookOutage => {
+                return Err(OrderError::Challenge(failure));
             }
             FailureKind::Outage | FailureKind::RateLimited | FailureKind::UnknownAccount => {
-                return Err(Setback::OfAttempt(failure));
+                return Err(OrderError::Fatal(failure));
             }
         }
-        let Some(pause) = pauses.next() else {
-            return Err(Setback::OfMethod(failure));
+        let Some(delay) = delays.next() else {
+            return Err(OrderError::Challenge(failure));
         };
         tracing::warn!(
-            target: LOG_TARGET, name, error = %failure, seconds = pause.as_secs(),
+            target: LOG_TARGET, name, error = %failure, seconds = delay.as_secs(),
             "the authority may have cached the previous value of the DNS record: trying again after a pause"
         );
-        sleep(pause).await;
+        sleep(delay).await;
     }
 }
 
@@ -189,7 +190,7 @@ async fn place_order(
     }
 }
 
-/// An authority without profiles would ignore the field, and issue another kind of certificate.
+/// Checks that the CA offers `profile`. A CA without profile support would ignore the field and issue the wrong kind of certificate.
 fn check_profile(account: &Account, profile: &str) -> Result<(), Failure> {
     let mut offered: Vec<_> = account.profiles().map(|offer| offer.name).collect();
     if offered.contains(&profile) {
@@ -204,7 +205,7 @@ fn check_profile(account: &Account, profile: &str) -> Result<(), Failure> {
             offered.join("`, `")
         )
     };
-    Err(Failure::refused(format!(
+    Err(Failure::rejected(format!(
         "the authority has no profile `{profile}`: {advice}"
     )))
 }
@@ -226,8 +227,8 @@ async fn place_order_as(
             .await
             .map_err(Failure::from)
         {
-            // The authority has no ARI, or does not accept this certificate as the predecessor.
-            Err(failure) if failure.kind == FailureKind::Refused => {}
+            // The CA does not support ARI or rejects this certificate as the predecessor.
+            Err(failure) if failure.kind == FailureKind::Rejected => {}
             result => return result,
         }
     }
@@ -245,12 +246,12 @@ async fn validate(
     let mut authorizations = order.authorizations();
     let mut authorization = match authorizations.next().await.transpose()? {
         Some(authorization) if authorization.status != AuthorizationStatus::Valid => authorization,
-        // The authority remembers an earlier proof.
+        // The CA reused an earlier authorization.
         _ => return wait_while(order, OrderStatus::Pending, None).await,
     };
     let mut challenge = authorization
         .challenge(kind.clone())
-        .ok_or_else(|| Failure::refused("the authority does not offer this challenge"))?;
+        .ok_or_else(|| Failure::rejected("the authority does not offer this challenge"))?;
     let proof = challenge.key_authorization();
     let text = proof.as_str().to_owned();
     let value = proof.dns_value();
@@ -263,16 +264,17 @@ async fn validate(
         None => publish(authority, name, text).await,
     };
     if result.is_ok() {
-        result = match announce(&mut challenge).await {
-            Ok(pause) => wait_while(order, OrderStatus::Pending, pause).await,
+        result = match request_validation(&mut challenge).await {
+            Ok(delay) => wait_while(order, OrderStatus::Pending, delay).await,
             Err(failure) => Err(failure),
         };
     }
     match record {
         Some(record) => {
             if let Err(failure) = &mut result
-                && failure.kind == FailureKind::Unproven
-                && (record.follows_accepted_proof() || has_recent_certificate_by_dns(acme, name))
+                && failure.kind == FailureKind::ValidationFailed
+                && (record.follows_accepted_challenge()
+                    || has_recent_certificate_by_dns(acme, name))
             {
                 failure.kind = FailureKind::StaleRecord;
             }
@@ -287,7 +289,7 @@ async fn validate(
     result
 }
 
-/// Whether DNS-01 has just proved the domain or its wildcard. Certificates tell that also after a restart, and to a new leader.
+/// Returns whether DNS-01 recently validated the domain or its wildcard. Stored certificates are used because they survive restarts and leader changes.
 fn has_recent_certificate_by_dns(acme: &Acme, name: &str) -> bool {
     let domain = name.trim_start_matches("*.");
     let since = dgate_control::clock::now() - MAX_CACHE_TIME;
@@ -297,26 +299,29 @@ fn has_recent_certificate_by_dns(acme: &Acme, name: &str) -> bool {
         .any(|stored| stored.obtained > since && stored.proven_by.as_deref() == Some(DNS_01))
 }
 
-/// Asks for the validation, and returns `Retry-After`. After a lost response the authority may be checking already, so
-/// the request is repeated while the proof is still there.
-async fn announce(challenge: &mut ChallengeHandle<'_>) -> Result<Option<Duration>, Failure> {
+/// Requests validation and returns `Retry-After`. If the response is lost, the CA may already be validating, so the request is retried while the challenge response is still published.
+async fn request_validation(
+    challenge: &mut ChallengeHandle<'_>,
+) -> Result<Option<Duration>, Failure> {
     let deadline = Instant::now() + STEP_TIMEOUT;
-    let mut pause = FIRST_POLL;
+    let mut delay = POLL_BACKOFF.initial();
     loop {
-        match requested_pause(challenge.set_ready()).await {
+        match capture_retry_after(challenge.set_ready()).await {
             Ok(requested) => return Ok(requested),
-            // Some authorities refuse the repetition. The order has the result.
-            Err(failure) if pause > FIRST_POLL && failure.kind == FailureKind::Refused => {
+            // Some CAs reject a repeated request. Polling the order reveals the result.
+            Err(failure)
+                if delay > POLL_BACKOFF.initial() && failure.kind == FailureKind::Rejected =>
+            {
                 return Ok(None);
             }
-            Err(failure) => wait_out(failure, deadline).await?,
+            Err(failure) => wait_if_transient(failure, deadline).await?,
         }
-        sleep(pause).await;
-        pause = LONGEST_POLL.min(2 * pause);
+        sleep(delay).await;
+        delay = POLL_BACKOFF.after(delay);
     }
 }
 
-/// Returns when every reachable node answers the challenge.
+/// Stores the challenge response and waits until every reachable node can serve it.
 async fn publish(
     authority: &Authority,
     name: &str,
@@ -340,8 +345,7 @@ async fn publish(
     Ok(())
 }
 
-/// Polls an order until it leaves a status. `requested` is `Retry-After` of the last response. instant-acme's own loop
-/// ends at the first lost response.
+/// Polls an order until it leaves `status`. `requested` is the last response's `Retry-After`. The polling loop in instant-acme is not used because it fails on the first lost response.
 async fn wait_while(
     order: &mut Order,
     status: OrderStatus,
@@ -349,10 +353,10 @@ async fn wait_while(
 ) -> Result<(), Failure> {
     let start = Instant::now();
     let mut limit = STEP_TIMEOUT;
-    let mut pause = FIRST_POLL;
+    let mut delay = POLL_BACKOFF.initial();
     while order.state().status == status {
         if requested.is_some() && status == OrderStatus::Processing {
-            limit = ANNOUNCED_SIGNING_TIMEOUT;
+            limit = EXTENDED_SIGNING_TIMEOUT;
         }
         if start.elapsed() > limit {
             let mut text = format!("the authority has not finished within {limit:?}");
@@ -361,15 +365,15 @@ async fn wait_while(
             {
                 text = format!("{text}: {error}");
             }
-            return Err(Failure::refused(text));
+            return Err(Failure::rejected(text));
         }
-        // A time beyond the limit would only lose the order.
+        // Ignore a delay longer than the timeout, which would only make the order fail.
         let usable = requested.take().filter(|requested| *requested <= limit);
-        sleep(pause.max(usable.unwrap_or_default())).await;
-        pause = LONGEST_POLL.min(2 * pause);
-        match requested_pause(order.refresh()).await {
+        sleep(delay.max(usable.unwrap_or_default())).await;
+        delay = POLL_BACKOFF.after(delay);
+        match capture_retry_after(order.refresh()).await {
             Ok(next) => requested = next,
-            Err(failure) => wait_out(failure, start + limit).await?,
+            Err(failure) => wait_if_transient(failure, start + limit).await?,
         }
     }
     match order.state().status {
@@ -378,31 +382,31 @@ async fn wait_while(
             let text = error
                 .as_deref()
                 .unwrap_or("the authority has rejected the order without a reason");
-            Err(Failure::new(FailureKind::Unproven, text))
+            Err(Failure::new(FailureKind::ValidationFailed, text))
         }
         _ => Ok(()),
     }
 }
 
-/// Waits as long as an authority with an outage asks for. Returns other failures, and those that outlast `deadline`.
-async fn wait_out(failure: Failure, deadline: Instant) -> Result<(), Failure> {
+/// Sleeps for a transient failure's `Retry-After`. Returns the failure if it is permanent or the delay would exceed `deadline`.
+async fn wait_if_transient(failure: Failure, deadline: Instant) -> Result<(), Failure> {
     let requested = failure
         .retry_after
         .map(|at| at - dgate_control::clock::now());
-    let pause = requested
-        .and_then(|pause| pause.try_into().ok())
+    let delay = requested
+        .and_then(|delay| delay.try_into().ok())
         .unwrap_or(Duration::ZERO);
-    // A limit on requests ends within seconds, and a new order would count against further limits.
+    // Request rate limits reset within seconds, whereas a new order would count against other limits.
     let is_brief_limit = failure.kind == FailureKind::RateLimited && requested.is_some();
     let is_temporary = failure.kind == FailureKind::Outage || is_brief_limit;
-    if !is_temporary || pause >= deadline - Instant::now() {
+    if !is_temporary || delay >= deadline - Instant::now() {
         return Err(failure);
     }
-    sleep(pause).await;
+    sleep(delay).await;
     Ok(())
 }
 
-/// Why an order is invalid or still pending. Let's Encrypt says it only in the challenge.
+/// Returns why an order is invalid or still pending. Let's Encrypt reports this only on the challenge.
 async fn last_error(order: &mut Order) -> Option<String> {
     let mut problem = order.state().error.clone();
     if let Some(Ok(mut authorization)) = order.authorizations().next().await
@@ -417,21 +421,21 @@ async fn last_error(order: &mut Order) -> Option<String> {
     problem.map(|problem| Failure::from(&problem).text)
 }
 
-/// Has a new key signed.
+/// Generates a key, finalizes the order and verifies the issued certificate.
 async fn finalize(
     authority: &Authority,
     mut order: Order,
     name: &str,
 ) -> Result<Certificate, Failure> {
     let (key, request) = signing_request(name)
-        .map_err(|error| Failure::refused(format!("cannot make a key: {error}")))?;
+        .map_err(|error| Failure::rejected(format!("cannot make a key: {error}")))?;
     // The certificate may exist and count against the limits, so an outage must not lead to a new order soon.
     let chain = fetch_chain(&mut order, &request)
         .await
         .map_err(|failure| match failure.kind {
             FailureKind::RateLimited => failure,
             _ => Failure {
-                kind: FailureKind::Refused,
+                kind: FailureKind::Rejected,
                 ..failure
             },
         })?;
@@ -440,13 +444,13 @@ async fn finalize(
         Some(served) if served.is_for(&example_host(name)) && certificate.facts().is_some() => {
             Ok(certificate)
         }
-        _ => Err(Failure::refused(
+        _ => Err(Failure::rejected(
             "the authority has sent a certificate that does not fit the name or the key",
         )),
     }
 }
 
-/// A new key in PEM, and its request. instant-acme would lose its own key with a lost response.
+/// Generates a PEM key and its CSR. A key generated by instant-acme would be discarded if the response were lost.
 fn signing_request(name: &str) -> Result<(String, Vec<u8>), rcgen::Error> {
     let mut params = CertificateParams::new([name.to_owned()])?;
     let key = KeyPair::generate()?;
@@ -457,29 +461,29 @@ fn signing_request(name: &str) -> Result<(String, Vec<u8>), rcgen::Error> {
     ))
 }
 
-/// Gets the chain of a ready order. After a lost response, it continues where the authority is.
+/// Finalizes a ready order and downloads the chain. After a lost response, resumes from the order's current status.
 async fn fetch_chain(order: &mut Order, request: &[u8]) -> Result<String, Failure> {
     let deadline = Instant::now() + STEP_TIMEOUT;
-    let mut pause = FIRST_POLL;
+    let mut delay = POLL_BACKOFF.initial();
     let mut is_status_current = true;
     loop {
         let rest = async {
             let mut requested = None;
             if !is_status_current {
-                requested = requested_pause(order.refresh()).await?;
+                requested = capture_retry_after(order.refresh()).await?;
             }
             if order.state().status == OrderStatus::Ready {
-                requested = requested_pause(order.finalize_csr(request)).await?;
+                requested = capture_retry_after(order.finalize_csr(request)).await?;
             }
             wait_while(order, OrderStatus::Processing, requested).await?;
             Ok(order.certificate().await?.unwrap_or_default())
         };
         match rest.await {
             Ok(chain) => return Ok(chain),
-            Err(failure) => wait_out(failure, deadline).await?,
+            Err(failure) => wait_if_transient(failure, deadline).await?,
         }
-        sleep(pause).await;
-        pause = LONGEST_POLL.min(2 * pause);
+        sleep(delay).await;
+        delay = POLL_BACKOFF.after(delay);
         is_status_current = false;
     }
 }

@@ -1,4 +1,4 @@
-//! Asks the collection or the module of `on_demand` whether a name may have a certificate.
+//! Checks with the `on_demand` collection or module whether a name is allowed to get a certificate.
 
 use super::Acme;
 use dgate_model::blocking::spawn_blocking;
@@ -6,13 +6,13 @@ use dgate_model::resource::{Key, Kind};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The time for one answer.
+/// The timeout for one permission check.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Acme {
-    /// The error says why `source` has not answered.
+    /// Returns whether `source` allows `name`, or an error if `source` cannot be queried.
     pub(super) async fn is_allowed(&self, source: &Key, name: &str) -> Result<bool, String> {
-        let answer = async {
+        let decision = async {
             if self.control.state().get(source).is_none() {
                 return Err(
                     "it does not exist: create it, or correct `proxy.tls.acme.on_demand`"
@@ -20,15 +20,15 @@ impl Acme {
                 );
             }
             if source.kind == Kind::Module {
-                self.ask_module(source, name).await
+                self.call_module(source, name).await
             } else {
                 self.has_document(source, name).await
             }
         };
-        let answer = timeout(TIMEOUT, answer).await;
-        let answer =
-            answer.unwrap_or_else(|_| Err(format!("it did not respond within {TIMEOUT:?}")));
-        answer
+        let decision = timeout(TIMEOUT, decision).await;
+        let decision =
+            decision.unwrap_or_else(|_| Err(format!("it did not respond within {TIMEOUT:?}")));
+        decision
             .map_err(|reason| format!("cannot ask {source} whether the name is allowed: {reason}"))
     }
 
@@ -41,14 +41,14 @@ impl Acme {
     }
 
     #[cfg(feature = "js")]
-    async fn ask_module(&self, key: &Key, name: &str) -> Result<bool, String> {
+    async fn call_module(&self, key: &Key, name: &str) -> Result<bool, String> {
         let module = self.control.snapshot().load().module(key);
         let module = module.ok_or("it is not compiled")?;
         module.ask("allowCertificate", name.to_owned()).await
     }
 
     #[cfg(not(feature = "js"))]
-    async fn ask_module(&self, _: &Key, _: &str) -> Result<bool, String> {
+    async fn call_module(&self, _: &Key, _: &str) -> Result<bool, String> {
         Err("this build has no module runtime: build with feature `js`".to_owned())
     }
 }

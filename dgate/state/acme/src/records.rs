@@ -1,5 +1,4 @@
-//! What is stored: [records](dgate_model::resource::PLUGIN_RECORDS) of the ledger, with a copy in memory. The ledger encrypts the
-//! collections whose names end with `.sealed`.
+//! Persistent ACME state, stored as ledger [records](dgate_model::resource::PLUGIN_RECORDS) and mirrored in memory. The ledger encrypts collections whose names end with `.sealed`.
 
 use dgate_control::{Ledger, PluginRecords};
 use dgate_core::BoxError;
@@ -20,11 +19,10 @@ use tokio::sync::Notify;
 /// The `directory` of a certificate that the gateway has signed.
 pub(super) const LOCAL: &str = "local";
 
-/// The collection of the certificates.
 pub(super) const CERTIFICATES: &str = "acme.certificates.sealed";
 pub(super) const ACCOUNTS: &str = "acme.accounts.sealed";
 
-/// All tables. Their ids are the names, except for accounts, spare certificates and the local authority.
+/// All ACME tables. Records are keyed by host name, except for accounts, spare certificates and the local root.
 pub(super) struct Records {
     pub(super) accounts: Table<Account>,
     pub(super) certificates: Table<Certificate>,
@@ -36,13 +34,13 @@ pub(super) struct Records {
     pub(super) changed: Arc<Notify>,
 }
 
-/// An account at an authority.
+/// An account at a certificate authority (CA).
 #[derive(Serialize, Deserialize)]
 pub(super) struct Account {
     pub(super) email: Option<String>,
-    /// The address of the account with its private key, as instant-acme writes them.
+    /// The account URL and private key, in instant-acme's format.
     pub(super) credentials: serde_json::Value,
-    /// Of the accounts at one authority, the one that was used last has the highest number.
+    /// Orders the accounts at one CA. The most recently used account has the highest number.
     #[serde(default)]
     pub(super) sequence: u64,
 }
@@ -50,22 +48,22 @@ pub(super) struct Account {
 /// A certificate with its key.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Certificate {
-    /// PEM.
+    /// The certificate chain as PEM.
     pub(super) chain: String,
     pub(super) key: String,
-    /// The URL of the authority, or [`LOCAL`].
+    /// The CA's directory URL, or [`LOCAL`].
     pub(super) directory: String,
     #[serde(with = "rfc3339")]
     pub(super) obtained: OffsetDateTime,
-    /// The type of challenge that has proved the name, such as `DNS-01`.
+    /// The challenge type that validated the name, such as `DNS-01`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) proven_by: Option<String>,
-    /// Whether the authority has asked for the renewal that brought this certificate.
+    /// Whether this certificate resulted from an early renewal that the CA suggested.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) was_suggested: bool,
     #[serde(skip)]
     facts: OnceLock<Option<CertificateFacts>>,
-    /// Created at the first handshake, so that thousands of certificates do not delay the start.
+    /// Initialized on the first handshake, so that thousands of certificates do not delay startup.
     #[serde(skip)]
     served: OnceLock<Option<Served>>,
 }
@@ -81,13 +79,13 @@ pub(super) struct Challenge {
 /// A name that was allowed to get a certificate on demand.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Demand {
-    /// The time of its first handshake.
+    /// The time of the first handshake for the name.
     #[serde(with = "rfc3339")]
     pub(super) since: OffsetDateTime,
 }
 
 impl Demand {
-    /// When a name with this certificate is forgotten, so that its failed orders end. A handshake starts them again.
+    /// Returns when the record expires, which stops retries of failing orders until the next handshake.
     pub(super) fn expiry(certificate: Option<&Certificate>) -> OffsetDateTime {
         let now = dgate_control::clock::now();
         let facts = certificate.and_then(Certificate::facts);
@@ -102,34 +100,34 @@ pub(super) struct FailedOrder {
     pub(super) error: String,
     #[serde(with = "rfc3339")]
     pub(super) next_try: OffsetDateTime,
-    /// Tries before this time repeat only DNS-01, which an outage has ended. The other challenges have failed.
+    /// Until this time, retries use only DNS-01, which an outage interrupted after the other challenges had failed.
     #[serde(
         default,
         with = "rfc3339::option",
         skip_serializing_if = "Option::is_none"
     )]
     pub(super) only_dns_until: Option<OffsetDateTime>,
-    /// An authority, and the time in its `Retry-After` in seconds since 1970.
+    /// The CA's directory URL and its `Retry-After` as a Unix timestamp.
     pub(super) asked: Option<(String, i64)>,
-    /// The times of the last two attempts with a failed validation, in the same form. The older one is first.
+    /// The Unix timestamps of the last two attempts that failed validation, oldest first.
     pub(super) unproven: [i64; 2],
-    /// Whether an operator has asked for the renewal.
+    /// Whether an operator requested the renewal.
     pub(super) requested: bool,
-    /// The number of refusals in a row.
+    /// The number of consecutive rejections.
     pub(super) refusals: u32,
-    /// The number of attempts without a response since the last refusal.
+    /// The number of attempts without a response since the last rejection.
     pub(super) outages: u32,
-    /// The serial number of the certificate at that time. Another certificate ends the failure.
+    /// The certificate's serial number at the time of the failure. The record is ignored once the certificate changes.
     pub(super) serial: Option<String>,
     /// [`WantedName::settings_digest`](super::names::WantedName::settings_digest) at that time.
     pub(super) inputs: String,
 }
 
-/// A renewal before its usual time.
+/// An early renewal.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Renewal {
-    /// An operator wants an attempt now.
+    /// An operator requested an immediate renewal.
     Requested,
     /// The authority has suggested this time for a certificate.
     Suggested {
@@ -153,7 +151,7 @@ impl Records {
         })
     }
 
-    /// Grows with each change that can make a name due.
+    /// Returns a counter that increases with every change that can affect the renewal schedule.
     pub(super) fn version(&self) -> u64 {
         self.certificates.version() + self.failures.version() + self.renewals.version()
     }
@@ -177,12 +175,12 @@ impl Certificate {
         self.directory == LOCAL
     }
 
-    /// Whether clients accept its dates.
+    /// Returns whether the certificate is within its validity period.
     pub(super) fn is_current(&self) -> bool {
         self.facts().is_some_and(CertificateFacts::is_current)
     }
 
-    /// `None` if the chain is invalid.
+    /// Returns the leaf certificate's metadata, or `None` if the chain is invalid.
     pub(super) fn facts(&self) -> Option<&CertificateFacts> {
         let read = || {
             let chain = dgate_core::pem::certificates(self.chain.as_bytes()).ok()?;
@@ -191,7 +189,7 @@ impl Certificate {
         self.facts.get_or_init(read).as_ref()
     }
 
-    /// `None` if the chain or the key is invalid.
+    /// Returns the certificate prepared for TLS handshakes, or `None` if the chain or key is invalid.
     pub(super) fn served(&self) -> Option<&Served> {
         self.served
             .get_or_init(|| Served::from_pem(self.chain.as_bytes(), self.key.as_bytes()).ok())
@@ -209,18 +207,18 @@ pub(super) struct Table<T> {
 
 struct Rows<T> {
     all: RwLock<HashMap<String, Row<T>>>,
-    /// What `get` returns instead of the row, while a [`Hold`] exists.
+    /// The previous values, which `get` returns while a [`PendingWrite`] exists.
     held: RwLock<HashMap<String, Option<Arc<T>>>>,
     version: AtomicU64,
 }
 
-/// Hides the changes of a record until it is dropped.
-struct Hold<'a, T> {
+/// A guard that hides changes to a record until it is dropped.
+struct PendingWrite<'a, T> {
     rows: &'a Rows<T>,
     id: &'a str,
 }
 
-impl<T> Drop for Hold<'_, T> {
+impl<T> Drop for PendingWrite<'_, T> {
     fn drop(&mut self) {
         self.rows.held.write().remove(self.id);
         self.rows.version.fetch_add(1, SeqCst);
@@ -251,7 +249,7 @@ impl<T: DeserializeOwned> Rows<T> {
     }
 
     fn get(&self, id: &str) -> Option<Arc<T>> {
-        // The lock stays, so that no hold begins between the two reads.
+        // Keep the lock so that no write can begin between the two reads.
         let held = self.held.read();
         match held.get(id) {
             Some(previous) => previous.clone(),
@@ -259,10 +257,10 @@ impl<T: DeserializeOwned> Rows<T> {
         }
     }
 
-    fn hold<'a>(&'a self, id: &'a str) -> Hold<'a, T> {
+    fn hold<'a>(&'a self, id: &'a str) -> PendingWrite<'a, T> {
         let previous = self.get(id);
         self.held.write().insert(id.to_owned(), previous);
-        Hold { rows: self, id }
+        PendingWrite { rows: self, id }
     }
 
     fn apply(&self, event: &RecordEvent) {
@@ -277,7 +275,7 @@ impl<T: DeserializeOwned> Rows<T> {
             RecordEvent::All(records) => *all = records.iter().filter_map(row).collect(),
             RecordEvent::Put(record) => {
                 all.remove(&record.id);
-                // Expiries have no events. Before the map grows is rarely enough.
+                // Expiration emits no event, so prune just before the map grows, which amortizes the cost.
                 if all.len() == all.capacity() {
                     all.retain(|_, row| row.unexpired().is_some());
                 }
@@ -333,12 +331,12 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> Table<T> {
         all.values().filter(|row| predicate(&row.value)).count()
     }
 
-    /// The ids. Those of expired records remain until [`Self::sweep`].
+    /// Returns all IDs, including expired records that [`Self::sweep`] has not removed yet.
     pub(super) fn ids(&self) -> Vec<String> {
         self.rows.all.read().keys().cloned().collect()
     }
 
-    /// Forgets the expired records. That is a new version, if there are some.
+    /// Removes expired records from memory, and increments the version if there were any.
     pub(super) fn sweep(&self) {
         let mut all = self.rows.all.write();
         let before = all.len();
@@ -348,7 +346,7 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> Table<T> {
         }
     }
 
-    /// Returns when the record is durable and this node has it.
+    /// Writes a record and waits until it is durable and applied on this node.
     pub(super) async fn put(
         &self,
         id: &str,
@@ -361,9 +359,8 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> Table<T> {
         dgate_model::blocking::spawn_blocking(move || store.put(collection, record)).await?
     }
 
-    /// Like [`Self::put`], but [`Self::get`] returns the previous value until the write has ended. The ledger announces a
-    /// record before it is durable. An id may have one such write at a time.
-    pub(super) async fn put_then_show(
+    /// Like [`Self::put`], but [`Self::get`] returns the previous value until the write completes. This is needed because the ledger notifies watchers before a record is durable. Only one such write per ID may be in progress.
+    pub(super) async fn put_hidden_until_durable(
         &self,
         id: &str,
         value: &T,

@@ -1,5 +1,6 @@
-//! Registers a given key as an account (RFC 8555 §7.3). instant-acme binds an external account only to a key that it makes
-//! itself and loses with a lost response, and many authorities accept a binding once.
+//! Registers an ACME account for an existing key (RFC 8555 §7.3).
+//!
+//! instant-acme supports external account binding only with a key that it generates itself and discards if the response is lost. That is not recoverable, because many certificate authorities (CAs) accept a binding only once.
 
 use super::failure::{Failure, FailureKind};
 use super::settings::Settings;
@@ -14,8 +15,8 @@ use http::{Request, Response};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
-/// How often a request is sent whose nonce the authority rejects.
-const MAX_SENDS: usize = 5;
+/// The maximum number of attempts when the CA rejects the nonce.
+const MAX_ATTEMPTS: usize = 5;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -24,21 +25,21 @@ struct Directory {
     new_account: String,
 }
 
-/// A key on its way to an account.
+/// An account registration in progress.
 pub(super) struct Registration<'a> {
     settings: &'a Settings,
     directory: Directory,
     key: EcdsaKeyPair,
 }
 
-/// A new key, as PKCS #8 in Base64url.
+/// Generates a key, encoded as PKCS #8 in Base64url.
 pub(super) fn new_key() -> Result<String, Failure> {
     let (_, pkcs8) = instant_acme::Key::generate_pkcs8()?;
     Ok(encode(pkcs8.secret_pkcs8_der()))
 }
 
 impl<'a> Registration<'a> {
-    /// Reads the directory. `key` is from [`new_key`].
+    /// Fetches the CA's directory. `key` must come from [`new_key`].
     pub(super) async fn begin(settings: &'a Settings, key: &str) -> Result<Self, Failure> {
         let pkcs8 = BASE64URL_NOPAD.decode(key.as_bytes()).map_err(failure)?;
         let key =
@@ -54,7 +55,7 @@ impl<'a> Registration<'a> {
         })
     }
 
-    /// The URL of the account that an earlier request has made. Some authorities refuse to see its binding again.
+    /// Looks up the URL of an account created by an earlier request. The binding is omitted because some CAs reject its reuse.
     pub(super) async fn find(&self) -> Result<Option<String>, Failure> {
         match self.post(&json!({"onlyReturnExisting": true})).await {
             Ok(url) => Ok(Some(url)),
@@ -67,7 +68,7 @@ impl<'a> Registration<'a> {
         }
     }
 
-    /// Makes the account, and returns its URL.
+    /// Creates the account and returns its URL.
     pub(super) async fn create(&self, contact: Option<String>) -> Result<String, Failure> {
         let mut payload = json!({"termsOfServiceAgreed": true});
         if let Some(contact) = contact {
@@ -95,7 +96,7 @@ impl<'a> Registration<'a> {
                 .map(encode)
                 .map_err(failure)
         };
-        for _ in 0..MAX_SENDS {
+        for _ in 0..MAX_ATTEMPTS {
             let nonce = self.nonce().await?;
             let header =
                 json!({"alg": "ES256", "jwk": self.public_key(), "nonce": nonce, "url": url});
@@ -120,14 +121,14 @@ impl<'a> Registration<'a> {
         required_header(&response, "replay-nonce")
     }
 
-    /// As a JWK. The point has one byte for its form, and then its two coordinates.
+    /// Returns the public key as a JWK. The encoded point consists of a format byte and two coordinates.
     fn public_key(&self) -> Json {
         let (x, y) = self.key.public_key().as_ref()[1..].split_at(32);
         json!({"crv": "P-256", "kty": "EC", "x": encode(x), "y": encode(y)})
     }
 }
 
-/// A JWS in the flattened form (RFC 7515 §7.2.2).
+/// Builds a JWS in the flattened serialization (RFC 7515 §7.2.2).
 fn signed(
     header: &Json,
     payload: &Json,
@@ -158,5 +159,5 @@ fn required_header(response: &Response<Bytes>, name: &str) -> Result<String, Fai
 }
 
 fn failure(error: impl std::fmt::Display) -> Failure {
-    Failure::refused(format!("cannot register an account: {error}"))
+    Failure::rejected(format!("cannot register an account: {error}"))
 }

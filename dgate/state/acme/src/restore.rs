@@ -1,5 +1,4 @@
-//! Keeps a restore from replacing what a gateway needs: a renewed certificate, the local root that its clients trust, or
-//! the account that its CAA records name.
+//! Filters the ACME records in a backup, so that a restore does not overwrite a newer certificate, the local root that clients trust, or an account referenced by CAA records.
 
 use super::local::ROOT_ID;
 use super::records::{ACCOUNTS, CERTIFICATES, Certificate};
@@ -8,19 +7,19 @@ use dgate_model::config::AcmeConfig;
 use dgate_model::resource::{Bundle, Document, PLUGIN_RECORDS, Spec};
 use serde::Deserialize;
 
-/// The gateway that gets a backup.
+/// How the gateway being restored relates to the backup.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum RestoreTarget {
-    /// It has made the backup.
+    /// The gateway that created the backup.
     Same,
-    /// It replaces the backed-up gateway. It makes its own root at once, but clients trust the one in the backup.
+    /// A fresh replacement gateway. It generates a root at startup, but clients trust the root in the backup.
     New,
-    /// It is another gateway, with its own clients.
+    /// A different gateway that already has its own clients.
     InUse,
 }
 
 impl RestoreTarget {
-    /// Removes the records that must not replace those of the gateway.
+    /// Removes the records from `bundle` that must not overwrite the gateway's records.
     ///
     /// # Errors
     /// The store cannot be read.
@@ -34,7 +33,7 @@ impl RestoreTarget {
             let is_kept = if let Some(account) = record(&spec, ACCOUNTS) {
                 self == Self::InUse && ledger.plugin_record(ACCOUNTS, &account.id)?.is_some()
             } else if let Some(certificate) = record(&spec, CERTIFICATES) {
-                self.refuses_certificate(ledger, certificate)?
+                self.skips_certificate(ledger, certificate)?
             } else {
                 false
             };
@@ -45,7 +44,7 @@ impl RestoreTarget {
         Ok(restored)
     }
 
-    /// Says which root remains, if the gateway and the backup of another one have different ones.
+    /// Returns a warning that states which local root is kept, if another gateway's backup contains a different root.
     ///
     /// # Errors
     /// The store cannot be read.
@@ -75,17 +74,13 @@ impl RestoreTarget {
         })
     }
 
-    fn refuses_certificate(
-        self,
-        ledger: &Ledger,
-        document: &Document,
-    ) -> Result<bool, LedgerError> {
+    fn skips_certificate(self, ledger: &Ledger, document: &Document) -> Result<bool, LedgerError> {
         let Ok(restored) = Certificate::deserialize(&document.data) else {
             return Ok(false);
         };
         let stored = ledger.plugin_record(CERTIFICATES, &document.id)?;
         if self == Self::InUse && restored.is_local() {
-            // Its own root signs the restored names.
+            // The gateway reissues local certificates from its own root.
             return Ok(stored.is_some() || ledger.plugin_record(CERTIFICATES, ROOT_ID)?.is_some());
         }
         let Some(Ok(stored)) = stored.map(|record| Certificate::deserialize(&record.data)) else {
@@ -94,7 +89,7 @@ impl RestoreTarget {
         if stored.is_local() && self != Self::Same {
             return Ok(false);
         }
-        // A certificate from a trial counts only against another one.
+        // A staging certificate never takes precedence over a production one.
         if AcmeConfig::is_trial(&stored.directory) && !AcmeConfig::is_trial(&restored.directory) {
             return Ok(false);
         }

@@ -4,34 +4,40 @@ use super::failure::{Failure, FailureKind};
 use super::names::WantedName;
 use super::records::{Certificate, FailedOrder, Renewal};
 use super::{Acme, hook};
+use dgate_core::internal::backoff::ExponentialBackoff;
 use dgate_model::tls::CertificateFacts;
 use std::sync::Arc;
 use time::{Duration, OffsetDateTime};
 
-/// The first and the longest pause after a refusal. An attempt has up to three validations, or five after a stale
-/// DNS record. Let's Encrypt allows five failed ones at once, and then one every 12 minutes.
-const AFTER_REFUSAL: (Duration, Duration) = (Duration::minutes(20), Duration::DAY);
-/// The same for an authority that does not respond, and for a hook that fails.
-const AFTER_OUTAGE: (Duration, Duration) = (Duration::seconds(5), Duration::HOUR);
-/// The longest pause for a name on demand, whose owner corrects DNS without telling an operator.
-const LONGEST_ON_DEMAND: Duration = Duration::HOUR;
-/// The shortest pause to which the end of a certificate cuts another one.
-const SHORTEST_BEFORE_EXPIRY: Duration = Duration::MINUTE;
-/// How long a certificate stays that the authority has asked for. It may ask the same for each new one.
-const AFTER_SUGGESTION: Duration = Duration::hours(6);
-/// The longest `Retry-After` that counts. The limits of Let's Encrypt last a week at most.
-const LONGEST_WAIT: Duration = Duration::WEEK;
+/// The backoff after the certificate authority (CA) rejects an order. An attempt makes up to three validations, or five after a stale DNS record. Let's Encrypt allows a burst of five failed validations, then one every 12 minutes.
+const REJECTION_BACKOFF: ExponentialBackoff = ExponentialBackoff::new(
+    std::time::Duration::from_mins(20),
+    std::time::Duration::from_hours(24),
+);
+/// The backoff when the CA does not respond or the DNS hook fails.
+const OUTAGE_BACKOFF: ExponentialBackoff = ExponentialBackoff::new(
+    std::time::Duration::from_secs(5),
+    std::time::Duration::from_hours(1),
+);
+/// The maximum delay for on-demand names, because their owners fix DNS without notifying an operator.
+const MAX_ON_DEMAND_DELAY: Duration = Duration::HOUR;
+/// The minimum delay when retries speed up as a certificate nears expiry.
+const MIN_DELAY_BEFORE_EXPIRY: Duration = Duration::MINUTE;
+/// The minimum interval between CA-suggested renewals, in case the CA suggests renewing every new certificate.
+const MIN_SUGGESTED_INTERVAL: Duration = Duration::hours(6);
+/// The upper bound applied to `Retry-After`. Let's Encrypt's rate limits last at most a week.
+const MAX_RETRY_AFTER: Duration = Duration::WEEK;
 
-/// What is known about a name, and what follows from it.
+/// A name's current certificate, last failure and next issuance time.
 pub(super) struct RenewalPlan {
     pub(super) certificate: Option<Arc<Certificate>>,
-    /// `None` without a certificate of the configured authority.
+    /// The renewal time, or `None` if there is no certificate from the configured CA.
     pub(super) renew_at: Option<OffsetDateTime>,
-    /// The last failure with this certificate.
+    /// The last failure since this certificate was issued.
     pub(super) failed: Option<Arc<FailedOrder>>,
     /// Whether an operator has asked for a renewal that has not succeeded yet.
     requested: bool,
-    /// [`FailedOrder::only_dns_until`], unless an operator has changed something or asks for an attempt.
+    /// [`FailedOrder::only_dns_until`], unless the configuration changed or an operator requested a renewal.
     only_dns_until: Option<OffsetDateTime>,
     /// The time of the next attempt. `None` for a wildcard without a hook.
     pub(super) due: Option<OffsetDateTime>,
@@ -47,7 +53,7 @@ impl Acme {
         let renewal = self.records.renewals.get(name);
         let renew_at = match &certificate {
             Some(certificate)
-                if certificate.directory == directory && !self.has_former_root(certificate) =>
+                if certificate.directory == directory && !self.has_replaced_root(certificate) =>
             {
                 renewal_time(certificate, renewal.as_deref())
             }
@@ -86,24 +92,24 @@ impl Acme {
     }
 }
 
-/// The usual time of the renewal, or an earlier one that the authority has suggested.
+/// Returns the default renewal time, or an earlier time suggested by the CA.
 fn renewal_time(certificate: &Certificate, renewal: Option<&Renewal>) -> Option<OffsetDateTime> {
     let facts = certificate.facts()?;
-    let usual = usual_renewal(facts, certificate.obtained);
+    let default_time = default_renewal_time(facts, certificate.obtained);
     match renewal {
         Some(Renewal::Suggested { serial, at }) if *serial == facts.serial => {
             let earliest = if certificate.was_suggested {
-                certificate.obtained + AFTER_SUGGESTION
+                certificate.obtained + MIN_SUGGESTED_INTERVAL
             } else {
                 *at
             };
-            Some(usual.min(earliest.max(*at)))
+            Some(default_time.min(earliest.max(*at)))
         }
-        _ => Some(usual),
+        _ => Some(default_time),
     }
 }
 
-/// A changed configuration ends the pause after a failure, but causes only two attempts with failed validations in an hour.
+/// Returns when to retry. A configuration change cancels the backoff, but triggers at most two attempts with failed validations per hour.
 fn next_try(failed: &FailedOrder, wanted: &WantedName, directory: &str) -> OffsetDateTime {
     let time = |seconds| OffsetDateTime::UNIX_EPOCH.saturating_add(Duration::seconds(seconds));
     let scheduled = if failed.inputs == wanted.settings_digest {
@@ -124,23 +130,23 @@ impl RenewalPlan {
         self.certificate.as_ref()?.facts()
     }
 
-    /// Whether an attempt at `now` leaves out the challenges on ports, whose failures count against the limits.
+    /// Returns whether an attempt at `now` skips HTTP-01 and TLS-ALPN-01, because their failures count against the CA's rate limits.
     pub(super) fn repeats_only_dns(&self, now: OffsetDateTime) -> bool {
         self.only_dns_until.is_some_and(|until| now < until)
     }
 
-    /// Cuts a pause for a name on demand, and for a certificate that expires soon.
-    fn limited(&self, mut pause: Duration, wanted: &WantedName, now: OffsetDateTime) -> Duration {
+    /// Caps a retry delay for on-demand names and for certificates that expire soon.
+    fn cap_delay(&self, mut delay: Duration, wanted: &WantedName, now: OffsetDateTime) -> Duration {
         if wanted.is_on_demand() {
-            pause = pause.min(LONGEST_ON_DEMAND);
+            delay = delay.min(MAX_ON_DEMAND_DELAY);
         }
         match self.facts() {
-            Some(facts) => before_expiry(pause, facts.not_after - now),
-            None => pause,
+            Some(facts) => before_expiry(delay, facts.not_after - now),
+            None => delay,
         }
     }
 
-    /// The record of a failure at `now`, at the authority `directory`.
+    /// Builds the record for a failure that occurred at `now` with the CA at `directory`.
     pub(super) fn failure_record(
         &self,
         failure: Failure,
@@ -148,49 +154,52 @@ impl RenewalPlan {
         directory: &str,
         now: OffsetDateTime,
     ) -> FailedOrder {
-        let is_unproven = failure.kind == FailureKind::Unproven;
+        let failed_validation = failure.kind == FailureKind::ValidationFailed;
         let before = self.failed.as_ref();
         let unproven = before.map_or([i64::MIN; 2], |failed| failed.unproven);
-        let before = before.filter(|failed| is_unproven || failed.inputs == wanted.settings_digest);
+        let before =
+            before.filter(|failed| failed_validation || failed.inputs == wanted.settings_digest);
         let mut refusals = before.map_or(0, |failed| failed.refusals);
         let mut outages = before.map_or(0, |failed| failed.outages);
-        // A limit that names its end needs no longer pause than that.
-        let has_end = failure.kind == FailureKind::RateLimited && failure.retry_after.is_some();
-        let after_outage = now + self.limited(backoff(AFTER_OUTAGE, outages), wanted, now);
-        let after_refusal = now + self.limited(backoff(AFTER_REFUSAL, refusals), wanted, now);
+        // A rate limit with `Retry-After` does not need the long rejection backoff.
+        let has_retry_after =
+            failure.kind == FailureKind::RateLimited && failure.retry_after.is_some();
+        let after_outage = now + self.cap_delay(retry_delay(OUTAGE_BACKOFF, outages), wanted, now);
+        let after_rejection =
+            now + self.cap_delay(retry_delay(REJECTION_BACKOFF, refusals), wanted, now);
         let mut only_dns_until = None;
-        let scheduled = if failure.kind.is_outage() || has_end {
+        let scheduled = if failure.kind.is_outage() || has_retry_after {
             outages = outages.saturating_add(1);
             only_dns_until = self.only_dns_until.filter(|until| now < *until);
             after_outage.min(only_dns_until.unwrap_or(after_outage))
         } else if failure.is_dns_interrupted {
             outages = outages.saturating_add(1);
             refusals = refusals.saturating_add(1);
-            only_dns_until = Some(after_refusal);
-            after_outage.min(after_refusal)
+            only_dns_until = Some(after_rejection);
+            after_outage.min(after_rejection)
         } else {
             outages = 0;
             refusals = refusals.saturating_add(1);
-            after_refusal
+            after_rejection
         };
         let error = match before {
-            // The earlier text also says why the other challenges have failed.
+            // Keep the earlier message, which also explains why the other challenges failed.
             Some(before) if failure.is_dns_interrupted && self.repeats_only_dns(now) => {
                 before.error.clone()
             }
             _ => failure.text,
         };
-        let retry_at = failure.retry_after.map(|at| at.min(now + LONGEST_WAIT));
+        let retry_at = failure.retry_after.map(|at| at.min(now + MAX_RETRY_AFTER));
         let seconds_rounded_up =
             |at: OffsetDateTime| at.unix_timestamp() + i64::from(at.nanosecond() > 0);
-        // The time of a DNS provider must not outlast a change of the hook.
+        // A DNS provider's `Retry-After` must not apply after the hook is reconfigured.
         let asked_at = retry_at.filter(|_| !failure.is_dns_interrupted);
         FailedOrder {
             error,
             next_try: retry_at.unwrap_or(now).max(scheduled),
             only_dns_until,
             asked: asked_at.map(|at| (directory.to_owned(), seconds_rounded_up(at))),
-            unproven: if is_unproven {
+            unproven: if failed_validation {
                 [unproven[1], now.unix_timestamp()]
             } else {
                 unproven
@@ -204,21 +213,23 @@ impl RenewalPlan {
     }
 }
 
-/// Cuts a pause to half of the time that a certificate has left, so that several tries come before its end.
-fn before_expiry(pause: Duration, left: Duration) -> Duration {
+/// Caps a delay at half the certificate's remaining lifetime, so that several retries occur before it expires.
+fn before_expiry(delay: Duration, left: Duration) -> Duration {
     if !left.is_positive() {
-        return pause;
+        return delay;
     }
-    pause.min(SHORTEST_BEFORE_EXPIRY.max(left / 2_i32))
+    delay.min(MIN_DELAY_BEFORE_EXPIRY.max(left / 2_i32))
 }
 
-fn backoff((first, longest): (Duration, Duration), times: u32) -> Duration {
-    (first * 2_i32.pow(times.min(16))).min(longest)
+fn retry_delay(backoff: ExponentialBackoff, retries: u32) -> Duration {
+    Duration::try_from(backoff.delay(retries)).unwrap_or(Duration::MAX)
 }
 
-/// After two thirds of the lifetime. A certificate that arrives later than that is kept for a while, because otherwise
-/// orders would follow each other without a pause.
-pub(super) fn usual_renewal(facts: &CertificateFacts, obtained: OffsetDateTime) -> OffsetDateTime {
+/// Returns the time at two thirds of the certificate's lifetime. A certificate obtained after that point is kept for up to an hour, to prevent a tight renewal loop.
+pub(super) fn default_renewal_time(
+    facts: &CertificateFacts,
+    obtained: OffsetDateTime,
+) -> OffsetDateTime {
     let third = (facts.not_after - facts.not_before) / 3_i32;
     (facts.not_after - third).max(obtained + third.clamp(Duration::seconds(5), Duration::HOUR))
 }
@@ -263,7 +274,7 @@ mod tests {
                 .as_ref()
                 .is_none_or(|failed| next_try(failed, &wanted, AUTHORITY) <= now)
             {
-                let failure = Failure::new(FailureKind::Unproven, "");
+                let failure = Failure::new(FailureKind::ValidationFailed, "");
                 plan.failed = Some(Arc::new(
                     plan.failure_record(failure, &wanted, AUTHORITY, now),
                 ));
@@ -278,25 +289,25 @@ mod tests {
         let at = START + Duration::MINUTE;
         let failure = Failure {
             retry_after: Some(at),
-            ..Failure::refused("")
+            ..Failure::rejected("")
         };
         let failed = plan().failure_record(failure, &wanted("old"), AUTHORITY, START);
         assert_eq!(next_try(&failed, &wanted("new"), AUTHORITY), at);
         assert!(next_try(&failed, &wanted("new"), "https://other.test") <= START);
     }
 
-    /// The pauses after failures of these kinds, in seconds.
-    fn pauses(failures: impl IntoIterator<Item = Failure>) -> Vec<i64> {
+    /// Returns the retry delay after each consecutive failure, in seconds.
+    fn delays(failures: impl IntoIterator<Item = Failure>) -> Vec<i64> {
         let wanted = wanted("");
         let mut plan = plan();
-        let pause = |failure| {
+        let delay = |failure| {
             let failed = plan.failure_record(failure, &wanted, AUTHORITY, START);
             plan.failed
                 .insert(Arc::new(failed))
                 .next_try
                 .unix_timestamp()
         };
-        failures.into_iter().map(pause).collect()
+        failures.into_iter().map(delay).collect()
     }
 
     #[test]
@@ -311,7 +322,7 @@ mod tests {
                 Failure::new(FailureKind::Outage, "hook")
             } else {
                 full_attempts.push((now - START).whole_minutes());
-                Failure::new(FailureKind::Unproven, "ports and hook")
+                Failure::new(FailureKind::ValidationFailed, "ports and hook")
             };
             failure.is_dns_interrupted = true;
             let failed = plan.failure_record(failure, &wanted(""), AUTHORITY, now);
@@ -325,56 +336,56 @@ mod tests {
     }
 
     #[test]
-    fn pauses_double_up_to_their_limits() {
-        let refused = pauses(vec![Failure::refused(""); 40]);
+    fn delays_double_up_to_their_limits() {
+        let rejected = delays(vec![Failure::rejected(""); 40]);
         assert_eq!(
-            (&refused[..3], refused[39]),
+            (&rejected[..3], rejected[39]),
             (&[1200, 2400, 4800][..], 86400)
         );
         let outage = Failure::new(FailureKind::Outage, "");
-        let down = pauses(vec![outage.clone(); 40]);
+        let down = delays(vec![outage.clone(); 40]);
         assert_eq!((&down[..3], down[39]), (&[5, 10, 20][..], 3600));
         let mixed = [
             outage.clone(),
-            Failure::refused(""),
+            Failure::rejected(""),
             outage,
-            Failure::refused(""),
+            Failure::rejected(""),
         ];
-        assert_eq!(pauses(mixed), [5, 1200, 5, 2400]);
+        assert_eq!(delays(mixed), [5, 1200, 5, 2400]);
     }
 
     #[test]
-    fn retry_after_only_lengthens_a_pause_and_has_a_limit() {
+    fn retry_after_only_extends_the_delay_and_is_capped() {
         let asking = |seconds| Failure {
             retry_after: Some(START + Duration::seconds(seconds)),
-            ..Failure::refused("")
+            ..Failure::rejected("")
         };
         assert_eq!(
-            pauses([1, 9000, 1 << 31].map(asking)),
+            delays([1, 9000, 1 << 31].map(asking)),
             [1200, 9000, 7 * 86400]
         );
     }
 
     #[test]
-    fn a_limit_lasts_as_long_as_the_authority_says() {
+    fn rate_limits_follow_retry_after() {
         let limited = |seconds: Option<i64>| Failure {
             retry_after: seconds.map(|seconds| START + Duration::seconds(seconds)),
             ..Failure::new(FailureKind::RateLimited, "")
         };
         assert_eq!(
-            pauses([Some(36), Some(1), None].map(limited)),
+            delays([Some(36), Some(1), None].map(limited)),
             [36, 10, 1200]
         );
     }
 
     #[test]
-    fn pauses_shrink_towards_the_end_of_a_certificate() {
+    fn delays_shrink_near_expiry() {
         let minutes = |left| before_expiry(Duration::DAY, Duration::minutes(left)).whole_minutes();
         assert_eq!([9000, 600, 1, -1].map(minutes), [1440, 300, 1, 1440]);
     }
 
     #[test]
-    fn a_certificate_that_arrives_old_is_not_renewed_at_once() {
+    fn a_backdated_certificate_is_not_renewed_immediately() {
         let day = |n| START + Duration::days(n);
         let facts = CertificateFacts {
             issuer: String::new(),
@@ -382,7 +393,10 @@ mod tests {
             not_before: START,
             not_after: day(90),
         };
-        assert_eq!(usual_renewal(&facts, START), day(60));
-        assert_eq!(usual_renewal(&facts, day(80)), day(80) + Duration::HOUR);
+        assert_eq!(default_renewal_time(&facts, START), day(60));
+        assert_eq!(
+            default_renewal_time(&facts, day(80)),
+            day(80) + Duration::HOUR
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! `proxy.tls.acme` with the content of its files.
+//! Loads the `proxy.tls.acme` configuration and the files that it references.
 
 use super::dns::{self, Provider};
 use dgate_core::internal::upstream::TlsFields;
@@ -8,9 +8,9 @@ use dgate_model::resource::{Key, Kind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The time for one request to the authority. Some take this long to finalize an order.
+/// The timeout for one request to the certificate authority (CA). Some CAs take this long to finalize an order.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// The largest response of the authority. A chain has less than 10 KiB.
+/// The maximum size of a CA response. Certificate chains are smaller than 10 KiB.
 const MAX_RESPONSE: usize = 1024 * 1024;
 
 /// The settings of automatic certificates.
@@ -22,7 +22,7 @@ pub struct Settings {
     pub(super) ca_certificates: Option<String>,
 }
 
-/// What sets DNS records.
+/// The hook that creates and removes DNS-01 records.
 #[derive(Debug)]
 pub(super) enum DnsRecordHook {
     Program(PathBuf),
@@ -35,7 +35,7 @@ impl DnsRecordHook {
     fn read(hook: &DnsHook, base: &Path) -> Result<Self, String> {
         match hook {
             DnsHook::Program(path) => {
-                // Without a folder, the name would be searched in PATH.
+                // The `./` prefix prevents a lookup in `PATH`.
                 let program = Path::new(".").join(base).join(path);
                 match path.to_str().and_then(dns::provider_named) {
                     Some(provider) if !program.is_file() => {
@@ -55,7 +55,7 @@ impl DnsRecordHook {
 }
 
 impl Settings {
-    /// Reads the files of a configuration from `source`. `None` without `proxy.tls.acme`.
+    /// Loads the settings, or returns `None` if `proxy.tls.acme` is not set. Errors refer to the configuration file `source`.
     pub fn read(
         config: &Config,
         base: &Path,
@@ -96,14 +96,14 @@ impl Settings {
         }))
     }
 
-    /// Whether a running instance has these settings.
+    /// Returns whether a running instance already uses these settings.
     pub fn are_those_of(&self, acme: &super::Acme) -> bool {
         self.config == acme.settings.config
             && self.ca_certificates == acme.settings.ca_certificates
             && self.dns_credentials() == acme.settings.dns_credentials()
     }
 
-    /// Those of a built-in provider. They may come from files, which change without the configuration.
+    /// Returns the built-in DNS provider's credentials. They may come from files, which can change independently of the configuration.
     pub(super) fn dns_credentials(&self) -> Vec<&str> {
         match &self.hook {
             Some(DnsRecordHook::Provider(provider)) => provider.credentials(),

@@ -1,4 +1,4 @@
-//! The status of each automatic certificate, and requests for a renewal. Both work on every node.
+//! Reports the status of automatic certificates and accepts renewal requests, on any node.
 
 use super::names::WantedName;
 use super::records::Renewal;
@@ -8,10 +8,10 @@ use dgate_model::resource::Key;
 use dgate_model::tls::CertificateFacts;
 use time::{Duration, OffsetDateTime};
 
-/// The state of a name.
+/// The status of one name's certificate.
 pub struct Status {
     pub name: String,
-    /// The domain or route with the name, or the source of `on_demand`.
+    /// The domain or route that lists the name, or the `on_demand` source.
     pub owner: Key,
     pub local: bool,
     pub on_demand: bool,
@@ -22,7 +22,7 @@ pub struct Status {
 }
 
 impl Acme {
-    /// All names. The time grows with their number.
+    /// Returns the status of every name. The cost grows with the number of names.
     pub fn statuses(&self) -> Vec<Status> {
         let view = self.refresh();
         view.wanted()
@@ -50,12 +50,12 @@ impl Acme {
         }
     }
 
-    /// The certificate of a name with its chain, in PEM.
+    /// Returns a name's certificate chain as PEM.
     pub fn chain(&self, name: &str) -> Option<String> {
         Some(self.view.load().served.get(name)?.chain.clone())
     }
 
-    /// Makes a name due now.
+    /// Requests an immediate renewal.
     pub async fn request_renewal(&self, name: &str) -> Result<(), BoxError> {
         let expires_at = dgate_control::clock::now() + Duration::DAY;
         self.records

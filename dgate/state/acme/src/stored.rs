@@ -1,5 +1,6 @@
-//! Reads and writes the certificate of a name. One that a certificate of another authority replaces stays as a spare, so
-//! the return from a trial needs no order.
+//! Loads and stores certificates by host name.
+//!
+//! When a different certificate authority (CA) issues a replacement, the old certificate is kept as a spare. Switching back from a staging CA therefore needs no new order.
 
 use super::Acme;
 use super::names::WantedName;
@@ -12,11 +13,11 @@ use std::sync::Arc;
 
 const LOG_TARGET: &str = "dgate::acme::supervisor";
 
-/// How long records of a name stay after their use, in case the name returns.
+/// How long obsolete records are retained, in case their name is configured again.
 pub(super) const RETENTION: time::Duration = time::Duration::days(30);
 
 impl Acme {
-    /// The `directory` of the certificate that a name should have.
+    /// Returns the directory URL of the CA that should issue a name's certificate, or `LOCAL`.
     pub(super) fn directory_for(&self, wanted: &WantedName) -> &str {
         if wanted.local {
             LOCAL
@@ -25,7 +26,7 @@ impl Acme {
         }
     }
 
-    /// The certificate of a name. One of another authority serves until the configured one has issued its own.
+    /// Returns a name's certificate. Another CA's certificate is used until the configured CA has issued one.
     pub(super) fn certificate(&self, name: &str, wanted: &WantedName) -> Option<Arc<Certificate>> {
         let directory = self.directory_for(wanted);
         let latest = self.records.certificates.get(name);
@@ -41,7 +42,7 @@ impl Acme {
             .or(latest)
     }
 
-    /// Stores a new certificate, which ends the failure of its name.
+    /// Stores a new certificate and clears the name's failure record.
     pub(super) async fn store(
         &self,
         name: &str,
@@ -58,9 +59,9 @@ impl Acme {
                 .put(&id, &old, Some(old_facts.not_after))
                 .await?;
         }
-        // Clients must not get a certificate that a crash could still lose.
+        // Do not serve the certificate until it is durable.
         certificates
-            .put_then_show(name, certificate, facts.not_after.checked_add(RETENTION))
+            .put_hidden_until_durable(name, certificate, facts.not_after.checked_add(RETENTION))
             .await?;
         self.records.changed.notify_one();
         let issuer = &facts.issuer;
@@ -74,7 +75,7 @@ impl Acme {
     }
 }
 
-/// It has a space, so it cannot be a host name.
+/// Returns the record ID of a spare certificate. The space prevents a collision with host names.
 fn spare_id(name: &str, directory: &str) -> String {
     let digest = Sha256::digest(format!("{name} {directory}"));
     format!("spare {}", HEXLOWER.encode(&digest[..16]))

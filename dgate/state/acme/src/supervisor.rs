@@ -1,10 +1,9 @@
-//! The task that starts the [work on a name](super::attempt) when it is due. In a cluster, only the leader does this. On the
-//! other nodes, the task keeps the view up to date.
+//! The background task that starts [orders and renewal checks](super::attempt) when they are due. In a cluster, only the leader starts them. Other nodes only refresh their certificate view.
 
 use super::attempt::{self, CHECK_INTERVAL, MIN_CHECK_INTERVAL};
 use super::authority::Authority;
 use super::names::WantedName;
-use super::view::View;
+use super::view::CertificateView;
 use super::{Acme, hook};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -15,49 +14,49 @@ use tokio::time::{Instant, timeout};
 
 const LOG_TARGET: &str = "dgate::acme::supervisor";
 
-/// How often the state and the clock are checked. A timer would be late after the machine has slept.
+/// The polling interval. A long timer would fire late after the machine resumes from sleep.
 const TICK: Duration = Duration::from_millis(250);
-/// The number of concurrent orders. As many for wildcards come on top, so a slow hook does not delay other names.
+/// The maximum number of concurrent orders. Wildcards are counted separately, so a slow DNS hook does not delay other names.
 const MAX_ORDERS: usize = 16;
-/// The number of concurrent questions about renewals.
+/// The maximum number of concurrent renewal information (ARI) checks.
 const MAX_RENEWAL_CHECKS: usize = 4;
-/// The number of concurrent orders on demand. They come on top, so they cannot delay the names of the configuration.
+/// The maximum number of concurrent on-demand orders. They are counted separately, so they cannot delay configured names.
 const MAX_ORDERS_ON_DEMAND: usize = 16;
-/// How often expired demands are forgotten.
+/// How often expired `Demand` records are removed.
 const SWEEP_INTERVAL: Duration = Duration::from_mins(1);
 
-/// The kinds of work on a name. Each has its own limit.
+/// The kind of a job. Each kind has its own concurrency limit.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Work {
+enum JobKind {
     Order,
     OnDemand,
     Wildcard,
     RenewalCheck,
 }
 
-/// What the leader does.
+/// The scheduler state on the leader.
 struct Leader {
     authority: Arc<Authority>,
-    /// Each task returns the pause until the next question about its name.
+    /// Each task returns the delay until its name's next ARI check.
     tasks: JoinSet<Duration>,
-    busy: HashMap<String, (Work, AbortHandle)>,
-    /// When to ask about a name. A name that is not here is asked about at once.
+    busy: HashMap<String, (JobKind, AbortHandle)>,
+    /// The time of each name's next ARI check. Missing names are checked immediately.
     next_checks: HashMap<String, OffsetDateTime>,
-    /// The wildcards without a hook that the log has named.
+    /// The wildcards for which the missing DNS hook has already been logged.
     reported: HashSet<String>,
     last_scan: Option<Scan>,
 }
 
-/// What a scan was based on. Another one is needed if that changes, or at `next_due`.
+/// The inputs of the last scan. A new scan is needed when they change, or at `next_due`.
 struct Scan {
-    view: Arc<View>,
+    view: Arc<CertificateView>,
     records_version: u64,
     next_due: OffsetDateTime,
 }
 
-/// Work on a name that can start now.
-struct DueWork<'a> {
-    work: Work,
+/// A job that is ready to start.
+struct DueJob<'a> {
+    work: JobKind,
     name: &'a str,
     wanted: &'a WantedName,
     has_failed: bool,
@@ -81,12 +80,12 @@ pub(super) async fn run(acme: Arc<Acme>) {
         match log {
             // Under load, or while a node joins, the leader can be unknown for a moment. Running orders continue then.
             Some(_) if leadership.is_none() => is_caught_up = false,
-            // While a node has an older release, the records cannot be written.
+            // ACME records cannot be written until every node runs a release that supports them.
             Some(log) if leadership == Some(false) || !log.all_know('h') => {
                 leader = None;
                 is_caught_up = false;
             }
-            // A new leader first applies what the previous one has stored.
+            // A new leader must first apply the previous leader's writes.
             Some(log) if !is_caught_up => {
                 if let Ok(Ok(())) = spawn_blocking(move || log.catch_up()).await {
                     is_caught_up = true;
@@ -99,7 +98,7 @@ pub(super) async fn run(acme: Arc<Acme>) {
     }
 }
 
-/// Makes the local certificates that are due, so that the first client gets one. A cluster leaves that to its leader.
+/// Issues due local certificates at startup, so that they are ready for the first client. In a cluster, the leader issues them later.
 pub(super) async fn make_local_certificates(acme: &Arc<Acme>) {
     if acme.control.ledger().log().is_some() {
         return;
@@ -109,7 +108,7 @@ pub(super) async fn make_local_certificates(acme: &Arc<Acme>) {
         if acme.plan(name, wanted).due <= Some(dgate_control::clock::now())
             && let Ok(certificate) = acme.issue_local(name).await
         {
-            // After a failure, the name is still due.
+            // On failure, the name remains due and the supervisor retries.
             let _ = acme.store(name, &certificate).await;
         }
         tracing::warn!(
@@ -138,10 +137,10 @@ impl Leader {
         let acme = self.authority.acme.clone();
         let now = dgate_control::clock::now();
         while let Some(ended) = self.tasks.try_join_next_with_id() {
-            let (id, pause) = ended.unwrap_or_else(|error| (error.id(), CHECK_INTERVAL));
+            let (id, delay) = ended.unwrap_or_else(|error| (error.id(), CHECK_INTERVAL));
             let names = self.busy.extract_if(|_, (_, task)| task.id() == id);
             self.next_checks
-                .extend(names.map(|(name, _)| (name, now + pause)));
+                .extend(names.map(|(name, _)| (name, now + delay)));
             self.last_scan = None;
         }
         let view = acme.view.load_full();
@@ -161,8 +160,8 @@ impl Leader {
         });
     }
 
-    /// Starts the work that is due. Returns the time at which more is due.
-    fn scan(&mut self, acme: &Acme, view: &View, now: OffsetDateTime) -> OffsetDateTime {
+    /// Starts all due jobs and returns the time of the next scan.
+    fn scan(&mut self, acme: &Acme, view: &CertificateView, now: OffsetDateTime) -> OffsetDateTime {
         self.next_checks.retain(|name, _| view.has_name(name));
         self.reported.retain(|name| view.has_name(name));
         let mut next = now + MIN_CHECK_INTERVAL;
@@ -183,21 +182,21 @@ impl Leader {
             let check_at = can_check.then(|| self.next_checks.get(name).copied().unwrap_or(now));
             if at <= now {
                 let work = if wanted.is_on_demand() {
-                    Work::OnDemand
+                    JobKind::OnDemand
                 } else if hook::is_needed(name) && !wanted.local {
-                    Work::Wildcard
+                    JobKind::Wildcard
                 } else {
-                    Work::Order
+                    JobKind::Order
                 };
-                due.push(DueWork {
+                due.push(DueJob {
                     work,
                     name,
                     wanted,
                     has_failed: plan.failed.is_some(),
                 });
             } else if check_at.is_some_and(|at| at <= now) {
-                due.push(DueWork {
-                    work: Work::RenewalCheck,
+                due.push(DueJob {
+                    work: JobKind::RenewalCheck,
                     name,
                     wanted,
                     has_failed: false,
@@ -214,12 +213,12 @@ impl Leader {
         next
     }
 
-    /// Starts work on a name, unless its limit is reached.
-    fn begin(&mut self, work: Work, name: &str, wanted: &WantedName) {
+    /// Starts a job unless the concurrency limit for its kind is reached.
+    fn begin(&mut self, work: JobKind, name: &str, wanted: &WantedName) {
         let limit = match work {
-            Work::Order | Work::Wildcard => MAX_ORDERS,
-            Work::OnDemand => MAX_ORDERS_ON_DEMAND,
-            Work::RenewalCheck => MAX_RENEWAL_CHECKS,
+            JobKind::Order | JobKind::Wildcard => MAX_ORDERS,
+            JobKind::OnDemand => MAX_ORDERS_ON_DEMAND,
+            JobKind::RenewalCheck => MAX_RENEWAL_CHECKS,
         };
         let running = self.busy.values().filter(|(other, _)| *other == work);
         if running.count() >= limit {
@@ -229,14 +228,16 @@ impl Leader {
         let task_name = name.to_owned();
         let wanted = wanted.clone();
         let task = self.tasks.spawn(async move {
-            let pause = match work {
-                Work::RenewalCheck => attempt::check_renewal(&authority, &task_name, &wanted).await,
-                Work::Order | Work::OnDemand | Work::Wildcard => {
+            let delay = match work {
+                JobKind::RenewalCheck => {
+                    attempt::check_renewal(&authority, &task_name, &wanted).await
+                }
+                JobKind::Order | JobKind::OnDemand | JobKind::Wildcard => {
                     attempt::get_certificate(&authority, &task_name, &wanted).await
                 }
             };
             authority.acme.records.changed.notify_one();
-            pause
+            delay
         });
         self.busy.insert(name.to_owned(), (work, task));
     }

@@ -1,5 +1,4 @@
-//! The HTTP client of instant-acme. It keeps what that crate would lose, such as `Retry-After` of an error, and evens out
-//! differences between authorities.
+//! The HTTP client for instant-acme. It preserves information that the crate discards, such as an error's `Retry-After`, and normalizes differences between certificate authorities (CAs).
 
 use super::failure::{Failure, FailureKind};
 use bytes::Bytes;
@@ -14,26 +13,26 @@ use serde_json::Value as Json;
 use std::cell::Cell;
 use time::{Duration, OffsetDateTime};
 
-/// Names the program, and then its library (RFC 8555 §6.1).
+/// The `User-Agent`, which names the program and its ACME library (RFC 8555 §6.1).
 const AGENT: &str = concat!("dgate/", env!("CARGO_PKG_VERSION"), " instant-acme");
-/// The pause after renewal information without a valid `Retry-After`, and the longest one, in seconds.
-const USUAL_PAUSE: u64 = 6 * 3600;
-const LONGEST_PAUSE: u64 = 24 * 3600;
+/// The delay in seconds when a renewal information response has no valid `Retry-After`.
+const DEFAULT_RETRY_AFTER_SECS: u64 = 6 * 3600;
+const MAX_RETRY_AFTER_SECS: u64 = 24 * 3600;
 
 tokio::task_local! {
-    /// `Retry-After` of the last response within [`requested_pause`].
-    static REQUESTED_PAUSE: Cell<Option<std::time::Duration>>;
+    /// The last `Retry-After` received within [`capture_retry_after`].
+    static LAST_RETRY_AFTER: Cell<Option<std::time::Duration>>;
 }
 
-/// Makes a call of instant-acme, and returns `Retry-After` of its response, which that crate keeps to itself.
-pub(super) async fn requested_pause<T>(
+/// Runs an instant-acme call and returns the response's `Retry-After`, which the crate does not expose.
+pub(super) async fn capture_retry_after<T>(
     call: impl Future<Output = Result<T, Error>>,
 ) -> Result<Option<std::time::Duration>, Failure> {
     let watched = async {
         call.await?;
-        Ok(REQUESTED_PAUSE.with(Cell::get))
+        Ok(LAST_RETRY_AFTER.with(Cell::get))
     };
-    REQUESTED_PAUSE.scope(Cell::new(None), watched).await
+    LAST_RETRY_AFTER.scope(Cell::new(None), watched).await
 }
 
 pub(super) struct Transport(pub(super) Fetcher);
@@ -59,7 +58,7 @@ impl HttpClient for Transport {
     }
 }
 
-/// Sends a request. The only error response that it returns as a response is that to a bad nonce.
+/// Sends a request. Error responses become `Err`, except for `badNonce`, which the caller retries.
 pub(super) async fn send(
     client: &Fetcher,
     mut request: Request<Bytes>,
@@ -86,15 +85,17 @@ pub(super) async fn send(
             None => Ok(response),
         };
     }
-    let pause = dgate_core::internal::retry_after(response.headers());
-    let _ = REQUESTED_PAUSE.try_with(|requested| requested.set(pause));
-    // instant-acme panics at a huge value, and rejects renewal information without a valid one.
+    let delay = dgate_core::internal::retry_after(response.headers());
+    let _ = LAST_RETRY_AFTER.try_with(|requested| requested.set(delay));
+    // instant-acme panics on a huge `Retry-After` and rejects renewal information without a valid one.
     response.headers_mut().remove(RETRY_AFTER);
     if is_get {
-        let seconds = pause.map_or(USUAL_PAUSE, |pause| pause.as_secs().min(LONGEST_PAUSE));
+        let seconds = delay.map_or(DEFAULT_RETRY_AFTER_SECS, |delay| {
+            delay.as_secs().min(MAX_RETRY_AFTER_SECS)
+        });
         response.headers_mut().insert(RETRY_AFTER, seconds.into());
     }
-    // It also rejects an order without the `replaces` of its request.
+    // instant-acme also rejects an order that does not echo the request's `replaces` field.
     if let Some(replaces) = replaces
         && let Ok(Json::Object(mut order)) = serde_json::from_slice(response.body())
     {
@@ -105,8 +106,7 @@ pub(super) async fn send(
     Ok(response)
 }
 
-/// instant-acme gives up a challenge or an order that has an `error`. While the authority goes on, that field only
-/// describes an earlier try (RFC 8555 §8.2).
+/// Handles the `error` field of a challenge or order, which instant-acme treats as fatal. While the CA is still retrying, the field only describes an earlier attempt (RFC 8555 §8.2), so it is removed.
 fn interpret_error_field(response: &mut Response<Bytes>) -> Result<(), Failure> {
     let Ok(Json::Object(mut object)) = serde_json::from_slice(response.body()) else {
         return Ok(());
@@ -119,17 +119,17 @@ fn interpret_error_field(response: &mut Response<Bytes>) -> Result<(), Failure> 
     if matches!(status, Some("processing" | "valid")) {
         *response.body_mut() = Json::Object(object).to_string().into();
     } else if is_challenge && let Ok(problem) = serde_json::from_value::<Problem>(error) {
-        // This authority validates before it responds.
+        // The CA validated the challenge synchronously.
         let mut failure = Failure::from(&problem);
-        if failure.kind == FailureKind::Refused {
-            failure.kind = FailureKind::Unproven;
+        if failure.kind == FailureKind::Rejected {
+            failure.kind = FailureKind::ValidationFailed;
         }
         return Err(failure);
     }
     Ok(())
 }
 
-/// `None` for a bad nonce, after which instant-acme repeats the request.
+/// Parses an error response. Returns `None` for `badNonce`, which instant-acme retries.
 fn parse_failure(response: &Response<Bytes>, host: &str) -> Option<Failure> {
     let status = response.status();
     let problem = serde_json::from_slice::<Problem>(response.body()).ok();
@@ -143,7 +143,7 @@ fn parse_failure(response: &Response<Bytes>, host: &str) -> Option<Failure> {
             format!("the authority {host} responds with {status}"),
         ),
     };
-    if let Some(page) = page_to_visit(response.body()) {
+    if let Some(page) = user_action_url(response.body()) {
         failure = Failure::new(failure.kind, format!("{failure} (visit {page})"));
     }
     if status == StatusCode::TOO_MANY_REQUESTS {
@@ -155,8 +155,8 @@ fn parse_failure(response: &Response<Bytes>, host: &str) -> Option<Failure> {
     Some(failure)
 }
 
-/// Where an operator accepts new terms (RFC 8555 §7.3.3).
-fn page_to_visit(body: &[u8]) -> Option<String> {
+/// Returns the URL where an operator can accept new terms of service (RFC 8555 §7.3.3).
+fn user_action_url(body: &[u8]) -> Option<String> {
     let problem: Json = serde_json::from_slice(body).ok()?;
     if !problem["type"].as_str()?.ends_with(":userActionRequired") {
         return None;
@@ -164,14 +164,14 @@ fn page_to_visit(body: &[u8]) -> Option<String> {
     problem["instance"].as_str().map(str::to_owned)
 }
 
-/// The time in `Retry-After`. The schedule limits the wait.
+/// Converts `Retry-After` to an absolute time. The `schedule` module caps it.
 fn retry_at(headers: &HeaderMap) -> Option<OffsetDateTime> {
     let wait = dgate_core::internal::retry_after(headers)?;
     let wait = Duration::try_from(wait).unwrap_or(Duration::MAX);
     Some(dgate_control::clock::now().saturating_add(wait))
 }
 
-/// The field `replaces` in the payload of a signed request.
+/// Extracts the `replaces` field from a signed request's payload.
 fn replaces(body: &[u8]) -> Option<Json> {
     let signed: Json = serde_json::from_slice(body).ok()?;
     let payload = BASE64URL_NOPAD
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_date_counts_by_the_clock_of_the_authority() {
+    fn retry_after_dates_are_relative_to_the_date_header() {
         assert_eq!(wait_for("Sun, 06 Nov 1994 14:30:00 GMT").whole_hours(), 2);
     }
 

@@ -1,9 +1,8 @@
-//! The host names and their automatic certificates at one moment. Handshakes read it without a lock, and each change of
-//! the state or the records replaces it.
+//! An immutable view that maps host names to automatic certificates. Handshakes read it without locking. It is rebuilt whenever the configuration or the ACME records change.
 
 use super::Acme;
 use super::interim::{self, InterimCertificates};
-use super::names::{self, Names, WantedName};
+use super::names::{self, CertificateNames, WantedName};
 use super::records::Certificate;
 use dgate_model::resource::State;
 use dgate_model::tls::Served;
@@ -13,24 +12,24 @@ use time::Duration;
 
 /// The names and certificates at one moment.
 #[derive(Default)]
-pub(super) struct View {
+pub(super) struct CertificateView {
     state: Weak<State>,
-    /// [`Acme::version`].
+    /// The [`Acme::version`] from which the view was built.
     version: u64,
-    pub(super) names: Arc<Names>,
-    /// The names with a certificate on demand.
+    pub(super) names: Arc<CertificateNames>,
+    /// The admitted on-demand names.
     demanded: BTreeMap<String, WantedName>,
-    /// The names that need no certificate of their own at present.
+    /// The names that another name's certificate currently covers.
     covered: HashSet<String>,
-    /// By name. The empty name is for clients that connect to an IP address.
+    /// Certificates by name. The empty name is for clients that connect to an IP address.
     pub(super) served: HashMap<String, Arc<Certificate>>,
-    /// By host: the certificate of a removed name, which serves until the name that replaces it has one.
+    /// Certificates of removed names, by host. They are served until the replacing name has a certificate.
     predecessors: HashMap<String, Arc<Certificate>>,
     interim: Arc<InterimCertificates>,
 }
 
-impl View {
-    /// The names that need a certificate. Those on demand come last.
+impl CertificateView {
+    /// Returns the names that need a certificate, with on-demand names last.
     pub(super) fn wanted(&self) -> impl Iterator<Item = (&String, &WantedName)> {
         let all = self.names.wanted.iter().chain(&self.demanded);
         all.filter(|(name, _)| !self.covered.contains(*name))
@@ -45,7 +44,7 @@ impl View {
             .is_some_and(|certificate| certificate.is_current())
     }
 
-    /// The certificate of the name or else of its wildcard, unless only the second one is current.
+    /// Returns the exact or wildcard certificate for a name. The exact match wins unless only the wildcard is valid.
     fn certificate_for(&self, name: &str) -> Option<&Arc<Certificate>> {
         let exact = self.served.get(name);
         if exact.is_some_and(|certificate| certificate.is_current()) {
@@ -59,12 +58,12 @@ impl View {
 }
 
 impl Acme {
-    /// The certificate for the server name of a handshake. A local one and a predecessor give way to a `default` that fits.
+    /// Selects the certificate for a handshake's server name. A matching `default` takes precedence over local and predecessor certificates.
     pub fn find(&self, name: &str, default: Option<&Served>) -> Option<Served> {
         let view = self.view.load();
         let name = name.trim_end_matches('.');
         let found = view.certificate_for(name);
-        let fits =
+        let is_usable =
             |default: &Served| default.is_current() && (name.is_empty() || default.is_for(name));
         if !found.is_some_and(|certificate| certificate.is_current()) {
             if let Some(interim) = view.interim.find(name) {
@@ -72,25 +71,25 @@ impl Acme {
             }
             if let Some(predecessor) = view.predecessors.get(name)
                 && predecessor.is_current()
-                && !default.is_some_and(fits)
+                && !default.is_some_and(is_usable)
             {
                 return predecessor.served().cloned();
             }
         }
         let found = found?;
-        if found.is_local() && default.is_some_and(fits) {
+        if found.is_local() && default.is_some_and(is_usable) {
             return None;
         }
         found.served().cloned()
     }
 
-    /// Grows with each change of the records on which the view depends.
+    /// Returns a counter that increases whenever a record that affects the view changes.
     fn version(&self) -> u64 {
         let records = &self.records;
         records.certificates.version() + records.failures.version() + records.demands.version()
     }
 
-    /// Whether the hosts of a wildcard can rely on it. A failure is written at least once a day, which repeats this question.
+    /// Returns whether covered hosts can rely on a wildcard certificate. A failing order is recorded at least daily, which triggers a re-evaluation.
     fn is_reliable(&self, wildcard: &str, certificate: Option<&Arc<Certificate>>) -> bool {
         let soon = dgate_control::clock::now() + Duration::days(2);
         let facts = || certificate?.facts();
@@ -98,12 +97,12 @@ impl Acme {
             || facts().is_some_and(|facts| facts.not_after > soon)
     }
 
-    pub(super) fn is_current(&self, view: &View) -> bool {
+    pub(super) fn is_current(&self, view: &CertificateView) -> bool {
         std::ptr::eq(view.state.as_ptr(), &*self.control.state()) && view.version == self.version()
     }
 
-    /// Brings the view up to date, and returns it. The time grows with the number of names.
-    pub(super) fn refresh(&self) -> Arc<View> {
+    /// Rebuilds the view if it is outdated and returns it. The cost grows with the number of names.
+    pub(super) fn refresh(&self) -> Arc<CertificateView> {
         let _lock = self.refreshing.lock();
         let old = self.view.load_full();
         if self.is_current(&old) {
@@ -111,15 +110,15 @@ impl Acme {
         }
         let state = self.control.state();
         let snapshot = self.control.snapshot().load_full();
-        let mut view = View {
+        let mut view = CertificateView {
             state: Arc::downgrade(&state),
             version: self.version(),
             names: old.names.clone(),
             interim: old.interim.clone(),
-            ..View::default()
+            ..CertificateView::default()
         };
         if !Weak::ptr_eq(&old.state, &view.state) {
-            let names = Names::from_state(&state, &snapshot, &self.settings);
+            let names = CertificateNames::from_state(&state, &snapshot, &self.settings);
             view.interim = Arc::new(interim::collect(
                 self,
                 &state,
@@ -151,14 +150,14 @@ impl Acme {
         view
     }
 
-    fn certificates_of(&self, view: &View) -> HashMap<String, Arc<Certificate>> {
+    fn certificates_of(&self, view: &CertificateView) -> HashMap<String, Arc<Certificate>> {
         let mut served = HashMap::new();
         for (name, wanted) in view.wanted() {
             if let Some(certificate) = self.certificate(name, wanted) {
                 served.insert(name.clone(), certificate);
             }
         }
-        // They take over if the `cert` of their domain has expired.
+        // Stored automatic certificates are the fallback when a domain's `cert` expires.
         for name in view.names.own.keys() {
             if let Some(certificate) = self.records.certificates.get(name) {
                 served.insert(name.clone(), certificate);
@@ -167,8 +166,8 @@ impl Acme {
         served
     }
 
-    /// The stored wildcards of the wanted hosts, and the stored hosts of the wildcards that have no certificate yet.
-    fn predecessors_of(&self, view: &View) -> HashMap<String, Arc<Certificate>> {
+    /// Collects fallbacks: stored wildcard certificates that cover wanted hosts, and stored host certificates under wildcards that have not been issued yet.
+    fn predecessors_of(&self, view: &CertificateView) -> HashMap<String, Arc<Certificate>> {
         let mut predecessors = HashMap::new();
         let mut waiting_wildcards = HashMap::new();
         for (name, wanted) in view.wanted() {
@@ -198,7 +197,7 @@ impl Acme {
         predecessors
     }
 
-    fn apply_wildcards(&self, view: &mut View) {
+    fn apply_wildcards(&self, view: &mut CertificateView) {
         for (name, cover) in &view.names.covered {
             let certificate = view.served.get(cover);
             if !self.is_reliable(cover, certificate) {

@@ -2,18 +2,18 @@
 
 use dgate_model::config::DnsProvider;
 
-/// A provider.
+/// The description of a built-in DNS provider.
 #[derive(Debug)]
-pub(super) struct Entry {
-    /// Its name in the configuration, and that of its module.
+pub(super) struct ProviderSpec {
+    /// The provider's name in the configuration, which is also its module name.
     pub(super) name: &'static str,
-    /// The names of each variable. The module gets the value under the first one.
+    /// The accepted names of each variable. The module receives the value under the first name.
     pub(super) variables: &'static [&'static [&'static str]],
-    /// The sets of variables of which one must be complete.
+    /// Alternative sets of required variables. At least one set must be complete.
     pub(super) required: &'static [&'static [&'static str]],
 }
 
-/// The modules of all providers and those that they import, by name.
+/// The source of each provider module and shared module, by name.
 #[cfg(feature = "js")]
 pub(super) const SOURCES: [(&str, &str); 7] = [
     ("api", include_str!("providers/api.ts")),
@@ -25,7 +25,7 @@ pub(super) const SOURCES: [(&str, &str); 7] = [
     ("route53", include_str!("providers/route53.ts")),
 ];
 
-static CLOUDFLARE: Entry = Entry {
+static CLOUDFLARE: ProviderSpec = ProviderSpec {
     name: "cloudflare",
     variables: &[
         &["CF_DNS_API_TOKEN", "CLOUDFLARE_DNS_API_TOKEN"],
@@ -37,19 +37,19 @@ static CLOUDFLARE: Entry = Entry {
     required: &[&["CF_DNS_API_TOKEN"], &["CF_API_EMAIL", "CF_API_KEY"]],
 };
 
-static DIGITALOCEAN: Entry = Entry {
+static DIGITALOCEAN: ProviderSpec = ProviderSpec {
     name: "digitalocean",
     variables: &[&["DO_AUTH_TOKEN"], &["DO_API_URL"]],
     required: &[&["DO_AUTH_TOKEN"]],
 };
 
-static HETZNER: Entry = Entry {
+static HETZNER: ProviderSpec = ProviderSpec {
     name: "hetzner",
     variables: &[&["HETZNER_API_TOKEN"], &["HCLOUD_ENDPOINT"]],
     required: &[&["HETZNER_API_TOKEN"]],
 };
 
-static ROUTE53: Entry = Entry {
+static ROUTE53: ProviderSpec = ProviderSpec {
     name: "route53",
     variables: &[
         &["AWS_ACCESS_KEY_ID"],
@@ -62,7 +62,7 @@ static ROUTE53: Entry = Entry {
 };
 
 #[deny(clippy::wildcard_enum_match_arm)]
-pub(super) fn entry(provider: DnsProvider) -> &'static Entry {
+pub(super) fn entry(provider: DnsProvider) -> &'static ProviderSpec {
     match provider {
         DnsProvider::Cloudflare => &CLOUDFLARE,
         DnsProvider::DigitalOcean => &DIGITALOCEAN,
@@ -72,7 +72,7 @@ pub(super) fn entry(provider: DnsProvider) -> &'static Entry {
     }
 }
 
-/// The provider that has this name in the configuration.
+/// Looks up a provider by its name in the configuration.
 pub(crate) fn provider_named(name: &str) -> Option<DnsProvider> {
     serde_json::from_value(name.into()).ok()
 }

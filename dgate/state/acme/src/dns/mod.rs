@@ -1,9 +1,9 @@
 //! The built-in DNS providers, as in `dns_hook: cloudflare`.
 //!
 //! - `providers`: a TypeScript module for each API, which finds the zone and changes the record
-//! - `catalog`, `variables`: what each provider consists of, and the values of its variables
-//! - `module`: compiles and runs a provider, for one call
-//! - `query`, `name_servers`: where a CNAME leads, and whether the name servers have the record
+//! - `catalog`, `variables`: provider definitions and their environment variables
+//! - `module`: compiles a provider for a single call
+//! - `query`, `name_servers`: CNAME resolution and propagation checks
 
 mod catalog;
 #[cfg(feature = "js")]
@@ -15,7 +15,7 @@ mod variables;
 pub(crate) use catalog::provider_named;
 
 use crate::failure::{Failure, FailureKind};
-use catalog::Entry;
+use catalog::ProviderSpec;
 use dgate_model::config::DnsProviderConfig;
 use name_servers::PublicDns;
 use serde::Deserialize;
@@ -27,11 +27,11 @@ const LOG_TARGET: &str = "dgate::acme::dns";
 
 const DEFAULT_WAIT: Duration = Duration::from_secs(120);
 const MAX_WAIT: Duration = Duration::from_secs(30 * 60);
-/// `TTL` in `providers/hook.ts`.
-const USUAL_TTL: Duration = Duration::from_secs(60);
-/// The longest `Retry-After` of a provider that counts.
+/// Must match `TTL` in `providers/hook.ts`.
+const DEFAULT_TTL: Duration = Duration::from_secs(60);
+/// The upper bound applied to a provider's `Retry-After`.
 const MAX_RETRY_AFTER: Duration = Duration::from_hours(1);
-/// The longest error, in characters. It quotes the provider.
+/// The maximum length of a quoted provider error, in characters.
 const MAX_ERROR: usize = 800;
 
 /// A transient failure of a provider's API, as `providers/hook.ts` returns it.
@@ -45,7 +45,7 @@ struct Outage {
 
 impl Outage {
     /// Returns how long the provider asks clients to wait.
-    fn pause(&self) -> Option<Duration> {
+    fn delay(&self) -> Option<Duration> {
         let seconds = self.retry_after_seconds.filter(|seconds| *seconds > 0.0)?;
         let limited = seconds.min(MAX_RETRY_AFTER.as_secs_f64());
         Some(Duration::from_secs_f64(limited.ceil()))
@@ -55,7 +55,7 @@ impl Outage {
 /// A provider with its credentials.
 #[derive(Debug)]
 pub(crate) struct Provider {
-    entry: &'static Entry,
+    entry: &'static ProviderSpec,
     variables: Variables,
     resolvers: Vec<SocketAddr>,
     wait: Duration,
@@ -77,19 +77,19 @@ impl Provider {
         })
     }
 
-    /// The values of its variables, to notice a change.
+    /// Returns the values of the provider's variables, for change detection.
     pub(crate) fn credentials(&self) -> Vec<&str> {
         self.variables.iter().map(|(_, value)| value).collect()
     }
 
-    /// The name that gets the record of a challenge: the end of its aliases.
+    /// Follows CNAME records to find where the challenge's TXT record must be created.
     pub(crate) async fn record_name(&self, challenge: &str) -> Result<String, String> {
         PublicDns::new(&self.resolvers)
             .follow_aliases(challenge)
             .await
     }
 
-    /// Runs `present` or `cleanup`. The error contains no credentials, also if the provider repeats them.
+    /// Runs `present` or `cleanup`. Errors never contain credentials, even if the provider echoes them.
     pub(crate) async fn call(
         &self,
         action: &'static str,
@@ -100,17 +100,17 @@ impl Provider {
             Ok(None) => Ok(()),
             Ok(Some(outage)) => Err(Failure {
                 retry_after: outage
-                    .pause()
-                    .map(|pause| dgate_control::clock::now() + pause),
+                    .delay()
+                    .map(|delay| dgate_control::clock::now() + delay),
                 ..Failure::new(FailureKind::HookOutage, self.describe(outage.message))
             }),
-            Err(error) => Err(Failure::refused(self.describe(error))),
+            Err(error) => Err(Failure::rejected(self.describe(error))),
         }
     }
 
     /// Formats an error as one line without credentials.
     fn describe(&self, error: String) -> String {
-        let error = self.variables.hide_in(error);
+        let error = self.variables.redact(error);
         let first_line = error.lines().next().unwrap_or_default();
         let message = first_line.trim_start_matches("Error: ");
         let message: String = message.chars().take(MAX_ERROR).collect();
@@ -135,8 +135,7 @@ impl Provider {
         Err("this build has no module runtime: build with feature `js`".to_owned())
     }
 
-    /// Waits until the name servers have the record, and returns its TTL. After `wait`, the order goes on, because the
-    /// network of the gateway may hide what the authority sees.
+    /// Waits for the record to propagate and returns its TTL. The order proceeds after the `wait` timeout, because the gateway's view of the DNS may differ from the CA's.
     pub(crate) async fn wait_for_record(&self, name: &str, value: &str) -> Duration {
         let dns = PublicDns::new(&self.resolvers);
         let Ok(ttl) = tokio::time::timeout(self.wait, dns.wait_for(name, value)).await else {
@@ -145,9 +144,9 @@ impl Provider {
                 "the name servers do not show the record, and the authority is asked anyway: check that the provider \
                  serves the zone, or set `resolvers` or `wait` of `dns_hook`"
             );
-            return USUAL_TTL;
+            return DEFAULT_TTL;
         };
-        ttl.unwrap_or(USUAL_TTL)
+        ttl.unwrap_or(DEFAULT_TTL)
     }
 }
 
@@ -168,7 +167,7 @@ mod tests {
         ] {
             let outage = json!({"message": "busy", "retryAfterSeconds": seconds});
             let outage: Outage = serde_json::from_value(outage).unwrap();
-            assert_eq!(outage.pause(), expected.map(Duration::from_secs));
+            assert_eq!(outage.delay(), expected.map(Duration::from_secs));
         }
     }
 }

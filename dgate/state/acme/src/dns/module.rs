@@ -1,8 +1,8 @@
-//! Compiles the TypeScript module that sets records at a built-in DNS provider. It is not a resource, so exports,
-//! rollouts and other modules never see it or its credentials. It is needed a few times in two months, so nothing is kept
-//! between two calls.
+//! Compiles the TypeScript module of a built-in DNS provider.
+//!
+//! The module is not a resource, so it and its credentials are invisible to exports, rollouts and other modules. It runs only a few times every two months, so nothing is cached between calls.
 
-use super::catalog::{Entry, SOURCES};
+use super::catalog::{ProviderSpec, SOURCES};
 use super::variables::Variables;
 use dgate_core::upstream::{Fetcher, TlsConfig};
 use dgate_core::{Body, BoxError, BoxFuture, Request, Response};
@@ -16,13 +16,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use url::Url;
 
-/// The time for one request to the API.
+/// The timeout for one API request.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_RESPONSE: usize = 1024 * 1024;
-/// The most requests of one call, with pages, polls and retries.
+/// The maximum number of requests per call, including pagination, polling and retries.
 const MAX_REQUESTS: u32 = 500;
 
-/// Sends the requests of a provider like those to the authority, so also through `HTTPS_PROXY`.
+/// Sends provider requests the same way as CA requests, so `HTTPS_PROXY` applies.
 struct ApiClient(Fetcher);
 
 impl HostEnvironment for ApiClient {
@@ -37,7 +37,7 @@ impl HostEnvironment for ApiClient {
         }))
     }
 
-    /// The caller reports failures, after it has removed the credentials.
+    /// Discards log records. The caller reports failures after redacting credentials.
     fn log(&self, _: LogRecord) {}
 
     fn is_isolated(&self) -> bool {
@@ -51,17 +51,17 @@ async fn send(client: Fetcher, url: String, request: Request) -> Result<Response
     let body = body.collect().await?.to_bytes();
     let mut response = client.send(http::Request::from_parts(head, body)).await?;
     // The header can also contain a date, but the providers read only seconds.
-    if let Some(pause) = dgate_core::internal::retry_after(response.headers()) {
+    if let Some(delay) = dgate_core::internal::retry_after(response.headers()) {
         response
             .headers_mut()
-            .insert(RETRY_AFTER, pause.as_secs().into());
+            .insert(RETRY_AFTER, delay.as_secs().into());
     }
     Ok(response.map(Body::from))
 }
 
-/// The module of a provider, with its variables in `process.env`.
+/// Compiles a provider's module with its variables in `process.env`.
 pub(super) async fn compile(
-    entry: &'static Entry,
+    entry: &'static ProviderSpec,
     variables: &Variables,
 ) -> Result<Arc<JsModule>, String> {
     let modules = modules(variables).map_err(|error| error.to_string())?;

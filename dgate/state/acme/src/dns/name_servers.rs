@@ -1,10 +1,9 @@
-//! What the authority will see in the DNS: where the aliases of a challenge lead, and whether its record has arrived.
+//! Follows the CNAME records of a DNS-01 challenge and waits for its TXT record to propagate.
 //!
-//! The name servers of the zone are asked for the record directly, because resolvers remember for minutes that it was
-//! missing. The resolvers take their place if a firewall lets no query reach them.
+//! The zone's authoritative name servers are queried directly, because resolvers cache negative responses for minutes. The resolvers are the fallback if a firewall blocks direct queries.
 
 use super::LOG_TARGET;
-use super::query::ask;
+use super::query::lookup;
 use futures_util::future::join_all;
 use hickory_resolver::proto::rr::{Name, RData, RecordType};
 use hickory_resolver::system_conf::read_system_conf;
@@ -14,23 +13,24 @@ use std::time::Duration;
 
 const PORT: u16 = 53;
 const MAX_ALIASES: usize = 8;
-/// The most name servers of a zone that are asked, and the most addresses of each.
+/// The maximum number of name servers queried per zone.
 const MAX_SERVERS: usize = 8;
+/// The maximum number of IP addresses queried per name server.
 const MAX_ADDRESSES: usize = 4;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// A label that no zone has, so only a wildcard answers for it.
+/// A label that should not exist in any zone, used to detect wildcard records.
 const UNUSED_LABEL: &str = "_dgate-unused-name";
 
-/// The servers that answer, each with the TTL of a value if it has that value.
-type Answers = HashMap<SocketAddr, Option<Duration>>;
+/// The servers that responded, each with the TTL of the expected record if it serves that record.
+type PropagationStatus = HashMap<SocketAddr, Option<Duration>>;
 
-/// The DNS as some resolvers show it.
+/// A DNS client that uses a fixed list of resolvers.
 pub(super) struct PublicDns {
     resolvers: Vec<SocketAddr>,
 }
 
 impl PublicDns {
-    /// Without resolvers, it has those of the system.
+    /// Creates a client. An empty list selects the system resolvers.
     pub(super) fn new(resolvers: &[SocketAddr]) -> Self {
         let mut resolvers = resolvers.to_vec();
         if resolvers.is_empty()
@@ -42,14 +42,14 @@ impl PublicDns {
         Self { resolvers }
     }
 
-    /// The end of the aliases of a name, with a trailing dot.
+    /// Follows a CNAME chain and returns the final name, with a trailing dot.
     pub(super) async fn follow_aliases(&self, start: &str) -> Result<String, String> {
         let mut name = Name::from_ascii(start).map_err(|error| format!("{start}: {error}"))?;
         for _ in 0..=MAX_ALIASES {
-            let Some(target) = self.own_alias(&name).await else {
+            let Some(target) = self.explicit_alias(&name).await else {
                 return Ok(name.to_ascii());
             };
-            // The name goes into URLs and XML.
+            // Providers embed the name in URLs and XML without escaping.
             let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
             if !target.iter().flatten().all(is_plain) {
                 return Err(format!(
@@ -63,8 +63,8 @@ impl PublicDns {
         ))
     }
 
-    /// The target of a CNAME. That of a wildcard is meant for websites, and a new record takes precedence over it.
-    async fn own_alias(&self, name: &Name) -> Option<Name> {
+    /// Returns the CNAME target, unless it comes from a wildcard record. Wildcards are meant for websites, and the new TXT record will override them.
+    async fn explicit_alias(&self, name: &Name) -> Option<Name> {
         let target = self.alias(name).await?;
         let sibling = name.base_name().prepend_label(UNUSED_LABEL).ok()?;
         if self.alias(&sibling).await.as_ref() == Some(&target) {
@@ -84,7 +84,7 @@ impl PublicDns {
         })
     }
 
-    /// Returns the longest TTL, when all servers that answer have the value. The caller limits the time.
+    /// Waits until every responding server serves `value`, and returns the longest TTL. The caller must apply a timeout.
     pub(super) async fn wait_for(&self, name: &str, value: &str) -> Option<Duration> {
         let name = Name::from_ascii(name).ok()?;
         let mut answers = self.first_answers(&name, value).await;
@@ -95,16 +95,16 @@ impl PublicDns {
                 return answers.into_values().flatten().max();
             }
             tokio::time::sleep(POLL_INTERVAL).await;
-            answers.extend(ask_for_value(&lacking, &name, value).await);
+            answers.extend(query_txt_value(&lacking, &name, value).await);
         }
     }
 
-    /// Asks until at least one server answers.
-    async fn first_answers(&self, name: &Name, value: &str) -> Answers {
+    /// Repeats the query until at least one server responds.
+    async fn first_answers(&self, name: &Name, value: &str) -> PropagationStatus {
         loop {
-            let mut answers = ask_for_value(&self.name_servers(name).await, name, value).await;
+            let mut answers = query_txt_value(&self.name_servers(name).await, name, value).await;
             if answers.is_empty() {
-                answers = ask_for_value(&self.resolvers, name, value).await;
+                answers = query_txt_value(&self.resolvers, name, value).await;
             }
             if !answers.is_empty() {
                 return answers;
@@ -113,7 +113,7 @@ impl PublicDns {
         }
     }
 
-    /// The addresses of the name servers of the closest zone. A top-level domain has no records of challenges.
+    /// Returns the name server addresses of the closest enclosing zone. Top-level domains are skipped because they hold no challenge records.
     async fn name_servers(&self, name: &Name) -> Vec<SocketAddr> {
         let mut zone = name.clone();
         while zone.num_labels() > 1 {
@@ -145,10 +145,10 @@ impl PublicDns {
         addresses
     }
 
-    /// The records from the first resolver that answers.
+    /// Returns the records from the first resolver that responds.
     async fn resolve(&self, name: &Name, kind: RecordType) -> Option<Vec<RData>> {
         for &resolver in &self.resolvers {
-            if let Some(records) = ask(resolver, name, kind).await {
+            if let Some(records) = lookup(resolver, name, kind).await {
                 return Some(records.into_iter().map(|record| record.data).collect());
             }
         }
@@ -156,10 +156,10 @@ impl PublicDns {
     }
 }
 
-async fn ask_for_value(servers: &[SocketAddr], name: &Name, value: &str) -> Answers {
+async fn query_txt_value(servers: &[SocketAddr], name: &Name, value: &str) -> PropagationStatus {
     let is_value = |data: &RData| matches!(data, RData::TXT(text) if text.txt_data.concat() == value.as_bytes());
     let answers = servers.iter().map(|&server| async move {
-        let records = ask(server, name, RecordType::TXT).await?;
+        let records = lookup(server, name, RecordType::TXT).await?;
         let found = records.iter().find(|record| is_value(&record.data));
         let ttl = found.map(|record| Duration::from_secs(record.ttl.into()));
         Some((server, ttl))

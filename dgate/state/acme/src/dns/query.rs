@@ -1,4 +1,4 @@
-//! One question to one DNS server. A resolver would cache the absence of a record, and follow aliases by itself.
+//! Sends a single query to a specific DNS server. A resolver library is unsuitable because it caches negative responses and follows CNAME records automatically.
 
 use hickory_resolver::proto::op::{Message, MessageType, Query, ResponseCode};
 use hickory_resolver::proto::rr::{Name, Record, RecordType};
@@ -9,16 +9,19 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
-/// The time for a response, over UDP and again over TCP.
+/// The response timeout, applied separately to UDP and TCP.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Without EDNS, a larger response is truncated (RFC 1035 §4.2.1). Some servers send more anyway.
+/// The UDP receive buffer size. Without EDNS, responses are limited to 512 bytes (RFC 1035 §4.2.1), but some servers send more.
 const MAX_DATAGRAM: usize = 4096;
-/// The flag in the third byte of a truncated response.
+/// The TC (truncated) flag in the third header byte.
 const TRUNCATED: u8 = 0x02;
 
-/// The records in the response, also those behind an alias if `kind` is an address. `None` if the server is
-/// silent, refuses or fails.
-pub(super) async fn ask(server: SocketAddr, name: &Name, kind: RecordType) -> Option<Vec<Record>> {
+/// Returns the records for `name`. Address queries include the records of CNAME targets. Returns `None` on a timeout or an error response.
+pub(super) async fn lookup(
+    server: SocketAddr,
+    name: &Name,
+    kind: RecordType,
+) -> Option<Vec<Record>> {
     let mut query = Message::query();
     query.metadata.recursion_desired = true;
     query.add_query(Query::query(name.clone(), kind));
@@ -38,7 +41,7 @@ pub(super) async fn ask(server: SocketAddr, name: &Name, kind: RecordType) -> Op
     Some(own.collect())
 }
 
-/// TCP is the second try after a lost datagram too.
+/// Sends the query over UDP, falling back to TCP if the response is truncated or lost.
 async fn exchange(server: SocketAddr, query: &[u8]) -> Option<Vec<u8>> {
     if let Ok(Ok(response)) = timeout(TIMEOUT, over_udp(server, query)).await
         && response.get(2).is_some_and(|flags| flags & TRUNCATED == 0)

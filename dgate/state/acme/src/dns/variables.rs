@@ -1,23 +1,22 @@
-//! The values of the variables of a provider, from `env` of `dns_hook` or from the environment. `NAME_FILE` names a file
-//! with the value of `NAME`.
+//! Reads a DNS provider's variables from `dns_hook.env` or the process environment. `NAME_FILE` may point to a file that contains the value of `NAME`.
 
-use super::catalog::Entry;
+use super::catalog::ProviderSpec;
 use dgate_model::config::{SecretText, text};
 use std::collections::BTreeMap;
 use std::path::Path;
 
 const FILE_SUFFIX: &str = "_FILE";
-/// A shorter value is not a credential, and hiding it would garble an error.
-const MIN_HIDDEN: usize = 4;
+/// Shorter values cannot be credentials, and redacting them would garble error messages.
+const MIN_REDACTED_LEN: usize = 4;
 
-/// The values by the first name of their variable.
+/// Variable values, keyed by each variable's primary name.
 #[derive(Debug)]
 pub(super) struct Variables(BTreeMap<&'static str, SecretText>);
 
 impl Variables {
-    /// Errors name variables, and never their values.
+    /// Reads the provider's variables. Errors mention variable names but never values.
     pub(super) fn read(
-        entry: &Entry,
+        entry: &ProviderSpec,
         settings: &BTreeMap<String, SecretText>,
     ) -> Result<Self, String> {
         check_names(entry, settings)?;
@@ -25,7 +24,7 @@ impl Variables {
         let from_environment = |name: &str| std::env::var(name).ok();
         let mut variables = Self(BTreeMap::new());
         variables.fill(entry, &from_settings)?;
-        // Otherwise a session token of the environment would be sent with a key that it does not belong to.
+        // Ignore the environment if the settings are complete, so that its session token is not sent with an unrelated key.
         if !variables.are_complete(entry) {
             variables.fill(entry, &from_environment)?;
         }
@@ -41,7 +40,11 @@ impl Variables {
     }
 
     /// Reads the variables that have no value yet.
-    fn fill(&mut self, entry: &Entry, get: &dyn Fn(&str) -> Option<String>) -> Result<(), String> {
+    fn fill(
+        &mut self,
+        entry: &ProviderSpec,
+        get: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<(), String> {
         for names in entry.variables {
             if !self.0.contains_key(names[0])
                 && let Some(value) = first_value(names, get)?
@@ -52,7 +55,7 @@ impl Variables {
         Ok(())
     }
 
-    fn are_complete(&self, entry: &Entry) -> bool {
+    fn are_complete(&self, entry: &ProviderSpec) -> bool {
         let is_complete = |set: &&[&str]| set.iter().all(|name| self.0.contains_key(name));
         entry.required.iter().any(is_complete)
     }
@@ -61,17 +64,23 @@ impl Variables {
         self.0.iter().map(|(name, value)| (*name, value.reveal()))
     }
 
-    /// Replaces each value in a text with the name of its variable.
-    pub(super) fn hide_in(&self, mut text: String) -> String {
-        for (name, value) in self.iter().filter(|(_, value)| value.len() >= MIN_HIDDEN) {
+    /// Replaces each value that occurs in `text` with its variable's name.
+    pub(super) fn redact(&self, mut text: String) -> String {
+        for (name, value) in self
+            .iter()
+            .filter(|(_, value)| value.len() >= MIN_REDACTED_LEN)
+        {
             text = text.replace(value, &format!("${name}"));
         }
         text
     }
 }
 
-/// The error leaves out the name, which may be a whole `NAME=VALUE`.
-fn check_names(entry: &Entry, settings: &BTreeMap<String, SecretText>) -> Result<(), String> {
+/// Rejects unknown variables. The error omits the name, which could be a mistyped `NAME=VALUE` that contains a secret.
+fn check_names(
+    entry: &ProviderSpec,
+    settings: &BTreeMap<String, SecretText>,
+) -> Result<(), String> {
     for name in settings.keys() {
         let variable = name.strip_suffix(FILE_SUFFIX).unwrap_or(name);
         if !entry
@@ -90,7 +99,7 @@ fn check_names(entry: &Entry, settings: &BTreeMap<String, SecretText>) -> Result
     Ok(())
 }
 
-/// The value under the first of the names that is set and not empty.
+/// Returns the value of the first variable in `names` that is set and not empty.
 fn first_value(
     names: &[&str],
     get: &dyn Fn(&str) -> Option<String>,
@@ -102,7 +111,7 @@ fn first_value(
         }
         let file_variable = format!("{name}{FILE_SUFFIX}");
         if let Some(path) = non_empty(&file_variable) {
-            // The error leaves out the path, because the credential itself may be in its place.
+            // Omit the path from the error, because the variable may hold the credential itself by mistake.
             let value = text::read(Path::new(&path))
                 .map_err(|error| format!("cannot read the file in {file_variable}: {error}"))?;
             return checked(&file_variable, &value).map(Some);
@@ -111,7 +120,7 @@ fn first_value(
     Ok(None)
 }
 
-/// Removes the line break that files and secrets of Kubernetes often end with.
+/// Trims and validates a value. Files and Kubernetes secrets often end with a newline.
 fn checked(name: &str, value: &str) -> Result<String, String> {
     let value = value.trim();
     if value.is_empty() || !value.bytes().all(|byte| byte.is_ascii_graphic()) {

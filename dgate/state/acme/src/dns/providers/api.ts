@@ -1,8 +1,8 @@
-// Requests to the API of a provider, and which of their failures are worth another try.
+// Sends requests to DNS provider APIs and classifies failures as transient or permanent.
 
-/** A failure that may be over soon, such as a rate limit or a lost response. */
+/** A retryable failure, such as a rate limit or a lost response. */
 export class TransientError extends Error {
-  /** What `Retry-After` asks for, or 0. */
+  /** The value of `Retry-After`, or 0. */
   readonly retryAfterSeconds: number;
 
   constructor(message: string, retryAfterSeconds = 0) {
@@ -11,7 +11,7 @@ export class TransientError extends Error {
   }
 }
 
-/** A response with its whole body. */
+/** A response with a buffered body. */
 export interface Reply {
   status: number;
   ok: boolean;
@@ -21,13 +21,13 @@ export interface Reply {
 
 export const sleep = (seconds: number) => new Promise<void>((resolve) => setTimeout(resolve, seconds * 1000));
 
-/** The URL of a path. The variable may replace the usual address of the API. */
-export function apiUrl(variable: string, usual: string, path: string): URL {
-  const base = process.env[variable] ?? usual;
+/** Builds an API URL. The environment variable `variable` overrides the default base URL. */
+export function apiUrl(variable: string, defaultBase: string, path: string): URL {
+  const base = process.env[variable] ?? defaultBase;
   return new URL(base.replace(/\/+$/, "") + path);
 }
 
-/** Sends a request. It follows no redirect, which would take the credentials elsewhere. */
+/** Sends a request. Redirects are not followed because they could leak credentials. */
 export async function send(method: string, url: URL, headers: Record<string, string>, body?: string): Promise<Reply> {
   const request = new Request(url, { method, headers, body, redirect: "manual" });
   try {
@@ -44,7 +44,7 @@ export function sendJson(method: string, url: URL, headers: Record<string, strin
   return send(method, url, { ...headers, "content-type": "application/json" }, JSON.stringify(body));
 }
 
-/** The error for a response. `detail` is the provider's message, and `advice` is for refused credentials. */
+/** Builds the error for a failed response. `detail` is the provider's message. `advice` is appended on 401 and 403. */
 export function failure(reply: Reply, detail: string | undefined, advice: string): Error {
   let message = `the API responds with ${reply.status}`;
   if (detail) message += ` (${detail.replace(/\s+/g, " ")})`;
@@ -53,14 +53,14 @@ export function failure(reply: Reply, detail: string | undefined, advice: string
   return new Error(message);
 }
 
-/** The body of a successful response. */
+/** Parses the body of a successful response. */
 export function parseJson<Body>(reply: Reply): Body {
   const body = tryParseJson<Body>(reply);
   if (body === undefined) throw new Error(`the API responds with ${reply.status}, but not with JSON`);
   return body;
 }
 
-/** The body of an error, which may be the page of a load balancer. */
+/** Parses a body that may not be JSON, such as a load balancer's error page. */
 export function tryParseJson<Body>(reply: Reply): Body | undefined {
   try {
     return JSON.parse(reply.text) ?? undefined;

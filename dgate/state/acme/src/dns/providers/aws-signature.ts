@@ -1,14 +1,14 @@
-// Signature Version 4 of AWS, for Route 53.
+// Signs Route 53 requests with AWS Signature Version 4.
 import { createHash, createHmac } from "dgate/crypto";
 
-/** Route 53 is global, and takes the signatures of this region. */
+/** Route 53 is a global service that expects signatures for this region. */
 const REGION = "us-east-1";
 const SERVICE = "route53";
 const ALGORITHM = "AWS4-HMAC-SHA256";
 
 const sha256 = (text: string) => createHash("sha256").update(text).digest("hex");
 
-/** The headers that authenticate a request. Its path and query must have only unreserved characters (RFC 3986 §2.3). */
+/** Returns the authentication headers. The path and query must contain only unreserved characters (RFC 3986 §2.3). */
 export function signedHeaders(method: string, url: URL, body: string): Record<string, string> {
   const time = new Date().toISOString().replace(/[-:]|\.\d+/g, "");
   // In alphabetical order after `host`, which the client adds.

@@ -1,9 +1,9 @@
-// Cloudflare, with version 4 of its API. Each value is a record of its own.
+// The Cloudflare DNS provider (API v4). Each TXT value is a separate record.
 import { apiUrl, failure, parseJson, sendJson, tryParseJson } from "./api";
 import { dnsHook, isValue, quoted, TTL, type TxtRecord } from "./hook";
 
 const ADVICE = "CF_DNS_API_TOKEN must be an API token with the permissions Zone:Read and DNS:Edit";
-/** The code for a malformed token, such as a global API key in its place. It comes with the status 400. */
+/** The error code (with status 400) for a malformed token, such as a global API key used as a token. */
 const INVALID_HEADERS = 6003;
 
 interface Envelope<Result> {
@@ -22,7 +22,7 @@ async function call<Result>(method: string, path: string, body?: object, token?:
   const url = apiUrl("CLOUDFLARE_BASE_URL", "https://api.cloudflare.com/client/v4", path);
   const reply = await sendJson(method, url, credentials(token), body);
   const envelope = reply.ok ? parseJson<Envelope<Result>>(reply) : tryParseJson<Envelope<Result>>(reply);
-  // The response to a deletion may have `result` only.
+  // A DELETE response may omit `success`.
   if (reply.ok && envelope !== undefined && envelope.success !== false) return envelope;
   const errors = envelope?.errors ?? [];
   const error = failure(reply, errors.map(({ code, message }) => `${code} ${message}`).join("; "), ADVICE);

@@ -1,4 +1,4 @@
-// DigitalOcean, with version 2 of its API. Each value is a record of its own.
+// The DigitalOcean DNS provider (API v2). Each TXT value is a separate record.
 import { apiUrl, failure, parseJson, type Reply, sendJson, tryParseJson } from "./api";
 import { dnsHook, isValue, TTL, type TxtRecord } from "./hook";
 
@@ -35,7 +35,7 @@ async function idsOf({ zoneId, name, value }: TxtRecord): Promise<number[]> {
 export default dnsHook({
   async findZone(name) {
     const reply = await request("GET", name);
-    // A name with an underscore may count as invalid.
+    // The API may reject a name with an underscore as invalid.
     if ([400, 404, 422].includes(reply.status)) return undefined;
     successful(reply);
     return name;

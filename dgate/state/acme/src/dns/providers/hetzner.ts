@@ -1,10 +1,10 @@
-// Hetzner, with its Cloud API. The values of a name are one set, and each change of it is an action that ends later.
+// The Hetzner DNS provider (Cloud API). A name's TXT values form one record set, which asynchronous actions modify.
 import { apiUrl, failure, parseJson, type Reply, sendJson, sleep, TransientError, tryParseJson } from "./api";
 import { dnsHook, isValue, quoted, TTL, type TxtRecord } from "./hook";
 
 const ADVICE =
   "HETZNER_API_TOKEN must be a token of the Hetzner Console with write access; keys of the old DNS Console do not work";
-/** The codes for a zone that another action is changing. */
+/** Error codes indicating that another action is modifying the zone. */
 const BUSY = ["conflict", "locked"];
 const MAX_POLLS = 60;
 
@@ -54,7 +54,7 @@ async function runAction(record: TxtRecord, command: string, ttl?: number): Prom
 export default dnsHook({
   async findZone(name) {
     const reply = await request("GET", `/zones/${name}`);
-    // A name with an underscore may count as invalid.
+    // The API may reject a name with an underscore as invalid.
     if ([400, 404, 422].includes(reply.status)) return undefined;
     return String(bodyOf<{ zone: { id: number } }>(reply).zone.id);
   },
@@ -62,7 +62,7 @@ export default dnsHook({
   async add(record) {
     const values = await valuesOf(record);
     if (values.some((value) => isValue(value, record.value))) return;
-    // An existing set refuses any other lifetime than its own.
+    // The API rejects a TTL that differs from the existing set's TTL.
     await runAction(record, "add_records", values.length === 0 ? TTL : undefined);
   },
 

@@ -1,15 +1,15 @@
-// Makes the functions `present` and `cleanup` of a DNS hook from the operations of a provider.
+// Builds a DNS hook's `present` and `cleanup` functions from a provider's operations.
 import { sleep, TransientError } from "./api";
 
-/** The lifetime of a new record, in seconds. Cloudflare and Hetzner accept no less. */
+/** The TTL of new records, in seconds. This is the minimum at Cloudflare and Hetzner. */
 export const TTL = 60;
 
 const MAX_ATTEMPTS = 4;
-const MAX_PAUSE_SECONDS = 45;
+const MAX_DELAY_SECONDS = 45;
 
 /** One value of a TXT record. Names have no trailing dot. */
 export interface TxtRecord {
-  /** What the API calls the zone. */
+  /** The zone's identifier in the provider's API. */
   zoneId: string;
   name: string;
   /** The name within the zone, or `@` for the zone itself. */
@@ -17,7 +17,7 @@ export interface TxtRecord {
   value: string;
 }
 
-/** Each operation may be repeated after a lost response, and keeps the other values of the name. */
+/** A provider's operations. They must be idempotent and preserve the name's other TXT values. */
 export interface Provider {
   /** The id of the public zone with exactly this name, if the account has one. */
   findZone(name: string): Promise<string | undefined>;
@@ -55,7 +55,7 @@ async function change(
   }
 }
 
-/** Finds the longest zone of the name. The API is asked, because the DNS of a private network may have other zones. */
+/** Finds the most specific zone for a name. Uses the API, because DNS in a private network may show different zones. */
 async function locate(provider: Provider, fullName: string, value: string): Promise<TxtRecord> {
   const name = fullName.replace(/\.$/, "");
   const labels = name.split(".");
@@ -73,15 +73,15 @@ async function withRetries<Result>(operation: () => Promise<Result>): Promise<Re
       return await operation();
     } catch (error) {
       if (!(error instanceof TransientError)) throw error;
-      const pause = Math.max(2 ** (attempt - 1), error.retryAfterSeconds);
-      if (attempt === MAX_ATTEMPTS || pause > MAX_PAUSE_SECONDS) throw error;
-      await sleep(pause);
+      const delay = Math.max(2 ** (attempt - 1), error.retryAfterSeconds);
+      if (attempt === MAX_ATTEMPTS || delay > MAX_DELAY_SECONDS) throw error;
+      await sleep(delay);
     }
   }
 }
 
-/** A value as zone files write it. Those of challenges are Base64, and need no escapes. */
+/** Quotes a value in zone file syntax. Challenge values are Base64 and need no escaping. */
 export const quoted = (value: string) => `"${value}"`;
 
-/** Whether a stored text is this value, with or without quotes. */
+/** Returns whether `stored` equals `value`, with or without quotes. */
 export const isValue = (stored: string, value: string) => stored === value || stored === quoted(value);

@@ -1,4 +1,4 @@
-// Amazon Route 53. The values of a name are one set, which can only be replaced as a whole.
+// The Amazon Route 53 DNS provider. A name's TXT values form one record set, which must be replaced as a whole.
 import { apiUrl, failure, send, sleep, TransientError } from "./api";
 import { signedHeaders } from "./aws-signature";
 import { dnsHook, isValue, quoted, TTL, type TxtRecord } from "./hook";
@@ -7,20 +7,20 @@ const VERSION = "2013-04-01";
 const ADVICE =
   "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and allow ListHostedZonesByName, ListResourceRecordSets, " +
   "ChangeResourceRecordSets and GetChange";
-/** These codes come with the status 400. */
+/** Retryable error codes that are returned with status 400. */
 const BUSY = ["Throttling", "PriorRequestNotComplete"];
-/** What `InvalidChangeBatch` says if another client has changed the set since it was read. */
+/** Matches the `InvalidChangeBatch` messages caused by a concurrent modification. */
 const OUTDATED = /already exists|not found|do not match/;
 const POLL_SECONDS = 2;
 const MAX_POLLS = 60;
 
 interface RecordSet {
   ttl: string;
-  /** As XML text. */
+  /** The values, still XML-escaped except for quotes. */
   values: string[];
 }
 
-/** The content of each element with this name. The responses of the API nest no elements of the same name. */
+/** Returns the content of each element with this name. API responses never nest elements of the same name. */
 function elements(xml: string, name: string): string[] {
   const matches = xml.matchAll(new RegExp(`<${name}>(.*?)</${name}>`, "gs"));
   return Array.from(matches, (match) => match[1]);
@@ -47,7 +47,7 @@ async function call(method: string, path: string, body?: string): Promise<string
 async function readSet({ zoneId, name }: TxtRecord): Promise<RecordSet> {
   const query = new URLSearchParams({ name: `${name}.`, type: "TXT", maxitems: "1" });
   const set = element(await call("GET", `/hostedzone/${zoneId}/rrset?${query}`), "ResourceRecordSet") ?? "";
-  // The list only starts at the name, so it may have the next set instead.
+  // `name` only sets where the listing starts, so the result may be the next record set.
   if (element(set, "Name") !== `${name}.` || element(set, "Type") !== "TXT") return { ttl: String(TTL), values: [] };
   return { ttl: element(set, "TTL") ?? String(TTL), values: elements(set, "Value").map(withQuotes) };
 }
@@ -59,7 +59,7 @@ function change(action: "CREATE" | "DELETE", name: string, { ttl, values }: Reco
   return `<Change><Action>${action}</Action><ResourceRecordSet>${set}</ResourceRecordSet></Change>`;
 }
 
-/** Unlike `UPSERT`, the pair of changes fails if another client has added a value in the meantime. */
+/** Deletes and recreates the set. Unlike `UPSERT`, this fails if another client has added a value concurrently. */
 function replaceSet({ zoneId, name }: TxtRecord, old: RecordSet, values: string[]): Promise<string> {
   const changes = change("DELETE", name, old) + change("CREATE", name, { ...old, values });
   const body =
@@ -68,7 +68,7 @@ function replaceSet({ zoneId, name }: TxtRecord, old: RecordSet, values: string[
   return call("POST", `/hostedzone/${zoneId}/rrset`, body);
 }
 
-/** The gateway reaches only the nearest copy of each name server, and the authority may ask others. */
+/** Waits for global propagation. The gateway reaches only the nearest anycast servers, but the CA may query others. */
 async function waitUntilInSync(submitted: string): Promise<void> {
   const id = bareId(element(submitted, "Id") ?? "");
   let status = element(submitted, "Status");
