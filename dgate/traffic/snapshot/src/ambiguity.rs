@@ -19,8 +19,7 @@ use dgate_pattern::interpretation::{self, SLASH};
 use dgate_pattern::path;
 use std::sync::Arc;
 
-/// The resources whose plugins and modules protect a route: the route and its service. Those of the namespace apply to
-/// all its routes.
+/// The route and service resources, whose plugins and modules protect a route. The namespace is omitted, because its plugins apply to all routes alike.
 #[derive(Clone)]
 pub(super) struct RouteResources {
     pub(super) route: Arc<Stored>,
@@ -42,7 +41,7 @@ impl RouteResources {
         }
     }
 
-    /// Whether it passes every request that `other` passes.
+    /// Returns whether these plugins and modules admit every request that `other` admits.
     fn protect_no_more_than(&self, other: &Self) -> bool {
         let Some(route) = self.route_spec() else {
             return false;
@@ -71,13 +70,13 @@ impl RouteResources {
 /// How to forward a path with dot segments.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum DotSegments {
-    /// A route matches the path with dots as normal names, so the upstream may get it unchanged.
-    Named,
-    /// No route matches it in this form, so the upstream gets the resolved path.
+    /// A route matches when dot segments are treated literally, so the path can be forwarded unchanged.
+    Literal,
+    /// No route matches the literal form, so the upstream receives the resolved path.
     Resolved,
 }
 
-/// The error for a path with two meanings. `detail` tells the client what to do, and `reason` is for the log.
+/// Creates the error for an ambiguous path. `detail` is sent to the client, and `reason` is logged.
 pub(super) fn ambiguous_path_error(detail: &str, reason: String) -> Error {
     let detail = format!("the path can be read in two ways: {detail}");
     Error::new(ErrorKind::BadRequest)
@@ -85,8 +84,8 @@ pub(super) fn ambiguous_path_error(detail: &str, reason: String) -> Error {
         .with_cause(reason)
 }
 
-/// The reason when another reading of the path leads to another route.
-fn leads_to(other: &CompiledRoute, read: &str) -> String {
+/// Builds the log message for an interpretation that matches a different route.
+fn other_route_reason(other: &CompiledRoute, read: &str) -> String {
     let info = &other.info;
     format!(
         "some servers read `{read}`, which goes to route `{}` in namespace `{}`",
@@ -115,10 +114,10 @@ pub(super) fn check(
         dots = Some(match route_for(&literal) {
             None => DotSegments::Resolved,
             Some(other) if is_found(other) || other.protects_no_more_than(found.value()) => {
-                DotSegments::Named
+                DotSegments::Literal
             }
             Some(other) => {
-                let reason = leads_to(other, &literal);
+                let reason = other_route_reason(other, &literal);
                 return Err(ambiguous_path_error(
                     "send it without `.` and `..` segments",
                     reason,
@@ -128,9 +127,10 @@ pub(super) fn check(
     }
     for other in interpretation::alternatives(lookup.path) {
         let read = interpretation::interpret(lookup.path, other);
-        let leaves =
+        let escapes_route =
             |rest: &str| interpretation::interpret(&format!("/{rest}"), other).is_unresolvable;
-        if read.had_dot_segments && (read.is_unresolvable || found.rest.is_some_and(leaves)) {
+        if read.had_dot_segments && (read.is_unresolvable || found.rest.is_some_and(escapes_route))
+        {
             let reason = "some servers read dot segments in it that lead out of the route's path";
             let detail = "send it without encoded dot segments";
             return Err(ambiguous_path_error(detail, reason.to_owned()));
@@ -148,9 +148,11 @@ pub(super) fn check(
             {
                 continue;
             }
-            Some(route) if other == SLASH && found.rest.is_some() => leads_to(route, &read.path),
+            Some(route) if other == SLASH && found.rest.is_some() => {
+                other_route_reason(route, &read.path)
+            }
             Some(route) if route.protects_no_more_than(found.value()) => continue,
-            Some(route) => leads_to(route, &read.path),
+            Some(route) => other_route_reason(route, &read.path),
         };
         let detail = match other {
             interpretation::RESERVED => {
@@ -167,7 +169,7 @@ impl CompiledRoute {
     fn protects_no_more_than(&self, other: &Self) -> bool {
         match (&self.resources, &other.resources) {
             (Some(own), Some(others)) => own.protect_no_more_than(others),
-            // The protection of a program's own stack is unknown.
+            // The protection of a route defined in code is unknown.
             _ => false,
         }
     }

@@ -1,4 +1,4 @@
-//! Gives routes the consumers of their snapshot, so that a change of a consumer compiles no route.
+//! Attaches consumers to routes lazily, so that changing a consumer does not recompile any route.
 //!
 //! Plugins find the consumers in the [`RouteInfo`] of a request. A route is compiled without them. Its first request
 //! after a change creates a copy of the `RouteInfo` with the new consumers, and later requests share that copy.
@@ -10,17 +10,17 @@ use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
-/// A route's [`RouteInfo`] for the newest version that a request has used, with the number of that version.
+/// A route's cached [`RouteInfo`] for the newest consumer version that it has used, with that version's number.
 pub(super) type LatestInfo = ArcSwapOption<(u64, Arc<RouteInfo>)>;
 
-/// The consumers of a namespace, from one change of them to the next.
+/// An immutable version of a namespace's consumers.
 pub(super) struct ConsumerVersion {
     /// Later versions have higher numbers.
     number: u64,
-    /// `None` after the last one was deleted.
+    /// `None` after the last consumer was deleted.
     pub(super) all: Option<Arc<Consumers>>,
-    /// The routes that got a copy. They lose it with this version, or each idle route would keep an old index.
-    users: Mutex<Vec<Weak<LatestInfo>>>,
+    /// The route caches that refer to this version. They are cleared on drop, so that idle routes do not keep an old index alive.
+    route_caches: Mutex<Vec<Weak<LatestInfo>>>,
 }
 
 impl ConsumerVersion {
@@ -29,12 +29,12 @@ impl ConsumerVersion {
         Arc::new(Self {
             number: NEXT.fetch_add(1, Relaxed),
             all: all.map(Arc::new),
-            users: Mutex::default(),
+            route_caches: Mutex::default(),
         })
     }
 
-    /// `info` with these consumers.
-    pub(super) fn added_to(&self, info: &RouteInfo, latest: &Arc<LatestInfo>) -> Arc<RouteInfo> {
+    /// Returns a copy of `info` with these consumers, cached in `latest`.
+    pub(super) fn attach_to(&self, info: &RouteInfo, latest: &Arc<LatestInfo>) -> Arc<RouteInfo> {
         match latest.load().as_deref() {
             Some((number, copy)) if *number == self.number => copy.clone(),
             _ => self.copy(info, latest),
@@ -45,9 +45,9 @@ impl ConsumerVersion {
     fn copy(&self, info: &RouteInfo, latest: &Arc<LatestInfo>) -> Arc<RouteInfo> {
         let copy = Arc::new(info.with_consumers(self.all.clone()));
         let own = Some(Arc::new((self.number, copy.clone())));
-        let stays = |known: &(u64, _)| known.0 >= self.number;
+        let is_current = |known: &(u64, _)| known.0 >= self.number;
         let before = latest.rcu(|known| {
-            if known.as_deref().is_some_and(stays) {
+            if known.as_deref().is_some_and(is_current) {
                 known.clone()
             } else {
                 own.clone()
@@ -56,26 +56,26 @@ impl ConsumerVersion {
         match before.as_deref() {
             // Concurrent requests must get the same copy, because it may get a cache scope of its own.
             Some((number, first)) if *number == self.number => return first.clone(),
-            Some(newer) if stays(newer) => {}
-            _ => self.remember(latest),
+            Some(newer) if is_current(newer) => {}
+            _ => self.register(latest),
         }
         copy
     }
 
-    fn remember(&self, latest: &Arc<LatestInfo>) {
-        let mut users = self.users.lock();
-        if users.len() == users.capacity() {
-            users.retain(|user| user.strong_count() > 0);
-            let remaining = users.len();
-            users.reserve(remaining);
+    fn register(&self, latest: &Arc<LatestInfo>) {
+        let mut route_caches = self.route_caches.lock();
+        if route_caches.len() == route_caches.capacity() {
+            route_caches.retain(|cache| cache.strong_count() > 0);
+            let remaining = route_caches.len();
+            route_caches.reserve(remaining);
         }
-        users.push(Arc::downgrade(latest));
+        route_caches.push(Arc::downgrade(latest));
     }
 }
 
 impl Drop for ConsumerVersion {
     fn drop(&mut self) {
-        for latest in self.users.get_mut().iter().filter_map(Weak::upgrade) {
+        for latest in self.route_caches.get_mut().iter().filter_map(Weak::upgrade) {
             let known = latest.load_full();
             if known.as_deref().is_some_and(|known| known.0 == self.number) {
                 latest.compare_and_swap(&known, None);
@@ -99,13 +99,13 @@ mod tests {
         let idle = Arc::default();
         let busy = Arc::default();
         let index = Arc::downgrade(old.all.as_ref().unwrap());
-        let first = Arc::downgrade(&old.added_to(&info, &idle));
-        assert_eq!(first.as_ptr(), Arc::as_ptr(&old.added_to(&info, &idle)));
-        old.added_to(&info, &busy);
-        let copy = new.added_to(&info, &busy);
+        let first = Arc::downgrade(&old.attach_to(&info, &idle));
+        assert_eq!(first.as_ptr(), Arc::as_ptr(&old.attach_to(&info, &idle)));
+        old.attach_to(&info, &busy);
+        let copy = new.attach_to(&info, &busy);
         drop(old);
         assert_eq!(index.strong_count(), 0);
-        assert!(Arc::ptr_eq(&copy, &new.added_to(&info, &busy)));
+        assert!(Arc::ptr_eq(&copy, &new.attach_to(&info, &busy)));
     }
 
     #[test]
@@ -113,20 +113,23 @@ mod tests {
         let [old, new] = versions();
         let info = RouteInfo::default();
         let latest = Arc::default();
-        let copy = new.added_to(&info, &latest);
+        let copy = new.attach_to(&info, &latest);
         for version in [&old, &new, &old] {
-            let given = version.added_to(&info, &latest).consumers.clone();
-            assert!(Arc::ptr_eq(&given.unwrap(), version.all.as_ref().unwrap()));
+            let attached = version.attach_to(&info, &latest).consumers.clone();
+            assert!(Arc::ptr_eq(
+                &attached.unwrap(),
+                version.all.as_ref().unwrap()
+            ));
         }
-        assert!(Arc::ptr_eq(&copy, &new.added_to(&info, &latest)));
+        assert!(Arc::ptr_eq(&copy, &new.attach_to(&info, &latest)));
     }
 
     #[test]
     fn a_version_forgets_deleted_routes() {
         let version = ConsumerVersion::new(None);
         for _ in 0..1000 {
-            version.added_to(&RouteInfo::default(), &Arc::default());
+            version.attach_to(&RouteInfo::default(), &Arc::default());
         }
-        assert!(version.users.lock().len() < 10);
+        assert!(version.route_caches.lock().len() < 10);
     }
 }

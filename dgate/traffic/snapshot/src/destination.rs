@@ -1,7 +1,6 @@
-//! What gets the requests of a route. Two routes with a common destination serve the same data, so `access` compares
-//! their protection.
+//! Route destinations: the services, directories, modules and plugins that produce responses. Two routes with a common destination serve the same content, so the access audit compares their protection.
 
-use crate::order::Member;
+use crate::order::ChainMember;
 use dgate_core::Target;
 use dgate_core::layer::RequireAuthLayer;
 use dgate_model::resource::Service;
@@ -10,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
-/// Maximum number of endpoints of a service that have a [key](Destination::keys). Routes of one service have the same ones.
+/// Maximum number of a service's endpoints that get an [index key](Destination::keys). Routes to the same service always have the same keys.
 const MAX_KEYS: usize = 8;
 
 const V4: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
@@ -20,9 +19,9 @@ const V6: IpAddr = IpAddr::V6(Ipv6Addr::LOCALHOST);
 pub(crate) struct Destination {
     /// `service`, `folder`, `module` or `plugin`.
     pub(crate) kind: &'static str,
-    /// `None` if it may be the value of a secret.
+    /// `None` if the name may contain a secret.
     name: Option<Arc<str>>,
-    place: Place,
+    identity: Identity,
     pub(crate) require_auth: Option<Arc<AuthRule>>,
 }
 
@@ -46,19 +45,20 @@ impl AuthRule {
     }
 }
 
-enum Place {
-    /// Sorted.
+/// The data that identifies a destination in comparisons.
+enum Identity {
+    /// A service's endpoints, sorted.
     Endpoints(Arc<[Endpoint]>),
     Folder(PathBuf),
-    /// The name says which one.
+    /// A module, identified by the destination's name.
     Module,
     #[cfg(feature = "js")]
     Assets(Arc<dgate_js::JsModule>),
-    /// It has nothing in common with other routes.
-    Own,
+    /// A plugin that generates responses and shares no content with other routes.
+    Plugin,
 }
 
-/// The URL of an endpoint, in one spelling.
+/// A normalized endpoint URL.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Endpoint {
     pub(crate) address: Address,
@@ -81,18 +81,18 @@ impl Destination {
         Self {
             kind: "service",
             name,
-            place: Place::Endpoints(endpoints),
+            identity: Identity::Endpoints(endpoints),
             require_auth,
         }
     }
 
-    /// The folder that a plugin serves, or else the plugin itself.
-    pub(crate) fn from_plugin(plugin: &Member<'_>) -> Self {
+    /// Returns the directory that a plugin serves, or the plugin itself if it serves none.
+    pub(crate) fn from_plugin(plugin: &ChainMember<'_>) -> Self {
         let Some(folder) = &plugin.role.folder else {
             return Self {
                 kind: "plugin",
                 name: Some(plugin.name().into()),
-                place: Place::Own,
+                identity: Identity::Plugin,
                 require_auth: None,
             };
         };
@@ -100,7 +100,7 @@ impl Destination {
         Self {
             kind: "folder",
             name: (!plugin.settings.has_secrets).then_some(name),
-            place: Place::Folder(without_dots(&folder.resolved)),
+            identity: Identity::Folder(without_dots(&folder.resolved)),
             require_auth: None,
         }
     }
@@ -109,7 +109,7 @@ impl Destination {
         Self {
             kind: "module",
             name: Some(name.into()),
-            place: Place::Module,
+            identity: Identity::Module,
             require_auth: None,
         }
     }
@@ -117,7 +117,7 @@ impl Destination {
     #[cfg(feature = "js")]
     pub(crate) fn module_with_assets(name: &str, module: Arc<dgate_js::JsModule>) -> Self {
         Self {
-            place: Place::Assets(module),
+            identity: Identity::Assets(module),
             ..Self::module(name)
         }
     }
@@ -127,8 +127,8 @@ impl Destination {
     }
 
     pub(crate) fn endpoints(&self) -> &[Endpoint] {
-        match &self.place {
-            Place::Endpoints(endpoints) => endpoints,
+        match &self.identity {
+            Identity::Endpoints(endpoints) => endpoints,
             _ => &[],
         }
     }
@@ -136,19 +136,19 @@ impl Destination {
     /// The module, if it has assets.
     #[cfg(feature = "js")]
     pub(crate) fn assets(&self) -> Option<&Arc<dgate_js::JsModule>> {
-        match &self.place {
-            Place::Assets(module) => Some(module),
+        match &self.identity {
+            Identity::Assets(module) => Some(module),
             _ => None,
         }
     }
 
     pub(crate) fn has_assets(&self) -> bool {
-        self.is_module() && !matches!(self.place, Place::Module)
+        self.is_module() && !matches!(self.identity, Identity::Module)
     }
 
-    /// Whether it is a plugin that makes its own responses.
+    /// Returns whether this is a plugin that generates its own responses.
     pub(crate) fn is_plugin(&self) -> bool {
-        matches!(self.place, Place::Own)
+        matches!(self.identity, Identity::Plugin)
     }
 
     pub(crate) fn is_module(&self) -> bool {
@@ -157,11 +157,11 @@ impl Destination {
 
     /// Whether both have a common endpoint, or are the same folder or module.
     pub(crate) fn overlaps(&self, other: &Self) -> bool {
-        match (&self.place, &other.place) {
-            (Place::Endpoints(own), Place::Endpoints(others)) => own
+        match (&self.identity, &other.identity) {
+            (Identity::Endpoints(own), Identity::Endpoints(others)) => own
                 .iter()
                 .any(|endpoint| others.binary_search(endpoint).is_ok()),
-            (Place::Folder(own), Place::Folder(other)) => own == other,
+            (Identity::Folder(own), Identity::Folder(other)) => own == other,
             _ => self.is_module() && other.is_module() && self.name == other.name,
         }
     }
@@ -183,7 +183,7 @@ impl Destination {
             .any(|endpoint| !endpoint.base_path.is_empty())
     }
 
-    /// The paths in the URLs of its endpoints. Without endpoints, there is one empty path.
+    /// Returns the distinct base paths of the endpoints, or one empty path if there are no endpoints.
     pub(crate) fn base_paths(&self) -> Vec<&str> {
         let mut all: Vec<_> = self
             .endpoints()
@@ -198,40 +198,40 @@ impl Destination {
         all
     }
 
-    /// Whether a new version of a route leads to the same data.
+    /// Returns whether two versions of a destination serve the same content under the same rules.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
-        match (&self.place, &other.place) {
-            (Place::Endpoints(own), Place::Endpoints(others)) => {
+        match (&self.identity, &other.identity) {
+            (Identity::Endpoints(own), Identity::Endpoints(others)) => {
                 own == others && self.require_auth == other.require_auth
             }
             #[cfg(feature = "js")]
-            (Place::Assets(own), Place::Assets(other)) => Arc::ptr_eq(own, other),
-            (Place::Folder(_), Place::Folder(_)) | (Place::Module, Place::Module) => {
+            (Identity::Assets(own), Identity::Assets(other)) => Arc::ptr_eq(own, other),
+            (Identity::Folder(_), Identity::Folder(_)) | (Identity::Module, Identity::Module) => {
                 self.overlaps(other)
             }
-            (Place::Own, Place::Own) => true,
+            (Identity::Plugin, Identity::Plugin) => true,
             _ => false,
         }
     }
 
-    /// Numbers for an index. Destinations that share a server have one in common.
+    /// Returns hashes for the route index. Destinations that share a server have a hash in common.
     pub(crate) fn keys(&self) -> Vec<u64> {
-        match &self.place {
-            Place::Endpoints(endpoints) => endpoints
+        match &self.identity {
+            Identity::Endpoints(endpoints) => endpoints
                 .iter()
                 .take(MAX_KEYS)
                 .map(|endpoint| hash(&endpoint.address))
                 .collect(),
-            Place::Folder(folder) => vec![hash(folder)],
-            Place::Own => Vec::new(),
+            Identity::Folder(folder) => vec![hash(folder)],
+            Identity::Plugin => Vec::new(),
             _ => vec![hash(&self.name)],
         }
     }
 }
 
-/// The questions about `require_auth`.
+/// Queries on the `require_auth` setting.
 impl Destination {
-    /// The prefixes as written.
+    /// Returns the protected prefixes as configured.
     pub(crate) fn auth_prefixes(&self) -> &[String] {
         match &self.require_auth {
             Some(rule) => &rule.prefixes,
@@ -239,7 +239,7 @@ impl Destination {
         }
     }
 
-    /// Whether the setting covers a path that a route sends.
+    /// Returns whether `require_auth` covers a forwarded path, given without the base path.
     pub(crate) fn requires_auth_for(&self, path: &str) -> bool {
         let Some(rule) = &self.require_auth else {
             return false;
@@ -249,7 +249,7 @@ impl Destination {
             .any(|base| rule.policy.covers_path(base, path))
     }
 
-    /// Whether the setting covers a path of its server, which includes the base path.
+    /// Returns whether `require_auth` covers a full upstream path, including the base path.
     pub(crate) fn requires_auth_for_url(&self, path: &str) -> bool {
         let mut rests = self
             .base_paths()
@@ -258,8 +258,8 @@ impl Destination {
         rests.any(|rest| (rest.is_empty() || rest.starts_with('/')) && self.requires_auth_for(rest))
     }
 
-    /// Whether the setting covers all prefixes of an earlier version.
-    pub(crate) fn requires_auth_like(&self, earlier: &Self) -> bool {
+    /// Returns whether `require_auth` still covers every prefix that it covered in `earlier`.
+    pub(crate) fn covers_auth_prefixes_of(&self, earlier: &Self) -> bool {
         let mut prefixes = earlier.auth_prefixes().iter();
         self.require_auth == earlier.require_auth
             || prefixes.all(|prefix| self.requires_auth_for(prefix.trim_end_matches('*')))
@@ -295,14 +295,14 @@ pub(crate) fn hash(value: impl Hash) -> u64 {
 }
 
 impl Endpoint {
-    /// Those of a service, sorted. A name of this machine stands for its loopback addresses.
+    /// Returns a service's endpoints, sorted. Names such as `localhost` expand to loopback addresses.
     pub(crate) fn all_of(service: &Service) -> Arc<[Self]> {
         let mut endpoints = Vec::new();
         for endpoint in &service.urls {
             let Ok(target) = Target::service_endpoint(endpoint.url()) else {
                 continue;
             };
-            endpoints.extend(spell_host(target.host()).into_iter().map(|host| Self {
+            endpoints.extend(normalize_host(target.host()).into_iter().map(|host| Self {
                 address: Address {
                     host,
                     port: target.port(),
@@ -314,7 +314,7 @@ impl Endpoint {
         endpoints.into()
     }
 
-    /// Whether it is this address of the machine. No DNS server is asked, because the compiler does no I/O.
+    /// Returns whether the endpoint is this loopback address. Names are not resolved, because the compiler performs no I/O.
     pub(crate) fn is_at(&self, address: std::net::SocketAddr) -> bool {
         self.address.port == address.port()
             && address.ip().is_loopback()
@@ -322,8 +322,8 @@ impl Endpoint {
     }
 }
 
-/// The usual spelling of a host, or those of its loopback addresses.
-fn spell_host(host: &str) -> Vec<String> {
+/// Normalizes a host. Aliases for the local machine become loopback addresses.
+fn normalize_host(host: &str) -> Vec<String> {
     if host.starts_with('/') {
         return vec![host.to_owned()];
     }

@@ -9,16 +9,14 @@
 //! | `/^x[0-9]\.test$/` | `x1.test` | `xy.test` |
 //! | `*` | every host, and requests without one | |
 //!
-//! The pattern with the highest priority wins, then exact before wildcard before regex, then the longest pattern, then
-//! the first key. Matching ignores case, the port, a trailing dot and the brackets of IPv6 addresses. A `*` matches any
-//! text, including dots and the empty text.
+//! The pattern with the highest priority wins, then exact before wildcard before regex, then the longest pattern, then the first key. Matching ignores case, the port, a trailing dot and the brackets around IPv6 addresses. A `*` matches any string, including dots and the empty string.
 
 use std::collections::HashMap;
 
 pub use dgate_pattern::host::DomainPattern;
 use dgate_pattern::host::{Kind, normalize_host};
 
-/// The result of [`DomainPattern::rank`]. The more specific pattern has the lower one.
+/// The result of [`DomainPattern::rank`]. More specific patterns sort first.
 pub(crate) type Rank = (u8, std::cmp::Reverse<usize>);
 
 /// A lookup table that matches host names against a snapshot's domain patterns.
@@ -28,7 +26,7 @@ pub(crate) type Rank = (u8, std::cmp::Reverse<usize>);
 #[derive(Debug)]
 pub struct DomainTable<T> {
     /// Highest priority first.
-    levels: Vec<Level>,
+    levels: Vec<PriorityLevel>,
     values: Vec<T>,
 }
 
@@ -42,7 +40,7 @@ impl<T> Default for DomainTable<T> {
 }
 
 #[derive(Debug, Default)]
-struct Level {
+struct PriorityLevel {
     exact: HashMap<String, usize>,
     /// The patterns like `*.example.com`, without their star.
     suffixes: HashMap<String, usize>,
@@ -50,13 +48,13 @@ struct Level {
     patterns: Vec<(DomainPattern, usize)>,
 }
 
-impl Level {
+impl PriorityLevel {
     /// The index of the best accepted pattern. Lower indexes take precedence.
     fn find(&self, host: &str, accepted: &impl Fn(&usize) -> bool) -> Option<usize> {
         if let Some(exact) = self.exact.get(host).copied().filter(accepted) {
             return Some(exact);
         }
-        // A host of thousands of dots must not cost a hash for each.
+        // Bound the suffix length, so that a host with thousands of dots cannot force thousands of lookups.
         let starts = host.len().saturating_sub(self.longest_suffix)..host.len();
         let suffixes = starts.filter_map(|at| host.get(at..).filter(|rest| rest.starts_with('.')));
         let suffix = suffixes
@@ -90,8 +88,7 @@ impl<T> DomainTable<T> {
                 .then_with(|| a_key.cmp(b_key))
         });
         let mut conflicts = Vec::new();
-        // After sorting, equal patterns are next to each other. The key decides only between equal patterns, and below
-        // among patterns with the same length.
+        // Equal patterns are now adjacent. The second sort below restores the key as the tiebreaker between patterns of equal rank.
         for pair in entries.windows(2) {
             let [(a, a_priority, first, _), (b, b_priority, second, _)] = pair else {
                 continue;
@@ -123,7 +120,7 @@ impl<T> DomainTable<T> {
         let mut last = None;
         for (pattern, priority, _, value) in entries {
             if last != Some(priority) {
-                table.levels.push(Level::default());
+                table.levels.push(PriorityLevel::default());
                 last = Some(priority);
             }
             let index = table.values.len();
@@ -208,10 +205,10 @@ mod tests {
 
     fn check(patterns: &[(&'static str, i32, &'static str)], hosts: &[(&str, &str)]) {
         // The order of the declaration does not matter.
-        for turn in 0..patterns.len() {
-            let mut turned = patterns.to_vec();
-            turned.rotate_left(turn);
-            let table = table(&turned);
+        for rotation in 0..patterns.len() {
+            let mut rotated = patterns.to_vec();
+            rotated.rotate_left(rotation);
+            let table = table(&rotated);
             for (host, expected) in hosts {
                 assert_eq!(
                     table.find(host).copied().unwrap_or("none"),

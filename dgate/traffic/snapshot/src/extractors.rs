@@ -1,10 +1,8 @@
 //! Provides axum's `ConnectInfo`, `OriginalUri`, `Path` and `MatchedPath` to handlers and middleware on routes defined in code.
 //!
-//! Only an axum `Router` can create the last two. Each route therefore has a router with its one pattern, which gets a
-//! path made of the parameters that DGate has found. The real path might not match there, because DGate normalizes it.
+//! Only an axum `Router` can create `Path` and `MatchedPath`. Each route therefore has a router with a single pattern, which receives a synthetic path built from the matched parameters. The real path might not match that router, because DGate normalizes paths.
 //!
-//! An inner axum router appends to the matched path and the parameters that it finds in a request, so they are withdrawn
-//! before it gets the request. A route that ends in a wildcard mounts its service, which is then treated like a router.
+//! An inner axum router appends to any matched path and parameters already in the request, so these are removed before it runs. A service mounted on a route that ends in a wildcard is treated like a router.
 
 use axum::Router;
 use axum::extract::{
@@ -60,16 +58,16 @@ impl Answer for SetOriginalUri {
 #[derive(Clone)]
 pub struct RouterUri(pub Uri);
 
-/// Whose match the extensions of a request describe.
+/// Records which router produced the match in a request's extensions.
 #[derive(Clone)]
 enum MatchOwner {
-    /// The route whose [`RouteExtractors`] have this address.
+    /// A DGate route, identified by the pointer address of its [`RouteExtractors`].
     Route(usize, OuterMatch),
     /// An axum router on the route, if there is one.
     InnerRouter,
 }
 
-/// The match of an axum application around the gateway. It is usually empty.
+/// The match made by an axum application that embeds the gateway. It is usually empty.
 #[derive(Clone)]
 struct OuterMatch {
     path: Option<MatchedPath>,
@@ -202,7 +200,7 @@ impl RouteExtractors {
         };
         let outer = OuterMatch::from_request(req);
         if ctx.unchecked_params().is_empty() {
-            // The parameters of an axum application around the gateway stay.
+            // Preserve the parameters from an enclosing axum application.
             std::mem::swap(req.extensions_mut(), &mut routed);
         }
         req.extensions_mut().extend(routed);
@@ -211,8 +209,8 @@ impl RouteExtractors {
     }
 }
 
-/// Leaves the matching to an inner router.
-fn withdraw(req: &mut Request) {
+/// Removes this route's match from the request, so that an inner router can record its own.
+fn remove_route_match(req: &mut Request) {
     let uri = RouterUri(req.uri().clone());
     let extensions = req.extensions_mut();
     if let Some(MatchOwner::Route(_, outer)) = extensions.insert(MatchOwner::InnerRouter) {
@@ -231,7 +229,7 @@ fn has_inner_match(extensions: &Extensions) -> bool {
 }
 
 impl Extractors for RouteExtractors {
-    /// `Path` rejects repeated parameters as plain text: with 400 for a struct, and otherwise with 500.
+    /// Warns if a response looks like `Path` rejecting duplicate parameters: plain text with status 400 for a struct, or 500 otherwise.
     fn diagnose(&self, ctx: &Exchange, response: &Response) {
         let status = response.status();
         if !matches!(
@@ -258,9 +256,9 @@ impl Extractors for RouteExtractors {
         add_connect_info(ctx, req);
         match recipient {
             Recipient::Native => {}
-            Recipient::Router => withdraw(req),
+            Recipient::Router => remove_route_match(req),
             Recipient::Middleware | Recipient::Unknown if has_inner_match(req.extensions()) => {}
-            Recipient::Unknown if self.is_mount() => withdraw(req),
+            Recipient::Unknown if self.is_mount() => remove_route_match(req),
             Recipient::Handler | Recipient::Middleware | Recipient::Unknown => {
                 self.provide(ctx, req)
             }

@@ -1,16 +1,15 @@
-//! The named groups of the regular expressions in `hosts`, such as `/^www\.(?<site>.+)$/`. They are parameters of the
-//! route, like those of its paths.
+//! Exposes named capture groups in a route's `hosts`, such as `/^www\.(?<site>.+)$/`, as route parameters alongside the path parameters.
 
 use dgate_pattern::host::{DomainPattern, Kind, normalize_host};
 use regex::Regex;
 use std::sync::Arc;
 
-/// The expressions with named groups. Most routes have none.
+/// A route's host regexes that contain named groups. Most routes have none.
 #[derive(Clone, Default)]
 pub(crate) struct HostGroups(Option<Arc<[Regex]>>);
 
 impl HostGroups {
-    /// Invalid patterns are reported elsewhere.
+    /// Collects the regexes from `hosts`. Invalid patterns are skipped, because they are reported elsewhere.
     pub(crate) fn from_hosts(hosts: &[String]) -> Self {
         let mut expressions = Vec::new();
         for host in hosts.iter().filter(|host| host.contains('<')) {
@@ -26,7 +25,7 @@ impl HostGroups {
         expressions.flat_map(|regex| regex.capture_names().flatten())
     }
 
-    /// Adds the groups of the first expression that matches. A parameter of the path keeps its value.
+    /// Adds the captures from the first matching regex to `params`. A path parameter with the same name takes precedence.
     #[inline]
     pub(crate) fn add_values(&self, host: &str, params: &mut Vec<(String, String)>) {
         let Some(expressions) = &self.0 else {

@@ -95,7 +95,7 @@ use dgate_model::problem::Warning;
 use dgate_model::resource::TrailingSlash;
 use dgate_pattern::interpretation;
 use http::{HeaderName, HeaderValue, Method, Uri, header};
-use order::Order;
+use order::PluginOrder;
 use router::Methods;
 use split::Split;
 use std::borrow::Cow;
@@ -115,24 +115,27 @@ pub struct Snapshot {
     via: Option<dgate_core::upstream::Via>,
     domains: Arc<Domains>,
     streams: Arc<streams::Streams>,
-    /// One for each pattern of a domain.
+    /// A lazily created site for each domain pattern.
     sites: Box<[OnceLock<Option<Box<Site>>>]>,
     /// The namespace for hosts without a domain.
     fallback: Option<Site>,
     artifacts: compile::Artifacts,
-    /// The parts of the candidates for the next compilation, by the id of their rollout.
+    /// Each candidate's artifacts by rollout ID, kept for the next compilation.
     candidate_artifacts: BTreeMap<u64, compile::Artifacts>,
-    /// The candidates of rollouts, sorted by the address of their live table.
+    /// The active rollouts, sorted by the pointer address of their live table.
     splits: Vec<Arc<Split>>,
+    /// The response comparisons of shadow rollouts.
+    // Public only for `dgate-admin` and `dgate-cluster`.
     #[doc(hidden)]
     pub shadows: split::shadow::Shadows,
     /// The rollouts whose candidates cannot serve requests, by id.
+    // Public only for `dgate-control`.
     #[doc(hidden)]
     pub candidate_errors: BTreeMap<u64, CandidateError>,
     /// Whether the application has layers around the router, which may set the consumer.
-    has_program_layers: bool,
+    has_app_layers: bool,
     /// The authentication bypasses, computed on first use.
-    side_doors: OnceLock<Openings>,
+    bypasses: OnceLock<Openings>,
 }
 
 /// The namespace that serves a host, together with the matching domain's access rules.
@@ -159,7 +162,7 @@ pub struct Route {
 pub struct CompiledRoute {
     /// Route information without the consumers. Requests use [`Site::info_of`].
     pub info: Arc<RouteInfo>,
-    /// Present if a plugin of the route needs the consumers.
+    /// A cached copy of `info` with the consumers. Present only if a plugin needs them.
     latest: Option<Arc<LatestInfo>>,
     pub pipeline: Pipeline,
     pub(crate) max_body: Option<u64>,
@@ -167,7 +170,7 @@ pub struct CompiledRoute {
     public: OnceLock<Arc<Route>>,
     /// The exclusive plugins, such as `cors`, which form the outermost part of the stack.
     exclusive_plugins: Vec<Plugged>,
-    /// Whether its `cors` has `ignore_preflights`.
+    /// Whether the route's `cors` plugin sets `ignore_preflights`.
     ignores_preflights: bool,
     /// The outer layers that the route's plugins add around the whole stack.
     outer: stack::OuterLayers,
@@ -175,20 +178,20 @@ pub struct CompiledRoute {
     redirect: Option<Arc<CompiledRoute>>,
     /// `None` for a route defined in code.
     resources: Option<RouteResources>,
-    pub order: Order,
+    pub order: PluginOrder,
     /// The part of `pipeline` inside the plugins. A rollout assembles a forked stack around it.
     inside_plugins: Pipeline,
     host_groups: host_groups::HostGroups,
     /// Where the route sends requests. Empty for a route defined in code.
     destinations: Box<[destination::Destination]>,
-    /// Whether `require_auth` covers all paths that it sends.
+    /// Whether `require_auth` covers every path that the route forwards.
     is_behind_require_auth: bool,
-    /// Created when the access audit needs them.
+    /// Parsed on first use by the access audit.
     parsed_patterns: OnceLock<Box<access::ParsedPatterns>>,
 }
 
 impl CompiledRoute {
-    /// A route without plugins.
+    /// Creates a route without plugins.
     fn new(info: Arc<RouteInfo>, pipeline: Pipeline) -> Self {
         Self {
             info,
@@ -201,7 +204,7 @@ impl CompiledRoute {
             outer: stack::OuterLayers::default(),
             redirect: None,
             resources: None,
-            order: Order::default(),
+            order: PluginOrder::default(),
             inside_plugins: Pipeline::of(Handlers),
             host_groups: host_groups::HostGroups::default(),
             destinations: Box::default(),
@@ -221,12 +224,12 @@ impl CompiledRoute {
             || self.spec().is_some_and(|spec| spec.upstream_path.is_some())
     }
 
-    /// Like [`Self::rewrites_paths`], but a path in the URL of an endpoint counts too.
+    /// Like [`Self::rewrites_paths`], but also considers the endpoints' base paths.
     fn changes_paths(&self) -> bool {
         self.rewrites_paths() || self.destinations.iter().any(|own| own.has_base_path())
     }
 
-    /// The same route for hooks and logs, with another stack.
+    /// Creates a route with the same metadata and a different stack.
     fn with_stack(&self, pipeline: Pipeline) -> Self {
         Self {
             latest: self.latest.clone(),
@@ -236,7 +239,7 @@ impl CompiledRoute {
         }
     }
 
-    /// Adds the route for the paths that `trailing_slash` redirects, if it does.
+    /// Adds the redirect route if `trailing_slash` is `redirect`.
     fn with_trailing_slash(mut self, trailing_slash: TrailingSlash) -> Arc<Self> {
         if trailing_slash == TrailingSlash::Redirect {
             self.redirect = Some(Arc::new(Self {
@@ -251,7 +254,7 @@ impl CompiledRoute {
 
     fn public(&self, table: &Table) -> Arc<Route> {
         let create = || {
-            table.has_lent_routes.store(true, Relaxed);
+            table.has_exported_routes.store(true, Relaxed);
             Arc::new(Route {
                 info: table.info_of(self),
                 pipeline: self.pipeline.clone(),
@@ -264,13 +267,13 @@ impl CompiledRoute {
         }
     }
 
-    fn answers_preflights(&self) -> bool {
+    fn handles_preflights(&self) -> bool {
         !self.exclusive_plugins.is_empty() && !self.ignores_preflights
     }
 
-    /// Responds to an error that occurred before the stack, through the plugins that cover errors.
-    pub(crate) fn refuse(&self, error: Error) -> Result<Pipeline, Error> {
-        stack::refuse(&self.exclusive_plugins, &self.outer, error)
+    /// Returns a stack that passes an early error through the plugins that process error responses.
+    pub(crate) fn reject(&self, error: Error) -> Result<Pipeline, Error> {
+        stack::reject(&self.exclusive_plugins, &self.outer, error)
     }
 }
 
@@ -349,7 +352,7 @@ impl Snapshot {
     }
 }
 
-// For inner crates only.
+// Public only for `dgate-admin`, `dgate-control`, `dgate-gateway` and `dgate-program`.
 #[doc(hidden)]
 impl Snapshot {
     /// Returns whether any route in this host's namespace matches on the header, including routes
@@ -370,19 +373,19 @@ impl Snapshot {
         self.artifacts.lacks_https
     }
 
-    /// Warnings about the candidate of a rollout, or else about the live version.
+    /// Returns the warnings for a rollout's candidate, falling back to the live version.
     pub fn warnings_of(&self, rollout: Option<u64>) -> impl Iterator<Item = &Warning> {
         self.artifacts_of(rollout).warnings()
     }
 
-    /// The JSON pointer in its resource, for one of the [warnings](Self::warnings) that have a place.
+    /// Returns the JSON pointer for one of this snapshot's [warnings](Self::warnings), if it refers to a field.
     pub fn pointer_of(&self, warning: &Warning) -> Option<&str> {
         let mut all = self.artifacts.notices.iter();
         all.find(|(known, _)| std::ptr::eq(known, warning))
             .map(|(_, pointer)| &**pointer)
     }
 
-    /// The modules without hooks on the routes of a rollout's candidate, or else of the live version.
+    /// Returns the listed modules whose hooks do not run, in a rollout's candidate or the live version.
     pub fn modules_without_hooks(&self, rollout: Option<u64>) -> &[compile::ModuleWithoutHooks] {
         &self.artifacts_of(rollout).modules_without_hooks
     }
@@ -533,12 +536,12 @@ impl Site {
     }
 }
 
-// For inner crates only.
+// Public only for `dgate-gateway`.
 #[doc(hidden)]
 impl Site {
-    /// Responds to an error of a request without a route, through the plugins that cover errors.
+    /// Returns a stack that passes an unrouted request's error through the plugins that process error responses. Returns the error itself if there are no such plugins.
     pub fn refuse(&self, error: Error) -> Result<Pipeline, Error> {
-        stack::refuse(&self.table.exclusive_plugins, &self.table.outer, error)
+        stack::reject(&self.table.exclusive_plugins, &self.table.outer, error)
     }
 
     /// Returns the route information that is exposed to hooks and logs.
@@ -547,7 +550,7 @@ impl Site {
         self.table.info_of(route)
     }
 
-    /// The name of its namespace.
+    /// Returns the namespace's name.
     pub fn namespace(&self) -> &Arc<str> {
         &self.table.namespace
     }
@@ -560,12 +563,12 @@ impl Site {
         req: &Request,
     ) -> Result<Pipeline, Error> {
         match self.table.route_of(ctx.client(), req) {
-            Some(route) => route.refuse(error),
+            Some(route) => route.reject(error),
             None => self.refuse(error),
         }
     }
 
-    /// Responds to a request that `proxy.strict_requests` rejects. It passes only the outer layers of a route, and no hook.
+    /// Handles a request that `proxy.strict_requests` rejects. Only a route's outer layers run, and no hooks.
     pub fn refuse_invalid(
         &self,
         error: Error,
@@ -574,7 +577,7 @@ impl Site {
     ) -> Result<Pipeline, Error> {
         let route = self.table.route_for_invalid(ctx.client(), req);
         let outer = route.map_or(&self.table.outer, |route| &route.outer);
-        stack::refuse(&[], outer, error)
+        stack::reject(&[], outer, error)
     }
 
     /// Finds the route of a request. Hooks see a path with dot segments in its normalised form, and the exchange stores
@@ -588,7 +591,7 @@ impl Site {
 }
 
 impl CompiledRoute {
-    /// Gives a request the path for hooks.
+    /// Replaces the request's path with the path that hooks see, and saves the original URI.
     fn replace_path(&self, ctx: &Exchange, req: &mut Request, path: &str) {
         keep_sent_uri(ctx, req.uri());
         let text = match req.uri().query() {
@@ -601,8 +604,7 @@ impl CompiledRoute {
         *req.uri_mut() = Uri::from_parts(parts).unwrap_or_default();
     }
 
-    /// The path for hooks if it differs from the `sent` one: without dot segments, and with the prefix for `strip_path`
-    /// as declared.
+    /// Returns the path that hooks see, if it differs from `sent`. Dot segments are resolved, and the `strip_path` prefix is spelled as configured.
     fn path_for_hooks(
         &self,
         ctx: &Exchange,
@@ -626,7 +628,7 @@ impl CompiledRoute {
         };
         let climbs = below.is_none_or(interpretation::climbs_above_root);
         // After the prefix was removed, the rest of the path must not lead above it.
-        if dots == DotSegments::Named && (segments == 0 || !climbs) {
+        if dots == DotSegments::Literal && (segments == 0 || !climbs) {
             ctx.set_original_path(&hook_path, &sent, climbs);
         }
         Some(hook_path)
@@ -654,7 +656,7 @@ impl CompiledRoute {
 #[cold]
 fn log_ambiguous_path(ctx: &Exchange, namespace: &str, req: &Request, error: &Error) {
     static RATE: NamespaceRateLimit<100> = NamespaceRateLimit::new();
-    if ctx.vars().get::<explain::Uncounted>().is_some() {
+    if ctx.vars().get::<explain::Simulated>().is_some() {
         return;
     }
     let Some(suppressed) = RATE.admit(Some(namespace)) else {

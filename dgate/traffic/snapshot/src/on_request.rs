@@ -1,10 +1,10 @@
-//! A layer from a function, for what the compiler puts directly around a plugin.
+//! Turns a closure into a layer. The compiler uses this to inspect or modify requests directly before and after a plugin.
 
 use dgate_core::pipeline::Answer;
 use dgate_core::{BoxError, BoxFuture, Exchange, Pipeline, PipelineLayer, Request, Response};
 use std::sync::Arc;
 
-/// A layer that shows each request to a function.
+/// Returns a layer that calls `change` on each request before forwarding it.
 pub(super) fn on_request(
     change: impl Fn(&Exchange, &mut Request) + Send + Sync + 'static,
 ) -> PipelineLayer {

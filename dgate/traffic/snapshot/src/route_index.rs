@@ -1,5 +1,4 @@
-//! Finds what `access` cannot find with the router: the routes that lead to other paths than their own, and the
-//! consumers that stand for strangers. A changed index shares its other parts with the old one.
+//! A secondary route index for the access audit. It provides lookups that the router cannot: routes by the path that they forward, and the anonymous consumers in use. An updated index shares its unchanged parts with the previous one.
 
 use crate::CompiledRoute;
 use crate::destination::{Destination, hash};
@@ -8,21 +7,21 @@ use dgate_model::resource::{Route, SharedMap};
 use dgate_pattern::host::normalize_host;
 use std::sync::Arc;
 
-/// Maximum number of hosts under which a route is listed. One with more is listed for [`ANY_HOST`].
+/// Maximum number of hosts under which a route is indexed. A route with more is indexed under [`ANY_HOST`].
 const MAX_HOSTS: usize = 4;
 
-/// The key of the routes that may have any host.
+/// The host key for routes that may match any host.
 const ANY_HOST: u64 = 0;
 
-/// The placeholder of `upstream_path` for the whole path of the request.
+/// The `upstream_path` placeholder for the whole request path.
 pub(crate) const WHOLE_PATH: &str = "{request.path}";
 
-/// What a route does to strangers, as far as its own resources decide. A domain with `mtls` can protect any route.
+/// Whether a route rejects unauthenticated clients. This ignores domains, whose `mtls` setting can protect any route.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Side {
+pub(crate) enum Protection {
     Protected,
-    /// It depends on the consumers, or on the program.
-    Either,
+    /// The result depends on the consumers or on application code.
+    Conditional,
     Unprotected,
 }
 
@@ -31,15 +30,15 @@ pub(crate) enum Side {
 pub(crate) struct RouteIndex {
     /// The routes that rewrite paths or serve assets.
     rewriting: SharedMap<Entry, ()>,
-    /// The consumers whose groups or routes decide about strangers. It may still have some that no route names.
-    guests: SharedMap<String, ()>,
-    /// The number of routes that are not [`Side::Unprotected`].
+    /// The anonymous consumers whose groups or routes affect access. This may include stale entries.
+    anonymous_consumers: SharedMap<String, ()>,
+    /// The number of routes that are not [`Protection::Unprotected`].
     guarded_count: usize,
-    /// By the first key of a destination.
+    /// The route counts, by each destination's first key.
     route_counts: SharedMap<u64, RouteCounts>,
 }
 
-/// The routes to one destination.
+/// The number of routes to one destination.
 #[derive(Clone, Copy, Default, PartialEq)]
 struct RouteCounts {
     guarded: isize,
@@ -50,22 +49,22 @@ struct RouteCounts {
 struct Entry {
     /// One of the [keys](Destination::keys) of a destination.
     destination: u64,
-    side: Side,
-    /// Whole segments with which the paths for the destination start.
+    protection: Protection,
+    /// The literal segments at the start of the forwarded paths.
     prefix: Arc<str>,
     host: u64,
     name: Arc<str>,
 }
 
-/// What the routes that [`RouteIndex::rewriting`] returns may have in common with another one.
-pub(crate) struct Query<'a> {
+/// The search criteria for [`RouteIndex::rewriting`].
+pub(crate) struct RewriteQuery<'a> {
     pub(crate) destination: &'a Destination,
-    pub(crate) sides: &'a [Side],
-    /// Empty for all.
+    pub(crate) protections: &'a [Protection],
+    /// An empty list matches all hosts.
     pub(crate) hosts: &'a [String],
-    /// Their paths for the destination may include the ones below this prefix.
+    /// Matches routes whose forwarded prefix is this path or one of its parents.
     pub(crate) prefix: &'a str,
-    /// Whether it is also enough that they have a part of those.
+    /// Whether to also match routes that forward only subpaths of `prefix`.
     pub(crate) includes_narrower: bool,
 }
 
@@ -73,34 +72,35 @@ impl RouteIndex {
     /// Replaces a version of a route.
     pub(crate) fn update(&mut self, old: Option<&CompiledRoute>, new: Option<&CompiledRoute>) {
         if let Some(old) = old {
-            let side = Side::from_route(old);
-            self.guarded_count -= usize::from(side != Side::Unprotected);
-            self.count(old, side, -1);
-            for entry in entries(old, side) {
+            let protection = Protection::from_route(old);
+            self.guarded_count -= usize::from(protection != Protection::Unprotected);
+            self.count(old, protection, -1);
+            for entry in entries(old, protection) {
                 self.rewriting.remove(&entry);
             }
         }
         let Some(new) = new else { return };
-        let side = Side::from_route(new);
-        self.guarded_count += usize::from(side != Side::Unprotected);
-        self.count(new, side, 1);
-        for entry in entries(new, side) {
+        let protection = Protection::from_route(new);
+        self.guarded_count += usize::from(protection != Protection::Unprotected);
+        self.count(new, protection, 1);
+        for entry in entries(new, protection) {
             self.rewriting.insert(entry, ());
         }
-        for guest in new.order.checks().guests() {
-            if self.guests.get(guest).is_none() {
-                self.guests.insert(guest.to_owned(), ());
+        for anonymous_consumer in new.order.checks().anonymous_consumers() {
+            if self.anonymous_consumers.get(anonymous_consumer).is_none() {
+                self.anonymous_consumers
+                    .insert(anonymous_consumer.to_owned(), ());
             }
         }
     }
 
-    fn count(&mut self, route: &CompiledRoute, side: Side, change: isize) {
+    fn count(&mut self, route: &CompiledRoute, protection: Protection, change: isize) {
         for destination in &route.destinations {
             let Some(&key) = destination.keys().first() else {
                 continue;
             };
             let mut counts = self.route_counts.get(&key).copied().unwrap_or_default();
-            if side == Side::Unprotected {
+            if protection == Protection::Unprotected {
                 counts.unprotected += change;
             } else {
                 counts.guarded += change;
@@ -120,7 +120,7 @@ impl RouteIndex {
         counts.is_some_and(|counts| counts.guarded > 0 && counts.unprotected > 0)
     }
 
-    /// Whether a route may be protected by something else than a domain.
+    /// Returns whether any route may be protected by something other than a domain.
     pub(crate) fn has_guarded_routes(&self) -> bool {
         self.guarded_count > 0
     }
@@ -129,25 +129,25 @@ impl RouteIndex {
         !self.rewriting.is_empty()
     }
 
-    /// The names of routes that rewrite paths or serve assets. Some may occur twice.
-    pub(crate) fn rewriting(&self, query: &Query<'_>) -> Vec<&str> {
+    /// Returns the names of matching routes that rewrite paths or serve assets, possibly with duplicates.
+    pub(crate) fn rewriting(&self, query: &RewriteQuery<'_>) -> Vec<&str> {
         let mut hosts = host_keys(query.hosts);
         let has_all_hosts = hosts == [ANY_HOST];
         hosts.push(ANY_HOST);
         let mut found = Vec::new();
         for destination in query.destination.keys() {
-            for &side in query.sides {
+            for &protection in query.protections {
                 let from = |prefix: &str, host| {
                     let first = Entry {
                         destination,
-                        side,
+                        protection,
                         prefix: prefix.into(),
                         host,
                         name: Arc::default(),
                     };
                     let all = self.rewriting.iter_from(&first).map(|(entry, ())| entry);
                     all.take_while(move |entry| {
-                        entry.destination == destination && entry.side == side
+                        entry.destination == destination && entry.protection == protection
                     })
                 };
                 let ends = query.prefix.match_indices('/').map(|(end, _)| end);
@@ -175,34 +175,39 @@ impl RouteIndex {
         found.into_iter().map(|entry| &*entry.name).collect()
     }
 
-    pub(crate) fn guests(&self) -> impl Iterator<Item = &str> {
-        self.guests.iter().map(|(name, ())| name.as_str())
+    pub(crate) fn anonymous_consumers(&self) -> impl Iterator<Item = &str> {
+        self.anonymous_consumers
+            .iter()
+            .map(|(name, ())| name.as_str())
     }
 }
 
-impl Side {
-    pub(crate) const ALL: [Self; 3] = [Self::Protected, Self::Either, Self::Unprotected];
+impl Protection {
+    pub(crate) const ALL: [Self; 3] = [Self::Protected, Self::Conditional, Self::Unprotected];
 
     fn from_route(route: &CompiledRoute) -> Self {
         let checks = route.order.checks();
-        let stops = |has_program_layers| {
+        let is_protected = |has_app_layers| {
             let mut levels = checks
                 .iter()
-                .map(|check| check.level(&route.info.name, None, has_program_layers));
+                .map(|check| check.level(&route.info.name, None, has_app_layers));
             levels.any(|level| level.is_protected())
         };
         let clients = route.spec().map_or(&[][..], |spec| &spec.clients);
-        if stops(true) || Audience::excludes_strangers(clients) {
+        if is_protected(true) || Audience::is_allowlist(clients) {
             Self::Protected
-        } else if stops(false) || checks.guests().next().is_some() || route.is_behind_require_auth {
-            Self::Either
+        } else if is_protected(false)
+            || checks.anonymous_consumers().next().is_some()
+            || route.is_behind_require_auth
+        {
+            Self::Conditional
         } else {
             Self::Unprotected
         }
     }
 }
 
-fn entries(route: &CompiledRoute, side: Side) -> Vec<Entry> {
+fn entries(route: &CompiledRoute, protection: Protection) -> Vec<Entry> {
     let mut entries = Vec::new();
     let Some(spec) = route.spec() else {
         return entries;
@@ -212,7 +217,7 @@ fn entries(route: &CompiledRoute, side: Side) -> Vec<Entry> {
             vec![Arc::default()]
         } else if route.changes_paths() {
             let mut all: Vec<Arc<str>> = Vec::new();
-            for prefix in sent_prefixes(spec) {
+            for prefix in forwarded_prefixes(spec) {
                 let bases = destination.base_paths().into_iter();
                 all.extend(bases.map(|base| Arc::<str>::from(format!("{base}{prefix}"))));
             }
@@ -224,7 +229,7 @@ fn entries(route: &CompiledRoute, side: Side) -> Vec<Entry> {
             for host in host_keys(&spec.hosts) {
                 entries.extend(prefixes.iter().map(|prefix| Entry {
                     destination: key,
-                    side,
+                    protection,
                     prefix: prefix.clone(),
                     host,
                     name: route.info.name.clone(),
@@ -235,19 +240,19 @@ fn entries(route: &CompiledRoute, side: Side) -> Vec<Entry> {
     entries
 }
 
-/// Whether `require_auth` of each destination covers all paths that a route sends.
+/// Returns whether each destination's `require_auth` covers every path that the route forwards.
 pub(crate) fn is_behind_require_auth(route: &Route, destinations: &[Destination]) -> bool {
     let covers_all = |destination: &Destination| {
         destination.require_auth.is_some()
-            && sent_prefixes(route)
+            && forwarded_prefixes(route)
                 .iter()
                 .all(|prefix| destination.requires_auth_for(prefix))
     };
     !destinations.is_empty() && destinations.iter().all(covers_all)
 }
 
-/// The literal segments at the start of the paths that a route sends. `strip_path` leaves none.
-fn sent_prefixes(route: &Route) -> Vec<Arc<str>> {
+/// Returns the literal prefix of each forwarded path. The prefix is empty with `strip_path`.
+fn forwarded_prefixes(route: &Route) -> Vec<Arc<str>> {
     let template = match &route.upstream_path {
         Some(template) => template.as_str(),
         None if route.strip_path => return vec![Arc::default()],

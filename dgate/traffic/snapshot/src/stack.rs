@@ -1,7 +1,7 @@
 //! Assembles a route's stack of layers. `upstream/stack.rs` in `dgate-core` does the same for a
 //! service.
 
-use super::order::Step;
+use super::order::PluginLayer;
 use dgate_core::hook::Handlers;
 use dgate_core::internal::hook::with_whole_responses;
 use dgate_core::internal::placeholder::Reads;
@@ -24,13 +24,13 @@ pub(super) struct OuterLayers {
     plugins: Vec<Arc<Declarations>>,
     /// The plugins that serve paths of their own.
     serving: Vec<Arc<Declarations>>,
-    /// What the placeholders of the route read.
+    /// The parts of the original request that placeholders read.
     pub(super) reads: Reads,
     pub(super) ping: Option<PingLayer>,
 }
 
 impl OuterLayers {
-    /// Adds what a plugin has declared, inside the others.
+    /// Adds a plugin's outer layers and endpoints, inside the existing layers.
     pub(super) fn add(&mut self, declared: &Arc<Declarations>) {
         self.reads = self.reads.max(declared.reads);
         if !declared.outer.is_empty() {
@@ -41,7 +41,7 @@ impl OuterLayers {
         }
     }
 
-    /// Adds what the placeholders of `upstream_path` read.
+    /// Records the request parts that the placeholders in `upstream_path` read.
     pub(super) fn add_upstream_path(&mut self, path: Option<&UpstreamPathLayer>) {
         if let Some(path) = path {
             self.reads = self.reads.max(path.path_template().needed_request_parts());
@@ -53,7 +53,7 @@ impl OuterLayers {
         self.serving.iter().flat_map(|plugin| &plugin.paths)
     }
 
-    /// Without the layers that `other` has too.
+    /// Returns a copy without the plugin layers that `other` also contains.
     pub(super) fn without(&self, other: &Self) -> Self {
         let mut own = self.clone();
         own.plugins
@@ -61,7 +61,7 @@ impl OuterLayers {
         own
     }
 
-    /// Whether it has no layers of plugins.
+    /// Returns whether no plugin adds an outer layer.
     pub(super) fn is_empty(&self) -> bool {
         self.plugins.is_empty()
     }
@@ -72,7 +72,7 @@ impl OuterLayers {
         self.reads == other.reads && own.eq(others)
     }
 
-    /// Completes a stack. Each line wraps those above it.
+    /// Wraps `inner` in these layers, from the innermost to the outermost.
     pub(super) fn around(&self, inner: Pipeline) -> Pipeline {
         // Error pages and their headers cover the errors of all plugins, in whatever order those are listed.
         let layers = self.plugins.iter().flat_map(|plugin| &plugin.outer);
@@ -123,7 +123,7 @@ pub fn without_plugins(
 /// Assembles a route's stack. The first `exclusive_count` plugins are exclusive plugins such as
 /// `cors`. Each line wraps the layers above it.
 pub(super) fn route(
-    plugins: &[Step<'_>],
+    plugins: &[PluginLayer<'_>],
     exclusive_count: usize,
     limit: BodyLimitLayer,
     inner: Pipeline,
@@ -147,9 +147,9 @@ pub(super) fn route(
 /// Makes the deferred request handlers that may authenticate run before the stack of a route that
 /// is defined in code, because its middleware may respond. A cache stays at the end of that stack.
 pub(super) fn after_authenticating_handlers(stack: Pipeline) -> Pipeline {
-    /// A `HookLayer` runs those handlers before its own.
-    struct PassOn;
-    impl Hooks for PassOn {
+    /// A no-op handler. Its `HookLayer` runs the deferred handlers first.
+    struct PassThrough;
+    impl Hooks for PassThrough {
         fn is_internal(&self) -> bool {
             true
         }
@@ -177,7 +177,7 @@ pub(super) fn after_authenticating_handlers(stack: Pipeline) -> Pipeline {
         }
     }
     Pipeline::builder()
-        .layer(HookLayer::new(PassOn))
+        .layer(HookLayer::new(PassThrough))
         .service(stack)
 }
 
@@ -189,7 +189,7 @@ fn around(plugins: &[impl Layer<Pipeline, Service = Pipeline>], inner: Pipeline)
         .fold(inner, |inner, plugin| plugin.layer(inner))
 }
 
-/// The stack for the paths that `trailing_slash` redirects. It passes `cors`, so that web pages can follow.
+/// Assembles the stack for `trailing_slash` redirects. It includes `cors`, so that cross-origin requests can follow the redirect.
 pub(super) fn redirect(exclusive: &[Plugged], outer: &OuterLayers) -> Pipeline {
     struct Redirecting;
     impl Answer for Redirecting {
@@ -207,13 +207,13 @@ pub(super) fn redirect(exclusive: &[Plugged], outer: &OuterLayers) -> Pipeline {
 
 /// Passes an error that occurred before the route's stack through the outer layers and exclusive
 /// plugins, so that CORS lets web pages read it.
-pub(super) fn refuse(
+pub(super) fn reject(
     exclusive: &[Plugged],
     outer: &OuterLayers,
     error: Error,
 ) -> Result<Pipeline, Error> {
-    struct Refusing(Mutex<Option<Error>>);
-    impl Answer for Refusing {
+    struct Rejecting(Mutex<Option<Error>>);
+    impl Answer for Rejecting {
         fn answer(&self, _: Request) -> BoxFuture<Result<Response, BoxError>> {
             let error = self.0.lock().take();
             // For a layer that calls the inner service twice.
@@ -224,6 +224,6 @@ pub(super) fn refuse(
     if exclusive.is_empty() && outer.is_empty() {
         return Err(error);
     }
-    let inner = Pipeline::of(Refusing(Mutex::new(Some(error))));
+    let inner = Pipeline::of(Rejecting(Mutex::new(Some(error))));
     Ok(outer.around(around(exclusive, inner)))
 }

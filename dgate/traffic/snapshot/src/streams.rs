@@ -1,4 +1,4 @@
-//! The compiled streams: which one gets a TCP connection, and what all versions of a stream count together.
+//! Compiled TCP streams: selects the stream for a connection, and tracks connection counts across configuration changes.
 
 use crate::Snapshot;
 use crate::destination::Endpoint;
@@ -22,28 +22,28 @@ pub struct Stream {
     pub name: Arc<str>,
     pub service: String,
     pub upstream: Upstream,
-    pub ends_tls: bool,
+    pub terminates_tls: bool,
     pub idle_timeout: Option<Duration>,
     pub closes_unhealthy: bool,
     pub closes_removed: bool,
     pub(crate) max_connections: Option<NonZeroU32>,
     /// Empty for all clients.
     pub(crate) clients: Networks,
-    pub(crate) counts: Arc<Counts>,
+    pub(crate) counts: Arc<StreamCounters>,
     pub(crate) spec: resource::Stream,
-    /// Those of its service.
+    /// The service's endpoints.
     pub(crate) endpoints: Arc<[Endpoint]>,
-    /// The checks of the gateway and of its namespace. They run only for routes.
+    /// The global and namespace access checks, which streams bypass. Used by the access audit.
     pub(crate) skipped_checks: Checks,
 }
 
 impl Stream {
-    /// Whether a client may have connections. An unknown address matches no `clients`.
+    /// Returns whether a client may connect. An unknown IP address is allowed only if `clients` is empty.
     pub fn allows(&self, client: Option<IpAddr>) -> bool {
         self.clients.is_empty() || client.is_some_and(|client| self.clients.contains(client))
     }
 
-    /// Counts a connection until the result is dropped. `None` if the stream has its maximum.
+    /// Reserves a connection slot until the result is dropped. Returns `None` if `max_connections` is reached.
     pub fn admit(&self) -> Option<OpenConnection> {
         let max = self.max_connections.map_or(u32::MAX, NonZeroU32::get);
         let one_more = |open: u32| (open < max).then(|| open + 1);
@@ -55,14 +55,14 @@ impl Stream {
         Some(OpenConnection(self.counts.clone()))
     }
 
-    /// The counters of all its versions.
-    pub fn counts(&self) -> Arc<Counts> {
+    /// Returns the counters, which all versions of this stream share.
+    pub fn counts(&self) -> Arc<StreamCounters> {
         self.counts.clone()
     }
 }
 
-/// A place in `max_connections`.
-pub struct OpenConnection(Arc<Counts>);
+/// A guard that occupies one of a stream's `max_connections` slots.
+pub struct OpenConnection(Arc<StreamCounters>);
 
 impl Drop for OpenConnection {
     fn drop(&mut self) {
@@ -73,13 +73,13 @@ impl Drop for OpenConnection {
 
 /// Why a connection has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum CloseReason {
     ClientClosed,
     UpstreamClosed,
     ClientReset,
     UpstreamReset,
     Idle,
-    /// Its stream was deleted, or no longer allows the client.
+    /// The stream was deleted, or no longer allows the client.
     Revoked,
     Shutdown,
     Denied,
@@ -90,9 +90,9 @@ pub enum End {
     EndpointRemoved,
 }
 
-impl End {
-    /// The words of the log and the metrics, in the order of the variants.
-    const WORDS: [&str; 13] = [
+impl CloseReason {
+    /// The labels for logs and metrics, in variant order.
+    const LABELS: [&str; 13] = [
         "client_closed",
         "upstream_closed",
         "client_reset",
@@ -108,34 +108,37 @@ impl End {
         "endpoint_removed",
     ];
 
-    /// Its word in the log.
+    /// Returns the label for logs and metrics.
     pub fn as_str(self) -> &'static str {
-        Self::WORDS[self as usize]
+        Self::LABELS[self as usize]
     }
 }
 
-/// The counters of a stream. They outlast its changes.
-pub struct Counts {
+/// A stream's counters, which persist across configuration changes.
+pub struct StreamCounters {
     open: AtomicU32,
     open_gauge: Gauge,
-    ended: [Counter; End::WORDS.len()],
+    ended: [Counter; CloseReason::LABELS.len()],
     sent: Counter,
     received: Counter,
 }
 
-impl Counts {
+impl StreamCounters {
     pub(crate) fn for_stream(namespace: Arc<str>, name: Arc<str>) -> Arc<Self> {
-        static ALL: Family<Counts> = Family::new();
+        static ALL: Family<StreamCounters> = Family::new();
         ALL.get([namespace, name, Arc::default()], |[namespace, name, _]| {
             let setup = Setup::default();
-            let of_namespace = ("namespace", &*namespace);
-            let of_stream = ("stream", &*name);
-            let counter = |metric, label| setup.counter(metric, &[of_namespace, of_stream, label]);
+            let namespace_label = ("namespace", &*namespace);
+            let stream_label = ("stream", &*name);
+            let counter =
+                |metric, label| setup.counter(metric, &[namespace_label, stream_label, label]);
             Self {
                 open: AtomicU32::new(0),
-                open_gauge: setup
-                    .gauge("dgate_stream_open_connections", &[of_namespace, of_stream]),
-                ended: End::WORDS
+                open_gauge: setup.gauge(
+                    "dgate_stream_open_connections",
+                    &[namespace_label, stream_label],
+                ),
+                ended: CloseReason::LABELS
                     .map(|end| counter("dgate_stream_connections_total", ("end", end))),
                 sent: counter("dgate_stream_bytes_total", ("direction", "sent")),
                 received: counter("dgate_stream_bytes_total", ("direction", "received")),
@@ -144,7 +147,7 @@ impl Counts {
     }
 
     /// Counts a connection that has ended.
-    pub fn add(&self, end: End, sent: u64, received: u64) {
+    pub fn add(&self, end: CloseReason, sent: u64, received: u64) {
         self.ended[end as usize].add(1);
         self.sent.add(sent);
         self.received.add(received);
@@ -162,16 +165,16 @@ pub(crate) struct NamedStream {
 pub(crate) struct Streams {
     /// By namespace and name.
     pub(crate) all: HashMap<[Arc<str>; 2], Arc<Stream>>,
-    /// Those without `hosts`, by port.
+    /// The streams without `hosts`, by port.
     pub(crate) unnamed: HashMap<u16, Arc<Stream>>,
-    /// Those with `hosts` and `ports`, by port.
+    /// The streams with both `hosts` and `ports`, by port.
     pub(crate) named: HashMap<u16, DomainTable<NamedStream>>,
-    /// Those without `ports`.
+    /// The streams without `ports`.
     pub(crate) anywhere: DomainTable<NamedStream>,
 }
 
 impl Streams {
-    /// The tables for the names on a port. A stream without `ports` must not make a port wait for a ClientHello.
+    /// Returns the server name tables for a port. Streams without `ports` are skipped on plain TCP ports, which must not wait for a ClientHello.
     fn tables(
         &self,
         port: u16,
@@ -183,16 +186,16 @@ impl Streams {
     }
 }
 
-// For inner crates only.
+// Public only for `dgate-gateway`.
 #[doc(hidden)]
 impl Snapshot {
-    /// Whether it has any stream.
+    /// Returns whether any stream is configured.
     #[inline]
     pub fn has_streams(&self) -> bool {
         !self.streams.all.is_empty()
     }
 
-    /// Whether server names choose streams on the port of a listener.
+    /// Returns whether streams are selected by server name (SNI) on this port.
     pub fn has_named_streams(&self, port: u16, has_https: bool) -> bool {
         self.has_streams()
             && self
@@ -201,7 +204,7 @@ impl Snapshot {
                 .any(|table| !table.values().is_empty())
     }
 
-    /// The stream for a connection. `None` means HTTPS on a listener that has it.
+    /// Selects the stream for a connection. On an HTTPS listener, `None` means that the connection is served as HTTPS.
     pub fn find_stream(
         &self,
         port: u16,
@@ -214,8 +217,8 @@ impl Snapshot {
                 .tables(port, has_https)
                 .filter_map(|table| table.find(name));
             let best = found.min_by_key(|found| found.pattern.rank())?;
-            let is_taken =
-                (has_https || best.stream.ends_tls) && self.has_closer_domain(name, port, best);
+            let is_taken = (has_https || best.stream.terminates_tls)
+                && self.is_outranked_by_domain(name, port, best);
             (!is_taken).then_some(&best.stream)
         });
         if has_https {
@@ -224,8 +227,7 @@ impl Snapshot {
         named.or_else(|| self.streams.unnamed.get(&port))
     }
 
-    /// The name that stands in for that of a TLS client without one: the first host of the only stream with this port, if
-    /// that stream ends TLS. The client thus gets the certificate and the `mtls` of that name.
+    /// Returns the server name to assume for TLS clients that send none. If a port has a single stream and it terminates TLS, this is the stream's first host, whose certificate and `mtls` settings then apply.
     pub fn default_server_name(&self, port: u16) -> Option<String> {
         let entries = self.streams.named.get(&port)?.values();
         let stream = &entries.first()?.stream;
@@ -233,7 +235,7 @@ impl Snapshot {
             && entries
                 .iter()
                 .all(|other| Arc::ptr_eq(&other.stream, stream));
-        if !is_alone || !stream.ends_tls {
+        if !is_alone || !stream.terminates_tls {
             return None;
         }
         let host = stream
@@ -248,23 +250,23 @@ impl Snapshot {
         Arc::ptr_eq(self.find_stream(port, false, Some(&name))?, stream).then_some(name)
     }
 
-    /// Whether a domain takes a name from a stream. The domain of a name decides on its certificate and its `mtls`, so a
-    /// stream ends TLS only for those of its own namespace.
-    fn has_closer_domain(&self, name: &str, port: u16, found: &NamedStream) -> bool {
-        let of_port = self
+    /// Returns whether a domain takes precedence over the stream for `name`. The domain determines the certificate and `mtls` settings, so a stream terminates TLS only for domains in its own namespace.
+    fn is_outranked_by_domain(&self, name: &str, port: u16, found: &NamedStream) -> bool {
+        let port_domain_rank = self
             .domains
             .by_port
             .get(&port)
             .and_then(|domains| domains.names.find(name));
-        if of_port.is_some_and(|rank| *rank < found.pattern.rank()) {
+        if port_domain_rank.is_some_and(|rank| *rank < found.pattern.rank()) {
             return true;
         }
         let Some(domain) = self.domains.matches.find(name) else {
-            let has_own_domain = of_port.is_some() && &*found.stream.namespace == "default";
-            return found.stream.ends_tls && !has_own_domain;
+            let has_own_domain =
+                port_domain_rank.is_some() && &*found.stream.namespace == "default";
+            return found.stream.terminates_tls && !has_own_domain;
         };
         let is_foreign = domain.namespace != found.stream.namespace;
-        if is_foreign && (found.stream.ends_tls || domain.priority > 0) {
+        if is_foreign && (found.stream.terminates_tls || domain.priority > 0) {
             return true;
         }
         domain.rank < found.pattern.rank()

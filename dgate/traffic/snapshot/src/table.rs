@@ -1,4 +1,4 @@
-//! The routes of one namespace, with the rules for HEAD requests and CORS preflights.
+//! A namespace's routing table, including the special rules for HEAD requests and CORS preflights.
 
 use super::consumers::ConsumerVersion;
 use super::route_index::RouteIndex;
@@ -21,15 +21,15 @@ pub(super) struct Table {
     pub(super) declared: SharedMap<Arc<str>, Arc<CompiledRoute>>,
     pub(super) index: RouteIndex,
     /// The routes defined in code.
-    pub(super) program_routes: Vec<Arc<CompiledRoute>>,
+    pub(super) app_routes: Vec<Arc<CompiledRoute>>,
     /// The namespace and global exclusive plugins, which apply to errors when no route matches.
     pub(super) exclusive_plugins: Vec<Plugged>,
     /// The outer layers for these errors.
     pub(super) outer: stack::OuterLayers,
     pub(super) consumers: Option<Arc<ConsumerVersion>>,
-    /// Shared with its compiler.
-    pub(super) has_lent_routes: Arc<AtomicBool>,
-    /// The names in `headers` of the declared routes, in lower case. Collected when a request needs them.
+    /// Set once the application obtains a `Route`. Shared with the compiler, which then stops retiring upstreams.
+    pub(super) has_exported_routes: Arc<AtomicBool>,
+    /// The lowercase names of the headers that routes match on, collected on first use.
     pub(super) tested_headers: OnceLock<BTreeSet<String>>,
 }
 
@@ -55,7 +55,7 @@ impl Lookup<'_> {
         })
     }
 
-    /// Whether the request after this preflight may meet the conditions. It has the same port and client.
+    /// Returns whether the request announced by this preflight may meet the conditions, assuming the same port and client.
     fn may_meet(&self, conditions: Option<&Conditions>, certain: bool) -> bool {
         conditions.is_none_or(|conditions| {
             conditions.audience.includes(self.client)
@@ -66,24 +66,24 @@ impl Lookup<'_> {
         })
     }
 
-    /// Whether an upstream may take the host for another one, such as `a.test..` or `a.test;x` for `a.test`.
+    /// Returns whether an upstream may interpret the host differently, such as reading `a.test..` or `a.test;x` as `a.test`.
     #[inline]
     pub(super) fn has_ambiguous_host(&self) -> bool {
         if self.host.is_empty() {
             return false;
         }
-        let is_usual = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte);
+        let is_host_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte);
         let bytes = self.host.as_bytes();
-        !bytes.iter().copied().all(is_usual) || bytes.windows(2).any(|two| two == b"..")
+        !bytes.iter().copied().all(is_host_byte) || bytes.windows(2).any(|two| two == b"..")
     }
 }
 
 type RouteMatch<'t, 'p> = Match<'t, 'p, Arc<CompiledRoute>>;
 
 impl Table {
-    /// All routes, with those that redirect to them.
+    /// Returns all routes, including `trailing_slash` redirects.
     pub(super) fn routes(&self) -> impl Iterator<Item = &Arc<CompiledRoute>> {
-        let all = self.declared.values().chain(&self.program_routes);
+        let all = self.declared.values().chain(&self.app_routes);
         all.flat_map(|route| [route].into_iter().chain(&route.redirect))
     }
 
@@ -101,7 +101,7 @@ impl Table {
     #[inline]
     pub(super) fn info_of(&self, route: &CompiledRoute) -> Arc<RouteInfo> {
         match (&route.latest, &self.consumers) {
-            (Some(latest), Some(consumers)) => consumers.added_to(&route.info, latest),
+            (Some(latest), Some(consumers)) => consumers.attach_to(&route.info, latest),
             _ => route.info.clone(),
         }
     }
@@ -164,7 +164,7 @@ impl Table {
             .find_map(|path| self.find(&lookup, path).ok().map(|found| found.value()))
     }
 
-    /// The route for this request with another path, or the methods that are supported there.
+    /// Finds the route for the request at `path`, or returns the methods allowed there.
     #[inline]
     pub(super) fn find<'t, 'p>(
         &'t self,
@@ -202,19 +202,19 @@ impl Table {
             // An uncertain match must not hide another route that responds to the preflight.
             let admitted = |conditions: Option<&Conditions>, route: &Arc<CompiledRoute>| {
                 lookup.may_meet(conditions, certain)
-                    && (route.answers_preflights() || lookup.meets(conditions))
+                    && (route.handles_preflights() || lookup.meets(conditions))
             };
             self.search(lookup.host, &method, lookup.path, &admitted)
                 .ok()
         };
         let found = search(true).or_else(|| search(false))?;
-        if !found.value().answers_preflights() {
+        if !found.value().handles_preflights() {
             return None;
         }
         Some(found)
     }
 
-    /// A HEAD request that no route accepts goes to the route for GET.
+    /// Searches the router. A HEAD request that no route accepts falls back to the GET route.
     #[inline]
     pub(super) fn search<'t, 'p>(
         &'t self,

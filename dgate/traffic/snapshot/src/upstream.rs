@@ -1,7 +1,6 @@
-//! Turns the fields of a service and a route into the settings of an upstream.
+//! Converts service and route fields into upstream settings.
 //!
-//! Each function builds on the one before it. Explanations need only the forwarding rules, the sandbox of the Admin API
-//! also connects, and `compile/services.rs` adds all that has a state.
+//! The builder is assembled in stages. Request explanations need only `forwarding_builder`, the Admin API's sandbox uses `client_builder` to connect, and `compile/services.rs` adds stateful features such as health checks.
 
 use dgate_core::Upstream;
 use dgate_core::upstream::UpstreamBuilder;
@@ -12,7 +11,7 @@ use std::time::Duration;
 /// The default of `timeouts.idle`.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// `timeouts.idle` of a route, or else of its service. `None`: no limit.
+/// Returns the route's `timeouts.idle`, falling back to the service's. `None` means no limit.
 pub(crate) fn idle_timeout(route: &Route, service: Option<&Service>) -> Option<Duration> {
     match route.timeouts.idle {
         Some(limit) => limit.get().map(Into::into),
@@ -20,7 +19,7 @@ pub(crate) fn idle_timeout(route: &Route, service: Option<&Service>) -> Option<D
     }
 }
 
-/// A service's `timeouts.idle`. `None`: no limit.
+/// Returns the service's `timeouts.idle` or the default. `None` means no limit.
 pub(crate) fn service_idle_timeout(service: Option<&Service>) -> Option<Duration> {
     match service.and_then(|service| service.timeouts.idle) {
         Some(limit) => limit.get().map(Into::into),
@@ -28,10 +27,10 @@ pub(crate) fn service_idle_timeout(service: Option<&Service>) -> Option<Duration
     }
 }
 
-/// A builder with the rules that change requests and responses. It has no endpoints.
+/// Returns a builder with the request and response rewriting rules, but no endpoints.
 pub(crate) fn forwarding_builder(service: &Service) -> UpstreamBuilder {
     let mut builder = Upstream::builder()
-        // Explanations and trials use this builder too, and must not appear in statistics.
+        // Explanations and sandbox runs also use this builder, and must not appear in statistics.
         .unmonitored()
         .preserve_host(service.preserve_host)
         .rewrite_location(service.rewrite_location.unwrap_or(true))
@@ -47,7 +46,7 @@ pub(crate) fn forwarding_builder(service: &Service) -> UpstreamBuilder {
     builder
 }
 
-/// A builder that also has the endpoints, the protocol and the timeouts. The caller adds TLS, which needs secrets.
+/// Extends `forwarding_builder` with the endpoints, protocol and timeouts. The caller adds TLS, which needs secrets.
 pub fn client_builder(service: &Service) -> UpstreamBuilder {
     let mut builder = forwarding_builder(service)
         .timeouts(&service.timeouts)
@@ -67,9 +66,9 @@ pub fn client_builder(service: &Service) -> UpstreamBuilder {
     builder
 }
 
-/// The upstream of a service with the settings of a route. `prefixes` are those that `strip_path` removes.
+/// Applies a route's settings to a service's upstream. `prefixes` contains the prefixes that `strip_path` removes.
 pub fn for_route(service: &Upstream, route: &Route, prefixes: &Arc<[Box<str>]>) -> Upstream {
-    // Routes without settings of their own share the stack of the service.
+    // Routes without overrides share the service's stack.
     let mut upstream = service.clone();
     if route.preserve_host.is_some() || !is_default(&route.timeouts) {
         upstream = upstream.for_route(0, route.preserve_host, &route.timeouts);

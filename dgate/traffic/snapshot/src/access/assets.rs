@@ -1,13 +1,13 @@
-//! Finds the assets that are served at another path than the protected one. An HTML file has an address without its
-//! ending. A rule of `_redirects` with status 200 serves its target on the route of the request, so
-//! `/open/* /private/:splat 200` skips the login of a route for `/private/**`.
+//! Finds protected static assets that are also served at an unprotected path.
+//!
+//! This happens in two ways. An HTML file is also served without its extension. And a `_redirects` rule with status 200 serves its target without routing again, so `/open/* /private/:splat 200` bypasses the authentication on a route for `/private/**`.
 
-use super::entrance::{Entrance, Overlap};
 use super::hosts;
+use super::route_version::{Overlap, RouteVersion};
 use super::version::Probe;
 use crate::CompiledRoute;
 use crate::destination::Destination;
-use crate::route_index::{Query, Side};
+use crate::route_index::{Protection, RewriteQuery};
 use crate::table::Table;
 use dgate_js::{Detour, JsModule};
 use dgate_model::problem::Warning;
@@ -15,13 +15,13 @@ use dgate_model::resource::Key;
 use http::Method;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A request on which the open route serves a file of the protected one.
-pub(super) fn around_route(
-    open: &Entrance<'_>,
-    protected: &Entrance<'_>,
+/// Finds a request for which the public route serves a file that belongs to the protected route.
+pub(super) fn find_route_bypass(
+    public: &RouteVersion<'_>,
+    protected: &RouteVersion<'_>,
     overlap: &Overlap,
 ) -> Option<(Probe, Detour)> {
-    let table = open.version.table;
+    let table = public.version.table;
     let is_protected = |probe: &Probe, detour: &Detour| {
         let direct = Probe {
             path: detour.target.clone(),
@@ -31,13 +31,13 @@ pub(super) fn around_route(
         owner.is_some_and(|owner| std::ptr::eq(owner, protected.route))
     };
     let others = &protected.route.destinations;
-    let destinations = open.route.destinations.iter();
+    let destinations = public.route.destinations.iter();
     let shared = destinations.filter(|own| others.iter().any(|other| own.overlaps(other)));
     for module in shared.filter_map(Destination::assets) {
         let prefixes = protected.paths().iter().map(|path| path.literal_prefix());
         for detour in prefixes.flat_map(|prefix| module.asset_detours(prefix)) {
             let probe = find_get(overlap, &detour, |probe| {
-                open.gets(probe) && is_protected(probe, &detour)
+                public.admits(probe) && is_protected(probe, &detour)
             });
             if let Some(probe) = probe {
                 return Some((probe, detour));
@@ -47,14 +47,14 @@ pub(super) fn around_route(
     None
 }
 
-/// A request on which a route serves an asset without the code that `run_worker_first` puts in front of it.
-pub(super) fn around_handler(
-    route: &Entrance<'_>,
+/// Finds a request for which a route serves an asset without running the handler that `run_worker_first` requires.
+pub(super) fn find_handler_bypass(
+    route: &RouteVersion<'_>,
     module: &Destination,
 ) -> Option<(Probe, Detour)> {
     let detours = module.assets()?.asset_detours_around_handler();
     if detours.is_empty()
-        || !route.is_open_but_for(&[
+        || !route.is_public_ignoring(&[
             module.name().to_owned(),
             format!("module/{}", module.name()),
         ])
@@ -63,16 +63,16 @@ pub(super) fn around_handler(
     }
     let overlap = route.overlap(route);
     detours.into_iter().find_map(|detour| {
-        let probe = find_get(&overlap, &detour, |probe| route.gets(probe))?;
+        let probe = find_get(&overlap, &detour, |probe| route.admits(probe))?;
         Some((probe, detour))
     })
 }
 
-/// Whether a path is the address of an HTML file, and so means that file and no folder.
+/// Returns whether `path` is an alias for an HTML file, and therefore does not name a directory.
 pub(super) fn is_page(module: &Destination, path: &str) -> bool {
-    let is_address = |detour: &Detour| detour.rule.is_none() && detour.path == path;
+    let is_alias = |detour: &Detour| detour.rule.is_none() && detour.path == path;
     let detours = module.assets().map(|module| module.asset_detours(path));
-    !path.ends_with('/') && detours.iter().flatten().any(is_address)
+    !path.ends_with('/') && detours.iter().flatten().any(is_alias)
 }
 
 fn find_get(
@@ -86,8 +86,7 @@ fn find_get(
     })
 }
 
-/// One warning for each rule of a module's `_redirects` and each route of which it skips a check. Unlike a side door, this
-/// includes a weaker login.
+/// Returns a warning for each pair of a `_redirects` rule and a route whose access check the rule skips. Unlike the bypass search, this also reports routes that merely have weaker authentication.
 pub(crate) fn weaker_rewrites(table: &Table, key: &Key, module: &JsModule) -> Vec<Warning> {
     if !module.has_asset_rewrites() {
         return Vec::new();
@@ -110,7 +109,7 @@ pub(crate) fn weaker_rewrites(table: &Table, key: &Key, module: &JsModule) -> Ve
         for Detour { rule, path, target } in &detours {
             if let Some(rule) = rule
                 && let Some(owner) = route_at(target)
-                && let Some(entry) = route_at(path).filter(|route| lists(route, &key.name))
+                && let Some(entry) = route_at(path).filter(|route| uses_module(route, &key.name))
                 && let Some(check) = entry.order.checks().first_skipped(owner.order.checks())
             {
                 let detail = format!(
@@ -129,20 +128,20 @@ pub(crate) fn weaker_rewrites(table: &Table, key: &Key, module: &JsModule) -> Ve
     warnings.into_values().collect()
 }
 
-fn lists(route: &CompiledRoute, module: &str) -> bool {
+fn uses_module(route: &CompiledRoute, module: &str) -> bool {
     route
         .destinations
         .iter()
         .any(|found| found.is_module() && found.name() == module)
 }
 
-/// The hosts and ports of the routes that list a module. The empty host and port 0 stand for any other one.
+/// Returns the hosts and ports of the routes that use `module`. The empty host and port 0 represent all others.
 fn hosts_and_ports(table: &Table, module: &str) -> Vec<(String, u16)> {
     let mut all_hosts = BTreeSet::from([String::new()]);
     let mut ports = BTreeSet::from([0]);
-    let query = Query {
+    let query = RewriteQuery {
         destination: &Destination::module(module),
-        sides: &Side::ALL,
+        protections: &Protection::ALL,
         hosts: &[],
         prefix: "",
         includes_narrower: false,

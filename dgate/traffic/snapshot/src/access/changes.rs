@@ -1,49 +1,48 @@
-//! Finds what a change opens: the side doors that it creates, the routes that lose their protection, and the requests
-//! that move from a protected route to an open one.
+//! Finds what a configuration change exposes: new authentication bypasses, routes that lose their protection, and requests that move from a protected route to a public one.
 //!
-//! It looks only at the routes that the change touches, and at their neighbours. A change touches the routes that it
-//! compiles, those of the hosts whose domain changes, and those whose level depends on a changed domain or consumer.
+//! Only the affected routes and their neighbours in the router are examined. A route is affected if it was recompiled, if the domain for one of its hosts changed, or if its access level depends on a changed domain or consumer.
 
-use super::doors;
-use super::entrance::{Entrance, Region, all_paths};
-use super::findings::{Findings, Openings, is_intended, name_from};
+use super::bypasses;
+use super::findings::{Findings, Openings, is_suppressed, relative_name};
 use super::hosts;
 use super::paths::{self, common_examples};
 use super::require_auth;
+use super::route_version::{Region, RouteVersion, all_paths};
 use super::streams;
-use super::version::{Probe, Version};
+use super::version::{NamespaceVersion, Probe};
 use crate::Snapshot;
 use crate::domain::DomainPattern;
-use crate::order::Level;
+use crate::order::AccessLevel;
 use crate::router::Pattern;
 use crate::table::Table;
 use dgate_model::resource::TrailingSlash;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// If a change touches more than one of this many routes, the search of the whole table is the faster one.
-const FEW_ROUTES: usize = 16;
+/// Scanning the whole table is faster once a change affects more than this many routes, and more than one route in this many.
+const FULL_SCAN_THRESHOLD: usize = 16;
 
-/// Two versions of a namespace.
+/// A namespace before and after a change.
 struct Change<'a> {
     /// `None` for a new namespace.
-    old: Option<Version<'a>>,
-    new: Version<'a>,
-    /// The names of the routes to examine. Deleted ones are among them.
-    touched: BTreeSet<&'a str>,
+    old: Option<NamespaceVersion<'a>>,
+    new: NamespaceVersion<'a>,
+    /// The names of the routes to examine, including deleted routes.
+    affected: BTreeSet<&'a str>,
 }
 
 impl Snapshot {
-    /// What strangers can reach in this snapshot, and could not in an older one. The candidate of a rollout counts from
-    /// its start, so its completion opens nothing.
+    /// Returns what unauthenticated clients can reach in this snapshot but could not reach in `old`. A rollout's candidate counts as soon as the rollout starts, so completing it exposes nothing new.
+    // Public only for `dgate-admin` and `dgate-control`.
     #[doc(hidden)]
+    #[doc(alias = "exposures_since")]
     pub fn openings_since(&self, old: &Self) -> Openings {
-        let moved = MovedHost::all(old, self);
+        let moved = ChangedHost::all(old, self);
         let changes = self.changes_since(old, &moved);
         let mut findings = Findings::default();
-        // Side doors come first, because a pair of routes gets one warning.
+        // Report bypasses first, because only the first warning for a pair of routes is kept.
         for change in &changes {
-            change.find_side_doors(&mut findings);
+            change.find_bypasses(&mut findings);
         }
         find_for_streams(old, self, &changes, &mut findings);
         find_new_aliases(old, self, &changes, &mut findings);
@@ -51,16 +50,16 @@ impl Snapshot {
             if let Some(before) = change.old {
                 require_auth::find_narrowed(before, change.new, &mut findings);
             }
-            change.find_opened(&mut findings);
+            change.find_newly_public(&mut findings);
             change.add_notes(&mut findings);
         }
         for host in &moved {
-            host.find_opened(old, self, &mut findings);
+            host.find_newly_public(old, self, &mut findings);
         }
         findings.finish()
     }
 
-    fn changes_since<'a>(&'a self, old: &'a Self, moved: &[MovedHost]) -> Vec<Change<'a>> {
+    fn changes_since<'a>(&'a self, old: &'a Self, moved: &[ChangedHost]) -> Vec<Change<'a>> {
         let mut namespaces: BTreeSet<&str> =
             old.artifacts.changed_tables(&self.artifacts).collect();
         let sites = moved.iter().filter_map(|moved| self.site(&moved.example));
@@ -102,87 +101,98 @@ impl Snapshot {
 }
 
 impl<'a> Change<'a> {
-    fn new(old: Option<Version<'a>>, new: Version<'a>, moved: &[MovedHost]) -> Self {
+    fn new(
+        old: Option<NamespaceVersion<'a>>,
+        new: NamespaceVersion<'a>,
+        moved: &[ChangedHost],
+    ) -> Self {
         let all_names = new.table.declared.iter().map(|(name, _)| &**name);
         let Some(before) = old else {
-            let touched = all_names.collect();
-            return Self { old, new, touched };
+            let affected = all_names.collect();
+            return Self { old, new, affected };
         };
         let compiled = before
             .table
             .declared
             .differences(&new.table.declared, Arc::ptr_eq);
-        let mut touched: BTreeSet<&str> = compiled.into_iter().map(|(name, ..)| &**name).collect();
+        let mut affected: BTreeSet<&str> = compiled.into_iter().map(|(name, ..)| &**name).collect();
         let namespace = new.namespace();
         let has_mtls = before.snapshot.has_mtls(namespace) || new.snapshot.has_mtls(namespace);
-        if has_mtls && !moved.is_empty() || guests_differ(before, new) {
-            touched.extend(all_names);
+        if has_mtls && !moved.is_empty() || anonymous_consumers_differ(before, new) {
+            affected.extend(all_names);
         }
-        touched.retain(|name| match (before.entrance(name), new.entrance(name)) {
-            (Some(old), Some(new)) => !old.is_like(&new),
-            _ => true,
-        });
+        affected.retain(
+            |name| match (before.route_version(name), new.route_version(name)) {
+                (Some(old), Some(new)) => !old.is_equivalent(&new),
+                _ => true,
+            },
+        );
         for host in moved {
-            let was_closed = host.has_ports || !before.admits_strangers_on(&host.example);
-            if was_closed && new.admits_strangers_on(&host.example) {
-                touched.extend(host.routes_in(new).into_keys());
+            let was_closed = host.has_ports || !before.is_publicly_reachable_on(&host.example);
+            if was_closed && new.is_publicly_reachable_on(&host.example) {
+                affected.extend(host.routes_in(new).into_keys());
             }
         }
-        Self { old, new, touched }
+        Self { old, new, affected }
     }
 
-    fn old_entrance(&self, name: &str) -> Option<Entrance<'a>> {
-        self.old?.entrance(name)
+    fn old_route(&self, name: &str) -> Option<RouteVersion<'a>> {
+        self.old?.route_version(name)
     }
 
-    fn touched_entrances(
+    fn affected_routes(
         &self,
-        version: Option<Version<'a>>,
-    ) -> impl Iterator<Item = Entrance<'a>> {
-        let names = self.touched.iter();
-        names.filter_map(move |name| version?.entrance(name))
+        version: Option<NamespaceVersion<'a>>,
+    ) -> impl Iterator<Item = RouteVersion<'a>> {
+        let names = self.affected.iter();
+        names.filter_map(move |name| version?.route_version(name))
     }
 
-    fn find_side_doors(&self, findings: &mut Findings) {
-        let is_new = |open: &str, around: &str| {
-            let before = self.old_entrance(open);
-            !before.is_some_and(|open| doors::exists(&open, around))
+    fn find_bypasses(&self, findings: &mut Findings) {
+        let is_new = |public: &str, bypassed: &str| {
+            let before = self.old_route(public);
+            !before.is_some_and(|public| bypasses::exists(&public, bypassed))
         };
-        if self.touched.len() > FEW_ROUTES
-            && self.touched.len() * FEW_ROUTES > self.new.table.declared.len()
+        if self.affected.len() > FULL_SCAN_THRESHOLD
+            && self.affected.len() * FULL_SCAN_THRESHOLD > self.new.table.declared.len()
         {
-            doors::find_all(self.new, findings, &is_new);
+            bypasses::find_all(self.new, findings, &is_new);
             return;
         }
-        for route in self.touched_entrances(Some(self.new)) {
-            doors::find_around(&route, findings, &is_new);
+        for route in self.affected_routes(Some(self.new)) {
+            bypasses::find_for_route(&route, findings, &is_new);
             if !route.level.is_protected() {
-                doors::find_with(&route, route.region(), findings, &is_new);
+                bypasses::find_in_region(&route, route.region(), findings, &is_new);
             }
         }
-        if !self.new.may_protect() {
+        if !self.new.may_have_protected_routes() {
             return;
         }
-        // A route that gives up requests may uncover a side door between two others.
-        for former in self.touched_entrances(self.old) {
-            let now = self.new.entrance(former.name());
-            if now.is_some_and(|now| former.matches_like(&now)) {
+        // A route that stops matching some requests may uncover a bypass between two other routes.
+        for former in self.affected_routes(self.old) {
+            let now = self.new.route_version(former.name());
+            if now.is_some_and(|now| former.matches_same_requests(&now)) {
                 continue;
             }
-            let given_up = former.region();
-            let is_heir = |heir: &Entrance<'_>| {
-                !heir.level.is_protected() && !self.touched.contains(heir.name())
+            let vacated = former.region();
+            let may_take_over = |successor: &RouteVersion<'_>| {
+                !successor.level.is_protected() && !self.affected.contains(successor.name())
             };
-            for heir in self.new.routes_in(given_up, &is_heir).into_values() {
-                doors::find_around(&heir, findings, &is_new);
-                doors::find_with(&heir, narrower(given_up, heir.region()), findings, &is_new);
+            for successor in self.new.routes_in(vacated, &may_take_over).into_values() {
+                bypasses::find_for_route(&successor, findings, &is_new);
+                bypasses::find_in_region(
+                    &successor,
+                    narrower(vacated, successor.region()),
+                    findings,
+                    &is_new,
+                );
             }
         }
     }
 
     fn add_notes(&self, findings: &mut Findings) {
-        for route in self.touched_entrances(Some(self.new)) {
-            let before = self.old_entrance(route.name());
+        for route in self.affected_routes(Some(self.new)) {
+            let before = self.old_route(route.name());
             require_auth::find_locked_out(&route, before.as_ref(), findings);
             require_auth::find_stripped_prefixes(&route, findings);
             for part in route.skipped_parts() {
@@ -191,81 +201,88 @@ impl<'a> Change<'a> {
         }
     }
 
-    fn find_opened(&self, findings: &mut Findings) {
-        let Some(old) = self.old.filter(Version::may_protect) else {
+    fn find_newly_public(&self, findings: &mut Findings) {
+        let Some(old) = self.old.filter(NamespaceVersion::may_have_protected_routes) else {
             return;
         };
-        for protected in self.touched_entrances(self.old) {
+        for protected in self.affected_routes(self.old) {
             if !protected.level.is_protected() || findings.is_full() {
                 continue;
             }
-            let now = self.new.entrance(protected.name());
+            let now = self.new.route_version(protected.name());
             if let Some(now) = now.filter(|now| !now.level.is_protected()) {
                 report_lost_protection(protected.level, &now, findings);
             }
-            let is_heir = |open: &Entrance<'_>| is_successor(&protected, open);
-            for open in self
+            let may_take_over = |public: &RouteVersion<'_>| is_successor(&protected, public);
+            for public in self
                 .new
-                .routes_in(protected.region(), &is_heir)
+                .routes_in(protected.region(), &may_take_over)
                 .into_values()
             {
-                find_moved_request(&protected, &open, None, findings);
+                find_moved_request(&protected, &public, None, findings);
             }
         }
-        for open in self.touched_entrances(Some(self.new)) {
-            if open.level.is_protected() || findings.is_full() {
+        for public in self.affected_routes(Some(self.new)) {
+            if public.level.is_protected() || findings.is_full() {
                 continue;
             }
-            let is_unchanged_predecessor = |protected: &Entrance<'_>| {
-                is_successor(protected, &open) && !self.touched.contains(protected.name())
+            let is_unchanged_predecessor = |protected: &RouteVersion<'_>| {
+                is_successor(protected, &public) && !self.affected.contains(protected.name())
             };
             for protected in old
-                .routes_in(open.region(), &is_unchanged_predecessor)
+                .routes_in(public.region(), &is_unchanged_predecessor)
                 .into_values()
             {
-                if may_take_from(&open, &protected) {
-                    find_moved_request(&protected, &open, None, findings);
+                if may_take_from(&public, &protected) {
+                    find_moved_request(&protected, &public, None, findings);
                 }
             }
         }
     }
 }
 
-fn not_analyzed(route: &Entrance<'_>, reason: &str) -> String {
+fn not_analyzed(route: &RouteVersion<'_>, reason: &str) -> String {
     let last = route.route.destinations.last();
     let advice = last.map(|destination| destination.require_auth_advice());
     format!(
         "{}not analyzed for authentication bypasses: {reason}{}",
-        route.version.introduction(),
+        route.version.message_prefix(),
         advice.unwrap_or_default()
     )
 }
 
-/// Whether an open route can get a request of a protected one that stays as it is.
-fn may_take_from(open: &Entrance<'_>, protected: &Entrance<'_>) -> bool {
+/// Returns whether a public route can take precedence over an unchanged protected route.
+fn may_take_from(public: &RouteVersion<'_>, protected: &RouteVersion<'_>) -> bool {
     let is_not_wider = |own: &Pattern| {
         let mut others = protected.paths().iter();
         others.any(|other| paths::compare(own, other).is_le())
     };
-    open.spec.priority > protected.spec.priority
-        || !open.spec.hosts.is_empty()
+    public.spec.priority > protected.spec.priority
+        || !public.spec.hosts.is_empty()
         || !protected.spec.clients.is_empty()
-        || open.spec.trailing_slash != TrailingSlash::Strict
-        || open.has_regex_path()
+        || public.spec.trailing_slash != TrailingSlash::Strict
+        || public.has_regex_path()
         || protected.has_regex_path()
-        || open.paths().iter().any(is_not_wider)
+        || public.paths().iter().any(is_not_wider)
 }
 
-/// Whether a consumer that stands for strangers may have other groups or routes. An unchanged one keeps its address.
-fn guests_differ(old: Version<'_>, new: Version<'_>) -> bool {
-    new.table.index.guests().any(|guest| {
-        let [before, now] =
-            [old, new].map(|version| version.consumers()?.by_name(guest).map(Arc::as_ptr));
-        before != now
-    })
+/// Returns whether an anonymous consumer's groups or routes may have changed. Comparing pointers is enough, because snapshots share unchanged consumers.
+fn anonymous_consumers_differ(old: NamespaceVersion<'_>, new: NamespaceVersion<'_>) -> bool {
+    new.table
+        .index
+        .anonymous_consumers()
+        .any(|anonymous_consumer| {
+            let [before, now] = [old, new].map(|version| {
+                version
+                    .consumers()?
+                    .by_name(anonymous_consumer)
+                    .map(Arc::as_ptr)
+            });
+            before != now
+        })
 }
 
-/// The hosts and the paths of whichever region has fewer.
+/// Approximates the intersection of two regions by taking the more specific hosts and the more specific paths.
 fn narrower<'r>(one: Region<'r>, other: Region<'r>) -> Region<'r> {
     let depth = |region: Region<'_>| region.paths.iter().map(|path| path.segments.len()).min();
     Region {
@@ -282,14 +299,14 @@ fn narrower<'r>(one: Region<'r>, other: Region<'r>) -> Region<'r> {
     }
 }
 
-/// Whether a route of the new version lets strangers through to what a route of the old version has protected.
-fn is_successor(protected: &Entrance<'_>, open: &Entrance<'_>) -> bool {
+/// Returns whether a public route in the new version reaches the destination of a protected route in the old version.
+fn is_successor(protected: &RouteVersion<'_>, public: &RouteVersion<'_>) -> bool {
     protected.level.is_protected()
-        && !open.level.is_protected()
-        && open.exposed_destination(protected).is_some()
+        && !public.level.is_protected()
+        && public.exposed_destination(protected).is_some()
 }
 
-fn report_lost_protection(before: Level, route: &Entrance<'_>, findings: &mut Findings) {
+fn report_lost_protection(before: AccessLevel, route: &RouteVersion<'_>, findings: &mut Findings) {
     let probe = route.example();
     let mut problem = format!(
         "the access of route `{}` changes from `{}` to `{}`",
@@ -298,17 +315,17 @@ fn report_lost_protection(before: Level, route: &Entrance<'_>, findings: &mut Fi
         route.level.as_str()
     );
     if let Some(probe) = &probe {
-        let verb = if route.level == Level::Code {
+        let verb = if route.level == AccessLevel::Code {
             "may get"
         } else {
             "get"
         };
         problem += &format!(
             ", so unauthenticated clients {verb} access with {}",
-            route.version.quote(probe)
+            route.version.describe_request(probe)
         );
     }
-    let finding = route.opened(
+    let finding = route.exposure_finding(
         route.name().to_owned(),
         probe.as_ref(),
         problem,
@@ -317,30 +334,29 @@ fn report_lost_protection(before: Level, route: &Entrance<'_>, findings: &mut Fi
     findings.add(finding);
 }
 
-/// Finds a request that a protected route of the old version got, and that now goes to an open route. `host` is the only
-/// one to try.
+/// Reports a request that used to match a protected route and now matches a public one. If `host` is set, only that host is tested.
 fn find_moved_request(
-    protected: &Entrance<'_>,
-    open: &Entrance<'_>,
+    protected: &RouteVersion<'_>,
+    public: &RouteVersion<'_>,
     host: Option<&str>,
     findings: &mut Findings,
 ) {
     let old = protected.version;
     let is_same_route =
-        open.name() == protected.name() && open.version.namespace() == old.namespace();
+        public.name() == protected.name() && public.version.namespace() == old.namespace();
     if is_same_route {
         return;
     }
-    let Some(destination) = open.exposed_destination(protected) else {
+    let Some(destination) = public.exposed_destination(protected) else {
         return;
     };
-    // A block of all other paths protects nothing of a route that is added beside it.
+    // A catch-all deny route does not count as protection for a newly added route.
     let was_blocked = |probe: &Probe| {
-        let before = old.entrance(open.name());
-        before.is_some_and(|before| probe.fits(old.table, before.route))
-            || probe.fits_route_to(old.table, destination, None)
+        let before = old.route_version(public.name());
+        before.is_some_and(|before| probe.matches_route(old.table, before.route))
+            || probe.matches_route_to(old.table, destination, None)
     };
-    let mut overlap = open.overlap(protected);
+    let mut overlap = public.overlap(protected);
     if let Some(host) = host {
         overlap.hosts = vec![host.to_owned()];
     }
@@ -349,63 +365,64 @@ fn find_moved_request(
         owner.is_some_and(|owner| std::ptr::eq(owner, protected.route))
             && old.snapshot.site_in(old.namespace(), &probe.host).is_some()
     };
-    // `clients` may have passed strangers on to the same destination already.
-    let was_open = |probe: &Probe| {
+    // Clients outside the route's `clients` list may already have fallen through to the same destination.
+    let was_public = |probe: &Probe| {
         let route = old
-            .route_of_stranger(probe)
-            .and_then(|route| old.entrance_of(route));
+            .route_for_unauthenticated(probe)
+            .and_then(|route| old.route_version_for(route));
         route.is_some_and(|route| {
             !route.level.is_protected()
-                && route.gets(probe)
-                && route.delivers_like(protected, probe)
+                && route.admits(probe)
+                && route.serves_same_content(protected, probe)
         })
     };
     let is_moved = |probe: &Probe| {
-        open.gets(probe)
+        public.admits(probe)
             && was_protected(probe)
-            && !was_open(probe)
-            && (open.delivers_like(protected, probe) || protected.is_block() && was_blocked(probe))
+            && !was_public(probe)
+            && (public.serves_same_content(protected, probe)
+                || protected.is_deny_route() && was_blocked(probe))
     };
-    let has_twins = protected.spec.trailing_slash == TrailingSlash::Ignore;
-    let with_twins = protected.paths().iter().filter(|_| has_twins);
-    let twins: Vec<_> = with_twins
+    let has_slash_variants = protected.spec.trailing_slash == TrailingSlash::Ignore;
+    let with_variants = protected.paths().iter().filter(|_| has_slash_variants);
+    let slash_variants: Vec<_> = with_variants
         .filter_map(Pattern::trailing_slash_twin)
         .collect();
-    let probe = open.paths().iter().find_map(|open_path| {
-        let mut all = protected.paths().iter().chain(&twins);
-        all.find_map(|path| overlap.find(&common_examples(open_path, path), is_moved))
+    let probe = public.paths().iter().find_map(|public_path| {
+        let mut all = protected.paths().iter().chain(&slash_variants);
+        all.find_map(|path| overlap.find(&common_examples(public_path, path), is_moved))
     });
     let probe = probe.or_else(|| {
-        let mut pairs = open.regex_pairs(protected).into_iter();
+        let mut pairs = public.regex_pairs(protected).into_iter();
         pairs.find_map(|(own, other)| overlap.find(&own.shared_with(other), is_moved))
     });
     let Some(probe) = probe else { return };
-    let around = name_from(open.version.namespace(), &protected.key());
-    if !open.is_open_but_for(&protected.route.order.all_modules()) {
-        if !is_intended(&open.spec.tags, &around) {
+    let bypassed = relative_name(public.version.namespace(), &protected.key());
+    if !public.is_public_ignoring(&protected.route.order.all_modules()) {
+        if !is_suppressed(&public.spec.tags, &bypassed) {
             let reason = format!(
                 "it takes {} from a protected route, and the audit cannot tell whether its code rejects that request",
-                open.version.quote(&probe)
+                public.version.describe_request(&probe)
             );
-            findings.note(open.key(), not_analyzed(open, &reason));
+            findings.note(public.key(), not_analyzed(public, &reason));
         }
         return;
     }
     let problem = format!(
-        "unauthenticated clients now reach {} `{}` with {} through route `{}`, although the protected route `{around}` used to handle that request",
+        "unauthenticated clients now reach {} `{}` with {} through route `{}`, although the protected route `{bypassed}` used to handle that request",
         destination.kind,
         destination.name(),
-        open.version.quote(&probe),
-        open.name()
+        public.version.describe_request(&probe),
+        public.name()
     );
     let remedy = format!(
         "leave it with that route, or protect this one too{}",
         destination.require_auth_advice()
     );
-    findings.add(open.opened(around, Some(&probe), problem, &remedy));
+    findings.add(public.exposure_finding(bypassed, Some(&probe), problem, &remedy));
 }
 
-/// Compares the bypasses of `require_auth`. All routes are read only if a service with that setting has changed.
+/// Reports new bypasses of `require_auth`. Scans all routes only if a service with that setting has changed.
 fn find_new_aliases(
     old: &Snapshot,
     new: &Snapshot,
@@ -416,25 +433,27 @@ fn find_new_aliases(
     let mut now = Findings::default();
     if require_auth::is_unchanged(old, new) {
         for change in changes {
-            require_auth::find_aliases(old, change.touched_entrances(change.old), &mut before);
-            require_auth::find_aliases(new, change.touched_entrances(Some(change.new)), &mut now);
+            require_auth::find_aliases(old, change.affected_routes(change.old), &mut before);
+            require_auth::find_aliases(new, change.affected_routes(Some(change.new)), &mut now);
         }
     } else {
         require_auth::find_aliases(
             old,
-            old.all_versions().flat_map(Version::entrances),
+            old.all_versions()
+                .flat_map(NamespaceVersion::route_versions),
             &mut before,
         );
         require_auth::find_aliases(
             new,
-            new.all_versions().flat_map(Version::entrances),
+            new.all_versions()
+                .flat_map(NamespaceVersion::route_versions),
             &mut now,
         );
     }
     findings.add_difference(now, &before);
 }
 
-/// Compares the side doors of streams. All routes are read only if a stream has become open, or has other endpoints.
+/// Reports new bypasses through streams. Scans all routes only if a public stream is new or has changed.
 fn find_for_streams(
     old: &Snapshot,
     new: &Snapshot,
@@ -447,7 +466,7 @@ fn find_for_streams(
     let is_same =
         Arc::ptr_eq(&old.streams, &new.streams) && Arc::ptr_eq(&old.domains, &new.domains);
     let has_changed_stream = !is_same
-        && new.open_streams().any(|stream| {
+        && new.public_streams().any(|stream| {
             let before = old.stream(&[stream.namespace.clone(), stream.name.clone()]);
             !before.is_some_and(|before| {
                 before.spec == stream.spec
@@ -458,41 +477,43 @@ fn find_for_streams(
     let mut before = Findings::default();
     let mut now = Findings::default();
     if has_changed_stream {
-        streams::find_side_doors(
+        streams::find_bypasses(
             old,
-            old.all_versions().flat_map(Version::entrances),
+            old.all_versions()
+                .flat_map(NamespaceVersion::route_versions),
             &mut before,
         );
-        streams::find_side_doors(
+        streams::find_bypasses(
             new,
-            new.all_versions().flat_map(Version::entrances),
+            new.all_versions()
+                .flat_map(NamespaceVersion::route_versions),
             &mut now,
         );
     } else {
-        let touched = changes
+        let affected = changes
             .iter()
-            .flat_map(|change| change.touched_entrances(change.old));
-        streams::find_side_doors(old, touched, &mut before);
-        let touched = changes
+            .flat_map(|change| change.affected_routes(change.old));
+        streams::find_bypasses(old, affected, &mut before);
+        let affected = changes
             .iter()
-            .flat_map(|change| change.touched_entrances(Some(change.new)));
-        streams::find_side_doors(new, touched, &mut now);
+            .flat_map(|change| change.affected_routes(Some(change.new)));
+        streams::find_bypasses(new, affected, &mut now);
     }
     findings.add_difference(now, &before);
     if has_changed_stream {
-        streams::find_opened(old, new, findings);
+        streams::find_newly_public(old, new, findings);
     }
 }
 
-/// A pattern of a domain that a change has added, removed or altered.
-struct MovedHost {
+/// A domain pattern that a change added, removed or modified.
+struct ChangedHost {
     pattern: DomainPattern,
     example: String,
     /// Whether the domain has `ports`.
     has_ports: bool,
 }
 
-impl MovedHost {
+impl ChangedHost {
     fn all(old: &Snapshot, new: &Snapshot) -> Vec<Self> {
         if Arc::ptr_eq(&old.domains, &new.domains) {
             return Vec::new();
@@ -546,7 +567,7 @@ impl MovedHost {
         })
     }
 
-    fn routes_in<'a>(&self, version: Version<'a>) -> BTreeMap<&'a str, Entrance<'a>> {
+    fn routes_in<'a>(&self, version: NamespaceVersion<'a>) -> BTreeMap<&'a str, RouteVersion<'a>> {
         let region = Region {
             hosts: std::slice::from_ref(&self.pattern),
             paths: all_paths(),
@@ -554,14 +575,14 @@ impl MovedHost {
         version.routes_in(region, &|_| true)
     }
 
-    /// Finds the requests that go from a protected route to an open one of another namespace.
-    fn find_opened(&self, old: &Snapshot, new: &Snapshot, findings: &mut Findings) {
+    /// Reports requests that move from a protected route to a public route in another namespace.
+    fn find_newly_public(&self, old: &Snapshot, new: &Snapshot, findings: &mut Findings) {
         let Some(before) = old.site(&self.example).map(|site| old.version(&site.table)) else {
             return;
         };
         let now = new.site(&self.example);
         let has_moved = now.is_none_or(|now| **now.namespace() != *before.namespace());
-        if !has_moved || self.example.is_empty() || !before.may_protect() {
+        if !has_moved || self.example.is_empty() || !before.may_have_protected_routes() {
             return;
         }
         let routes = self.routes_in(before).into_values();
@@ -570,12 +591,12 @@ impl MovedHost {
             let own = own.filter(|host| self.pattern.matches(host));
             for host in own.chain([self.example.clone()]) {
                 let Some(now) = new.site(&host) else { continue };
-                let is_heir = |open: &Entrance<'_>| is_successor(&protected, open);
-                let heirs = new
+                let may_take_over = |public: &RouteVersion<'_>| is_successor(&protected, public);
+                let successors = new
                     .version(&now.table)
-                    .routes_in(protected.region(), &is_heir);
-                for open in heirs.into_values() {
-                    find_moved_request(&protected, &open, Some(&host), findings);
+                    .routes_in(protected.region(), &may_take_over);
+                for public in successors.into_values() {
+                    find_moved_request(&protected, &public, Some(&host), findings);
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! Sample headers and query strings that meet the conditions of routes.
+//! Generates headers and query strings that satisfy route conditions, for the access audit's sample requests.
 
 use super::regex_samples::samples;
 use dgate_core::matcher::regex_text;
@@ -19,13 +19,13 @@ pub(super) struct ConditionSample {
     query: Vec<String>,
 }
 
-/// The number of conditions on headers and the query.
+/// Counts a route's header and query conditions.
 pub(super) fn count(route: &Route) -> usize {
     route.headers.len() + route.query.len() + usize::from(route.query_string.is_some())
 }
 
 impl ConditionSample {
-    /// Samples that probably meet the conditions of both routes. There is at least one.
+    /// Returns at least one sample that probably satisfies the conditions of both routes.
     pub(super) fn for_routes(one: &Route, other: &Route) -> Vec<Rc<Self>> {
         let mut all: Vec<Rc<Self>> = Vec::new();
         for index in 0..MAX_SAMPLES {
@@ -44,13 +44,13 @@ impl ConditionSample {
         (!self.query.is_empty()).then(|| self.query.join("&"))
     }
 
-    /// A header or parameter may be repeated, because one matching value is enough.
+    /// Adds values for the route's conditions. A header or parameter may be repeated, because one matching value is enough.
     fn add(&mut self, route: &Route, index: usize) {
         for (name, condition) in &route.headers {
             if let Ok(name) = HeaderName::try_from(name.as_str())
                 && let Ok(value) = HeaderValue::try_from(value_for(condition, index))
             {
-                // A sample without room for the header fails the condition, which the audit reports.
+                // If the header map is full, the sample fails the condition, which the audit reports.
                 let _ = self.headers.try_append(name, value);
             }
         }
@@ -71,7 +71,7 @@ impl ConditionSample {
     }
 }
 
-/// The sample with this index, or the last one.
+/// Returns a value that satisfies `condition`. For a regular expression, this is sample number `index`, or the last sample if there are fewer.
 fn value_for(condition: &str, index: usize) -> String {
     let Some(regex) = regex_text(condition) else {
         return condition.to_owned();

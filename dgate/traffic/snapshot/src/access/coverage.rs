@@ -1,11 +1,11 @@
-//! Says what the audit cannot check, so that the absence of a warning is not mistaken for safety.
+//! Reports what the access audit cannot check, so that the absence of a warning is not mistaken for safety.
 
-use super::entrance::Entrance;
-use super::findings::is_intended;
+use super::findings::is_suppressed;
+use super::route_version::RouteVersion;
 use crate::destination::Destination;
 
-impl Entrance<'_> {
-    /// The parts of the route for which the audit has no sample request, or cannot follow one.
+impl RouteVersion<'_> {
+    /// Describes each path for which the audit cannot generate a sample request or reverse the rewrite.
     pub(super) fn skipped_parts(&self) -> Vec<String> {
         let mut parts = Vec::new();
         if !(self.is_sampled() || self.spec.upstream_path.is_some()) || !self.relies_on_audit() {
@@ -16,7 +16,7 @@ impl Entrance<'_> {
         for path in self.samples() {
             let text = path.pattern.as_str();
             let sample = overlap.find(&path.paths, |probe| {
-                probe.fits(self.version.table, self.route)
+                probe.matches_route(self.version.table, self.route)
             });
             if sample.is_none() && !needs_no_host {
                 parts.push(format!(
@@ -31,7 +31,7 @@ impl Entrance<'_> {
         parts
     }
 
-    /// [`Self::skipped_parts`], and the parts that the audit checks incompletely.
+    /// Returns [`Self::skipped_parts`], plus the parts that the audit checks incompletely.
     pub(super) fn not_analyzed(&self) -> Vec<String> {
         let mut parts = self.skipped_parts();
         if !self.relies_on_audit() {
@@ -41,18 +41,18 @@ impl Entrance<'_> {
             parts.push("its regular expressions are checked only with samples".to_owned());
         }
         if !self.level.is_protected() {
-            let titles = self.code().map(|check| check.title());
+            let titles = self.custom_code_checks().map(|check| check.title());
             parts.extend(titles.map(|title| format!("the audit does not run {title}")));
         }
         parts
     }
 
-    /// Whether protected and open routes share one of its destinations, and no `require_auth` separates them.
+    /// Returns whether protected and public routes share one of this route's destinations without `require_auth` to separate them.
     fn relies_on_audit(&self) -> bool {
         let index = &self.version.table.index;
         let is_at_risk = |destination: &Destination| {
             destination.require_auth.is_none() && index.has_mixed_access(destination)
         };
-        !is_intended(&self.spec.tags, "*") && self.route.destinations.iter().any(is_at_risk)
+        !is_suppressed(&self.spec.tags, "*") && self.route.destinations.iter().any(is_at_risk)
     }
 }

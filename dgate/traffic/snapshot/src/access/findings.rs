@@ -1,72 +1,72 @@
-//! Collects what a search finds: one opening for each open route and each thing that it leads around, unless a tag says
-//! that this is intended.
+//! Collects the access audit's findings: one warning for each pair of a public route or stream and the protection that it bypasses, unless an `opens:` tag suppresses the warning.
 
 use dgate_model::problem::{Opening, Warning};
 use dgate_model::resource::{Key, Kind};
 use std::collections::BTreeMap;
 
-/// Maximum number of openings that one search collects. A thousand routes can have a quarter of a million.
-const MAX_OPENINGS: usize = 10_000;
+/// Maximum number of findings per audit. A thousand routes can produce a quarter of a million.
+const MAX_FINDINGS: usize = 10_000;
 
-/// Maximum number of notes that one search collects.
+/// Maximum number of notes per audit.
 const MAX_NOTES: usize = 100;
 
-/// The kinds of Kubernetes objects from which the controller makes streams.
+/// The Kubernetes object kinds from which the controller creates streams.
 const STREAM_SOURCES: [&str; 3] = ["TCPRoute", "TLSRoute", "Ingress"];
 
-/// The result of a search.
+/// The result of an access audit.
 #[derive(Default)]
 pub struct Openings {
-    /// Sorted by their keys.
+    /// The findings, sorted by resource key.
     pub all: Vec<Opening>,
-    /// `false` if the search has stopped at its limit.
+    /// `false` if the audit stopped at the maximum number of findings.
     pub is_complete: bool,
     /// Warnings without a confirmed bypass: a route that was not analyzed, or that cannot satisfy `require_auth`.
     pub notes: Vec<Warning>,
 }
 
-/// An opening, before its message is put together.
+/// A finding whose message has not been formatted yet.
 pub(super) struct Finding<'a> {
-    /// The open route or stream.
+    /// The public route or stream.
     pub(super) key: Key,
     pub(super) tags: &'a [String],
     pub(super) code: &'static str,
-    pub(super) around: String,
+    /// The name of the route, service, module or plugin whose protection is bypassed or lost.
+    pub(super) bypassed: String,
     pub(super) method: Option<String>,
     pub(super) url: Option<String>,
-    /// What happens, with the URL and both names.
+    /// A description of the problem, including the URL and both resource names.
     pub(super) problem: String,
     pub(super) remedy: String,
 }
 
 #[derive(Default)]
 pub(super) struct Findings {
-    openings: BTreeMap<(Key, String), Opening>,
+    by_pair: BTreeMap<(Key, String), Opening>,
     notes: Vec<Warning>,
 }
 
 impl Findings {
-    /// Keeps the first finding for a pair.
+    /// Adds a finding unless it is suppressed or the same pair has already been reported.
     pub(super) fn add(&mut self, finding: Finding<'_>) {
         let Finding {
             key,
-            around,
+            bypassed,
             problem,
             remedy,
             ..
         } = finding;
-        if self.is_full() || is_intended(finding.tags, &around) {
+        if self.is_full() || is_suppressed(finding.tags, &bypassed) {
             return;
         }
         let detail = match kubernetes_source(finding.tags) {
-            // These objects can set neither `clients` nor tags, and the controller reverts changes by hand.
+            // These objects can set neither `clients` nor tags, and the controller reverts manual changes.
             Some((kind, name)) if key.kind == Kind::Stream => format!(
                 "{problem}: the stream comes from {kind} `{name}`. If this is not intended, delete that object, or limit who \
                  reaches the port with `loadBalancerSourceRanges` of the gateway's Service or with a NetworkPolicy. The gateway \
                  cannot see such a limit, so it still warns"
             ),
             _ => format!(
-                "{problem}: {remedy}. If this is intended, add the tag `opens:{around}` to {} `{}`",
+                "{problem}: {remedy}. If this is intended, add the tag `opens:{bypassed}` to {} `{}`",
                 key.kind, key.name
             ),
         };
@@ -76,11 +76,11 @@ impl Findings {
                 detail,
             },
             code: finding.code,
-            around: around.clone(),
+            around: bypassed.clone(),
             method: finding.method,
             url: finding.url,
         };
-        self.openings.entry((key, around)).or_insert(opening);
+        self.by_pair.entry((key, bypassed)).or_insert(opening);
     }
 
     pub(super) fn note(&mut self, key: Key, detail: String) {
@@ -90,23 +90,23 @@ impl Findings {
         }
     }
 
-    /// Adds those of `new` that `old` lacks.
+    /// Adds the findings that are in `new` but not in `old`.
     pub(super) fn add_difference(&mut self, new: Self, old: &Self) {
-        for (pair, opening) in new.openings {
-            if !old.openings.contains_key(&pair) && !self.is_full() {
-                self.openings.entry(pair).or_insert(opening);
+        for (pair, opening) in new.by_pair {
+            if !old.by_pair.contains_key(&pair) && !self.is_full() {
+                self.by_pair.entry(pair).or_insert(opening);
             }
         }
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.openings.len() >= MAX_OPENINGS
+        self.by_pair.len() >= MAX_FINDINGS
     }
 
     pub(super) fn finish(self) -> Openings {
         Openings {
             is_complete: !self.is_full(),
-            all: self.openings.into_values().collect(),
+            all: self.by_pair.into_values().collect(),
             notes: self.notes,
         }
     }
@@ -119,13 +119,13 @@ fn kubernetes_source(tags: &[String]) -> Option<(&str, &str)> {
         .find(|(kind, _)| STREAM_SOURCES.contains(kind))
 }
 
-pub(super) fn is_intended(tags: &[String], around: &str) -> bool {
-    let mut opened = tags.iter().filter_map(|tag| tag.strip_prefix("opens:"));
-    opened.any(|name| name == "*" || name == around)
+pub(super) fn is_suppressed(tags: &[String], bypassed: &str) -> bool {
+    let mut suppressed = tags.iter().filter_map(|tag| tag.strip_prefix("opens:"));
+    suppressed.any(|name| name == "*" || name == bypassed)
 }
 
-/// The name of a protected route in a warning about something in `namespace`.
-pub(super) fn name_from(namespace: &str, route: &Key) -> String {
+/// Returns a resource's name for a warning in `namespace`, qualified if the resource is in another namespace.
+pub(super) fn relative_name(namespace: &str, route: &Key) -> String {
     if route.namespace == namespace {
         route.name.clone()
     } else {

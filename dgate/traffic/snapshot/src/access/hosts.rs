@@ -1,22 +1,22 @@
-//! The hosts that lead to a namespace, and whether all hosts of a route require a client certificate.
+//! Host analysis for the access audit: generates sample hosts for domain patterns, and determines whether all of a route's hosts require a client certificate.
 
 use super::regex_samples::samples;
 use crate::domain::DomainPattern;
 use crate::{Site, Snapshot};
 use dgate_pattern::host::Kind;
 
-/// The label that stands for a wildcard in an example.
+/// The label that replaces a wildcard in a sample host.
 const ANY_LABEL: &str = "any-name";
 
-/// Examples of hosts without a domain. They lead to the namespace `default`.
+/// Sample hosts that match no domain, and therefore resolve to the `default` namespace.
 pub(super) const OTHER_HOSTS: [&str; 2] = ["localhost", "any-name.example"];
 
 /// The domains of one namespace.
 #[derive(Default)]
 pub(crate) struct NamespaceHosts {
-    /// The patterns on which strangers need no certificate.
-    pub(super) open: Vec<DomainPattern>,
-    /// Whether there are others.
+    /// The patterns that do not require a client certificate.
+    pub(super) public: Vec<DomainPattern>,
+    /// Whether any pattern requires a client certificate.
     has_mtls: bool,
 }
 
@@ -25,12 +25,12 @@ impl NamespaceHosts {
         if requires_certificate {
             self.has_mtls = true;
         } else {
-            self.open.push(pattern.clone());
+            self.public.push(pattern.clone());
         }
     }
 }
 
-/// A host that matches a pattern. A regular expression may have none.
+/// Returns a host that matches `pattern`. Generating one can fail for a regular expression.
 pub(super) fn example(pattern: &DomainPattern) -> Option<String> {
     let is_label = |label: &str| {
         !label.is_empty() && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
@@ -44,14 +44,14 @@ pub(super) fn example(pattern: &DomainPattern) -> Option<String> {
     }
 }
 
-/// A host for two patterns such as `api.*` and `*.example.com`, of which neither has the example of the other.
+/// Returns a host that matches both a prefix and a suffix pattern, such as `api.*` and `*.example.com`. Neither pattern matches the other's own sample.
 pub(super) fn joint_example(start: &DomainPattern, end: &DomainPattern) -> Option<String> {
     let start = start.as_str().strip_suffix('*')?;
     let end = end.as_str().strip_prefix('*')?;
     Some(format!("{start}{ANY_LABEL}{end}").replace('*', ANY_LABEL))
 }
 
-/// The patterns without a regular expression, which would be slow to parse.
+/// Parses host patterns, skipping regular expressions because they are slow to compile.
 pub(super) fn parse_plain(hosts: &[String]) -> Vec<DomainPattern> {
     let plain = hosts.iter().filter(|text| !text.starts_with('/'));
     plain
@@ -71,15 +71,17 @@ impl Snapshot {
         self.domains.hosts.get(namespace)
     }
 
-    /// The patterns of a namespace's domains on which strangers may need no certificate, on all ports or on some.
-    pub(super) fn open_patterns(&self, namespace: &str) -> impl Iterator<Item = &DomainPattern> {
+    /// Returns the namespace's domain patterns that may be reachable without a client certificate on at least one port.
+    pub(super) fn public_patterns(&self, namespace: &str) -> impl Iterator<Item = &DomainPattern> {
         let on_all_ports = self.hosts_of(namespace).into_iter();
         let ports = self.domains.by_port.values();
         let on_some_ports = ports
             .flat_map(|port| &port.mtls_hosts)
             .filter(move |(_, rule)| namespace == "default" && !rule.requires_certificate())
             .map(|(pattern, _)| pattern);
-        on_all_ports.flat_map(|all| &all.open).chain(on_some_ports)
+        on_all_ports
+            .flat_map(|all| &all.public)
+            .chain(on_some_ports)
     }
 
     pub(super) fn has_mtls(&self, namespace: &str) -> bool {
@@ -88,7 +90,7 @@ impl Snapshot {
             || namespace == "default" && ports.any(|port| !port.mtls_hosts.is_empty())
     }
 
-    /// Whether a host that leads to `site` requires a certificate on the listener of a port.
+    /// Returns whether `host`, which resolves to `site`, requires a client certificate on `port`.
     pub(super) fn requires_certificate_on(&self, site: &Site, host: &str, port: u16) -> bool {
         match self.overriding_rule(site, host, port) {
             Some(rule) => rule.requires_certificate(),
@@ -96,14 +98,13 @@ impl Snapshot {
         }
     }
 
-    /// The site of a host, if it leads to this namespace.
+    /// Returns the site for `host` if it belongs to `namespace`.
     pub(super) fn site_in(&self, namespace: &str, host: &str) -> Option<&Site> {
         self.site(host)
             .filter(|site| **site.namespace() == *namespace)
     }
 
-    /// Whether every host that matches one of these patterns and leads to the namespace requires a certificate on
-    /// each of these ports. An empty list stands for all. In doubt it is `false`.
+    /// Returns whether every host in the namespace that matches `hosts` requires a client certificate on each of `ports`. An empty list means all hosts or ports. Returns `false` if uncertain.
     pub(super) fn all_require_certificate(
         &self,
         namespace: &str,
@@ -151,20 +152,20 @@ impl Snapshot {
         for (domain, rule) in &domains.mtls_hosts {
             if rule.requires_certificate() {
                 is_covered |= covers(domain, &pattern);
-            } else if covers(domain, &pattern) || may_take_a_part(domain, &pattern) {
+            } else if covers(domain, &pattern) || may_overlap(domain, &pattern) {
                 return false;
             }
         }
         is_covered
     }
 
-    /// Like [`Self::all_require_certificate`], by the domains without `ports` alone.
+    /// Like [`Self::all_require_certificate`], but considers only domains without `ports`.
     fn require_certificate_everywhere(&self, namespace: &str, hosts: &[String]) -> bool {
         let Some(domains) = self.hosts_of(namespace).filter(|all| all.has_mtls) else {
             return false;
         };
-        // Then the hosts without a domain require one too.
-        if domains.open.is_empty() {
+        // If every domain requires a certificate, so do hosts that match no domain.
+        if domains.public.is_empty() {
             return true;
         }
         let patterns = parse_plain(hosts);
@@ -177,8 +178,8 @@ impl Snapshot {
             if site.is_some_and(|site| !site.requires_certificate()) {
                 return false;
             }
-            let mut open = domains.open.iter();
-            if open.any(|domain| may_take_a_part(domain, pattern)) {
+            let mut public = domains.public.iter();
+            if public.any(|domain| may_overlap(domain, pattern)) {
                 return false;
             }
             is_reached |= site.is_some() || !matches!(pattern.kind, Kind::Exact);
@@ -187,14 +188,14 @@ impl Snapshot {
     }
 }
 
-/// Whether a domain certainly has all hosts of a pattern with a wildcard.
+/// Returns whether `domain` is guaranteed to match every host that the wildcard `pattern` matches.
 fn covers(domain: &DomainPattern, pattern: &DomainPattern) -> bool {
     // The literal part of the domain has no `*`, so it can only match within the literal part of the pattern.
     matches!(domain.kind, Kind::Wildcard { .. }) && domain.matches(pattern.as_str())
 }
 
-/// Whether a domain may have hosts of a pattern, although it does not have its [`example`].
-fn may_take_a_part(domain: &DomainPattern, pattern: &DomainPattern) -> bool {
+/// Returns whether `domain` may match some hosts of `pattern`, even if it does not match the pattern's [`example`].
+fn may_overlap(domain: &DomainPattern, pattern: &DomainPattern) -> bool {
     let is_suffix = |kind: &Kind| matches!(kind, Kind::Wildcard { after: false, .. });
     match (&pattern.kind, &domain.kind) {
         (Kind::Exact, _) => false,

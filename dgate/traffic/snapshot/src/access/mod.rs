@@ -1,10 +1,7 @@
 //! The access audit, which determines who can reach each route and stream and finds authentication
 //! bypasses. It is a pure function of snapshots and never runs on the request path.
 //!
-//! The audit models an unauthenticated client (`Stranger`) with no credential, certificate or
-//! allowlisted IP address. A route is *protected* if it rejects every such client, which
-//! `order/checks.rs` determines for plugins. A *bypass* (`side_door`) is a public route that
-//! reaches a protected route's destination.
+//! The audit models an unauthenticated client with no credential, certificate or allowlisted IP address. A route is *protected* if it rejects every such client, which `order/checks.rs` determines for plugins. A *bypass* (`side_door` in the Admin API) is a public route that reaches a protected route's destination.
 //!
 //! Sample requests are derived from patterns and confirmed by the real router, so every reported
 //! URL is reachable. The search compares only routes that are close together in the router, not all
@@ -12,31 +9,31 @@
 //!
 //! | File | Subject |
 //! | --- | --- |
-//! | `version`, `hosts` | the level of a route, and where a request goes |
-//! | `entrance` | one route, its neighbours, and the requests that it shares with another one |
-//! | `paths`, `rewrites` | examples of paths, and the paths that an upstream gets |
-//! | `samples`, `conditions`, `regex_samples` | sample requests for regular expressions, headers and queries |
-//! | `doors`, `assets`, `streams` | the kinds of bypasses |
-//! | `require_auth` | the findings about that setting of a service |
+//! | `version`, `hosts` | access levels, and routing of sample requests |
+//! | `route_version` | one route, its neighbours, and its overlap with another route |
+//! | `paths`, `rewrites` | sample paths, and the paths that an upstream receives |
+//! | `samples`, `conditions`, `regex_samples` | samples for regexes, headers and queries |
+//! | `bypasses`, `assets`, `streams` | the kinds of bypasses |
+//! | `require_auth` | findings about a service's `require_auth` setting |
 //! | `coverage` | what the audit cannot check |
 //! | `findings` | the warnings, and the tags that suppress them |
 //! | `changes` | what a change makes public |
-//! | `items` | the table for the Admin API |
+//! | `report` | the access report for the Admin API |
 
 #[cfg(feature = "js")]
 mod assets;
+mod bypasses;
 mod changes;
 mod conditions;
 mod coverage;
-mod doors;
-mod entrance;
 mod findings;
 mod hosts;
-mod items;
 mod paths;
 mod regex_samples;
+mod report;
 mod require_auth;
 mod rewrites;
+mod route_version;
 mod samples;
 mod streams;
 mod version;
@@ -53,15 +50,20 @@ use findings::Findings;
 impl Snapshot {
     /// Returns the authentication bypasses in the live version and all candidates. The first call
     /// takes time proportional to the number of routes, so do not call this on a worker thread.
+    // Public only for `dgate-admin`, `dgate-control` and `dgate-program`.
     #[doc(hidden)]
+    #[doc(alias = "auth_bypasses")]
     pub fn side_doors(&self) -> &Openings {
-        self.side_doors.get_or_init(|| {
+        self.bypasses.get_or_init(|| {
             let mut findings = Findings::default();
             for version in self.all_versions() {
-                doors::find_all(version, &mut findings, &|_, _| true);
+                bypasses::find_all(version, &mut findings, &|_, _| true);
             }
-            let routes = || self.all_versions().flat_map(|version| version.entrances());
-            streams::find_side_doors(self, routes(), &mut findings);
+            let routes = || {
+                self.all_versions()
+                    .flat_map(|version| version.route_versions())
+            };
+            streams::find_bypasses(self, routes(), &mut findings);
             require_auth::find_aliases(self, routes(), &mut findings);
             for route in routes() {
                 require_auth::find_locked_out(&route, None, &mut findings);

@@ -1,15 +1,15 @@
-//! Makes examples of paths from patterns, and compares patterns. The router has the last word on each example.
+//! Generates sample paths from route patterns and compares patterns, for the access audit. Samples are heuristic, so callers confirm each one with the router.
 
 use dgate_pattern::route::{Pattern, Rest, Segment};
 use std::cmp::Ordering;
 
-/// The values of parameters in examples. The second one is for the case that another route has the first.
+/// Parameter values for sample paths. The second is a fallback in case another route matches the first.
 pub(super) const FILLERS: [&str; 2] = ["x", "any-name"];
 
-/// The number of segments for a rest in the second example.
-const DEEP: usize = 4;
+/// The number of segments that replace a catch-all in a deeply nested sample.
+const DEEP_SAMPLE_SEGMENTS: usize = 4;
 
-/// The text for one segment.
+/// Returns a sample value for one segment.
 pub(super) fn fill(segment: &Segment, filler: &str) -> String {
     match segment {
         Segment::Static(literal) => literal.clone(),
@@ -18,7 +18,7 @@ pub(super) fn fill(segment: &Segment, filler: &str) -> String {
     }
 }
 
-/// Paths that probably match both patterns. There are none if no path does.
+/// Returns paths that probably match both patterns, or none if the patterns are clearly disjoint.
 pub(super) fn common_examples(one: &Pattern, other: &Pattern) -> Vec<String> {
     let (shorter, longer) = if one.segments.len() <= other.segments.len() {
         (one, other)
@@ -44,8 +44,11 @@ pub(super) fn common_examples(one: &Pattern, other: &Pattern) -> Vec<String> {
         let mut paths = Vec::new();
         if shorter.rest.is_some() && longer.rest.is_some() {
             paths.push(format!("{stem}/{filler}"));
-            // Other routes may have the first few levels.
-            paths.push(format!("{stem}{}", format!("/{filler}").repeat(DEEP)));
+            // Other routes may match the first few levels.
+            paths.push(format!(
+                "{stem}{}",
+                format!("/{filler}").repeat(DEEP_SAMPLE_SEGMENTS)
+            ));
         }
         paths.push(if stem.is_empty() { "/".into() } else { stem });
         paths.retain(|path| !examples.contains(path));
@@ -54,7 +57,7 @@ pub(super) fn common_examples(one: &Pattern, other: &Pattern) -> Vec<String> {
     examples
 }
 
-/// The place of a kind of segment in the order of the router.
+/// Returns a segment's precedence in the router. Lower values match first.
 fn rank(segment: &Segment) -> u8 {
     match segment {
         Segment::Static(_) => 0,
@@ -64,7 +67,7 @@ fn rank(segment: &Segment) -> u8 {
     }
 }
 
-/// The order of the router for two patterns that match the same path. The narrower one is less.
+/// Compares two patterns that match the same path by router precedence. The more specific pattern sorts first.
 pub(super) fn compare(one: &Pattern, other: &Pattern) -> Ordering {
     for pair in one.segments.iter().zip(&other.segments) {
         let order = match pair {
@@ -80,7 +83,7 @@ pub(super) fn compare(one: &Pattern, other: &Pattern) -> Ordering {
     longer_first.then(one.rest.is_some().cmp(&other.rest.is_some()))
 }
 
-/// Whether `wide` matches every path that `narrow` does, apart from the one directly before a rest.
+/// Returns whether `wide` matches every path that `narrow` matches, ignoring the case of an empty catch-all.
 pub(super) fn covers(wide: &Pattern, narrow: &Pattern) -> bool {
     let lengths = wide.segments.len().cmp(&narrow.segments.len());
     let has_room = match (wide.rest, lengths) {
@@ -94,8 +97,8 @@ pub(super) fn covers(wide: &Pattern, narrow: &Pattern) -> bool {
             .all(|(own, other)| own == other || matches!(own, Segment::Parameter | Segment::Star))
 }
 
-/// The prefix that a pattern may have been meant as: `/api/**` for `/api` and for `/api/*`. A name with a dot is a file.
-pub(super) fn meant_prefix(pattern: &Pattern) -> Option<String> {
+/// Returns the prefix pattern that the user probably intended: `/api/**` for `/api` or `/api/*`. A last segment with a dot is assumed to be a file, and yields `None`.
+pub(super) fn intended_prefix(pattern: &Pattern) -> Option<String> {
     let text = pattern.as_str();
     match pattern.segments.last().filter(|_| pattern.rest.is_none())? {
         Segment::Star => Some(format!("{text}*")),
@@ -106,7 +109,7 @@ pub(super) fn meant_prefix(pattern: &Pattern) -> Option<String> {
     }
 }
 
-/// Whether a path names a script. Servers run a script for the paths below it too, and pass those as path info.
+/// Returns whether `path` names a script. Servers also run a script for its subpaths, which they pass as `PATH_INFO`.
 pub(super) fn is_script(path: &str) -> bool {
     const EXTENSIONS: [&str; 11] = [
         "ashx", "asmx", "asp", "aspx", "cfm", "cgi", "fcgi", "jsp", "php", "phtml", "pl",

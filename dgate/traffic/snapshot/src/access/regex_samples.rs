@@ -9,7 +9,7 @@ const MAX_SAMPLES: usize = 32;
 /// Maximum length of a sample in bytes.
 const MAX_LENGTH: usize = 512;
 
-/// Samples that together take each branch of the expression, up to [`MAX_SAMPLES`].
+/// Returns samples that together cover each branch of the expression, up to [`MAX_SAMPLES`].
 pub(super) fn samples(regex: &str) -> Vec<String> {
     let all = parse(regex).map(|hir| generate(&hir)).unwrap_or_default();
     all.into_iter()
@@ -59,7 +59,7 @@ fn generate(hir: &Hir) -> Vec<Vec<u8>> {
     all
 }
 
-/// Varies one part at a time, because all combinations would be exponentially many.
+/// Varies one part at a time, because the number of combinations grows exponentially.
 fn concatenate(parts: &[Hir]) -> Vec<Vec<u8>> {
     let mut all: Vec<Vec<u8>> = vec![Vec::new()];
     for part in parts {
@@ -77,7 +77,7 @@ fn concatenate(parts: &[Hir]) -> Vec<Vec<u8>> {
     all
 }
 
-/// Each member of a small class such as `[12]`, or one member of a large one. Letter case makes no further sample.
+/// Returns every member of a small class such as `[12]`, or one member of a large class. Letters that differ only in case count once.
 fn members(class: &Class) -> impl Iterator<Item = u8> {
     const SMALL: usize = 4;
     let contains = |byte: u8| match class {

@@ -1,11 +1,10 @@
-//! The findings about `require_auth`: other services with the same URL, changes that narrow it, and routes that cannot
-//! satisfy it.
+//! Audits the `require_auth` service setting. Reports bypasses through another service with the same address, changes that narrow the setting, and routes that cannot satisfy it.
 
-use super::entrance::Entrance;
-use super::findings::{Finding, Findings, name_from};
+use super::findings::{Finding, Findings, relative_name};
 use super::rewrites::Rewrite;
+use super::route_version::RouteVersion;
 use super::samples::PathSamples;
-use super::version::{Probe, Version};
+use super::version::{NamespaceVersion, Probe};
 use crate::Snapshot;
 use crate::destination::{Address, Destination};
 use dgate_core::Upstream;
@@ -13,7 +12,7 @@ use dgate_model::problem::Opening;
 use dgate_model::resource::Key;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// Whether two snapshots have the same services with the setting.
+/// Returns whether the services with `require_auth` are the same in both snapshots.
 pub(super) fn is_unchanged(old: &Snapshot, new: &Snapshot) -> bool {
     let before = old.artifacts.services_requiring_auth();
     let now = new.artifacts.services_requiring_auth();
@@ -25,7 +24,7 @@ pub(super) fn is_unchanged(old: &Snapshot, new: &Snapshot) -> bool {
 /// Finds the routes that reach the protected paths of a service through another service with the same address.
 pub(super) fn find_aliases<'a>(
     snapshot: &Snapshot,
-    routes: impl Iterator<Item = Entrance<'a>>,
+    routes: impl Iterator<Item = RouteVersion<'a>>,
     findings: &mut Findings,
 ) {
     let services = snapshot.artifacts.services_requiring_auth();
@@ -47,9 +46,9 @@ pub(super) fn find_aliases<'a>(
             let sharing = endpoints.filter_map(|endpoint| by_address.get(&endpoint.address));
             let sharing: BTreeMap<_, _> = sharing.flatten().copied().collect();
             for (key, service) in sharing {
-                let around = name_from(route.version.namespace(), key);
-                if around != alias.name() && !findings.is_full() {
-                    report_alias(&route, alias, service, around, findings);
+                let bypassed = relative_name(route.version.namespace(), key);
+                if bypassed != alias.name() && !findings.is_full() {
+                    report_alias(&route, alias, service, bypassed, findings);
                 }
             }
         }
@@ -57,31 +56,35 @@ pub(super) fn find_aliases<'a>(
 }
 
 fn report_alias(
-    route: &Entrance<'_>,
+    route: &RouteVersion<'_>,
     alias: &Destination,
     service: &Destination,
-    around: String,
+    bypassed: String,
     findings: &mut Findings,
 ) {
-    let is_unchecked = |probe: &Probe| route.gets(probe) && !route.is_rejected_by(alias, probe);
+    let is_unchecked = |probe: &Probe| route.admits(probe) && !route.is_rejected_by(alias, probe);
     let Some(probe) = find_covered_request(route, alias, service, is_unchecked) else {
         return;
     };
     let problem = format!(
-        "unauthenticated clients bypass `require_auth` of service `{around}` with {} through route `{}`, because service `{}` has the same address",
-        route.version.quote(&probe),
+        "unauthenticated clients bypass `require_auth` of service `{bypassed}` with {} through route `{}`, because service `{}` has the same address",
+        route.version.describe_request(&probe),
         route.name(),
         alias.name()
     );
     let remedy = format!("set `require_auth` on service `{}` too", alias.name());
     findings.add(Finding {
         code: Opening::SIDE_DOOR,
-        ..route.opened(around, Some(&probe), problem, &remedy)
+        ..route.exposure_finding(bypassed, Some(&probe), problem, &remedy)
     });
 }
 
-/// Finds the requests that get through because a service has lost the setting, or some of its prefixes.
-pub(super) fn find_narrowed(old: Version<'_>, new: Version<'_>, findings: &mut Findings) {
+/// Reports requests that become public because `require_auth`, or one of its prefixes, was removed from a service.
+pub(super) fn find_narrowed(
+    old: NamespaceVersion<'_>,
+    new: NamespaceVersion<'_>,
+    findings: &mut Findings,
+) {
     for (key, before) in old
         .snapshot
         .artifacts_of(old.rollout())
@@ -93,15 +96,18 @@ pub(super) fn find_narrowed(old: Version<'_>, new: Version<'_>, findings: &mut F
         let now = new.snapshot.artifacts_of(new.rollout()).destination_of(key);
         if now
             .as_ref()
-            .is_some_and(|now| now.requires_auth_like(&before))
+            .is_some_and(|now| now.covers_auth_prefixes_of(&before))
         {
             continue;
         }
         let name = &key.name;
-        for route in new.entrances().filter(|route| !route.level.is_protected()) {
-            let probe = find_released_request(old, &route, &before);
+        for route in new
+            .route_versions()
+            .filter(|route| !route.level.is_protected())
+        {
+            let probe = find_newly_public_request(old, &route, &before);
             let consequence = match &probe {
-                Some(probe) => format!("get in with {}", new.quote(probe)),
+                Some(probe) => format!("gain access with {}", new.describe_request(probe)),
                 None if now.is_some() && may_use_indirectly(&route, name) => {
                     "may reach it through a fallback, a plugin or a module".to_owned()
                 }
@@ -111,16 +117,21 @@ pub(super) fn find_narrowed(old: Version<'_>, new: Version<'_>, findings: &mut F
                 "`require_auth` of service `{name}` covers fewer paths, so unauthenticated clients of route `{}` {consequence}",
                 route.name()
             );
-            let around = route.name().to_owned();
-            findings.add(route.opened(around, probe.as_ref(), problem, "keep the setting"));
+            let bypassed = route.name().to_owned();
+            findings.add(route.exposure_finding(
+                bypassed,
+                probe.as_ref(),
+                problem,
+                "keep the setting",
+            ));
         }
     }
 }
 
-/// A request that passes a route, and that the old version of a service would have rejected.
-fn find_released_request(
-    old: Version<'_>,
-    route: &Entrance<'_>,
+/// Finds a request that the route now admits, but that the old version of `service` would have rejected.
+fn find_newly_public_request(
+    old: NamespaceVersion<'_>,
+    route: &RouteVersion<'_>,
     service: &Destination,
 ) -> Option<Probe> {
     let mut destinations = route.route.destinations.iter();
@@ -130,20 +141,20 @@ fn find_released_request(
         }
         find_covered_request(route, own, service, |probe| {
             let before = old
-                .route_of_stranger(probe)
-                .and_then(|route| old.entrance_of(route));
+                .route_for_unauthenticated(probe)
+                .and_then(|route| old.route_version_for(route));
             let was_public = before.is_some_and(|before| {
                 let mut all = before.route.destinations.iter();
                 !before.level.is_protected()
                     && all.any(|used| used.overlaps(own) && !before.is_rejected_by(used, probe))
             });
-            route.gets(probe) && !route.is_rejected_by(own, probe) && !was_public
+            route.admits(probe) && !route.is_rejected_by(own, probe) && !was_public
         })
     })
 }
 
 /// Whether a route can send requests to a service that is not among its destinations.
-fn may_use_indirectly(route: &Entrance<'_>, service: &str) -> bool {
+fn may_use_indirectly(route: &RouteVersion<'_>, service: &str) -> bool {
     if route
         .route
         .destinations
@@ -169,25 +180,25 @@ fn may_use_indirectly(route: &Entrance<'_>, service: &str) -> bool {
         || fallback.is_some_and(|fallback| fallback.service.as_deref() == Some(service))
 }
 
-/// A request for which a route sends to `destination` a path that `require_auth` of `service` covers.
+/// Finds a request that the route forwards to `destination` with a path that `service` protects with `require_auth`.
 fn find_covered_request(
-    route: &Entrance<'_>,
+    route: &RouteVersion<'_>,
     destination: &Destination,
     service: &Destination,
     is_wanted: impl Fn(&Probe) -> bool,
 ) -> Option<Probe> {
     let requests = sample_requests(route, destination, service);
     route.overlap(route).find(&requests, |probe| {
-        let sent = route.sent_path(probe).unwrap_or_default();
+        let sent = route.forwarded_path(probe).unwrap_or_default();
         let mut bases = destination.base_paths().into_iter();
         bases.any(|base| service.requires_auth_for_url(&format!("{base}{sent}")))
             && is_wanted(probe)
     })
 }
 
-/// Request paths that may lead to the prefixes of a service. Upper case gets past the routes that protect them.
+/// Returns request paths that may map to the service's protected prefixes. Uppercase variants are included because they do not match the routes that protect those prefixes.
 fn sample_requests(
-    route: &Entrance<'_>,
+    route: &RouteVersion<'_>,
     destination: &Destination,
     service: &Destination,
 ) -> Vec<String> {
@@ -213,11 +224,10 @@ fn sample_requests(
     requests
 }
 
-/// Warns if a route has no way to satisfy the setting. That is intended for a public route beside a protected prefix, so
-/// such a route counts only if `before`, its previous version, had a way.
+/// Warns if no client can satisfy `require_auth` on a route. That is normal for a public route that only partly overlaps a protected prefix, so such a route is reported only if its previous version, `before`, could authenticate clients.
 pub(super) fn find_locked_out(
-    route: &Entrance<'_>,
-    before: Option<&Entrance<'_>>,
+    route: &RouteVersion<'_>,
+    before: Option<&RouteVersion<'_>>,
     findings: &mut Findings,
 ) {
     if !route.route.info.may_require_auth
@@ -230,14 +240,15 @@ pub(super) fn find_locked_out(
     let was_covered = before.is_some_and(|before| before.route.is_behind_require_auth);
     let is_newly_covered = route.route.is_behind_require_auth && !was_covered;
     for service in &route.route.destinations {
-        let fits = |probe: &Probe| probe.fits(route.version.table, route.route);
+        let matches_route = |probe: &Probe| probe.matches_route(route.version.table, route.route);
         if is_newly_covered
-            || could_verify && find_covered_request(route, service, service, fits).is_some()
+            || could_verify
+                && find_covered_request(route, service, service, matches_route).is_some()
         {
             let detail = format!(
                 "{}the route has no authentication, so `require_auth` of service `{}` rejects its requests with 403: add an \
                  authentication plugin or an IP allowlist",
-                route.version.introduction(),
+                route.version.message_prefix(),
                 service.name()
             );
             findings.note(route.key(), detail);
@@ -245,8 +256,8 @@ pub(super) fn find_locked_out(
     }
 }
 
-/// Warns about a prefix that is written as the client's path, although the route strips its start.
-pub(super) fn find_stripped_prefixes(route: &Entrance<'_>, findings: &mut Findings) {
+/// Warns if `require_auth` lists a prefix as the client sends it, although `strip_path` changes the path before the check.
+pub(super) fn find_stripped_prefixes(route: &RouteVersion<'_>, findings: &mut Findings) {
     if !route.spec.strip_path || route.level.is_protected() {
         return;
     }
@@ -265,7 +276,7 @@ pub(super) fn find_stripped_prefixes(route: &Entrance<'_>, findings: &mut Findin
             let detail = format!(
                 "{}`{prefix}` is public although `require_auth` of service `{}` lists it, because `strip_path` \
                  forwards it as `{sent}`: list `{sent}`, the path that the upstream receives",
-                route.version.introduction(),
+                route.version.message_prefix(),
                 service.name()
             );
             findings.note(route.key(), detail);
@@ -275,7 +286,7 @@ pub(super) fn find_stripped_prefixes(route: &Entrance<'_>, findings: &mut Findin
 
 /// The prefixes that `require_auth` protects on a route, as clients send them. A prefix is omitted
 /// if the route's rewrite cannot be reversed.
-pub(super) fn protected_client_paths(route: &Entrance<'_>) -> Vec<String> {
+pub(super) fn protected_client_paths(route: &RouteVersion<'_>) -> Vec<String> {
     let is_rewritten = route.spec.strip_path || route.spec.upstream_path.is_some();
     let mut paths = BTreeSet::new();
     for service in &route.route.destinations {

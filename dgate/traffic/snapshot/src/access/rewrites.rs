@@ -1,4 +1,4 @@
-//! Follows `strip_path` and `upstream_path`: the paths that a route sends, and the request for one of them.
+//! Models `strip_path` and `upstream_path` for the access audit. Maps a route pattern to the paths that the upstream receives, and an upstream path back to a request path.
 
 use super::paths::{FILLERS, fill};
 use crate::route_index::WHOLE_PATH;
@@ -6,14 +6,14 @@ use dgate_model::resource::Route;
 use dgate_pattern::route::{Pattern, Rest, Segment};
 use std::collections::HashMap;
 
-/// What a route does with the requests for one of its paths.
+/// How a route rewrites the requests that match one of its path patterns.
 pub(super) struct Rewrite<'a> {
     pub(super) received: &'a Pattern,
     /// The path in the endpoint's URL.
     pub(super) base_path: &'a str,
-    /// The paths that its destination gets, including the base path.
+    /// The paths that the destination receives, including the base path.
     pub(super) sent: Pattern,
-    /// What it removes from the start of a path, and what it adds there. `None` if it builds the path from parameters.
+    /// The prefix replacement, or `None` if the upstream path is built from parameters.
     prefixes: Option<Prefixes<'a>>,
 }
 
@@ -23,7 +23,7 @@ struct Prefixes<'a> {
 }
 
 impl<'a> Rewrite<'a> {
-    /// `None` if the path depends on more than the parameters of the pattern.
+    /// Returns `None` if the upstream path depends on more than the pattern's parameters.
     pub(super) fn new(route: &'a Route, received: &'a Pattern, base_path: &'a str) -> Option<Self> {
         let prefixes = match &route.upstream_path {
             None if route.strip_path => Some(Prefixes {
@@ -45,7 +45,7 @@ impl<'a> Rewrite<'a> {
             None => from_template(route.upstream_path.as_deref()?, received)?,
         };
         if !base_path.is_empty() {
-            // If `strip_path` leaves nothing, the endpoint gets its base path alone.
+            // If `strip_path` removes the whole path, the endpoint receives only its base path.
             let is_bare = route.strip_path && sent.as_str() == "/";
             let rest = if is_bare { "" } else { sent.as_str() };
             sent = Pattern::parse(&format!("{base_path}{rest}")).ok()?;
@@ -58,7 +58,7 @@ impl<'a> Rewrite<'a> {
         })
     }
 
-    /// The path of a request for which the destination gets `sent`, one of the paths of [`Self::sent`].
+    /// Reverses the rewrite: returns a request path that is forwarded as `sent`, which must match [`Self::sent`].
     pub(super) fn request_for(&self, sent: &str) -> Option<String> {
         if let Some(Prefixes { removed, added }) = self.prefixes {
             let rest = sent.strip_prefix(self.base_path)?.strip_prefix(added)?;
@@ -94,7 +94,7 @@ impl<'a> Rewrite<'a> {
 
 impl Prefixes<'_> {
     fn apply(&self, received: &Pattern) -> Option<Pattern> {
-        // The text of a pattern may spell its prefix in another way, so this counts segments.
+        // Count segments, because the pattern's source may spell the prefix differently.
         let removed_count = self.removed.matches('/').count();
         let mut rest = received.as_str();
         for _ in 0..removed_count {
@@ -106,7 +106,7 @@ impl Prefixes<'_> {
     }
 }
 
-/// Reads `upstream_path` as a pattern. `/v2/{params.rest}` becomes `/v2/{*rest}` if that is the rest of the route.
+/// Parses `upstream_path` as a pattern. `/v2/{params.rest}` becomes `/v2/{*rest}` if `rest` is the route's catch-all parameter.
 fn from_template(template: &str, received: &Pattern) -> Option<Pattern> {
     let mut text = template.replace("{params.", "{");
     if received.rest == Some(Rest::Named)
@@ -120,7 +120,7 @@ fn from_template(template: &str, received: &Pattern) -> Option<Pattern> {
     has_only_known.then_some(sent)
 }
 
-/// The values that the parameters of a pattern have in a path. `None` if one is only a part of a segment.
+/// Extracts the pattern's parameter values from `path`. Returns `None` if a parameter covers only part of a segment.
 fn parameters_of<'a>(pattern: &'a Pattern, path: &'a str) -> Option<HashMap<&'a str, &'a str>> {
     let mut values = HashMap::new();
     let mut names = pattern.parameters();

@@ -1,4 +1,4 @@
-//! Sample paths for any path pattern, including regular expressions, and for the requests that two patterns share.
+//! Generates sample paths for the access audit that match one pattern or two patterns at the same time. Supports regular expressions.
 
 use super::paths::{FILLERS, common_examples, fill};
 use super::regex_samples::{anchored_literal, samples};
@@ -22,7 +22,7 @@ const ENCODED: &AsciiSet = &CONTROLS
     .add(b'?')
     .add(b'`');
 
-/// The parsed patterns of a route with regular expressions. The route keeps them, because compiling them is slow.
+/// The parsed patterns of a route with regular expressions, cached in the route because compiling them is slow.
 #[derive(Default)]
 pub(crate) struct ParsedPatterns {
     pub(super) hosts: OnceLock<Vec<DomainPattern>>,
@@ -86,20 +86,20 @@ impl PathSamples {
         }
     }
 
-    /// `false` if the literal prefixes rule out a common path.
+    /// Returns `false` if the literal prefixes rule out a common path.
     pub(super) fn is_near(&self, other: &Pattern) -> bool {
         let own = self.region.literal_prefix();
         let other = other.literal_prefix();
         own.starts_with(other) || other.starts_with(own)
     }
 
-    /// Paths that may match both patterns.
+    /// Returns paths that may match both patterns.
     pub(super) fn shared_with(&self, other: &Self) -> Vec<String> {
         let all = self.paths.iter();
         all.flat_map(|sample| self.vary(sample, other)).collect()
     }
 
-    /// Combines one of its samples with those of another pattern: `/x.css` and `/admin` give `/admin/x.css`.
+    /// Combines `sample` with another pattern's samples. For example, `/x.css` and `/admin` produce `/admin/x.css`.
     pub(super) fn vary(&self, sample: &str, other: &Self) -> Vec<String> {
         if !self.is_near(&other.region) {
             return Vec::new();
@@ -107,8 +107,8 @@ impl PathSamples {
         let mut all = vec![sample.to_owned()];
         for path in &other.paths {
             all.push(path.clone());
-            all.extend(below(path, sample));
-            all.extend(below(sample, path));
+            all.extend(append_suffixes(path, sample));
+            all.extend(append_suffixes(sample, path));
         }
         all.retain(|path| self.may_match(path) && other.may_match(path));
         all.sort_unstable_by(|a, b| (a.len(), a).cmp(&(b.len(), b)));
@@ -117,14 +117,14 @@ impl PathSamples {
     }
 }
 
-/// `start` followed by each tail of `path`.
-fn below<'a>(start: &'a str, path: &'a str) -> impl Iterator<Item = String> + 'a {
+/// Appends each suffix of `path` that begins with a slash to `start`.
+fn append_suffixes<'a>(start: &'a str, path: &'a str) -> impl Iterator<Item = String> + 'a {
     let start = start.trim_end_matches('/');
     path.match_indices('/')
         .map(move |(at, _)| format!("{start}{}", &path[at..]))
 }
 
-/// The expression is searched anywhere in a path, so a sample may need a start, and may allow more segments.
+/// Generates paths for a `~regex` pattern. The expression may be unanchored, so a sample may need a leading slash and may allow further segments.
 fn from_whole_regex(regex: &str) -> Vec<String> {
     let filler = FILLERS[0];
     let mut paths = Vec::new();

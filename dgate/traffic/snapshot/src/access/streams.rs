@@ -1,40 +1,39 @@
-//! The level of a stream, and its side doors. No plugin runs for a stream, so an open one skips the protection of the
-//! gateway, of its namespace, and of every route with the same endpoint.
+//! The access audit for TCP streams. Plugins do not run on streams, so a public stream bypasses global plugins, namespace plugins and the protection of every route with the same endpoint.
 
-use super::entrance::Entrance;
-use super::findings::{Finding, Findings, name_from};
+use super::findings::{Finding, Findings, relative_name};
 use super::hosts::{self, OTHER_HOSTS};
+use super::route_version::RouteVersion;
 use crate::Snapshot;
 use crate::destination::{Address, Destination};
-use crate::order::Level;
+use crate::order::AccessLevel;
 use crate::streams::Stream;
 use dgate_model::problem::Opening;
 use dgate_model::resource::{Key, Kind};
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// The port in the example for a stream without `ports`.
+/// The port used in the sample URL for a stream without `ports`.
 const HTTPS_PORT: u16 = 443;
 
 const REMEDY: &str = "list the addresses that may connect in `clients` of the stream";
 
 impl Snapshot {
-    pub(super) fn level_of_stream(&self, stream: &Stream) -> Level {
+    pub(super) fn level_of_stream(&self, stream: &Stream) -> AccessLevel {
         if self.stream_requires_certificate(stream) {
-            Level::Certificate
+            AccessLevel::Certificate
         } else if stream.clients.is_empty() || stream.clients.covers_a_protocol() {
-            Level::Everyone
+            AccessLevel::Everyone
         } else {
-            Level::Address
+            AccessLevel::Address
         }
     }
 
     pub(super) fn stream_requires_certificate(&self, stream: &Stream) -> bool {
-        if !stream.ends_tls {
+        if !stream.terminates_tls {
             return false;
         }
         let spec = &stream.spec;
-        // A wildcard may get a name of another namespace, to which domains with `ports` do not apply.
+        // A wildcard may match a host in another namespace, to which domains with `ports` do not apply.
         let may_get_foreign_name = spec.hosts.iter().any(|host| host.contains(['*', '/']))
             && self.domains.hosts.keys().any(|name| &**name != "default");
         let ports: &[u16] = if may_get_foreign_name {
@@ -45,12 +44,12 @@ impl Snapshot {
         self.all_require_certificate(&stream.namespace, &spec.hosts, ports)
     }
 
-    pub(super) fn open_streams(&self) -> impl Iterator<Item = &Arc<Stream>> {
+    pub(super) fn public_streams(&self) -> impl Iterator<Item = &Arc<Stream>> {
         let all = self.streams.all.values();
         all.filter(|stream| !self.level_of_stream(stream).is_protected())
     }
 
-    /// An address at which a stranger gets a stream.
+    /// Returns a URL at which an unauthenticated client reaches the stream.
     fn url_of_stream(&self, stream: &Stream) -> Option<String> {
         if stream.spec.ports.is_empty() {
             return self.url_on_port(stream, HTTPS_PORT);
@@ -61,39 +60,39 @@ impl Snapshot {
 
     fn url_on_port(&self, stream: &Stream, port: u16) -> Option<String> {
         let spec = &stream.spec;
-        let leads_there = |name: Option<&str>| {
+        let reaches_stream = |name: Option<&str>| {
             let found = self.find_stream(port, spec.ports.is_empty(), name);
             found.is_some_and(|found| std::ptr::eq(&**found, stream))
         };
         if spec.hosts.is_empty() {
-            return leads_there(None).then(|| format!("tcp://{}:{port}", OTHER_HOSTS[0]));
+            return reaches_stream(None).then(|| format!("tcp://{}:{port}", OTHER_HOSTS[0]));
         }
-        // A stream without `ports` may have other listeners than that of the example, so no domain with `ports` counts.
+        // A stream without `ports` may be reachable on other listeners too, so ignore port-specific domains.
         let rules_port = if spec.ports.is_empty() { 0 } else { port };
         let needs_certificate = |host: &str| {
-            stream.ends_tls
+            stream.terminates_tls
                 && self
                     .site(host)
                     .is_some_and(|site| self.requires_certificate_on(site, host, rules_port))
         };
         let mut patterns = hosts::parse_plain(&spec.hosts);
-        if stream.ends_tls {
-            patterns.extend(self.open_patterns(&stream.namespace).cloned());
+        if stream.terminates_tls {
+            patterns.extend(self.public_patterns(&stream.namespace).cloned());
         }
         let mut examples = patterns.iter().filter_map(hosts::example);
-        let host = examples.find(|host| leads_there(Some(host)) && !needs_certificate(host))?;
+        let host = examples.find(|host| reaches_stream(Some(host)) && !needs_certificate(host))?;
         Some(format!("tcp://{host}:{port}"))
     }
 }
 
-/// Finds the plugins that open streams skip, and their side doors around these routes.
-pub(super) fn find_side_doors<'a>(
+/// Reports public streams that bypass a plugin or one of `routes`.
+pub(super) fn find_bypasses<'a>(
     snapshot: &Snapshot,
-    routes: impl Iterator<Item = Entrance<'a>>,
+    routes: impl Iterator<Item = RouteVersion<'a>>,
     findings: &mut Findings,
 ) {
     let mut by_address = HashMap::<&Address, Vec<&Stream>>::new();
-    for stream in snapshot.open_streams() {
+    for stream in snapshot.public_streams() {
         for endpoint in stream.endpoints.iter() {
             by_address
                 .entry(&endpoint.address)
@@ -102,7 +101,7 @@ pub(super) fn find_side_doors<'a>(
         }
         let consumers = snapshot.consumers(&stream.namespace).map(Arc::as_ref);
         for check in stream.skipped_checks.iter() {
-            // A stream is in no consumer's `routes`.
+            // A consumer's `routes` list never includes a stream.
             if snapshot.level_of_check(check, "", consumers).is_protected() {
                 let owner = if check.owner.is_some() {
                     "its namespace"
@@ -125,9 +124,9 @@ pub(super) fn find_side_doors<'a>(
             .flat_map(Destination::endpoints);
         let sharing = endpoints.filter_map(|endpoint| by_address.get(&endpoint.address));
         for stream in sharing.flatten() {
-            let around = name_from(&stream.namespace, &route.key());
-            let cause = format!("which has an endpoint of the protected route `{around}`");
-            report(snapshot, stream, around, &cause, findings);
+            let bypassed = relative_name(&stream.namespace, &route.key());
+            let cause = format!("which has an endpoint of the protected route `{bypassed}`");
+            report(snapshot, stream, bypassed, &cause, findings);
         }
     }
 }
@@ -135,7 +134,7 @@ pub(super) fn find_side_doors<'a>(
 fn report(
     snapshot: &Snapshot,
     stream: &Stream,
-    around: String,
+    bypassed: String,
     cause: &str,
     findings: &mut Findings,
 ) {
@@ -149,7 +148,7 @@ fn report(
         key: key_of(stream),
         tags: &stream.spec.tags,
         code: Opening::SIDE_DOOR,
-        around,
+        bypassed,
         method: None,
         problem: format!(
             "unauthenticated clients reach service `{}` at `{url}` through stream `{}`, {cause}",
@@ -161,8 +160,8 @@ fn report(
 }
 
 /// Finds the streams that were protected, and no longer are.
-pub(super) fn find_opened(old: &Snapshot, new: &Snapshot, findings: &mut Findings) {
-    for stream in new.open_streams() {
+pub(super) fn find_newly_public(old: &Snapshot, new: &Snapshot, findings: &mut Findings) {
+    for stream in new.public_streams() {
         let before = old.stream(&[stream.namespace.clone(), stream.name.clone()]);
         let Some(level) = before.map(|before| old.level_of_stream(before)) else {
             continue;
@@ -171,18 +170,18 @@ pub(super) fn find_opened(old: &Snapshot, new: &Snapshot, findings: &mut Finding
             continue;
         }
         let url = new.url_of_stream(stream);
-        let place = url.as_ref().map(|url| format!(" at `{url}`"));
+        let location = url.as_ref().map(|url| format!(" at `{url}`"));
         findings.add(Finding {
             key: key_of(stream),
             tags: &stream.spec.tags,
             code: Opening::OPENED,
-            around: stream.name.to_string(),
+            bypassed: stream.name.to_string(),
             method: None,
             problem: format!(
                 "the access of stream `{}` changes from `{}` to `everyone`, so any client can connect{}",
                 stream.name,
                 level.as_str(),
-                place.unwrap_or_default()
+                location.unwrap_or_default()
             ),
             url,
             remedy: REMEDY.to_owned(),

@@ -1,9 +1,8 @@
-//! The protection of each route in one version of a namespace, live or the candidate of a rollout, and where a request
-//! goes there.
+//! The access audit's view of one namespace version, which is either live or a rollout's candidate. Computes the access level of routes, and routes sample requests.
 
 use super::conditions::ConditionSample;
 use crate::destination::Destination;
-use crate::order::{Check, Level};
+use crate::order::{AccessLevel, Check};
 use crate::router::{Audience, Conditions};
 use crate::table::Table;
 use crate::{CompiledRoute, Snapshot};
@@ -14,7 +13,7 @@ use std::sync::Arc;
 
 /// The routes of a namespace, with the domains of their snapshot.
 #[derive(Clone, Copy)]
-pub(super) struct Version<'a> {
+pub(super) struct NamespaceVersion<'a> {
     pub(super) snapshot: &'a Snapshot,
     pub(super) table: &'a Table,
 }
@@ -24,7 +23,7 @@ pub(super) struct Version<'a> {
 pub(super) struct Probe {
     pub(super) method: Method,
     pub(super) host: String,
-    /// That of the listener. 0 stands for a port that no route names.
+    /// The listener's port. 0 represents any port that no route lists.
     pub(super) port: u16,
     pub(super) path: String,
     pub(super) conditions: Rc<ConditionSample>,
@@ -38,7 +37,7 @@ impl Probe {
         }
     }
 
-    /// Whether it meets the conditions of a route, apart from `clients`.
+    /// Returns whether the request meets a route's conditions, ignoring `clients`.
     fn meets(&self, conditions: &Conditions) -> bool {
         let query = self.conditions.query();
         conditions.audience.includes_port(self.port)
@@ -48,7 +47,7 @@ impl Probe {
             && conditions.accepts_query_string(query.as_deref())
     }
 
-    /// The route that the router chooses for a stranger. `listed_by` is a route whose `clients` have the sender anyway.
+    /// Returns the route selected for an unauthenticated client. The client is assumed to be in the `clients` list of `listed_by`.
     pub(super) fn route_in<'t>(
         &self,
         table: &'t Table,
@@ -57,21 +56,21 @@ impl Probe {
         self.search(table, &|conditions, route| {
             conditions.is_none_or(|conditions| {
                 let is_listed = listed_by.is_some_and(|own| std::ptr::eq(own, &**route));
-                self.meets(conditions) && (is_listed || conditions.audience.includes_strangers())
+                self.meets(conditions) && (is_listed || conditions.audience.allows_any_client())
             })
         })
     }
 
-    /// Whether a route matches it apart from `clients`, even if another one takes precedence.
-    pub(super) fn fits(&self, table: &Table, route: &CompiledRoute) -> bool {
+    /// Returns whether the request matches `route`, ignoring `clients` and routes with higher precedence.
+    pub(super) fn matches_route(&self, table: &Table, route: &CompiledRoute) -> bool {
         let found = self.search(table, &|conditions, other| {
             std::ptr::eq(route, &**other) && conditions.is_none_or(|all| self.meets(all))
         });
         found.is_some()
     }
 
-    /// Whether it matches a route to this destination other than `except`, even if another one takes precedence.
-    pub(super) fn fits_route_to(
+    /// Returns whether the request matches a route to `destination` other than `except`, ignoring precedence.
+    pub(super) fn matches_route_to(
         &self,
         table: &Table,
         destination: &Destination,
@@ -88,7 +87,7 @@ impl Probe {
         found.is_some()
     }
 
-    /// Its path parameters on a route, still encoded.
+    /// Returns the request's path parameters on `route`, still percent-encoded.
     pub(super) fn parameters_on(
         &self,
         table: &Table,
@@ -118,39 +117,39 @@ impl Probe {
 
 impl Snapshot {
     /// The live version of each namespace, and then the candidates.
-    pub(super) fn all_versions(&self) -> impl Iterator<Item = Version<'_>> {
+    pub(super) fn all_versions(&self) -> impl Iterator<Item = NamespaceVersion<'_>> {
         let candidates = self.splits.iter().map(|split| &split.candidate.table);
         let tables = self.artifacts.tables().chain(candidates);
         tables.map(|table| self.version(table))
     }
 
     /// The live version of a namespace, and then its candidate.
-    pub(super) fn versions_of(&self, namespace: &str) -> Vec<Version<'_>> {
+    pub(super) fn versions_of(&self, namespace: &str) -> Vec<NamespaceVersion<'_>> {
         let candidates = self.splits.iter().map(|split| &split.candidate.table);
         let own = candidates.filter(|table| *table.namespace == *namespace);
         let tables = self.artifacts.table(namespace).into_iter().chain(own);
         tables.map(|table| self.version(table)).collect()
     }
 
-    pub(super) fn version<'a>(&'a self, table: &'a Table) -> Version<'a> {
-        Version {
+    pub(super) fn version<'a>(&'a self, table: &'a Table) -> NamespaceVersion<'a> {
+        NamespaceVersion {
             snapshot: self,
             table,
         }
     }
 
-    /// What one check does to strangers on the route with this name.
+    /// Returns the access level that `check` imposes on the named route.
     pub(super) fn level_of_check(
         &self,
         check: &Check,
         route: &str,
         consumers: Option<&Consumers>,
-    ) -> Level {
-        check.level(route, consumers, self.has_program_layers)
+    ) -> AccessLevel {
+        check.level(route, consumers, self.has_app_layers)
     }
 }
 
-impl<'a> Version<'a> {
+impl<'a> NamespaceVersion<'a> {
     pub(super) fn namespace(&self) -> &'a str {
         &self.table.namespace
     }
@@ -159,49 +158,49 @@ impl<'a> Version<'a> {
         self.table.consumers.as_ref()?.all.as_deref()
     }
 
-    /// `false` if it is certain that no route is protected.
-    pub(super) fn may_protect(&self) -> bool {
+    /// Returns `false` only if no route is protected.
+    pub(super) fn may_have_protected_routes(&self) -> bool {
         self.table.index.has_guarded_routes() || self.snapshot.has_mtls(self.namespace())
     }
 
-    /// The id of the rollout whose candidate it is.
+    /// Returns the rollout's ID if this version is a candidate.
     pub(super) fn rollout(&self) -> Option<u64> {
         let mut splits = self.snapshot.splits.iter();
         let own = splits.find(|split| std::ptr::eq(&*split.candidate.table, self.table));
         own.map(|split| split.rollout.id)
     }
 
-    /// The start of a message about the candidate of a rollout. It is empty for the live version.
-    pub(super) fn introduction(&self) -> String {
+    /// Returns a message prefix that names the rollout, or an empty string for the live version.
+    pub(super) fn message_prefix(&self) -> String {
         self.rollout()
             .map(|id| format!("in rollout {id}, "))
             .unwrap_or_default()
     }
 
-    /// Who can use a route with these fields.
+    /// Returns the access level of a route with the given hosts, ports and client allowlist.
     pub(super) fn level(
         &self,
         route: &CompiledRoute,
         hosts: &[String],
         ports: &[u16],
         clients: &[String],
-    ) -> Level {
-        let mut level = Level::Everyone;
+    ) -> AccessLevel {
+        let mut level = AccessLevel::Everyone;
         let name = &route.info.name;
         for check in route.order.checks().iter() {
             level = level.min(self.snapshot.level_of_check(check, name, self.consumers()));
         }
-        if level > Level::Certificate
+        if level > AccessLevel::Certificate
             && self
                 .snapshot
                 .all_require_certificate(self.namespace(), hosts, ports)
         {
-            return Level::Certificate;
+            return AccessLevel::Certificate;
         }
-        if level > Level::Address && Audience::excludes_strangers(clients) {
-            return Level::Address;
+        if level > AccessLevel::Address && Audience::is_allowlist(clients) {
+            return AccessLevel::Address;
         }
-        // Code may respond without the service, or change the path.
+        // Custom code may respond without calling the service, or change the path.
         if !level.is_protected() && route.is_behind_require_auth && !route.order.checks().has_code()
         {
             return self.verified_level(route);
@@ -209,27 +208,27 @@ impl<'a> Version<'a> {
         level
     }
 
-    /// Who can satisfy `require_auth` on a route.
-    pub(super) fn verified_level(&self, route: &CompiledRoute) -> Level {
-        if route.order.checks().may_verify() || self.snapshot.has_program_layers {
-            Level::Login
+    /// Returns the access level that `require_auth` imposes on a route.
+    pub(super) fn verified_level(&self, route: &CompiledRoute) -> AccessLevel {
+        if route.order.checks().may_verify() || self.snapshot.has_app_layers {
+            AccessLevel::Authentication
         } else if route.info.internals.has_allowlist {
-            Level::Address
+            AccessLevel::Address
         } else if self.snapshot.has_mtls(self.namespace()) {
-            Level::Certificate
+            AccessLevel::Certificate
         } else {
-            Level::Nobody
+            AccessLevel::Nobody
         }
     }
 
-    /// Whether strangers get from a host to the router of this namespace, on a port that no domain names.
-    pub(super) fn admits_strangers_on(&self, host: &str) -> bool {
+    /// Returns whether `host` resolves to this namespace and requires no client certificate, ignoring port-specific domains.
+    pub(super) fn is_publicly_reachable_on(&self, host: &str) -> bool {
         let site = self.snapshot.site_in(self.namespace(), host);
         site.is_some_and(|site| !site.requires_certificate())
     }
 
-    /// The route that gets the request of a stranger.
-    pub(super) fn route_of_stranger(&self, probe: &Probe) -> Option<&'a CompiledRoute> {
+    /// Returns the route that receives `probe` from an unauthenticated client.
+    pub(super) fn route_for_unauthenticated(&self, probe: &Probe) -> Option<&'a CompiledRoute> {
         let site = self.snapshot.site_in(self.namespace(), &probe.host)?;
         if self
             .snapshot
@@ -260,8 +259,8 @@ impl<'a> Version<'a> {
         )
     }
 
-    /// A request for a message. Header values are left out, because a route may compare one with a key.
-    pub(super) fn quote(&self, probe: &Probe) -> String {
+    /// Formats a request for a warning. Header values are omitted, because a route condition may contain a secret key.
+    pub(super) fn describe_request(&self, probe: &Probe) -> String {
         let mut text = format!("`{} {}`", probe.method, self.url_of(probe));
         for name in probe.conditions.headers.keys() {
             text += &format!(" and a matching `{name}` header");

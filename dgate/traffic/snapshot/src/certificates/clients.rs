@@ -1,8 +1,6 @@
-//! Verifies client certificates. A domain accepts certificates that its authorities have signed, and the authorities
-//! themselves.
+//! Verifies client certificates. A domain accepts certificates signed by its CAs, and also the CA certificates themselves.
 //!
-//! `openssl req -x509` marks its certificates as authorities, which webpki rejects for clients. OpenSSL and nginx
-//! accept them, and a single self-signed certificate for a client is a common setup.
+//! `openssl req -x509` marks its certificates as CAs, which webpki rejects for clients. OpenSSL and nginx accept them, and a single self-signed client certificate is a common setup.
 
 use dgate_core::log_limit::LogRateLimit;
 use dgate_core::pem;
@@ -17,7 +15,7 @@ use std::sync::Arc;
 
 const LOG_TARGET: &str = "dgate::snapshot::certificates::clients";
 
-/// Verifies chains with `chains`, which trusts `roots`.
+/// Wraps the webpki verifier in `chains` so that it also accepts the certificates in `roots`.
 #[derive(Debug)]
 pub(super) struct RootsVerifier {
     pub(super) roots: Arc<RootCertStore>,
@@ -35,13 +33,13 @@ impl RootsVerifier {
         chain: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        // Clients send the nearest authority first, and may add the root. A longer list is therefore cut, and not refused.
+        // Clients send the closest issuer first and may append the root, so a longer chain is truncated instead of rejected.
         let allowed = self
             .max_depth
             .and_then(|depth| chain.get(..usize::from(depth)));
         let chain = allowed.unwrap_or(chain);
         match self.chains.verify_client_cert(cert, chain, now) {
-            // Invalid dates are checked before this mark, and have their own errors.
+            // webpki checks the validity period before the CA flag, and reports it with different errors.
             Err(Error::InvalidCertificate(CertificateError::Other(_)))
                 if pem::is_root(cert, &self.roots) =>
             {
@@ -62,7 +60,7 @@ impl ClientCertVerifier for RootsVerifier {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        // Clients keep back a certificate of an authority that is not listed.
+        // Send no hints, because clients withhold a certificate whose CA is not listed.
         if self.allows_invalid {
             return &[];
         }
@@ -104,8 +102,7 @@ impl ClientCertVerifier for RootsVerifier {
     }
 }
 
-/// Names a rejected certificate, so that its owner can be told. The error of the handshake cannot contain the name,
-/// because its kind selects the alert for the client.
+/// Logs a rejected certificate's subject so that its owner can be notified. The handshake error cannot carry the subject, because its variant determines the TLS alert.
 #[cold]
 fn report(cert: &CertificateDer<'_>, error: &Error) {
     static RATE: LogRateLimit = LogRateLimit::new(5);

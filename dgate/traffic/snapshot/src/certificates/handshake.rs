@@ -1,4 +1,4 @@
-//! Chooses a configuration for each ClientHello.
+//! Selects the TLS configuration and certificate for each ClientHello.
 //!
 //! Each domain has its own configurations, which exist as long as its certificate. A session can therefore be resumed
 //! only for the same domain, and not after the certificate was replaced.
@@ -21,7 +21,7 @@ pub struct DomainTls {
     pub(crate) mutual: Option<MutualTls>,
 }
 
-/// A domain with a `cert`, for one of its patterns.
+/// A domain's certificate, with the precedence of one of the domain's patterns.
 #[derive(Clone)]
 pub(crate) struct RankedCertificate {
     pub(crate) priority: i32,
@@ -29,7 +29,7 @@ pub(crate) struct RankedCertificate {
     pub(crate) tls: Arc<DomainTls>,
 }
 
-/// Handshakes that request a client certificate.
+/// The configuration for handshakes that request a client certificate.
 #[derive(Debug)]
 pub(crate) struct MutualTls {
     pub(crate) auth: Arc<ClientAuth>,
@@ -82,30 +82,36 @@ impl Snapshot {
         self.handshake_with(name, 0, None, default)
     }
 
-    /// The certificate of a domain for a name, on any listener. It may have expired.
+    /// Returns a domain's configured certificate for `name` on any listener, even if it has expired.
+    // Public only for `dgate-acme`.
     #[doc(hidden)]
     pub fn own_certificate(&self, name: &str) -> Option<&Served> {
         let mut ports = [0].into_iter().chain(self.domains.by_port.keys().copied());
         ports.find_map(|port| self.find_certificate(name, port, |served| served.is_for(name)))
     }
 
-    /// Of two equal domains, that with `ports` wins.
+    /// Returns the best certificate for which `accepts` is true. On a tie, a domain with `ports` wins.
     fn find_certificate(
         &self,
         name: &str,
         port: u16,
         accepts: impl Fn(&Served) -> bool,
     ) -> Option<&Served> {
-        let of_port = self
+        let port_certificates = self
             .domains
             .by_port
             .get(&port)
             .map(|domains| &domains.certificates);
-        let tables = of_port.into_iter().chain([&self.domains.certificates]);
+        let tables = port_certificates
+            .into_iter()
+            .chain([&self.domains.certificates]);
         let found = tables.filter_map(|table| {
-            table.find_if(name, |one| one.tls.served.as_ref().is_some_and(&accepts))
+            table.find_if(name, |certificate| {
+                certificate.tls.served.as_ref().is_some_and(&accepts)
+            })
         });
-        let best = found.min_by_key(|one| (Reverse(one.priority), one.rank))?;
+        let best =
+            found.min_by_key(|certificate| (Reverse(certificate.priority), certificate.rank))?;
         best.tls.served.as_ref()
     }
 
@@ -118,7 +124,8 @@ impl Snapshot {
         }
     }
 
-    /// Whether a chain is valid that a handshake with `auth` has accepted. With `mtls.allow_invalid`, that accepts all.
+    /// Returns whether a client certificate chain is trusted after a handshake that used `auth`. This needs a separate check because, with `mtls.allow_invalid`, the handshake accepts every certificate.
+    // Public only for `dgate-gateway`.
     #[doc(hidden)]
     pub fn trusts_client(
         &self,
@@ -146,7 +153,8 @@ impl Snapshot {
                 .is_ok()
     }
 
-    /// Like [`Self::handshake`], on the listener of a port, and with an automatic certificate for the name.
+    /// Like [`Self::handshake`], but also considers the domains for `port` and an automatic (ACME) certificate.
+    // Public only for `dgate-gateway`.
     #[doc(hidden)]
     pub fn handshake_with(
         &self,

@@ -1,5 +1,4 @@
-//! The domains with `ports`. They give a host another certificate or another `mtls` on some listeners, and never change
-//! its namespace.
+//! Port-specific domains. A domain with `ports` overrides a host's certificate or `mtls` settings on those listeners, but never changes the host's namespace.
 
 use super::Access;
 use crate::domain::{DomainPattern, DomainTable, Rank};
@@ -7,19 +6,19 @@ use crate::{Site, Snapshot};
 use dgate_model::tls::ClientAuth;
 use std::sync::Arc;
 
-/// The domains that name one port.
+/// The domains that list one port.
 pub(crate) struct PortDomains {
-    /// All their patterns. A stream with a wider one does not get these names.
+    /// The patterns of all these domains, which take precedence over a stream's less specific pattern.
     pub(crate) names: DomainTable<Rank>,
-    /// Those without `certificate_only`.
+    /// The domains without `certificate_only`.
     pub(crate) rules: DomainTable<Arc<PortRule>>,
-    /// The patterns of those with `mtls`, for the table of who gets in.
+    /// The patterns of the domains with `mtls`, for the access audit.
     pub(crate) mtls_hosts: Vec<(DomainPattern, Arc<PortRule>)>,
     #[cfg(feature = "tls")]
     pub(crate) certificates: DomainTable<super::RankedCertificate>,
 }
 
-/// What a domain with `ports` asks of clients. All its patterns share one.
+/// A port-specific domain's client certificate requirements, shared by all of its patterns.
 pub(crate) struct PortRule {
     pub(crate) priority: i32,
     pub(crate) client_auth: Option<Arc<ClientAuth>>,
@@ -32,7 +31,7 @@ impl PortRule {
         self.client_auth.as_ref().is_some_and(|auth| auth.required)
     }
 
-    /// Whether its `mtls` replaces that of a site. A required certificate wins, and then the priority.
+    /// Returns whether this rule's `mtls` overrides the site's. A required certificate takes precedence, followed by the higher priority.
     fn overrides(&self, site: &Site) -> bool {
         let Some(own) = &self.client_auth else {
             return false;
@@ -40,7 +39,7 @@ impl PortRule {
         let Some(other) = site.access().and_then(|access| access.client_auth.as_ref()) else {
             return true;
         };
-        // The lowest priority marks a domain with `certificate_only`, which has the `mtls` of another one.
+        // `i32::MIN` marks a `certificate_only` domain, which inherits `mtls` from another domain.
         let priority = site
             .domain
             .as_ref()
@@ -55,18 +54,18 @@ impl PortRule {
 pub struct ListenerAccess<'s> {
     pub redirect_https: bool,
     pub client_auth: Option<&'s Arc<ClientAuth>>,
-    /// Whether the server name of the connection belongs to another domain of the port.
+    /// Whether the connection's server name (SNI) belongs to a different domain on this port.
     pub is_misdirected: bool,
 }
 
 impl Snapshot {
-    /// The rules of a port. They apply only to the namespace `default`.
+    /// Returns the rules for `port`, which apply only to the `default` namespace.
     fn port_rules(&self, site: &Site, port: u16) -> Option<&DomainTable<Arc<PortRule>>> {
         let domains = self.domains.by_port.get(&port)?;
         (&**site.namespace() == "default").then_some(&domains.rules)
     }
 
-    /// The rule whose `mtls` replaces that of the site of a host. A better one without `mtls` does not lift it.
+    /// Returns the rule that overrides the site's `mtls` for `host`. A more specific rule without `mtls` does not remove the requirement.
     pub(crate) fn overriding_rule(
         &self,
         site: &Site,
@@ -81,7 +80,7 @@ impl Snapshot {
 }
 
 impl<'s> ListenerAccess<'s> {
-    /// Finds the rules for a host that leads to `site`. Most hosts have none.
+    /// Returns the rules for a host that resolves to `site`. Most hosts have none.
     #[inline]
     pub fn find(
         snapshot: &'s Snapshot,
@@ -101,8 +100,8 @@ impl<'s> ListenerAccess<'s> {
         if let Some(overriding) = snapshot.overriding_rule(site, host, port) {
             access.client_auth = overriding.client_auth.as_ref();
         }
-        let of_connection = server_name.and_then(|name| rules.find(name));
-        access.is_misdirected = of_connection.is_some_and(|other| !Arc::ptr_eq(other, rule));
+        let sni_rule = server_name.and_then(|name| rules.find(name));
+        access.is_misdirected = sni_rule.is_some_and(|other| !Arc::ptr_eq(other, rule));
         Some(access)
     }
 }

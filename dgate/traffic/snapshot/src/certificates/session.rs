@@ -1,4 +1,4 @@
-//! Checks the open TLS connection of a stream against the current `mtls` of its domain.
+//! Revalidates a stream's open TLS connection when its domain's `mtls` settings change.
 
 use crate::Snapshot;
 use dgate_model::tls::ClientAuth;
@@ -7,21 +7,22 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use std::sync::Arc;
 
-/// What a client has shown in its handshake.
+/// The server name and certificates that a client presented in its handshake.
+// Public only for `dgate-gateway`.
 #[doc(hidden)]
 pub struct Session {
     name: String,
-    /// That of the listener.
+    /// The listener's port.
     port: u16,
     chain: Vec<CertificateDer<'static>>,
-    /// A certificate that has expired since then does not end the connection.
+    /// The time of the handshake. Verification uses it so that certificate expiry does not close the connection.
     time: UnixTime,
-    /// The last rules that have accepted it. Most changes thus need no check of signatures.
+    /// The settings that last accepted this session. Signatures are not verified again until they change.
     accepted_by: Option<Arc<ClientAuth>>,
 }
 
 impl Session {
-    /// That of a handshake that has just ended. `default_name` applies if the client has sent none.
+    /// Captures a completed handshake. `default_name` applies if the client sent no server name.
     pub fn new(connection: &ServerConnection, port: u16, default_name: &str) -> Self {
         Self {
             port,
@@ -34,7 +35,8 @@ impl Session {
 }
 
 impl Snapshot {
-    /// Whether the handshake of a session would succeed with this snapshot.
+    /// Returns whether this snapshot would accept the session's client certificate.
+    // Public only for `dgate-gateway`.
     #[doc(hidden)]
     pub fn still_accepts(&self, session: &mut Session) -> bool {
         let tls = self.client_rules(&session.name, session.port);
@@ -45,12 +47,12 @@ impl Snapshot {
         if session.accepted_by.as_ref().is_some_and(is_current) {
             return true;
         }
-        let Some((own, issuers)) = session.chain.split_first() else {
+        let Some((leaf, issuers)) = session.chain.split_first() else {
             return !mutual.auth.required;
         };
         let verified = mutual
             .verifier
-            .verify_client_cert(own, issuers, session.time);
+            .verify_client_cert(leaf, issuers, session.time);
         session.accepted_by = verified.ok().map(|_| mutual.auth.clone());
         session.accepted_by.is_some()
     }

@@ -1,18 +1,17 @@
-//! The services that the modules of a route can choose with `ctx.next(request, {service})`.
+//! Runtime service selection, which lets a route's modules call `ctx.next(request, {service})`.
 //!
 //! ```text
-//! plugins of the route ─▶ handlers ─┬─ the route's own service
-//!                                   └─ undo its transforms ─▶ plugins of the chosen service ─▶ that service
+//! route plugins ─▶ handlers ─┬─ the route's own service
+//!                            └─ undo its transforms ─▶ chosen service's plugins ─▶ chosen service
 //! ```
 //!
-//! The plugins of a chosen service run behind all handlers, so no module sees the key that they add. The routes of a namespace
-//! share one [`ChoosableServices`], and a stack is assembled for each call.
+//! The chosen service's plugins run after all handlers, so no module sees an API key that they add. All routes in a namespace share one [`ChoosableServices`], and a stack is assembled for each call.
 
 mod undo;
 
 pub(crate) use undo::{record_changes, record_handler_changes};
 
-use super::order::Order;
+use super::order::PluginOrder;
 use super::stack::OuterLayers;
 use super::upstream;
 use crate::on_request::on_request;
@@ -30,26 +29,26 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tower_layer::Layer;
 
-/// Maximum number of chosen services inside each other. The module plugins of a service can choose another one.
+/// Maximum nesting depth of service selections. A chosen service's module plugins can select another service.
 const MAX_DEPTH: u8 = 4;
 
-/// That number, in the extensions of a request.
+/// A request extension with the current nesting depth.
 #[derive(Clone, Default)]
 struct Depth(u8);
 
 /// The services of a namespace by name.
 pub(crate) type ChoosableServices = BTreeMap<Arc<str>, Arc<ChoosableService>>;
 
-/// A service with its plugins, without the settings of a route.
+/// A service and its plugins, without any route's settings.
 pub(crate) struct ChoosableService {
     pub(crate) stored: Arc<Stored>,
     /// See [`ServiceChoice::version`].
     pub(crate) version: u64,
     pub(crate) upstream: Upstream,
     pub(crate) fallback: Option<Upstream>,
-    pub(crate) order: Order,
+    pub(crate) order: PluginOrder,
     pub(crate) outer: OuterLayers,
-    /// Whether one of its plugins changes request bodies. That cannot be undone.
+    /// Whether one of the service's plugins changes request bodies, which cannot be undone.
     pub(crate) changes_body: bool,
 }
 
@@ -74,7 +73,7 @@ impl ChoosableService {
     }
 }
 
-/// Offers the services to the handlers of a route. `prefixes` are those that `strip_path` removes.
+/// Returns the service lookup for a route's handlers. `prefixes` contains the prefixes that `strip_path` removes.
 pub(crate) fn finder(
     services: Arc<ChoosableServices>,
     route: Arc<Stored>,
@@ -88,7 +87,7 @@ pub(crate) fn finder(
     })
 }
 
-/// Assembles the stack for one call of a service. A scheduled job has no `route`.
+/// Assembles the stack for one call to a service. `route` is `None` for a scheduled job.
 pub(crate) fn find(
     services: &ChoosableServices,
     name: &str,
@@ -103,34 +102,34 @@ pub(crate) fn find(
     };
     let mut stack = service.upstream_for(route, prefixes);
     let own_name = route.and_then(|route| route.service.as_deref());
-    // The plugins of the route's own service have run in front of the modules.
+    // The plugins of the route's own service already ran before the modules.
     if own_name == Some(name) {
         return Some(FoundService { choice, stack });
     }
     choice.awaits_plugins = !service.order.plugins().is_empty();
-    // After the service's plugins, which may need the same credential.
+    // This runs after the service's plugins, which may need the same credential.
     stack = on_request(|ctx, req| ctx.remove_credentials_of_other_calls(req.headers_mut()))
         .layer(stack);
     stack = service.outer.around(service.order.around_service(stack));
     let changes_body = |own: &&str| services.get(*own).is_some_and(|own| own.changes_body);
-    let entrance = Entrance {
+    let entry = ChosenServiceEntry {
         body_changed_by: own_name.filter(changes_body).map(str::to_owned),
         own_service: own_name.and_then(|own| services.get(own)).cloned(),
         inner: stack,
     };
-    let stack = Pipeline::of(entrance);
+    let stack = Pipeline::of(entry);
     Some(FoundService { choice, stack })
 }
 
-/// Removes what is not meant for the chosen service, before its plugins get the request.
-struct Entrance {
+/// Removes the values intended for the route's own service before the chosen service's plugins run.
+struct ChosenServiceEntry {
     /// The route's own service, if its plugins change bodies.
     body_changed_by: Option<String>,
     own_service: Option<Arc<ChoosableService>>,
     inner: Pipeline,
 }
 
-impl Answer for Entrance {
+impl Answer for ChosenServiceEntry {
     fn answer(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
         self.answer_in(Exchange::ensure(&mut req), req)
     }

@@ -1,7 +1,6 @@
-//! Takes back the headers and query parameters that the plugins of a route's own service have set, such as its key.
+//! Reverts the headers and query parameters that a route's own service plugins set, such as an API key, when a module selects a different service.
 //!
-//! Those plugins run in front of the modules, when the service is not chosen yet. What they have removed stays removed,
-//! because a later plugin or a module may want that too.
+//! Those plugins run before the modules, when the service has not been selected yet. Removals are not reverted, because a later plugin or module may rely on them.
 
 use crate::on_request::on_request;
 use dgate_core::authenticate::retain_values;
@@ -23,7 +22,7 @@ struct Head {
     query: String,
 }
 
-/// In the locals of a call, while a plugin runs.
+/// The request head before a plugin ran. Stored in the exchange's locals while the plugin runs.
 #[derive(Clone)]
 struct BeforePlugin(Head);
 
@@ -33,7 +32,7 @@ struct Change {
     after: Head,
 }
 
-/// In the locals of a call, in the order of the plugins.
+/// The recorded changes in plugin order. Stored in the exchange's locals.
 #[derive(Clone, Default)]
 struct Changes(Vec<Change>);
 
@@ -46,7 +45,7 @@ impl From<&Request> for Head {
     }
 }
 
-/// The layers around a plugin that record its changes.
+/// Returns layers that record the changes made by the plugin that they wrap.
 pub(crate) fn record_changes() -> LoginWatch {
     let before = on_request(|ctx, req| {
         ctx.locals().insert(BeforePlugin(Head::from(&*req)));
@@ -62,7 +61,7 @@ pub(crate) fn record_changes() -> LoginWatch {
     LoginWatch::new(before, after)
 }
 
-/// In the extensions of a request, which the calls of a module's request handler inherit.
+/// The request state before a module's handler ran. Stored as a request extension, which the handler's `ctx.next` calls inherit.
 #[derive(Clone)]
 struct BeforeHandler {
     head: Head,
@@ -132,7 +131,7 @@ impl Hooks for HandlerStep {
     }
 }
 
-/// Takes back the recorded changes. Values that a module has set stay.
+/// Reverts the recorded changes, preserving values that a module set.
 pub(super) fn undo_changes(ctx: &Exchange, req: &mut Request) {
     let Some(Changes(changes)) = ctx.locals().get().cloned() else {
         return;
@@ -175,19 +174,22 @@ impl Change {
         if self.before.query == self.after.query {
             return;
         }
-        // Compares decoded texts, because a module may have written the query anew.
-        let has = |query: &str, wanted: &query::Parameter<'_>| {
+        // Compare decoded values, because a module may have re-encoded the query.
+        let has_parameter = |query: &str, wanted: &query::Parameter<'_>| {
             query::parameters(query)
                 .any(|other| other.name() == wanted.name() && other.value() == wanted.value())
         };
         let mut kept = Vec::new();
         for parameter in query::parameters(uri.query().unwrap_or_default()) {
-            if !has(&self.after.query, &parameter) || has(&self.before.query, &parameter) {
+            if !has_parameter(&self.after.query, &parameter)
+                || has_parameter(&self.before.query, &parameter)
+            {
                 kept.push(parameter.raw);
                 continue;
             }
-            let replaced = query::parameters(&self.before.query)
-                .find(|old| old.name() == parameter.name() && !has(&self.after.query, old));
+            let replaced = query::parameters(&self.before.query).find(|old| {
+                old.name() == parameter.name() && !has_parameter(&self.after.query, old)
+            });
             kept.extend(replaced.map(|old| old.raw));
         }
         let target = match kept.join("&").as_str() {

@@ -1,5 +1,4 @@
-//! Finds the routes and streams that let everybody use an Admin API without authentication. Its address is no input of the compiler:
-//! it differs between nodes, and may be known only after the start.
+//! Finds routes and streams that expose the Admin API without authentication. This check is separate from compilation, because the Admin API's address differs between nodes and may be known only after startup.
 
 use super::super::destination::Destination;
 use super::super::order::Check;
@@ -9,21 +8,21 @@ use dgate_core::Target;
 use dgate_model::resource::{Key, Kind, Route, Spec, Stored};
 use std::net::SocketAddr;
 
-/// What `admin.status_listen` serves to everybody too.
+/// Paths that are safe to expose, because `admin.status_listen` also serves them without authentication.
 const STATUS_PATHS: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
 
-/// A route to the Admin API on which no plugin stops clients without a credential, or a stream to it.
+/// A stream to the Admin API, or a route to it on which no plugin requires a credential.
 pub struct AdminRoute {
     pub service: Key,
-    /// Whether one of its modules could be a login, or the stream has `clients`.
+    /// Whether one of the route's modules may authenticate clients, or the stream sets `clients`.
     pub may_have_login: bool,
     pub warning: Warning,
 }
 
-// For inner crates only.
+// Public only for `dgate-control` and `dgate-program`.
 #[doc(hidden)]
 impl Snapshot {
-    /// Whether a service of the live version has an endpoint at this loopback address.
+    /// Returns whether a live service has an endpoint at this loopback address.
     pub fn has_service_at(&self, address: SocketAddr) -> bool {
         let mut services = self
             .artifacts
@@ -33,7 +32,7 @@ impl Snapshot {
         services.any(|service| service.is_at(address))
     }
 
-    /// The routes without a login to the Admin API at this address, in the live version and in all candidates.
+    /// Returns the unauthenticated routes to the Admin API at `admin`, in the live version and all rollout candidates.
     pub fn admin_routes(&self, admin: SocketAddr) -> Vec<AdminRoute> {
         let mut routes = self.artifacts.admin_routes(admin);
         for candidate in self.candidate_artifacts.values() {
@@ -48,7 +47,7 @@ impl Snapshot {
 }
 
 impl AdminRoute {
-    /// Whether `other` is a version of this route, and has not lost a module that could be its login.
+    /// Returns whether `other` is a version of the same route that is no more exposed than this one.
     pub fn covers(&self, other: &Self) -> bool {
         self.warning.key == other.warning.key && (other.may_have_login || !self.may_have_login)
     }
@@ -115,7 +114,7 @@ impl Artifacts {
         let service = service.spec.key();
         let consumers = self.consumers_or_empty(&route.namespace);
         let checks = artifact.route.order.checks();
-        if checks.need_credential(consumers) {
+        if checks.require_credential(consumers) {
             return None;
         }
         let mut destinations = artifact.route.destinations.iter();
@@ -140,7 +139,7 @@ impl Artifacts {
     }
 }
 
-/// The patterns of what a route adds to the path of an endpoint. `prefixes` are those of `strip_path`, one for each path.
+/// Returns the path patterns that a route appends to an endpoint's base path. `prefixes` contains the prefix that `strip_path` removes from each path.
 fn upstream_paths(route: &Route, prefixes: &[Box<str>]) -> Vec<String> {
     if let Some(path) = &route.upstream_path {
         return vec![path.clone()];
@@ -155,7 +154,7 @@ fn upstream_paths(route: &Route, prefixes: &[Box<str>]) -> Vec<String> {
     paths
 }
 
-/// Whether these paths lead only to status pages at the endpoints with this port.
+/// Returns whether `paths` reach only status pages on the service's endpoints with this port.
 fn serves_only_status(service: &Stored, port: u16, paths: &[String]) -> bool {
     let Spec::Service(service) = &service.spec else {
         return false;

@@ -18,7 +18,7 @@ const MAX_USAGE_CHECKS: usize = 50;
 /// The result of checking the limits in the consumers' metadata.
 #[derive(Clone, Default)]
 pub(super) struct ConsumerLimits {
-    /// The metadata fields that budgets read, each after its namespace. A global plugin has none.
+    /// The `(namespace, field)` pairs of the metadata that quotas read. The namespace is `None` for a global plugin.
     fields: BTreeSet<(Option<String>, String)>,
     pub(super) warnings: SharedMap<Key, Vec<Warning>>,
 }
@@ -60,7 +60,7 @@ impl Compilation<'_> {
     /// Checks the changed consumers, or all consumers if budgets now read other fields. All plugins
     /// must exist by now.
     pub(super) fn check_consumer_limits(&mut self) {
-        // Rollouts change no consumers.
+        // Rollouts cannot change consumers.
         if self.live.is_some() {
             return;
         }
@@ -93,7 +93,7 @@ impl Compilation<'_> {
     }
 }
 
-// For inner crates only.
+// Public only for `dgate-control`.
 #[doc(hidden)]
 impl Snapshot {
     /// The warnings about the effects of a change on quotas and budgets, including new rollouts.
@@ -188,7 +188,7 @@ fn describe_abandoned(budget: &dyn BudgetView) -> String {
         None => terms.window.to_string(),
     };
     format!(
-        "this change abandons the accounts of `{}` ({} per {span}), so a limit that replaces it starts with a full allowance: to keep the counts, keep or restore its previous place and settings",
+        "this change abandons the accounts of `{}` ({} per {span}), so a limit that replaces it starts with a full allowance: to keep the counts, keep or restore its previous location and settings",
         terms.place, terms.count
     )
 }

@@ -1,8 +1,6 @@
-//! Decides whether the stored responses of a route survive a change. They belong to a [`CacheScope`], which a new version
-//! of the route takes over if all that can shape a response is the same.
+//! Decides whether a route's cached responses survive a configuration change. Cached responses belong to a [`CacheScope`], which a new version of the route inherits if nothing that affects responses has changed.
 //!
-//! A candidate never takes over the scope of the live version: hits would hide its faults, and its responses would reach
-//! all clients. Its own scope lasts through the rollout and beyond its completion.
+//! A rollout's candidate never inherits the live scope, because cache hits would hide the candidate's errors and its responses would reach all clients. The candidate keeps its own scope during and after the rollout.
 
 use super::lineage::is_equal_without;
 use super::{Artifacts, Compilation, secrets};
@@ -14,7 +12,7 @@ use dgate_model::resource::{Key, Kind, Route, Spec, Stored};
 use std::sync::Arc;
 use time::OffsetDateTime;
 
-/// The fields of a route that cannot affect a response, or that are compared in another way.
+/// Route fields that cannot affect a response, or that are compared separately.
 const IGNORED_FIELDS: [&str; 8] = [
     "hosts", "max_body", "methods", "paths", "plugins", "priority", "tags", "timeouts",
 ];
@@ -25,18 +23,18 @@ pub(super) struct CachedRoute {
     sources: ResponseSources,
 }
 
-/// All that can shape the responses of a route. The cache itself looks after consumers, whose changes compile no route.
+/// Everything that can affect a route's responses. The cache handles consumer changes itself, because they do not recompile routes.
 struct ResponseSources {
-    /// A node of a cluster may compile the deletion of a namespace together with its successor.
+    /// Detects a recreated namespace, because a cluster node may compile the deletion and the recreation in one step.
     namespace_created_at: OffsetDateTime,
     route: Arc<Stored>,
-    /// The plugins and modules in their order. They keep their address while they and their secrets are unchanged.
+    /// The plugins and modules in execution order. They are compared by pointer, which is stable until they or their secrets change.
     hooks: Vec<Arc<dyn Hooks>>,
     /// Whether a hook can read the path parameters.
     reads_paths: bool,
     /// The tags of the namespace, the service and the route, if a hook can read them.
     tags: Option<[Vec<String>; 3]>,
-    /// The ids of the lineages of the services that can answer.
+    /// The lineage IDs of the services that can respond.
     services: Vec<u64>,
     /// The secrets in the route's `env`.
     secrets: Vec<Arc<Stored>>,
@@ -94,7 +92,7 @@ impl Artifacts {
 }
 
 impl Compilation<'_> {
-    /// Gives a new route its scope. `None` if it has no cache.
+    /// Assigns a cache scope to a newly compiled route. Returns `None` if the route has no cache.
     pub(super) fn assign_cache_scope(
         &self,
         info: &RouteInfo,
@@ -129,7 +127,7 @@ impl Compilation<'_> {
             hooks,
             reads_paths: reads_tags || has_shaping_plugin,
             tags: reads_tags.then(|| tags.map(Vec::clone)),
-            services: self.answering_services(info),
+            services: self.service_lineages(info),
             secrets: self.secrets_named(&info.namespace, secrets::names_in_resource(route)),
             via: self.compiler.globals.via.clone(),
         };
@@ -164,8 +162,8 @@ impl Compilation<'_> {
         entry.map_or(CacheRole::Unknown, |entry| entry.cache_role())
     }
 
-    /// A fallback is not among them, because its responses are never stored.
-    fn answering_services(&self, info: &RouteInfo) -> Vec<u64> {
+    /// Returns the lineage IDs of the route's services. Fallback services are excluded, because their responses are never cached.
+    fn service_lineages(&self, info: &RouteInfo) -> Vec<u64> {
         let mut names = Vec::from_iter(info.service.as_deref());
         if info.internals.referenced_services.is_some() {
             names.extend(self.services_of_shaping_plugins(info));

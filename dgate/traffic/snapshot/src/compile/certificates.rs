@@ -1,4 +1,4 @@
-//! Compiles the certificates of domains. Unchanged ones are reused together with their TLS sessions.
+//! Compiles each domain's certificate and client authentication settings. Unchanged settings are reused, which preserves their TLS sessions.
 
 use super::super::certificates::Access;
 use super::super::{Site, Table};
@@ -15,7 +15,7 @@ pub(super) struct CertificateArtifact {
     pub(super) warnings: Vec<Warning>,
 }
 
-/// The access rules and the TLS settings that a domain gives its hosts.
+/// The access rules and TLS settings for a domain's hosts.
 #[derive(Clone, Default)]
 pub(super) struct HostSecurity {
     pub(super) access: Option<Arc<Access>>,
@@ -24,7 +24,7 @@ pub(super) struct HostSecurity {
 }
 
 impl HostSecurity {
-    /// A namespace with these requirements.
+    /// Creates a site that applies these settings to a namespace's routing table.
     pub(super) fn site(&self, table: &Arc<Table>) -> Site {
         Site {
             access: self.access.clone(),
@@ -46,7 +46,8 @@ impl CertificateArtifact {
 
 #[cfg(feature = "tls")]
 impl super::Snapshot {
-    /// The domains with a `cert`.
+    /// Returns the domains that set `cert`, with their parsed certificates.
+    // Public only for `dgate-admin`.
     #[doc(hidden)]
     pub fn own_certificates(&self) -> impl Iterator<Item = (&Domain, &dgate_model::tls::Served)> {
         let all = self.domains.artifacts.values();
@@ -60,7 +61,7 @@ impl super::Snapshot {
 }
 
 impl Compilation<'_> {
-    /// Compiles the TLS settings of a domain, if it has some.
+    /// Compiles a domain's TLS settings. Returns `None` if it has none.
     pub(super) fn certificate(
         &mut self,
         key: &Key,
@@ -89,7 +90,7 @@ impl Compilation<'_> {
                     ..previous.clone()
                 });
             }
-            // Connections that were accepted before the renewal of a certificate stay valid.
+            // Reuse the client authentication, so that existing connections stay valid after a certificate renewal.
             if old.mtls == spec.mtls
                 && let Some(access) = &previous.security.access
             {
@@ -190,8 +191,8 @@ impl Compilation<'_> {
             ("/key", spec.key.is_some()),
             ("/mtls", spec.mtls.is_some()),
         ];
-        for (pointer, given) in fields {
-            if given {
+        for (pointer, is_set) in fields {
+            if is_set {
                 self.invalid(
                     key,
                     pointer,

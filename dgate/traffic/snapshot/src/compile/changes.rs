@@ -2,19 +2,19 @@
 //! artifacts are reused without being read. In the first compilation, every resource counts as
 //! changed.
 //!
-//! | what changes | what is compiled with it |
+//! | Changed resource | Also recompiled |
 //! | --- | --- |
 //! | a route, a new service or secret, a new or changed collection | nothing |
-//! | a consumer | the routes on which a plugin sets a constant in the place of a credential |
-//! | a domain | the table of all domains |
-//! | a stream, a service, a domain, a namespace | the table of all streams |
-//! | a changed or deleted service | the services that fall back to it, and the routes that use it |
-//! | any service that is compiled or deleted | also the routes whose modules can choose a service |
-//! | a changed or deleted secret | the services and routes that name it; if a module does, as for that module |
-//! | a deleted consumer | also the routes whose plugins name it |
-//! | a module, a deleted collection | the modules of the namespace, and its services and routes with modules |
+//! | a consumer | routes on which a plugin sets a constant credential |
+//! | a domain | the domain table |
+//! | a stream, a service, a domain, a namespace | the stream table |
+//! | a changed or deleted service | services that fall back to it, and routes that use it |
+//! | any recompiled or deleted service | routes whose modules can select a service |
+//! | a changed or deleted secret | services, routes and modules that reference it |
+//! | a deleted consumer | routes whose plugins reference it |
+//! | a module, a deleted collection | the namespace's modules, and everything that lists one |
 //! | a namespace | its services and routes |
-//! | the global settings, a secret that a global plugin names | everything |
+//! | the global settings, a global plugin's secret | everything |
 
 use super::{Artifacts, Compiler, secrets};
 use dgate_model::resource::{Key, Kind, State, Stored};
@@ -29,7 +29,7 @@ impl<'a> Changes<'a> {
     /// The changes since the state from which `base` was compiled.
     pub(super) fn since(base: &'a Artifacts, state: &'a State) -> Self {
         let mut keys = BTreeSet::new();
-        // The namespaces in which all services and routes are affected, and those in which only some are.
+        // Namespaces are grouped by whether all or only some of their services and routes are affected.
         let mut fully_affected = BTreeSet::new();
         let mut partly_affected = BTreeSet::new();
         // The old versions of services and secrets.
@@ -153,7 +153,7 @@ impl Artifacts {
         self.choosing_routes(namespace).next().is_some()
     }
 
-    /// Whether a compilation can start from these parts. Otherwise it looks at every resource.
+    /// Returns whether an incremental compilation can start from these artifacts.
     pub(super) fn is_base_for(&self, state: &State, compiler: &Compiler) -> bool {
         let is_same = |name: &str| {
             let key = Key::new(Kind::Secret, "default", name);
@@ -166,7 +166,7 @@ impl Artifacts {
                 .all(is_same)
     }
 
-    /// The parts that remain valid after the changes. Consumers are left out, because their own step reuses them.
+    /// Returns the artifacts that remain valid after the changes. Consumers are omitted, because they are updated separately.
     pub(super) fn without(&self, changes: &Changes<'_>) -> Self {
         let modules_without_hooks = self
             .modules_without_hooks
@@ -217,14 +217,14 @@ impl Artifacts {
                 }
                 Kind::Module => {
                     artifacts.modules.remove(namespace);
-                    // The plugins of the namespace may list it.
+                    // The namespace's plugins may list the module.
                     artifacts
                         .plugins
                         .remove_all_of(Some(&Key::namespace(namespace)));
                 }
                 Kind::Domain => artifacts.domains = None,
                 Kind::Namespace => {}
-                // The plugins of the namespace may use it.
+                // The namespace's plugins may use the secret.
                 Kind::Secret => artifacts
                     .plugins
                     .remove_all_of(Some(&Key::namespace(namespace))),

@@ -1,42 +1,42 @@
-//! The warnings about plugins that do not work together. Each route has its own [problems](PluginProblem), which are kept until it is
-//! compiled again. A plugin gets one warning for all routes of a namespace that have the same problem.
+//! Warns about plugins that do not work together. Each route's [problems](PluginProblem) are cached until the route is recompiled. When several routes in a namespace share a problem with the same plugin, they produce a single warning.
 
 use super::super::order::{
-    Checks, Member, PluginProblem, find_plugin_problems, find_supplied_values,
+    ChainMember, Checks, PluginProblem, find_plugin_problems, find_supplied_values,
 };
-use super::{Compilation, CompiledRoute, ListedPlugin, Snapshot, Warning, overruled};
+use super::{Compilation, CompiledRoute, ListedPlugin, Snapshot, Warning, ineffective_plugins};
 use dgate_core::hook::HookSet;
 use dgate_model::resource::{Key, Kind, Spec};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The problems of a route that has some.
+/// The plugin problems found on one route.
 pub(super) struct RouteProblems {
     problems: Vec<PluginProblem>,
     service: Option<Arc<str>>,
     has_modules: bool,
-    /// The resources whose plugins take part.
+    /// The resources that contribute to the problems.
     causes: Vec<Key>,
 }
 
-/// A warning, with the routes that it is about.
+/// A warning and the routes that it applies to.
 #[derive(Clone)]
 pub(super) struct CombinationWarning {
     warning: Warning,
     routes: Vec<Arc<RouteProblems>>,
 }
 
-/// A problem of one instance of a plugin.
+/// A problem with one plugin instance. Routes are grouped by this key.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct InstanceProblem<'a> {
     namespace: &'a str,
-    /// The name of the resource that lists the plugin. For a global one, that of the namespace.
+    /// The name of the resource that lists the plugin, or the namespace's name for a global plugin.
     owner: &'a str,
     problem: &'a PluginProblem,
 }
 
 impl Snapshot {
-    /// The warnings about the plugins of other resources that the written ones take part in.
+    /// Returns the plugin warnings that a written resource contributes to, but that are attached to another resource.
+    // Public only for `dgate-control`.
     #[doc(hidden)]
     pub fn warnings_caused_by(
         &self,
@@ -57,7 +57,7 @@ impl Snapshot {
 }
 
 impl Compilation<'_> {
-    /// Adds the warnings to the notices. The plugins of all services must exist by now.
+    /// Checks the changed routes and adds all warnings to the notices. Every service's plugins must already exist.
     pub(super) fn check_combinations(&mut self) {
         let changes = self.changes;
         for key in changes.keys_of_kind(Kind::Route) {
@@ -101,7 +101,9 @@ impl Compilation<'_> {
             problems.extend(find_supplied_values(&members));
         }
         if let Some(Spec::Route(spec)) = self.state.get(key).map(|stored| &stored.spec) {
-            problems.extend(overruled::plugin_problems(self.state, spec, &members));
+            problems.extend(ineffective_plugins::plugin_problems(
+                self.state, spec, &members,
+            ));
         }
         for plugin in &listed {
             for (target, problem) in self.skipped_checks(route, plugin) {
@@ -127,7 +129,7 @@ impl Compilation<'_> {
         &'p self,
         namespace: &str,
         listed: &[ListedPlugin<'p>],
-    ) -> Vec<Member<'p>> {
+    ) -> Vec<ChainMember<'p>> {
         let consumers = self.artifacts.consumers_or_empty(namespace);
         listed
             .iter()
@@ -135,14 +137,14 @@ impl Compilation<'_> {
             .collect()
     }
 
-    /// The services to which a plugin sends requests past a check of their own that the route lacks.
+    /// Finds the services to which `plugin` forwards requests even though they list an access check that the route lacks.
     fn skipped_checks(
         &self,
         route: &CompiledRoute,
         plugin: &ListedPlugin<'_>,
     ) -> BTreeMap<Key, PluginProblem> {
         let mut found = BTreeMap::new();
-        // Other plugins use a service for requests of their own.
+        // Only request handlers forward the client's request.
         if !plugin
             .plugged
             .hooks
@@ -155,8 +157,8 @@ impl Compilation<'_> {
         let consumers = self.artifacts.consumers_or_empty(namespace);
         for reference in &plugin.declared.services {
             let target = Key::new(Kind::Service, namespace, &*reference.name);
-            let of_target = self.artifacts.plugins_of([target.clone()].into_iter());
-            let required = Checks::new(&self.members(namespace, &of_target));
+            let target_plugins = self.artifacts.plugins_of([target.clone()].into_iter());
+            let required = Checks::new(&self.members(namespace, &target_plugins));
             let skipped = route.order.checks().first_skipped(&required);
             let Some(check) = skipped.map(|check| &check.name) else {
                 continue;
@@ -177,13 +179,13 @@ impl Compilation<'_> {
         found
     }
 
-    /// The warnings for the problems of all routes, each with its JSON pointer.
+    /// Groups the problems of all routes into warnings, each with a JSON pointer.
     fn combination_warnings(&self) -> Vec<(CombinationWarning, String)> {
         let mut instances = BTreeMap::<_, Vec<_>>::new();
         for (key, route) in self.artifacts.plugin_problems.iter() {
             let namespace = key.namespace.as_str();
             for problem in &route.problems {
-                // Decided here, because a change of such a service does not compile the route again.
+                // This is checked here because changing such a service does not recompile the route.
                 if let Some(usage) = problem.missing_usage
                     && route.has_modules
                     && self
@@ -211,7 +213,7 @@ impl Compilation<'_> {
         let mut warnings = Vec::new();
         for (instance, routes) in instances {
             let namespace = instance.namespace;
-            if instance.problem.is_fine_on_some_routes {
+            if instance.problem.is_acceptable_on_some_routes {
                 let total: usize = match instance.problem.listing.owner {
                     Some(Kind::Route) => 1,
                     Some(Kind::Service) => {
@@ -250,7 +252,7 @@ impl Compilation<'_> {
 }
 
 impl InstanceProblem<'_> {
-    /// The warning and its JSON pointer. That of a global plugin belongs to its first route, where a team can see it.
+    /// Returns the warning and its JSON pointer. A global plugin's warning is attached to the first affected route, so that the namespace's users can see it.
     fn warning(&self, first_route: &Key, route_count: usize) -> (Warning, String) {
         let PluginProblem {
             listing,

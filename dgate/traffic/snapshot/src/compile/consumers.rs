@@ -25,7 +25,7 @@ fn consumer_of(stored: &Stored) -> Option<Consumer> {
 impl Compilation<'_> {
     /// Updates the index of each namespace with the consumers that have changed since the last compilation.
     pub(super) fn consumers(&mut self) {
-        // Rollouts change no consumers.
+        // Rollouts cannot change consumers.
         if let Some(live) = self.live {
             self.artifacts.consumers.clone_from(&live.consumers);
             return;
@@ -73,8 +73,7 @@ impl Compilation<'_> {
         }
     }
 
-    /// Reports duplicate credentials at the consumer with the later name, whichever of the two has changed. Returns an
-    /// empty index.
+    /// Reports each duplicate credential on the consumer whose name sorts last, regardless of which one changed. Returns an empty index.
     fn report_duplicates(&mut self, namespace: &str) -> Consumers {
         let all = self.state.of_kind_in(Kind::Consumer, namespace);
         let all = Consumers::new(all.filter_map(|(_, stored)| consumer_of(stored)).collect());

@@ -1,7 +1,7 @@
-//! Finds the [destinations](Destination) of a route in the declarations of its plugins, its modules and its service.
+//! Determines a route's [destinations](Destination): the services, modules and plugins that can produce its responses. The access audit compares routes by their destinations.
 
 use super::super::destination::Destination;
-use super::super::order::Member;
+use super::super::order::ChainMember;
 use super::Compilation;
 use dgate_core::Hooks;
 use dgate_core::hook::HookSet;
@@ -10,14 +10,14 @@ use dgate_model::resource::Route;
 use std::sync::Arc;
 
 impl Compilation<'_> {
-    /// `plugins` are in the order in which they run, and `modules` has the hooks of each module in the route's list.
+    /// Returns the route's destinations. `plugins` must be in execution order, and `modules` must correspond to the route's `modules` list.
     pub(super) fn destinations(
         &self,
         route: &Route,
-        plugins: &[Member<'_>],
+        plugins: &[ChainMember<'_>],
         modules: &[Arc<dyn Hooks>],
     ) -> Box<[Destination]> {
-        // A route that refuses everybody keeps its destination, because that is what it protects.
+        // A route that rejects every request keeps its destination, because that is what it protects.
         let responder = plugins.iter().find(|plugin| plugin.role.always_responds);
         if let Some(responder) = responder.filter(|plugin| !plugin.role.always_refuses) {
             return Box::new([Destination::from_plugin(responder)]);
@@ -27,7 +27,7 @@ impl Compilation<'_> {
             if plugin.role.folder.is_some() {
                 all.push(Destination::from_plugin(plugin));
             }
-            // Other plugins use a service for requests of their own, or for copies.
+            // Skip plugins that use a service only for their own requests or for mirroring.
             let mut outputs = plugin.role.outputs.iter();
             if outputs.any(|output| output.fact == Fact::Service) {
                 for reference in &plugin.declared.services {
@@ -70,11 +70,11 @@ impl Compilation<'_> {
         Some(service.destination(name))
     }
 
-    /// The modules with assets, and the last handler if there is no service. Earlier handlers pass requests on.
+    /// Returns the modules that serve assets, plus the last request handler if the route has no service. Earlier handlers are assumed to forward requests.
     fn module_destinations(
         &self,
         route: &Route,
-        plugins: &[Member<'_>],
+        plugins: &[ChainMember<'_>],
         modules: &[Arc<dyn Hooks>],
     ) -> Vec<Destination> {
         let entries = plugins
@@ -85,7 +85,7 @@ impl Compilation<'_> {
             .iter()
             .map(|name| Some(name.as_str()))
             .zip(modules);
-        // A native handler that comes later, such as `files`, responds instead. A cache only passes requests on.
+        // A later native handler such as `files` responds instead of the module, whereas a cache only forwards requests.
         let is_candidate = |hooks: &Arc<dyn Hooks>| {
             !self
                 .compiler
@@ -104,8 +104,8 @@ impl Compilation<'_> {
                 continue;
             };
             #[cfg(feature = "js")]
-            if let Some(of_namespace) = self.artifacts.modules.get(&route.namespace)
-                && let Some(module) = of_namespace.compiled.get(name)
+            if let Some(namespace_modules) = self.artifacts.modules.get(&route.namespace)
+                && let Some(module) = namespace_modules.compiled.get(name)
                 && module.has_assets()
             {
                 all.push(Destination::module_with_assets(name, module));

@@ -1,5 +1,4 @@
-//! Compiles the table of domains. It names the namespaces and does not contain their routes, so snapshots share it until
-//! a domain changes.
+//! Compiles the domain table. The table refers to namespaces by name and contains no routes, so snapshots share it until a domain changes.
 
 use super::super::access::NamespaceHosts;
 #[cfg(feature = "tls")]
@@ -13,13 +12,13 @@ use dgate_model::resource::{Domain, Key, Kind, Spec};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-/// The namespaces of hosts, and the certificates for names.
+/// Maps hosts to namespaces, and TLS server names to certificates.
 #[derive(Default)]
 pub(crate) struct Domains {
     pub(crate) matches: DomainTable<Arc<MatchedDomain>>,
     #[cfg(feature = "tls")]
     pub(crate) certificates: DomainTable<RankedCertificate>,
-    /// The domains with `ports`, which are in no other table.
+    /// The domains with `ports`, which do not appear in the other tables.
     pub(crate) by_port: BTreeMap<u16, PortDomains>,
     /// The patterns of `matches`, by namespace.
     pub(crate) hosts: HashMap<Arc<str>, NamespaceHosts>,
@@ -36,7 +35,7 @@ pub(crate) struct MatchedDomain {
     pub(crate) pattern: String,
     pub(crate) priority: i32,
     pub(crate) rank: Rank,
-    /// Its place in the sites of a snapshot.
+    /// The index into the snapshot's `sites`.
     index: usize,
     security: HostSecurity,
 }
@@ -55,7 +54,7 @@ impl HostSecurity {
 }
 
 impl Snapshot {
-    /// The site of a domain in this snapshot. Its first request creates it.
+    /// Returns the site for a domain, creating it on first use.
     pub(crate) fn site_of(&self, domain: &Arc<MatchedDomain>) -> Option<&Site> {
         let create = || {
             let table = self.artifacts.tables.get(&*domain.namespace)?;
@@ -168,7 +167,7 @@ impl Compilation<'_> {
         let mut all: Vec<(DomainPattern, _, _, _)> = Vec::new();
         let mut port_entries = BTreeMap::<u16, PortEntries>::new();
         let mut authorities = Vec::new();
-        let mut of_default = Vec::new();
+        let mut default_security = Vec::new();
         let mut certified = BTreeMap::new();
         let mut artifacts = HashMap::new();
         let mut warnings = Vec::new();
@@ -227,12 +226,12 @@ impl Compilation<'_> {
                 all.push((pattern, spec.priority, key.path(), Arc::new(matched)));
             }
             if key.namespace == "default" && !spec.certificate_only {
-                of_default.push(security);
+                default_security.push(security);
             }
         }
         self.check_authorities(&authorities);
-        let fallback = fallback_security(of_default);
-        // These names are treated like hosts without a domain. They are listed so that a wider stream does not take them.
+        let fallback = fallback_security(default_security);
+        // Certificate-only names are routed like hosts without a domain. They are listed so that a stream with a wildcard does not capture them.
         for (pattern, ..) in &all {
             certified.remove(pattern.as_str());
         }
@@ -260,8 +259,8 @@ impl Compilation<'_> {
         }
         let mut hosts = HashMap::<_, NamespaceHosts>::new();
         for (pattern, _, _, domain) in &all {
-            let of_namespace = hosts.entry(domain.namespace.clone()).or_default();
-            of_namespace.add(pattern, domain.requires_certificate());
+            let namespace_hosts = hosts.entry(domain.namespace.clone()).or_default();
+            namespace_hosts.add(pattern, domain.requires_certificate());
         }
         let mut by_port = BTreeMap::new();
         for (port, entries) in port_entries {
@@ -278,7 +277,7 @@ impl Compilation<'_> {
             by_port,
             hosts,
             matches: self.domain_table(all)?,
-            // These are some of the entries above, so they have no conflicts.
+            // These entries are a subset of the entries above, so they cannot conflict.
             #[cfg(feature = "tls")]
             certificates: self.domain_table(certificates)?,
             fallback,
@@ -287,7 +286,7 @@ impl Compilation<'_> {
         })
     }
 
-    /// Refuses fields that exclude each other.
+    /// Rejects mutually exclusive fields.
     fn check_domain_fields(&mut self, key: &Key, spec: &Domain) {
         if spec.certificate_only && (spec.mtls.is_some() || key.namespace != "default") {
             let advice = "such a domain needs the `default` namespace, and cannot have `mtls`";
@@ -307,29 +306,30 @@ impl Compilation<'_> {
         }
     }
 
-    /// A handshake has one authority. If a domain with `ports` gave way to another one, that would open its routes.
+    /// Rejects a domain with `ports` that is overridden by a domain with a different CA. A handshake uses only one CA, so the other CA's clients would gain access to the domain's routes.
     fn check_authorities(&mut self, all: &[HostAuthority<'_>]) {
-        let (general, with_ports): (Vec<_>, Vec<_>) =
-            all.iter().partition(|one| one.spec.ports.is_empty());
+        let (general, with_ports): (Vec<_>, Vec<_>) = all
+            .iter()
+            .partition(|authority| authority.spec.ports.is_empty());
         for own in with_ports {
-            let rival = general.iter().find(|other| {
+            let conflicting = general.iter().find(|other| {
                 other.spec.priority > own.spec.priority
                     && (other.pattern.matches(own.pattern.as_str())
                         || own.pattern.matches(other.pattern.as_str()))
                     && other.ca_cert != own.ca_cert
             });
-            if let Some(rival) = rival {
+            if let Some(conflicting) = conflicting {
                 let detail = format!(
                     "domain `{}` has another authority for `{}`, and a higher priority: use the same authority, or other hosts",
-                    rival.key.path(),
-                    rival.pattern.as_str()
+                    conflicting.key.path(),
+                    conflicting.pattern.as_str()
                 );
-                self.conflict(own.key, rival.key.clone(), "/mtls/ca_cert", detail);
+                self.conflict(own.key, conflicting.key.clone(), "/mtls/ca_cert", detail);
             }
         }
     }
 
-    /// The valid patterns, each with its text as written.
+    /// Returns the valid patterns with their source strings, and reports invalid patterns.
     fn domain_patterns<'d>(
         &mut self,
         key: &Key,

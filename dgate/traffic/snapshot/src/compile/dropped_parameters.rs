@@ -1,19 +1,19 @@
-//! Decides whether a cache may leave out of its key the query parameters that a later plugin drops.
+//! Decides whether a cache key can omit the query parameters that a later plugin removes.
 //!
-//! It may not if anything can carry their values to the response in another way, such as in a header.
+//! Omitting them is unsafe if their values can still affect the response, for example by being copied into a header.
 
-use super::super::order::Member;
+use super::super::order::ChainMember;
 use dgate_core::Registry;
 use dgate_core::plugin::{CacheRole, Effect, Fact};
 use dgate_model::config::PluginUse;
 
-/// `members` are the plugins of a route in their real order, and `lists` have their configurations.
-pub(super) fn may_leave_cache_key(
+/// Returns whether removed parameters can be omitted from the cache key. `members` contains the route's plugins in execution order, and `lists` their configurations.
+pub(super) fn can_omit_from_cache_key(
     registry: &Registry,
-    members: &[Member<'_>],
+    members: &[ChainMember<'_>],
     lists: &[&[PluginUse]],
 ) -> bool {
-    let cache_role = |member: &Member<'_>| {
+    let cache_role = |member: &ChainMember<'_>| {
         let entry = registry.get(member.name());
         entry.map_or(CacheRole::Unknown, |entry| entry.cache_role())
     };
@@ -24,7 +24,7 @@ pub(super) fn may_leave_cache_key(
         return false;
     };
     let later = &members[cache + 1..];
-    let may_read_all = |member: &Member<'_>| {
+    let may_read_all = |member: &ChainMember<'_>| {
         let login = member.role.login.as_ref();
         cache_role(member) == CacheRole::Unknown || login.is_some_and(|login| login.is_delegated)
     };
@@ -34,13 +34,13 @@ pub(super) fn may_leave_cache_key(
         && !lists.iter().copied().flatten().any(has_query_placeholder)
 }
 
-fn drops(member: &Member<'_>, parameter: &Fact) -> bool {
+fn drops(member: &ChainMember<'_>, parameter: &Fact) -> bool {
     let mut outputs = member.role.outputs.iter();
     outputs.any(|output| output.effect == Effect::Overwrites && output.affects(parameter))
 }
 
 /// Whether a plugin may copy the value of a parameter that one of the `later` plugins drops.
-fn passes_on_dropped_value(member: &Member<'_>, later: &[Member<'_>]) -> bool {
+fn passes_on_dropped_value(member: &ChainMember<'_>, later: &[ChainMember<'_>]) -> bool {
     let facts = member.role.inputs.iter().map(|input| &input.fact);
     let mut parameters = facts.filter(|fact| matches!(fact, Fact::Query(_)));
     member.changes_requests()

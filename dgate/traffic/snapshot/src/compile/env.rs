@@ -1,6 +1,6 @@
-//! Checks the resources that the `env` of modules and routes names, and gives modules the values of a route.
+//! Validates the `env` bindings of modules and routes, and applies a route's `env` overrides to its modules.
 
-use super::super::order::Order;
+use super::super::order::PluginOrder;
 use super::{Compilation, Problem, ProblemKind};
 use dgate_core::Hooks;
 use dgate_model::config::join;
@@ -8,16 +8,16 @@ use dgate_model::resource::{self, Env, EnvValue, Key, Kind, MissingResource};
 use std::sync::Arc;
 
 impl Compilation<'_> {
-    /// Reports references to missing resources. `pointer` is the place of `env` in the resource.
+    /// Reports invalid bindings and references to missing resources. `pointer` is the JSON pointer to `env`.
     pub(super) fn check_env(&mut self, key: &Key, pointer: &str, env: &Env) {
         for (name, value) in env {
-            // A route is compiled again only if one of its listed modules changes.
+            // A route is recompiled only when a listed module changes, so the binding would become stale.
             if key.kind == Kind::Route && matches!(value, EnvValue::Module(_)) {
                 let detail = "a route cannot bind a module: move this value to `env` of the module that uses it";
                 self.invalid(key, join(pointer, name), detail);
                 continue;
             }
-            // The binding decides how long the sockets of an engine live, and routes share engines.
+            // This binding controls the lifetime of an engine's sockets, and routes share engines.
             if key.kind == Kind::Route && matches!(value, EnvValue::Hyperdrive(_)) {
                 let detail = "a route cannot bind `hyperdrive`: move this value to `env` of the module, or use `secret`";
                 self.invalid(key, join(pointer, name), detail);
@@ -38,12 +38,12 @@ impl Compilation<'_> {
         }
     }
 
-    /// The hooks of a route's modules, outermost first.
+    /// Returns the hooks of a route's modules, outermost first.
     #[cfg(feature = "js")]
     pub(super) fn module_hooks(
         &self,
         route: &resource::Route,
-        order: &Order,
+        order: &PluginOrder,
     ) -> Vec<Arc<dyn Hooks>> {
         let Some(modules) = self.artifacts.modules.get(&route.namespace) else {
             return Vec::new();
@@ -52,18 +52,18 @@ impl Compilation<'_> {
         module_hooks(route, order, &modules.compiled, &secrets)
     }
 
-    /// Without the runtime, no route with modules compiles.
+    /// Returns no hooks, because routes with modules fail to compile without the `js` feature.
     #[cfg(not(feature = "js"))]
-    pub(super) fn module_hooks(&self, _: &resource::Route, _: &Order) -> Vec<Arc<dyn Hooks>> {
+    pub(super) fn module_hooks(&self, _: &resource::Route, _: &PluginOrder) -> Vec<Arc<dyn Hooks>> {
         Vec::new()
     }
 }
 
-/// The hooks of a route's modules, outermost first. Each has the `env` that the route sets for it.
+/// Returns the hooks of a route's modules, outermost first, with the route's `env` overrides applied.
 #[cfg(feature = "js")]
 pub fn module_hooks(
     route: &resource::Route,
-    order: &Order,
+    order: &PluginOrder,
     modules: &dgate_js::Modules,
     secrets: &dyn Fn(&str) -> Option<String>,
 ) -> Vec<Arc<dyn Hooks>> {

@@ -27,7 +27,7 @@ pub struct Job {
 #[derive(Default)]
 pub(super) struct CallableServices {
     services: Arc<NamespaceServices>,
-    /// These fail the call and not the compilation, because no job may ever call that service.
+    /// These problems fail the call instead of the compilation, because the affected service might never be called by a job.
     problems: Vec<Problem>,
 }
 
@@ -61,10 +61,10 @@ impl Compilation<'_> {
     }
 }
 
-// For inner crates only.
+// Public only for `dgate-admin`, `dgate-control` and `dgate-program`.
 #[doc(hidden)]
 impl Snapshot {
-    /// A module of the live version, with access to this snapshot's services.
+    /// Prepares a live module for a scheduled run, with access to this snapshot's services.
     pub fn job(&self, key: &Key) -> Option<Job> {
         let artifacts = &self.artifacts;
         let Spec::Module(spec) = &artifacts.state.get(key)?.spec else {
@@ -87,7 +87,7 @@ impl Snapshot {
 }
 
 impl CallableServices {
-    /// What a service's plugins see in place of a route. No real route can have this name.
+    /// Returns the synthetic route that a service's plugins see. Its name cannot collide with a real route.
     fn route_info(self: &Arc<Self>, module: &Key) -> RouteInfo {
         let mut info = RouteInfo::default();
         info.namespace = module.namespace.as_str().into();

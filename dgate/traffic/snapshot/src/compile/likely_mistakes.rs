@@ -1,5 +1,4 @@
-//! Warnings about valid values that can hardly be meant, and about settings that have no effect without another one.
-//! They are not errors, because stored resources and files with such values must keep working.
+//! Warns about values that are valid but probably unintended, and about settings that have no effect on their own. These are not errors, because stored resources and files with such values must keep working.
 
 use super::super::router::port_list;
 use super::{Compilation, Compiler, Warning};
@@ -11,7 +10,7 @@ use dgate_model::resource::{Domain, Key, Route, Service, Spec};
 use dgate_pattern::host::DomainPattern;
 use dgate_pattern::path_regex::has_regex;
 
-/// Methods that are common enough that a similar name is a typing error.
+/// Methods so common that a similar name is probably a typo.
 const METHODS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
 
 const INDENT_HINT: &str = "in YAML, indent the items of a list equally";
@@ -162,7 +161,7 @@ fn check_route(route: &Route, warnings: &mut Vec<String>) {
     }
 }
 
-/// Checks what the routes of the configuration and those of a program both have.
+/// Checks the fields that configured routes and routes defined in code have in common.
 pub(super) fn check_patterns(
     hosts: &[String],
     paths: &[String],
@@ -179,16 +178,18 @@ pub(super) fn check_patterns(
     }
     let others = methods.iter();
     for method in others.filter(|method| !METHODS.contains(&method.as_str())) {
-        let mut usual = METHODS.iter();
-        if let Some(meant) = usual.find(|usual| strsim::osa_distance(method, usual) == 1) {
+        let mut standard = METHODS.iter();
+        if let Some(suggestion) =
+            standard.find(|standard| strsim::osa_distance(method, standard) == 1)
+        {
             warnings.push(format!(
-                "`{method}` is not a standard method: did you mean `{meant}`?"
+                "`{method}` is not a standard method: did you mean `{suggestion}`?"
             ));
         }
     }
 }
 
-/// A port without a listener is no error, because the nodes of a cluster may have different listeners.
+/// Warns about ports without a listener. This is not an error, because cluster nodes may have different listeners.
 fn check_route_ports(compiler: &Compiler, route: &Route) -> Option<String> {
     let open = compiler.http_ports.as_ref()?;
     let mut closed = route.ports.clone();
@@ -256,20 +257,18 @@ fn foreign_parameter(segment: &str) -> Option<&str> {
     is_name.then_some(name)
 }
 
-/// Checks the lists at the top of each configuration. Deeper ones may be data, such as the body of a response.
+/// Checks the top-level lists in each plugin's configuration. Nested lists may be arbitrary data, such as a response body.
 fn check_plugins(plugins: &[PluginUse], warnings: &mut Vec<String>) {
     for usage in plugins {
         let fields = usage.config.as_object().into_iter().flatten();
         let lists = fields.filter(|(name, _)| *name != "body");
         for (field, list) in lists {
             let items = list.as_array().into_iter().flatten().enumerate();
-            // The items may be keys, so they are not shown.
+            // The items may be secret keys, so they are not shown.
             let name = |at: usize| format!("plugin `{}`: item {} of `{field}`", usage.name, at + 1);
-            warnings.extend(
-                items.filter_map(|(at, item)| {
-                    Some(format!("{} {}", name(at), flaw(item.as_str()?)?))
-                }),
-            );
+            warnings.extend(items.filter_map(|(at, item)| {
+                Some(format!("{} {}", name(at), item_problem(item.as_str()?)?))
+            }));
         }
     }
 }
@@ -278,12 +277,12 @@ fn check_item(text: &str) -> Option<String> {
     Some(format!(
         "`{}` {}",
         text.replace(is_invisible, ""),
-        flaw(text)?
+        item_problem(text)?
     ))
 }
 
-/// Checks an item of a list. YAML appends an item that is indented too far to the one before it.
-fn flaw(text: &str) -> Option<String> {
+/// Detects invisible characters in a list item, and items that YAML merged because one was indented too far.
+fn item_problem(text: &str) -> Option<String> {
     let is_prose = text.split(" - ").any(|part| part.trim().contains(' '));
     if text.contains(" - ") && !is_prose {
         return Some(format!("is one item, not several: {INDENT_HINT}"));
@@ -294,7 +293,7 @@ fn flaw(text: &str) -> Option<String> {
     ))
 }
 
-/// Copies from web pages and chats bring these characters along.
+/// Matches invisible characters that are often pasted from web pages and chat messages.
 fn is_invisible(c: char) -> bool {
     matches!(
         c,

@@ -1,4 +1,4 @@
-//! Follows a service through the changes that cannot affect its responses. `cache_scopes.rs` does the same for routes.
+//! Tracks which versions of a service produce the same responses, so that cached responses survive changes such as a new timeout. `cache_scopes.rs` does the same for routes.
 
 use dgate_core::Target;
 use dgate_model::resource::{Endpoint, Service};
@@ -7,7 +7,7 @@ use serde_json::Value as Json;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// The fields of a service that cannot affect a response, or that are compared in another way.
+/// Service fields that cannot affect a response, or that are compared separately.
 const IGNORED_FIELDS: [&str; 10] = [
     "circuit_breaker",
     "connections",
@@ -21,7 +21,7 @@ const IGNORED_FIELDS: [&str; 10] = [
     "urls",
 ];
 
-/// The versions of a service that give the same responses.
+/// Identifies a sequence of service versions that produce the same responses.
 #[derive(Clone)]
 pub(super) struct Lineage {
     pub(super) id: u64,
@@ -35,12 +35,12 @@ impl Lineage {
         }
     }
 
-    /// The lineage of `new`, if this is that of `old`.
+    /// Returns this lineage if the change from `old` to `new` cannot affect responses, and a new lineage otherwise.
     pub(super) fn after_change(&self, old: &Service, new: &Service) -> Self {
         if !sends_the_same_requests(old, new) {
             return Self::new();
         }
-        // A primary and a backup that change places switch between two releases too.
+        // Compare the primaries separately, because swapping a primary and a backup may switch releases.
         if keeps_urls(old, new, |_| true) && keeps_urls(old, new, |endpoint| !endpoint.is_backup())
         {
             return self.clone();
@@ -49,7 +49,7 @@ impl Lineage {
     }
 }
 
-/// Whether a change at most adds endpoints to those for which `is_included` returns true.
+/// Returns whether the endpoints selected by `is_included` are unchanged, except for additions with the same base paths.
 fn keeps_urls(old: &Service, new: &Service, is_included: fn(&Endpoint) -> bool) -> bool {
     let old_urls = serving_urls(old, is_included);
     let new_urls = serving_urls(new, is_included);
@@ -61,13 +61,13 @@ fn keeps_urls(old: &Service, new: &Service, is_included: fn(&Endpoint) -> bool) 
 }
 
 fn sends_the_same_requests(old: &Service, new: &Service) -> bool {
-    // Endpoints do not get the sticky cookie, and the key in `tls` is not serialized.
+    // The sticky cookie is stripped from upstream requests, and the key in `tls` is not serialized, so both are compared explicitly.
     old.load_balancer.sticky == new.load_balancer.sticky
         && old.tls == new.tls
         && is_equal_without(&IGNORED_FIELDS, old, new)
 }
 
-/// Weights of 0 and 1 switch between two releases just as two lists of URLs do. If all are 0, all endpoints serve.
+/// Returns the URLs that receive traffic. Endpoints with weight 0 are excluded, because changing weights can switch releases. If every weight is 0, all endpoints receive traffic.
 fn serving_urls(service: &Service, is_included: fn(&Endpoint) -> bool) -> BTreeSet<&str> {
     let all_serve = service.urls.iter().all(|endpoint| endpoint.weight() == 0);
     let serving = service
@@ -85,7 +85,7 @@ fn base_paths(urls: &BTreeSet<&str>) -> BTreeSet<String> {
         .collect()
 }
 
-/// Compares the serialized fields, so that a new field counts until somebody lists it in `ignored`.
+/// Compares two values except for the `ignored` fields. Using serialization ensures that newly added fields are compared by default.
 pub(super) fn is_equal_without<T: Serialize>(ignored: &[&str], old: &T, new: &T) -> bool {
     let [Ok(Json::Object(mut old)), Ok(Json::Object(mut new))] =
         [old, new].map(serde_json::to_value)

@@ -1,4 +1,4 @@
-//! Which requests a route gets. Routes of the configuration and of a program become entries of a router in the same way.
+//! Parses a route's matching rules and converts them into router entries. Both configured routes and routes defined in code use this.
 
 use super::super::CompiledRoute;
 use super::super::domain::DomainPattern;
@@ -25,7 +25,7 @@ pub struct Matching {
 }
 
 impl Matching {
-    /// All requests for a path.
+    /// Matches every request for `path`.
     pub fn for_path(path: Pattern) -> Self {
         Self {
             hosts: Vec::new(),
@@ -39,7 +39,7 @@ impl Matching {
         }
     }
 
-    /// The name for a route of a program: its methods, hosts, path, ports and clients, if it has them.
+    /// Generates a name for a route defined in code from its methods, hosts, path, ports and clients.
     pub fn name(&self) -> String {
         let methods = (!self.methods.is_all()).then(|| self.methods.allow_header() + " ");
         let hosts: Vec<_> = self.hosts.iter().map(DomainPattern::as_str).collect();
@@ -55,24 +55,26 @@ impl Matching {
         name
     }
 
-    /// The entries of a route, each with its hosts.
+    /// Returns a router entry for each of the route's paths, including trailing-slash variants.
     pub(super) fn entries(
         &self,
         name: &str,
         route: &Arc<CompiledRoute>,
     ) -> Vec<ScopedEntry<Arc<CompiledRoute>>> {
         let declared = self.paths.iter().map(|pattern| (pattern.clone(), route));
-        let twins = self
-            .twins()
-            .map(|twin| (twin, route.redirect.as_ref().unwrap_or(route)));
-        let entries = declared.chain(twins).map(|(pattern, route)| Entry {
-            name: name.to_owned(),
-            pattern,
-            priority: self.priority,
-            methods: self.methods.clone(),
-            matchers: self.matchers.clone(),
-            value: route.clone(),
-        });
+        let slash_variants = self
+            .slash_variants()
+            .map(|variant| (variant, route.redirect.as_ref().unwrap_or(route)));
+        let entries = declared
+            .chain(slash_variants)
+            .map(|(pattern, route)| Entry {
+                name: name.to_owned(),
+                pattern,
+                priority: self.priority,
+                methods: self.methods.clone(),
+                matchers: self.matchers.clone(),
+                value: route.clone(),
+            });
         let scoped = |entry| ScopedEntry {
             hosts: self.hosts.clone(),
             audience: self.audience.clone(),
@@ -83,13 +85,13 @@ impl Matching {
     }
 
     /// The paths that `trailing_slash` adds.
-    fn twins(&self) -> impl Iterator<Item = Pattern> {
+    fn slash_variants(&self) -> impl Iterator<Item = Pattern> {
         #[deny(clippy::wildcard_enum_match_arm)]
-        let has_twin = |path: &&Pattern| match self.trailing_slash {
+        let has_variant = |path: &&Pattern| match self.trailing_slash {
             TrailingSlash::Strict => false,
             // `/app/**` matches both forms anyway.
             TrailingSlash::Ignore => path.rest.is_none(),
-            // Beside `/app/**`, the path `/app` only says that it is not redirected.
+            // Listing `/app` next to `/app/**` only exempts `/app` from the redirect.
             TrailingSlash::Redirect => {
                 let covers = |other: &Pattern| {
                     other.rest == Some(Rest::Any) && other.segments == path.segments
@@ -100,7 +102,7 @@ impl Matching {
         };
         self.paths
             .iter()
-            .filter(has_twin)
+            .filter(has_variant)
             .filter_map(Pattern::trailing_slash_twin)
     }
 }
@@ -136,10 +138,10 @@ impl Compilation<'_> {
         if spec.paths.is_empty() && spec.hosts.is_empty() {
             self.invalid(key, "/paths", resource::Route::NEEDS_PATHS);
         }
-        let hosts = self.parsed(key, "/hosts", &spec.hosts, DomainPattern::parse);
+        let hosts = self.parse_list(key, "/hosts", &spec.hosts, DomainPattern::parse);
         let mut paths = match &artifact.paths {
             Some(known) => known.to_vec(),
-            None => self.parsed(key, "/paths", &spec.effective_paths(), Pattern::parse),
+            None => self.parse_list(key, "/paths", &spec.effective_paths(), Pattern::parse),
         };
         // Without its hosts, the route would conflict with others.
         if hosts.len() < spec.hosts.len() {
@@ -169,7 +171,7 @@ impl Compilation<'_> {
         }
     }
 
-    fn parsed<T>(
+    fn parse_list<T>(
         &mut self,
         key: &Key,
         list: &str,

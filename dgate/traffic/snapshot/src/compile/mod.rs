@@ -1,7 +1,7 @@
-//! Compiles a state to a snapshot. Validates everything that depends on more than one resource. Unchanged parts of the
-//! previous snapshot are reused, with their connections and the state of their plugins. [`changes`] finds the others.
+//! Compiles the configuration state into a snapshot, and validates everything that involves more than one resource. Unchanged parts of the previous snapshot are reused, including their connections and plugin state. [`changes`] determines what to recompile.
 
 mod admin_routes;
+mod app_routes;
 mod budgets;
 mod cache_scopes;
 mod certificates;
@@ -12,7 +12,8 @@ mod destinations;
 mod domains;
 mod dropped_parameters;
 mod env;
-mod errors;
+mod error_counters;
+mod ineffective_plugins;
 #[cfg(feature = "js")]
 mod jobs;
 mod likely_mistakes;
@@ -23,13 +24,12 @@ mod module_plugins;
 mod modules;
 mod notices;
 mod outdated_fields;
-mod overruled;
 mod path_rules;
+mod plugin_handover;
 mod plugin_paths;
 mod plugin_schemas;
 mod plugins;
 mod preload;
-mod program_routes;
 mod references;
 mod rollouts;
 mod route_info;
@@ -40,7 +40,6 @@ mod shared_plugins;
 mod streams;
 mod tables;
 mod tcp_services;
-mod versions;
 
 use super::consumers::ConsumerVersion;
 use super::{CompiledRoute, Snapshot, Table};
@@ -91,59 +90,68 @@ pub struct Globals {
 #[derive(Clone)]
 pub struct Compiler {
     /// The shared token buckets, passed to every plugin and connected by the cluster.
+    // Public only for `dgate-control` and `dgate-program`.
     #[doc(hidden)]
     pub quota: Quota,
-    /// The records and shared values of plugins.
+    /// The storage and shared values available to plugins.
+    // Public only for `dgate-control` and `dgate-program`.
     #[doc(hidden)]
     pub plugin_host: PluginHost,
-    /// The DNS servers of all services.
+    /// The DNS resolvers shared by all services.
+    // Public only for `dgate-control` and `dgate-program`.
     #[doc(hidden)]
     pub resolvers: Arc<Resolvers>,
     /// Whether the application has obtained a [`Route`](super::Route). The route may outlive its
     /// snapshot, so upstreams are never retired.
-    has_lent_routes: Arc<AtomicBool>,
+    has_exported_routes: Arc<AtomicBool>,
     registry: Arc<Registry>,
     #[cfg(feature = "js")]
     engine: dgate_js::Engine,
     globals: Globals,
     /// Routes that the application adds to the `default` namespace.
-    program_routes: Vec<program_routes::ProgramRoute>,
+    app_routes: Vec<app_routes::AppRoute>,
     /// The application's layers around each upstream attempt.
     upstream_layers: Vec<PipelineLayer>,
-    /// Changes with the global settings. Routes of another generation are not reused.
+    /// Incremented when the global settings change. Routes from an older generation are not reused.
     generation: u64,
-    /// Whether the process is known to have no HTTPS listener. Only warnings depend on this and on the next fields.
+    /// Whether the process is known to have no HTTPS listener. This field and the following ones affect only warnings.
+    // Public only for `dgate-program`.
     #[doc(hidden)]
     pub lacks_tls: bool,
     /// Whether streams can terminate TLS without an HTTPS listener.
+    // Public only for `dgate-program`.
     #[doc(hidden)]
     pub has_stream_listeners: bool,
-    /// The ports of the listeners for HTTP and HTTPS. `None` if they are not known before they open.
+    /// The HTTP and HTTPS listener ports, or `None` if they are unknown until the listeners are bound.
+    // Public only for `dgate-program`.
     #[doc(hidden)]
     pub http_ports: Option<Vec<u16>>,
     /// Whether a trusted proxy may serve HTTPS instead.
+    // Public only for `dgate-program`.
     #[doc(hidden)]
     pub has_proxy_in_front: bool,
-    /// Whether the process has started with `proxy.tls.acme`, and without `on_demand`, which serves any pattern.
+    /// Whether `proxy.tls.acme` was configured at startup without `on_demand`, which would support any pattern.
+    // Public only for `dgate-program`.
     #[doc(hidden)]
     pub has_acme: bool,
     /// Whether the application has layers around the router, which may authenticate requests.
+    // Public only for `dgate-program`.
     #[doc(hidden)]
     pub has_program_layers: bool,
 }
 
-/// The results of a compilation, each with its inputs. The next compilation reuses those whose inputs are unchanged.
+/// The outputs of a compilation, stored with their inputs so that the next compilation can reuse unchanged ones.
 #[derive(Clone, Default)]
 pub(super) struct Artifacts {
     generation: u64,
-    /// The state from which they were compiled.
+    /// The state that was compiled.
     state: State,
     /// Whether some parts come from the candidate of a rollout, and so do not match `state`.
     is_mixed: bool,
     tables: SharedMap<String, Arc<Table>>,
     services: SharedMap<String, SharedMap<Arc<str>, ServiceArtifact>>,
     modules: SharedMap<String, Arc<ModuleArtifacts>>,
-    /// Only for the namespaces whose scheduled jobs may call a service.
+    /// The services available to scheduled jobs, for namespaces in which a job may call one.
     #[cfg(feature = "js")]
     job_services: SharedMap<String, Arc<jobs::CallableServices>>,
     pub(super) modules_without_hooks: Vec<ModuleWithoutHooks>,
@@ -156,27 +164,27 @@ pub(super) struct Artifacts {
     /// The candidate's routes, if `is_mixed` is set. Only their cached responses are reused.
     candidate_routes: SharedMap<String, Routes>,
     plugins: PluginArtifacts,
-    /// The plugins of the candidate, if it is mixed. Unchanged resources find the entries for its modules here.
+    /// The candidate's plugins, if `is_mixed` is set. Unchanged resources reuse its `module/NAME` instances.
     candidate_plugins: PluginArtifacts,
-    program: program_routes::ProgramArtifacts,
-    /// Only for the resources that have warnings.
+    app: app_routes::AppRouteArtifacts,
+    /// Warnings about probably unintended values, by resource.
     likely_mistakes: SharedMap<Key, Vec<Warning>>,
     consumer_limits: budgets::ConsumerLimits,
     /// Warnings about asset rules that bypass authentication, by namespace.
     asset_rewrites: SharedMap<String, Vec<Warning>>,
-    /// Whether nothing is known to serve the target of `redirect_https`.
+    /// Whether no known listener or proxy serves the target of `redirect_https`.
     pub(super) lacks_https: bool,
-    /// The notices about the hosts and paths of routes.
+    /// Warnings about route hosts and paths that requests are unlikely to reach.
     unreachable: SharedMap<Key, Vec<(Warning, String)>>,
-    /// Only for the routes whose plugins do not work together.
+    /// The routes whose plugins do not work together.
     plugin_problems: SharedMap<Key, Arc<RouteProblems>>,
-    /// The routes whose order of plugins depends on the consumers.
+    /// The routes whose plugin order depends on the consumers.
     ordered_by_consumers: SharedMap<Key, ()>,
     /// The services with `require_auth`.
     requiring_auth: SharedMap<Key, ()>,
-    /// The warnings for `plugin_problems`. They are among the notices too.
+    /// The warnings for `plugin_problems`, which are also included in `notices`.
     combination_warnings: Vec<CombinationWarning>,
-    /// The warnings with a JSON pointer in their resource.
+    /// Warnings about a specific field, each with the field's JSON pointer.
     pub(super) notices: Vec<(Warning, String)>,
 }
 
@@ -188,12 +196,12 @@ impl Compiler {
             #[cfg(feature = "js")]
             engine: dgate_js::Engine::new(),
             globals,
-            program_routes: Vec::new(),
+            app_routes: Vec::new(),
             upstream_layers: Vec::new(),
             quota: Quota::default(),
             plugin_host: PluginHost::default(),
             resolvers: Arc::default(),
-            has_lent_routes: Arc::default(),
+            has_exported_routes: Arc::default(),
             generation: 0,
             lacks_tls: false,
             has_stream_listeners: false,
@@ -204,7 +212,8 @@ impl Compiler {
         }
     }
 
-    /// Sets the layers around each attempt of a service.
+    /// Sets the layers around each upstream attempt.
+    // Public only for `dgate-program`.
     #[doc(hidden)]
     pub fn with_upstream_layers(mut self, layers: Vec<PipelineLayer>) -> Self {
         self.upstream_layers = layers;
@@ -213,6 +222,7 @@ impl Compiler {
 
     /// The engine for modules.
     #[cfg(feature = "js")]
+    // Public only for `dgate-control`.
     #[doc(hidden)]
     pub fn engine(&self) -> &dgate_js::Engine {
         &self.engine
@@ -280,7 +290,7 @@ impl Compiler {
         })
     }
 
-    /// Passes a new compilation of the changes since `old`, or since the older version of a candidate, to `work`.
+    /// Runs `work` on a new compilation of the changes since `old`, or since a candidate's previous version.
     fn with_compilation<T>(
         &self,
         state: &State,
@@ -289,7 +299,7 @@ impl Compiler {
         work: impl FnOnce(Compilation<'_>) -> T,
     ) -> T {
         let empty = Artifacts::default();
-        // A candidate has only a part of the state, so it cannot start from the live version.
+        // A candidate contains only part of the state, so it cannot start from the live version.
         let base = origin.map_or(old, |origin| origin.older);
         let base = base.filter(|base| base.is_base_for(state, self));
         let older_candidate = origin.and(base);
@@ -348,14 +358,14 @@ struct Compilation<'a> {
     live: Option<&'a Artifacts>,
     /// The previous version of this candidate, if the compilation starts from it.
     older_candidate: Option<&'a Artifacts>,
-    /// The plugins of `live` that have a changed version.
+    /// The live plugins that have already been paired with a changed plugin in the candidate.
     paired: HashSet<(Option<Key>, usize)>,
     /// The stateless plugins that this compilation has created for routes.
     shared_plugins: HashMap<SharingKey, Arc<PluginArtifact>>,
-    /// It starts with the parts that the changes do not affect.
+    /// The output, initialized with the artifacts that the changes do not affect.
     artifacts: Artifacts,
     problems: Vec<Problem>,
-    /// Plugins that cannot be created, by the owner and index of their use.
+    /// The owner and list index of each plugin that could not be created.
     failed: HashSet<(Option<Key>, usize)>,
     /// The plugins with an OpenAPI document that are known to be up to date. A document is too large
     /// to compare again for each route.
@@ -366,7 +376,7 @@ struct Compilation<'a> {
 }
 
 impl<'a> Compilation<'a> {
-    /// The resources of a kind that this compilation looks at.
+    /// Returns the resources of one kind that need compiling.
     fn changed(&self, kind: Kind) -> impl Iterator<Item = (&'a Key, &'a Arc<Stored>)> + use<'a> {
         let state = self.state;
         let changes = self.changes;
@@ -375,7 +385,7 @@ impl<'a> Compilation<'a> {
             .filter_map(move |key| Some((key, state.get(key)?)))
     }
 
-    /// Whether the state lacks the resources of a namespace. A candidate of another namespace has only the secrets of `default`.
+    /// Returns whether the state contains only part of `namespace`. A candidate for another namespace includes only the secrets from `default`.
     fn is_incomplete(&self, namespace: &str) -> bool {
         namespace == "default"
             && self.live.is_some()
@@ -414,7 +424,7 @@ impl<'a> Compilation<'a> {
         for namespace in self.changes.namespaces() {
             if self.state.get(&Key::namespace(namespace)).is_some()
                 || self.artifacts.routes.get(namespace).is_some()
-                || namespace == "default" && !self.compiler.program_routes.is_empty()
+                || namespace == "default" && !self.compiler.app_routes.is_empty()
             {
                 self.compile_table(namespace, &global);
             }
@@ -444,7 +454,7 @@ impl<'a> Compilation<'a> {
                 .map(|_| OnceLock::new())
                 .collect(),
             streams: self.streams(&domains),
-            has_program_layers: self.compiler.has_program_layers,
+            has_app_layers: self.compiler.has_program_layers,
             domains,
             ..Snapshot::default()
         })

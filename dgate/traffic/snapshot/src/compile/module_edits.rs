@@ -1,5 +1,4 @@
-//! Finds the edits of a module that undermine its `module/NAME` entries: the loss of `authenticate`, which would make routes
-//! public, and any edit behind a namespace's plugins, which only admins may change.
+//! Detects module edits that weaken `module/NAME` plugin entries: removing the `authenticate` export, which would make routes public, and editing a module listed in a namespace's `plugins`, which only administrators may change.
 
 use super::secrets::are_same_versions;
 use super::{Artifacts, Compiler, Snapshot};
@@ -8,11 +7,10 @@ use dgate_model::resource::{Key, Kind, State};
 use std::collections::HashSet;
 use std::sync::Arc;
 
-// For inner crates only.
+// Public only for `dgate-control`.
 #[doc(hidden)]
 impl Compiler {
-    /// The problems of a change from `current` to `next`, including the candidates of rollouts. `compiled` is the snapshot of
-    /// `current`, which does not exist at startup.
+    /// Reports modules that stop exporting `authenticate` between `current` and `next`, including in rollout candidates. `compiled` is the snapshot for `current`, or `None` at startup.
     pub fn lost_authentication(
         &self,
         current: &State,
@@ -22,24 +20,23 @@ impl Compiler {
         let live = &next.artifacts;
         let mut problems = Vec::new();
         if let Some(compiled) = compiled {
-            problems = compare(&compiled.artifacts, live);
+            problems = find_lost_authentication(&compiled.artifacts, live);
         } else if lists_modules(current)
             && let Some(stored) = self.modules_of(current, live, None)
         {
-            problems = compare(&stored, live);
+            problems = find_lost_authentication(&stored, live);
         }
         for candidate in next.candidate_artifacts.values() {
-            problems.extend(compare(live, candidate));
+            problems.extend(find_lost_authentication(live, candidate));
         }
         problems
     }
 }
 
-// For inner crates only.
+// Public only for `dgate-control`.
 #[doc(hidden)]
 impl Snapshot {
-    /// The modules in the `plugins` of a namespace that differ from `before`, in the live version or in a new rollout. A module
-    /// also changes with the modules that it binds or shares its engines with.
+    /// Returns the modules listed in a namespace's `plugins` that have changed since `before`, in the live version or a new rollout. A module also counts as changed when a module that it binds or shares engines with changes.
     pub fn edited_namespace_modules(&self, before: &Self) -> Vec<Key> {
         let mut keys = edited_namespace_modules(&before.artifacts, &self.artifacts);
         for (id, candidate) in &self.candidate_artifacts {
@@ -86,7 +83,7 @@ fn lists_modules(state: &State) -> bool {
     entries.any(|usage| usage.module().is_some())
 }
 
-fn compare(before: &Artifacts, after: &Artifacts) -> Vec<Problem> {
+fn find_lost_authentication(before: &Artifacts, after: &Artifacts) -> Vec<Problem> {
     let mut problems = Vec::new();
     for (_, old, new) in before.modules.differences(&after.modules, Arc::ptr_eq) {
         let Some((old, new)) = old.zip(new) else {
@@ -108,7 +105,7 @@ fn compare(before: &Artifacts, after: &Artifacts) -> Vec<Problem> {
     problems
 }
 
-/// The first resource with an entry that existed before. The entry may have moved, or its route may have been renamed.
+/// Returns the first resource that lists `module` with an unchanged configuration. Owners are not compared, because the entry may have moved or its route may have been renamed.
 fn owner_of_unchanged_entry(before: &State, after: &State, module: &Key) -> Option<Key> {
     let old_configs: HashSet<_> = entries(before, module)
         .into_iter()
@@ -120,7 +117,7 @@ fn owner_of_unchanged_entry(before: &State, after: &State, module: &Key) -> Opti
     Some(owner.clone())
 }
 
-/// The owner and the configuration of each entry for a module.
+/// Returns the owner and configuration of each plugin entry for `module`.
 fn entries<'a>(state: &'a State, module: &'a Key) -> Vec<(&'a Key, &'a serde_json::Value)> {
     let mut found = Vec::new();
     for kind in [Kind::Namespace, Kind::Service, Kind::Route] {

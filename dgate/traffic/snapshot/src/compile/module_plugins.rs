@@ -32,13 +32,13 @@ impl Compilation<'_> {
         is_same.then_some(candidate)
     }
 
-    /// `None` if the entry is invalid, or if its module does not compile, which is reported at the module.
+    /// Creates the plugin for a `module/NAME` entry. Returns `None` if the entry is invalid or the module fails to compile, which is reported on the module.
     pub(super) fn create_module_plugin(
         &mut self,
         owner: Option<&Key>,
         index: usize,
         usage: &PluginUse,
-        revealed: &ConfigWithSecrets,
+        resolved: &ConfigWithSecrets,
     ) -> Option<PluginArtifact> {
         let pointer = format!("/plugins/{index}/name");
         let Some(owner) = owner else {
@@ -56,7 +56,7 @@ impl Compilation<'_> {
             self.invalid(owner, pointer, detail);
             return None;
         }
-        self.configure_module(owner, index, usage, revealed)
+        self.configure_module(owner, index, usage, resolved)
     }
 
     #[cfg(feature = "js")]
@@ -65,9 +65,9 @@ impl Compilation<'_> {
         owner: &Key,
         index: usize,
         usage: &PluginUse,
-        revealed: &ConfigWithSecrets,
+        resolved: &ConfigWithSecrets,
     ) -> Option<PluginArtifact> {
-        use crate::order::Settings;
+        use crate::order::ConfigSummary;
         use dgate_core::internal::plugin::DeclaredCredential;
         use dgate_core::plugin::{Fact, Login, Plugged, Setup};
         use dgate_model::resource::masks::{is_mask, marked_fields};
@@ -86,20 +86,20 @@ impl Compilation<'_> {
         };
         let pointer = format!("/plugins/{index}/config");
         let config = schema.with_defaults(&usage.config);
-        let errors = schema.validate(&config, &pointer, &revealed.hidden);
+        let errors = schema.validate(&config, &pointer, &resolved.hidden);
         if !errors.is_empty() {
             self.report_config_errors(owner, usage, errors);
             return None;
         }
 
-        let secret_fields = revealed.secret_fields(&pointer);
+        let secret_fields = resolved.secret_fields(&pointer);
         let setup = Setup::new(&*owner.namespace, "").for_instance(
             "",
             &self.compiler.plugin_host,
             &secret_fields,
         );
         let sensitive = marked_fields(schema.json(), &usage.config);
-        // A mask remains if it is written together with the schema that marks its field.
+        // The redaction mask is still present if it was submitted together with the schema that marks the field as sensitive.
         let mut pointers = sensitive.iter().map(|field| field.pointer.as_str());
         if let Some(masked) =
             pointers.find(|field| usage.config.pointer(field).is_some_and(is_mask))
@@ -135,7 +135,7 @@ impl Compilation<'_> {
             setup.warn("", detail);
         }
         let mut settings =
-            Settings::for_module(&config, !secret_fields.is_empty(), module.hooks_of_code());
+            ConfigSummary::for_module(&config, !secret_fields.is_empty(), module.hooks_of_code());
         if module
             .hooks_of_code()
             .contains(dgate_core::HookSet::REQUEST_MODIFIER)
@@ -153,13 +153,13 @@ impl Compilation<'_> {
             },
             handover: setup.handover.clone(),
             declared: Arc::new(setup.take_declarations()),
-            secrets: revealed.register(Some(owner.namespace.as_str()), &sensitive),
+            secrets: resolved.register(Some(owner.namespace.as_str()), &sensitive),
             secret_fields,
             module: Some(module.clone()),
         })
     }
 
-    /// Without the runtime, no module compiles.
+    /// Returns `None`, because modules fail to compile without the `js` feature.
     #[cfg(not(feature = "js"))]
     fn configure_module(
         &mut self,

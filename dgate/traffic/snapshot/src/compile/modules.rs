@@ -10,7 +10,7 @@ use dgate_model::resource::{self, Key, Kind, MissingResource, Spec, Stored};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A module that a route lists, and that has no hook or one that does not run.
+/// A module in a route's `modules` list that exports no hooks, or exports a hook that never runs.
 #[derive(Clone)]
 pub struct ModuleWithoutHooks {
     /// The warning about the route.
@@ -18,26 +18,26 @@ pub struct ModuleWithoutHooks {
     pub module: Key,
     /// JSON pointer in the route.
     pointer: String,
-    /// Whether it only gets a warning, because it has other hooks or another module of the route imports it.
+    /// Whether this is only a warning, because the module has other hooks or another module on the route imports it.
     is_allowed: bool,
 }
 
 impl ModuleWithoutHooks {
-    /// The error for a write of the route, or else of the module. `None` if neither is written.
+    /// Returns an error for the route if it is being written, otherwise for the module. Returns `None` if neither is being written or this is only a warning.
     pub fn problem(&self, written: impl Fn(&Key) -> bool) -> Option<super::Problem> {
         if self.is_allowed {
             return None;
         }
-        let places = [
+        let targets = [
             (&self.warning.key, &*self.pointer),
             (&self.module, "/source"),
         ];
-        let (key, pointer) = places.into_iter().find(|(key, _)| written(key))?;
+        let (key, pointer) = targets.into_iter().find(|(key, _)| written(key))?;
         Some(super::Problem::invalid(key, pointer, &self.warning.detail))
     }
 }
 
-/// Takes the place of a listed module that runs only through an import. Routes compare their modules by address.
+/// A placeholder for a listed module that runs only through an import. It is a single instance, because routes compare modules by pointer.
 #[cfg(feature = "js")]
 pub(super) static IMPORTED: std::sync::LazyLock<Arc<dyn Hooks>> = std::sync::LazyLock::new(|| {
     struct Imported;
@@ -52,10 +52,10 @@ pub(super) static IMPORTED: std::sync::LazyLock<Arc<dyn Hooks>> = std::sync::Laz
 /// The modules of a namespace with the resources from which they were compiled.
 pub(super) struct ModuleArtifacts {
     pub(super) stored: Vec<Arc<Stored>>,
-    /// The secrets that their `env` names.
+    /// The secrets referenced in the modules' `env`.
     pub(super) secrets: Vec<Arc<Stored>>,
     hooks: BTreeMap<String, Arc<dyn Hooks>>,
-    /// Whether a source may call `ctx.next` with a service. Otherwise no route depends on all services.
+    /// Whether any module may pass a service to `ctx.next`. Only then can a route depend on all services.
     pub(super) may_choose_services: bool,
     pub(super) warnings: Vec<Warning>,
     #[cfg(feature = "js")]
@@ -65,12 +65,12 @@ pub(super) struct ModuleArtifacts {
 }
 
 impl super::Artifacts {
-    /// A compiled module. Its address changes with its code, its settings and its imports.
+    /// Returns a compiled module. The pointer changes whenever its code, settings or imports change.
     pub(super) fn module(&self, namespace: &str, name: &str) -> Option<&Arc<dyn Hooks>> {
         self.modules.get(namespace)?.hooks.get(name)
     }
 
-    /// The hooks in which code of a module runs. Assets alone need none.
+    /// Returns the hooks that run the module's JavaScript, which excludes serving static assets.
     pub(super) fn hooks_of_code(&self, namespace: &str, name: &str) -> HookSet {
         #[cfg(feature = "js")]
         if let Some(modules) = self.modules.get(namespace)
@@ -92,12 +92,13 @@ impl super::Artifacts {
     }
 }
 
-/// An entry of the `schedule` of a module.
+/// An entry in a module's `schedule`.
 #[cfg(feature = "js")]
 pub struct Trigger {
     pub key: Key,
-    /// The expression as it is written, and its index.
+    /// The cron expression as written.
     pub text: String,
+    /// The position in the `schedule` list.
     pub index: usize,
     pub cron: resource::Cron,
 }
@@ -127,8 +128,8 @@ impl ModuleArtifacts {
         None
     }
 
-    /// The warning about a module in a route's `modules` that has no hook, or a plugin's hook.
-    fn no_hook(&self, module: &str, route: &Key) -> Warning {
+    /// Builds the warning for a module in a route's `modules` that exports no hook, or a plugin-only hook.
+    fn no_hook_warning(&self, module: &str, route: &Key) -> Warning {
         if let Some(hook) = self.plugin_only_hook(module) {
             let detail = format!(
                 "module `{module}` exports `{hook}`, which is not called for the `modules` of route `{}`: list `module/{module}` in `plugins` instead",
@@ -153,10 +154,10 @@ impl ModuleArtifacts {
 }
 
 #[cfg(feature = "js")]
-// For inner crates only.
+// Public only for `dgate-control`.
 #[doc(hidden)]
 impl super::Snapshot {
-    /// The schedules of all modules of the live version.
+    /// Returns the schedule entries of all live modules.
     pub fn triggers(&self) -> impl Iterator<Item = &Trigger> {
         self.artifacts
             .modules
@@ -164,7 +165,7 @@ impl super::Snapshot {
             .flat_map(|modules| &*modules.schedule)
     }
 
-    /// A module of the live version.
+    /// Returns the live version of a module.
     pub fn module(&self, key: &Key) -> Option<Arc<dgate_js::JsModule>> {
         self.artifacts
             .modules
@@ -175,7 +176,7 @@ impl super::Snapshot {
 }
 
 impl Compilation<'_> {
-    /// Compiles the modules of the namespaces in which they are affected.
+    /// Compiles the modules in each affected namespace.
     pub(super) fn modules(&mut self) {
         let mut all: BTreeMap<&str, Vec<Arc<Stored>>> = BTreeMap::new();
         for (key, stored) in self.changed(Kind::Module) {
@@ -249,7 +250,7 @@ impl Compilation<'_> {
         let engine = &self.compiler.engine;
         let secret = |name: &str| self.secret(namespace, name);
         let compiled = engine.compile_since(namespace, &since, &sources, previous, &secret);
-        let place = |fault: &Fault| match fault.position {
+        let describe_fault = |fault: &Fault| match fault.position {
             Some((line, column)) => format!("{line}:{column}: {}", fault.detail),
             None => fault.detail.clone(),
         };
@@ -260,7 +261,7 @@ impl Compilation<'_> {
                 self.has_slow_module = failed.is_out_of_time;
                 for fault in failed.faults {
                     let mut problem =
-                        super::Problem::invalid(&key(&fault), "/source", place(&fault));
+                        super::Problem::invalid(&key(&fault), "/source", describe_fault(&fault));
                     problem.within = fault.position.map(|(line, column)| Within {
                         span: Span::new(line as usize, column as usize),
                         detail: fault.detail,
@@ -278,8 +279,8 @@ impl Compilation<'_> {
         let mut schedule = Vec::new();
         for Source { module, .. } in &sources {
             let texts = module.schedule.iter().enumerate();
-            let once = texts.filter(|(at, text)| !module.schedule[..*at].contains(text));
-            schedule.extend(once.filter_map(|(index, text)| {
+            let unique = texts.filter(|(at, text)| !module.schedule[..*at].contains(text));
+            schedule.extend(unique.filter_map(|(index, text)| {
                 Some(Trigger {
                     key: Key::new(Kind::Module, namespace, &*module.name),
                     text: text.clone(),
@@ -290,7 +291,7 @@ impl Compilation<'_> {
         }
         let as_warning = |fault| Warning {
             key: key(fault),
-            detail: place(fault),
+            detail: describe_fault(fault),
         };
         let faults = compiled.warnings();
         let mut warnings: Vec<_> = faults.iter().map(as_warning).collect();
@@ -366,7 +367,7 @@ impl Compilation<'_> {
                     self.artifacts
                         .modules_without_hooks
                         .push(ModuleWithoutHooks {
-                            warning: modules.no_hook(name, key),
+                            warning: modules.no_hook_warning(name, key),
                             #[cfg(feature = "js")]
                             is_allowed: has_hooks
                                 || modules.compiled.is_library_of(name, &spec.modules),
@@ -428,7 +429,7 @@ mod tests {
 
 #[cfg(feature = "js")]
 impl Compilation<'_> {
-    /// Warns of the rules in `_redirects` that lead around a login, in the namespaces that have changed.
+    /// Warns about `_redirects` rules that bypass authentication in the changed namespaces.
     pub(super) fn check_asset_rewrites(&mut self) {
         for namespace in self.changes.namespaces() {
             let artifacts = &mut self.artifacts;
@@ -439,7 +440,7 @@ impl Compilation<'_> {
                 let with_assets = modules
                     .stored
                     .iter()
-                    .filter(|one| one.spec.assets().is_some());
+                    .filter(|stored| stored.spec.assets().is_some());
                 for key in with_assets.map(|stored| stored.spec.key()) {
                     if let Some(module) = modules.compiled.get(&key.name) {
                         warnings.extend(crate::access::weaker_rewrites(table, &key, &module));

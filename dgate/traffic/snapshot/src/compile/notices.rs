@@ -1,7 +1,7 @@
-//! The warnings that name a field: those of plugins, and those about routes that no request reaches.
+//! Collects notices, which are warnings about a specific field: the warnings that plugins declare, and warnings about unreachable route hosts and paths.
 
 use super::super::domain::DomainTable;
-use super::super::order::{Listing, Member};
+use super::super::order::{ChainMember, ListPosition};
 use super::likely_mistakes::is_between_slashes;
 use super::{Compilation, MatchedDomain, Warning};
 use dgate_core::plugin::Fact;
@@ -10,7 +10,7 @@ use std::cell::LazyCell;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// A warning, and the JSON pointer in its resource.
+/// A warning and the JSON pointer to the affected field.
 type Notice = (Warning, String);
 
 fn notice(key: &Key, pointer: String, detail: String) -> Notice {
@@ -23,8 +23,8 @@ fn notice(key: &Key, pointer: String, detail: String) -> Notice {
     )
 }
 
-fn listing(owner: Option<&Key>, index: usize) -> Listing {
-    Listing {
+fn listing(owner: Option<&Key>, index: usize) -> ListPosition {
+    ListPosition {
         owner: owner.map(|key| key.kind),
         index,
     }
@@ -67,7 +67,7 @@ impl Compilation<'_> {
         }
         let mut notices = self.notices_of_plugins(sites);
         notices.extend(self.artifacts.unreachable.values().flatten().cloned());
-        notices.append(&mut self.artifacts.program.notices);
+        notices.append(&mut self.artifacts.app.notices);
         notices.sort_by(|(a, a_pointer), (b, b_pointer)| {
             (&a.key, a_pointer).cmp(&(&b.key, b_pointer))
         });
@@ -75,15 +75,15 @@ impl Compilation<'_> {
         notices
     }
 
-    /// Whether a route or a plugin has exactly this path on a host. The time grows with the number of routes.
+    /// Returns whether a route or plugin serves exactly this path on `host`. Takes time linear in the number of routes.
     fn is_served(&self, sites: &DomainTable<Arc<MatchedDomain>>, host: &str, path: &str) -> bool {
         let namespace = sites.find(host).map_or("default", |site| &*site.namespace);
         let table = self.artifacts.tables.get(namespace);
         table.is_some_and(|table| table.router.paths(host).any(|known| known == path))
     }
 
-    /// The plugins that a resource lists, after those that all its routes have in front of them. `None` is the global list.
-    fn members_up_to(&self, owner: Option<&Key>) -> Vec<Member<'_>> {
+    /// Returns the plugins that `owner` inherits, followed by its own. `None` selects the global list.
+    fn members_up_to(&self, owner: Option<&Key>) -> Vec<ChainMember<'_>> {
         let mut owners = Vec::new();
         if let Some(owner) = owner {
             if owner.kind != Kind::Namespace {
@@ -100,7 +100,7 @@ impl Compilation<'_> {
         self.members(owner.map_or("default", |key| &key.namespace), &listed)
     }
 
-    /// Whether a plugin in front of the one at `index` of a list removes the client's value, on all routes of that list.
+    /// Returns whether, on every route that uses the list, a plugin before `index` removes the client's value for `fact`.
     fn is_removed_before(&self, owner: Option<&Key>, index: usize, fact: &Fact) -> bool {
         let own = listing(owner, index);
         let members = self.members_up_to(owner);
@@ -108,7 +108,7 @@ impl Compilation<'_> {
         earlier.any(|member| member.removes_client_value(fact))
     }
 
-    /// Whether a login after the plugin at `index` of a list checks the value as its credential, on all routes of that list.
+    /// Returns whether, on every route that uses the list, a plugin after `index` verifies `fact` as a credential.
     fn is_checked_after(
         &self,
         owner: Option<&Key>,
@@ -117,14 +117,14 @@ impl Compilation<'_> {
         routes_by_service: &HashMap<Key, Vec<Key>>,
     ) -> bool {
         let own = listing(owner, index);
-        let has_later_login = |list: Option<&Key>| {
+        let has_later_auth = |list: Option<&Key>| {
             let members = self.members_up_to(list);
             let mut later = members.iter().skip_while(|member| member.listing != own);
             later.any(|member| member.checks_credential(fact))
         };
         match owner.and_then(|key| routes_by_service.get(key)) {
-            Some(routes) => routes.iter().all(|route| has_later_login(Some(route))),
-            None => has_later_login(owner),
+            Some(routes) => routes.iter().all(|route| has_later_auth(Some(route))),
+            None => has_later_auth(owner),
         }
     }
 
@@ -185,7 +185,7 @@ impl Compilation<'_> {
                 {
                     continue;
                 }
-                // Other messages may contain any part of the field.
+                // Other kinds of notice may quote any part of the field's value.
                 let may_quote = declared.unless_removed.is_none();
                 let detail = if may_quote && is_secret {
                     format!(
@@ -214,7 +214,7 @@ fn is_in_field(pointer: &str, field: &str) -> bool {
     !field.is_empty() && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// The hosts and paths of a route that cannot be meant.
+/// Warns about hosts that resolve to another namespace, and literal paths that look like regular expressions.
 fn unreachable(
     key: &Key,
     route: &Route,

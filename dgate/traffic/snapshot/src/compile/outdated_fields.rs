@@ -1,4 +1,4 @@
-//! The values that plugins accept only in files and stored data, as they declare with `Setup::warn_outdated`.
+//! Rejects new uses of deprecated plugin settings. A plugin declares such values with `Setup::warn_outdated`, and they remain accepted only in files and stored data.
 
 use super::Snapshot;
 use dgate_core::FieldError;
@@ -7,19 +7,20 @@ use dgate_model::problem::Problem;
 use dgate_model::resource::Key;
 use serde_json::Value as Json;
 
-/// One such value.
+/// A deprecated value in a plugin's configuration.
 struct OutdatedField<'a> {
     /// `None` for a global plugin.
     owner: Option<&'a Key>,
     index: usize,
     plugin: &'a str,
     error: &'a FieldError,
-    /// With its secrets, because a change of a secret can bring in the value too.
+    /// The value with secrets resolved, because changing a secret can also introduce a deprecated value.
     value: Option<&'a Json>,
 }
 
 impl Snapshot {
-    /// A problem for each outdated value that its resource does not have in `before`.
+    /// Returns a problem for each deprecated value that the same resource did not already contain in `before`.
+    // Public only for `dgate-control`.
     #[doc(hidden)]
     pub fn new_outdated_fields(&self, before: &Self) -> Vec<Problem> {
         let mut fields = self.outdated_fields();

@@ -1,4 +1,4 @@
-//! Compiles the fields that give the upstream another path: `strip_path` and `upstream_path`.
+//! Compiles the route fields that rewrite the upstream path: `strip_path` and `upstream_path`.
 
 use super::super::host_groups::HostGroups;
 use super::super::router::Pattern;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 type Prefixes = Arc<[Box<str>]>;
 
 impl Compilation<'_> {
-    /// `None` if a field is invalid.
+    /// Compiles both fields. Reports a problem and returns `None` if either is invalid.
     pub(super) fn path_rules(
         &mut self,
         key: &Key,
@@ -21,7 +21,7 @@ impl Compilation<'_> {
     ) -> Option<(Prefixes, Option<UpstreamPathLayer>)> {
         let prefixes =
             prefixes(route, paths).map_err(|detail| self.invalid(key, "/strip_path", detail));
-        // With an invalid path, which is reported elsewhere, its parameters are unknown.
+        // Skip the template if a path is invalid, because its parameters are unknown. That error is reported elsewhere.
         let path = match &route.upstream_path {
             Some(text) if paths.len() == route.effective_paths().len() => {
                 upstream_path(text, paths, &HostGroups::from_hosts(&route.hosts)).map(Some)
@@ -33,7 +33,7 @@ impl Compilation<'_> {
     }
 }
 
-/// Empty for paths that start with a parameter.
+/// Returns the prefix to strip from each path. The result is empty if there is nothing to strip, as for paths that start with a parameter.
 fn prefixes(route: &Route, paths: &[Pattern]) -> Result<Prefixes, &'static str> {
     if !route.strip_path {
         return Ok(Arc::default());
@@ -81,7 +81,7 @@ fn upstream_path(
         return Ok(layer);
     };
     let hint = match nearest(name, known()) {
-        Some(meant) => format!("did you mean `{{{meant}}}`?"),
+        Some(suggestion) => format!("did you mean `{{{suggestion}}}`?"),
         None => format!("add it to `paths`, as in `/app/{{*{name}}}`"),
     };
     Err(format!(

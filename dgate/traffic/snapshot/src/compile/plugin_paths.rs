@@ -1,5 +1,4 @@
-//! The paths that plugins serve without a route, such as the callback of a login. They become entries of the router, so
-//! other requests pay nothing for them.
+//! Registers the endpoints that plugins serve without a route, such as an OpenID Connect callback. They become router entries, so they add no overhead to other requests.
 
 use super::super::CompiledRoute;
 use super::super::domain::DomainPattern;
@@ -8,16 +7,15 @@ use super::matching::Matching;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// The paths of one namespace.
+/// The plugin endpoints registered so far in one namespace.
 #[derive(Default)]
 pub(super) struct PluginPaths {
-    /// The host patterns, ports and paths that have an entry. The empty host stands for routes without hosts.
-    taken: HashSet<(String, Option<u16>, String)>,
+    /// The `(host pattern, port, path)` of each entry. The host is empty for routes without hosts.
+    registered: HashSet<(String, Option<u16>, String)>,
 }
 
 impl PluginPaths {
-    /// The entries for the plugins of a route, unless an earlier route has brought them. They have the hosts and the
-    /// ports of the route. They are for all clients, because a client's address may change during a login.
+    /// Returns router entries for a route's plugin endpoints, except those already registered for an earlier route. The entries use the route's hosts and ports but ignore `clients`, because a client's IP address may change while the user signs in.
     pub(super) fn entries(
         &mut self,
         route: &CompiledRoute,
@@ -32,7 +30,7 @@ impl PluginPaths {
             .collect()
     }
 
-    /// The entries for one port, or for all.
+    /// Returns the entries for one port, or for all ports if `port` is `None`.
     fn entries_on(
         &mut self,
         port: Option<u16>,
@@ -41,7 +39,10 @@ impl PluginPaths {
     ) -> Vec<ScopedEntry<Arc<CompiledRoute>>> {
         let mut entries = Vec::new();
         for (path, handler) in route.outer.paths() {
-            let mut is_new = |host: &str| self.taken.insert((host.to_owned(), port, path.clone()));
+            let mut is_new = |host: &str| {
+                self.registered
+                    .insert((host.to_owned(), port, path.clone()))
+            };
             let new: Vec<_> = hosts
                 .iter()
                 .filter(|host| is_new(host.as_str()))
@@ -56,7 +57,7 @@ impl PluginPaths {
             };
             let mut matching = Matching::for_path(pattern);
             matching.hosts = new;
-            matching.audience = Arc::new(port.map(Audience::of_port).unwrap_or_default());
+            matching.audience = Arc::new(port.map(Audience::for_port).unwrap_or_default());
             matching.priority = i32::MAX;
             let stack = route.outer.around(handler.clone());
             let own = Arc::new(route.with_stack(stack));

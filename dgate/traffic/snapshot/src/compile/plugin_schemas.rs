@@ -13,7 +13,7 @@ use serde_json::Value as Json;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// The schemas of a gateway's plugins. It keeps the modules' engines alive, so do not store it.
+/// The configuration schemas of a gateway's plugins. This value keeps the modules' engines alive, so do not store it.
 pub struct PluginSchemas {
     registry: Arc<Registry>,
     /// Each version contains the modules by namespace.
@@ -49,7 +49,7 @@ impl PluginSchemas {
         self
     }
 
-    /// `None` if no version contains the module.
+    /// Returns the sensitive fields in a module's configuration, or `None` if no version contains the module.
     fn fields_of_module(
         &self,
         namespace: &str,

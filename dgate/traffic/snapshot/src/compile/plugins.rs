@@ -1,6 +1,6 @@
-//! Creates the plugins for their places. If the configuration of a plugin is unchanged, it keeps its state.
+//! Creates plugin instances from `plugins` lists. An instance with an unchanged configuration is reused, which preserves its state.
 
-use super::super::order::{Listing, Member, Settings};
+use super::super::order::{ChainMember, ConfigSummary, ListPosition};
 use super::super::stack::OuterLayers;
 use super::secrets::ConfigWithSecrets;
 use super::{Compilation, Snapshot};
@@ -17,14 +17,14 @@ use std::borrow::Cow;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The place of a plugin: the resource that lists it, unless it is global, and its index there.
+/// The resource that lists a plugin (`None` for a global plugin), and the index in its list.
 pub(super) type PluginPosition = (Option<Key>, usize);
 
-/// The plugins by their places.
+/// The plugin instances, by position.
 #[derive(Clone, Default)]
 pub(super) struct PluginArtifacts {
     all: SharedMap<PluginPosition, Arc<PluginArtifact>>,
-    /// Those with references, notices, secrets or consumer limits. Each compilation reads them.
+    /// The subset with references, notices, secrets or consumer limits, which every compilation checks.
     declaring: SharedMap<PluginPosition, Arc<PluginArtifact>>,
 }
 
@@ -100,7 +100,7 @@ impl PluginArtifacts {
         from.take_while(move |((known, _), _)| known.as_ref() == owner)
     }
 
-    /// Whether a plugin of any service of a namespace provides a fact.
+    /// Returns whether a plugin on any service in the namespace provides `fact`.
     pub(super) fn is_provided_by_a_service(&self, namespace: &str, fact: &Fact) -> bool {
         let is_of_service = |key: &Key| key.kind == Kind::Service && &*key.namespace == namespace;
         let first = Key::new(Kind::Service, namespace, "");
@@ -126,7 +126,7 @@ impl PluginArtifacts {
         }
     }
 
-    /// Replaces the plugins of a resource with those that it has in `other`.
+    /// Replaces a resource's plugins with its plugins in `other`.
     pub(super) fn take_from(&mut self, other: &Self, owner: &Key) {
         self.remove_all_of(Some(owner));
         for (slot, plugin) in other.all_of(Some(owner)) {
@@ -139,14 +139,14 @@ impl PluginArtifacts {
 pub(super) struct PluginArtifact {
     pub(super) usage: PluginUse,
     pub(super) plugged: Plugged,
-    pub(super) settings: Settings,
+    pub(super) settings: ConfigSummary,
     /// For a `module/NAME` entry, the version of the module that it runs.
     pub(super) module: Option<Arc<dyn Hooks>>,
     pub(super) handover: Handover,
     pub(super) declared: Arc<Declarations>,
-    /// The JSON pointers of the fields with the value of a secret, in its configuration.
+    /// JSON pointers to the configuration fields that contain a secret.
     pub(super) secret_fields: Vec<String>,
-    /// Keeps its secrets out of the log.
+    /// Redacts the plugin's secrets from logs while it is held.
     pub(super) secrets: Option<Arc<Registration>>,
 }
 
@@ -157,7 +157,7 @@ impl PluginArtifact {
     }
 }
 
-/// Whether a text that a plugin has declared contains the secret of a global plugin.
+/// Returns whether any string that a plugin declared contains a global plugin's secret.
 fn has_global_secret(declared: &Declarations) -> bool {
     let mut texts = Vec::new();
     let references = declared.services.iter().chain(&declared.consumers);
@@ -177,10 +177,10 @@ fn has_global_secret(declared: &Declarations) -> bool {
         .any(|text| secrets::hide(text, Scope::Gateway) != text.as_str())
 }
 
-// For inner crates only.
+// Public only for `dgate-admin` and `dgate-control`.
 #[doc(hidden)]
 impl Snapshot {
-    /// Whose secrets an explanation about a namespace can contain. It also quotes what its reader has sent.
+    /// Returns the secrets to redact from a request explanation for `namespace`. The scope is as narrow as possible, because an explanation also echoes the caller's input.
     pub fn secret_scope<'a>(&self, namespace: Option<&'a str>) -> Scope<'a> {
         let scope = Scope::from(namespace);
         if self.artifacts.plugins.declare_global_secrets() {
@@ -189,7 +189,7 @@ impl Snapshot {
         scope.without_global_plugins()
     }
 
-    /// Keeps the secrets of its plugins out of the log after it is replaced, because its requests go on.
+    /// Keeps redacting this snapshot's plugin secrets from logs after the snapshot is replaced, because requests may still be in flight.
     pub fn retain_secrets(&self) {
         secrets::forget_unused();
         let versions = self.candidate_artifacts.values().chain([&self.artifacts]);
@@ -200,7 +200,7 @@ impl Snapshot {
         }
     }
 
-    /// The plugins that open a file or folder which they did not open in `before`, each as its resource and its name.
+    /// Returns the owner and name of each plugin that opens a file or directory that it did not open in `before`.
     pub fn plugins_with_new_paths<'a>(&'a self, before: &'a Self) -> Vec<(&'a Key, &'a str)> {
         let candidates = self.candidate_artifacts.keys().copied().map(Some);
         let mut found = Vec::new();
@@ -232,12 +232,12 @@ impl Snapshot {
         found
     }
 
-    /// The budgets of the live version with their namespaces. That of a global plugin has none.
+    /// Returns the live quotas with their namespaces. The namespace is `None` for a global plugin.
     pub fn budgets(&self) -> impl Iterator<Item = (Option<&str>, &Arc<dyn BudgetView>)> {
         self.artifacts.plugins.budgets()
     }
 
-    /// The resources of a kind in one namespace, or in all.
+    /// Returns the keys of one resource kind, optionally limited to a namespace.
     pub fn keys_of<'a>(
         &'a self,
         kind: Kind,
@@ -250,7 +250,7 @@ impl Snapshot {
         }
     }
 
-    /// The Admin endpoints of a plugin: those of its first instance in the live version that has some.
+    /// Returns a plugin's Admin API handler, from the first live instance that provides one.
     pub fn admin_handler(&self, plugin: &str) -> Option<AdminHandler> {
         let mut instances = self.artifacts.plugins.all.values();
         let first = instances
@@ -259,27 +259,27 @@ impl Snapshot {
     }
 }
 
-/// A plugin at its place.
+/// A plugin instance and its position in a `plugins` list.
 pub(crate) struct ListedPlugin<'a> {
     pub(crate) name: &'a str,
     /// The kind of the resource that lists it. `None` for a global plugin.
     pub(crate) owner: Option<Kind>,
     index: usize,
-    pub(crate) settings: Settings,
+    pub(crate) settings: ConfigSummary,
     pub(crate) plugged: &'a Plugged,
     pub(crate) declared: &'a Arc<Declarations>,
 }
 
 impl<'a> ListedPlugin<'a> {
-    pub(crate) fn listing(&self) -> Listing {
-        Listing {
+    pub(crate) fn listing(&self) -> ListPosition {
+        ListPosition {
             owner: self.owner,
             index: self.index,
         }
     }
 
-    pub(super) fn member(&self, registry: &Registry, consumers: &'a Consumers) -> Member<'a> {
-        Member::new(
+    pub(super) fn member(&self, registry: &Registry, consumers: &'a Consumers) -> ChainMember<'a> {
+        ChainMember::new(
             registry,
             self.plugged,
             self.declared,
@@ -291,7 +291,7 @@ impl<'a> ListedPlugin<'a> {
 }
 
 impl super::Artifacts {
-    /// The global plugins, and then those of these resources.
+    /// Returns the global plugins, followed by the plugins of each owner.
     pub(crate) fn plugins_of(&self, owners: impl Iterator<Item = Key>) -> Vec<ListedPlugin<'_>> {
         let mut all = Vec::new();
         for owner in [None].into_iter().chain(owners.map(Some)) {
@@ -310,7 +310,7 @@ impl super::Artifacts {
 }
 
 impl Compilation<'_> {
-    /// Creates the plugins of one place. Unchanged ones keep their state.
+    /// Creates the plugins in one list, reusing unchanged instances.
     pub(super) fn plugins(
         &mut self,
         owner: Option<&Key>,
@@ -331,10 +331,10 @@ impl Compilation<'_> {
                 continue;
             }
             let problems = self.problems.len();
-            let Some(revealed) = self.revealed(owner, index, declared) else {
+            let Some(resolved) = self.resolve_plugin_config(owner, index, declared) else {
                 continue;
             };
-            let usage = &PluginUse::new(&declared.name, revealed.config.clone());
+            let usage = &PluginUse::new(&declared.name, resolved.config.clone());
             let known = self
                 .artifacts
                 .plugins
@@ -347,7 +347,7 @@ impl Compilation<'_> {
             let artifact = match known {
                 Some(artifact) => Some(artifact.clone()),
                 None => self
-                    .create_plugin(owner, index, usage, &setup, &revealed)
+                    .create_plugin(owner, index, usage, &setup, &resolved)
                     .map(Arc::new),
             };
             if self.problems.len() > problems {
@@ -367,7 +367,7 @@ impl Compilation<'_> {
         instances
     }
 
-    /// What the plugins of these resources, and the global ones, put around a stack.
+    /// Collects the outer layers that the global plugins and the owners' plugins declare.
     pub(super) fn outer_layers(&self, owners: impl IntoIterator<Item = Key>) -> OuterLayers {
         let mut outer = OuterLayers::default();
         for plugin in self.artifacts.plugins_of(owners.into_iter()) {
@@ -410,8 +410,8 @@ impl Compilation<'_> {
         }
     }
 
-    /// The configuration of a plugin with its secrets. `None` if a secret may still be missing.
-    fn revealed(
+    /// Resolves the secrets in a plugin's configuration. Returns `None` if its OpenAPI document is invalid, or if a global plugin's secret has not been created yet.
+    fn resolve_plugin_config(
         &mut self,
         owner: Option<&Key>,
         index: usize,
@@ -419,10 +419,10 @@ impl Compilation<'_> {
     ) -> Option<ConfigWithSecrets> {
         let namespace = owner.map_or("default", |key| &key.namespace);
         let pointer = format!("/plugins/{index}/config");
-        let mut revealed = self.reveal(namespace, &usage.settings(), &pointer);
+        let mut resolved = self.resolve_secrets(namespace, &usage.settings(), &pointer);
         if let Some(document) = usage.document() {
             match openapi::normalize(document) {
-                Ok(text) => revealed.config["document"] = text,
+                Ok(text) => resolved.config["document"] = text,
                 Err(cause) => {
                     let detail = format!("plugin `{}`: `document`: {cause}", usage.name);
                     self.invalid(
@@ -435,20 +435,20 @@ impl Compilation<'_> {
                 }
             }
         }
-        // At the first start, the secrets of global plugins are created together with the routes.
+        // On first startup, the secrets for global plugins are created together with the routes.
         let waits = owner.is_none() && self.state.of_kind(Kind::Route).next().is_none();
-        if waits && !revealed.problems.is_empty() {
+        if waits && !resolved.problems.is_empty() {
             return None;
         }
         let global = Key::globals();
-        for (pointer, detail) in std::mem::take(&mut revealed.problems) {
+        for (pointer, detail) in std::mem::take(&mut resolved.problems) {
             let detail = format!("plugin `{}`: {detail}", usage.name);
             self.invalid(owner.unwrap_or(&global), pointer, detail);
         }
-        Some(revealed)
+        Some(resolved)
     }
 
-    /// Finds a plugin whose position in its list has changed. If the same use occurs twice, this is not possible.
+    /// Finds the previous instance of a plugin that moved within its list. Returns `None` if duplicate entries make the match ambiguous.
     fn find_moved(
         &self,
         owner: Option<&Key>,
@@ -494,10 +494,10 @@ impl Compilation<'_> {
         index: usize,
         usage: &PluginUse,
         setup: &Setup,
-        revealed: &ConfigWithSecrets,
+        resolved: &ConfigWithSecrets,
     ) -> Option<PluginArtifact> {
         if usage.module().is_some() && self.compiler.registry.get(&usage.name).is_none() {
-            return self.create_module_plugin(owner, index, usage, revealed);
+            return self.create_module_plugin(owner, index, usage, resolved);
         }
         let handover = self.handover(owner, usage);
         let namespace = owner.map(|key| &*key.namespace);
@@ -523,18 +523,18 @@ impl Compilation<'_> {
             );
             return None;
         };
-        // Early, because the plugin may log while it is created.
+        // Register the secrets first, because the plugin may log while it is being created.
         let sensitive = masks::marked_fields(entry.schema(), &usage.config);
-        let secrets = revealed.register(namespace, &sensitive);
+        let secrets = resolved.register(namespace, &sensitive);
         let pointer = join(&pointer, "config");
         let mut node = Node::from_json(&usage.config);
         dgate_model::input::drop_nulls(&mut node, entry.schema());
-        let errors = validate_hiding(&node, entry.schema(), &pointer, &revealed.hidden);
+        let errors = validate_hiding(&node, entry.schema(), &pointer, &resolved.hidden);
         if !errors.is_empty() {
             self.report_config_errors(owner, usage, errors);
             return None;
         }
-        let secret_fields = revealed.secret_fields(&pointer);
+        let secret_fields = resolved.secret_fields(&pointer);
         let host = &self.compiler.plugin_host;
         let mut setup = setup.for_instance(entry.name(), host, &secret_fields);
         setup.quota = self.compiler.quota.clone();
@@ -546,7 +546,7 @@ impl Compilation<'_> {
                 .is_some_and(masks::is_mask)
             {
                 let name = field.pointer.trim_start_matches('/');
-                let detail = format!("`{name}` has the text `{MASK}` instead of a value: set it");
+                let detail = format!("`{name}` contains `{MASK}` instead of a value: set it");
                 setup.warn(&*field.pointer, detail);
             }
         }
@@ -555,7 +555,7 @@ impl Compilation<'_> {
         match plugged {
             Ok(plugged) => Some(PluginArtifact {
                 usage: usage.clone(),
-                settings: Settings::new(&usage.config, !revealed.hidden.is_empty()),
+                settings: ConfigSummary::new(&usage.config, !resolved.hidden.is_empty()),
                 plugged,
                 handover,
                 module: None,
@@ -567,7 +567,7 @@ impl Compilation<'_> {
                 let field = error.downcast_ref::<FieldError>();
                 let pointer = pointer + field.map_or("", FieldError::pointer);
                 // The plugin's message may contain any part of its configuration, in any form.
-                let detail = if revealed.hidden.is_empty() {
+                let detail = if resolved.hidden.is_empty() {
                     secrets::hide(&error.to_string(), Scope::from(namespace)).into_owned()
                 } else {
                     "its config is invalid with the value of its secret (a secret from a file may end with a line break)".to_owned()

@@ -1,10 +1,9 @@
-//! Loads the modules of a state ahead of its compilation. The code at their top level may run for seconds, and the
-//! compilation holds the lock for which all other changes wait.
+//! Loads JavaScript modules before compilation. A module's top-level code may run for seconds, and compilation holds a lock that blocks all other configuration changes.
 
 use super::{Compiler, Snapshot};
 use dgate_model::resource::{Key, State};
 
-/// The modules that were loaded ahead. Compilations run none of them again until this is dropped.
+/// A guard for preloaded modules. Compilations reuse them until the guard is dropped.
 #[derive(Default)]
 #[must_use]
 pub struct Preloaded {
@@ -14,18 +13,17 @@ pub struct Preloaded {
 
 #[cfg(feature = "js")]
 impl Preloaded {
-    /// Whether the top level of a module has exceeded its CPU time.
+    /// Returns whether a module's top-level code exceeded its CPU limit.
     pub fn is_out_of_time(&self) -> bool {
         self.groups.is_out_of_time()
     }
 }
 
 #[cfg(feature = "js")]
-// For inner crates only.
+// Public only for `dgate-cluster` and `dgate-control`.
 #[doc(hidden)]
 impl Compiler {
-    /// Loads the modules that [`Self::compile`] would load, also those of rollouts. That compilation reports the errors.
-    /// The modules in `retried` run even if they have recently exceeded their time.
+    /// Loads the modules that [`Self::compile`] would load, including for rollouts. Errors are left for that compilation to report. Modules in `retried` run even if they recently timed out.
     pub fn preload(&self, state: &State, previous: &Snapshot, retried: &[Key]) -> Preloaded {
         for key in retried {
             self.engine.forget_timeout(&key.namespace, &key.name);
@@ -45,14 +43,14 @@ impl Compiler {
         preloaded
     }
 
-    /// Lets the next compilation run the modules again that have recently exceeded their time.
+    /// Lets the next compilation retry modules that recently timed out.
     pub fn forget_timeouts(&self) {
         self.engine.forget_timeouts();
     }
 }
 
 impl Compiler {
-    /// Compiles only the modules. `None` if they have errors.
+    /// Compiles only the modules. Returns `None` if they contain errors.
     pub(super) fn modules_of(
         &self,
         state: &State,
@@ -68,7 +66,7 @@ impl Compiler {
 
 #[cfg(not(feature = "js"))]
 impl Preloaded {
-    /// This build runs no modules.
+    /// Always returns `false` without the `js` feature.
     pub fn is_out_of_time(&self) -> bool {
         false
     }
@@ -76,13 +74,15 @@ impl Preloaded {
 
 #[cfg(not(feature = "js"))]
 impl Compiler {
-    /// This build runs no modules.
+    /// Does nothing without the `js` feature.
+    // Public only for `dgate-cluster` and `dgate-control`.
     #[doc(hidden)]
     pub fn preload(&self, _: &State, _: &Snapshot, _: &[Key]) -> Preloaded {
         Preloaded::default()
     }
 
-    /// This build runs no modules.
+    /// Does nothing without the `js` feature.
+    // Public only for `dgate-control`.
     #[doc(hidden)]
     pub fn forget_timeouts(&self) {}
 }

@@ -1,8 +1,7 @@
-//! Checks the services and consumers that plugins declare in their `Setup`, and finds the services for each route:
-//! those of its plugins, and those that its modules can choose.
+//! Validates the services and consumers that plugins reference through `Setup`, and resolves the additional services that each route can use: services that its plugins reference, and services that its modules can select with `ctx.next`.
 
 use super::super::choice::{ChoosableService, ChoosableServices};
-use super::super::order::{Member, Order, note_credentials, note_intended};
+use super::super::order::{ChainMember, PluginOrder, note_credentials, note_intended};
 use super::plugins::PluginArtifact;
 use super::services::ServiceArtifact;
 use super::{Compilation, Problem, ProblemKind};
@@ -13,18 +12,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// The services that the plugins of a route have declared, by name.
+/// The services that a route's plugins reference, by name.
 pub(super) type ReferencedServices = BTreeMap<String, ServiceArtifact>;
 
 /// All services of a namespace, for the routes whose modules can choose one.
 #[derive(Default)]
 pub(super) struct NamespaceServices {
     pub(super) choosable: Arc<ChoosableServices>,
-    /// What those were compiled from. It also keeps their upstreams from retiring.
+    /// The inputs for `choosable`. Holding them also keeps the upstreams from being retired.
     sources: BTreeMap<Arc<str>, ServiceSources>,
-    /// The services that their plugins name.
+    /// The services that these services' plugins reference.
     pub(super) referenced: ReferencedServices,
-    /// Whether one of their plugins needs the consumers.
+    /// Whether any of these services' plugins needs the consumers.
     pub(super) wants_consumers: bool,
 }
 
@@ -49,7 +48,7 @@ impl ServiceSources {
 }
 
 impl super::Artifacts {
-    /// All routes of a namespace that can choose a service have the same ones.
+    /// Returns the service set that is shared by all routes in the namespace that can select a service.
     fn namespace_services(&self, namespace: &str) -> Option<&Arc<NamespaceServices>> {
         let mut routes = self.routes.get(namespace)?.values();
         routes.find_map(|route| route.namespace_services())
@@ -57,7 +56,7 @@ impl super::Artifacts {
 }
 
 impl Compilation<'_> {
-    /// The services of a namespace with their plugins. It is the previous value if none has changed.
+    /// Compiles a namespace's services with their plugins, reusing the previous result if nothing changed.
     pub(super) fn namespace_services(&mut self, namespace: &str) -> Arc<NamespaceServices> {
         if let Some(current) = self.artifacts.namespace_services(namespace) {
             return current.clone();
@@ -79,7 +78,7 @@ impl Compilation<'_> {
             };
             let key = service.stored.spec.key();
             let setup = Setup::new(namespace, format!("service/{name}"));
-            self.check_shared_key(&key, spec);
+            self.check_api_key_leak(&key, spec);
             let fallback = service
                 .fallback
                 .as_ref()
@@ -131,10 +130,10 @@ impl Compilation<'_> {
         let listed = self.artifacts.plugins_of([key.clone()].into_iter());
         let members = self.members(&key.namespace, &listed);
         let plugins = sources.plugins.clone();
-        let mut order = Order::new(&self.compiler.registry, &[&spec.plugins], plugins, &[]);
+        let mut order = PluginOrder::new(&self.compiler.registry, &[&spec.plugins], plugins, &[]);
         order.repair(&members);
         let fallback = sources.fallback.as_ref();
-        // A plugin such as `traffic-split` may pass the request on to a service that has the setting.
+        // A plugin such as `traffic-split` may forward the request to a service with `require_auth`.
         let forwards = members
             .iter()
             .any(|member| member.declares(&Behavior::ForwardsRequests));
@@ -145,8 +144,8 @@ impl Compilation<'_> {
             order.watch_supplied_credentials(&members, true);
         }
         if spec.hide_client {
-            order.watch(&members, note_credentials);
-            order.watch(&members, |member| note_intended(member, &spec.name));
+            order.wrap_plugins(&members, note_credentials);
+            order.wrap_plugins(&members, |member| note_intended(member, &spec.name));
         }
         let upstream = |service: &ServiceArtifact| Upstream::clone(&service.upstream);
         ChoosableService {
@@ -157,14 +156,16 @@ impl Compilation<'_> {
             outer: self
                 .outer_layers([key.clone()])
                 .without(&self.outer_layers([])),
-            changes_body: order.arrange(&members).iter().any(Member::transforms_body),
+            changes_body: order
+                .arrange(&members)
+                .iter()
+                .any(ChainMember::transforms_body),
             order,
         }
     }
 
-    /// Refuses to send the key of another company's API to a second service. A fallback, `traffic-split` and `mirror` send a
-    /// request as the plugins of the first service have made it. `at` is the service, or a route of it.
-    pub(super) fn check_shared_key(&mut self, at: &Key, service: &Service) {
+    /// Rejects configurations that would leak a third-party API key to a second service. A fallback, `traffic-split` and `mirror` all forward the request after the first service's plugins have added the key. `at` is the service or one of its routes.
+    pub(super) fn check_api_key_leak(&mut self, at: &Key, service: &Service) {
         if !service.hide_client {
             return;
         }
@@ -192,22 +193,21 @@ impl Compilation<'_> {
             .get(&at.namespace)
             .and_then(|all| all.get(&*service.name));
         let has_fallback = artifact.is_some_and(|artifact| artifact.fallback.is_some());
-        let forwards = |member: &&Member<'_>| member.declares(&Behavior::ForwardsRequests);
-        let way = match members.iter().find(forwards) {
+        let forwards = |member: &&ChainMember<'_>| member.declares(&Behavior::ForwardsRequests);
+        let forwarder = match members.iter().find(forwards) {
             Some(plugin) => format!("plugin `{}`", plugin.name()),
             None if has_fallback => "the fallback of its circuit breaker".to_owned(),
             None => return,
         };
         let detail = format!(
-            "service `{}` has `hide_client` and a secret in `{}`, which {way} would send to another service: choose between providers with `ctx.next`, or list the transform on the route if both take the same key",
+            "service `{}` has `hide_client` and a secret in `{}`, which {forwarder} would send to another service: choose between providers with `ctx.next`, or list the transform on the route if both take the same key",
             service.name,
             writer.name()
         );
         self.invalid(at, "", detail);
     }
 
-    /// Reports references to missing resources. This includes unchanged plugins, because the resource may have been
-    /// deleted. The problems of a global plugin are reported at each route, whose namespace decides.
+    /// Reports references to missing resources. Unchanged plugins are checked too, because the resource may have been deleted. A global plugin's problems are reported on each route, because references resolve in the route's namespace.
     pub(super) fn check_references(&mut self) {
         let mut found = Vec::new();
         for ((owner, at), plugin) in self.artifacts.plugins.declaring() {
@@ -216,11 +216,11 @@ impl Compilation<'_> {
             }
             match owner {
                 Some(owner) if self.is_incomplete(&owner.namespace) => {}
-                Some(owner) => found.extend(self.missing(owner, Some(*at), plugin)),
+                Some(owner) => found.extend(self.missing_references(owner, Some(*at), plugin)),
                 None => {
-                    let lacks = |namespace: &&String| {
+                    let has_missing = |namespace: &&String| {
                         !self
-                            .missing(&Key::namespace(namespace), None, plugin)
+                            .missing_references(&Key::namespace(namespace), None, plugin)
                             .is_empty()
                     };
                     let namespaces = self
@@ -228,10 +228,12 @@ impl Compilation<'_> {
                         .routes
                         .iter()
                         .map(|(name, _)| name)
-                        .filter(lacks);
+                        .filter(has_missing);
                     let routes = namespaces
                         .flat_map(|namespace| self.state.of_kind_in(Kind::Route, namespace));
-                    found.extend(routes.flat_map(|(route, _)| self.missing(route, None, plugin)));
+                    found.extend(
+                        routes.flat_map(|(route, _)| self.missing_references(route, None, plugin)),
+                    );
                 }
             }
         }
@@ -239,8 +241,13 @@ impl Compilation<'_> {
         self.problems.extend(found);
     }
 
-    /// The problems of a plugin in the namespace of `key`. `at` is its index in the list of that resource.
-    fn missing(&self, key: &Key, at: Option<usize>, plugin: &PluginArtifact) -> Vec<Problem> {
+    /// Returns the plugin's references that do not exist in the namespace of `key`. `at` is the plugin's index in that resource's list.
+    fn missing_references(
+        &self,
+        key: &Key,
+        at: Option<usize>,
+        plugin: &PluginArtifact,
+    ) -> Vec<Problem> {
         let services = plugin.declared.services.iter().map(|r| (Kind::Service, r));
         let consumers = plugin.declared.consumers.iter();
         let all = services.chain(consumers.map(|r| (Kind::Consumer, r)));
@@ -270,7 +277,7 @@ impl Compilation<'_> {
         problems.collect()
     }
 
-    /// The services of the plugins on a route. `None` if one is missing or invalid, which is reported elsewhere.
+    /// Returns the services that a route's plugins reference, or `None` if one is missing or invalid, which is reported elsewhere.
     pub(super) fn referenced_services(
         &self,
         route: &Key,

@@ -1,7 +1,6 @@
-//! Compiles the candidates of rollouts. A candidate shares everything that it does not change with the live version,
-//! and keeps the state of its own parts from one snapshot to the next.
+//! Compiles rollout candidates. A candidate shares all unchanged artifacts with the live version, and its own artifacts keep their state across snapshots.
 //!
-//! Its first compilation looks at all resources of its namespace. Later ones look only at what has changed since.
+//! A candidate's first compilation covers every resource in its namespace. Later compilations are incremental.
 
 use super::super::split::Split;
 use super::super::split::shadow::Shadows;
@@ -77,7 +76,7 @@ impl Compiler {
         let reusable = live.reusable_for_candidate(rollout.id, previous);
         let mut origin = CandidateOrigin::new(live, rollout, previous);
         let state = origin.state(rollout);
-        // The first live route that chooses services brings their list, which the candidate has to share from now on.
+        // The live version has just built its set of selectable services. Recompile the whole candidate so that it shares this set.
         let namespace = &rollout.settings.namespace;
         if live.has_choosing_route(namespace)
             && previous.is_some_and(|previous| !previous.artifacts.has_choosing_route(namespace))
@@ -105,7 +104,7 @@ impl Snapshot {
         found.map(|split| &**split)
     }
 
-    /// The parts that the next state can reuse, including those of the candidates that it completes.
+    /// Returns the artifacts that `next` can reuse, including from the rollouts that it completes.
     pub(super) fn reusable_for(&self, next: &State) -> Cow<'_, Artifacts> {
         let status = |split: &Split| Some(next.rollouts().get(&split.rollout.id)?.status);
         let completed = self
@@ -125,7 +124,7 @@ impl Artifacts {
         rollout.is_some_and(|rollout| rollout.status == Status::Completed)
     }
 
-    /// The parts that the candidate of a rollout can reuse: these of the live version, and its own in `previous`.
+    /// Returns the artifacts that a candidate can reuse: the live artifacts, overlaid with the candidate's own from `previous`.
     pub(super) fn reusable_for_candidate(
         &self,
         id: u64,
@@ -139,7 +138,7 @@ impl Artifacts {
         Cow::Borrowed(self)
     }
 
-    /// A copy in which the resources of a rollout have the parts of its candidate.
+    /// Returns a copy that uses the candidate's artifacts for the resources that the rollout changes.
     fn with_candidate(&self, split: &Split, snapshot: &Snapshot) -> Self {
         let mut all = self.clone();
         let candidate = snapshot.artifacts_of(Some(split.rollout.id));
@@ -161,8 +160,7 @@ impl Artifacts {
                     .update(namespace, |all| all.insert(name.clone(), service.clone()));
             }
         }
-        // After a change of another module or of its secret, the candidate's modules are compiled again: that one has to be
-        // the same object in both versions.
+        // If a module outside the rollout or one of its secrets has changed, the candidate's modules must be recompiled so that both versions share the new instance.
         if let Some(modules) = candidate.modules.get(namespace)
             && secrets::are_same_versions(
                 &candidate.other_modules(namespace, &keys),

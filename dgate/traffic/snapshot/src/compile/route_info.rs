@@ -1,9 +1,9 @@
-//! Compiles the [`RouteInfo`] of a route: what hooks, logs and metrics see of it. `routes.rs` compiles its stack.
+//! Builds a route's [`RouteInfo`], the metadata that hooks, logs and metrics use. `routes.rs` builds the route's layer stack.
 
-use super::super::order::Order;
+use super::super::order::PluginOrder;
 use super::super::router::Pattern;
 use super::super::upstream;
-use super::errors;
+use super::error_counters;
 use super::references::ReferencedServices;
 use super::services::primary_urls;
 use dgate_core::Upstream;
@@ -21,13 +21,13 @@ use std::time::Duration;
 pub(super) const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A route with its namespace and its service.
-pub(super) struct Specs<'a> {
+pub(super) struct RouteSpecs<'a> {
     pub(super) namespace: &'a Namespace,
     pub(super) service: Option<&'a Service>,
     pub(super) route: &'a Route,
 }
 
-impl<'a> Specs<'a> {
+impl<'a> RouteSpecs<'a> {
     /// The lists of plugins that apply to the route, from the least to the most specific one.
     pub(super) fn plugin_lists(&self, global: &'a [PluginUse]) -> [&'a [PluginUse]; 4] {
         [
@@ -38,7 +38,7 @@ impl<'a> Specs<'a> {
         ]
     }
 
-    /// The fields that come straight from the resources.
+    /// Creates a `RouteInfo` with the fields that come directly from the resources.
     pub(super) fn route_info(&self, key: &Key, paths: &[Pattern]) -> RouteInfo {
         let route = self.route;
         let mut info = RouteInfo::default();
@@ -90,19 +90,19 @@ fn backup_urls(service: &Service) -> Vec<String> {
 pub(super) fn route_metrics(
     info: &RouteInfo,
     service: Option<&Service>,
-    order: &Order,
+    order: &PluginOrder,
 ) -> RouteMetrics {
-    let has = errors::RouteFeatures {
+    let features = error_counters::RouteFeatures {
         plugins: !order.plugins().is_empty(),
         authentication: order.authenticates(),
         modules: !order.all_modules().is_empty(),
     };
     RouteMetrics::new(info.namespace.clone(), info.name.clone())
         .to_service(info.service.clone().unwrap_or_default())
-        .expecting(&errors::likely(service, has))
+        .expecting(&error_counters::likely_kinds(service, features))
 }
 
-/// Gives plugins the services that they have declared, each without and with the settings of the route.
+/// Stores the upstreams that plugins reference in `info`, both without and with the route's settings applied.
 pub(super) fn add_referenced_services(
     info: &mut RouteInfo,
     services: &ReferencedServices,
@@ -121,7 +121,7 @@ pub(super) fn add_referenced_services(
     info.internals.referenced_services = Some(Arc::new(upstreams));
 }
 
-/// The layer for `timeouts.ping` of a route, or else of the services that can get its requests. `None` if none has it.
+/// Returns the layer for the route's `timeouts.ping` setting, falling back to each reachable service's setting. Returns `None` if pings are disabled.
 pub(super) fn ping_layer(route: &Route, services: &[&Service]) -> Option<PingLayer> {
     if let Some(own) = route.timeouts.ping {
         return Some(PingLayer::new(own.get()?.into()));

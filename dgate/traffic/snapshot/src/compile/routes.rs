@@ -1,16 +1,18 @@
-//! Compiles routes to stacks. A route whose inputs are unchanged is reused.
+//! Compiles each route into a layer stack. A route with unchanged inputs is reused.
 
 use super::super::CompiledRoute;
 use super::super::ambiguity::RouteResources;
 use super::super::host_groups::HostGroups;
-use super::super::order::{Member, Order, note_credentials, note_intended, watch_limited_headers};
+use super::super::order::{
+    ChainMember, PluginOrder, note_credentials, note_intended, watch_limited_headers,
+};
 use super::super::router::{Audience, Pattern};
 use super::super::{choice, route_index, stack, upstream};
 use super::cache_scopes::CachedRoute;
 use super::destinations::is_handler;
-use super::dropped_parameters::may_leave_cache_key;
+use super::dropped_parameters::can_omit_from_cache_key;
 use super::references::{NamespaceServices, ReferencedServices};
-use super::route_info::{Specs, add_referenced_services, ping_layer, route_metrics};
+use super::route_info::{RouteSpecs, add_referenced_services, ping_layer, route_metrics};
 use super::services::UpstreamLease;
 use super::{Compilation, secrets};
 use dgate_core::exchange::RouteInfo;
@@ -32,17 +34,17 @@ pub(super) type Routes = SharedMap<Arc<str>, RouteArtifact>;
 #[derive(Clone)]
 pub(super) struct RouteArtifact {
     pub(super) stored: Arc<Stored>,
-    /// `None` if it does not compile.
-    inputs: Option<Inputs>,
+    /// `None` if the route failed to compile.
+    inputs: Option<RouteInputs>,
     pub(super) route: Arc<CompiledRoute>,
     pub(super) cached: Option<Arc<CachedRoute>>,
-    /// Known only when the plugins exist, so they are not among the inputs.
+    /// The services that plugins reference. These are not part of `inputs`, because they are known only after the plugins are created.
     referenced: ReferencedServices,
-    /// The upstreams of its service and of the fallback must not retire while a snapshot has this route.
+    /// Keeps the service's and the fallback's upstreams from being retired while a snapshot contains this route.
     _leases: [Option<Arc<UpstreamLease>>; 2],
-    /// The consumers that its plugins name.
+    /// The consumers that the route's plugins reference.
     pub(super) consumers: Vec<Arc<str>>,
-    /// Its paths, if they are valid and one has a regular expression. Other paths are cheap to parse again.
+    /// The parsed paths, cached only if all are valid and one contains a regular expression. Other paths are cheap to parse again.
     pub(super) paths: Option<Arc<[Pattern]>>,
 }
 
@@ -53,12 +55,12 @@ impl RouteArtifact {
             .is_none_or(|inputs| inputs.all_modules().next().is_some())
     }
 
-    /// Present if its modules can choose among the services of the namespace.
+    /// Returns the namespace's services if the route's modules can select one.
     pub(super) fn namespace_services(&self) -> Option<&Arc<NamespaceServices>> {
         self.inputs.as_ref()?.namespace_services.as_ref()
     }
 
-    /// The secrets that it was compiled with.
+    /// Returns the secrets that the route depends on.
     pub(super) fn secrets(&self) -> impl Iterator<Item = &Arc<Stored>> {
         let own = self.inputs.iter().flat_map(|inputs| &inputs.secrets);
         own.chain(
@@ -68,14 +70,14 @@ impl RouteArtifact {
         )
     }
 
-    /// The services that it was compiled with.
+    /// Returns the services that the route depends on.
     pub(super) fn services(&self) -> impl Iterator<Item = &Arc<Stored>> {
-        let own = self.inputs.iter().flat_map(Inputs::services);
+        let own = self.inputs.iter().flat_map(RouteInputs::services);
         own.chain(self.referenced.values().map(|service| &service.stored))
     }
 }
 
-/// A new route, with the services and consumers that its plugins name.
+/// A newly built route, with the services and consumers that its plugins reference.
 struct BuiltRoute {
     route: Arc<CompiledRoute>,
     referenced: ReferencedServices,
@@ -84,27 +86,27 @@ struct BuiltRoute {
 
 /// The inputs from which a route was compiled.
 #[derive(Clone)]
-pub(super) struct Inputs {
+pub(super) struct RouteInputs {
     pub(super) route: Arc<Stored>,
     pub(super) namespace: Arc<Stored>,
     pub(super) service: Option<Arc<Stored>>,
     /// The service that takes over when the circuit of `service` is open.
     pub(super) fallback: Option<Arc<Stored>>,
     pub(super) modules: Vec<Arc<dyn Hooks>>,
-    /// The modules of its `module/NAME` plugins.
+    /// The modules listed as `module/NAME` plugins.
     plugin_modules: Vec<Arc<dyn Hooks>>,
     /// Present if the modules can choose a service.
     namespace_services: Option<Arc<NamespaceServices>>,
-    /// The secrets that the route, its plugins and its services name.
+    /// The secrets that the route, its plugins and its services reference.
     secrets: Vec<Arc<Stored>>,
 }
 
-impl Inputs {
+impl RouteInputs {
     fn services(&self) -> impl Iterator<Item = &Arc<Stored>> {
         self.service.iter().chain(&self.fallback)
     }
 
-    /// All services that can get the requests of the route. Some may occur twice.
+    /// Returns every service that can receive the route's requests, possibly with duplicates.
     fn reachable_services<'a>(
         &'a self,
         referenced: &'a ReferencedServices,
@@ -164,28 +166,29 @@ impl Inputs {
 }
 
 impl CompiledRoute {
-    /// Replaces a route that does not compile. A snapshot with such a route is never used.
+    /// Returns a stand-in for a route that failed to compile. A snapshot that contains one never serves requests.
     fn placeholder() -> Self {
         Self::new(Arc::default(), Pipeline::of(Handlers))
     }
 }
 
-/// Follows what the plugins of a route's own service set, if that must not reach other services, or must pass `hide_client`.
+/// Adds layers that record what the service's plugins set, so that these values survive `hide_client` and never reach a different service.
 fn watch_service_plugins(
-    order: &mut Order,
-    members: &[Member<'_>],
+    order: &mut PluginOrder,
+    members: &[ChainMember<'_>],
     service: &resource::Service,
-    inputs: &Inputs,
+    inputs: &RouteInputs,
 ) {
-    let is_transform =
-        |member: &Member<'_>| member.listing.owner == Some(Kind::Service) && member.may_transform();
+    let is_transform = |member: &ChainMember<'_>| {
+        member.listing.owner == Some(Kind::Service) && member.may_transform()
+    };
     if service.hide_client {
-        order.watch(members, |member| {
+        order.wrap_plugins(members, |member| {
             is_transform(member).then(|| note_intended(member, &service.name))?
         });
     }
     if inputs.namespace_services.is_some() {
-        order.watch(members, |member| {
+        order.wrap_plugins(members, |member| {
             is_transform(member).then(choice::record_changes)
         });
         // A module's request handler may add the service's token, while another handler chooses a different service.
@@ -195,7 +198,7 @@ fn watch_service_plugins(
             .count()
             > 1
         {
-            order.watch(members, |member| {
+            order.wrap_plugins(members, |member| {
                 let is_service_module =
                     member.listing.owner == Some(Kind::Service) && member.is_module();
                 (is_service_module && is_handler(&member.plugged.hooks))
@@ -252,7 +255,7 @@ impl Compilation<'_> {
         key: &Key,
         stored: &Arc<Stored>,
         spec: &resource::Route,
-    ) -> Option<Inputs> {
+    ) -> Option<RouteInputs> {
         let namespace = self.namespace_of(key);
         let mut is_complete = true;
         let mut service = None;
@@ -269,7 +272,7 @@ impl Compilation<'_> {
         if !is_complete {
             return None;
         }
-        let mut inputs = Inputs {
+        let mut inputs = RouteInputs {
             namespace_services: None,
             plugin_modules: Vec::new(),
             route: stored.clone(),
@@ -287,8 +290,8 @@ impl Compilation<'_> {
                     .cloned()
             })
             .collect();
-        let of_namespace = self.artifacts.modules.get(&key.namespace);
-        if of_namespace.is_some_and(|all| all.may_choose_services)
+        let namespace_modules = self.artifacts.modules.get(&key.namespace);
+        if namespace_modules.is_some_and(|all| all.may_choose_services)
             && inputs.all_modules().any(is_handler)
         {
             inputs.namespace_services = Some(self.namespace_services(&key.namespace));
@@ -297,7 +300,7 @@ impl Compilation<'_> {
         Some(inputs)
     }
 
-    /// `None` if the route does not compile.
+    /// Returns `None` if the route fails to compile.
     fn reuse_or_build(
         &mut self,
         key: &Key,
@@ -323,7 +326,7 @@ impl Compilation<'_> {
             && previous
                 .route
                 .order
-                .holds_for(self.artifacts.consumers_or_empty(&key.namespace))
+                .is_valid_for(self.artifacts.consumers_or_empty(&key.namespace))
             && previous
                 .consumers
                 .iter()
@@ -373,7 +376,7 @@ impl Compilation<'_> {
     }
 
     /// Keeps the plugins of a reused route.
-    fn keep_plugins(&mut self, inputs: &Inputs) {
+    fn keep_plugins(&mut self, inputs: &RouteInputs) {
         let Some(old) = self.old else { return };
         for stored in inputs.plugin_owners() {
             let key = stored.spec.key();
@@ -388,8 +391,8 @@ impl Compilation<'_> {
         }
     }
 
-    /// The secrets that a route, its plugins and its services name.
-    fn secrets_in(&self, key: &Key, inputs: &Inputs) -> Vec<Arc<Stored>> {
+    /// Returns the secrets that a route, its plugins and its services reference.
+    fn secrets_in(&self, key: &Key, inputs: &RouteInputs) -> Vec<Arc<Stored>> {
         let mut names = secrets::names_in_plugins(inputs.plugins());
         for stored in inputs.services().chain([&inputs.route]) {
             names.extend(secrets::names_in_resource(stored));
@@ -403,7 +406,7 @@ impl Compilation<'_> {
     }
 
     /// Whether the plugins of a route need the consumers.
-    fn wants_consumers(&self, inputs: &Inputs) -> bool {
+    fn wants_consumers(&self, inputs: &RouteInputs) -> bool {
         let registry = &self.compiler.registry;
         let global = &self.compiler.globals.plugins;
         let wants = |usage: &PluginUse| registry.get(&usage.name).is_some_and(|p| p.consumers());
@@ -418,11 +421,11 @@ impl Compilation<'_> {
         &mut self,
         key: &Key,
         spec: &resource::Route,
-        inputs: &Inputs,
+        inputs: &RouteInputs,
         plugins: &[Plugged],
     ) {
         let inherited_count = plugins.len().saturating_sub(spec.plugins.len());
-        // As written, with references to secrets instead of their values.
+        // These configurations still contain secret references instead of values.
         let globals = self.compiler.globals.plugins.iter();
         let declared: Vec<_> = globals.chain(inputs.plugins()).collect();
         for (at, plugged) in plugins.iter().enumerate() {
@@ -466,7 +469,7 @@ impl Compilation<'_> {
         key: &Key,
         spec: &resource::Route,
         paths: &[Pattern],
-        inputs: &Inputs,
+        inputs: &RouteInputs,
         global: &[Plugged],
     ) -> Option<BuiltRoute> {
         let Spec::Namespace(namespace) = &inputs.namespace.spec else {
@@ -477,7 +480,7 @@ impl Compilation<'_> {
             service: inputs.service.clone(),
         };
         let service = resources.service_spec();
-        let specs = Specs {
+        let specs = RouteSpecs {
             namespace,
             service,
             route: spec,
@@ -506,13 +509,13 @@ impl Compilation<'_> {
             return None;
         }
         if let Some(service) = service {
-            self.check_shared_key(key, service);
-            self.check_speaks_http(key, "/service", &service.name);
+            self.check_api_key_leak(key, service);
+            self.check_http_service(key, "/service", &service.name);
         }
         let (prefixes, upstream_path) = self.path_rules(key, spec, paths)?;
         let mut referenced = self.referenced_services(key, spec.service.as_deref())?;
         for name in referenced.keys() {
-            self.check_speaks_http(key, "", name);
+            self.check_http_service(key, "", name);
         }
         if let Some(all) = &inputs.namespace_services {
             referenced.extend(all.referenced.clone());
@@ -524,7 +527,7 @@ impl Compilation<'_> {
             .any(|service| service.require_auth.is_enabled());
         let mut compares_credentials = may_require_auth && inputs.namespace_services.is_some();
         let consumers = plugins.iter().filter_map(|p| p.consumer.clone()).collect();
-        let mut order = Order::new(&self.compiler.registry, &lists, plugins, &spec.modules);
+        let mut order = PluginOrder::new(&self.compiler.registry, &lists, plugins, &spec.modules);
         let mut running = Vec::new();
         if listed_count > 0 {
             let owners = inputs.plugin_owners().map(|owner| owner.spec.key());
@@ -535,7 +538,7 @@ impl Compilation<'_> {
                 compares_credentials |= order.watch_supplied_credentials(&members, false);
             }
             if may_hide_client {
-                order.watch(&members, note_credentials);
+                order.wrap_plugins(&members, note_credentials);
             }
             if let Some(service) = service {
                 watch_service_plugins(&mut order, &members, service, inputs);
@@ -558,12 +561,12 @@ impl Compilation<'_> {
         info.internals.normalizes_path = spec.normalize_path;
         info.internals.allows_dot_segments = spec.allow_dot_segments;
         info.notes_dropped_parameters =
-            may_leave_cache_key(&self.compiler.registry, &running, &lists);
+            can_omit_from_cache_key(&self.compiler.registry, &running, &lists);
         info.internals.is_candidate = self.live.is_some();
         info.metrics = route_metrics(&info, service, &order);
         info.internals.may_hide_client = may_hide_client;
         info.may_require_auth = may_require_auth;
-        info.internals.has_allowlist = Audience::excludes_strangers(&spec.clients);
+        info.internals.has_allowlist = Audience::is_allowlist(&spec.clients);
         let prefixes = info.internals.prefixes.clone();
         add_referenced_services(&mut info, &referenced, |shared| {
             upstream::for_route(shared, spec, &prefixes)
@@ -625,11 +628,11 @@ impl Compilation<'_> {
         })
     }
 
-    /// The instances for [`Specs::plugin_lists`], without those that cannot be created.
+    /// Creates the plugins for [`RouteSpecs::plugin_lists`], omitting any that fail.
     fn create_route_plugins(
         &mut self,
         key: &Key,
-        specs: &Specs<'_>,
+        specs: &RouteSpecs<'_>,
         global: &[Plugged],
     ) -> Vec<Plugged> {
         let namespace = key.namespace.as_str();
@@ -646,13 +649,13 @@ impl Compilation<'_> {
         plugins
     }
 
-    /// Whether a plugin or module can answer in place of a service. One that passes requests on, like `cache`, cannot.
+    /// Returns whether a plugin or module can respond without a service. Plugins that forward requests, such as `cache`, do not count.
     fn has_handler(&self, plugins: &[Plugged], modules: &[Arc<dyn Hooks>]) -> bool {
-        let answers = |plugin: &Plugged| {
+        let responds = |plugin: &Plugged| {
             let entry = self.compiler.registry.get(plugin.hooks.name());
             is_handler(&plugin.hooks) && !entry.is_some_and(|entry| entry.passes_on())
         };
-        plugins.iter().any(answers) || modules.iter().any(is_handler)
+        plugins.iter().any(responds) || modules.iter().any(is_handler)
     }
 
     /// Whether a plugin that usually passes requests on is configured to respond on this route.
@@ -684,7 +687,7 @@ impl Compilation<'_> {
     fn route_upstream(
         &self,
         spec: &resource::Route,
-        inputs: &Inputs,
+        inputs: &RouteInputs,
         info: &RouteInfo,
     ) -> Option<Upstream> {
         let for_route = |service: &str| {

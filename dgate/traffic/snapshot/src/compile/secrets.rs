@@ -1,5 +1,4 @@
-//! Replaces `${secret:NAME}` in the configuration of plugins and in TLS keys of services with the secret of the same
-//! namespace. Error messages omit all texts that contain a secret.
+//! Resolves `${secret:NAME}` references in plugin configurations and service TLS keys, using the secrets in the same namespace. Error messages omit every string that contains a secret.
 
 use super::Compilation;
 use dgate_core::internal::secrets::{Registration, Scope, SecretUse, hide_in};
@@ -12,24 +11,24 @@ use std::sync::Arc;
 
 const REFERENCE_START: &str = "${secret:";
 
-/// A configuration with its secrets.
+/// A configuration with its secret references resolved.
 pub(super) struct ConfigWithSecrets {
     pub(super) config: Json,
-    /// Pointers to the texts that contain secrets.
+    /// JSON pointers to the strings that contain secrets.
     pub(super) hidden: BTreeSet<String>,
-    /// The secrets in these texts.
+    /// The secrets substituted into these strings.
     uses: Vec<SecretUse>,
-    /// References that could not be replaced: pointer and reason.
+    /// The JSON pointer and error message for each unresolved reference.
     pub(super) problems: Vec<(String, String)>,
 }
 
-/// The names of the secrets in a text.
-fn names_in_text(text: &str) -> impl Iterator<Item = &str> {
+/// Returns the secret names that a string references.
+fn names_in_string(text: &str) -> impl Iterator<Item = &str> {
     let references = text.split(REFERENCE_START).skip(1);
     references.filter_map(|rest| Some(rest.split_once('}')?.0))
 }
 
-/// The names of the secrets in the configuration of plugins.
+/// Returns the secret names that plugin configurations reference.
 pub(super) fn names_in_plugins<'a>(
     plugins: impl IntoIterator<Item = &'a PluginUse>,
 ) -> Vec<&'a str> {
@@ -46,7 +45,7 @@ pub(super) fn names_in_plugins<'a>(
     let mut names = Vec::new();
     while let Some(value) = pending.pop() {
         match value {
-            Json::String(text) => names.extend(names_in_text(text)),
+            Json::String(text) => names.extend(names_in_string(text)),
             Json::Array(items) => pending.extend(items),
             Json::Object(fields) => pending.extend(fields.values()),
             _ => {}
@@ -55,7 +54,7 @@ pub(super) fn names_in_plugins<'a>(
     names
 }
 
-/// The names of the secrets in the TLS key of a service, or in the `env` of a module or a route.
+/// Returns the secret names referenced in a service's TLS key, or in a module's or route's `env`.
 pub(super) fn names_in_resource(stored: &Stored) -> Vec<&str> {
     match &stored.spec {
         Spec::Service(service) => {
@@ -63,7 +62,7 @@ pub(super) fn names_in_resource(stored: &Stored) -> Vec<&str> {
                 .tls
                 .as_ref()
                 .and_then(|tls| tls.client_key.as_deref());
-            names_in_text(key.unwrap_or_default()).collect()
+            names_in_string(key.unwrap_or_default()).collect()
         }
         Spec::Module(module) => module.env.values().filter_map(EnvValue::secret).collect(),
         Spec::Route(route) => {
@@ -84,7 +83,7 @@ impl ConfigWithSecrets {
         fields.map(str::to_owned).collect()
     }
 
-    /// Keeps the secrets and the texts in sensitive fields out of the log. `None` if there are none.
+    /// Registers the secrets and sensitive field values for log redaction. Returns `None` if there are none.
     pub(super) fn register(
         &self,
         namespace: Option<&str>,
@@ -94,21 +93,30 @@ impl ConfigWithSecrets {
             secret: secret.to_owned(),
             field: field.to_owned(),
         };
-        let referenced = self.uses.iter().map(|one| new_use(&one.secret, &one.field));
+        let referenced = self
+            .uses
+            .iter()
+            .map(|usage| new_use(&usage.secret, &usage.field));
         let values = sensitive
             .iter()
             .filter_map(|field| self.config.pointer(&field.pointer));
         let texts = values.flat_map(scalars).filter_map(Json::as_str);
-        let typed = texts.map(|text| new_use(text, text));
-        let uses: Vec<_> = referenced.chain(typed).collect();
+        let literal = texts.map(|text| new_use(text, text));
+        let uses: Vec<_> = referenced.chain(literal).collect();
         (!uses.is_empty()).then(|| Registration::new(namespace, &uses))
     }
 
-    fn value(&mut self, run: &Compilation<'_>, namespace: &str, value: &mut Json, pointer: &str) {
+    fn resolve_value(
+        &mut self,
+        run: &Compilation<'_>,
+        namespace: &str,
+        value: &mut Json,
+        pointer: &str,
+    ) {
         match value {
             Json::String(text) if text.contains(REFERENCE_START) => {
-                let field = self.text(run, namespace, text, pointer);
-                let secrets = names_in_text(text).filter_map(|name| run.secret(namespace, name));
+                let field = self.resolve_string(run, namespace, text, pointer);
+                let secrets = names_in_string(text).filter_map(|name| run.secret(namespace, name));
                 self.uses.extend(secrets.map(|secret| SecretUse {
                     secret,
                     field: field.clone(),
@@ -117,19 +125,19 @@ impl ConfigWithSecrets {
             }
             Json::Array(items) => {
                 for (at, item) in items.iter_mut().enumerate() {
-                    self.value(run, namespace, item, &join(pointer, &at.to_string()));
+                    self.resolve_value(run, namespace, item, &join(pointer, &at.to_string()));
                 }
             }
             Json::Object(fields) => {
                 for (name, field) in fields {
-                    self.value(run, namespace, field, &join(pointer, name));
+                    self.resolve_value(run, namespace, field, &join(pointer, name));
                 }
             }
             _ => {}
         }
     }
 
-    fn text(
+    fn resolve_string(
         &mut self,
         run: &Compilation<'_>,
         namespace: &str,
@@ -172,22 +180,22 @@ impl Compilation<'_> {
     }
 
     /// Replaces the references in a configuration at `pointer` with the secrets of a namespace.
-    pub(super) fn reveal(
+    pub(super) fn resolve_secrets(
         &self,
         namespace: &str,
         config: &Json,
         pointer: &str,
     ) -> ConfigWithSecrets {
-        let mut revealed = ConfigWithSecrets {
+        let mut resolved = ConfigWithSecrets {
             config: Json::Null,
             hidden: BTreeSet::new(),
             uses: Vec::new(),
             problems: Vec::new(),
         };
         let mut config = config.clone();
-        revealed.value(self, namespace, &mut config, pointer);
-        revealed.config = config;
-        revealed
+        resolved.resolve_value(self, namespace, &mut config, pointer);
+        resolved.config = config;
+        resolved
     }
 
     /// Removes secrets from errors and warnings, which may quote what a plugin has declared.
@@ -209,7 +217,7 @@ impl Compilation<'_> {
         }
     }
 
-    /// The secrets with these names, as far as they exist.
+    /// Looks up secrets by name, skipping any that do not exist.
     pub(super) fn secrets_named(&self, namespace: &str, names: Vec<&str>) -> Vec<Arc<Stored>> {
         names
             .iter()

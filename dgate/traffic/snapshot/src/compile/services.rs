@@ -14,10 +14,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-/// An upstream that belongs to a snapshot. Requests hold no lease, so the upstream retires with its last snapshot.
+/// Retires an upstream when the last snapshot that contains it is dropped. In-flight requests do not hold a lease.
 pub(super) struct UpstreamLease {
     upstream: Upstream,
-    has_lent_routes: Arc<AtomicBool>,
+    has_exported_routes: Arc<AtomicBool>,
 }
 
 impl std::ops::Deref for UpstreamLease {
@@ -30,7 +30,7 @@ impl std::ops::Deref for UpstreamLease {
 
 impl Drop for UpstreamLease {
     fn drop(&mut self) {
-        if !self.has_lent_routes.load(Relaxed) {
+        if !self.has_exported_routes.load(Relaxed) {
             self.upstream.retire();
         }
     }
@@ -44,18 +44,18 @@ pub(super) struct ServiceArtifact {
     pub(super) fallback: Option<Arc<Stored>>,
     pub(super) upstream: Arc<UpstreamLease>,
     pub(super) lineage: Lineage,
-    /// The secrets that its TLS key names.
+    /// The secrets that the service's TLS key references.
     pub(super) secrets: Vec<Arc<Stored>>,
-    /// The secrets that its plugins name.
+    /// The secrets that the service's plugins reference.
     pub(super) plugin_secrets: Vec<Arc<Stored>>,
-    /// Its URLs, for comparisons with other services.
+    /// The parsed URLs, for comparison with other services.
     pub(super) endpoints: Arc<[Endpoint]>,
     require_auth: Option<Arc<AuthRule>>,
     pub(super) warnings: Vec<Warning>,
 }
 
 impl ServiceArtifact {
-    /// Whether it has an endpoint at this address of the machine.
+    /// Returns whether the service has an endpoint at this local address.
     pub(super) fn is_at(&self, address: SocketAddr) -> bool {
         self.endpoints
             .iter()
@@ -109,7 +109,7 @@ impl super::Artifacts {
             .collect()
     }
 
-    /// `None` if the service does not exist or does not compile.
+    /// Returns a service's upstream, or `None` if the service does not exist or failed to compile.
     pub(crate) fn upstream(&self, namespace: &str, service: &str) -> Option<&Upstream> {
         let service = self.services.get(namespace)?.get(service)?;
         Some(&service.upstream)
@@ -122,7 +122,7 @@ pub(super) fn primary_urls(spec: &resource::Service) -> std::collections::HashSe
     primaries.map(resource::Endpoint::url).collect()
 }
 
-/// Warnings about settings that others turn off.
+/// Returns warnings about settings that other settings make ineffective.
 fn no_effect_warnings(key: &Key, spec: &resource::Service) -> Vec<Warning> {
     let urls = spec
         .urls
@@ -159,7 +159,7 @@ fn no_effect_warnings(key: &Key, spec: &resource::Service) -> Vec<Warning> {
             at + 1
         ));
     }
-    details.extend(tcp_services::idle_settings(spec));
+    details.extend(tcp_services::ineffective_settings(spec));
     let warning = |detail| Warning {
         key: key.clone(),
         detail,
@@ -195,7 +195,7 @@ impl Compilation<'_> {
                 .map(|upstream| {
                     Arc::new(UpstreamLease {
                         upstream,
-                        has_lent_routes: self.compiler.has_lent_routes.clone(),
+                        has_exported_routes: self.compiler.has_exported_routes.clone(),
                     })
                 }),
         };
@@ -228,19 +228,20 @@ impl Compilation<'_> {
         }
     }
 
-    /// The TLS settings of a service, with the secrets in its key.
+    /// Returns a service's TLS settings with the secrets in `client_key` resolved.
     fn tls(&mut self, key: &Key, spec: &resource::Service) -> Option<TlsConfig> {
         let mut tls = spec.tls.clone().unwrap_or_default();
         if let Some(text) = tls.client_key.take() {
-            let revealed = self.reveal(&key.namespace, &Json::String(text), "/tls/client_key");
-            let is_valid = revealed.problems.is_empty();
-            for (pointer, detail) in revealed.problems {
+            let resolved =
+                self.resolve_secrets(&key.namespace, &Json::String(text), "/tls/client_key");
+            let is_valid = resolved.problems.is_empty();
+            for (pointer, detail) in resolved.problems {
                 self.invalid(key, pointer, detail);
             }
             if !is_valid {
                 return None;
             }
-            tls.client_key = revealed.config.as_str().map(str::to_owned);
+            tls.client_key = resolved.config.as_str().map(str::to_owned);
         }
         Some(tls)
     }
@@ -325,7 +326,7 @@ impl Compilation<'_> {
         Some(Warning { key, detail })
     }
 
-    /// Reports all invalid fields of a service, except its TLS settings. Returns whether there are none.
+    /// Reports all invalid service fields except the TLS settings. Returns whether the service is valid.
     fn validate_service(&mut self, key: &Key, spec: &resource::Service) -> bool {
         let mut is_valid = true;
         for (at, endpoint) in spec.urls.iter().enumerate() {
@@ -339,9 +340,9 @@ impl Compilation<'_> {
             self.invalid(key, "/urls", detail);
             return false;
         }
-        let impossible = tcp_services::impossible_settings(spec);
-        if !impossible.is_empty() {
-            for (pointer, detail) in impossible {
+        let unsupported = tcp_services::unsupported_settings(spec);
+        if !unsupported.is_empty() {
+            for (pointer, detail) in unsupported {
                 self.invalid(key, pointer, detail);
             }
             return false;
@@ -414,7 +415,7 @@ impl Compilation<'_> {
         is_valid
     }
 
-    /// `older` is the upstream of the same service in the previous snapshot.
+    /// Validates a service and builds its upstream. `older` is the same service's upstream in the previous snapshot.
     fn build_upstream(
         &mut self,
         key: &Key,
@@ -435,7 +436,7 @@ impl Compilation<'_> {
             .grpc_web(spec.grpc_web)
             .tls(tls);
         if spec.load_balancer.sticky.is_some() {
-            // A state with another key, as when a node joins a cluster, shares no service with this one.
+            // The derived key cannot become stale: when the state's key changes, as when a node joins a cluster, no service is reused.
             let purpose: [&[u8]; 3] = [b"sticky", key.namespace.as_bytes(), key.name.as_bytes()];
             builder = builder.sticky_key(self.state.derive_key(&purpose));
         }

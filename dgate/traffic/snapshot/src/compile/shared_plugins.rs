@@ -1,24 +1,23 @@
-//! Lets the routes of one compilation share the instances of stateless plugins. An instance of `key-auth` takes 2 KiB with
-//! its declarations, and thousands of routes may have the same one.
+//! Shares stateless plugin instances between the routes in one compilation. A `key-auth` instance uses 2 KiB including its declarations, and thousands of routes may configure it identically.
 
 use super::Compilation;
 use dgate_core::plugin::{Plugged, Setup};
 use dgate_model::config::PluginUse;
 use dgate_model::resource::Key;
 
-/// What two routes must have in common to share an instance.
+/// The properties that must be equal for two routes to share an instance.
 #[derive(PartialEq, Eq, Hash)]
 pub(super) struct SharingKey {
     namespace: String,
-    /// The position in the list. A stack tells its plugins apart by their addresses, so it must not have one twice.
+    /// The position in the list. A stack identifies plugins by pointer, so it must not contain the same instance twice.
     index: usize,
     plugin: &'static str,
-    /// As declared, with the names of secrets, so that a route with a secret's value as plain text shares nothing.
+    /// The configuration with secrets unresolved, so that a secret reference never matches the same value in plain text.
     config: String,
 }
 
 impl Compilation<'_> {
-    /// Like [`Self::plugins`] for the list of a route. It takes new stateless plugins from earlier routes.
+    /// Like [`Self::plugins`] for a route's own list, but reuses stateless instances that were created for earlier routes.
     pub(super) fn own_plugins(
         &mut self,
         route: &Key,
@@ -50,7 +49,7 @@ impl Compilation<'_> {
         instances
     }
 
-    /// `None` if the plugin needs its own instance.
+    /// Returns `None` if the plugin is stateful and needs its own instance.
     fn sharing_key(&self, route: &Key, index: usize, declared: &PluginUse) -> Option<SharingKey> {
         let entry = self.compiler.registry.get(&declared.name)?;
         entry.is_stateless().then(|| SharingKey {
@@ -61,7 +60,7 @@ impl Compilation<'_> {
         })
     }
 
-    /// A route keeps the instances that it has, because its stored responses depend on their addresses.
+    /// Returns whether the route did not have this plugin before. Existing instances are never replaced, because that would invalidate the route's cached responses.
     fn is_new_on(&self, route: &Key, usage: &PluginUse) -> bool {
         let mut former =
             (0..).map_while(|index| self.old?.plugins.get(&(Some(route.clone()), index)));

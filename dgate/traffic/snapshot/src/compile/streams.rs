@@ -1,8 +1,8 @@
-//! Compiles the table of streams. Snapshots share it until a stream, a service, a domain or a namespace changes.
+//! Compiles the routing table for TCP streams. Snapshots share the table until a stream, service, domain or namespace changes.
 
 use super::super::domain::{DomainPattern, DomainTable};
 use super::super::order::Checks;
-use super::super::streams::{Counts, NamedStream, Stream, Streams};
+use super::super::streams::{NamedStream, Stream, StreamCounters, Streams};
 use super::domains::MatchedDomain;
 use super::{Compilation, Domains, Problem};
 use dgate_core::Upstream;
@@ -20,7 +20,7 @@ impl Compilation<'_> {
             return unchanged.clone();
         }
         let mut streams = Streams::default();
-        // Rollouts change no streams, and a candidate has only a part of the state.
+        // Rollouts cannot change streams, and a candidate contains only part of the state.
         if self.live.is_none() && self.state.of_kind(Kind::Stream).next().is_some() {
             self.fill_streams(&mut streams, domains);
         }
@@ -38,7 +38,7 @@ impl Compilation<'_> {
                 ));
             }
         }
-        // By port. `None` stands for the streams without `ports`.
+        // Keyed by port, with `None` for streams without `ports`.
         let mut names = BTreeMap::<Option<u16>, Vec<NameEntry>>::new();
         for (key, stored) in self.state.of_kind(Kind::Stream) {
             let Spec::Stream(spec) = &stored.spec else {
@@ -101,12 +101,12 @@ impl Compilation<'_> {
             spec: spec.clone(),
             endpoints: service.endpoints.clone(),
             skipped_checks: Checks::new(&self.members(&key.namespace, &plugins)),
-            counts: Counts::for_stream(namespace.clone(), name.clone()),
+            counts: StreamCounters::for_stream(namespace.clone(), name.clone()),
             namespace,
             name,
             service: spec.service.clone(),
             upstream,
-            ends_tls: spec.tls == StreamTls::Terminate,
+            terminates_tls: spec.tls == StreamTls::Terminate,
             idle_timeout: spec.idle_limit(),
             closes_unhealthy: spec.close_unhealthy,
             closes_removed: spec.close_removed,
@@ -128,7 +128,7 @@ impl Compilation<'_> {
         };
         // Missing if the service does not compile, which is reported there.
         let upstream = self.artifacts.upstream(&key.namespace, service)?.clone();
-        // A service without endpoints is of neither kind, as while an application has no instances.
+        // A service without endpoints, such as one that is scaled to zero, is neither HTTP nor TCP.
         if !upstream.is_tcp() && !spec.urls.is_empty() {
             let detail = format!(
                 "service `{service}` speaks HTTP: a stream needs a service with `tcp://` URLs"
@@ -139,8 +139,8 @@ impl Compilation<'_> {
         Some(upstream)
     }
 
-    /// Refuses a service for streams where HTTP is sent to it.
-    pub(super) fn check_speaks_http(&mut self, route: &Key, pointer: &str, service: &str) {
+    /// Reports a problem if a route sends HTTP requests to a TCP service.
+    pub(super) fn check_http_service(&mut self, route: &Key, pointer: &str, service: &str) {
         let upstream = self.artifacts.upstream(&route.namespace, service);
         if upstream.is_some_and(Upstream::is_tcp) {
             let detail = format!(
@@ -150,7 +150,7 @@ impl Compilation<'_> {
         }
     }
 
-    /// The valid patterns in `hosts`. `claimed` has the domains by their patterns.
+    /// Parses and validates a stream's `hosts`. `claimed` maps each domain pattern to its domains.
     fn stream_patterns(
         &mut self,
         key: &Key,
@@ -188,13 +188,19 @@ impl Compilation<'_> {
         patterns
     }
 
-    /// A stream that ends TLS must not lose the domain that has its `mtls`.
+    /// Requires a domain for each host of a TLS-terminating stream, so that deleting a domain cannot silently remove `mtls`.
     fn check_own_domains(&mut self, key: &Key, patterns: &[DomainPattern], domains: &Domains) {
         let is_own = |domain: &Arc<MatchedDomain>| *domain.namespace == *key.namespace;
         for DomainPattern { text, .. } in patterns {
-            let mut own = domains.matches.values().iter().filter(|one| is_own(one));
-            let mut of_ports = domains.by_port.values();
-            if key.namespace == "default" && of_ports.any(|port| port.names.find(text).is_some()) {
+            let mut own = domains
+                .matches
+                .values()
+                .iter()
+                .filter(|domain| is_own(domain));
+            let mut port_domains = domains.by_port.values();
+            if key.namespace == "default"
+                && port_domains.any(|port| port.names.find(text).is_some())
+            {
                 continue;
             }
             if domains.matches.find_if(text, is_own).is_some()
@@ -247,12 +253,12 @@ impl Compilation<'_> {
             let (namespace, name) = path.split_once('/').unwrap_or(("", path));
             Key::new(Kind::Stream, namespace, name)
         };
-        let place = port
+        let port_suffix = port
             .map(|port| format!(" on port {port}"))
             .unwrap_or_default();
         for conflict in conflicts {
             let detail = format!(
-                "streams `{}` and `{}` both have `{}`{place}",
+                "streams `{}` and `{}` both have `{}`{port_suffix}",
                 conflict.first, conflict.second, conflict.pattern
             );
             self.conflict(

@@ -1,7 +1,7 @@
-//! Compiles the routers of namespaces.
+//! Builds each namespace's routing table, incrementally where possible.
 
 use super::super::Table;
-use super::super::order::Order;
+use super::super::order::PluginOrder;
 use super::super::router::HostRouter;
 use super::plugin_paths::PluginPaths;
 use super::routes::{RouteArtifact, Routes};
@@ -19,7 +19,7 @@ impl Artifacts {
         self.tables.values()
     }
 
-    /// The namespaces that have another table in a newer version.
+    /// Returns the namespaces whose table differs in `newer`.
     pub(crate) fn changed_tables<'a>(&'a self, newer: &'a Self) -> impl Iterator<Item = &'a str> {
         let differences = self.tables.differences(&newer.tables, Arc::ptr_eq);
         differences.into_iter().map(|(name, ..)| name.as_str())
@@ -42,13 +42,13 @@ fn changed_routes<'a>(old: &'a Routes, new: &'a Routes) -> Vec<RouteChange<'a>> 
     old.differences(new, |a, b| Arc::ptr_eq(&a.route, &b.route))
 }
 
-/// Whether a table with these changes has to be built from nothing.
+/// Returns whether the table must be rebuilt from scratch instead of updated.
 fn needs_new_table(changed: &[RouteChange<'_>], routes: &Routes) -> bool {
     // Replacing a route costs about twice as much as adding it.
     if 2 * changed.len() > routes.len() {
         return true;
     }
-    // The path of a plugin belongs to the first route that has the plugin, which depends on all routes.
+    // A plugin endpoint belongs to the first route that uses the plugin, which can only be determined from all routes.
     let mut versions = changed
         .iter()
         .flat_map(|(_, old, new)| old.iter().chain(new));
@@ -60,8 +60,8 @@ impl Compilation<'_> {
     pub(super) fn compile_table(&mut self, namespace: &str, global: &[Plugged]) {
         let exclusive_plugins = self.exclusive_plugins_of_namespace(namespace, global);
         let outer = self.outer_layers([Key::namespace(namespace)]);
-        let program_routes = match namespace {
-            "default" => self.program_routes(global),
+        let app_routes = match namespace {
+            "default" => self.app_routes(global),
             _ => Vec::new(),
         };
         let routes = self
@@ -79,8 +79,8 @@ impl Compilation<'_> {
             let Some(table) = version.tables.get(namespace) else {
                 continue;
             };
-            let present = program_routes.iter().map(|(_, route)| Arc::as_ptr(route));
-            if !table.program_routes.iter().map(Arc::as_ptr).eq(present) {
+            let present = app_routes.iter().map(|(_, route)| Arc::as_ptr(route));
+            if !table.app_routes.iter().map(Arc::as_ptr).eq(present) {
                 continue;
             }
             let before = version.routes.get(namespace).unwrap_or(&no_routes);
@@ -133,7 +133,7 @@ impl Compilation<'_> {
         let router = match previous {
             Some(previous) => previous.router.with_changes(removed, added),
             None => {
-                for (matching, route) in &program_routes {
+                for (matching, route) in &app_routes {
                     added.extend(matching.entries(&route.info.name, route));
                     added.extend(plugin_paths.entries(route, matching));
                 }
@@ -151,17 +151,17 @@ impl Compilation<'_> {
                 return;
             }
         };
-        let program_routes = program_routes.iter().map(|(_, route)| route.clone());
+        let app_routes = app_routes.iter().map(|(_, route)| route.clone());
         let table = Table {
             namespace: namespace.into(),
             router,
             declared,
             index,
-            program_routes: program_routes.collect(),
+            app_routes: app_routes.collect(),
             exclusive_plugins,
             outer,
             consumers,
-            has_lent_routes: self.compiler.has_lent_routes.clone(),
+            has_exported_routes: self.compiler.has_exported_routes.clone(),
             tested_headers: OnceLock::new(),
         };
         self.artifacts
@@ -169,7 +169,7 @@ impl Compilation<'_> {
             .insert(namespace.to_owned(), Arc::new(table));
     }
 
-    /// The plugins that handle errors of requests without a route in the namespace.
+    /// Returns the exclusive plugins, such as `cors`, that process error responses when no route matches.
     fn exclusive_plugins_of_namespace(
         &mut self,
         namespace: &str,
@@ -181,14 +181,14 @@ impl Compilation<'_> {
             Some(Spec::Namespace(spec)) => &*spec.plugins,
             _ => &[],
         };
-        let of_namespace = self.plugins(Some(&key), uses, &Setup::new(namespace, ""));
+        let namespace_plugins = self.plugins(Some(&key), uses, &Setup::new(namespace, ""));
         let globals = &self.compiler.globals.plugins;
-        // Some plugins could not be created, which is reported at their place.
-        if global.len() != globals.len() || of_namespace.len() != uses.len() {
+        // Some plugins could not be created, which has already been reported.
+        if global.len() != globals.len() || namespace_plugins.len() != uses.len() {
             return Vec::new();
         }
-        let instances = [global, &of_namespace].concat();
-        let order = Order::new(&self.compiler.registry, &[globals, uses], instances, &[]);
+        let instances = [global, &namespace_plugins].concat();
+        let order = PluginOrder::new(&self.compiler.registry, &[globals, uses], instances, &[]);
         order.exclusive_plugins().to_vec()
     }
 }

@@ -1,5 +1,4 @@
-//! The settings of HTTP on a service with `tcp://` URLs. One that promises protection, or decides where connections go, is
-//! an error. The others get a warning.
+//! Checks for HTTP-only settings on a service with `tcp://` URLs. A setting that affects security or endpoint selection is an error. Other settings produce a warning.
 
 use dgate_core::Target;
 use dgate_core::layer::breaker::BreakerConfig;
@@ -7,7 +6,7 @@ use dgate_core::layer::retry::RetryConfig;
 use dgate_core::upstream::HashKey;
 use dgate_model::resource::{Service, Spec, is_default};
 
-/// Whether the service is one for streams.
+/// Returns whether the service has `tcp://` URLs.
 pub(super) fn is_tcp(service: &Service) -> bool {
     service
         .urls
@@ -15,14 +14,14 @@ pub(super) fn is_tcp(service: &Service) -> bool {
         .any(|endpoint| Target::is_tcp_url(endpoint.url()))
 }
 
-/// The settings that are errors, each as its pointer and its message.
-pub(super) fn impossible_settings(service: &Service) -> Vec<(&'static str, String)> {
-    const NO_HTTP: &str = "a stream passes bytes on unchanged, so remove it";
+/// Returns the JSON pointer and error message for each unsupported setting.
+pub(super) fn unsupported_settings(service: &Service) -> Vec<(&'static str, String)> {
+    const NO_HTTP: &str = "a stream forwards bytes unchanged, so remove it";
     if !is_tcp(service) {
         return Vec::new();
     }
     let mut found = Vec::new();
-    let mut refuse = |is_set: bool, pointer: &'static str, reason: &str| {
+    let mut reject = |is_set: bool, pointer: &'static str, reason: &str| {
         if is_set {
             let field = pointer[1..].replace('/', ".");
             found.push((
@@ -31,25 +30,25 @@ pub(super) fn impossible_settings(service: &Service) -> Vec<(&'static str, Strin
             ));
         }
     };
-    refuse(
+    reject(
         service.tls.is_some(),
         "/tls",
         "the gateway does not open TLS connections to such an endpoint, so remove it, and use TLS passthrough on the stream",
     );
-    refuse(!is_default(&service.protocol), "/protocol", NO_HTTP);
-    refuse(service.grpc_web, "/grpc_web", NO_HTTP);
-    refuse(
+    reject(!is_default(&service.protocol), "/protocol", NO_HTTP);
+    reject(service.grpc_web, "/grpc_web", NO_HTTP);
+    reject(
         service.require_auth.is_enabled(),
         "/require_auth",
         "it applies only to requests, so remove it, and limit access with the stream's `clients`",
     );
-    refuse(
+    reject(
         !service.plugins.is_empty(),
         "/plugins",
         "plugins run only for requests, so remove them, and limit access with `clients` of the stream",
     );
     let balancing = &service.load_balancer;
-    refuse(
+    reject(
         balancing
             .on
             .as_ref()
@@ -57,12 +56,12 @@ pub(super) fn impossible_settings(service: &Service) -> Vec<(&'static str, Strin
         "/load_balancer/on",
         "a connection can be hashed only by its IP address, so write `client_ip`",
     );
-    refuse(
+    reject(
         balancing.sticky.is_some(),
         "/load_balancer/sticky",
         "a connection has no cookies, so use `policy: hash`",
     );
-    refuse(
+    reject(
         service
             .circuit_breaker
             .as_ref()
@@ -73,7 +72,7 @@ pub(super) fn impossible_settings(service: &Service) -> Vec<(&'static str, Strin
     if let Some(health) = &service.health_check
         && let Some(active) = &health.active
     {
-        refuse(
+        reject(
             active.grpc.is_some(),
             "/health_check/active/grpc",
             "a check connects, or sends `GET` for its `path`, so remove it",
@@ -82,9 +81,9 @@ pub(super) fn impossible_settings(service: &Service) -> Vec<(&'static str, Strin
     found
 }
 
-/// The warnings about settings without an effect.
-pub(super) fn idle_settings(service: &Service) -> Vec<String> {
-    const ONLY_HTTP: &str = "it concerns only HTTP, so remove it";
+/// Returns a warning for each setting that has no effect.
+pub(super) fn ineffective_settings(service: &Service) -> Vec<String> {
+    const ONLY_HTTP: &str = "it applies only to HTTP, so remove it";
     const USE_CONNECT: &str = "an attempt only connects, so use `timeouts.connect`";
     const USE_IDLE: &str = "use `idle_timeout` of the stream";
     if !is_tcp(service) {
@@ -131,7 +130,7 @@ pub(super) fn idle_settings(service: &Service) -> Vec<String> {
     if let Some(health) = &service.health_check
         && let Some(active) = &health.active
     {
-        // `/` is the default, and so asks for no request.
+        // `/` is the default path, so setting it does not enable an HTTP check.
         let written = Spec::Service(Box::new(service.clone())).to_json();
         let has_path = written.pointer("/health_check/active/path").is_some();
         warn(

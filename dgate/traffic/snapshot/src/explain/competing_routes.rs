@@ -1,4 +1,4 @@
-//! Names the route that wins, and says why others lose: those that match too, and those that nearly match.
+//! Explains route selection: reports the chosen route, and why other matching or nearly matching routes were not chosen.
 
 use super::super::router::{Audience, Candidate, Methods, Pattern, port_list};
 use super::super::table::Table;
@@ -16,11 +16,11 @@ use std::sync::Arc;
 
 /// Maximum number of listed routes.
 const MAX_ROUTES: usize = 20;
-/// Maximum number for each reason, so that the routes of a thousand other hosts do not hide all others.
+/// Maximum number of routes per reason, so that one common reason does not crowd out the others.
 const MAX_PER_REASON: usize = 5;
-/// Maximum number of hosts in a sentence.
+/// Maximum number of hosts listed in a message.
 const MAX_HOSTS: usize = 3;
-/// The pattern that says nothing about what a route is for.
+/// The catch-all path pattern.
 const ALL_PATHS: &str = "/**";
 
 type RouteCandidate<'a> = Candidate<'a, Arc<CompiledRoute>>;
@@ -28,18 +28,18 @@ type Mismatch = (Reason, String);
 
 /// The routes that compete for a request.
 pub(super) struct CompetingRoutes<'a> {
-    /// The namespace of the host.
+    /// The routing table of the host's namespace.
     table: Option<&'a Table>,
     host: &'a str,
     client: &'a Client,
     req: &'a Request,
     /// The normalized path.
     path: &'a str,
-    /// The method that the router looks for. For a preflight, it is that of the later request.
+    /// The method used for routing. For a CORS preflight, this is the announced method.
     method: Method,
     is_preflight: bool,
     winner: Option<RouteCandidate<'a>>,
-    /// Each with the number of its mismatches.
+    /// The routes that were not chosen, each with its number of mismatches.
     losers: Vec<(usize, OtherRoute)>,
 }
 
@@ -91,7 +91,7 @@ impl<'a> CompetingRoutes<'a> {
             }
             self.add(&entry, mismatches);
         }
-        let other = similar::other_slash(self.path);
+        let other = similar::toggle_trailing_slash(self.path);
         let how = if other.ends_with('/') {
             "with"
         } else {
@@ -99,11 +99,11 @@ impl<'a> CompetingRoutes<'a> {
         };
         let detail = format!("it matches `{other}`, {how} the trailing slash");
         self.add_for_path(table, &other, (Reason::TrailingSlash, detail));
-        // A route for a specific path is hardly reached by a typing error.
+        // A request that matched a specific route is unlikely to contain a typo.
         let has_no_specific_route = self.winner.as_ref().is_none_or(|w| w.path == ALL_PATHS);
-        for guess in similar::guesses(self.path, table.router.paths(self.host)) {
-            let path = guess.path;
-            let mismatch = match guess.errors {
+        for suggestion in similar::suggestions(self.path, table.router.paths(self.host)) {
+            let path = suggestion.path;
+            let mismatch = match suggestion.distance {
                 0 => (
                     Reason::Case,
                     format!("it matches `{path}`, and paths are case-sensitive"),
@@ -121,12 +121,12 @@ impl<'a> CompetingRoutes<'a> {
         }
     }
 
-    /// Adds the routes for the paths above that of the request. Other proxies read such a path as a prefix.
+    /// Adds routes that match a parent of the request path, because users of other proxies may expect a prefix match.
     fn add_intended_prefixes(&mut self, table: &Table) {
         let known = table.router.candidates(self.host, self.path, false);
         let known: HashSet<_> = known.iter().map(|entry| &entry.value.info.name).collect();
         for parent in similar::parents(self.path) {
-            // Beside a route for all paths, one for `/` is meant as it is written.
+            // If a catch-all route exists, a route for `/` is an intentional exact match.
             if parent == "/" && self.winner.is_some() {
                 continue;
             }
@@ -144,7 +144,7 @@ impl<'a> CompetingRoutes<'a> {
         }
     }
 
-    /// Adds the routes that would match with another path, and do not match the real one.
+    /// Adds the routes that match `path` but not the request's actual path.
     fn add_for_path(&mut self, table: &Table, path: &str, mismatch: Mismatch) {
         let known = table.router.candidates(self.host, self.path, false);
         let known: HashSet<_> = known.iter().map(|entry| &entry.value.info.name).collect();
@@ -193,7 +193,7 @@ impl<'a> CompetingRoutes<'a> {
         }
     }
 
-    /// Adds the winner and the nearest losers to the report.
+    /// Adds the chosen route and the closest alternatives to the report.
     pub(super) fn report(mut self, report: &mut Explanation) {
         let Client {
             listener_port, ip, ..
@@ -222,7 +222,7 @@ impl<'a> CompetingRoutes<'a> {
             report.notes.push(note.to_owned());
         }
         let rank = |(mismatches, route): &(usize, OtherRoute)| {
-            // A route that matches for one of its hosts has not lost because of another one.
+            // Sort host mismatches last, so that deduplication keeps a route's entry for a matching host.
             let is_for_other_host = route.reason == Reason::Host;
             (is_for_other_host, *mismatches, route.reason)
         };
@@ -269,7 +269,7 @@ impl<'a> CompetingRoutes<'a> {
         self.losers.push((mismatches.len(), route));
     }
 
-    /// Whether a route of another host or namespace matches only because it takes all paths, and another one has won.
+    /// Returns whether an entry for another host or namespace is just a catch-all, which is irrelevant once a route has matched.
     fn is_unrelated(&self, entry: &RouteCandidate<'_>) -> bool {
         self.winner.is_some() && entry.path == ALL_PATHS
     }
@@ -386,7 +386,7 @@ fn winner<'t>(
     Some((entry, is_preflight))
 }
 
-/// The first hosts of a route. A route of a program has only the `pattern` at hand.
+/// Formats a route's first few hosts. For a route defined in code, only `pattern` is available.
 fn hosts(route: &CompiledRoute, pattern: &str) -> String {
     let declared = route
         .resources
@@ -403,7 +403,7 @@ fn hosts(route: &CompiledRoute, pattern: &str) -> String {
     }
 }
 
-/// Why a route that matches comes after the winner. The criteria are in the order of the router.
+/// Explains why a matching route has lower precedence than the winner. The criteria follow the router's order.
 fn outranked(loser: &RouteCandidate<'_>, winner: &RouteCandidate<'_>) -> Mismatch {
     let name = &winner.value.info.name;
     let path = winner.path;
@@ -432,7 +432,7 @@ fn outranked(loser: &RouteCandidate<'_>, winner: &RouteCandidate<'_>) -> Mismatc
         _ if is_regex(winner) && path.len() > loser.path.len() => {
             "the longer regular expression comes first".to_owned()
         }
-        _ if loser.is_twin && !winner.is_twin => {
+        _ if loser.is_slash_variant && !winner.is_slash_variant => {
             format!("only through `trailing_slash`, and route `{name}` has the path `{path}`")
         }
         _ if !is_regex(winner) && !is_same_path(path, loser.path) => {
@@ -454,7 +454,7 @@ fn outranked(loser: &RouteCandidate<'_>, winner: &RouteCandidate<'_>) -> Mismatc
     (Reason::Precedence, format!("it matches too, but {why}"))
 }
 
-/// Whether two patterns differ only in the names of their parameters, or in the kind of their rest.
+/// Returns whether two patterns differ only in parameter names or in the kind of catch-all.
 fn is_same_path(one: &str, other: &str) -> bool {
     let both = Pattern::parse(one).ok().zip(Pattern::parse(other).ok());
     both.is_some_and(|(a, b)| {

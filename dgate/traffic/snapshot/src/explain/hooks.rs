@@ -1,5 +1,4 @@
-//! Lists the plugins and modules of a stack with their origins, and says what they may do at run time. Their settings are
-//! never read, because they may have secrets.
+//! Explains a route's plugins and modules: where each is configured and what it may do at runtime. Their settings are never read, because they may contain secrets.
 
 use super::super::CompiledRoute;
 use super::super::compile::{Artifacts, ListedPlugin};
@@ -12,14 +11,14 @@ use dgate_model::resource::{Key, Kind};
 use std::sync::Arc;
 
 /// The plugins that are listed for a route, or for a namespace.
-pub(super) struct Stack<'a> {
+pub(super) struct StackExplainer<'a> {
     pub(super) artifacts: &'a Artifacts,
     registry: &'a Registry,
     /// Global ones first, then those of the namespace, the service and the route.
     listed: Vec<ListedPlugin<'a>>,
 }
 
-impl<'a> Stack<'a> {
+impl<'a> StackExplainer<'a> {
     pub(super) fn new(
         artifacts: &'a Artifacts,
         registry: &'a Registry,
@@ -47,21 +46,21 @@ impl<'a> Stack<'a> {
 
     fn find(&self, plugged: &Plugged) -> Option<&ListedPlugin<'a>> {
         let mut listed = self.listed.iter();
-        listed.find(|placed| Arc::ptr_eq(&placed.plugged.hooks, &plugged.hooks))
+        listed.find(|instance| Arc::ptr_eq(&instance.plugged.hooks, &plugged.hooks))
     }
 
-    /// Reports the plugins that also see responses from outside the stack: those with outer layers, and the `exclusive` ones.
+    /// Reports the plugins that run even if the route's stack does not: plugins with outer layers, and `exclusive` plugins.
     pub(super) fn report_outer(&self, exclusive: &[Plugged], report: &mut Explanation) {
         let outer = self.listed.iter().filter(|p| !p.declared.outer.is_empty());
         let exclusive = exclusive.iter().filter_map(|plugged| self.find(plugged));
-        report.plugins = outer.chain(exclusive).map(described).collect();
+        report.plugins = outer.chain(exclusive).map(describe).collect();
     }
 
-    /// Reports that a plugin serves the path itself, such as the callback of a login.
+    /// Reports that a plugin serves the path itself, such as an OpenID Connect callback.
     pub(super) fn report_own_path(&self, report: &mut Explanation) {
         let path = report.route.as_ref().map_or("", |route| &route.path);
         let serves = |p: &&ListedPlugin<'_>| p.declared.paths.iter().any(|(own, _)| own == path);
-        let plugin = self.listed.iter().find(serves).map(described);
+        let plugin = self.listed.iter().find(serves).map(describe);
         let name = plugin.as_ref().map_or("", |plugin| &plugin.name);
         let summary = format!("plugin `{name}` serves the path `{path}` itself");
         self.report_outer(&[], report);
@@ -69,56 +68,63 @@ impl<'a> Stack<'a> {
         report.conclude(Outcome::Handler, summary);
     }
 
-    /// The plugins that run, in their order, and then those that a more specific one replaces.
+    /// Returns the active plugins in execution order, followed by plugins that a more specific instance overrides.
     pub(super) fn order(&self, route: &CompiledRoute) -> Vec<OrderedPlugin> {
-        let ordered = |placed: &ListedPlugin<'_>, runs| OrderedPlugin {
-            name: placed.name.to_owned(),
-            origin: origin(placed).to_owned(),
+        let ordered = |instance: &ListedPlugin<'_>, runs| OrderedPlugin {
+            name: instance.name.to_owned(),
+            origin: origin(instance).to_owned(),
             runs,
-            moved: route.order.explain_move(placed.listing()),
+            moved: route.order.explain_move(instance.listing()),
         };
         let running = route.order.plugins().iter().filter_map(|p| self.find(p));
-        let mut all: Vec<_> = running.map(|placed| ordered(placed, true)).collect();
-        let unused = self.listed.iter().filter(|placed| !is_used(placed, route));
-        all.extend(unused.map(|placed| ordered(placed, false)));
+        let mut all: Vec<_> = running.map(|instance| ordered(instance, true)).collect();
+        let unused = self
+            .listed
+            .iter()
+            .filter(|instance| !is_used(instance, route));
+        all.extend(unused.map(|instance| ordered(instance, false)));
         all
     }
 
     /// Reports the whole stack of a route. Returns the first plugin or module that responds in place of the service.
     pub(super) fn report(&self, route: &CompiledRoute, report: &mut Explanation) -> Option<String> {
-        let mut roles = Roles::default();
-        for placed in route.order.plugins().iter().filter_map(|p| self.find(p)) {
-            let entry = self.registry.get(placed.name);
-            let title = format!("plugin `{}`", placed.name);
-            let hooks = hooks_of(placed);
-            let is_layer = placed.plugged.layer.is_some();
+        let mut capabilities = Capabilities::default();
+        for instance in route.order.plugins().iter().filter_map(|p| self.find(p)) {
+            let entry = self.registry.get(instance.name);
+            let title = format!("plugin `{}`", instance.name);
+            let hooks = hooks_of(instance);
+            let is_layer = instance.plugged.layer.is_some();
             match entry {
-                // It responds only to preflights.
+                // An exclusive plugin such as `cors` responds only to preflights.
                 Some(entry) if entry.decides_alone() => {}
-                Some(entry) if entry.consumers() => roles.authenticating.push(title),
-                Some(entry) if entry.passes_on() => roles.changing.push(title),
-                None if is_authenticating_module(placed) => {
-                    report.notes.extend(credentials_note(placed));
-                    roles.authenticating.push(title.clone());
-                    roles.add(title, hooks, false);
+                Some(entry) if entry.consumers() => capabilities.authenticating.push(title),
+                Some(entry) if entry.passes_on() => capabilities.changing.push(title),
+                None if is_authenticating_module(instance) => {
+                    report.notes.extend(credentials_note(instance));
+                    capabilities.authenticating.push(title.clone());
+                    capabilities.add(title, hooks, false);
                 }
-                _ => roles.add(title, hooks, is_layer),
+                _ => capabilities.add(title, hooks, is_layer),
             }
             report.plugins.push(ExplainedHooks {
-                moved: route.order.explain_move(placed.listing()),
-                ..described(placed)
+                moved: route.order.explain_move(instance.listing()),
+                ..describe(instance)
             });
         }
-        for placed in self.listed.iter().filter(|placed| !is_used(placed, route)) {
+        for instance in self
+            .listed
+            .iter()
+            .filter(|instance| !is_used(instance, route))
+        {
             report.notes.push(format!(
                 "plugin `{}` ({}) does not run, because only the most specific one applies",
-                placed.name,
-                origin(placed)
+                instance.name,
+                origin(instance)
             ));
         }
         for name in route.order.modules() {
             let hooks = self.artifacts.hooks_of_module(&route.info.namespace, name);
-            roles.add(format!("module `{name}`"), hooks, false);
+            capabilities.add(format!("module `{name}`"), hooks, false);
             report.modules.push(ExplainedHooks {
                 name: name.clone(),
                 origin: "route".to_owned(),
@@ -126,20 +132,20 @@ impl<'a> Stack<'a> {
                 hooks: hooks.names().map(str::to_owned).collect(),
             });
         }
-        roles.report(report)
+        capabilities.report(report)
     }
 }
 
-/// The plugins and modules that can change the outcome, by what they can do.
+/// The plugins and modules that can change the outcome, grouped by capability.
 #[derive(Default)]
-struct Roles {
+struct Capabilities {
     authenticating: Vec<String>,
     changing: Vec<String>,
     handling: Vec<String>,
     choosing: Vec<String>,
 }
 
-impl Roles {
+impl Capabilities {
     fn add(&mut self, title: String, hooks: HookSet, is_layer: bool) {
         if is_layer || hooks.contains(HookSet::REQUEST_MODIFIER) || hooks.contains(HookSet::GUARD) {
             self.changing.push(title.clone());
@@ -181,18 +187,18 @@ impl Roles {
     }
 }
 
-fn is_used(placed: &ListedPlugin<'_>, route: &CompiledRoute) -> bool {
+fn is_used(instance: &ListedPlugin<'_>, route: &CompiledRoute) -> bool {
     let mut used = route.order.plugins().iter();
-    used.any(|plugged| Arc::ptr_eq(&placed.plugged.hooks, &plugged.hooks))
+    used.any(|plugged| Arc::ptr_eq(&instance.plugged.hooks, &plugged.hooks))
 }
 
-fn origin(placed: &ListedPlugin<'_>) -> &'static str {
-    placed.owner.map_or("global", |kind| kind.singular())
+fn origin(instance: &ListedPlugin<'_>) -> &'static str {
+    instance.owner.map_or("global", |kind| kind.singular())
 }
 
-fn hooks_of(placed: &ListedPlugin<'_>) -> HookSet {
-    let points = placed.plugged.hooks.points();
-    let Some(mut hooks) = placed.settings.module_hooks else {
+fn hooks_of(instance: &ListedPlugin<'_>) -> HookSet {
+    let points = instance.plugged.hooks.points();
+    let Some(mut hooks) = instance.settings.module_hooks else {
         return points;
     };
     // Static assets add a handler, and the entry enables the completion hook.
@@ -204,13 +210,13 @@ fn hooks_of(placed: &ListedPlugin<'_>) -> HookSet {
     hooks
 }
 
-fn is_authenticating_module(placed: &ListedPlugin<'_>) -> bool {
-    placed.settings.module_hooks.is_some() && placed.declared.role.login.is_some()
+fn is_authenticating_module(instance: &ListedPlugin<'_>) -> bool {
+    instance.settings.module_hooks.is_some() && instance.declared.role.login.is_some()
 }
 
-/// Says where a module reads its credential, if the module declares that.
-fn credentials_note(placed: &ListedPlugin<'_>) -> Option<String> {
-    let login = placed.declared.role.login.as_ref()?;
+/// Describes where a module reads its credential, if the module declares this.
+fn credentials_note(instance: &ListedPlugin<'_>) -> Option<String> {
+    let login = instance.declared.role.login.as_ref()?;
     if login.is_delegated {
         return None;
     }
@@ -223,13 +229,13 @@ fn credentials_note(placed: &ListedPlugin<'_>) -> Option<String> {
             _ => continue,
         };
         // The name may come from the configuration.
-        locations.push(if placed.settings.has_secrets {
+        locations.push(if instance.settings.has_secrets {
             format!("a {kind}")
         } else {
             format!("the {kind} `{name}`")
         });
     }
-    let plugin = placed.name;
+    let plugin = instance.name;
     if locations.is_empty() {
         return Some(format!(
             "plugin `{plugin}` reads no credential from a header, query parameter or cookie"
@@ -246,12 +252,12 @@ fn credentials_note(placed: &ListedPlugin<'_>) -> Option<String> {
     ))
 }
 
-fn described(placed: &ListedPlugin<'_>) -> ExplainedHooks {
-    let authenticate = is_authenticating_module(placed).then_some("authenticate");
-    let hooks = authenticate.into_iter().chain(hooks_of(placed).names());
+fn describe(instance: &ListedPlugin<'_>) -> ExplainedHooks {
+    let authenticate = is_authenticating_module(instance).then_some("authenticate");
+    let hooks = authenticate.into_iter().chain(hooks_of(instance).names());
     ExplainedHooks {
-        name: placed.name.to_owned(),
-        origin: origin(placed).to_owned(),
+        name: instance.name.to_owned(),
+        origin: origin(instance).to_owned(),
         moved: None,
         hooks: hooks.map(str::to_owned).collect(),
     }

@@ -1,7 +1,6 @@
-//! Says what a snapshot would do with a request, without a side effect.
+//! Explains how a snapshot would handle a request, without side effects.
 //!
-//! Nothing here decides: the domain table, the router, the split of a rollout and the forwarding rules do, and these files
-//! describe their results. No plugin and no module runs. `gateway/explain.rs` has the steps before the router.
+//! This module calls the real domain table, router, rollout split and forwarding rules, and describes their results. No plugin or module runs. `explain.rs` in `dgate-gateway` covers the steps before routing.
 
 mod competing_routes;
 mod hooks;
@@ -9,7 +8,7 @@ mod rollout;
 mod service;
 mod similar;
 
-pub(super) use rollout::Uncounted;
+pub(super) use rollout::Simulated;
 
 use super::compile::MatchedDomain;
 use super::{CompiledRoute, Resolved, Site, Snapshot, no_route, wrong_method};
@@ -22,23 +21,23 @@ use dgate_core::units::Size;
 use dgate_core::{Body, Error, ErrorKind, Exchange, Registry, Request};
 use dgate_model::resource::{Key, Kind};
 use dgate_pattern::path;
-use hooks::Stack;
+use hooks::StackExplainer;
 use http::{Method, header};
 use std::sync::Arc;
 
-/// What the gateway knows about a request before it asks the router.
+/// The request context that the gateway determines before routing.
 pub struct RequestToExplain<'a> {
     pub ctx: &'a Exchange,
     pub host: &'a str,
-    /// The gateway's limit.
+    /// The gateway's request body limit.
     pub max_body: Option<u64>,
     pub registry: &'a Registry,
 }
 
-// For inner crates only.
+// Public only for `dgate-admin` and `dgate-gateway`.
 #[doc(hidden)]
 impl Snapshot {
-    /// Adds the domain and the namespace of a host.
+    /// Adds the host's domain and namespace to the report.
     pub fn explain_host(&self, host: &str, report: &mut Explanation) {
         let site = self.site(host);
         report.namespace = site.map(|site| site.namespace().to_string());
@@ -53,14 +52,14 @@ impl Snapshot {
         });
     }
 
-    /// The plugins of a route in the order in which they run. `None` if the key is not that of a route.
+    /// Returns a route's plugins in execution order, or `None` if `key` does not identify a route.
     pub fn plugin_order(&self, key: &Key, registry: &Registry) -> Option<Vec<OrderedPlugin>> {
         if key.kind != Kind::Route {
             return None;
         }
         let table = self.artifacts.table(&key.namespace)?;
         let route: &CompiledRoute = table.declared.get(key.name.as_str())?;
-        let stack = Stack::new(&self.artifacts, registry, &key.namespace, Some(route));
+        let stack = StackExplainer::new(&self.artifacts, registry, &key.namespace, Some(route));
         let mut order = stack.order(route);
         let scope = self.secret_scope(Some(key.namespace.as_str()));
         for reason in order.iter_mut().filter_map(|plugin| plugin.moved.as_mut()) {
@@ -69,34 +68,34 @@ impl Snapshot {
         Some(order)
     }
 
-    /// Adds everything from the router on.
+    /// Adds routing and all later steps to the report.
     pub fn explain_route(
         &self,
-        inquiry: &RequestToExplain<'_>,
+        context: &RequestToExplain<'_>,
         mut req: Request,
         report: &mut Explanation,
     ) {
         let normal = path::normalize(req.uri().path()).into_owned();
         report.request.normalized_path = (normal != req.uri().path()).then(|| normal.clone());
-        let client = inquiry.ctx.client();
-        let Some(live) = self.site(inquiry.host) else {
-            let mut competing = CompetingRoutes::new(None, inquiry.host, client, &req, &normal);
+        let client = context.ctx.client();
+        let Some(live) = self.site(context.host) else {
+            let mut competing = CompetingRoutes::new(None, context.host, client, &req, &normal);
             competing.add_namespaces(self);
             competing.report(report);
             report.reject(&no_route(&req));
             report.summary = format!(
                 "no domain matches the host `{}`, and there is no namespace `default`",
-                inquiry.host
+                context.host
             );
             return;
         };
-        let versions = self.versions(live, inquiry, &req, report);
+        let versions = self.versions(live, context, &req, report);
         let site = versions.as_ref().map_or(live, |versions| &versions.serving);
         let artifacts = self.artifacts_of(versions.as_ref().and_then(|v| v.candidate));
-        let found = site.find_route(None, inquiry.ctx, &req);
+        let found = site.find_route(None, context.ctx, &req);
         if found.is_ok() {
             let mut competing =
-                CompetingRoutes::new(Some(&*site.table), inquiry.host, client, &req, &normal);
+                CompetingRoutes::new(Some(&*site.table), context.host, client, &req, &normal);
             competing.add_own();
             competing.add_namespaces(self);
             if let Some(versions) = &versions {
@@ -107,7 +106,7 @@ impl Snapshot {
         let error = match found {
             Ok((Resolved::Route(route, params), hook_path)) => {
                 if let Some(hook_path) = hook_path {
-                    route.replace_path(inquiry.ctx, &mut req, &hook_path);
+                    route.replace_path(context.ctx, &mut req, &hook_path);
                 }
                 if let Some(shown) = &mut report.route {
                     shown.params.extend(params.iter().cloned());
@@ -116,33 +115,37 @@ impl Snapshot {
                         shown.access = self.access_of_route(&key).map(str::to_owned);
                     }
                 }
-                inquiry.ctx.set_route(site.info_of(&route), params);
-                let stack =
-                    Stack::new(artifacts, inquiry.registry, site.namespace(), Some(&*route));
-                return self.explain_stack(site, &route, &stack, inquiry, &req, report);
+                context.ctx.set_route(site.info_of(&route), params);
+                let stack = StackExplainer::new(
+                    artifacts,
+                    context.registry,
+                    site.namespace(),
+                    Some(&*route),
+                );
+                return self.explain_stack(site, &route, &stack, context, &req, report);
             }
             Ok((Resolved::MethodNotAllowed(methods), _)) => wrong_method(&methods),
             Ok((Resolved::NotFound, _)) => no_route(&req),
             Err(error) => error,
         };
-        let stack = Stack::new(artifacts, inquiry.registry, site.namespace(), None);
+        let stack = StackExplainer::new(artifacts, context.registry, site.namespace(), None);
         stack.report_outer(&site.table.exclusive_plugins, report);
         if !responds_to_preflight(&site.table.exclusive_plugins, &req, report) {
             report.reject(&error);
         }
     }
 
-    /// Adds what happens in the stack of a route.
+    /// Adds the behaviour of the route's stack to the report.
     fn explain_stack(
         &self,
         site: &Site,
         route: &Arc<CompiledRoute>,
-        stack: &Stack<'_>,
-        inquiry: &RequestToExplain<'_>,
+        stack: &StackExplainer<'_>,
+        context: &RequestToExplain<'_>,
         req: &Request,
         report: &mut Explanation,
     ) {
-        let ctx = inquiry.ctx;
+        let ctx = context.ctx;
         let name = &route.info.name;
         if !route.ignores_preflights && responds_to_preflight(&route.exclusive_plugins, req, report)
         {
@@ -157,7 +160,7 @@ impl Snapshot {
         if is_path_of_plugin(site, route) {
             return stack.report_own_path(report);
         }
-        let limit = route.max_body.or(inquiry.max_body);
+        let limit = route.max_body.or(context.max_body);
         let limit = limit.filter(|bytes| *bytes != u64::MAX);
         report.max_body = Some(limit.map_or("none".to_owned(), |b| Size::new(b).to_string()));
         if let Some(limit) = limit.filter(|limit| declared_length(req) > *limit) {
@@ -183,7 +186,7 @@ impl Snapshot {
             ),
             (None, None) => (
                 Outcome::Handler,
-                format!("route `{name}` of the program responds"),
+                format!("application route `{name}` responds"),
             ),
         };
         report.conclude(outcome, summary);
@@ -201,7 +204,7 @@ fn source_in(tags: &[String]) -> Option<String> {
     Some(source.replacen('/', " ", 1))
 }
 
-/// Concludes that a plugin responds, if the request is a CORS preflight and there is an `exclusive` plugin.
+/// Reports a preflight response and returns `true` if this is a CORS preflight and an `exclusive` plugin applies.
 fn responds_to_preflight(exclusive: &[Plugged], req: &Request, report: &mut Explanation) -> bool {
     let has = |name: header::HeaderName| req.headers().contains_key(name);
     if req.method() != Method::OPTIONS
@@ -229,7 +232,7 @@ fn declared_length(req: &Request) -> u64 {
     length.unwrap_or(0)
 }
 
-/// A request with the same head, for steps that change or consume it.
+/// Copies the request head, for steps that modify or consume the request.
 fn copy_of(req: &Request) -> Request {
     let mut copy = Request::new(Body::empty());
     *copy.method_mut() = req.method().clone();

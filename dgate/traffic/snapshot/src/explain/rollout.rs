@@ -1,5 +1,4 @@
-//! Finds the version of a request in a rollout. The split routes a copy of the request, and its result is compared with
-//! those of both versions.
+//! Explains which version of a rollout would serve a request. The real traffic split routes a copy of the request, and the result is compared with routing it in each version directly.
 
 use super::super::router::Methods;
 use super::super::split::Split;
@@ -16,21 +15,20 @@ use std::sync::Arc;
 
 /// The two versions of a namespace.
 pub(super) struct Versions {
-    /// The one that the explanation describes.
+    /// The version that would serve the request.
     pub(super) serving: Site,
-    /// The id of the rollout, if that is its candidate.
+    /// The rollout's ID, if `serving` is the candidate.
     pub(super) candidate: Option<u64>,
     pub(super) other: Site,
-    /// The other one in a sentence.
+    /// A description of `other`, for messages.
     pub(super) other_name: String,
 }
 
-/// Marks the exchange of an explanation. It also takes the place of the observer, and a rollout neither counts nor copies
-/// an exchange that has one.
+/// Marks an exchange as simulated. It also acts as a no-op observer, because a rollout neither counts nor mirrors an exchange that already has an observer.
 #[derive(Clone)]
-pub(crate) struct Uncounted;
+pub(crate) struct Simulated;
 
-impl Observer for Uncounted {
+impl Observer for Simulated {
     fn responded(&self, _: &mut Response, _: Option<ErrorKind>) {}
     fn module_limit(&self) {}
     fn ended(&self, _: Option<ErrorKind>) {}
@@ -42,7 +40,7 @@ impl Observer for Uncounted {
 /// The result of the router, in a form that can be compared.
 #[derive(PartialEq)]
 enum Routing {
-    /// The address of the route. Both versions share the routes that the rollout does not change.
+    /// The route's pointer address. Both versions share the routes that the rollout does not change.
     Route(usize),
     MethodNotAllowed(Methods),
     NotFound,
@@ -61,11 +59,11 @@ impl Routing {
 }
 
 impl Snapshot {
-    /// Adds the rollout of a namespace to the report, if it has one.
+    /// Adds the namespace's rollout to the report and returns both versions, or `None` if there is no rollout.
     pub(super) fn versions(
         &self,
         live: &Site,
-        inquiry: &RequestToExplain<'_>,
+        context: &RequestToExplain<'_>,
         req: &Request,
         report: &mut Explanation,
     ) -> Option<Versions> {
@@ -73,26 +71,26 @@ impl Snapshot {
         let id = split.rollout.id;
         let share = split.rollout.share();
         let candidate = Site::new(self.artifacts_of(Some(id)).table(live.namespace())?.clone());
-        let ctx = Exchange::new(inquiry.ctx.client().clone());
-        ctx.set_rollout_observer(Box::new(Uncounted));
-        ctx.vars().insert(Uncounted);
+        let ctx = Exchange::new(context.ctx.client().clone());
+        ctx.set_rollout_observer(Box::new(Simulated));
+        ctx.vars().insert(Simulated);
         let route_in =
             |site: &Site| Routing::new(site.find_route(None, &ctx, req).map(|(found, _)| found));
-        let of_live = route_in(live);
-        let of_candidate = route_in(&candidate);
-        let chosen = Routing::new(split.resolve(live, &ctx, &mut copy_of(req), inquiry.max_body));
+        let live_result = route_in(live);
+        let candidate_result = route_in(&candidate);
+        let chosen = Routing::new(split.resolve(live, &ctx, &mut copy_of(req), context.max_body));
         let Prediction {
             is_candidate,
             certain,
             detail,
-        } = if of_live == of_candidate {
+        } = if live_result == candidate_result {
             let detail = "both versions treat this request in the same way";
             Prediction {
                 is_candidate: false,
                 certain: true,
                 detail: detail.to_owned(),
             }
-        } else if chosen != of_live && chosen != of_candidate {
+        } else if chosen != live_result && chosen != candidate_result {
             // The stack forks after the authentication.
             let detail = format!("the authenticated consumer decides: {share} get the candidate");
             let is_all = share == Percent::ALL;
@@ -102,7 +100,7 @@ impl Snapshot {
                 detail,
             }
         } else {
-            predict(split, &ctx, req, chosen == of_candidate)
+            predict(split, &ctx, req, chosen == candidate_result)
         };
         let version = if is_candidate { "candidate" } else { "live" };
         report.rollout = Some(ExplainedRollout {
@@ -130,17 +128,17 @@ impl Snapshot {
     }
 }
 
-/// The version that the explanation describes.
+/// The version that a request is expected to reach.
 struct Prediction {
     is_candidate: bool,
     /// Whether a real request always gets this version.
     certain: bool,
-    /// The reason.
+    /// The reason, for the report.
     detail: String,
 }
 
 impl Prediction {
-    fn by_chance(detail: String) -> Self {
+    fn random(detail: String) -> Self {
         Self {
             is_candidate: false,
             certain: false,
@@ -149,11 +147,11 @@ impl Prediction {
     }
 }
 
-/// Finds the reason why the split has chosen `is_candidate`.
+/// Explains why the split selected the version given by `is_candidate`.
 fn predict(split: &Split, ctx: &Exchange, req: &Request, is_candidate: bool) -> Prediction {
     let settings = &split.rollout.settings;
     let share = split.rollout.share();
-    // The name and the value are not shown, because they are a kind of password.
+    // The preview header's name and value are not shown, because they act as a password.
     let is_previewed = settings.preview.as_ref().is_some_and(|preview| {
         let value = req.headers().get(&*preview.header);
         value.is_some_and(|value| value == &*preview.value)
@@ -172,15 +170,15 @@ fn predict(split: &Split, ctx: &Exchange, req: &Request, is_candidate: bool) -> 
         _ if share.0 == 0 => "the candidate has a share of 0%".to_owned(),
         // A random result would differ from one explanation to the next.
         None => {
-            let detail = format!("chance decides: {share} of these requests get the candidate");
-            return Prediction::by_chance(detail);
+            let detail = format!("assigned at random: {share} of these requests get the candidate");
+            return Prediction::random(detail);
         }
         Some(key) => {
             let has_key = key.hash_of(ctx, req.headers(), req.uri()).is_some();
             let key = if has_key { key } else { &HashKey::ClientIp };
             if !has_key && ctx.client_ip().is_none() {
-                let detail = "chance decides, because the address of the client is unknown";
-                return Prediction::by_chance(detail.to_owned());
+                let detail = "assigned at random, because the client's IP address is unknown";
+                return Prediction::random(detail.to_owned());
             }
             let side = if is_candidate { "within" } else { "outside" };
             format!("the hash of `{key}` is {side} the share of {share}")

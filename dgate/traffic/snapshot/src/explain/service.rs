@@ -1,4 +1,4 @@
-//! Describes the service of a route: its endpoints with their state, the request that each would get, timeouts and retries.
+//! Explains a route's service: the state of its endpoints, the request that each would receive, and the timeout and retry settings.
 
 use super::super::compile::Artifacts;
 use super::super::{CompiledRoute, stack, upstream};
@@ -25,7 +25,7 @@ use tower_layer::layer_fn;
 /// Maximum number of listed endpoints.
 const MAX_ENDPOINTS: usize = 50;
 
-/// Adds the service of a route, if it has one. The request is rejected if it cannot be forwarded.
+/// Adds the route's service to the report, including a rejection if the request cannot be forwarded.
 pub(super) fn explain(
     route: &CompiledRoute,
     artifacts: &Artifacts,
@@ -81,7 +81,7 @@ pub(super) fn explain(
     report.service = Some(described);
 }
 
-/// The first [`MAX_ENDPOINTS`] endpoints with the requests that they would get, and the number of the others.
+/// Describes up to [`MAX_ENDPOINTS`] endpoints, and returns the number omitted.
 fn explain_endpoints(
     forwarding: &Forwarding<'_>,
     states: &BTreeMap<String, Seen>,
@@ -119,7 +119,7 @@ fn explain_endpoints(
                 let own = forwarding.request_for(&own, declared.url(), ctx, req);
                 sent = own.and_then(Result::ok);
             }
-            // The weight 0 turns off all records of an SRV name.
+            // A weight of 0 disables all records of an SRV name.
             let weight = match &state.srv {
                 Some(record) if declared.weight() > 0 => record.weight.into(),
                 _ => declared.weight(),
@@ -144,7 +144,7 @@ fn explain_endpoints(
     (endpoints, omitted)
 }
 
-/// Says what `require_auth` does with a request whose path it covers.
+/// Explains how `require_auth` treats a request for a protected path.
 fn explain_require_auth(forwarding: &Forwarding<'_>, ctx: &Exchange, report: &mut Explanation) {
     let result = if ctx.is_verified() {
         "the client's certificate or IP address satisfies it"
@@ -162,7 +162,7 @@ fn explain_require_auth(forwarding: &Forwarding<'_>, ctx: &Exchange, report: &mu
     ));
 }
 
-/// The states of a service by endpoint and by host name. That of the service itself has the empty name.
+/// Returns a service's health and circuit breaker states, keyed by endpoint or host name. The empty key holds the service's own state.
 fn states_of(service: &Service) -> BTreeMap<String, Seen> {
     let is_own = |names: &Names| *names[0] == *service.namespace && *names[1] == *service.name;
     let own = watched().into_iter().filter(|(names, _)| is_own(names));
@@ -181,12 +181,12 @@ fn states_of(service: &Service) -> BTreeMap<String, Seen> {
     states
 }
 
-/// The URL in the name of an endpoint, without the address after it.
+/// Parses the URL from an endpoint name of the form `URL (address)`.
 fn target_of(name: &str) -> Option<Target> {
     name.split(' ').next()?.parse().ok()
 }
 
-/// The SRV records of a URL by priority, or its addresses that have a state, or else the URL itself.
+/// Expands a URL into its SRV records sorted by priority, or into its monitored IP addresses. Falls back to the URL itself.
 fn addresses(target: &Target, states: &BTreeMap<String, Seen>) -> Vec<(String, Seen)> {
     let is_own = |state: &Seen| {
         state
@@ -222,7 +222,7 @@ fn addresses(target: &Target, states: &BTreeMap<String, Seen>) -> Vec<(String, S
     vec![(url, state)]
 }
 
-/// What keeps the service from responding now.
+/// Returns a note if the service has no endpoints, an open circuit or no healthy endpoint.
 fn warning(described: &ExplainedService, service: &Service) -> Option<String> {
     let name = &described.name;
     let endpoints = &described.endpoints;
@@ -251,7 +251,7 @@ fn warning(described: &ExplainedService, service: &Service) -> Option<String> {
     })
 }
 
-/// Says that the backups of a service get its requests now.
+/// Returns a note if the service has failed over to its backup endpoints.
 fn failover_note(described: &ExplainedService) -> Option<String> {
     let is_available = |endpoint: &&ExplainedEndpoint| {
         endpoint.weight > 0
@@ -300,7 +300,7 @@ fn retries(upstream: &Upstream, method: &Method) -> ExplainedRetries {
     };
     let retry = match upstream.retry_policy() {
         Some(policy) if !policy.config().on.is_empty() => policy.config(),
-        _ => return never("retries are off".to_owned()),
+        _ => return never("retries are disabled".to_owned()),
     };
     let unlisted = format!("because {method} is not in `retry.methods`");
     let detail = if upstream.retries_method(method) {
@@ -317,7 +317,7 @@ fn retries(upstream: &Upstream, method: &Method) -> ExplainedRetries {
     }
 }
 
-/// A value as it is written in the configuration.
+/// Formats a value as it appears in the configuration.
 fn config_text(value: &impl Serialize) -> String {
     let json = serde_json::to_string(value).unwrap_or_default();
     json.trim_matches('"').to_owned()
@@ -331,7 +331,7 @@ struct Forwarding<'a> {
     via: Option<&'a Via>,
 }
 
-/// What an endpoint would get.
+/// The request that an endpoint would receive.
 #[derive(Clone)]
 struct UpstreamRequest {
     url: String,
@@ -340,8 +340,7 @@ struct UpstreamRequest {
 }
 
 impl Forwarding<'_> {
-    /// Passes a request through the real forwarding rules. Their upstream has no name and no state, so it counts nothing.
-    /// [`Capture`] replaces its client, and its URL has an address, so nothing is resolved and no connection is made.
+    /// Runs a request through the real forwarding rules without side effects. The temporary upstream records no metrics, its IP address needs no DNS lookup, and [`Capture`] replaces its HTTP client.
     fn request_for(
         &self,
         target: &Target,
@@ -388,7 +387,7 @@ impl Forwarding<'_> {
     }
 }
 
-/// Responds with the target and the host of the request in the extensions.
+/// A stub client that returns the request's target and host in a response extension.
 struct Capture;
 
 impl Answer for Capture {

@@ -3,7 +3,7 @@
 //! adds the requirements of the route and its domains.
 
 use super::constants::constants_for;
-use super::member::{Member, Settings};
+use super::member::{ChainMember, ConfigSummary};
 use dgate_core::consumer::Consumers;
 use dgate_core::hook::HookSet;
 use dgate_core::internal::plugin::{Declarations, Input, Output};
@@ -13,17 +13,21 @@ use std::sync::Arc;
 
 /// Who can use a route. The strictest level comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Level {
+pub(crate) enum AccessLevel {
+    /// Every request is rejected.
     Nobody,
-    Login,
+    /// Clients must authenticate.
+    Authentication,
+    /// Clients must present a TLS certificate.
     Certificate,
+    /// The client's IP address must be on an allowlist.
     Address,
     /// Custom code may reject unauthenticated clients.
     Code,
     Everyone,
 }
 
-impl Level {
+impl AccessLevel {
     /// Returns whether all unauthenticated clients are rejected.
     pub(crate) fn is_protected(self) -> bool {
         self < Self::Code
@@ -32,7 +36,7 @@ impl Level {
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Nobody => "nobody",
-            Self::Login => "login",
+            Self::Authentication => "login",
             Self::Certificate => "certificate",
             Self::Address => "address",
             Self::Code => "code",
@@ -46,20 +50,21 @@ enum Barrier {
     /// The check allows the client, or an earlier check already rejected it.
     None,
     /// The check rejects every request.
-    Refusal,
-    Login,
+    RejectsAll,
+    /// The check rejects requests without a valid credential.
+    Authentication,
     /// Authentication that fails open or may receive a credential from a plugin, or a plugin that
     /// only declares a need for consumers.
-    UncertainLogin,
+    UncertainAuth,
     /// The result depends on the anonymous consumer's groups, which can change independently of the
     /// route.
-    GroupsOf(String),
+    AnonymousGroups(String),
     /// Authentication that assigns this anonymous consumer, and rejects requests outside the
     /// consumer's `routes`.
-    RoutesOf(String),
+    AnonymousRoutes(String),
     /// The check requires a consumer, but no plugin sets one.
     MissingConsumer,
-    Addresses,
+    IpAllowlist,
     /// A plugin that may reject the client.
     Code,
     /// A module that may reject the client.
@@ -73,36 +78,46 @@ pub(crate) struct Check {
     pub(crate) owner: Option<Kind>,
     /// `None` for a module.
     pub(crate) declared: Option<Arc<Declarations>>,
-    pub(crate) settings: Settings,
+    pub(crate) settings: ConfigSummary,
     barrier: Barrier,
     /// Whether the check distinguishes between clients, so that bypassing it grants extra access.
     controls_access: bool,
 }
 
 impl Check {
-    /// Returns the check's access level on the named route. `has_program_layers` indicates that an
+    /// Returns the check's access level on the named route. `has_app_layers` indicates that an
     /// application layer may set the consumer.
     pub(crate) fn level(
         &self,
         route: &str,
         consumers: Option<&Consumers>,
-        has_program_layers: bool,
-    ) -> Level {
+        has_app_layers: bool,
+    ) -> AccessLevel {
         match &self.barrier {
-            Barrier::Refusal => Level::Nobody,
-            Barrier::MissingConsumer if !has_program_layers => Level::Nobody,
-            Barrier::Login => Level::Login,
-            Barrier::GroupsOf(guest) if self.refuses(guest, consumers) => Level::Login,
-            Barrier::RoutesOf(guest) => match consumers.and_then(|all| all.by_name(guest)) {
-                Some(guest) if guest.is_disabled() || !guest.may_use_route(route) => Level::Login,
-                _ => Level::Everyone,
-            },
-            Barrier::Addresses => Level::Address,
-            Barrier::MissingConsumer
-            | Barrier::UncertainLogin
-            | Barrier::Code
-            | Barrier::Module => Level::Code,
-            Barrier::GroupsOf(_) | Barrier::None => Level::Everyone,
+            Barrier::RejectsAll => AccessLevel::Nobody,
+            Barrier::MissingConsumer if !has_app_layers => AccessLevel::Nobody,
+            Barrier::Authentication => AccessLevel::Authentication,
+            Barrier::AnonymousGroups(anonymous_consumer)
+                if self.rejects_consumer(anonymous_consumer, consumers) =>
+            {
+                AccessLevel::Authentication
+            }
+            Barrier::AnonymousRoutes(anonymous_consumer) => {
+                match consumers.and_then(|all| all.by_name(anonymous_consumer)) {
+                    Some(anonymous_consumer)
+                        if anonymous_consumer.is_disabled()
+                            || !anonymous_consumer.may_use_route(route) =>
+                    {
+                        AccessLevel::Authentication
+                    }
+                    _ => AccessLevel::Everyone,
+                }
+            }
+            Barrier::IpAllowlist => AccessLevel::Address,
+            Barrier::MissingConsumer | Barrier::UncertainAuth | Barrier::Code | Barrier::Module => {
+                AccessLevel::Code
+            }
+            Barrier::AnonymousGroups(_) | Barrier::None => AccessLevel::Everyone,
         }
     }
 
@@ -120,7 +135,7 @@ impl Check {
         format!("{noun} `{}`", self.name)
     }
 
-    /// Whether it is a maintenance page.
+    /// Returns whether the plugin rejects requests only temporarily, like a maintenance page.
     pub(crate) fn rejects_temporarily(&self) -> bool {
         let mut behaviors = self.declared.iter().flat_map(|all| &all.role.behaviors);
         behaviors.any(|(_, behavior)| *behavior == Behavior::RejectsTemporarily)
@@ -130,11 +145,11 @@ impl Check {
         self.declared.as_ref()?.role.group_rule.as_ref()
     }
 
-    fn refuses(&self, guest: &str, consumers: Option<&Consumers>) -> bool {
-        let guest = consumers.and_then(|all| all.by_name(guest));
-        guest
+    fn rejects_consumer(&self, anonymous_consumer: &str, consumers: Option<&Consumers>) -> bool {
+        let anonymous_consumer = consumers.and_then(|all| all.by_name(anonymous_consumer));
+        anonymous_consumer
             .zip(self.group_rule())
-            .is_some_and(|(guest, rule)| !rule.allows(&guest.groups))
+            .is_some_and(|(anonymous_consumer, rule)| !rule.allows(&anonymous_consumer.groups))
     }
 
     /// Returns whether this check rejects every client that `other` rejects.
@@ -158,11 +173,11 @@ pub(crate) struct Checks {
 
 impl Checks {
     /// `members` are in the order in which they run.
-    pub(crate) fn new(members: &[Member<'_>]) -> Self {
+    pub(crate) fn new(members: &[ChainMember<'_>]) -> Self {
         let mut checks = Self::default();
-        let mut stranger = Stranger::default();
+        let mut client = UnauthenticatedClient::default();
         for (position, member) in members.iter().enumerate() {
-            if let Some(barrier) = stranger.meet(member, &members[..position]) {
+            if let Some(barrier) = client.simulate(member, &members[..position]) {
                 checks.all.push(Check {
                     name: member.name().into(),
                     owner: member.listing.owner,
@@ -170,7 +185,7 @@ impl Checks {
                     settings: member.settings,
                     barrier,
                     controls_access: member.controls_access()
-                        || member.is_module() && member.is_unknown,
+                        || member.is_module() && member.is_opaque,
                 });
             }
             if member.role.always_responds {
@@ -182,7 +197,7 @@ impl Checks {
         checks
     }
 
-    /// Adds the next module of the route, if one of its hooks can refuse a request before the service gets it.
+    /// Adds the route's next module, if one of its hooks can reject a request before it reaches the service.
     pub(crate) fn add_module(&mut self, name: &str, hooks: HookSet) {
         let is_modifier = hooks.contains(HookSet::REQUEST_MODIFIER);
         if self.ends_early || !(is_modifier || hooks.contains(HookSet::REQUEST_HANDLER)) {
@@ -193,7 +208,7 @@ impl Checks {
             name: name.into(),
             owner: Some(Kind::Route),
             declared: None,
-            settings: Settings::default(),
+            settings: ConfigSummary::default(),
             barrier: Barrier::Module,
             controls_access: is_modifier,
         });
@@ -205,13 +220,15 @@ impl Checks {
 
     /// Returns whether the checks require a credential. An allowlisted IP address does not count as
     /// one.
-    pub(crate) fn need_credential(&self, consumers: &Consumers) -> bool {
-        let is_login = |check: &Check| match &check.barrier {
-            Barrier::Login | Barrier::UncertainLogin => true,
-            Barrier::GroupsOf(guest) => check.refuses(guest, Some(consumers)),
+    pub(crate) fn require_credential(&self, consumers: &Consumers) -> bool {
+        let is_auth = |check: &Check| match &check.barrier {
+            Barrier::Authentication | Barrier::UncertainAuth => true,
+            Barrier::AnonymousGroups(anonymous_consumer) => {
+                check.rejects_consumer(anonymous_consumer, Some(consumers))
+            }
             _ => false,
         };
-        self.ends_early || self.iter().any(is_login)
+        self.ends_early || self.iter().any(is_auth)
     }
 
     /// Whether a plugin responds to every request, so that the service gets none.
@@ -225,28 +242,29 @@ impl Checks {
             .any(|check| matches!(check.barrier, Barrier::Code | Barrier::Module))
     }
 
-    /// Whether a request that passes them may satisfy `require_auth`.
+    /// Returns whether a request that passes these checks may satisfy `require_auth`.
     pub(crate) fn may_verify(&self) -> bool {
         self.iter().any(|check| {
             let declared = check.declared.as_ref();
             declared.is_some_and(|declared| declared.role.login.is_some())
                 || matches!(
                     check.barrier,
-                    Barrier::UncertainLogin | Barrier::Addresses)
+                    Barrier::UncertainAuth | Barrier::IpAllowlist)
                 // A native plugin may verify requests without declaring it. A module cannot.
                 || matches!(check.barrier, Barrier::Code) && !check.is_module()
         })
     }
 
     /// Returns the anonymous consumers whose groups or routes determine unauthenticated access.
-    pub(crate) fn guests(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn anonymous_consumers(&self) -> impl Iterator<Item = &str> {
         self.iter().filter_map(|check| match &check.barrier {
-            Barrier::GroupsOf(guest) | Barrier::RoutesOf(guest) => Some(guest.as_str()),
+            Barrier::AnonymousGroups(anonymous_consumer)
+            | Barrier::AnonymousRoutes(anonymous_consumer) => Some(anonymous_consumer.as_str()),
             _ => None,
         })
     }
 
-    /// The first of the `required` checks that a request skips if it passes only these.
+    /// Returns the first check in `required` for which `self` has no equally strict counterpart.
     pub(crate) fn first_skipped<'a>(&self, required: &'a Self) -> Option<&'a Check> {
         let is_passed = |check: &Check| {
             self.iter()
@@ -260,43 +278,47 @@ impl Checks {
 
 /// The simulated state of an unauthenticated client as it passes through the plugins.
 #[derive(Default)]
-struct Stranger {
+struct UnauthenticatedClient {
     /// The anonymous consumer assigned to the client.
-    guest: Option<String>,
+    anonymous_consumer: Option<String>,
     /// Whether authentication may have accepted a credential set by a plugin. That consumer takes
     /// precedence over an anonymous one.
-    is_recognised: bool,
+    has_supplied_credential: bool,
     /// Whether an authentication plugin rejected the client.
-    is_stopped: bool,
+    is_rejected: bool,
     /// Whether a plugin may have assigned a consumer that this analysis cannot identify.
     may_have_consumer: bool,
 }
 
-impl Stranger {
+impl UnauthenticatedClient {
     /// Simulates the next plugin. Returns `None` if it takes no part in access control.
-    fn meet(&mut self, member: &Member<'_>, earlier: &[Member<'_>]) -> Option<Barrier> {
+    fn simulate(
+        &mut self,
+        member: &ChainMember<'_>,
+        earlier: &[ChainMember<'_>],
+    ) -> Option<Barrier> {
         let role = member.role;
         if role.always_refuses {
-            return Some(Barrier::Refusal);
+            return Some(Barrier::RejectsAll);
         }
         let mut barrier = None;
-        if member.login.is_some() {
-            barrier = Some(self.log_in(member, earlier));
+        if member.auth.is_some() {
+            barrier = Some(self.simulate_auth(member, earlier));
         }
         let passes = |barrier: &Option<Barrier>| matches!(barrier, None | Some(Barrier::None));
         if let Some(rule) = &role.address_rule
             && passes(&barrier)
         {
             barrier = Some(if rule.keeps_strangers_out {
-                Barrier::Addresses
+                Barrier::IpAllowlist
             } else {
                 Barrier::None
             });
         }
         if role.group_rule.is_some() && passes(&barrier) {
-            barrier = Some(self.show_groups());
+            barrier = Some(self.group_barrier());
         }
-        if barrier.is_none() && (member.may_refuse || member.controls_access()) {
+        if barrier.is_none() && (member.may_reject || member.controls_access()) {
             // A module sets the consumer only through `authenticate`.
             self.may_have_consumer |= !member.is_module();
             barrier = Some(Barrier::Code);
@@ -304,47 +326,59 @@ impl Stranger {
         barrier
     }
 
-    fn log_in(&mut self, login: &Member<'_>, earlier: &[Member<'_>]) -> Barrier {
+    fn simulate_auth(
+        &mut self,
+        authenticator: &ChainMember<'_>,
+        earlier: &[ChainMember<'_>],
+    ) -> Barrier {
         self.may_have_consumer = true;
-        let constants = constants_for(earlier, login);
-        let may_get_other = may_get_constant(login, earlier);
+        let constants = constants_for(earlier, authenticator);
+        let may_receive_moved = may_receive_moved_constant(authenticator, earlier);
         if let Some(constant) = constants.iter().find(|constant| constant.is_accepted()) {
-            if !self.is_recognised {
-                self.guest = constant.consumer().map(str::to_owned);
+            if !self.has_supplied_credential {
+                self.anonymous_consumer = constant.consumer().map(str::to_owned);
             }
-            self.is_recognised = true;
-            let is_only_way_in = login.requires_login() && constants.len() == 1 && !may_get_other;
-            return routes_barrier(login, constant.consumer().filter(|_| is_only_way_in));
+            self.has_supplied_credential = true;
+            let is_only_credential =
+                authenticator.requires_credential() && constants.len() == 1 && !may_receive_moved;
+            return routes_barrier(
+                authenticator,
+                constant.consumer().filter(|_| is_only_credential),
+            );
         }
-        if login.requires_login() {
-            let declared = login.role.login.as_ref();
-            let may_pass_guest = login.is_module() && self.guest.is_some();
-            if declared.is_none_or(|login| login.fails_open) || may_get_other || may_pass_guest {
-                return Barrier::UncertainLogin;
+        if authenticator.requires_credential() {
+            let declared = authenticator.role.login.as_ref();
+            let may_admit_anonymous =
+                authenticator.is_module() && self.anonymous_consumer.is_some();
+            if declared.is_none_or(|auth| auth.fails_open)
+                || may_receive_moved
+                || may_admit_anonymous
+            {
+                return Barrier::UncertainAuth;
             }
-            self.is_stopped = true;
-            return Barrier::Login;
+            self.is_rejected = true;
+            return Barrier::Authentication;
         }
-        if self.is_recognised {
+        if self.has_supplied_credential {
             return Barrier::None;
         }
-        if may_get_other {
+        if may_receive_moved {
             // The consumer of that credential would replace the anonymous one.
-            self.guest = None;
-            self.is_recognised = true;
+            self.anonymous_consumer = None;
+            self.has_supplied_credential = true;
             return Barrier::None;
         }
-        let anonymous = login.plugged.consumer.as_deref();
-        if self.guest.is_none() {
-            self.guest = anonymous.map(str::to_owned);
+        let anonymous = authenticator.plugged.consumer.as_deref();
+        if self.anonymous_consumer.is_none() {
+            self.anonymous_consumer = anonymous.map(str::to_owned);
         }
-        routes_barrier(login, anonymous)
+        routes_barrier(authenticator, anonymous)
     }
 
-    fn show_groups(&self) -> Barrier {
-        match &self.guest {
-            _ if self.is_stopped => Barrier::None,
-            Some(guest) => Barrier::GroupsOf(guest.clone()),
+    fn group_barrier(&self) -> Barrier {
+        match &self.anonymous_consumer {
+            _ if self.is_rejected => Barrier::None,
+            Some(anonymous_consumer) => Barrier::AnonymousGroups(anonymous_consumer.clone()),
             None if self.may_have_consumer => Barrier::Code,
             None => Barrier::MissingConsumer,
         }
@@ -353,16 +387,19 @@ impl Stranger {
 
 /// Returns the barrier for an authentication plugin that assigns an anonymous consumer. An
 /// application's plugin may ignore the consumer's `routes`.
-fn routes_barrier(login: &Member<'_>, consumer: Option<&str>) -> Barrier {
+fn routes_barrier(authenticator: &ChainMember<'_>, consumer: Option<&str>) -> Barrier {
     match consumer {
-        Some(name) if login.is_built_in => Barrier::RoutesOf(name.to_owned()),
+        Some(name) if authenticator.is_built_in => Barrier::AnonymousRoutes(name.to_owned()),
         _ => Barrier::None,
     }
 }
 
 /// Returns whether a plugin may move another plugin's constant to where credentials are read, as
 /// `rename` does.
-fn may_get_constant(login: &Member<'_>, earlier: &[Member<'_>]) -> bool {
+fn may_receive_moved_constant(
+    authenticator: &ChainMember<'_>,
+    earlier: &[ChainMember<'_>],
+) -> bool {
     earlier.iter().enumerate().any(|(position, mover)| {
         let reads_constant = |input: &Input| {
             let mut outputs = earlier[..position]
@@ -371,9 +408,9 @@ fn may_get_constant(login: &Member<'_>, earlier: &[Member<'_>]) -> bool {
             outputs.any(|output| output.constant.is_some() && output.affects(&input.fact))
         };
         let sets_credential = |output: &Output| {
-            output.effect == Effect::Provides && login.has_credential(&output.fact)
+            output.effect == Effect::Provides && authenticator.has_credential(&output.fact)
         };
-        mover.login.is_none()
+        mover.auth.is_none()
             && mover.role.outputs.iter().any(sets_credential)
             && mover.inputs().any(reads_constant)
     })

@@ -1,15 +1,15 @@
-//! The layers around plugins that tell `hide_client` which headers are the client's, and which ones are meant for the upstream.
+//! Layers that support a service's `hide_client` setting. They wrap individual plugins and record which headers came from the client and which were set deliberately for the upstream.
 
-use super::Member;
+use super::ChainMember;
 use crate::on_request::on_request;
 use dgate_core::internal::upstream::ClientHeaders;
 use dgate_core::plugin::{Fact, LoginWatch};
 use http::HeaderName;
 
-/// For a login that leaves the client's credentials in the request.
-pub(crate) fn note_credentials(member: &Member<'_>) -> Option<LoginWatch> {
-    let login = member.login.filter(|login| !login.hides_credentials)?;
-    let names: Vec<_> = login.credentials.iter().filter_map(header_name).collect();
+/// Returns layers that record the client's credential headers, if `member` is an authentication plugin that leaves them in the request.
+pub(crate) fn note_credentials(member: &ChainMember<'_>) -> Option<LoginWatch> {
+    let auth = member.auth.filter(|auth| !auth.hides_credentials)?;
+    let names: Vec<_> = auth.credentials.iter().filter_map(header_name).collect();
     let before = on_request(move |ctx, req| {
         for name in &names {
             ClientHeaders::note_credentials(ctx, req.headers(), name);
@@ -19,13 +19,13 @@ pub(crate) fn note_credentials(member: &Member<'_>) -> Option<LoginWatch> {
     Some(LoginWatch::new(before, after))
 }
 
-/// For a plugin that sets headers on a service with `hide_client`. The client's values go first, or `add` would keep them.
-pub(crate) fn note_intended(member: &Member<'_>, service: &str) -> Option<LoginWatch> {
+/// Returns layers that mark the headers set by `member` as intended for `service`. The client's values are removed first, because a transform's `add` would keep them.
+pub(crate) fn note_intended(member: &ChainMember<'_>, service: &str) -> Option<LoginWatch> {
     let outputs = member.role.outputs.iter();
     let names: Vec<_> = outputs
         .filter_map(|output| header_name(&output.fact))
         .collect();
-    if names.is_empty() || member.login.is_some() {
+    if names.is_empty() || member.auth.is_some() {
         return None;
     }
     let is_read = |name: &HeaderName| {
@@ -52,7 +52,7 @@ pub(crate) fn note_intended(member: &Member<'_>, service: &str) -> Option<LoginW
     Some(LoginWatch::new(before, after))
 }
 
-/// `None` unless the fact is one header.
+/// Returns the header name if `fact` refers to a single header rather than a wildcard.
 fn header_name(fact: &Fact) -> Option<HeaderName> {
     match fact {
         Fact::Header(name) if !name.ends_with('*') => name.parse().ok(),

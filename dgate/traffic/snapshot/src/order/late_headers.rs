@@ -1,7 +1,6 @@
-//! Warns about a limit by a header that a module of the route sets. Plugins run before modules, so the limit never sees
-//! that value. Only requests can show this, because a module may compute the name.
+//! Logs a warning when a rate or concurrency limit is keyed on a header that one of the route's modules sets. Plugins run before modules, so the limit never sees that value. The check runs at request time, because a module may compute the header name.
 
-use super::Member;
+use super::ChainMember;
 use dgate_core::internal::ExchangeInternals;
 use dgate_core::plugin::Fact;
 use dgate_core::{Exchange, Flow, Guard, HookSet, Hooks, Next, Request, Response};
@@ -19,22 +18,25 @@ struct Limit {
     has_warned: AtomicBool,
 }
 
-/// The value that each limit has counted, in the locals of the exchange.
+/// The header value that each limit used as its key. Stored in the exchange's locals.
 #[derive(Clone)]
 struct CountedValues(Vec<Option<HeaderValue>>);
 
-/// The hook in front of the modules.
+/// Records the header values before the modules run.
 struct BeforeModules(Arc<[Limit]>);
 
-/// The hooks behind the modules.
+/// Compares the header values after the modules have run.
 struct AfterModules {
     limits: Arc<[Limit]>,
-    /// Whether a module has a request handler, which may pass on other headers.
+    /// Whether a module has a request handler, which may forward different headers.
     follows_handler: bool,
 }
 
 /// Surrounds the modules of a route with the hooks that compare the headers, if one of its plugins limits by a header.
-pub(crate) fn watch_limited_headers(modules: &mut Vec<Arc<dyn Hooks>>, running: &[Member<'_>]) {
+pub(crate) fn watch_limited_headers(
+    modules: &mut Vec<Arc<dyn Hooks>>,
+    running: &[ChainMember<'_>],
+) {
     let has_hook = |hook| modules.iter().any(|module| module.points().contains(hook));
     let follows_handler = has_hook(HookSet::REQUEST_HANDLER);
     if !follows_handler && !has_hook(HookSet::REQUEST_MODIFIER) {
@@ -51,7 +53,7 @@ pub(crate) fn watch_limited_headers(modules: &mut Vec<Arc<dyn Hooks>>, running: 
     }));
 }
 
-fn limit_by_header(member: &Member<'_>) -> Option<Limit> {
+fn limit_by_header(member: &ChainMember<'_>) -> Option<Limit> {
     let input = member.inputs().find(|input| input.pointer == "/by")?;
     let Fact::Header(name) = &input.fact else {
         return None;

@@ -1,4 +1,4 @@
-//! A plugin in the order of one route, with the questions that the order asks about its declarations.
+//! A member of a route's plugin chain, with the queries on its declarations that ordering and the access audit need. A `Fact` is something that plugins read or write, such as a header or the consumer.
 
 use dgate_core::Registry;
 use dgate_core::consumer::Consumers;
@@ -10,18 +10,18 @@ use dgate_model::resource::Kind;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-/// The login of a plugin that only has `Plugin::CONSUMERS`.
-static UNDECLARED_LOGIN: Login = Login::new(Vec::new());
+/// The authentication settings assumed for a plugin that sets the consumer without declaring its credentials, for example with `Plugin::CONSUMERS` alone.
+static UNDECLARED_AUTH: Login = Login::new(Vec::new());
 
 /// Where a plugin of a route is listed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Listing {
+pub(crate) struct ListPosition {
     /// The kind of the resource that lists it. `None` for a global plugin.
     pub(crate) owner: Option<Kind>,
     pub(crate) index: usize,
 }
 
-/// The settings of logins that decide neither who passes, nor which headers the upstream can trust.
+/// Authentication settings that affect neither which clients are admitted nor which headers the upstream can trust.
 const NEUTRAL_FIELDS: [&str; 8] = [
     "client_headers",
     "hide_credentials",
@@ -33,12 +33,12 @@ const NEUTRAL_FIELDS: [&str; 8] = [
     "timeout",
 ];
 
-/// What the checks of a route need to know about the configuration of a plugin.
+/// The properties of a plugin's configuration that matter for access control.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Settings {
-    /// Two instances of a plugin with the same digest let the same clients pass.
+pub(crate) struct ConfigSummary {
+    /// Two instances of a plugin with the same digest admit the same clients.
     pub(super) digest: u64,
-    /// Whether its declarations may contain the value of a secret.
+    /// Whether the plugin's declarations may contain a secret's value.
     pub(crate) has_secrets: bool,
     /// For a `module/NAME` entry, the hooks that the module exports.
     pub(crate) module_hooks: Option<HookSet>,
@@ -48,7 +48,7 @@ pub(crate) struct Settings {
     pub(crate) modifier_sets_fields: bool,
 }
 
-impl Settings {
+impl ConfigSummary {
     pub(crate) fn new(config: &serde_json::Value, has_secrets: bool) -> Self {
         let mut fields: Vec<_> = config.as_object().into_iter().flatten().collect();
         fields.retain(|(name, _)| !NEUTRAL_FIELDS.contains(&name.as_str()));
@@ -62,7 +62,7 @@ impl Settings {
         }
     }
 
-    /// Any field of a module's configuration may decide who passes.
+    /// Summarizes a module's configuration. Every field is hashed, because any of them may affect access.
     #[cfg(feature = "js")]
     pub(crate) fn for_module(
         config: &serde_json::Value,
@@ -80,34 +80,35 @@ impl Settings {
     }
 }
 
-/// A plugin of a route, with all that decides its place in the order.
+/// A plugin instance on a route, with the properties that determine its position.
 #[derive(Clone, Copy)]
-pub(crate) struct Member<'a> {
+pub(crate) struct ChainMember<'a> {
     pub(crate) plugged: &'a Plugged,
-    pub(crate) listing: Listing,
+    pub(crate) listing: ListPosition,
     pub(crate) declared: &'a Arc<Declarations>,
     pub(crate) role: &'a Role,
-    pub(crate) settings: Settings,
-    /// Those of the namespace of the route.
+    pub(crate) settings: ConfigSummary,
+    /// The consumers in the route's namespace.
     pub(super) consumers: &'a Consumers,
-    pub(super) login: Option<&'a Login>,
+    /// How the plugin authenticates requests, if it does.
+    pub(super) auth: Option<&'a Login>,
     pub(super) sets_consumer: bool,
     pub(super) is_built_in: bool,
-    /// Whether it is a plugin of the program that declares nothing, and so may do anything to a request.
-    pub(super) is_unknown: bool,
-    /// Whether it is such a plugin, or one with a handler, and does not say whom it refuses.
-    pub(super) may_refuse: bool,
-    /// Whether only its most specific instance runs, and that in front of all other plugins, as with `cors`.
+    /// Whether this is a custom plugin without declarations, which may change a request in any way.
+    pub(super) is_opaque: bool,
+    /// Whether this is a custom plugin that can reject requests but does not declare which.
+    pub(super) may_reject: bool,
+    /// Whether only the most specific instance runs, before all other plugins, as with `cors`.
     pub(super) is_exclusive: bool,
 }
 
-impl<'a> Member<'a> {
+impl<'a> ChainMember<'a> {
     pub(crate) fn new(
         registry: &Registry,
         plugged: &'a Plugged,
         declared: &'a Arc<Declarations>,
-        settings: Settings,
-        listing: Listing,
+        settings: ConfigSummary,
+        listing: ListPosition,
         consumers: &'a Consumers,
     ) -> Self {
         let role = &declared.role;
@@ -131,23 +132,23 @@ impl<'a> Member<'a> {
             || hooks.contains(HookSet::REQUEST_MODIFIER);
         let is_built_in = entry.is_some_and(|entry| entry.is_default());
         let declares_response = role.always_responds || role.folder.is_some();
-        let can_refuse = (sees_requests || hooks.contains(HookSet::REQUEST_HANDLER))
+        let can_reject = (sees_requests || hooks.contains(HookSet::REQUEST_HANDLER))
             && !plugged.hooks.admits_everybody();
         Self {
-            may_refuse: can_refuse && declares_nothing && !declares_response && !is_built_in,
+            may_reject: can_reject && declares_nothing && !declares_response && !is_built_in,
             plugged,
             listing,
             declared,
             settings,
             role,
             consumers,
-            login: role
+            auth: role
                 .login
                 .as_ref()
-                .or(sets_consumer.then_some(&UNDECLARED_LOGIN)),
+                .or(sets_consumer.then_some(&UNDECLARED_AUTH)),
             sets_consumer,
             is_built_in,
-            is_unknown: declares_nothing && sees_requests && !is_built_in && !sets_consumer,
+            is_opaque: declares_nothing && sees_requests && !is_built_in && !sets_consumer,
             is_exclusive: entry.is_some_and(|entry| entry.decides_alone()),
         }
     }
@@ -156,7 +157,7 @@ impl<'a> Member<'a> {
         self.plugged.hooks.name()
     }
 
-    /// Whether it is a `module/NAME` entry.
+    /// Returns whether this is a `module/NAME` entry.
     pub(crate) fn is_module(&self) -> bool {
         self.settings.module_hooks.is_some()
     }
@@ -167,27 +168,27 @@ impl<'a> Member<'a> {
             .filter(|_| self.is_module())
     }
 
-    /// Whether it rejects requests without a credential.
-    pub(super) fn requires_login(&self) -> bool {
-        let has_guest = self.plugged.consumer.is_some();
-        self.login
-            .is_some_and(|login| !login.is_optional && !has_guest)
+    /// Returns whether the plugin rejects requests without a credential.
+    pub(super) fn requires_credential(&self) -> bool {
+        let has_anonymous = self.plugged.consumer.is_some();
+        self.auth
+            .is_some_and(|auth| !auth.is_optional && !has_anonymous)
     }
 
-    /// Whether it decides who may pass: a login, or a plugin like `acl`.
+    /// Returns whether the plugin requires authentication or, like `acl`, authorizes the consumer.
     pub(super) fn controls_access(&self) -> bool {
         let needs_consumer =
             |input: &Input| input.dependence == Dependence::Needs && input.fact == Fact::Consumer;
-        self.requires_login() || self.role.inputs.iter().any(needs_consumer)
+        self.requires_credential() || self.role.inputs.iter().any(needs_consumer)
     }
 
-    /// What it reads at its position.
+    /// Returns the inputs that the plugin reads before it calls the next plugin.
     pub(super) fn inputs(&self) -> impl Iterator<Item = &'a Input> + use<'a> {
         let all = self.role.inputs.iter();
         all.filter(|input| input.dependence != Dependence::ReadsLater)
     }
 
-    /// What has happened to a fact when a request leaves the plugin.
+    /// Returns the combined effect of the plugin's outputs on `fact`.
     pub(crate) fn effect_on(&self, fact: &Fact) -> Option<Effect> {
         let mut result = None;
         for output in self
@@ -205,7 +206,7 @@ impl<'a> Member<'a> {
         result
     }
 
-    /// Whether it gives a value to a fact.
+    /// Returns whether the plugin assigns a value to `fact`.
     pub(super) fn sets(&self, fact: &Fact) -> bool {
         self.sets_consumer && fact.is_about_consumer()
             || self
@@ -214,21 +215,21 @@ impl<'a> Member<'a> {
     }
 
     pub(super) fn has_credential(&self, fact: &Fact) -> bool {
-        let mut credentials = self.login.iter().flat_map(|login| &login.credentials);
+        let mut credentials = self.auth.iter().flat_map(|auth| &auth.credentials);
         credentials.any(|credential| credential.overlaps(fact))
     }
 
-    /// Whether it is a login that checks this credential itself.
+    /// Returns whether the plugin verifies this credential itself instead of delegating to a service.
     pub(crate) fn checks_credential(&self, fact: &Fact) -> bool {
-        self.login.is_some_and(|login| !login.is_delegated) && self.has_credential(fact)
+        self.auth.is_some_and(|auth| !auth.is_delegated) && self.has_credential(fact)
     }
 
-    /// Whether it removes a credential from the request. Later logins still find it.
+    /// Returns whether the plugin strips this credential from the request. Later authentication plugins can still read it.
     pub(super) fn hides(&self, fact: &Fact) -> bool {
-        let Some(login) = self.login.filter(|login| login.hides_credentials) else {
+        let Some(auth) = self.auth.filter(|auth| auth.hides_credentials) else {
             return false;
         };
-        login.credentials.iter().any(|credential| {
+        auth.credentials.iter().any(|credential| {
             // Hiding one cookie leaves the rest of the header.
             if matches!(credential, Fact::Cookie(_)) {
                 return credential == fact;
@@ -237,7 +238,7 @@ impl<'a> Member<'a> {
         })
     }
 
-    /// Whether it may set something for the upstream. What a login sets is about the client.
+    /// Returns whether the plugin may set headers or query parameters for the upstream. Authentication plugins are excluded, because their outputs describe the client.
     pub(crate) fn may_transform(&self) -> bool {
         let is_in_head = |fact: &Fact| matches!(fact, Fact::Header(_) | Fact::Query(_));
         let changes_head = self
@@ -245,10 +246,10 @@ impl<'a> Member<'a> {
             .outputs
             .iter()
             .any(|output| is_in_head(&output.fact));
-        self.login.is_none() && (self.is_unknown || changes_head)
+        self.auth.is_none() && (self.is_opaque || changes_head)
     }
 
-    /// Whether it is a transform that can add something to the body.
+    /// Returns whether the plugin is a transform that can add to the request body.
     pub(crate) fn transforms_body(&self) -> bool {
         self.declares(&Behavior::WritesForUpstream) && self.effect_on(&Fact::Body).is_some()
     }
@@ -257,17 +258,18 @@ impl<'a> Member<'a> {
         self.role.behaviors.iter().any(|(_, own)| own == behavior)
     }
 
-    /// Whether a later plugin never finds the client's value of a header or a query parameter.
+    /// Returns whether later plugins never see the client's value for a header or query parameter.
     pub(crate) fn removes_client_value(&self, fact: &Fact) -> bool {
         let overwrites =
             |output: &Output| output.effect == Effect::Overwrites && output.affects(fact);
-        let Some(login) = self.login else {
-            // There is no such fact as one field of the body.
+        let Some(auth) = self.auth else {
+            // `Fact::Body` covers the whole body, so it cannot tell which field was overwritten.
             return *fact != Fact::Body && self.role.outputs.iter().any(overwrites);
         };
-        // With a second place for the credential, the client can use this one for something else.
-        let takes_it = self.requires_login() && login.credentials.len() == 1 && self.hides(fact);
-        takes_it || self.effect_on(fact).is_some()
+        // If the credential has a second location, the client can use this one for another value.
+        let consumes_value =
+            self.requires_credential() && auth.credentials.len() == 1 && self.hides(fact);
+        consumes_value || self.effect_on(fact).is_some()
     }
 
     pub(crate) fn changes_requests(&self) -> bool {
@@ -277,7 +279,7 @@ impl<'a> Member<'a> {
             .any(|output| output.fact != Fact::Service)
     }
 
-    /// Whether it changes something that `other` reads or changes too.
+    /// Returns whether the plugin writes something that `other` reads or writes.
     pub(super) fn affects(&self, other: &Self) -> bool {
         self.role.outputs.iter().any(|own| {
             let mut outputs = other.role.outputs.iter();

@@ -1,24 +1,23 @@
-//! Decides in which order the plugins and modules of a route run. The compiler stores the result in the route. The stack,
-//! the fork of a rollout, explanations and the sandbox of the Admin API all read it there.
+//! Determines the execution order of a route's plugins and modules. The compiler stores the result in the route, where the layer stack, rollouts, request explanations and the Admin API's sandbox read it.
 
 mod checks;
 mod constants;
+mod credential_effect;
 mod hidden_client;
-mod impact;
 mod late_headers;
 mod member;
 mod plugin_problems;
 mod repair;
 mod supplied_credentials;
 
-pub(crate) use checks::{Check, Checks, Level};
+pub(crate) use checks::{AccessLevel, Check, Checks};
 pub(crate) use hidden_client::{note_credentials, note_intended};
 pub(crate) use late_headers::watch_limited_headers;
-pub(crate) use member::{Listing, Member, Settings};
+pub(crate) use member::{ChainMember, ConfigSummary, ListPosition};
 pub(crate) use plugin_problems::{PluginProblem, find_plugin_problems};
 pub(crate) use supplied_credentials::find_supplied_values;
 
-use constants::{Constant, constants_for};
+use constants::{ConstantCredential, constants_for};
 use dgate_core::consumer::Consumers;
 use dgate_core::hook::HookSet;
 use dgate_core::internal::hook::plugin_with_whole_responses;
@@ -30,7 +29,7 @@ use tower_layer::Layer;
 
 /// The plugins and modules of a route, outermost first. All plugins are outside the modules.
 #[derive(Default)]
-pub struct Order {
+pub struct PluginOrder {
     plugins: Vec<Plugged>,
     exclusive_count: usize,
     /// The number of plugins up to the last one that authenticates consumers.
@@ -40,36 +39,36 @@ pub struct Order {
     module_positions: Box<[usize]>,
     checks: Checks,
     /// Constants set by plugins that are listed before the authentication plugin that reads them.
-    constants: Box<[Constant]>,
+    constants: Box<[ConstantCredential]>,
     moves: Box<[Move]>,
     /// Extra layers placed directly around plugins, with each plugin's position.
-    watches: Vec<(usize, LoginWatch)>,
+    wrappers: Vec<(usize, LoginWatch)>,
 }
 
 /// A plugin that does not run where it is listed.
 struct Move {
-    listing: Listing,
+    listing: ListPosition,
     explanation: String,
-    watch: Option<LoginWatch>,
+    wrapper: Option<LoginWatch>,
     /// The positions of the authentication plugins that this plugin was moved past.
-    passed_logins: Vec<usize>,
+    passed_auth_positions: Vec<usize>,
 }
 
-/// A plugin as a layer of a stack.
-pub(crate) struct Step<'a> {
+/// A plugin and the layers around it, combined into one tower layer.
+pub(crate) struct PluginLayer<'a> {
     plugin: &'a Plugged,
     is_module: bool,
-    /// Innermost first. An authentication plugin also gets the watches of plugins that were moved
+    /// Innermost first. An authentication plugin also gets the wrappers of plugins that were moved
     /// after it.
-    watches: Vec<&'a LoginWatch>,
+    wrappers: Vec<&'a LoginWatch>,
 }
 
-impl Layer<Pipeline> for Step<'_> {
+impl Layer<Pipeline> for PluginLayer<'_> {
     type Service = Pipeline;
 
     fn layer(&self, mut stack: Pipeline) -> Pipeline {
-        for watch in &self.watches {
-            stack = watch.after.layer(stack);
+        for wrapper in &self.wrappers {
+            stack = wrapper.after.layer(stack);
         }
         stack = if self.is_module {
             plugin_with_whole_responses(
@@ -80,8 +79,8 @@ impl Layer<Pipeline> for Step<'_> {
         } else {
             self.plugin.layer(stack)
         };
-        for watch in &self.watches {
-            stack = watch.before.layer(stack);
+        for wrapper in &self.wrappers {
+            stack = wrapper.before.layer(stack);
         }
         stack
     }
@@ -95,7 +94,7 @@ struct Exclusive<'a> {
     plugged: Plugged,
 }
 
-impl Order {
+impl PluginOrder {
     /// Puts the [exclusive](Self::exclusive_plugins) plugins first. All other plugins, and the modules, stay as listed
     /// until [`Self::repair`].
     ///
@@ -146,28 +145,28 @@ impl Order {
 
     /// Finds the authentication plugins, and reorders plugins that cannot work in their listed
     /// position.
-    pub(crate) fn repair(&mut self, all: &[Member<'_>]) {
+    pub(crate) fn repair(&mut self, all: &[ChainMember<'_>]) {
         let listed = self.arrange(all);
         let mut members = listed.clone();
         let mut moves = Vec::new();
         for (listing, explanation) in repair::repair(&mut members) {
             let mut from_moved = listed.iter().skip_while(|member| member.listing != listing);
-            let watch = from_moved
+            let wrapper = from_moved
                 .next()
                 .and_then(|member| member.role.login_watch.clone());
-            let later_logins = from_moved.filter(|member| member.login.is_some());
-            let position_in_front = |login: &Member<'_>| {
-                let mut in_front = members
+            let later_auth_plugins = from_moved.filter(|member| member.auth.is_some());
+            let earlier_position = |auth: &ChainMember<'_>| {
+                let mut earlier = members
                     .iter()
                     .take_while(|member| member.listing != listing);
-                in_front.position(|member| member.listing == login.listing)
+                earlier.position(|member| member.listing == auth.listing)
             };
-            let passed_logins = later_logins.filter_map(position_in_front).collect();
+            let passed_auth_positions = later_auth_plugins.filter_map(earlier_position).collect();
             moves.push(Move {
                 listing,
                 explanation,
-                watch,
-                passed_logins,
+                wrapper,
+                passed_auth_positions,
             });
         }
         let last_authentication = members.iter().rposition(|member| member.sets_consumer);
@@ -189,7 +188,7 @@ impl Order {
     }
 
     /// Returns the plugins that actually run, in execution order.
-    pub(crate) fn arrange<'a>(&self, all: &[Member<'a>]) -> Vec<Member<'a>> {
+    pub(crate) fn arrange<'a>(&self, all: &[ChainMember<'a>]) -> Vec<ChainMember<'a>> {
         let find = |plugin: &Plugged| {
             all.iter()
                 .find(|member| Arc::ptr_eq(&member.plugged.hooks, &plugin.hooks))
@@ -198,38 +197,38 @@ impl Order {
     }
 
     /// The layers for [`Self::plugins`].
-    pub(crate) fn steps(&self) -> Vec<Step<'_>> {
+    pub(crate) fn steps(&self) -> Vec<PluginLayer<'_>> {
         let mut steps = Vec::with_capacity(self.plugins.len());
         for (position, plugin) in self.plugins.iter().enumerate() {
             let passing = self
                 .moves
                 .iter()
-                .filter(|moved| moved.passed_logins.contains(&position));
-            let mut watches: Vec<_> = passing.filter_map(|moved| moved.watch.as_ref()).collect();
-            let own = self.watches.iter().filter(|(at, _)| *at == position);
-            watches.extend(own.map(|(_, watch)| watch));
-            steps.push(Step {
+                .filter(|moved| moved.passed_auth_positions.contains(&position));
+            let mut wrappers: Vec<_> = passing.filter_map(|moved| moved.wrapper.as_ref()).collect();
+            let own = self.wrappers.iter().filter(|(at, _)| *at == position);
+            wrappers.extend(own.map(|(_, wrapper)| wrapper));
+            steps.push(PluginLayer {
                 plugin,
                 is_module: self.module_positions.contains(&position),
-                watches,
+                wrappers,
             });
         }
         steps
     }
 
-    /// Puts the layers that `watch_for` returns around their plugins. Call it after [`Self::repair`].
-    pub(crate) fn watch(
+    /// Wraps each plugin in the layers that `wrapper_for` returns for it. Call this after [`Self::repair`].
+    pub(crate) fn wrap_plugins(
         &mut self,
-        all: &[Member<'_>],
-        watch_for: impl Fn(&Member<'_>) -> Option<LoginWatch>,
+        all: &[ChainMember<'_>],
+        wrapper_for: impl Fn(&ChainMember<'_>) -> Option<LoginWatch>,
     ) {
         for (position, member) in self.arrange(all).iter().enumerate() {
-            self.watches
-                .extend(watch_for(member).map(|watch| (position, watch)));
+            self.wrappers
+                .extend(wrapper_for(member).map(|wrapper| (position, wrapper)));
         }
     }
 
-    /// Puts the plugins around a service that a handler has chosen.
+    /// Applies the plugins to a service that a handler selected at runtime.
     pub(crate) fn around_service(&self, service: Pipeline) -> Pipeline {
         let steps = self.steps();
         steps
@@ -238,11 +237,11 @@ impl Order {
             .fold(service, |inner, step| step.layer(inner))
     }
 
-    /// Where a moved plugin runs, and why.
-    pub(crate) fn explain_move(&self, listing: Listing) -> Option<String> {
+    /// Describes where a reordered plugin runs, and why.
+    pub(crate) fn explain_move(&self, listing: ListPosition) -> Option<String> {
         let moved = self.moves.iter().find(|moved| moved.listing == listing)?;
         let mut text = moved.explanation.clone();
-        if moved.watch.is_some() && !moved.passed_logins.is_empty() {
+        if moved.wrapper.is_some() && !moved.passed_auth_positions.is_empty() {
             text += "; failed authentication attempts count by IP address";
         }
         Some(text)
@@ -260,21 +259,23 @@ impl Order {
         &self.checks
     }
 
-    /// Whether a change of a consumer can change the order.
+    /// Returns whether editing a consumer can change the order.
     pub(crate) fn depends_on_consumers(&self) -> bool {
         !self.constants.is_empty()
     }
 
-    /// Whether the order is the same among these consumers.
-    pub(crate) fn holds_for(&self, consumers: &Consumers) -> bool {
+    /// Returns whether the order is unchanged with this set of consumers.
+    pub(crate) fn is_valid_for(&self, consumers: &Consumers) -> bool {
         self.constants
             .iter()
-            .all(|constant| constant.holds_for(consumers))
+            .all(|constant| constant.is_valid_for(consumers))
     }
 
     /// The consumers whose credentials a plugin sets.
     pub(crate) fn impersonated_consumers(&self) -> impl Iterator<Item = &str> {
-        self.constants.iter().filter_map(Constant::consumer)
+        self.constants
+            .iter()
+            .filter_map(ConstantCredential::consumer)
     }
 
     /// All plugins that run.

@@ -1,26 +1,26 @@
-//! Finds what is still wrong with the plugins of a route after the [repair](super::repair).
+//! Finds the plugin configuration problems that remain on a route after [reordering](super::repair). The compiler reports them as warnings.
 
-use super::member::{Listing, Member};
+use super::member::{ChainMember, ListPosition};
 use super::repair::misplacement;
 use dgate_core::hook::HookSet;
 use dgate_core::internal::plugin::{Dependence, Input};
 use dgate_core::plugin::{Behavior, Effect, Fact};
 use dgate_model::resource::Kind;
 
-/// Something that does not work on one route.
+/// A reason why a plugin does not work as configured on one route.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct PluginProblem {
-    pub(crate) listing: Listing,
-    /// The JSON pointer in the configuration of the plugin.
+    pub(crate) listing: ListPosition,
+    /// A JSON pointer into the plugin's configuration.
     pub(crate) pointer: String,
     pub(crate) detail: String,
-    /// Whether it is fine on some routes of the plugin, like a limit by consumer on a public route.
-    pub(crate) is_fine_on_some_routes: bool,
-    /// Set if it is about usage, which a service may provide when a module chooses it.
+    /// Whether the problem is acceptable if it affects only some of the plugin's routes, like a per-consumer limit on a public route.
+    pub(crate) is_acceptable_on_some_routes: bool,
+    /// The usage measurement that is missing, if any. A service that a module selects at runtime may still provide it.
     pub(crate) missing_usage: Option<Usage>,
 }
 
-/// What a budget counts.
+/// The quantity that a quota counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Usage {
     Tokens,
@@ -37,21 +37,21 @@ impl Usage {
 }
 
 impl PluginProblem {
-    pub(crate) fn new(member: &Member<'_>, pointer: &str, detail: &str) -> Self {
+    pub(crate) fn new(member: &ChainMember<'_>, pointer: &str, detail: &str) -> Self {
         Self {
             listing: member.listing,
             pointer: pointer.to_owned(),
             detail: format!("plugin `{}`: {detail}", member.name()),
-            is_fine_on_some_routes: false,
+            is_acceptable_on_some_routes: false,
             missing_usage: None,
         }
     }
 }
 
-/// The problems of plugins in the order in which they run. Layers of the program may provide anything.
+/// Checks `members`, which must be in execution order. Application layers are assumed to provide any missing input other than usage.
 pub(crate) fn find_plugin_problems(
-    members: &[Member<'_>],
-    has_program_layers: bool,
+    members: &[ChainMember<'_>],
+    has_app_layers: bool,
 ) -> Vec<PluginProblem> {
     let responder = members
         .iter()
@@ -59,16 +59,16 @@ pub(crate) fn find_plugin_problems(
     let (running, skipped) = members.split_at(responder.map_or(members.len(), |at| at + 1));
     let may_be_provided = |input: &Input| {
         // A module sets the consumer only through `authenticate`.
-        let may_provide = |member: &Member<'_>| {
-            member.is_unknown && !(member.is_module() && input.fact == Fact::Consumer)
+        let may_provide = |member: &ChainMember<'_>| {
+            member.is_opaque && !(member.is_module() && input.fact == Fact::Consumer)
         };
-        has_program_layers || running.iter().any(may_provide)
+        has_app_layers || running.iter().any(may_provide)
     };
     let mut problems = Vec::new();
     for (position, member) in running.iter().enumerate() {
         if let Some(found) = misplacement(running, position) {
             let detail = format!(
-                "it runs too early, because {}: list it after `{}`, and leave only what prepares that plugin in front",
+                "it runs too early, because {}: list it after `{}`, and keep only the changes that this plugin depends on before it",
                 found.reason,
                 running[found.after].name()
             );
@@ -94,16 +94,16 @@ pub(crate) fn find_plugin_problems(
         let mut inputs = member.role.inputs.iter();
         problems.extend(inputs.find_map(|input| usage_without_provider(running, member, input)));
         if let Some((pointer, detail)) = &member.role.warning_behind_login
-            && running.iter().any(Member::requires_login)
+            && running.iter().any(ChainMember::requires_credential)
         {
             problems.push(PluginProblem {
-                is_fine_on_some_routes: true,
+                is_acceptable_on_some_routes: true,
                 ..PluginProblem::new(member, pointer, detail)
             });
         }
     }
     if let Some(responder) = running.last() {
-        problems.extend(skipped_login(responder, skipped));
+        problems.extend(skipped_access_check(responder, skipped));
         problems.extend(
             skipped
                 .iter()
@@ -113,7 +113,7 @@ pub(crate) fn find_plugin_problems(
     problems
 }
 
-/// The outermost field that asks for an input, as the subject of a sentence.
+/// Returns the top-level configuration field that requires `input`, as the subject of a warning.
 fn subject(input: &Input) -> String {
     match input.pointer.split('/').nth(1) {
         Some(field) => format!("`{field}`"),
@@ -121,34 +121,37 @@ fn subject(input: &Input) -> String {
     }
 }
 
-/// A placeholder for a header that a login sets. It has the value of the client, and so looks more trustworthy than it is.
-fn forgeable_placeholder(running: &[Member<'_>], member: &Member<'_>) -> Option<PluginProblem> {
+/// Detects a placeholder for a header that an authentication plugin sets. The placeholder expands to the client's value, so it looks more trustworthy than it is.
+fn forgeable_placeholder(
+    running: &[ChainMember<'_>],
+    member: &ChainMember<'_>,
+) -> Option<PluginProblem> {
     member.role.sent_headers.iter().find_map(|(pointer, name)| {
         let header = Fact::header(name);
-        let login = running.iter().find(|other| {
-            other.login.is_some()
+        let auth = running.iter().find(|other| {
+            other.auth.is_some()
                 && other.listing != member.listing
                 && other.effect_on(&header) == Some(Effect::Provides)
                 && !other.has_credential(&header)
         })?;
         let detail = format!(
             "`{{request.header.{name}}}` is what the client has sent, not what `{}` sets: use `rename` of `request-transform` to pass that header on",
-            login.name()
+            auth.name()
         );
         Some(PluginProblem::new(member, pointer, &detail))
     })
 }
 
-/// A service's module that sees unauthenticated requests. Native plugins are moved in this case, but modules never are.
+/// Detects a service's module that sees unauthenticated requests. Native plugins are reordered in this case, but modules never are.
 fn module_before_authentication(
-    running: &[Member<'_>],
-    member: &Member<'_>,
+    running: &[ChainMember<'_>],
+    member: &ChainMember<'_>,
 ) -> Option<PluginProblem> {
     let hooks = member.settings.module_hooks?;
     if member.listing.owner != Some(Kind::Service) || !hooks.contains(HookSet::REQUEST_MODIFIER) {
         return None;
     }
-    let authentication = running.iter().find(|other| other.requires_login())?;
+    let authentication = running.iter().find(|other| other.requires_credential())?;
     if authentication.listing.owner != Some(Kind::Route) {
         return None;
     }
@@ -159,8 +162,8 @@ fn module_before_authentication(
     Some(PluginProblem::new(member, "", &detail))
 }
 
-/// A module whose rule about the consumer never applies, because no plugin has identified one yet.
-fn consumer_read_too_early(running: &[Member<'_>], position: usize) -> Option<PluginProblem> {
+/// Detects a module that reads the consumer before any plugin has identified one.
+fn consumer_read_too_early(running: &[ChainMember<'_>], position: usize) -> Option<PluginProblem> {
     let member = &running[position];
     let provider = running.iter().position(|other| other.sets_consumer)?;
     if !member.settings.modifier_reads_consumer || provider <= position {
@@ -173,17 +176,20 @@ fn consumer_read_too_early(running: &[Member<'_>], position: usize) -> Option<Pl
     Some(PluginProblem::new(member, "", &detail))
 }
 
-/// A credential that an earlier login has removed.
+/// Detects a plugin that reads a credential after an authentication plugin has stripped it.
 fn hidden_input(
-    earlier: &[Member<'_>],
-    member: &Member<'_>,
+    earlier: &[ChainMember<'_>],
+    member: &ChainMember<'_>,
     input: &Input,
 ) -> Option<PluginProblem> {
     let fact = &input.fact;
     let last = earlier
         .iter()
         .rfind(|other| other.hides(fact) || other.effect_on(fact).is_some())?;
-    if !last.hides(fact) || !last.requires_login() || input.dependence == Dependence::ReadsShown {
+    if !last.hides(fact)
+        || !last.requires_credential()
+        || input.dependence == Dependence::ReadsShown
+    {
         return None;
     }
     let setting = if last.is_module() {
@@ -199,33 +205,34 @@ fn hidden_input(
     Some(PluginProblem::new(member, &input.pointer, &detail))
 }
 
+/// Detects a required input, or a use of the consumer, that no plugin provides.
 fn input_without_provider(
-    running: &[Member<'_>],
-    member: &Member<'_>,
+    running: &[ChainMember<'_>],
+    member: &ChainMember<'_>,
     input: &Input,
 ) -> Option<PluginProblem> {
     if running.iter().any(|other| other.sets(&input.fact)) {
         return None;
     }
     let is_needed = input.dependence == Dependence::Needs;
-    let lack = if input.fact.is_about_consumer() {
+    let missing = if input.fact.is_about_consumer() {
         "the consumer, but no plugin identifies one: add a plugin such as `key-auth` or `jwt`"
     } else if is_needed {
         "a value that no plugin provides: add the plugin that sets it"
     } else {
         return None;
     };
-    let detail = format!("{} needs {lack}", subject(input));
+    let detail = format!("{} needs {missing}", subject(input));
     Some(PluginProblem {
-        is_fine_on_some_routes: !is_needed,
+        is_acceptable_on_some_routes: !is_needed,
         ..PluginProblem::new(member, &input.pointer, &detail)
     })
 }
 
-/// A budget that nothing is charged to.
+/// Detects a token or cost quota on a route where no plugin measures that usage.
 fn usage_without_provider(
-    running: &[Member<'_>],
-    member: &Member<'_>,
+    running: &[ChainMember<'_>],
+    member: &ChainMember<'_>,
     input: &Input,
 ) -> Option<PluginProblem> {
     let (usage, advice) = match input.fact {
@@ -236,22 +243,25 @@ fn usage_without_provider(
     if running.iter().any(|other| other.sets(&input.fact)) {
         return None;
     }
-    let detail = format!("it never refuses a request, because no plugin finds {advice}");
+    let detail = format!("it never rejects a request, because no plugin reports {advice}");
     Some(PluginProblem {
-        is_fine_on_some_routes: true,
+        is_acceptable_on_some_routes: true,
         missing_usage: Some(usage),
         ..PluginProblem::new(member, &input.pointer, &detail)
     })
 }
 
-/// A check that never runs, because a plugin in front of it responds.
-fn skipped_login(responder: &Member<'_>, skipped: &[Member<'_>]) -> Option<PluginProblem> {
+/// Detects an access check that never runs, because an earlier plugin always responds.
+fn skipped_access_check(
+    responder: &ChainMember<'_>,
+    skipped: &[ChainMember<'_>],
+) -> Option<PluginProblem> {
     if responder.role.always_refuses {
         return None;
     }
     let check = skipped.iter().find(|member| member.controls_access())?;
     let owner = responder.listing.owner;
-    // A maintenance page or a redirect for a whole namespace is meant for everybody.
+    // A namespace-wide maintenance page or redirect is meant for all clients.
     if owner != check.listing.owner && owner != Some(Kind::Service) {
         return None;
     }
@@ -262,8 +272,11 @@ fn skipped_login(responder: &Member<'_>, skipped: &[Member<'_>]) -> Option<Plugi
     Some(PluginProblem::new(responder, "", &detail))
 }
 
-/// A response transform that misses the responses from an earlier plugin in the same list.
-fn skipped_transform(responder: &Member<'_>, skipped: &Member<'_>) -> Option<PluginProblem> {
+/// Detects a response transform that misses the responses from an earlier plugin in the same list.
+fn skipped_transform(
+    responder: &ChainMember<'_>,
+    skipped: &ChainMember<'_>,
+) -> Option<PluginProblem> {
     // A plugin that blocks a route, such as a maintenance page, is meant to skip everything after it.
     if !skipped.declares(&Behavior::TransformsResponses)
         || skipped.listing.owner != responder.listing.owner

@@ -1,12 +1,11 @@
-//! Moves plugins that cannot work where they are listed.
+//! Reorders plugins that cannot work in their listed position, such as an `acl` listed before `key-auth`.
 //!
-//! A plugin only moves inwards, directly behind the plugin that it has to follow. Logins never move, so everything that
-//! is listed behind a login stays there. Nothing moves behind a plugin that always responds, where it would not run.
+//! A plugin only moves later, to directly after the plugin that it depends on. Authentication plugins never move, so a plugin listed after one always runs after it. No plugin moves past one that always responds, because it would never run.
 //!
-//! Reasons name no headers or parameters: those are settings, which may be secret.
+//! Explanations omit header and parameter names, because these come from settings that may be secret.
 
-use super::impact::{Impact, impact};
-use super::member::{Listing, Member};
+use super::credential_effect::{CredentialEffect, credential_effect};
+use super::member::{ChainMember, ListPosition};
 use dgate_core::authenticate::{X_CONSUMER_GROUPS, X_CONSUMER_USERNAME, X_CREDENTIAL_IDENTIFIER};
 use dgate_core::internal::plugin::{Dependence, Input};
 use dgate_core::plugin::{Effect, Fact, Login};
@@ -14,28 +13,28 @@ use dgate_model::resource::Kind;
 
 /// Why a plugin has to run after a later one.
 pub(super) struct Misplacement {
-    /// The position of that plugin.
+    /// The position of the plugin that must run first.
     pub(super) after: usize,
-    /// It continues "because".
+    /// A clause that follows "because" in messages.
     pub(super) reason: String,
-    /// Whether the listed order may be intended, so that it only gets a warning.
-    is_doubtful: bool,
+    /// Whether the listed order may be intentional. If so, the plugin causes a warning and is not moved.
+    may_be_intentional: bool,
 }
 
-/// Repairs the order as far as possible. Returns the moved plugins, each with a sentence for explanations.
-pub(super) fn repair(members: &mut Vec<Member<'_>>) -> Vec<(Listing, String)> {
+/// Fixes the order where that is safe. Returns the moved plugins, each with an explanation.
+pub(super) fn repair(members: &mut Vec<ChainMember<'_>>) -> Vec<(ListPosition, String)> {
     let mut moves = Vec::new();
-    // From the end, so that plugins that move behind the same login keep their order.
+    // Iterate backwards, so that plugins that move past the same plugin keep their relative order.
     for position in (0..members.len()).rev() {
         let Some(misplacement) = misplacement(members, position) else {
             continue;
         };
-        if misplacement.is_doubtful {
+        if misplacement.may_be_intentional {
             continue;
         }
         let span = position..=misplacement.after;
-        let Some(Passing { moving, staying }) =
-            Passing::plan(&members[..position], &members[span.clone()])
+        let Some(MovePlan { moving, staying }) =
+            MovePlan::plan(&members[..position], &members[span.clone()])
         else {
             continue;
         };
@@ -45,7 +44,7 @@ pub(super) fn repair(members: &mut Vec<Member<'_>>) -> Vec<(Listing, String)> {
             let reason = if member.listing == leader.listing {
                 misplacement.reason.clone()
             } else {
-                format!("it has to stay behind `{}`", leader.name())
+                format!("it must run after `{}`", leader.name())
             };
             moves.retain(|(listing, _)| *listing != member.listing);
             moves.push((
@@ -58,34 +57,34 @@ pub(super) fn repair(members: &mut Vec<Member<'_>>) -> Vec<(Listing, String)> {
     moves
 }
 
-/// The plugins that move together, and those that they pass.
-struct Passing<'a> {
-    moving: Vec<Member<'a>>,
-    staying: Vec<Member<'a>>,
+/// The plugins that move together, and the plugins that they move past.
+struct MovePlan<'a> {
+    moving: Vec<ChainMember<'a>>,
+    staying: Vec<ChainMember<'a>>,
 }
 
-impl<'a> Passing<'a> {
-    /// Moves the first plugin behind the last one. `None` if that could break something else.
-    fn plan(earlier: &[Member<'a>], span: &[Member<'a>]) -> Option<Self> {
+impl<'a> MovePlan<'a> {
+    /// Plans to move the first plugin of `span` after the last one. Returns `None` if that could break another plugin.
+    fn plan(earlier: &[ChainMember<'a>], span: &[ChainMember<'a>]) -> Option<Self> {
         let (first, others) = span.split_first()?;
-        if first.login.is_some() || first.is_exclusive {
+        if first.auth.is_some() || first.is_exclusive {
             return None;
         }
         let target = others.last()?.listing;
         let mut moving = vec![*first];
         let mut staying = Vec::new();
         for other in others {
-            let has_to_stay = |member: &Member<'_>| {
+            let has_to_stay = |member: &ChainMember<'_>| {
                 may_prepare(earlier, member, other)
-                    || works_in_front(earlier, member, other, others)
+                    || must_precede_auth(earlier, member, other, others)
             };
             if moving.iter().any(has_to_stay) {
                 return None;
             }
-            let is_tied = moving
+            let is_dependent = moving
                 .iter()
                 .any(|member| member.affects(other) || other.affects(member));
-            if is_tied && other.login.is_none() && other.listing != target {
+            if is_dependent && other.auth.is_none() && other.listing != target {
                 moving.push(*other);
             } else {
                 staying.push(*other);
@@ -95,18 +94,22 @@ impl<'a> Passing<'a> {
     }
 }
 
-/// Whether a plugin may do something for a later one that cannot move with it.
-fn may_prepare(earlier: &[Member<'_>], member: &Member<'_>, later: &Member<'_>) -> bool {
-    let Some(login) = later.login else {
-        return later.is_unknown && member.changes_requests();
+/// Returns whether `member` may prepare the request for a later plugin that cannot move with it.
+fn may_prepare(
+    earlier: &[ChainMember<'_>],
+    member: &ChainMember<'_>,
+    later: &ChainMember<'_>,
+) -> bool {
+    let Some(auth) = later.auth else {
+        return later.is_opaque && member.changes_requests();
     };
-    if login.is_delegated || login.credentials.is_empty() {
+    if auth.is_delegated || auth.credentials.is_empty() {
         return member.changes_requests();
     }
-    if impact(earlier, member, later) == Some(Impact::AddsRefused) {
+    if credential_effect(earlier, member, later) == Some(CredentialEffect::RejectedDefault) {
         return false;
     }
-    login.credentials.iter().any(|credential| {
+    auth.credentials.iter().any(|credential| {
         matches!(
             member.effect_on(credential),
             Some(Effect::Provides | Effect::SetsDefault)
@@ -114,87 +117,91 @@ fn may_prepare(earlier: &[Member<'_>], member: &Member<'_>, later: &Member<'_>) 
     })
 }
 
-/// Whether a move behind `login`, one of the `later` plugins, would change a route that works.
-fn works_in_front(
-    earlier: &[Member<'_>],
-    member: &Member<'_>,
-    login: &Member<'_>,
-    later: &[Member<'_>],
+/// Returns whether moving `member` after `authenticator`, one of the `later` plugins, would change the behaviour of a working route.
+fn must_precede_auth(
+    earlier: &[ChainMember<'_>],
+    member: &ChainMember<'_>,
+    authenticator: &ChainMember<'_>,
+    later: &[ChainMember<'_>],
 ) -> bool {
-    let position_matters = match impact(earlier, member, login) {
-        Some(Impact::Completes | Impact::Impersonates) => return true,
-        Some(Impact::ClosesUsualPlaces | Impact::ClosesOtherPlace) => true,
-        _ => erases_identity(member, login),
+    let position_matters = match credential_effect(earlier, member, authenticator) {
+        Some(CredentialEffect::SuppliesDefault | CredentialEffect::Impersonates) => return true,
+        Some(CredentialEffect::RemovesFromPrimary | CredentialEffect::RemovesFromSecondary) => true,
+        _ => erases_identity(member, authenticator),
     };
     position_matters
-        && !later
-            .iter()
-            .any(|other| impact(earlier, member, other).is_some_and(Impact::is_fatal))
+        && !later.iter().any(|other| {
+            credential_effect(earlier, member, other).is_some_and(CredentialEffect::is_fatal)
+        })
 }
 
-/// Whether a plugin would destroy a header that a login sets. In front of it, the plugin only removes forged ones.
-fn erases_identity(member: &Member<'_>, login: &Member<'_>) -> bool {
-    if login.login.is_none() {
+/// Returns whether `member` would overwrite an identity header if it ran after `authenticator`. When it runs first, it only removes forged values.
+fn erases_identity(member: &ChainMember<'_>, authenticator: &ChainMember<'_>) -> bool {
+    if authenticator.auth.is_none() {
         return false;
     }
-    let of_consumer = [
+    let identity_headers = [
         X_CONSUMER_USERNAME,
         X_CONSUMER_GROUPS,
         X_CREDENTIAL_IDENTIFIER,
     ]
     .map(Fact::header);
-    let declared = login.role.outputs.iter().map(|output| &output.fact);
-    declared.chain(&of_consumer).any(|fact| {
+    let declared = authenticator.role.outputs.iter().map(|output| &output.fact);
+    declared.chain(&identity_headers).any(|fact| {
         let is_erased = matches!(
             member.effect_on(fact),
             Some(Effect::Overwrites | Effect::SetsConstant)
         );
-        // A plugin that renames the header means the one of the login.
+        // A plugin that renames the header expects the authenticated value.
         let is_read = member.inputs().any(|input| input.fact.overlaps(fact));
-        login.sets(fact) && is_erased && !is_read
+        authenticator.sets(fact) && is_erased && !is_read
     })
 }
 
-/// The number of plugins that a request can reach if it passes `position`.
-fn reach(members: &[Member<'_>], position: usize) -> usize {
+/// Returns the index of the first plugin after `position` that always responds, or the number of plugins if there is none.
+fn reachable_end(members: &[ChainMember<'_>], position: usize) -> usize {
     let mut later = position + 1..members.len();
     later
         .find(|&at| members[at].role.always_responds)
         .unwrap_or(members.len())
 }
 
-/// Why the plugin at a position cannot work there. Of several reasons, a doubtful one counts, or else the furthest one.
-pub(super) fn misplacement(members: &[Member<'_>], position: usize) -> Option<Misplacement> {
-    let members = &members[..reach(members, position)];
+/// Returns why the plugin at `position` cannot work there. A possibly intentional misplacement takes precedence, followed by the one that requires the longest move.
+pub(super) fn misplacement(members: &[ChainMember<'_>], position: usize) -> Option<Misplacement> {
+    let members = &members[..reachable_end(members, position)];
     let inputs = members[position].inputs();
     let missing = inputs.filter_map(|input| missing_input(members, position, input));
     let later = position + 1..members.len();
-    let broken = later.filter_map(|at| broken_login(members, position, at));
+    let broken = later.filter_map(|at| broken_auth(members, position, at));
     missing
         .chain(broken)
-        .max_by_key(|found| (found.is_doubtful, found.after))
+        .max_by_key(|found| (found.may_be_intentional, found.after))
 }
 
 /// Finds the later plugin that provides an input.
-fn missing_input(members: &[Member<'_>], position: usize, input: &Input) -> Option<Misplacement> {
+fn missing_input(
+    members: &[ChainMember<'_>],
+    position: usize,
+    input: &Input,
+) -> Option<Misplacement> {
     let fact = &input.fact;
-    let is_optional_login =
-        |member: &Member<'_>| member.login.is_some() && !member.requires_login();
+    let is_optional_auth =
+        |member: &ChainMember<'_>| member.auth.is_some() && !member.requires_credential();
     let earlier: Vec<_> = members[..position]
         .iter()
         .filter(|member| member.sets(fact))
         .collect();
-    if !earlier.iter().all(|member| is_optional_login(member)) {
+    if !earlier.iter().all(|member| is_optional_auth(member)) {
         return None;
     }
     let mut provider = None;
     for (at, member) in members.iter().enumerate().skip(position + 1) {
         // Otherwise, the plugin may be meant to read what the client has sent.
-        let is_only_source = member.login.is_some() && !member.has_credential(fact);
+        let is_only_source = member.auth.is_some() && !member.has_credential(fact);
         if member.sets(fact) && (is_only_source || input.dependence == Dependence::Needs) {
             provider = Some(at);
-            // After an optional login, the next one may still find the consumer.
-            if !is_optional_login(member) {
+            // After optional authentication, a later plugin may still identify the consumer.
+            if !is_optional_auth(member) {
                 break;
             }
         }
@@ -208,28 +215,28 @@ fn missing_input(members: &[Member<'_>], position: usize, input: &Input) -> Opti
     Some(Misplacement {
         after,
         reason: format!("it needs {what} that `{}` provides", members[after].name()),
-        // It works for the consumers of the earlier login. A move might let further ones in.
-        is_doubtful: !earlier.is_empty(),
+        // The plugin already works for consumers that were authenticated earlier, and moving it might admit additional ones.
+        may_be_intentional: !earlier.is_empty(),
     })
 }
 
-/// Checks whether the plugin at `position` destroys what the one at `after` needs for its login.
-fn broken_login(members: &[Member<'_>], position: usize, after: usize) -> Option<Misplacement> {
+/// Checks whether the plugin at `position` interferes with the authentication plugin at `after`.
+fn broken_auth(members: &[ChainMember<'_>], position: usize, after: usize) -> Option<Misplacement> {
     let member = &members[position];
-    let login = members[after].login?;
-    if member.login.is_some() || !member.changes_requests() {
+    let auth = members[after].auth?;
+    if member.auth.is_some() || !member.changes_requests() {
         return None;
     }
     let name = members[after].name();
     let is_same_list = member.listing.owner == members[after].listing.owner;
-    let found = |reason: String, is_doubtful| {
+    let found = |reason: String, may_be_intentional| {
         Some(Misplacement {
             after,
             reason,
-            is_doubtful,
+            may_be_intentional,
         })
     };
-    if breaks_signature(member, login, is_same_list) {
+    if breaks_signature(member, auth, is_same_list) {
         return found(
             format!("it changes what the signature of `{name}` covers"),
             false,
@@ -240,35 +247,37 @@ fn broken_login(members: &[Member<'_>], position: usize, after: usize) -> Option
             .iter()
             .any(|other| other.effect_on(credential) == Some(Effect::Provides))
     };
-    if login.credentials.iter().any(is_available) {
+    if auth.credentials.iter().any(is_available) {
         return None;
     }
-    // The plugins of a service are written for its upstream, and not for the logins of its routes.
+    // A service's plugins are meant for its upstream, not for the authentication on its routes.
     let is_for_upstream = member.listing.owner == Some(Kind::Service) && !is_same_list;
-    if login.is_delegated && !is_for_upstream {
+    if auth.is_delegated && !is_for_upstream {
         return None;
     }
-    match impact(&members[..position], member, &members[after])? {
-        Impact::Replaces => found(
+    match credential_effect(&members[..position], member, &members[after])? {
+        CredentialEffect::Replaces => found(
             format!("it replaces the credential that `{name}` checks"),
             is_same_list,
         ),
-        Impact::Removes | Impact::ClosesUsualPlaces => found(
+        CredentialEffect::Removes | CredentialEffect::RemovesFromPrimary => found(
             format!("it removes the credential that `{name}` checks"),
             false,
         ),
-        // Whoever reads the list of the login takes the route for protected.
-        Impact::Completes | Impact::Impersonates if !is_same_list => found(
-            format!(
-                "it sets a credential with which everybody may pass `{name}` (if that is meant, use `anonymous` instead)"
-            ),
-            true,
-        ),
-        Impact::AddsRefused if is_for_upstream => found(
-            format!("it adds the key of the upstream where `{name}` looks for a credential"),
+        // Someone who reads only the list with the authentication plugin would assume that the route is protected.
+        CredentialEffect::SuppliesDefault | CredentialEffect::Impersonates if !is_same_list => {
+            found(
+                format!(
+                    "it sets a credential that lets every client pass `{name}` (if this is intended, use `anonymous` instead)"
+                ),
+                true,
+            )
+        }
+        CredentialEffect::RejectedDefault if is_for_upstream => found(
+            format!("it adds the upstream's key where `{name}` looks for a credential"),
             false,
         ),
-        Impact::AddsInVain if is_for_upstream => found(
+        CredentialEffect::IneffectiveDefault if is_for_upstream => found(
             format!(
                 "it adds a value where `{name}` looks for a credential, and the upstream never gets it"
             ),
@@ -278,15 +287,15 @@ fn broken_login(members: &[Member<'_>], position: usize, after: usize) -> Option
     }
 }
 
-fn breaks_signature(member: &Member<'_>, login: &Login, is_same_list: bool) -> bool {
+fn breaks_signature(member: &ChainMember<'_>, auth: &Login, is_same_list: bool) -> bool {
     member.role.outputs.iter().any(|output| {
-        // It may undo what a proxy in front has done: another `Host`, or a further parameter.
+        // The plugin may undo a downstream proxy's change, such as a rewritten `Host` or an added parameter.
         let may_restore = match output.fact {
             Fact::Header(_) => true,
             Fact::Query(_) => output.effect == Effect::Overwrites,
             _ => false,
         };
         let is_intended = is_same_list && may_restore;
-        !is_intended && login.signed.iter().any(|signed| output.affects(signed))
+        !is_intended && auth.signed.iter().any(|signed| output.affects(signed))
     })
 }

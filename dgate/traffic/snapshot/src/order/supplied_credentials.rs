@@ -7,7 +7,7 @@
 //! or query parameter for the credential, so all of them count.
 
 use super::plugin_problems::PluginProblem;
-use super::{Member, Order};
+use super::{ChainMember, PluginOrder};
 use crate::on_request::on_request;
 use dgate_core::authenticate::{claims_identity, shown, shown_target};
 use dgate_core::internal::ExchangeInternals;
@@ -45,28 +45,28 @@ const NEUTRAL_HEADERS: [&str; 22] = [
     "x-request-id",
 ];
 
-/// In the extensions of a request, while an authentication plugin checks a supplied credential.
+/// A request extension that is present while an authentication plugin checks a supplied credential.
 #[derive(Clone)]
 struct Suspended;
 
-impl Order {
-    /// Watches the authentication plugins whose credential an earlier plugin may supply. `follows_modules`: a handler has
-    /// made the request, so any credential may be supplied. Returns whether the route has to keep the client's headers.
+impl PluginOrder {
+    /// Wraps each authentication plugin whose credential an earlier plugin may supply. `follows_modules` means that a handler created the request, so any credential may be supplied. Returns whether the route must retain the client's original headers.
     pub(crate) fn watch_supplied_credentials(
         &mut self,
-        all: &[Member<'_>],
+        all: &[ChainMember<'_>],
         follows_modules: bool,
     ) -> bool {
         let members = self.arrange(all);
         let mut is_watching = false;
         for (position, member) in members.iter().enumerate() {
-            let mut places = credential_places(member);
-            places.retain(|place| {
+            let mut locations = credential_locations(member);
+            locations.retain(|location| {
                 let mut earlier = members[..position].iter();
-                follows_modules || earlier.any(|writer| may_supply(writer, place, member))
+                follows_modules || earlier.any(|writer| may_supply(writer, location, member))
             });
-            if !places.is_empty() {
-                self.watches.push((position, watch(member, places)));
+            if !locations.is_empty() {
+                self.wrappers
+                    .push((position, verification_wrapper(member, locations)));
                 is_watching = true;
             }
         }
@@ -74,25 +74,25 @@ impl Order {
     }
 }
 
-/// Where a plugin may find a credential. Empty unless it authenticates.
-fn credential_places(member: &Member<'_>) -> Vec<Fact> {
-    let Some(login) = member.login else {
+/// Returns the locations from which a plugin may read a credential. Empty unless the plugin authenticates.
+fn credential_locations(member: &ChainMember<'_>) -> Vec<Fact> {
+    let Some(auth) = member.auth else {
         return Vec::new();
     };
-    let mut places = login.credentials.clone();
+    let mut locations = auth.credentials.clone();
     if has_unknown_credential(member) {
-        places.push(Fact::query("*"));
-        if !login.withholds_other_headers {
-            places.push(Fact::header("*"));
+        locations.push(Fact::query("*"));
+        if !auth.withholds_other_headers {
+            locations.push(Fact::header("*"));
         }
     }
-    places
+    locations
 }
 
-fn has_unknown_credential(member: &Member<'_>) -> bool {
+fn has_unknown_credential(member: &ChainMember<'_>) -> bool {
     member
-        .login
-        .is_some_and(|login| login.is_delegated || member.role.login.is_none())
+        .auth
+        .is_some_and(|auth| auth.is_delegated || member.role.login.is_none())
 }
 
 fn is_neutral(header: &str) -> bool {
@@ -103,10 +103,10 @@ fn is_neutral(header: &str) -> bool {
 
 /// Finds the plugins that may make `require_auth` reject valid clients, because they set a value
 /// before an authentication plugin whose credential is unknown.
-pub(crate) fn find_supplied_values(members: &[Member<'_>]) -> Vec<PluginProblem> {
-    let verifies_every_request = |member: &Member<'_>| {
+pub(crate) fn find_supplied_values(members: &[ChainMember<'_>]) -> Vec<PluginProblem> {
+    let verifies_every_request = |member: &ChainMember<'_>| {
         let rule = member.role.address_rule.as_ref();
-        member.requires_login() && !has_unknown_credential(member)
+        member.requires_credential() && !has_unknown_credential(member)
             || rule.is_some_and(|rule| rule.keeps_strangers_out)
     };
     if members.iter().any(verifies_every_request) {
@@ -116,8 +116,8 @@ pub(crate) fn find_supplied_values(members: &[Member<'_>]) -> Vec<PluginProblem>
         return Vec::new();
     };
     let reader = &members[position];
-    let places = credential_places(reader);
-    let reads_all_headers = places.contains(&Fact::header("*"));
+    let locations = credential_locations(reader);
+    let reads_all_headers = locations.contains(&Fact::header("*"));
     let name = reader.name();
     let alternative = if reader.is_module() {
         ", or export `credentials` from that module"
@@ -129,8 +129,8 @@ pub(crate) fn find_supplied_values(members: &[Member<'_>]) -> Vec<PluginProblem>
     let mut problems = Vec::new();
     for writer in &members[..position] {
         let may_set_anything =
-            writer.settings.modifier_sets_fields || writer.is_unknown && !writer.is_module();
-        let problem = if sets_own_value(writer, &places) {
+            writer.settings.modifier_sets_fields || writer.is_opaque && !writer.is_module();
+        let problem = if sets_own_value(writer, &locations) {
             format!(
                 "it sets a value that `{name}` might accept as a credential, so `require_auth` rejects these requests with 403"
             )
@@ -147,8 +147,8 @@ pub(crate) fn find_supplied_values(members: &[Member<'_>]) -> Vec<PluginProblem>
     problems
 }
 
-/// Whether a plugin declares that it puts a value that the client did not send in one of the places.
-fn sets_own_value(writer: &Member<'_>, places: &[Fact]) -> bool {
+/// Returns whether `writer` declares that it sets one of `locations` to a value that the client did not send.
+fn sets_own_value(writer: &ChainMember<'_>, locations: &[Fact]) -> bool {
     writer.role.outputs.iter().any(|output| {
         let computes = match &output.fact {
             Fact::Header(name) if !is_neutral(name) => Behavior::ComputesHeader(name.clone()),
@@ -158,31 +158,34 @@ fn sets_own_value(writer: &Member<'_>, places: &[Fact]) -> bool {
         let is_own = output.constant.is_some()
             || writer.declares(&computes)
             || !writer.is_built_in && output.effect == Effect::Provides;
-        is_own && places.iter().any(|place| output.affects(place))
+        is_own && locations.iter().any(|location| output.affects(location))
     })
 }
 
-fn may_supply(writer: &Member<'_>, place: &Fact, reader: &Member<'_>) -> bool {
+fn may_supply(writer: &ChainMember<'_>, location: &Fact, reader: &ChainMember<'_>) -> bool {
     let is_ignored = |fact: &Fact, value: &str| {
         let recognizer = reader.role.recognizer.as_ref();
-        recognizer.is_some_and(|judge| judge(fact, value, reader.consumers) == Recognition::Ignored)
+        recognizer.is_some_and(|recognize| {
+            recognize(fact, value, reader.consumers) == Recognition::Ignored
+        })
     };
     let is_transform = writer.declares(&Behavior::WritesForUpstream) || !writer.is_built_in;
     let mut outputs = writer.role.outputs.iter();
     let writes_credential = outputs.any(|output| {
         let constant = output.constant.as_deref();
-        output.affects(place) && !constant.is_some_and(|value| is_ignored(&output.fact, value))
+        output.affects(location) && !constant.is_some_and(|value| is_ignored(&output.fact, value))
     });
     // A module's `authenticate` can change any header too.
-    let is_authenticating_module = writer.is_module() && writer.login.is_some();
-    writer.is_unknown || is_authenticating_module || is_transform && writes_credential
+    let is_authenticating_module = writer.is_module() && writer.auth.is_some();
+    writer.is_opaque || is_authenticating_module || is_transform && writes_credential
 }
 
-fn watch(member: &Member<'_>, places: Vec<Fact>) -> LoginWatch {
+/// Returns layers that stop `member` from marking a request as verified if one of `locations` contains a supplied value.
+fn verification_wrapper(member: &ChainMember<'_>, locations: Vec<Fact>) -> LoginWatch {
     let plugin = member.name().to_owned();
     let reads_all_headers = member
-        .login
-        .is_some_and(|login| !login.withholds_other_headers)
+        .auth
+        .is_some_and(|auth| !auth.withholds_other_headers)
         && has_unknown_credential(member);
     let before = on_request(move |ctx, req| {
         let sent = read_sent_head(ctx, sent_values).unwrap_or_default();
@@ -193,9 +196,9 @@ fn watch(member: &Member<'_>, places: Vec<Fact>) -> LoginWatch {
                 || value == ctx.id()
                 || ctx.unchecked_params().iter().any(|(_, own)| own == value)
         };
-        let mut supplied = places
+        let mut supplied = locations
             .iter()
-            .flat_map(|place| values_at(place, ctx, req))
+            .flat_map(|location| values_at(location, ctx, req))
             .find(|found| !is_own(&found.value))
             .map(|found| {
                 Arc::new(SuppliedCredential {
@@ -220,7 +223,7 @@ fn watch(member: &Member<'_>, places: Vec<Fact>) -> LoginWatch {
     LoginWatch::new(before, after)
 }
 
-/// All values that a transform can move. Only whole values count, because a short key may occur within another by chance.
+/// Collects the client-sent values that a transform can move. Only whole values count, because a short key may occur within another by chance.
 fn sent_values(target: &Uri, headers: &HeaderMap) -> HashSet<String> {
     // Copying a field that the client did not send gives an empty value.
     let mut values = HashSet::from([String::new()]);
@@ -263,9 +266,9 @@ struct FieldValue {
     value: String,
 }
 
-/// The values that an authentication plugin finds in one place, including those that an earlier one has hidden.
-fn values_at(place: &Fact, ctx: &Exchange, req: &Request) -> Vec<FieldValue> {
-    if let Fact::Cookie(name) = place {
+/// Returns the values that an authentication plugin sees at `location`, including values that an earlier plugin has hidden.
+fn values_at(location: &Fact, ctx: &Exchange, req: &Request) -> Vec<FieldValue> {
+    if let Fact::Cookie(name) = location {
         let lines = shown(ctx, req.headers(), &header::COOKIE);
         return lines
             .iter()
@@ -277,11 +280,11 @@ fn values_at(place: &Fact, ctx: &Exchange, req: &Request) -> Vec<FieldValue> {
             })
             .collect();
     }
-    let Fact::Header(pattern) = place else {
+    let Fact::Header(pattern) = location else {
         let target = shown_target(ctx).unwrap_or_else(|| req.uri().clone());
         let parameters = query::parameters(target.query().unwrap_or_default());
         return parameters
-            .filter(|parameter| place.includes(&Fact::query(parameter.name())))
+            .filter(|parameter| location.includes(&Fact::query(parameter.name())))
             .map(|parameter| FieldValue {
                 field: parameter.name().into_owned(),
                 value: parameter.value().into_owned(),
@@ -290,7 +293,7 @@ fn values_at(place: &Fact, ctx: &Exchange, req: &Request) -> Vec<FieldValue> {
     };
     let names: Vec<HeaderName> = if pattern.ends_with('*') {
         let all = req.headers().keys();
-        all.filter(|name| place.includes(&Fact::header(name)) && !is_neutral(name.as_str()))
+        all.filter(|name| location.includes(&Fact::header(name)) && !is_neutral(name.as_str()))
             // An earlier plugin has set these for the anonymous consumer.
             .filter(|name| ctx.identity().is_none() || !claims_identity(name))
             .cloned()
@@ -311,7 +314,7 @@ fn values_at(place: &Fact, ctx: &Exchange, req: &Request) -> Vec<FieldValue> {
     values
 }
 
-/// A header value without what a transform adds when it moves a credential: the scheme, or the names of cookies.
+/// Strips the parts that a transform adds when it moves a credential into a header: the authentication scheme or cookie names.
 fn secret_parts<'a>(name: &HeaderName, value: &'a HeaderValue) -> Vec<&'a [u8]> {
     if name == header::COOKIE {
         return cookie::in_line(value)

@@ -1,17 +1,17 @@
-//! Lists all routes that match a path, for explanations. It is the router's own search, in which no route is admitted.
+//! Lists every route that matches a path, for request explanations. It runs the normal router search with a filter that records and rejects each route, so the search visits all of them.
 
 use super::trie::{Route, Trie};
 use super::{Conditions, Methods};
 use http::Method;
 use std::cell::RefCell;
 
-/// One path of a route, with one of its hosts.
+/// A router entry: one path and one host of a route.
 pub(crate) struct Candidate<'r, T> {
     pub(crate) value: &'r T,
     /// The pattern as written.
     pub(crate) path: &'r str,
-    /// Whether `trailing_slash` has added it.
-    pub(crate) is_twin: bool,
+    /// Whether this is a variant added by `trailing_slash`.
+    pub(crate) is_slash_variant: bool,
     pub(crate) priority: i32,
     pub(crate) methods: &'r Methods,
     pub(crate) conditions: &'r Conditions,
@@ -24,7 +24,7 @@ impl<'r, T> Candidate<'r, T> {
         Self {
             value: &route.value,
             path: &route.path,
-            is_twin: route.is_twin,
+            is_slash_variant: route.is_slash_variant,
             priority: route.priority,
             methods: &route.methods,
             conditions: route.conditions(),
@@ -34,7 +34,7 @@ impl<'r, T> Candidate<'r, T> {
 }
 
 impl<T> Trie<T> {
-    /// The routes that match a path, whatever their other conditions are. They all get `host`.
+    /// Returns the routes that match `path`, ignoring methods and conditions. `host` is copied into each result.
     pub(super) fn candidates<'r>(
         &'r self,
         path: &str,

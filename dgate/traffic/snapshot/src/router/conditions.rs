@@ -1,4 +1,4 @@
-//! What a route requires of a request besides its host, path and method.
+//! Route matching conditions other than the host, path and method.
 
 use dgate_core::exchange::Client;
 use dgate_core::networks::{Networks, parse_network};
@@ -6,7 +6,7 @@ use dgate_pattern::matcher::{Matcher, Matchers};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The fields `headers`, `query`, `query_string`, `ports` and `clients` of a route.
+/// A route's `headers`, `query`, `query_string`, `ports` and `clients` fields.
 #[derive(Debug, Default)]
 pub(crate) struct Conditions {
     pub(crate) matchers: Matchers,
@@ -15,7 +15,7 @@ pub(crate) struct Conditions {
 }
 
 impl Conditions {
-    /// For equal paths, the route with more conditions has precedence. `ports` and `clients` are one each.
+    /// Counts the conditions, with `ports` and `clients` counting as one each. For equal paths, the route with more conditions takes precedence.
     pub(crate) fn count(&self) -> usize {
         self.matchers.count()
             + usize::from(self.query_string.is_some())
@@ -30,7 +30,7 @@ impl Conditions {
     }
 }
 
-/// The listeners and the clients that a route is for. The default has all of them.
+/// The listener ports and client networks that a route matches. The default matches all.
 #[derive(Debug, Default)]
 pub struct Audience {
     /// Sorted.
@@ -41,12 +41,12 @@ pub struct Audience {
 }
 
 impl Audience {
-    /// An empty list stands for all.
+    /// Parses a route's `ports` and `clients`. An empty list matches everything.
     ///
     /// # Errors
-    /// The JSON pointer of the invalid item in a route, with a message.
+    /// Returns the JSON pointer to the invalid item, and a message.
     pub fn parse(ports: &[u16], clients: &[String]) -> Result<Self, (String, String)> {
-        // Requests without a listener's port have 0.
+        // Port 0 is reserved for requests whose listener has no port.
         if let Some(index) = ports.iter().position(|port| *port == 0) {
             let message = "invalid port 0: write the port of a listener".to_owned();
             return Err((format!("/ports/{index}"), message));
@@ -63,8 +63,8 @@ impl Audience {
         })
     }
 
-    /// All clients of one listener.
-    pub(crate) fn of_port(port: u16) -> Self {
+    /// Matches all clients on one port.
+    pub(crate) fn for_port(port: u16) -> Self {
         Self {
             ports: vec![port],
             ..Self::default()
@@ -95,22 +95,22 @@ impl Audience {
         !self.has_ports() || self.ports.binary_search(&port).is_ok()
     }
 
-    /// Whether a field `clients` with these items leaves strangers out.
-    pub(crate) fn excludes_strangers(clients: &[String]) -> bool {
+    /// Returns whether a `clients` list restricts access: it is not empty and does not cover all of IPv4 or IPv6.
+    pub(crate) fn is_allowlist(clients: &[String]) -> bool {
         !clients.is_empty() && Networks::parse(clients).is_ok_and(|all| !all.covers_a_protocol())
     }
 
-    /// Whether a client that is not listed on purpose can meet `clients`.
-    pub(crate) fn includes_strangers(&self) -> bool {
+    /// Returns whether `clients` is empty or covers all of IPv4 or IPv6.
+    pub(crate) fn allows_any_client(&self) -> bool {
         !self.has_clients() || self.networks.covers_a_protocol()
     }
 
-    /// An unknown address is in no network.
+    /// Returns whether `clients` allows an IP address. An unknown address matches only an empty list.
     pub(crate) fn includes_address(&self, ip: Option<IpAddr>) -> bool {
         !self.has_clients() || ip.is_some_and(|ip| self.networks.contains(ip))
     }
 
-    /// The first item of `clients` that has this address.
+    /// Returns the first `clients` entry that contains `ip`.
     pub(crate) fn network_of(&self, ip: IpAddr) -> Option<&String> {
         let has_address = |network| Networks::new([network]).contains(ip);
         let mut clients = self.clients.iter();
@@ -128,7 +128,7 @@ impl Audience {
     }
 }
 
-/// Ports for a sentence: `port 80`, or `ports 80, 443`.
+/// Formats ports for a message: `port 80` or `ports 80, 443`.
 pub(crate) fn port_list(ports: &[u16]) -> String {
     let noun = if ports.len() == 1 { "port" } else { "ports" };
     let numbers: Vec<_> = ports.iter().map(u16::to_string).collect();

@@ -1,7 +1,6 @@
-//! Chooses among the routes of a namespace by host. Each host pattern has a [`Trie`] of its own.
+//! Host-based routing within a namespace. Each host pattern has its own [`Trie`].
 //!
-//! After `priority`, the pattern with precedence wins, whatever the paths are: as in a domain, an exact one, then a wildcard,
-//! then a regex. Routes without hosts come last. Exact hosts and those like `*.example.com` cost one hash for each label.
+//! Among routes of equal `priority`, the most specific host pattern wins regardless of the path: exact hosts first, then wildcards, then regexes, and finally routes without hosts. Exact hosts and patterns like `*.example.com` cost one hash lookup per label.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -16,21 +15,21 @@ use super::{Audience, Conditions, Conflict, Entry, MAX_CONFLICTS, Match, Methods
 use dgate_pattern::host::{DomainPattern, Kind, normalize_host};
 use dgate_pattern::matcher::Matcher;
 
-/// An entry with the hosts, the listeners and the clients that it is for.
+/// A router entry restricted to certain hosts, ports and clients.
 pub(crate) struct ScopedEntry<T> {
     /// Empty for all hosts.
     pub(crate) hosts: Vec<DomainPattern>,
     pub(crate) audience: Arc<Audience>,
-    /// It is not in `entry`, because programs build that public struct.
+    /// Kept outside `entry`, because adding a field to that public struct would break applications.
     pub(crate) query_string: Option<Matcher>,
     pub(crate) entry: Entry<T>,
 }
 
 pub(crate) struct HostRouter<T> {
-    /// By their [names](name_of).
+    /// Keyed by [`hash_key`], as is `suffixes`.
     exact: Buckets<Arc<Host<T>>>,
     suffixes: Buckets<Arc<Host<T>>>,
-    /// No suffix is longer.
+    /// An upper bound on the length of the keys in `suffixes`.
     longest_suffix: usize,
     /// Regexes and other wildcards, which are tried one by one.
     others: Vec<Arc<Host<T>>>,
@@ -52,8 +51,8 @@ impl<T> Host<T> {
     }
 }
 
-/// The text by which a pattern is found: an exact host, or `*.example.com` without its star.
-fn name_of(pattern: &DomainPattern) -> Option<&str> {
+/// Returns a pattern's hash key: the exact host, or `.example.com` for `*.example.com`.
+fn hash_key(pattern: &DomainPattern) -> Option<&str> {
     match &pattern.kind {
         Kind::Exact => Some(&pattern.text),
         Kind::Wildcard {
@@ -67,7 +66,7 @@ fn name_of(pattern: &DomainPattern) -> Option<&str> {
 
 #[inline]
 fn by_name<'r, T>(hosts: &'r Buckets<Arc<Host<T>>>, name: &str) -> Option<&'r Host<T>> {
-    let found = hosts.find(hash(name), |host| name_of(&host.pattern) == Some(name));
+    let found = hosts.find(hash(name), |host| hash_key(&host.pattern) == Some(name));
     found.map(|host| &**host)
 }
 
@@ -144,7 +143,7 @@ impl<T: Clone> HostRouter<T> {
     }
 
     fn host(&self, pattern: &DomainPattern) -> Option<&Host<T>> {
-        match (name_of(pattern), &pattern.kind) {
+        match (hash_key(pattern), &pattern.kind) {
             (Some(name), Kind::Exact) => by_name(&self.exact, name),
             (Some(name), _) => by_name(&self.suffixes, name),
             (None, _) => {
@@ -164,7 +163,7 @@ impl<T: Clone> HostRouter<T> {
             })
         });
         let has_pattern = |host: &Arc<Host<T>>| host.pattern.text == pattern.text;
-        match (name_of(pattern), &pattern.kind) {
+        match (hash_key(pattern), &pattern.kind) {
             (Some(name), Kind::Exact) => drop(self.exact.set(hash(name), has_pattern, host)),
             (Some(name), _) => {
                 self.longest_suffix = self.longest_suffix.max(name.len());
@@ -232,7 +231,7 @@ impl<T> HostRouter<T> {
     /// The patterns that match a host, in the order of precedence.
     fn matching(&self, host: &str) -> SmallVec<[&Host<T>; 4]> {
         let mut found: SmallVec<[&Host<T>; 4]> = by_name(&self.exact, host).into_iter().collect();
-        // A host of thousands of dots must not cost a hash for each.
+        // Bound the suffix length, so that a host with thousands of dots cannot force thousands of lookups.
         let starts = host.len().saturating_sub(self.longest_suffix)..host.len();
         let suffixes =
             starts.filter_map(|at| host.get(at..).filter(|suffix| suffix.starts_with('.')));
@@ -245,7 +244,7 @@ impl<T> HostRouter<T> {
 }
 
 impl<T> HostRouter<T> {
-    /// All routes for a host that match a path. `all_hosts` adds those of other hosts.
+    /// Returns all routes that match `host` and `path`. With `all_hosts`, routes for other hosts are included.
     pub(crate) fn candidates(
         &self,
         host: &str,
@@ -286,7 +285,7 @@ impl<T> HostRouter<T> {
         entries
     }
 
-    /// Visits the routes [near](super::near) a path that may have one of these hosts, or any if the list is empty.
+    /// Visits the routes [near](super::near) `path` that may match one of `hosts`. An empty list matches all hosts.
     pub(crate) fn near<'r>(
         &'r self,
         hosts: &[DomainPattern],

@@ -101,7 +101,7 @@ impl Methods {
                 .any(|method| other.others.contains(method))
     }
 
-    /// The names of the methods. Empty if it has all.
+    /// Returns the method names, or an empty list for the wildcard.
     pub(crate) fn names(&self) -> Vec<String> {
         if self.is_all() {
             return Vec::new();

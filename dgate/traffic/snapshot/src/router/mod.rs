@@ -1,18 +1,18 @@
 //! Finds the route for a request with a trie of path segments. Its leaves check the methods and the conditions.
 //!
-//! | criterion | first |
-//! | --- | --- |
-//! | `priority`, before everything else | the higher |
-//! | then the kind of path | fixed text, then `~regex` (the longer first), then all others |
-//! | then segment by segment | `users`, then `{a}-{b}` (more literal characters first), `{id:regex}`, `{id}`, `*`, `{*rest:regex}`, `{*rest}` and `**` |
-//! | for equal paths | more conditions, explicit methods before all methods, `{*rest}` before `**`, the name |
+//! Routes take precedence in this order:
+//!
+//! 1. Higher `priority`.
+//! 2. The kind of path: literal paths, then `~regex` (longest first), then all others.
+//! 3. Segment by segment: `users`, `{a}-{b}` (most literal characters first), `{id:regex}`, `{id}`, `*`, `{*rest:regex}`, `{*rest}`, `**`.
+//! 4. For equal paths: more conditions, explicit methods, `{*rest}` before `**`, then the name.
 //!
 //! Repeated slashes count as one, except in the rest of a path, which is kept as sent.
 //!
 //! If the method or the conditions of a route do not match, the next wider route is checked. That is why this does not
 //! use `matchit`, which returns only one candidate per path.
 //!
-//! # Bound
+//! # Complexity
 //! A lookup is one traversal in the order of precedence. It visits each node at most once and skips branches whose
 //! priority is too low. Static segments cost one hash each, so usually the time depends on the number of segments and
 //! not on the number of routes. The time is linear only in the number of mixed segments (`{a}-{b}`) below one node, and
@@ -42,13 +42,13 @@ use dgate_pattern::matcher::Matchers;
 use dgate_pattern::path::decode;
 pub use dgate_pattern::route::Pattern;
 
-/// Maximum number of conflicts that [`Router::build`] reports. A thousand equal routes have half a million.
+/// Maximum number of conflicts that [`Router::build`] reports. A thousand identical routes produce half a million.
 const MAX_CONFLICTS: usize = 1000;
 
 /// Matches requests against a namespace's routes.
 #[derive(Debug, Clone)]
 pub struct Router<T> {
-    /// Its values are indexes of `values`, so that a router is `Send` if `T` is.
+    /// Stores indexes into `values`, so that the router is `Send` whenever `T` is.
     trie: Trie<usize>,
     values: Vec<T>,
 }
@@ -107,11 +107,11 @@ pub type Params<'r, 'p> = SmallVec<[(&'r str, &'p str); 4]>;
 /// The values of path parameters, in the order of the path.
 type Values<'p> = SmallVec<[&'p str; 4]>;
 
-/// A matching route. It is returned through several functions, so it has only what the route does not know.
+/// A matching route. It is returned through several functions, so it stays small by storing only per-request data.
 #[derive(Debug)]
 pub(super) struct Match<'r, 'p, T> {
     route: &'r trie::Route<T>,
-    /// One for each name of the route. A group of a `~regex` path that has matched nothing has an empty one.
+    /// One value per parameter name. An unmatched `~regex` group has an empty value.
     values: Values<'p>,
     /// The rest of the path, if the route ends in `**` or a rest parameter.
     pub(super) rest: Option<&'p str>,
@@ -134,7 +134,7 @@ impl<'r, 'p, T> Match<'r, 'p, T> {
         all.filter(|(_, value)| !value.is_empty())
     }
 
-    /// The parameters as an exchange has them.
+    /// Returns the parameters with percent-decoded values.
     #[inline]
     pub(super) fn decoded_params(&self) -> Vec<(String, String)> {
         if self.values.is_empty() {
@@ -174,7 +174,7 @@ impl<T> Router<T> {
     /// route that repeats a path is not a conflict; the repetition is ignored. Paths that differ only in repeated
     /// slashes are not a conflict either, and the one with the repeated slashes comes last.
     pub fn build(entries: Vec<Entry<T>>) -> Result<Self, Vec<Conflict>> {
-        let everybody = Arc::new(Audience::default());
+        let all_clients = Arc::new(Audience::default());
         let mut edits = Vec::new();
         let mut values = Vec::new();
         for entry in entries {
@@ -186,7 +186,7 @@ impl<T> Router<T> {
                 matchers: entry.matchers,
                 value: values.len(),
             };
-            edits.push(Edit::add(indexed, everybody.clone(), None));
+            edits.push(Edit::add(indexed, all_clients.clone(), None));
             values.push(entry.value);
         }
         let trie = Trie::default().with_changes(edits.iter().collect())?;

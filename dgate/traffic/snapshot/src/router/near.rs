@@ -1,12 +1,11 @@
-//! Lists the routes near a pattern: those that may share a request with it, and those whose path is a part of its start.
-//! It visits only the branches that the pattern reaches. The search for side doors starts here.
+//! Lists the routes near a pattern: routes that may match the same request, and routes whose path is a prefix of the pattern. Only the trie branches that the pattern can reach are visited. The access audit uses this to avoid comparing all pairs of routes.
 
 use super::candidates::Candidate;
 use super::trie::{Node, Route, Trie};
 use dgate_pattern::route::{Pattern, Segment};
 
 impl<T> Trie<T> {
-    /// A route with a `~regex` path is near every pattern.
+    /// Visits the routes near `pattern`, which always include every `~regex` route.
     pub(super) fn near<'r>(&'r self, pattern: &Pattern, visit: &mut impl FnMut(&'r T)) {
         for route in self.regex_routes.iter() {
             visit(&route.value);
@@ -16,7 +15,7 @@ impl<T> Trie<T> {
             .near(&pattern.segments, pattern.rest.is_some(), visit);
     }
 
-    /// All paths of all routes.
+    /// Returns every entry in the trie, labelled with `host`.
     pub(super) fn entries<'r>(&'r self, host: Option<&'r str>) -> Vec<Candidate<'r, T>> {
         let mut routes: Vec<_> = self.regex_routes.iter().map(|route| &**route).collect();
         self.root.near(&[], true, &mut |route| routes.push(route));

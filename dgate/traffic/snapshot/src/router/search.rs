@@ -1,4 +1,4 @@
-//! The lookup of a request in a [`Trie`]: one traversal in the order of precedence.
+//! Looks up a request in a [`Trie`] with a single traversal in precedence order.
 
 use std::sync::Arc;
 
@@ -11,10 +11,10 @@ use dgate_pattern::path_regex::{PathRegex, RegexInput};
 use dgate_pattern::route::Rest;
 
 impl<T> Trie<T> {
-    /// The first route in the order of precedence that matches the path and the method and is `admitted`.
+    /// Returns the highest-precedence route that matches the path, the method and the `admitted` filter.
     ///
     /// # Errors
-    /// The methods of admitted routes that match only the path.
+    /// Returns the allowed methods of the routes that match everything except the method.
     #[inline]
     pub(super) fn search<'r, 'p>(
         &'r self,
@@ -42,7 +42,7 @@ impl<T> Trie<T> {
     }
 }
 
-/// A running lookup.
+/// The state of one lookup.
 struct Search<'r, 'p, 's, T, A> {
     trie: &'r Trie<T>,
     method: &'s Method,
@@ -61,7 +61,7 @@ impl<'r, 'p, T, A: Fn(&'r Route<T>) -> bool> Search<'r, 'p, '_, T, A> {
         if !self.can_win(node.priority) {
             return;
         }
-        // Most nodes leave no choice, so there is nothing to return to.
+        // Most nodes have only static children and need no backtracking, so iterate instead of recursing.
         while let Some(path) = remaining.filter(|_| node.is_static()) {
             let (segment, after) = split_segment(path);
             let Some(child) = node.child(segment) else {
@@ -108,8 +108,7 @@ impl<'r, 'p, T, A: Fn(&'r Route<T>) -> bool> Search<'r, 'p, '_, T, A> {
         }
     }
 
-    /// Takes the first route that takes precedence and whose conditions match. `tail` is the value for a rest
-    /// parameter.
+    /// Selects the first matching route that outranks the current result. `tail` is the value for a catch-all parameter.
     fn try_routes(&mut self, routes: &'r [Arc<Route<T>>], tail: Option<&'p str>) {
         for route in routes {
             let route = &**route;
@@ -146,7 +145,7 @@ impl<'r, 'p, T, A: Fn(&'r Route<T>) -> bool> Search<'r, 'p, '_, T, A> {
         }
     }
 
-    /// Takes the first `~regex` route that matches, unless the route of the trie takes precedence.
+    /// Selects the first matching `~regex` route, unless the current result takes precedence.
     #[inline(never)]
     fn try_regex_routes(&mut self, path: &'p str) {
         let trie = self.trie;
@@ -197,7 +196,7 @@ impl<'r, 'p, T, A: Fn(&'r Route<T>) -> bool> Search<'r, 'p, '_, T, A> {
         }
     }
 
-    /// Whether the conditions and methods of a route match. If only the method does not, notes those of the route.
+    /// Returns whether a route's conditions and methods match. If only the method differs, records the route's methods for `Allow`.
     #[inline]
     fn accepts(&mut self, route: &'r Route<T>) -> bool {
         if !(self.admitted)(route) {
@@ -223,14 +222,13 @@ impl<'r, 'p, T, A: Fn(&'r Route<T>) -> bool> Search<'r, 'p, '_, T, A> {
 #[inline]
 fn split_segment(path: &str) -> (&str, Option<&str>) {
     let path = trim_leading_slashes(path);
-    // Segments are too short for the search of `str::find`.
+    // Segments are too short to benefit from the vectorized search in `str::find`.
     match path.bytes().position(|byte| byte == b'/') {
         Some(at) => (&path[..at], Some(&path[at + 1..])),
         None => (path, None),
     }
 }
 
-/// The path from its next segment on.
 #[inline]
 fn trim_leading_slashes(mut path: &str) -> &str {
     while let Some(remaining) = path.strip_prefix('/') {

@@ -1,5 +1,4 @@
-//! The trie of path segments, and how it changes. A changed trie shares all nodes with the old one, except those on the
-//! changed paths. A new trie is a changed empty one, so both have the same order and the same conflicts.
+//! A persistent trie of path segments. An update copies only the nodes on the changed paths. A new trie is built by updating an empty one, so full and incremental builds produce the same order and conflicts.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -21,11 +20,11 @@ pub(super) struct Trie<T> {
     pub(super) root: Node<T>,
     /// The routes with a `~regex` path.
     pub(super) regex_routes: Routes<T>,
-    /// Their regular expressions, if there are several.
+    /// The combined regexes of `regex_routes`, if there are several.
     pub(super) set: Option<Arc<RegexSet>>,
 }
 
-/// In the order of precedence.
+/// Routes sorted by precedence.
 type Routes<T> = Box<[Arc<Route<T>>]>;
 
 /// The possible continuations of a path, in the order in which they are checked.
@@ -51,25 +50,25 @@ pub(super) struct Route<T> {
     name: Box<str>,
     pub(super) priority: i32,
     pub(super) methods: Methods,
-    /// `None` if it has none, so that a request checks only one pointer.
+    /// `None` for a route without conditions, so that the fast path checks only one pointer.
     pub(super) conditions: Option<Box<Conditions>>,
     /// The names of its parameters.
     pub(super) names: Box<[String]>,
     pub(super) rest: Option<Rest>,
-    /// That of the rest, or of the whole path.
+    /// The regex for the catch-all parameter or the whole path.
     pub(super) regex: Option<Box<PathRegex>>,
-    /// Whether it matches only one path.
+    /// Whether the pattern is a literal path.
     pub(super) is_fixed: bool,
     /// The pattern as written.
     pub(super) path: Box<str>,
-    /// Whether `trailing_slash` has added it, as the other spelling of a declared path.
-    pub(super) is_twin: bool,
+    /// Whether this is a variant of a configured path, added by `trailing_slash`.
+    pub(super) is_slash_variant: bool,
     /// Whether the pattern has repeated slashes.
-    doubled: bool,
+    has_repeated_slashes: bool,
     pub(super) value: T,
 }
 
-/// A change at one path. All removals there come before the additions.
+/// A change to one path. Removals are applied before additions.
 pub(super) struct Edit<T> {
     /// `None` for a `~regex` path.
     segments: Option<Vec<Segment>>,
@@ -94,7 +93,7 @@ impl<T> Edit<T> {
             audience,
         };
         let pattern = entry.pattern;
-        let is_searched = pattern.is_whole_path_regex();
+        let is_regex = pattern.is_whole_path_regex();
         let is_fixed = pattern.is_fixed();
         let route = Route {
             name: entry.name.into(),
@@ -103,15 +102,15 @@ impl<T> Edit<T> {
             conditions: (conditions.count() > 0).then(|| Box::new(conditions)),
             is_fixed,
             path: pattern.as_str().into(),
-            is_twin: pattern.is_twin,
-            doubled: pattern.has_repeated_slashes,
+            is_slash_variant: pattern.is_twin,
+            has_repeated_slashes: pattern.has_repeated_slashes,
             names: pattern.names.into(),
             rest: pattern.rest,
             regex: pattern.regex.map(Box::new),
             value: entry.value,
         };
         Self {
-            segments: (!is_searched).then_some(pattern.segments),
+            segments: (!is_regex).then_some(pattern.segments),
             action: Action::Add(Arc::new(route)),
         }
     }
@@ -135,7 +134,7 @@ impl<T> Default for Trie<T> {
 }
 
 impl<T: Clone> Trie<T> {
-    /// A copy with these changes.
+    /// Returns a copy with `edits` applied.
     ///
     /// # Errors
     /// As for [`Router::build`](super::Router::build).
@@ -146,7 +145,8 @@ impl<T: Clone> Trie<T> {
             edits.into_iter().partition(|edit| edit.segments.is_none());
         next.root.edit(0, others, &mut conflicts);
         if !regex_routes.is_empty() {
-            next.regex_routes = edited(&self.regex_routes, &regex_routes, |_| true, &mut conflicts);
+            next.regex_routes =
+                apply_edits(&self.regex_routes, &regex_routes, |_| true, &mut conflicts);
         }
         if !conflicts.is_empty() {
             conflicts.sort_by(|a, b| {
@@ -175,7 +175,7 @@ impl<T: Clone> Trie<T> {
 }
 
 impl<T> Trie<T> {
-    /// The highest priority of its routes. `None` if it has none.
+    /// Returns the highest route priority, or `None` if the trie is empty.
     pub(super) fn priority(&self) -> Option<i32> {
         let regex_routes = self.regex_routes.first().map(|route| route.priority);
         self.root.priority.max(regex_routes)
@@ -263,13 +263,13 @@ impl<T: Clone> Node<T> {
             }
         }
         if !ending_here.is_empty() {
-            self.ends = edited(
+            self.ends = apply_edits(
                 &self.ends,
                 &ending_here,
                 |route| route.rest.is_none(),
                 conflicts,
             );
-            self.rests = edited(
+            self.rests = apply_edits(
                 &self.rests,
                 &ending_here,
                 |route| route.rest.is_some(),
@@ -309,7 +309,7 @@ impl<T: Clone> Node<T> {
         };
     }
 
-    /// The highest priority here and below, which is at most `limit`. Usually the first child has it.
+    /// Returns the highest priority in this subtree. The scan stops at the upper bound `limit`, usually on the first child.
     fn highest_priority(&self, limit: Option<i32>) -> Option<i32> {
         let own = self.ends.first().into_iter().chain(self.rests.first());
         let own = own.map(|route| Some(route.priority));
@@ -324,8 +324,8 @@ impl<T: Clone> Node<T> {
     }
 }
 
-/// Applies the edits at a path to one of its lists. Only the new routes for which `belongs` holds are added.
-fn edited<T>(
+/// Applies edits to one route list. Only new routes for which `belongs` returns `true` are added.
+fn apply_edits<T>(
     old: &Routes<T>,
     edits: &[&Edit<T>],
     belongs: impl Fn(&Route<T>) -> bool,
@@ -360,8 +360,8 @@ fn find_conflicts<T>(routes: &mut Vec<&Arc<Route<T>>>, conflicts: &mut Vec<Confl
     let mut groups: HashMap<_, Vec<&Arc<Route<T>>>> = HashMap::new();
     routes.retain(|&route| {
         let remaining_reports = MAX_CONFLICTS - conflicts.len();
-        // Where twins overlap, their declared patterns have the conflict.
-        if route.is_twin || remaining_reports == 0 {
+        // If trailing-slash variants conflict, so do the configured patterns, which are reported instead.
+        if route.is_slash_variant || remaining_reports == 0 {
             return true;
         }
         let key = (
@@ -379,8 +379,8 @@ fn find_conflicts<T>(routes: &mut Vec<&Arc<Route<T>>>, conflicts: &mut Vec<Confl
             .filter(|other| other.conditions().audience.competes_with(audience))
             .filter(|other| other.conditions().query_string == route.conditions().query_string)
             .filter(|other| {
-                let doubled = route.doubled || other.doubled;
-                !doubled || route.name == other.name || route.path == other.path
+                let has_repeated_slashes = route.has_repeated_slashes || other.has_repeated_slashes;
+                !has_repeated_slashes || route.name == other.name || route.path == other.path
             });
         if overlapping
             .clone()
@@ -409,12 +409,12 @@ impl<T> Route<T> {
         let rank = |route: &Self| {
             let descending = Reverse((
                 route.priority,
-                !route.is_twin,
+                !route.is_slash_variant,
                 route.regex.as_ref().map(|regex| regex.as_str().len()),
                 route.conditions().count(),
                 !route.methods.is_all(),
             ));
-            (descending, route.rest, route.doubled)
+            (descending, route.rest, route.has_repeated_slashes)
         };
         rank(self)
             .cmp(&rank(other))

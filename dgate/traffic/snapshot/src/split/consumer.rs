@@ -1,4 +1,4 @@
-//! `sticky: consumer`. The version depends on the authentication, so the stack forks behind it:
+//! Implements `sticky: consumer` for rollouts. The version depends on the authenticated consumer, so the stack forks after authentication:
 //!
 //! ```text
 //! plugins of the live route, up to its last authentication ─┬─ the rest of the live route
@@ -6,7 +6,7 @@
 //! ```
 
 use super::super::stack;
-use super::{CompiledRoute, Resolved, Site, Split, address, same_plugins};
+use super::{CompiledRoute, Resolved, Site, Split, route_id, same_plugins};
 use arc_swap::ArcSwap;
 use dgate_core::exchange::Params;
 use dgate_core::internal::ExchangeInternals;
@@ -18,13 +18,12 @@ use dgate_pattern::path;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The forked stacks by live route, candidate and the gateway's body limit. Only requests show which routes of the
-/// two versions overlap, so the first one creates the stack.
+/// A cache of forked stacks, keyed by live route, candidate route and the gateway's body limit. Stacks are built on first use, because only actual requests reveal which routes overlap.
 pub(super) type Forks = ArcSwap<BTreeMap<(usize, usize, Option<u64>), Arc<CompiledRoute>>>;
 
-/// In the locals of a call, from the router to the fork.
+/// State that the router passes to the fork through the exchange's locals.
 #[derive(Clone)]
-struct Undecided {
+struct PendingAssignment {
     split: Arc<Split>,
     /// The path parameters of the candidate's route.
     params: Params,
@@ -41,8 +40,7 @@ struct Branch {
 }
 
 impl Split {
-    /// The forked route for a request. `None` if the live version does not authenticate it, or if the versions do not
-    /// have two routes for the same path with the same plugins up to the authentication and around it.
+    /// Returns the forked route for a request. Returns `None` unless both versions route the path unchanged, the live route authenticates, and the candidate shares its outer layers and its plugins up to authentication.
     pub(super) fn fork(
         self: &Arc<Self>,
         site: &Site,
@@ -76,7 +74,7 @@ impl Split {
         if !live.outer.without(&candidate.outer).is_empty() {
             return None;
         }
-        let key = (address(Some(&live)), address(Some(&candidate)), max_body);
+        let key = (route_id(Some(&live)), route_id(Some(&candidate)), max_body);
         let forked = self.forks.load().get(&key).cloned().unwrap_or_else(|| {
             let route = Arc::new(forked(&live, &candidate, max_body));
             self.forks.rcu(|known| {
@@ -87,7 +85,7 @@ impl Split {
             route
         });
         let split = self.clone();
-        ctx.locals().insert(Undecided { split, params });
+        ctx.locals().insert(PendingAssignment { split, params });
         Some(Resolved::Route(forked, live_params))
     }
 }
@@ -121,10 +119,10 @@ fn forked(
     let bytes = |route: &CompiledRoute| route.max_body.or(max_body).unwrap_or(u64::MAX);
     let larger = bytes(live).max(bytes(candidate));
     let limit = BodyLimitLayer::of_route(live.max_body).raised_to(larger);
-    // The outer layers of the live version cover the errors of the authentication, when the version is not known yet.
+    // The live version's outer layers handle authentication errors, which occur before a version is selected.
     let mut outer = live.outer.clone();
     outer.reads = outer.reads.max(candidate.outer.reads);
-    // Each branch has its own.
+    // Each branch has its own ping layer.
     outer.ping = None;
     let pipeline = outer.around(stack::route(
         &live.order.steps()[..shared_count],
@@ -145,20 +143,20 @@ impl Answer for Fork {
     }
 
     fn answer_in(&self, ctx: Exchange, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        let undecided = ctx.locals().get::<Undecided>().cloned();
+        let pending = ctx.locals().get::<PendingAssignment>().cloned();
         let mut branch = &self.live;
-        // The login has checked the consumer's `routes` only for the live route, and the candidate may have another name.
+        // Authentication checked the consumer's `routes` only against the live route, and the candidate route may have a different name.
         let candidate_name = &self.candidate.route.info.name;
         let may_switch = ctx.consumers_may_use_route(candidate_name);
-        if may_switch && let Some(Undecided { split, params }) = undecided {
-            let choice = split.choose(&ctx, &req);
-            if choice.version == Version::Candidate {
+        if may_switch && let Some(PendingAssignment { split, params }) = pending {
+            let assignment = split.choose(&ctx, &req);
+            if assignment.version == Version::Candidate {
                 branch = &self.candidate;
                 ctx.switch_route(split.candidate.info_of(&branch.route), params);
             }
             let live = Some(&self.live.route);
             let candidate = Some(&self.candidate.route);
-            split.observe(&ctx, &mut req, choice, live, candidate);
+            split.observe(&ctx, &mut req, assignment, live, candidate);
         }
         branch.rest.answer_in(ctx, req)
     }

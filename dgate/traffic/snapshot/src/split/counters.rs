@@ -1,5 +1,4 @@
-//! Collects the [`Figures`] of this node during one round of a rollout. Each worker has its own shard, which readers
-//! empty.
+//! Collects this node's request statistics during one round of a rollout. Each worker writes to its own shard, and readers drain the shards into a total.
 
 use super::stopwatch::Stopwatch;
 use dgate_core::exchange::CacheScope;
@@ -12,9 +11,10 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
+/// Sharded request statistics for both versions of a rollout.
 pub struct Counters {
     shards: Box<[Padded]>,
-    /// What readers have taken from the shards. Workers never lock it.
+    /// The total drained from the shards. Workers never lock it.
     sum: Mutex<Figures>,
     created: Instant,
 }
@@ -25,9 +25,9 @@ struct Padded(Mutex<Shard>);
 
 #[derive(Default)]
 struct Shard {
-    figures: Figures,
+    stats: Figures,
     waiting: Slab<Arc<CountedRequest>>,
-    /// The caches of the live routes. Readers leave them here.
+    /// The live routes' caches. These are not drained.
     live_caches: BTreeMap<RouteKey, Weak<CacheScope>>,
 }
 
@@ -44,11 +44,11 @@ pub(super) struct CountedRequest {
     pub(super) cache_misses: Option<AtomicU32>,
 }
 
-/// The place of a request that waits for its response.
+/// Identifies an in-flight request in a shard.
 #[derive(Clone, Copy)]
-pub(super) struct Ticket {
+pub(super) struct InFlightId {
     shard: usize,
-    place: usize,
+    key: usize,
 }
 
 impl AsRef<Stopwatch> for CountedRequest {
@@ -58,14 +58,13 @@ impl AsRef<Stopwatch> for CountedRequest {
 }
 
 impl CountedRequest {
-    /// The request with its time so far. A miss counts only once it is slower than those of the live version, because
-    /// nobody knows yet whether its response can be stored.
+    /// Returns an event with the request's latency so far. A cache miss is included only once it is slower than all sampled live misses, because it is not yet known whether the response is cacheable.
     fn waiting_event(&self, live_misses: Option<&MissSample>) -> Option<Event<'_>> {
         let elapsed = self.stopwatch.elapsed()?;
         let event = self.event(Status::Waiting);
         let slowest_micros = live_misses.and_then(|sample| sample.latency.quantile(1.0));
-        let is_usual = slowest_micros.is_some_and(|micros| elapsed.as_micros() as f64 <= micros);
-        if event.is_miss == Some(true) && is_usual {
+        let is_typical = slowest_micros.is_some_and(|micros| elapsed.as_micros() as f64 <= micros);
+        if event.is_miss == Some(true) && is_typical {
             return None;
         }
         Some(Event {
@@ -75,7 +74,7 @@ impl CountedRequest {
         })
     }
 
-    /// An event of this request that changes no figure.
+    /// Returns a base event for this request, which on its own affects no statistic.
     pub(super) fn event(&self, status: Status) -> Event<'_> {
         let misses = self.cache_misses.as_ref();
         Event {
@@ -110,8 +109,8 @@ impl Counters {
         dgate_core::upstream::worker() % self.shards.len()
     }
 
-    /// From now on, the figures have the recent misses of this cache.
-    pub(super) fn follow_live_cache(&self, route: &RouteKey, cache: &Arc<CacheScope>) {
+    /// Includes this cache's recent misses in future statistics.
+    pub(super) fn track_live_cache(&self, route: &RouteKey, cache: &Arc<CacheScope>) {
         let mut shard = self.shards[self.current_shard()].0.lock();
         if shard.live_caches.get(route).map(Weak::as_ptr) != Some(Arc::as_ptr(cache)) {
             shard
@@ -135,24 +134,24 @@ impl Counters {
         samples
     }
 
-    /// From now on, the request counts with the time that it has taken so far.
-    pub(super) fn begin(&self, request: Arc<CountedRequest>) -> Ticket {
+    /// Registers an in-flight request, so that its elapsed time counts towards latency.
+    pub(super) fn begin(&self, request: Arc<CountedRequest>) -> InFlightId {
         let shard = self.current_shard();
-        let place = self.shards[shard].0.lock().waiting.insert(request);
-        Ticket { shard, place }
+        let key = self.shards[shard].0.lock().waiting.insert(request);
+        InFlightId { shard, key }
     }
 
-    /// Ends the wait of a request. Call it once for each ticket.
-    pub(super) fn finish(&self, ticket: Ticket, event: &Event<'_>) {
-        let mut shard = self.shards[ticket.shard].0.lock();
-        if let Some(request) = shard.waiting.try_remove(ticket.place) {
+    /// Records an in-flight request's result. Call this once per request.
+    pub(super) fn finish(&self, in_flight_id: InFlightId, event: &Event<'_>) {
+        let mut shard = self.shards[in_flight_id.shard].0.lock();
+        if let Some(request) = shard.waiting.try_remove(in_flight_id.key) {
             shard
-                .figures
+                .stats
                 .record(&request.route, request.version, request.slot, event);
         }
     }
 
-    /// Records events under one lock, so that a reader finds all of them or none.
+    /// Records events atomically with respect to readers.
     pub(super) fn record<'a>(
         &self,
         route: &RouteKey,
@@ -161,11 +160,11 @@ impl Counters {
     ) {
         let mut shard = self.shards[self.current_shard()].0.lock();
         for (version, event) in events {
-            shard.figures.record(route, version, slot, &event);
+            shard.stats.record(route, version, slot, &event);
         }
     }
 
-    /// Empties the shards, and returns the requests that are waiting, with the recent misses of the live version.
+    /// Drains the shards into the total. Returns the statistics for in-flight requests and the live version's recent cache misses.
     pub fn collect(&self) -> Figures {
         let mut sum = self.sum.lock();
         let mut done = Figures::default();
@@ -173,10 +172,10 @@ impl Counters {
         in_flight.live_misses = self.live_misses();
         for shard in &self.shards {
             let mut shard = shard.0.lock();
-            let figures = std::mem::take(&mut shard.figures);
+            let stats = std::mem::take(&mut shard.stats);
             let waiting: Vec<_> = shard.waiting.iter().map(|(_, r)| r.clone()).collect();
             drop(shard);
-            done.add(&figures);
+            done.add(&stats);
             for request in waiting {
                 let live_misses = in_flight.live_misses.get(&request.route);
                 if let Some(event) = request.waiting_event(live_misses) {
@@ -188,6 +187,7 @@ impl Counters {
         in_flight
     }
 
+    /// Returns the statistics for completed and in-flight requests.
     pub fn read(&self) -> Figures {
         let in_flight = self.collect();
         let mut all = self.sum.lock().clone();
@@ -212,7 +212,7 @@ mod tests {
             replaced_id: OnceLock::new(),
             stopwatch: Stopwatch::since(Instant::now() - Duration::from_secs(2)),
         });
-        let ticket = counters.begin(request.clone());
+        let in_flight_id = counters.begin(request.clone());
         let waiting = counters.read().candidate;
         assert_eq!(waiting.requests, 0);
         assert!(waiting.latency.p99().unwrap() > 1.9e6);
@@ -221,7 +221,7 @@ mod tests {
             latency: request.stopwatch.elapsed(),
             ..request.event(Status::Http(200))
         };
-        counters.finish(ticket, &event);
+        counters.finish(in_flight_id, &event);
         let done = counters.read().candidate;
         assert_eq!((done.requests, done.latency.total()), (1, 1));
     }

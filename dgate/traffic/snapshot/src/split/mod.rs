@@ -1,5 +1,4 @@
-//! A namespace with two versions during a rollout. A hash of the request chooses the version. Requests that reach the
-//! same route in both versions are not counted.
+//! Splits a namespace's traffic between the live version and a rollout's candidate. Requests are assigned by a hash of the sticky key, or at random. Requests that reach the same route in both versions are excluded from the statistics.
 
 mod consumer;
 mod counters;
@@ -19,7 +18,7 @@ use dgate_core::{Error, Exchange, Request};
 use dgate_model::figures::{ClientPoint, Version};
 use dgate_model::resource::rollout::Rollout;
 use http::{HeaderName, HeaderValue};
-use observer::Choice;
+use observer::Assignment;
 use pairing::Pairing;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -41,8 +40,8 @@ pub struct Split {
     shadow: Arc<shadow::Shadow>,
 }
 
-/// Identifies a compiled route. Both versions share the routes that the rollout does not change.
-fn address(route: Option<&Arc<CompiledRoute>>) -> usize {
+/// Identifies a compiled route by pointer, or returns 0 for no route. Both versions share the routes that the rollout does not change.
+fn route_id(route: Option<&Arc<CompiledRoute>>) -> usize {
     route.map_or(0, |route| Arc::as_ptr(route).addr())
 }
 
@@ -54,7 +53,7 @@ fn same_plugins(a: &[Plugged], b: &[Plugged]) -> bool {
 }
 
 impl Split {
-    /// `older` is the same rollout in the previous snapshot.
+    /// Creates the split. `older` is the same rollout's split in the previous snapshot.
     pub(super) fn new(
         rollout: Arc<Rollout>,
         live: Arc<Table>,
@@ -87,7 +86,7 @@ impl Split {
         }
     }
 
-    /// Like [`Site::resolve`], in the version that the request belongs to. `max_body` is the gateway's limit.
+    /// Like [`Site::resolve`], but first assigns the request to a version. `max_body` is the gateway's body limit.
     pub fn resolve(
         self: &Arc<Self>,
         live: &Site,
@@ -96,7 +95,7 @@ impl Split {
         max_body: Option<u64>,
     ) -> Result<Resolved, Error> {
         let previewed = self.is_previewed(req);
-        // In the step `shadow`, a live request counts together with its copy.
+        // During the `shadow` step, a live request is recorded later, together with its copy.
         if self.is_suspended() || self.is_shadowing() && !previewed {
             return live.resolve(ctx, req);
         }
@@ -106,10 +105,10 @@ impl Split {
         {
             return Ok(routed);
         }
-        let choice = if previewed {
-            Choice {
+        let assignment = if previewed {
+            Assignment {
                 version: Version::Candidate,
-                // Without a share, previews are all the evidence. Otherwise a tester is one client among others.
+                // At 0%, previews are the only samples, so each counts independently. Otherwise a tester counts as a single client.
                 point: match self.rollout.share().0 {
                     0 => ClientPoint::any(),
                     _ => self.choose(ctx, req).point,
@@ -119,7 +118,7 @@ impl Split {
         } else {
             self.choose(ctx, req)
         };
-        let version = choice.version;
+        let version = assignment.version;
         let (chosen, other) = match version {
             Version::Live => (live, &self.candidate),
             Version::Candidate => (&self.candidate, live),
@@ -128,26 +127,25 @@ impl Split {
         let routed = chosen.resolve(ctx, req)?;
         let route = match &routed {
             Resolved::Route(route, _) => Some(route),
-            // The 404 of the live version says nothing about a new route.
+            // A 404 from the live version is not a useful baseline for a new route.
             _ if version == Version::Live => return Ok(routed),
             _ => None,
         };
-        if address(route) != address(other) {
+        if route_id(route) != route_id(other) {
             match version {
-                Version::Live => self.observe(ctx, req, choice, route, other),
-                Version::Candidate => self.observe(ctx, req, choice, other, route),
+                Version::Live => self.observe(ctx, req, assignment, route, other),
+                Version::Candidate => self.observe(ctx, req, assignment, other, route),
             }
         }
         Ok(routed)
     }
 
-    /// Sends all requests to the live version until the next snapshot. For a node that cannot follow or store the end
-    /// of the rollout.
+    /// Sends all requests to the live version until the next snapshot. Used when a node cannot replicate or persist the end of the rollout.
     pub fn suspend(&self) {
         self.suspended.store(true, Relaxed);
     }
 
-    /// Like [`Self::suspend`], but it can be taken back. For a node without a leader.
+    /// Like [`Self::suspend`], but reversible. Used while a node has no leader.
     pub fn stop(&self, stopped: bool) {
         self.stopped.store(stopped, Relaxed);
     }
@@ -170,21 +168,21 @@ impl Split {
         self.rollout.settings.sticky.0.as_option()
     }
 
-    /// The version for a request. The result is the same on all nodes.
-    fn choose(&self, ctx: &Exchange, req: &Request) -> Choice {
+    /// Assigns a request to a version. With a sticky key, all nodes make the same choice.
+    fn choose(&self, ctx: &Exchange, req: &Request) -> Assignment {
         let hash = |key: &HashKey| key.hash_of(ctx, req.headers(), req.uri());
         let hash = match self.sticky() {
             None => None,
-            // An anonymous consumer stands for many clients.
+            // Many clients share an anonymous consumer, so use the IP address instead.
             Some(HashKey::Consumer) if !ctx.is_authenticated() => hash(&HashKey::ClientIp),
             Some(key) => hash(key).or_else(|| hash(&HashKey::ClientIp)),
         };
-        // Each rollout starts at another point of the circle (golden ratio), so the same clients are not always first.
+        // Offset the hash ring by a multiple of the golden ratio, so that each rollout starts with different clients.
         let start = self.rollout.id.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let point = hash.map_or_else(ClientPoint::any, |hash| {
             ClientPoint((hash.wrapping_add(start) >> 32) as u32)
         });
-        Choice {
+        Assignment {
             version: if point.is_within(self.rollout.share()) {
                 Version::Candidate
             } else {

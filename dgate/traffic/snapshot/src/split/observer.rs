@@ -1,8 +1,8 @@
-//! Follows one request of a rollout to its end, counts its result, and marks the response of the candidate.
+//! Tracks each request during a rollout, records its result in the statistics, and adds `X-DGate-Rollout` to the candidate's responses.
 
-use super::counters::{CountedRequest, Ticket};
+use super::counters::{CountedRequest, InFlightId};
 use super::pairing::{FaultRule, Pair};
-use super::{CompiledRoute, Split, address, grpc, stopwatch};
+use super::{CompiledRoute, Split, grpc, route_id, stopwatch};
 use dgate_core::exchange::Observer;
 use dgate_core::internal::ExchangeInternals;
 use dgate_core::metrics::RouteMetrics;
@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 
 const X_DGATE_ROLLOUT: HeaderName = HeaderName::from_static("x-dgate-rollout");
 
-/// Headers that shared caches obey instead of `Cache-Control`, besides those that end in `-cache-control` (RFC 9213).
+/// Headers that override `Cache-Control` in shared caches, in addition to `*-cache-control` (RFC 9213).
 const OVERRIDES: [&str; 4] = [
     "surrogate-control",
     "edge-control",
@@ -25,63 +25,63 @@ const OVERRIDES: [&str; 4] = [
 
 /// The version of a request, and how it was chosen.
 #[derive(Clone, Copy)]
-pub(super) struct Choice {
+pub(super) struct Assignment {
     pub(super) version: Version,
     pub(super) point: ClientPoint,
     pub(super) previewed: bool,
 }
 
-/// The observer of an exchange. The body of a gRPC response shares its state.
+/// Observes one exchange. The state is shared with a gRPC response's body.
 struct RolloutObserver(Arc<ObservedRequest>);
 
 struct ObservedRequest {
     split: Arc<Split>,
     request: Arc<CountedRequest>,
-    ticket: Ticket,
-    /// The [`address`] of the route.
+    in_flight_id: InFlightId,
+    /// The [`route_id`] of the route.
     route: usize,
     rule: FaultRule,
     /// Whether the response gets [`X_DGATE_ROLLOUT`].
     marked: bool,
     previewed: bool,
-    /// The status of the response. 0 until it has one.
+    /// The response status, or 0 before there is a response.
     status: AtomicU16,
     /// Whether the client has caused the failure of the request, which then counts as abandoned.
     is_client_at_fault: AtomicBool,
-    // Each of these is counted once.
+    // These flags ensure that each event is recorded only once.
     finished: AtomicBool,
     failed: AtomicBool,
     limited: AtomicBool,
 }
 
 impl Split {
-    /// Counts a request for a version. `live` and `candidate` are its routes in the two versions.
+    /// Starts tracking a request. `live` and `candidate` are its routes in the two versions.
     pub(super) fn observe(
         self: &Arc<Self>,
         ctx: &Exchange,
         req: &mut Request,
-        choice: Choice,
+        assignment: Assignment,
         live: Option<&Arc<CompiledRoute>>,
         candidate: Option<&Arc<CompiledRoute>>,
     ) {
-        // A layer that repeats the request routes it again.
+        // An application layer that retries the request routes it again, which must not count twice.
         if ctx.has_rollout_observer() {
             return;
         }
         let Some(Pair { route: key, rule }) = self.pairing.pair(live, candidate) else {
             return;
         };
-        let route = match choice.version {
+        let route = match assignment.version {
             Version::Live => live,
             Version::Candidate => candidate,
         };
         let service = route.and_then(|route| route.resources.as_ref()?.service_spec());
         let hides_headers = service.is_some_and(|service| service.hide_dgate_headers);
-        let has_cache = self.follow_live_cache(&key, live);
+        let has_cache = self.track_live_cache(&key, live);
         let request = Arc::new(CountedRequest {
             route: key,
-            version: choice.version,
-            slot: choice.point.slot(self.rollout.share()),
+            version: assignment.version,
+            slot: assignment.point.slot(self.rollout.share()),
             id: ctx.id_value().clone(),
             replaced_id: OnceLock::new(),
             stopwatch: stopwatch::Stopwatch::since(ctx.started()),
@@ -90,12 +90,12 @@ impl Split {
         stopwatch::attach(req, &request);
         let observer = RolloutObserver(Arc::new(ObservedRequest {
             split: self.clone(),
-            ticket: self.counters.begin(request.clone()),
+            in_flight_id: self.counters.begin(request.clone()),
             request,
-            route: address(route),
+            route: route_id(route),
             rule,
-            marked: choice.version == Version::Candidate && !hides_headers,
-            previewed: choice.previewed,
+            marked: assignment.version == Version::Candidate && !hides_headers,
+            previewed: assignment.previewed,
             status: AtomicU16::new(0),
             is_client_at_fault: AtomicBool::new(false),
             finished: AtomicBool::new(false),
@@ -105,38 +105,41 @@ impl Split {
         ctx.set_rollout_observer(Box::new(observer));
     }
 
-    /// Returns whether the live route has a cache.
-    fn follow_live_cache(&self, key: &RouteKey, live: Option<&Arc<CompiledRoute>>) -> bool {
+    /// Samples the live route's cache misses. Returns whether the route has a cache.
+    fn track_live_cache(&self, key: &RouteKey, live: Option<&Arc<CompiledRoute>>) -> bool {
         let Some(cache) = live.and_then(|route| route.info.internals.cache_scope.get()) else {
             return false;
         };
-        self.counters.follow_live_cache(key, cache);
+        self.counters.track_live_cache(key, cache);
         true
     }
 
-    /// Counts a request and its copy. Both versions have seen the same request, so it stands for no client.
+    /// Records a request and its shadow copy. The sample is not attributed to a client, because both versions handled the same request.
     pub(super) fn count_copy(
         &self,
         request: &HeaderValue,
         live: Option<&Arc<CompiledRoute>>,
         candidate: Option<&Arc<CompiledRoute>>,
-        of_live: &Outcome,
-        of_candidate: &Outcome,
+        live_result: &Outcome,
+        candidate_result: &Outcome,
     ) {
         let Some(Pair { route, rule }) = self.pairing.pair(live, candidate) else {
             return;
         };
         let id = request.to_str().unwrap_or_default();
         let slot = ClientPoint::any().slot(self.rollout.share());
-        let has_cache = self.follow_live_cache(&route, live);
-        let both = [(Version::Live, of_live), (Version::Candidate, of_candidate)];
+        let has_cache = self.track_live_cache(&route, live);
+        let both = [
+            (Version::Live, live_result),
+            (Version::Candidate, candidate_result),
+        ];
         let events = both.into_iter().flat_map(|(version, ended)| {
             let base_event = Event::new(id, Status::Http(ended.status.as_u16()));
             let fault = rule.fault(ended.status, ended.error);
             let is_miss = match version {
-                Version::Live => of_live.is_cache_miss,
-                // A copy goes past the cache, so only the original shows what a warm one would have answered.
-                Version::Candidate => of_live.is_cache_miss || of_live.is_from_cache,
+                Version::Live => live_result.is_cache_miss,
+                // Copies bypass the cache, so use the original request to tell whether the cache applies.
+                Version::Candidate => live_result.is_cache_miss || live_result.is_from_cache,
             };
             let event = Event {
                 counts: true,
@@ -162,7 +165,7 @@ fn first_time(flag: &AtomicBool) -> bool {
     !flag.load(Relaxed) && !flag.swap(true, Relaxed)
 }
 
-/// Keeps caches from giving a preview to other clients. `Vary` is not enough, because many CDNs ignore it.
+/// Prevents caches from serving a preview to other clients. `Vary` is not enough, because many CDNs ignore it.
 fn forbid_storing(headers: &mut HeaderMap) {
     let overrides = |name: &&HeaderName| {
         name.as_str().ends_with("-cache-control") || OVERRIDES.contains(&name.as_str())
@@ -183,11 +186,11 @@ fn forbid_storing(headers: &mut HeaderMap) {
 }
 
 impl ObservedRequest {
-    /// Counts the request when it stops waiting.
+    /// Records the result when the response head arrives or the request ends without one.
     fn finish(&self, status: Status, fault: Option<Fault>, abandoned: bool) {
-        let is_excused = fault.is_some_and(|fault| self.is_caused_by_client(fault));
-        let fault = if is_excused { None } else { fault };
-        let abandoned = abandoned || is_excused;
+        let is_client_fault = fault.is_some_and(|fault| self.is_caused_by_client(fault));
+        let fault = if is_client_fault { None } else { fault };
+        let abandoned = abandoned || is_client_fault;
         self.failed.store(fault.is_some(), Relaxed);
         let latency = match fault {
             None => self.request.stopwatch.elapsed(),
@@ -200,7 +203,7 @@ impl ObservedRequest {
             fault,
             ..self.request.event(status)
         };
-        self.split.counters.finish(self.ticket, &event);
+        self.split.counters.finish(self.in_flight_id, &event);
     }
 
     /// Counts a fault that does not show in the response head.
@@ -255,7 +258,7 @@ impl Observer for RolloutObserver {
             }
             if grpc::is_pending(response) {
                 let state = state.clone();
-                grpc::follow(response, move |status, fault| state.fail(status, fault));
+                grpc::watch_trailers(response, move |status, fault| state.fail(status, fault));
             }
         }
         if state.previewed {
@@ -312,7 +315,7 @@ impl Observer for RolloutObserver {
     }
 }
 
-/// A layer of the program may have replaced the exchange, which then has no access record.
+/// Finishes the request if no access record did, which happens when an application layer replaces the exchange.
 impl Drop for RolloutObserver {
     fn drop(&mut self) {
         self.ended(None);

@@ -1,4 +1,4 @@
-//! Decides which figures of a rollout a request counts in, from the routes that the two versions have for it.
+//! Pairs a request's live and candidate routes during a rollout. The pair determines which route's statistics the request belongs to, and which errors count against a version.
 
 use super::{CompiledRoute, Table, same_plugins};
 use dgate_core::ErrorKind;
@@ -12,21 +12,20 @@ use std::sync::Arc;
 pub(super) struct Pairing {
     added: HashSet<Arc<str>>,
     removed: HashSet<Arc<str>>,
-    /// Whether a route of the candidate has other endpoints than in the live version.
+    /// Whether any candidate route has different endpoints from its live version.
     pub(super) new_endpoints: bool,
 }
 
-/// The comparison that a request belongs to.
+/// The statistics key and error classification for a request.
 pub(super) struct Pair {
     pub(super) route: RouteKey,
     pub(super) rule: FaultRule,
 }
 
-/// Tells the faults of a version from those of its clients.
+/// Distinguishes errors caused by a version from errors caused by clients.
 #[derive(Clone, Copy)]
 pub(super) struct FaultRule {
-    /// Whether the rollout can be the reason why the gateway rejects the request, with 401 or 413 for example.
-    /// Otherwise such errors are mistakes of clients.
+    /// Whether the rollout could cause gateway rejections such as 401 or 413. If not, these are attributed to the client.
     strict: bool,
 }
 
@@ -49,7 +48,7 @@ impl Pairing {
         pairing
     }
 
-    /// `None` if neither version has a route.
+    /// Pairs the routes that a request matches. Returns `None` if it matches none in either version.
     pub(super) fn pair(
         &self,
         live: Option<&Arc<CompiledRoute>>,
@@ -57,13 +56,13 @@ impl Pairing {
     ) -> Option<Pair> {
         let name = candidate.or(live)?.info.name.clone();
         let is_removed = live.is_some_and(|route| self.removed.contains(&route.info.name));
-        // A route that takes the place of a removed one was renamed.
+        // An added route that replaces a removed one is treated as renamed.
         let new = live.is_none() || self.added.contains(&name) && !is_removed;
         let strict = match (live, candidate) {
             (Some(a), Some(b)) => {
                 a.max_body != b.max_body || !same_plugins(a.order.plugins(), b.order.plugins())
             }
-            // The 404 of a removed route is intended. That of a route that remains is a mistake in its paths.
+            // A 404 is expected for a removed route, but indicates a mistake in the paths if the route still exists.
             (Some(_), None) => !is_removed,
             (None, _) => false,
         };
@@ -75,7 +74,7 @@ impl Pairing {
 }
 
 impl FaultRule {
-    /// `error` is set if the gateway has created the response, or if its body has failed.
+    /// Classifies a response. `error` is set if the gateway generated the response or its body failed.
     pub(super) fn fault(self, status: StatusCode, error: Option<ErrorKind>) -> Option<Fault> {
         Fault::from_outcome(status, error, self.strict)
     }

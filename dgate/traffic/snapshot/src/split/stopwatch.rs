@@ -1,5 +1,4 @@
-//! Measures how long a request waits for its response. The time from the first to the last part of the request body does
-//! not count, because the client decides how long that takes. A body that nobody reads further does count.
+//! Measures request latency for rollout statistics. The time between the first and the latest read of the request body is excluded, because the client controls the upload speed. If the reader stalls, the time since its last read counts.
 
 use bytes::Bytes;
 use dgate_core::{Body, Request};
@@ -10,12 +9,12 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-/// The value of [`Stopwatch::skipped`] while the client is waited for.
+/// The value of [`Stopwatch::skipped`] while waiting for the client to send more data.
 const STOPPED: u64 = u64::MAX;
 
 pub(super) struct Stopwatch {
     started: Instant,
-    /// The microseconds that do not count.
+    /// The excluded upload time, in microseconds.
     skipped: AtomicU64,
 }
 
@@ -27,7 +26,7 @@ impl Stopwatch {
         }
     }
 
-    /// `None` while the client is waited for.
+    /// Returns the latency so far, or `None` while waiting for the client.
     pub(super) fn elapsed(&self) -> Option<Duration> {
         let skipped = Some(self.skipped.load(Relaxed)).filter(|micros| *micros != STOPPED)?;
         Some(
@@ -38,7 +37,7 @@ impl Stopwatch {
     }
 }
 
-/// Lets the body of a request operate its stopwatch.
+/// Wraps the request body so that its upload time is excluded from the stopwatch.
 pub(super) fn attach<R>(req: &mut Request, request: &Arc<R>)
 where
     R: AsRef<Stopwatch> + Send + Sync + 'static,

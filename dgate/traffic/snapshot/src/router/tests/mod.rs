@@ -9,7 +9,7 @@ use dgate_pattern::path::{decode, normalize};
 
 /// A route for tests. Its value is its name.
 #[derive(Clone, Copy, Default)]
-struct R<'a> {
+struct TestRoute<'a> {
     name: &'a str,
     path: &'a str,
     methods: &'a [&'a str],
@@ -18,15 +18,15 @@ struct R<'a> {
     query: &'a [(&'a str, &'a str)],
 }
 
-fn r<'a>(name: &'a str, path: &'a str) -> R<'a> {
-    R {
+fn test_route<'a>(name: &'a str, path: &'a str) -> TestRoute<'a> {
+    TestRoute {
         name,
         path,
-        ..R::default()
+        ..TestRoute::default()
     }
 }
 
-fn entry(route: R<'_>) -> Entry<String> {
+fn entry(route: TestRoute<'_>) -> Entry<String> {
     let methods = route
         .methods
         .iter()
@@ -46,12 +46,12 @@ fn entry(route: R<'_>) -> Entry<String> {
     }
 }
 
-fn router(routes: &[R<'_>]) -> Router<String> {
+fn router(routes: &[TestRoute<'_>]) -> Router<String> {
     Router::build(routes.iter().copied().map(entry).collect()).unwrap()
 }
 
-/// Returns the name of the route, 404, or 405 with the methods. Arguments: `GET /path?query` with headers.
-fn ask(router: &Router<String>, method: &str, target: &str, headers: &[(&str, &str)]) -> String {
+/// Routes a request and returns the route's name, `404`, or `405` followed by the allowed methods.
+fn lookup(router: &Router<String>, method: &str, target: &str, headers: &[(&str, &str)]) -> String {
     let (path, query) = target
         .split_once('?')
         .map_or((target, None), |(p, q)| (p, Some(q)));
@@ -76,14 +76,14 @@ fn ask(router: &Router<String>, method: &str, target: &str, headers: &[(&str, &s
     }
 }
 
-fn check(routes: &[R<'_>], expected: &[(&str, &str)]) {
+fn check(routes: &[TestRoute<'_>], expected: &[(&str, &str)]) {
     // The order of the declaration does not matter.
-    for turn in 0..routes.len() {
-        let mut turned = routes.to_vec();
-        turned.rotate_left(turn);
-        let router = router(&turned);
+    for rotation in 0..routes.len() {
+        let mut rotated = routes.to_vec();
+        rotated.rotate_left(rotation);
+        let router = router(&rotated);
         for (target, name) in expected {
-            assert_eq!(ask(&router, "GET", target, &[]), *name, "{target}");
+            assert_eq!(lookup(&router, "GET", target, &[]), *name, "{target}");
         }
     }
 }
@@ -92,10 +92,10 @@ fn check(routes: &[R<'_>], expected: &[(&str, &str)]) {
 fn static_beats_parameter_beats_star_beats_rest_segment_by_segment() {
     check(
         &[
-            r("static", "/a/b"),
-            r("param", "/a/{x}"),
-            r("star", "/a/*"),
-            r("rest", "/a/**"),
+            test_route("static", "/a/b"),
+            test_route("param", "/a/{x}"),
+            test_route("star", "/a/*"),
+            test_route("rest", "/a/**"),
         ],
         &[
             ("/a/b", "static"),
@@ -106,7 +106,11 @@ fn static_beats_parameter_beats_star_beats_rest_segment_by_segment() {
         ],
     );
     check(
-        &[r("star", "/a/*"), r("rest", "/a/**"), r("all", "/**")],
+        &[
+            test_route("star", "/a/*"),
+            test_route("rest", "/a/**"),
+            test_route("all", "/**"),
+        ],
         &[
             ("/a/b", "star"),
             ("/a/b/c", "rest"),
@@ -117,7 +121,7 @@ fn static_beats_parameter_beats_star_beats_rest_segment_by_segment() {
         ],
     );
     check(
-        &[r("early", "/a/{y}"), r("late", "/{x}/b")],
+        &[test_route("early", "/a/{y}"), test_route("late", "/{x}/b")],
         &[
             ("/a/b", "early"),
             ("/a/z", "early"),
@@ -126,11 +130,17 @@ fn static_beats_parameter_beats_star_beats_rest_segment_by_segment() {
         ],
     );
     check(
-        &[r("back", "/{x}/b/d"), r("dead-end", "/a/{y}/c")],
+        &[
+            test_route("back", "/{x}/b/d"),
+            test_route("dead-end", "/a/{y}/c"),
+        ],
         &[("/a/b/d", "back"), ("/a/b/c", "dead-end")],
     );
     check(
-        &[r("deep", "/a/b/**"), r("shallow", "/a/**")],
+        &[
+            test_route("deep", "/a/b/**"),
+            test_route("shallow", "/a/**"),
+        ],
         &[
             ("/a/b/c", "deep"),
             ("/a/b", "deep"),
@@ -139,7 +149,10 @@ fn static_beats_parameter_beats_star_beats_rest_segment_by_segment() {
         ],
     );
     check(
-        &[r("named", "/files/{*path}"), r("other", "/files/index")],
+        &[
+            test_route("named", "/files/{*path}"),
+            test_route("other", "/files/index"),
+        ],
         &[
             ("/files/index", "other"),
             ("/files/a", "named"),
@@ -150,19 +163,19 @@ fn static_beats_parameter_beats_star_beats_rest_segment_by_segment() {
         ],
     );
     check(
-        &[r("mid", "/v/*/x"), r("par", "/v/{id}/x")],
+        &[test_route("mid", "/v/*/x"), test_route("par", "/v/{id}/x")],
         &[("/v/1/x", "par")],
     );
     check(
-        &[r("mid", "/v/*/x"), r("deep", "/v/**")],
+        &[test_route("mid", "/v/*/x"), test_route("deep", "/v/**")],
         &[("/v/1/x", "mid"), ("/v/1/y", "deep"), ("/v/1/2/x", "deep")],
     );
     check(
-        &[r("root", "/"), r("one", "/*")],
+        &[test_route("root", "/"), test_route("one", "/*")],
         &[("/", "root"), ("/a", "one"), ("/a/b", "404")],
     );
     check(
-        &[r("named", "/a/{*x}"), r("any", "/a/**")],
+        &[test_route("named", "/a/{*x}"), test_route("any", "/a/**")],
         &[("/a/b", "named"), ("/a", "any"), ("/a/", "any")],
     );
 }
@@ -170,7 +183,7 @@ fn static_beats_parameter_beats_star_beats_rest_segment_by_segment() {
 #[test]
 fn matches_all_shapes_of_paths() {
     check(
-        &[r("api", "/api/**")],
+        &[test_route("api", "/api/**")],
         &[
             ("/api", "api"),
             ("/api/", "api"),
@@ -182,7 +195,7 @@ fn matches_all_shapes_of_paths() {
         ],
     );
     check(
-        &[r("user", "/users/{id}")],
+        &[test_route("user", "/users/{id}")],
         &[
             ("/users/7", "user"),
             ("/users/a.b-c", "user"),
@@ -193,7 +206,7 @@ fn matches_all_shapes_of_paths() {
         ],
     );
     check(
-        &[r("date", "/{month}-{year}")],
+        &[test_route("date", "/{month}-{year}")],
         &[
             ("/03-2024", "date"),
             ("/032024", "404"),
@@ -204,14 +217,18 @@ fn matches_all_shapes_of_paths() {
     );
     check(
         &[
-            r("plain", "/{id}"),
-            r("mixed", "/{a}-{b}"),
-            r("longer", "/{a}--{b}"),
+            test_route("plain", "/{id}"),
+            test_route("mixed", "/{a}-{b}"),
+            test_route("longer", "/{a}--{b}"),
         ],
         &[("/1-2", "mixed"), ("/12", "plain"), ("/1--2", "longer")],
     );
     check(
-        &[r("bare", "/a"), r("slash", "/a/"), r("below", "/a//b")],
+        &[
+            test_route("bare", "/a"),
+            test_route("slash", "/a/"),
+            test_route("below", "/a//b"),
+        ],
         &[
             ("/a", "bare"),
             ("/a/", "slash"),
@@ -221,7 +238,11 @@ fn matches_all_shapes_of_paths() {
         ],
     );
     check(
-        &[r("many", "/x"), r("many", "/y/{id}"), r("many", "/z/**")],
+        &[
+            test_route("many", "/x"),
+            test_route("many", "/y/{id}"),
+            test_route("many", "/z/**"),
+        ],
         &[
             ("/x", "many"),
             ("/y/1", "many"),
@@ -234,7 +255,7 @@ fn matches_all_shapes_of_paths() {
 #[test]
 fn matching_is_on_the_normalized_path() {
     check(
-        &[r("a", "/a/**"), r("b", "/b/**")],
+        &[test_route("a", "/a/**"), test_route("b", "/b/**")],
         &[
             ("/a/../b/x", "b"),
             ("/b/./x", "b"),
@@ -246,9 +267,9 @@ fn matching_is_on_the_normalized_path() {
     );
     check(
         &[
-            r("one", "/u/{id}"),
-            r("two", "/u/{a}/{b}"),
-            r("static", "/u/a/b"),
+            test_route("one", "/u/{id}"),
+            test_route("two", "/u/{a}/{b}"),
+            test_route("static", "/u/a/b"),
         ],
         &[
             ("/u/a%2Fb", "one"),
@@ -258,11 +279,17 @@ fn matching_is_on_the_normalized_path() {
         ],
     );
     check(
-        &[r("open", "/open/{x}"), r("closed", "/closed")],
+        &[
+            test_route("open", "/open/{x}"),
+            test_route("closed", "/closed"),
+        ],
         &[("/open/..%2Fclosed", "open")],
     );
     check(
-        &[r("user", "/users/~me"), r("uml", "/münchen")],
+        &[
+            test_route("user", "/users/~me"),
+            test_route("uml", "/münchen"),
+        ],
         &[
             ("/%75sers/%7Eme", "user"),
             ("/users/~me", "user"),
@@ -274,34 +301,37 @@ fn matching_is_on_the_normalized_path() {
 
 #[test]
 fn higher_priority_wins_over_path_rules() {
-    let wide = R {
+    let wide = TestRoute {
         priority: 10,
-        ..r("wide", "/**")
+        ..test_route("wide", "/**")
     };
-    let wider = R {
+    let wider = TestRoute {
         priority: 5,
-        ..r("wider", "/a/**")
+        ..test_route("wider", "/a/**")
     };
-    check(&[r("static", "/a/b"), wide, wider], &[("/a/b", "wide")]);
-    let reads = R {
+    check(
+        &[test_route("static", "/a/b"), wide, wider],
+        &[("/a/b", "wide")],
+    );
+    let reads = TestRoute {
         methods: &["POST"],
         ..wide
     };
     check(
-        &[r("static", "/a/b"), reads, wider],
+        &[test_route("static", "/a/b"), reads, wider],
         &[("/a/b", "wider"), ("/b", "405 POST")],
     );
 }
 
 #[test]
 fn methods_fall_through_to_wider_routes() {
-    let read = R {
+    let read = TestRoute {
         methods: &["GET"],
-        ..r("read", "/m")
+        ..test_route("read", "/m")
     };
-    let write = R {
+    let write = TestRoute {
         methods: &["PUT", "DELETE"],
-        ..r("write", "/m")
+        ..test_route("write", "/m")
     };
     let table = router(&[read, write]);
     for (method, expected) in [
@@ -311,102 +341,105 @@ fn methods_fall_through_to_wider_routes() {
         ("POST", "405 GET, PUT, DELETE"),
         ("HEAD", "405 GET, PUT, DELETE"),
     ] {
-        assert_eq!(ask(&table, method, "/m", &[]), expected);
+        assert_eq!(lookup(&table, method, "/m", &[]), expected);
     }
     let table = router(&[
-        R {
+        TestRoute {
             path: "/m/x",
             ..read
         },
-        r("rest", "/m/**"),
+        test_route("rest", "/m/**"),
     ]);
     assert_eq!(
         (
-            ask(&table, "GET", "/m/x", &[]),
-            ask(&table, "POST", "/m/x", &[])
+            lookup(&table, "GET", "/m/x", &[]),
+            lookup(&table, "POST", "/m/x", &[])
         ),
         ("read".into(), "rest".into())
     );
     // `Allow` lists the methods of all routes that match the path, specific or wide.
     let table = router(&[
-        R {
+        TestRoute {
             path: "/m/x",
             ..read
         },
-        R {
+        TestRoute {
             path: "/m/{y}",
             ..write
         },
-        R {
+        TestRoute {
             methods: &["PURGE"],
-            ..r("rest", "/**")
+            ..test_route("rest", "/**")
         },
     ]);
     assert_eq!(
-        ask(&table, "POST", "/m/x", &[]),
+        lookup(&table, "POST", "/m/x", &[]),
         "405 GET, PUT, DELETE, PURGE"
     );
     // Explicit methods take precedence over all methods.
-    let table = router(&[r("all", "/m"), read]);
+    let table = router(&[test_route("all", "/m"), read]);
     assert_eq!(
-        (ask(&table, "GET", "/m", &[]), ask(&table, "PUT", "/m", &[])),
+        (
+            lookup(&table, "GET", "/m", &[]),
+            lookup(&table, "PUT", "/m", &[])
+        ),
         ("read".into(), "all".into())
     );
 }
 
 #[test]
 fn matchers_decide_between_equal_paths_only() {
-    let beta = R {
+    let beta = TestRoute {
         headers: &[("x-beta", "1")],
-        ..r("beta", "/p")
+        ..test_route("beta", "/p")
     };
-    let both = R {
+    let both = TestRoute {
         query: &[("v", "2")],
-        ..R {
+        ..TestRoute {
             name: "both",
             ..beta
         }
     };
     let table = router(&[
-        r("any", "/p"),
+        test_route("any", "/p"),
         beta,
         both,
-        R {
+        TestRoute {
             path: "/**",
             query: &[("v", "2")],
-            ..r("wide", "")
+            ..test_route("wide", "")
         },
     ]);
-    assert_eq!(ask(&table, "GET", "/p", &[]), "any");
-    assert_eq!(ask(&table, "GET", "/p?v=2", &[]), "any");
-    assert_eq!(ask(&table, "GET", "/p", &[("X-Beta", "1")]), "beta");
-    assert_eq!(ask(&table, "GET", "/p?v=2", &[("X-Beta", "1")]), "both");
-    assert_eq!(ask(&table, "GET", "/q?v=2", &[]), "wide");
-    assert_eq!(ask(&table, "GET", "/q?v=3", &[]), "404");
+    assert_eq!(lookup(&table, "GET", "/p", &[]), "any");
+    assert_eq!(lookup(&table, "GET", "/p?v=2", &[]), "any");
+    assert_eq!(lookup(&table, "GET", "/p", &[("X-Beta", "1")]), "beta");
+    assert_eq!(lookup(&table, "GET", "/p?v=2", &[("X-Beta", "1")]), "both");
+    assert_eq!(lookup(&table, "GET", "/q?v=2", &[]), "wide");
+    assert_eq!(lookup(&table, "GET", "/q?v=3", &[]), "404");
     // A route whose matchers fail does not match the path.
-    let table = router(&[R {
+    let table = router(&[TestRoute {
         methods: &["GET"],
         ..beta
     }]);
-    assert_eq!(ask(&table, "POST", "/p", &[]), "404");
-    assert_eq!(ask(&table, "POST", "/p", &[("x-beta", "1")]), "405 GET");
+    assert_eq!(lookup(&table, "POST", "/p", &[]), "404");
+    assert_eq!(lookup(&table, "POST", "/p", &[("x-beta", "1")]), "405 GET");
 }
 
 #[test]
 fn parameters_are_named_by_their_own_route() {
     let table = router(&[
-        R {
+        TestRoute {
             methods: &["GET"],
-            ..r("get", "/users/{id}")
+            ..test_route("get", "/users/{id}")
         },
-        R {
+        TestRoute {
             methods: &["PUT"],
-            ..r("put", "/users/{user}")
+            ..test_route("put", "/users/{user}")
         },
-        r("posts", "/users/{u}/posts/{post}"),
-        r("date", "/d/{month}-{year}"),
-        r("files", "/files/{*path}"),
-        r("star", "/star/*/{x}/**"),
+        test_route("posts", "/users/{u}/posts/{post}"),
+        test_route("date", "/d/{month}-{year}"),
+        test_route("files", "/files/{*path}"),
+        test_route("star", "/star/*/{x}/**"),
     ]);
     for (method, target, expected) in [
         ("GET", "/users/a%2Fb%20%C3%BC", &[("id", "a/b ü")][..]),
@@ -444,7 +477,7 @@ fn parameters_are_named_by_their_own_route() {
 
 #[test]
 fn ambiguous_routes_are_conflicts() {
-    let conflicts = |routes: &[R<'_>]| {
+    let conflicts = |routes: &[TestRoute<'_>]| {
         let built = Router::build(routes.iter().copied().map(entry).collect());
         let conflicts = built.err().unwrap_or_default();
         conflicts
@@ -452,17 +485,17 @@ fn ambiguous_routes_are_conflicts() {
             .map(|c| format!("{} {} {} {}", c.name, c.path, c.other_name, c.other_path))
             .collect::<Vec<_>>()
     };
-    let a = r("a", "/x/{id}");
-    let b = r("b", "/x/{key}");
+    let a = test_route("a", "/x/{id}");
+    let b = test_route("b", "/x/{key}");
     assert_eq!(conflicts(&[b, a]), ["a /x/{id} b /x/{key}"]);
-    let get = |route| R {
+    let get = |route| TestRoute {
         methods: &["GET"],
         ..route
     };
     assert_eq!(
         conflicts(&[
             get(a),
-            R {
+            TestRoute {
                 methods: &["PUT"],
                 ..b
             }
@@ -472,7 +505,7 @@ fn ambiguous_routes_are_conflicts() {
     assert_eq!(
         conflicts(&[
             get(a),
-            R {
+            TestRoute {
                 methods: &["PUT", "GET"],
                 ..b
             }
@@ -480,25 +513,25 @@ fn ambiguous_routes_are_conflicts() {
         ["a /x/{id} b /x/{key}"]
     );
     assert_eq!(conflicts(&[get(a), b]), [""; 0]);
-    assert_eq!(conflicts(&[a, R { priority: 1, ..b }]), [""; 0]);
+    assert_eq!(conflicts(&[a, TestRoute { priority: 1, ..b }]), [""; 0]);
     assert_eq!(
         conflicts(&[
             a,
-            R {
+            TestRoute {
                 headers: &[("x", "1")],
                 ..b
             }
         ]),
         [""; 0]
     );
-    let matched = |route| R {
+    let matched = |route| TestRoute {
         headers: &[("X-A", "1"), ("x-b", "2")],
         ..route
     };
     assert_eq!(
         conflicts(&[
             matched(a),
-            R {
+            TestRoute {
                 headers: &[("x-b", "2"), ("x-a", "1")],
                 ..b
             }
@@ -507,48 +540,63 @@ fn ambiguous_routes_are_conflicts() {
     );
     assert_eq!(
         conflicts(&[
-            r("a", "/m-{x}"),
-            r("b", "/m-{y}"),
-            r("c", "/ü"),
-            r("d", "/%c3%bc"),
-            r("e", "/**"),
-            r("f", "/**")
+            test_route("a", "/m-{x}"),
+            test_route("b", "/m-{y}"),
+            test_route("c", "/ü"),
+            test_route("d", "/%c3%bc"),
+            test_route("e", "/**"),
+            test_route("f", "/**")
         ]),
         ["a /m-{x} b /m-{y}", "c /ü d /%c3%bc", "e /** f /**"]
     );
     assert_eq!(
-        conflicts(&[r("a", "/x"), r("b", "/x"), r("c", "/x")]),
+        conflicts(&[
+            test_route("a", "/x"),
+            test_route("b", "/x"),
+            test_route("c", "/x")
+        ]),
         ["a /x b /x", "a /x c /x", "b /x c /x"]
     );
     // A route for repeated slashes beside the one that also matches them.
-    assert_eq!(conflicts(&[r("a", "/x/**"), r("b", "//x/**")]), [""; 0]);
+    assert_eq!(
+        conflicts(&[test_route("a", "/x/**"), test_route("b", "//x/**")]),
+        [""; 0]
+    );
     check(
-        &[r("b", "/x/**"), r("a", "//x/**")],
+        &[test_route("b", "/x/**"), test_route("a", "//x/**")],
         &[("/x/y", "b"), ("//x/y", "b")],
     );
     // Routes of different shapes, and a route that repeats itself.
     assert_eq!(
         conflicts(&[
             a,
-            r("b", "/x/*"),
-            r("c", "/x/{*p}"),
-            r("d", "/x/**"),
-            r("e", "/x/{a}.{b}")
+            test_route("b", "/x/*"),
+            test_route("c", "/x/{*p}"),
+            test_route("d", "/x/**"),
+            test_route("e", "/x/{a}.{b}")
         ]),
         [""; 0]
     );
     assert_eq!(
-        conflicts(&[r("a", "/x"), r("a", "/x"), r("b", "/y")]),
+        conflicts(&[
+            test_route("a", "/x"),
+            test_route("a", "/x"),
+            test_route("b", "/y")
+        ]),
         [""; 0]
     );
     check(
-        &[r("a", "/x"), r("a", "/x"), r("b", "/y")],
+        &[
+            test_route("a", "/x"),
+            test_route("a", "/x"),
+            test_route("b", "/y"),
+        ],
         &[("/x", "a"), ("/y", "b")],
     );
     assert_eq!(
         conflicts(&[
             a,
-            R {
+            TestRoute {
                 path: "/x/{key}",
                 ..a
             }
@@ -557,23 +605,32 @@ fn ambiguous_routes_are_conflicts() {
     );
     let many: Vec<String> = (0..100).map(|n| format!("r{n}")).collect();
     assert_eq!(
-        conflicts(&many.iter().map(|name| r(name, "/x")).collect::<Vec<_>>()).len(),
+        conflicts(
+            &many
+                .iter()
+                .map(|name| test_route(name, "/x"))
+                .collect::<Vec<_>>()
+        )
+        .len(),
         MAX_CONFLICTS
     );
 }
 
 #[test]
-fn ten_thousand_routes_all_answer() {
+fn matches_among_ten_thousand_routes() {
     let table: Vec<_> = (0..10_000)
         .map(|n| (format!("r{n}"), format!("/group{}/item{n}/{{id}}", n % 10)))
         .collect();
-    let routes: Vec<_> = table.iter().map(|(name, path)| r(name, path)).collect();
+    let routes: Vec<_> = table
+        .iter()
+        .map(|(name, path)| test_route(name, path))
+        .collect();
     let router = router(&routes);
     for n in (0..10_000).step_by(7) {
         assert_eq!(
-            ask(&router, "GET", &format!("/group{}/item{n}/x", n % 10), &[]),
+            lookup(&router, "GET", &format!("/group{}/item{n}/x", n % 10), &[]),
             format!("r{n}")
         );
     }
-    assert_eq!(ask(&router, "GET", "/group1/item2/x", &[]), "404");
+    assert_eq!(lookup(&router, "GET", "/group1/item2/x", &[]), "404");
 }

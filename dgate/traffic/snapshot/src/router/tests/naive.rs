@@ -5,9 +5,9 @@ use std::cmp::Reverse;
 use http::HeaderValue;
 
 use super::super::*;
-use super::{R, entry, router};
+use super::{TestRoute, entry, router};
 
-/// The rank of a segment (lower first) and its parameters, for every possible match.
+/// A segment's precedence: its kind, negated literal length, parameter count and shape. Lower ranks match first.
 type Rank = (u8, i32, usize, String);
 
 fn splits(pattern: &str, segment: &str) -> Option<Vec<String>> {
@@ -105,7 +105,7 @@ impl Lcg {
 fn agrees_with_a_matcher_that_tries_every_route() {
     let mut random = Lcg(2024);
     let mut routed = 0;
-    let mut refused = 0;
+    let mut rejected = 0;
     let mut conflicting = 0;
     for _ in 0..4_000 {
         let paths: Vec<String> = (0..2 + random.below(10))
@@ -126,9 +126,9 @@ fn agrees_with_a_matcher_that_tries_every_route() {
             })
             .collect();
         let names: Vec<String> = (0..paths.len()).map(|n| format!("r{n:02}")).collect();
-        let mut routes: Vec<R<'_>> = Vec::new();
+        let mut routes: Vec<TestRoute<'_>> = Vec::new();
         for (name, path) in names.iter().zip(&paths) {
-            routes.push(R {
+            routes.push(TestRoute {
                 name,
                 path,
                 priority: random.pick(&[0, 0, 0, 1, 2]),
@@ -139,7 +139,7 @@ fn agrees_with_a_matcher_that_tries_every_route() {
         }
         // The reported conflicts must be exactly those of the slow matcher.
         let shape = |path: &str| path.replace(['0', '1', '2'], "").replace("{*rest}", "{*}");
-        let alike = |a: &R<'_>, b: &R<'_>| {
+        let alike = |a: &TestRoute<'_>, b: &TestRoute<'_>| {
             let overlap = a.methods == b.methods || a.methods.iter().any(|m| b.methods.contains(m));
             overlap
                 && shape(a.path) == shape(b.path)
@@ -156,7 +156,7 @@ fn agrees_with_a_matcher_that_tries_every_route() {
                     .map(|b| (a.name.min(b.name), a.name.max(b.name))),
             );
         }
-        let mut told: Vec<(String, String)> =
+        let mut reported: Vec<(String, String)> =
             Router::build(routes.iter().copied().map(entry).collect())
                 .err()
                 .unwrap_or_default()
@@ -168,13 +168,14 @@ fn agrees_with_a_matcher_that_tries_every_route() {
                     )
                 })
                 .collect();
-        told.sort();
+        reported.sort();
         pairs.sort_unstable();
         assert!(
-            told.iter()
+            reported
+                .iter()
                 .map(|(a, b)| (a.as_str(), b.as_str()))
                 .eq(pairs.iter().copied()),
-            "{told:?} {pairs:?} {paths:?}"
+            "{reported:?} {pairs:?} {paths:?}"
         );
         conflicting += pairs.len();
         routes.retain(|route| !pairs.iter().any(|(_, second)| *second == route.name));
@@ -192,19 +193,19 @@ fn agrees_with_a_matcher_that_tries_every_route() {
                 headers.insert("x", HeaderValue::from_static("1"));
             }
             let query = random.pick(&[None, Some("y=2")]);
-            let holding = routes.iter().filter(|route| {
+            let eligible = routes.iter().filter(|route| {
                 (route.headers.is_empty() || !headers.is_empty())
                     && (route.query.is_empty() || query.is_some())
             });
-            let matching: Vec<_> = holding
+            let matching: Vec<_> = eligible
                 .filter_map(|route| Some((route, naive(route.path, &path)?)))
                 .collect();
-            let takes = |route: &R<'_>| {
+            let accepts_method = |route: &TestRoute<'_>| {
                 route.methods.is_empty() || route.methods.contains(&method.as_str())
             };
             let best = matching
                 .iter()
-                .filter(|(route, _)| takes(route))
+                .filter(|(route, _)| accepts_method(route))
                 .min_by_key(|(route, (ranks, _))| {
                     let count = route.headers.len() + route.query.len();
                     (
@@ -237,7 +238,7 @@ fn agrees_with_a_matcher_that_tries_every_route() {
                     );
                 }
                 (Found::MethodNotAllowed(methods), None) => {
-                    refused += 1;
+                    rejected += 1;
                     let all = matching.iter().flat_map(|(route, _)| {
                         route.methods.iter().map(|name| name.parse().unwrap())
                     });
@@ -254,7 +255,7 @@ fn agrees_with_a_matcher_that_tries_every_route() {
         }
     }
     assert!(
-        routed > 10_000 && refused > 500 && conflicting > 20,
-        "{routed} {refused} {conflicting}"
+        routed > 10_000 && rejected > 500 && conflicting > 20,
+        "{routed} {rejected} {conflicting}"
     );
 }

@@ -1,5 +1,4 @@
-//! Compares the live response with the one that the candidate of a shadow rollout gives to a copy of the request. The
-//! result has only names, which [`names`] has checked.
+//! Compares a live response with the candidate's response during a shadow rollout. The result contains no values, only header and field names that [`names`] considers safe to show.
 
 use super::diff::{ITEMS, MAX_NAMES, RouteDiff};
 use super::names;
@@ -10,10 +9,10 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use tokio::sync::Semaphore;
 
-/// Bodies up to this size are compared on the worker, in bytes.
+/// The largest body, in bytes, that is compared directly on the worker thread.
 const MAX_INLINE_BYTES: usize = 8 << 10;
 
-/// Deeper differences count for their ancestor at this depth.
+/// Deeper JSON differences are attributed to their ancestor at this depth.
 const MAX_DEPTH: usize = 12;
 
 /// Headers that differ between any two responses, or that only describe how the body was sent.
@@ -34,7 +33,7 @@ const VOLATILE: &[&str] = &[
     "x-runtime",
 ];
 
-/// The same for parts of names.
+/// Headers whose names contain one of these strings are also ignored.
 const VOLATILE_PARTS: &[&str] = &[
     "correlation-id",
     "rate-limit",
@@ -46,14 +45,14 @@ const VOLATILE_PARTS: &[&str] = &[
 
 enum Bodies {
     Same,
-    /// They differ, and are not both JSON objects or arrays.
+    /// The bodies differ, and at least one is not a JSON object or array.
     Different,
     /// The JSON paths that differ.
     Paths(BTreeSet<String>),
     NotCompared,
 }
 
-/// The differences of one pair. `params` are the values of the path parameters. Large comparisons wait for one of the `permits`.
+/// Compares two responses. `params` contains the path parameter values, which are redacted from JSON keys. Large comparisons wait for one of the `permits`.
 pub(super) async fn responses(
     live: Outcome,
     copy: Outcome,
@@ -111,13 +110,13 @@ fn is_encoded(outcome: &Outcome) -> bool {
     codings.any(|coding| coding != "identity")
 }
 
-/// The body without its `Content-Encoding`. `None` if it cannot be decoded, or is too large then. Blocks.
+/// Decompresses the body, blocking the thread. Returns `None` if decoding fails or the result is too large.
 fn decoded(outcome: &Outcome) -> Option<Cow<'_, [u8]>> {
     let body = outcome.body()?;
     if !is_encoded(outcome) {
         return Some(body.into());
     }
-    // The decoders are part of the runtime for modules.
+    // The decoders are part of the JavaScript runtime.
     #[cfg(feature = "js")]
     if let Some(plain) = dgate_js::decoded(&outcome.headers, body.to_vec().into()) {
         let read = axum::body::to_bytes(plain, dgate_core::shadow::MAX_BODY);
@@ -150,7 +149,7 @@ fn plain_bodies(a: &[u8], b: &[u8], params: &[String]) -> Bodies {
     Bodies::Paths(diff.found)
 }
 
-/// Visits two JSON values together.
+/// Walks two JSON values in parallel and collects the paths that differ.
 struct JsonDiff<'a> {
     params: &'a [String],
     path: Vec<&'a str>,
@@ -178,10 +177,10 @@ impl<'a> JsonDiff<'a> {
                     self.compare_child(ITEMS, a.get(at), b.get(at));
                 }
             }
-            // `1` and `1.0`
+            // Treat `1` and `1.0` as equal.
             (Some(Value::Number(a)), Some(Value::Number(b)))
                 if a.is_f64() != b.is_f64() && a.as_f64() == b.as_f64() => {}
-            // One more than fits, so that the diff notices that it is incomplete.
+            // Collect one path beyond the limit, so that the diff is marked as truncated.
             _ if a != b && self.found.len() <= MAX_NAMES => {
                 self.found.insert(self.path.join("."));
             }

@@ -1,18 +1,18 @@
-//! Counts in which statuses, headers and JSON paths the two versions differ. It has no values, and exists only in memory.
+//! Aggregates the differences between live and candidate responses in a shadow rollout, by status, header and JSON path. The diff contains no response values and is kept only in memory.
 //!
-//! The same addition serves for one more pair of responses and for the diff of another node.
+//! The same merge operation adds a single comparison or another node's whole diff.
 
 use super::names::HIDDEN;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The segment of a path for all items of an array. Segments are separated by dots: `$.items.[].price`.
+/// The path segment that represents all items of an array, as in `$.items.[].price`.
 pub const ITEMS: &str = "[]";
 
-/// Maximum number of status pairs, of headers and of paths, for each route.
+/// Maximum number of distinct status pairs, headers and JSON paths, each per route.
 pub(super) const MAX_NAMES: usize = 100;
 
-/// If more keys of one object have differed, they are data, although each looked like a field.
+/// An object with more differing keys is treated as a map, and its keys are redacted.
 const MAX_KEYS: usize = 32;
 
 /// The differences in a rollout.
@@ -29,9 +29,9 @@ pub struct Diff {
 #[serde(default)]
 pub struct RouteDiff {
     pub compared: u64,
-    /// Copies that do not count, because they tried to write, for example.
+    /// Copies that were not compared, for example because they attempted a write.
     pub discarded: u64,
-    /// By the status of the live version and of the candidate.
+    /// The counts for each `(live, candidate)` status pair.
     pub statuses: Vec<((u16, u16), u64)>,
     pub headers: BTreeMap<String, u64>,
     pub paths: BTreeMap<String, u64>,
@@ -54,8 +54,8 @@ impl Diff {
         for (name, route) in other.routes {
             self.route(&name).add(route);
         }
-        for (why, count) in other.skipped {
-            *self.skipped.entry(why).or_default() += count;
+        for (reason, count) in other.skipped {
+            *self.skipped.entry(reason).or_default() += count;
         }
     }
 }
@@ -75,52 +75,52 @@ impl RouteDiff {
             }
         }
         for (name, count) in other.headers {
-            self.truncated |= !count_in(&mut self.headers, name, count);
+            self.truncated |= !increment(&mut self.headers, name, count);
         }
         for map in other.maps {
             self.hide_keys(map);
         }
         for (path, count) in other.paths {
-            let path = self.hidden(&path);
+            let path = self.redact(&path);
             let known = self.paths.len();
-            self.truncated |= !count_in(&mut self.paths, path.clone(), count);
+            self.truncated |= !increment(&mut self.paths, path.clone(), count);
             if self.paths.len() > known
-                && let Some(map) = self.crowded(&path)
+                && let Some(map) = self.oversized_object(&path)
             {
                 self.hide_keys(map.to_owned());
             }
         }
-        // Several keys of one response may have become the same path.
+        // Redaction may have merged several keys from one response into the same path.
         for count in self.paths.values_mut() {
             *count = self.compared.min(*count);
         }
     }
 
-    /// The first object on a path that has too many keys.
-    fn crowded<'p>(&self, path: &'p str) -> Option<&'p str> {
+    /// Returns the outermost object along `path` that has too many differing keys.
+    fn oversized_object<'p>(&self, path: &'p str) -> Option<&'p str> {
         let objects = path.match_indices('.').map(|(at, _)| &path[..=at]);
-        let mut crowded = objects.filter(|object| {
+        let mut oversized_object = objects.filter(|object| {
             let below = self.paths.keys().filter_map(|p| p.strip_prefix(*object));
             let keys: BTreeSet<_> = below.map(|rest| rest.split('.').next()).collect();
             keys.len() > MAX_KEYS
         });
-        crowded.next()?.strip_suffix('.')
+        oversized_object.next()?.strip_suffix('.')
     }
 
-    /// Hides the keys of an object, in the known paths and in future ones.
+    /// Redacts an object's keys in existing and future paths.
     fn hide_keys(&mut self, map: String) {
         if self.maps.len() >= MAX_NAMES || !self.maps.insert(map) {
             return;
         }
-        self.maps = self.maps.iter().map(|map| self.hidden(map)).collect();
+        self.maps = self.maps.iter().map(|map| self.redact(map)).collect();
         for (path, count) in std::mem::take(&mut self.paths) {
-            let path = self.hidden(&path);
-            count_in(&mut self.paths, path, count);
+            let path = self.redact(&path);
+            increment(&mut self.paths, path, count);
         }
     }
 
-    /// A path without the keys of [`Self::maps`].
-    fn hidden(&self, path: &str) -> String {
+    /// Returns `path` with the keys of [`Self::maps`] redacted.
+    fn redact(&self, path: &str) -> String {
         let mut shown = String::with_capacity(path.len());
         for segment in path.split('.') {
             let is_key = segment != ITEMS && self.maps.contains(&shown);
@@ -134,10 +134,10 @@ impl RouteDiff {
 }
 
 /// Adds to the count of a name. Returns false if the name is new and the map is full.
-fn count_in(counts: &mut BTreeMap<String, u64>, name: String, count: u64) -> bool {
-    let fits = counts.len() < MAX_NAMES || counts.contains_key(&name);
-    if fits {
+fn increment(counts: &mut BTreeMap<String, u64>, name: String, count: u64) -> bool {
+    let has_room = counts.len() < MAX_NAMES || counts.contains_key(&name);
+    if has_room {
         *counts.entry(name).or_default() += count;
     }
-    fits
+    has_room
 }

@@ -1,11 +1,10 @@
-//! The step `shadow`. The candidate gets copies of GET and HEAD requests, which [`dgate_core::shadow`] makes and limits.
-//! Each pair of responses goes to the guard's figures, and `compare` adds its differences to the [`Diff`].
+//! A rollout's `shadow` step. The candidate receives copies of GET and HEAD requests, which [`dgate_core::shadow`] creates and limits. Each pair of responses is recorded in the rollout's statistics, and `compare` adds its differences to the [`Diff`].
 
 mod compare;
 pub mod diff;
 mod names;
 
-use super::{CompiledRoute, Resolved, Split, address};
+use super::{CompiledRoute, Resolved, Split, route_id};
 use crate::{no_route, wrong_method};
 use dgate_core::internal::ExchangeInternals;
 use dgate_core::shadow::{Copies, Destination, Outcome, Owner, PreparedCopy};
@@ -21,11 +20,11 @@ use tokio::sync::Semaphore;
 /// The number of ended rollouts whose diff is kept.
 const MAX_ENDED: usize = 10;
 
-/// The copies of a rollout on this node, and their differences. It lasts through all steps.
+/// A rollout's mirroring state and diff on this node, kept across all of its steps.
 pub(super) struct Shadow {
     copies: Arc<Copies>,
     diff: Mutex<Diff>,
-    /// One large comparison runs at a time, because each needs a core and much memory.
+    /// Allows one large comparison at a time, because each is CPU- and memory-intensive.
     permits: Semaphore,
 }
 
@@ -39,11 +38,11 @@ impl Shadow {
     }
 }
 
-/// The part of a snapshot for the rollouts that have a step `shadow`.
+/// The mirroring state of active and recently ended rollouts with a `shadow` step.
 #[derive(Default)]
 pub struct Shadows {
     by_rollout: BTreeMap<u64, Arc<Shadow>>,
-    /// Copies in flight end with the last snapshot of their step.
+    /// In-flight copies are cancelled when the last snapshot in the `shadow` step is dropped.
     _owners: Vec<Owner>,
 }
 
@@ -65,14 +64,14 @@ impl Shadows {
         }
     }
 
-    /// What this node has found in a rollout.
+    /// Returns the differences that this node has recorded for a rollout.
     pub fn diff(&self, rollout: u64) -> Diff {
         let Some(shadow) = self.by_rollout.get(&rollout) else {
             return Diff::default();
         };
         let mut diff = shadow.diff.lock().clone();
         let skipped = shadow.copies.skipped();
-        diff.skipped = skipped.map(|(why, n)| (why.to_owned(), n)).collect();
+        diff.skipped = skipped.map(|(reason, n)| (reason.to_owned(), n)).collect();
         diff
     }
 }
@@ -82,20 +81,20 @@ impl Split {
         self.rollout.serving_step() == Step::Shadow
     }
 
-    /// The copy of a request, if the candidate gets one. Call it before anything changes the request.
+    /// Prepares a copy of the request if it should be mirrored. Call this before anything modifies the request.
     pub fn copy(self: &Arc<Self>, ctx: &Exchange, req: &Request) -> Option<PreparedCopy> {
         let is_copied = self.is_shadowing()
             && matches!(*req.method(), Method::GET | Method::HEAD)
             && !self.is_suspended()
             && !self.is_previewed(req)
-            // A layer that repeats the request routes it again.
+            // An application layer that retries the request routes it again, which must not copy it twice.
             && !ctx.has_rollout_observer();
         if !is_copied {
             return None;
         }
         let live = self.live.route_of(ctx.client(), req);
         let candidate = self.candidate.table.route_of(ctx.client(), req);
-        if address(live) == address(candidate) {
+        if route_id(live) == route_id(candidate) {
             return None;
         }
         let pair = Pair {
@@ -113,7 +112,7 @@ struct Pair {
     split: Arc<Split>,
     live: Option<Arc<CompiledRoute>>,
     candidate: Option<Arc<CompiledRoute>>,
-    /// The values of the path parameters, which are data wherever a response repeats them.
+    /// The path parameter values, which are redacted if they appear as JSON keys.
     params: Vec<String>,
 }
 
@@ -141,7 +140,7 @@ impl Destination for Pair {
     ) -> BoxFuture<()> {
         let live = self.live.as_ref();
         let candidate = self.candidate.as_ref();
-        // The original may have taken the rest of the quota of an upstream that both versions use.
+        // Discard a 429 from a shared upstream, because the original request may have exhausted its quota.
         let has_same_upstream = live.zip(candidate).is_some_and(|(live, candidate)| {
             !live.info.service_urls.is_empty()
                 && live.info.service_urls == candidate.info.service_urls

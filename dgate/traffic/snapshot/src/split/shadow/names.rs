@@ -1,6 +1,4 @@
-//! Decides which names the differences of a shadow rollout may show. The keys of a JSON object are either fields, which a
-//! programmer has named, or data, such as ids and e-mail addresses. Nothing in JSON tells them apart, so a key is hidden
-//! in case of doubt.
+//! Redacts header names and JSON keys in a shadow rollout's diff. A JSON key is either a field name or user data, such as an ID or email address. JSON does not distinguish the two, so uncertain keys are redacted.
 
 use serde_json::{Map, Value};
 
@@ -13,7 +11,7 @@ const MAX_LENGTH: usize = 40;
 /// An object with more keys is a map.
 const MAX_FIELDS: usize = 100;
 
-/// The name of a header, unless it has enough digits for an id.
+/// Returns a header name, redacted if it is too long or has enough digits to contain an ID.
 pub(super) fn header(name: &str) -> &str {
     let digits = name.bytes().filter(u8::is_ascii_digit).count();
     if name.len() <= MAX_LENGTH && digits < 4 {
@@ -23,7 +21,7 @@ pub(super) fn header(name: &str) -> &str {
     }
 }
 
-/// The key of an object, if it looks like the name of a field.
+/// Returns an object key, redacted unless it looks like a field name.
 pub(super) fn field(key: &str) -> &str {
     if is_field(key) { key } else { HIDDEN }
 }
@@ -44,12 +42,11 @@ fn is_field(key: &str) -> bool {
         && starts(u8::is_ascii_digit).all(|pair| pair[0].is_ascii_alphabetic())
         && !name[0].is_ascii_digit();
     // Random tokens change their case more often than camel case does.
-    let humps = starts(u8::is_ascii_uppercase).count();
-    (digits == 0 || digits <= 2 && numbered) && (humps < 3 || humps * 5 <= name.len())
+    let case_changes = starts(u8::is_ascii_uppercase).count();
+    (digits == 0 || digits <= 2 && numbered) && (case_changes < 3 || case_changes * 5 <= name.len())
 }
 
-/// Whether all keys of an object are data, even those that look like fields: it has very many, or most of them are no
-/// fields, or it has three or more values that are all records of the same kind.
+/// Returns whether an object is a map whose keys are all data. This is assumed if it is very large, if most keys do not look like field names, or if it has at least three values that are all objects with the same keys.
 pub(super) fn is_map(object: &Map<String, Value>) -> bool {
     let mut values = object.values().map(Value::as_object);
     let first = values.next().flatten().filter(|first| !first.is_empty());

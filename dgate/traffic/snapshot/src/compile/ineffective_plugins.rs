@@ -1,16 +1,15 @@
-//! Warnings about the settings of a route's plugins that a field of the route, or the place of another plugin, overrules. A
-//! plugin cannot find them, because it does not know its route. Plugins of other places may have an effect on other routes.
+//! Warns about plugin settings that a route field or the plugin order makes ineffective. A plugin cannot detect this itself, because it does not know its route. Only the route's own plugins are checked, because inherited plugins may still be effective on other routes.
 
-use super::super::order::{Member, PluginProblem};
+use super::super::order::{ChainMember, PluginProblem};
 use dgate_core::plugin::{Behavior, Effect, Fact};
 use dgate_model::resource::{Key, Kind, Route, Spec, State};
 use http::Method;
 
-/// `members` are the plugins of the route in the order in which they run.
+/// Checks a route's plugins. `members` must be in execution order.
 pub(super) fn plugin_problems(
     state: &State,
     route: &Route,
-    members: &[Member<'_>],
+    members: &[ChainMember<'_>],
 ) -> Vec<PluginProblem> {
     let mut problems = Vec::new();
     for (position, member) in members.iter().enumerate() {
@@ -30,7 +29,7 @@ pub(super) fn plugin_problems(
     problems
 }
 
-/// The field at a JSON pointer, as the subject of a sentence.
+/// Formats a JSON pointer as a field name that can be the subject of a warning.
 fn subject(pointer: &str) -> String {
     match pointer.strip_prefix('/') {
         Some(path) => format!("`{}`", path.replace('/', ".")),
@@ -40,7 +39,7 @@ fn subject(pointer: &str) -> String {
 
 fn warning(
     route: &Route,
-    members: &[Member<'_>],
+    members: &[ChainMember<'_>],
     position: usize,
     behavior: &Behavior,
     subject: &str,
@@ -53,7 +52,8 @@ fn warning(
             format!("{subject} has no effect above `max_body` of the route: raise that too"),
         ),
         Behavior::SetsMethod(method) if !method.is_safe() && accepts_get(route) => {
-            let checks_method = |member: &Member<'_>| member.declares(&Behavior::TrustsSafeMethods);
+            let checks_method =
+                |member: &ChainMember<'_>| member.declares(&Behavior::TrustsSafeMethods);
             let last_check = members.iter().rposition(checks_method)?;
             let name = members[..position].get(last_check)?.name();
             Some(format!(
@@ -78,14 +78,14 @@ fn accepts_get(route: &Route) -> bool {
     route.methods.is_empty() || route.methods.iter().any(is_get)
 }
 
-fn sets_method(member: &Member<'_>) -> bool {
+fn sets_method(member: &ChainMember<'_>) -> bool {
     let mut behaviors = member.role.behaviors.iter();
     behaviors.any(|(_, behavior)| matches!(behavior, Behavior::SetsMethod(_)))
 }
 
-fn sets_host(member: &Member<'_>) -> bool {
+fn sets_host(member: &ChainMember<'_>) -> bool {
     let host = Fact::header("host");
-    // A value of the consumer is declared like a removal.
+    // A header that is set from a consumer field is declared as `Overwrites`, like a removal.
     let reads_consumer = member
         .role
         .inputs
@@ -96,7 +96,7 @@ fn sets_host(member: &Member<'_>) -> bool {
     })
 }
 
-/// Whether the host of the endpoint replaces `Host`, and no module may read it before.
+/// Returns whether the endpoint's host replaces the `Host` header, with no module that could read it first.
 fn discards_host(state: &State, route: &Route) -> bool {
     let Some(name) = &route.service else {
         return false;

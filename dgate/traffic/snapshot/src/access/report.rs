@@ -1,61 +1,65 @@
-//! The table of who can use each route and stream, for the Admin API and for explanations.
+//! Builds the access report, which lists who can use each route and stream, for the Admin API and request explanations.
 
 use super::require_auth::protected_client_paths;
 use super::streams;
-use super::version::Version;
-use crate::order::{Check, Level};
+use super::version::NamespaceVersion;
+use crate::order::{AccessLevel, Check};
 use crate::{CompiledRoute, Snapshot};
 use dgate_api::messages::{AccessCheck, AccessItem, ChangeWarning};
 use dgate_model::resource::{Key, Kind};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The fields by which a route gets its requests.
+/// The fields, other than paths, that determine which requests match a route.
 #[derive(Default)]
-struct Fields {
+struct MatchFields {
     hosts: Vec<String>,
     methods: Vec<String>,
     ports: Vec<u16>,
     clients: Vec<String>,
 }
 
-/// A route in the version in which it has this level.
-struct Listed<'a> {
-    version: Version<'a>,
+/// A route's access level in one version of its namespace.
+struct RouteAccess<'a> {
+    version: NamespaceVersion<'a>,
     route: &'a CompiledRoute,
-    fields: Fields,
-    level: Level,
+    fields: MatchFields,
+    level: AccessLevel,
 }
 
-// For inner crates only.
+// Public only for `dgate-admin` and `dgate-program`.
 #[doc(hidden)]
 impl Snapshot {
-    /// All routes and streams, also those of programs and of candidates.
+    /// Returns the keys of all routes and streams, including routes defined in code and in rollout candidates.
     pub fn access_keys(&self) -> BTreeSet<Key> {
         let mut keys = BTreeSet::new();
-        for Version { table, .. } in self.all_versions() {
-            let routes = table.declared.values().chain(&table.program_routes);
+        for NamespaceVersion { table, .. } in self.all_versions() {
+            let routes = table.declared.values().chain(&table.app_routes);
             keys.extend(
                 routes.map(|route| Key::new(Kind::Route, &*table.namespace, &*route.info.name)),
             );
         }
-        keys.extend(self.streams.all.values().map(|one| streams::key_of(one)));
+        keys.extend(
+            self.streams
+                .all
+                .values()
+                .map(|stream| streams::key_of(stream)),
+        );
         keys
     }
 
-    /// Who can use a route or a stream. `sees` says whether the reader sees a namespace. This needs the
-    /// [side doors](Self::side_doors).
-    pub fn access_of(&self, key: &Key, sees: &dyn Fn(&str) -> bool) -> Option<AccessItem> {
+    /// Describes who can use a route or stream. `can_read` returns whether the caller may read a namespace. This runs the [bypass search](Self::side_doors) unless its result is cached.
+    pub fn access_of(&self, key: &Key, can_read: &dyn Fn(&str) -> bool) -> Option<AccessItem> {
         let item = match key.kind {
             Kind::Stream => self.stream_item(key)?,
             _ => self.weakest_version(key)?.item(),
         };
         let all = &self.side_doors().all;
-        let first = all.partition_point(|door| door.warning.key < *key);
+        let first = all.partition_point(|bypass| bypass.warning.key < *key);
         let own = all[first..]
             .iter()
-            .take_while(|door| door.warning.key == *key);
-        let visible = own.filter(|door| door.other_namespace().is_none_or(sees));
+            .take_while(|bypass| bypass.warning.key == *key);
+        let visible = own.filter(|bypass| bypass.other_namespace().is_none_or(can_read));
         Some(AccessItem {
             kind: key.kind.singular().to_owned(),
             key: key.path(),
@@ -64,15 +68,15 @@ impl Snapshot {
         })
     }
 
-    /// The field `access` of a route.
+    /// Returns the value of a route's `access` field in the report.
     pub(crate) fn access_of_route(&self, key: &Key) -> Option<&'static str> {
         Some(self.weakest_version(key)?.level.as_str())
     }
 
-    /// The live version of a route, unless that of a rollout lets more clients in.
-    fn weakest_version(&self, key: &Key) -> Option<Listed<'_>> {
+    /// Returns the live version of a route, or a rollout's candidate if that is more permissive.
+    fn weakest_version(&self, key: &Key) -> Option<RouteAccess<'_>> {
         let versions = self.versions_of(&key.namespace).into_iter().rev();
-        let listed = versions.filter_map(|version| Listed::find(version, &key.name));
+        let listed = versions.filter_map(|version| RouteAccess::find(version, &key.name));
         listed.max_by_key(|listed| listed.level)
     }
 
@@ -95,29 +99,29 @@ impl Snapshot {
     }
 }
 
-impl<'a> Listed<'a> {
-    fn find(version: Version<'a>, name: &str) -> Option<Self> {
+impl<'a> RouteAccess<'a> {
+    fn find(version: NamespaceVersion<'a>, name: &str) -> Option<Self> {
         let table = version.table;
-        let of_program = || {
+        let find_app_route = || {
             table
-                .program_routes
+                .app_routes
                 .iter()
                 .find(|route| *route.info.name == *name)
         };
-        let route = table.declared.get(name).or_else(of_program)?;
+        let route = table.declared.get(name).or_else(find_app_route)?;
         let fields = match route.spec() {
-            Some(spec) => Fields {
+            Some(spec) => MatchFields {
                 hosts: spec.hosts.clone(),
                 methods: spec.methods.clone(),
                 ports: spec.ports.clone(),
                 clients: spec.clients.clone(),
             },
-            None => Fields::from_router(version, route),
+            None => MatchFields::from_router(version, route),
         };
         let mut level = version.level(route, &fields.hosts, &fields.ports, &fields.clients);
-        // The stack of a program may do anything.
+        // A route defined in code may perform its own checks.
         if route.spec().is_none() {
-            level = level.min(Level::Code);
+            level = level.min(AccessLevel::Code);
         }
         Some(Self {
             version,
@@ -152,7 +156,7 @@ impl<'a> Listed<'a> {
         }
         let destinations = route.destinations.iter();
         let prefixes: BTreeSet<_> = destinations.flat_map(|own| own.auth_prefixes()).collect();
-        let entrance = version.entrance_of(route);
+        let route_version = version.route_version_for(route);
         let mut to = Vec::new();
         for destination in &route.destinations {
             let text = format!("{} {}", destination.kind, destination.name());
@@ -166,12 +170,12 @@ impl<'a> Listed<'a> {
         AccessItem {
             hosts: fields.hosts,
             paths: route.info.paths.clone(),
-            protected_paths: entrance
+            protected_paths: route_version
                 .as_ref()
                 .filter(|_| !prefixes.is_empty())
                 .map(protected_client_paths),
             require_auth: prefixes.into_iter().cloned().collect(),
-            not_analyzed: entrance
+            not_analyzed: route_version
                 .map(|route| route.not_analyzed())
                 .unwrap_or_default(),
             methods: fields.methods,
@@ -184,12 +188,14 @@ impl<'a> Listed<'a> {
     }
 }
 
-impl Fields {
-    /// Those of a program's route, which has no resource.
-    fn from_router(version: Version<'_>, route: &Arc<CompiledRoute>) -> Self {
+impl MatchFields {
+    /// Reads the fields from the router, because a route defined in code has no resource.
+    fn from_router(version: NamespaceVersion<'_>, route: &Arc<CompiledRoute>) -> Self {
         let mut fields = Self::default();
         let entries = version.table.router.entries().into_iter();
-        for entry in entries.filter(|entry| Arc::ptr_eq(entry.value, route) && !entry.is_twin) {
+        for entry in
+            entries.filter(|entry| Arc::ptr_eq(entry.value, route) && !entry.is_slash_variant)
+        {
             fields
                 .hosts
                 .extend(entry.host.map(|(pattern, _)| pattern.to_owned()));

@@ -1,16 +1,17 @@
-//! The errors that a route is likely to have. Their counters start at 0; all kinds would be too many series.
+//! Selects the error counters that a route exports with an initial value of 0. Exporting every error kind for every route would create too many time series.
 
 use dgate_core::ErrorKind::{self, *};
 use dgate_model::resource::Service;
 
-/// What a route has, beside its service.
+/// The features that a route uses in addition to its service.
 pub(super) struct RouteFeatures {
     pub(super) plugins: bool,
     pub(super) authentication: bool,
     pub(super) modules: bool,
 }
 
-pub(super) fn likely(service: Option<&Service>, has: RouteFeatures) -> Vec<ErrorKind> {
+/// Returns the error kinds that a route with this service and these features is likely to produce.
+pub(super) fn likely_kinds(service: Option<&Service>, features: RouteFeatures) -> Vec<ErrorKind> {
     let mut kinds = Vec::new();
     if let Some(service) = service {
         kinds.extend([
@@ -29,13 +30,13 @@ pub(super) fn likely(service: Option<&Service>, has: RouteFeatures) -> Vec<Error
             kinds.push(Overloaded);
         }
     }
-    if has.plugins {
+    if features.plugins {
         kinds.extend([RateLimited, Overloaded, Forbidden]);
     }
-    if has.authentication {
+    if features.authentication {
         kinds.extend([Unauthorized, AuthUnavailable]);
     }
-    if has.modules {
+    if features.modules {
         kinds.extend([Module, ModuleLimit]);
     }
     kinds

@@ -1,10 +1,9 @@
-//! Compiles the routes of a program. They belong to namespace `default`.
+//! Compiles the routes that an embedding application defines in code. They belong to the `default` namespace.
 //!
-//! The program says whether a route passes the global plugins and those of that namespace. If it does not say, the route
-//! stays outside, as released programs expect, and each list of plugins gets a warning.
+//! The application chooses whether global plugins and that namespace's plugins run on each route. If it does not choose, the route skips them for backward compatibility, and each skipped list produces a warning.
 
 use super::super::extractors::RouteExtractors;
-use super::super::order::{Order, note_credentials};
+use super::super::order::{PluginOrder, note_credentials};
 use super::super::router::Pattern;
 use super::super::stack;
 use super::likely_mistakes::check_patterns;
@@ -28,29 +27,29 @@ use std::sync::Arc;
 
 const NAMESPACE: &str = "default";
 
-/// A route as the program has added it.
+/// A route as the application defined it.
 #[derive(Clone)]
-pub(super) struct ProgramRoute {
+pub(super) struct AppRoute {
     matching: Matching,
     stack: Pipeline,
     ambiguity_warning: WarnOnce,
-    /// `None` if the program does not say.
+    /// Whether global plugins apply, or `None` if the application did not specify this.
     has_global_plugins: Option<bool>,
     without_plugins: Arc<CompiledRoute>,
 }
 
-/// The routes of the program with plugins, and what they were compiled from.
+/// The application routes that run plugins, and the inputs from which they were compiled.
 #[derive(Clone, Default)]
-pub(super) struct ProgramArtifacts {
+pub(super) struct AppRouteArtifacts {
     namespace: Option<Arc<Stored>>,
     plugins: Vec<Plugged>,
     referenced: ReferencedServices,
     routes: BTreeMap<Arc<str>, Arc<CompiledRoute>>,
-    /// Each with its JSON pointer.
+    /// Warnings, each with a JSON pointer.
     pub(super) notices: Vec<(Warning, String)>,
 }
 
-impl ProgramArtifacts {
+impl AppRouteArtifacts {
     /// Whether one of the namespace's `module/NAME` entries has a request handler.
     fn has_module_handler(&self) -> bool {
         self.plugins.iter().any(|plugin| {
@@ -63,6 +62,7 @@ impl ProgramArtifacts {
 impl Compiler {
     /// Adds a route defined in code that bypasses the global plugins. DGate warns about the route
     /// if any global plugins are configured.
+    #[doc(alias = "add_route")]
     pub fn own_route(&mut self, pattern: Pattern, pipeline: Pipeline) {
         self.own_route_matching(Matching::for_path(pattern), pipeline, None);
     }
@@ -78,7 +78,8 @@ impl Compiler {
         self.own_route_matching(Matching::for_path(pattern), pipeline, Some(apply));
     }
 
-    /// Adds a route of the program. It has one path.
+    /// Adds a route defined in code. `matching` must contain exactly one path.
+    // Public only for `dgate-program`.
     #[doc(hidden)]
     pub fn own_route_matching(
         &mut self,
@@ -86,7 +87,7 @@ impl Compiler {
         stack: Pipeline,
         has_global_plugins: Option<bool>,
     ) {
-        self.program_routes.push(ProgramRoute {
+        self.app_routes.push(AppRoute {
             without_plugins: without_plugins(&matching, stack.clone()),
             matching,
             stack,
@@ -97,7 +98,7 @@ impl Compiler {
 }
 
 impl Matching {
-    /// Warnings about the patterns of a program that do not match what their author means, such as `/users/:id`.
+    /// Returns warnings about patterns that probably do not match what was intended, such as `/users/:id`.
     pub fn pattern_warnings(&self) -> Vec<String> {
         let hosts = Vec::from_iter(self.hosts.iter().map(|host| host.as_str().to_owned()));
         let paths = Vec::from_iter(self.paths.iter().map(|path| path.as_str().to_owned()));
@@ -106,7 +107,7 @@ impl Matching {
         check_patterns(&hosts, &paths, &methods, &mut details);
         details
             .iter()
-            .map(|detail| format!("route `{}` of the program: {detail}", self.name()))
+            .map(|detail| format!("application route `{}`: {detail}", self.name()))
             .collect()
     }
 }
@@ -132,13 +133,13 @@ fn without_plugins(matching: &Matching, stack: Pipeline) -> Arc<CompiledRoute> {
     CompiledRoute::new(Arc::new(info), pipeline).with_trailing_slash(matching.trailing_slash)
 }
 
-impl ProgramRoute {
+impl AppRoute {
     fn name(&self) -> &Arc<str> {
         &self.without_plugins.info.name
     }
 
-    /// The route while one of its plugins lacks something. That plugin may be a login.
-    fn closed(&self) -> Arc<CompiledRoute> {
+    /// Returns a route that responds with 503, for use while a plugin's dependency is missing. The route fails closed, because that plugin may provide authentication.
+    fn unavailable(&self) -> Arc<CompiledRoute> {
         without_plugins(&self.matching, Pipeline::of(NotReady))
     }
 }
@@ -154,50 +155,47 @@ impl Answer for NotReady {
 }
 
 impl Artifacts {
-    /// Whether this is a route of the program that has no plugins.
+    /// Returns whether this is an application route that runs no plugins.
     pub(crate) fn is_outside_plugins(&self, info: &RouteInfo) -> bool {
-        info.internals.extractors.is_some() && !self.program.routes.contains_key(&info.name)
+        info.internals.extractors.is_some() && !self.app.routes.contains_key(&info.name)
     }
 }
 
 impl Compilation<'_> {
-    /// The routes of the program for the table of namespace `default`.
-    pub(super) fn program_routes(
-        &mut self,
-        global: &[Plugged],
-    ) -> Vec<(Matching, Arc<CompiledRoute>)> {
+    /// Compiles the application routes for the `default` namespace's routing table.
+    pub(super) fn app_routes(&mut self, global: &[Plugged]) -> Vec<(Matching, Arc<CompiledRoute>)> {
         let compiler = self.compiler;
-        if compiler.program_routes.is_empty() {
+        if compiler.app_routes.is_empty() {
             return Vec::new();
         }
         let state = self.state;
         let key = Key::namespace(NAMESPACE);
         let namespace = state.get(&key);
-        let of_namespace = match namespace.map(|stored| &stored.spec) {
+        let namespace_plugins = match namespace.map(|stored| &stored.spec) {
             Some(Spec::Namespace(spec)) => &*spec.plugins,
             _ => &[],
         };
-        let lists = [&*compiler.globals.plugins, of_namespace];
+        let lists = [&*compiler.globals.plugins, namespace_plugins];
         let mut plugins = global.to_vec();
-        plugins.extend(self.plugins(Some(&key), of_namespace, &Setup::new(NAMESPACE, "")));
+        plugins.extend(self.plugins(Some(&key), namespace_plugins, &Setup::new(NAMESPACE, "")));
         let referenced = self.referenced_services(&Key::new(Kind::Route, NAMESPACE, ""), None);
         let is_complete = referenced.is_some()
             && plugins.len() == lists.iter().map(|list| list.len()).sum::<usize>()
             && self.has_named_consumers(&plugins);
-        self.artifacts.program = ProgramArtifacts {
+        self.artifacts.app = AppRouteArtifacts {
             namespace: namespace.cloned(),
             plugins,
             referenced: referenced.unwrap_or_default(),
-            ..ProgramArtifacts::default()
+            ..AppRouteArtifacts::default()
         };
 
         let has_plugins = lists.iter().any(|list| !list.is_empty());
         let mut all = Vec::new();
-        for route in &compiler.program_routes {
+        for route in &compiler.app_routes {
             self.warn_of_patterns(route);
             if route.has_global_plugins.is_none() {
                 self.warn_of_skipped(route, Key::globals(), lists[0]);
-                self.warn_of_skipped(route, key.clone(), of_namespace);
+                self.warn_of_skipped(route, key.clone(), namespace_plugins);
             }
             let compiled = if route.has_global_plugins != Some(true) || !has_plugins {
                 route.without_plugins.clone()
@@ -205,8 +203,8 @@ impl Compilation<'_> {
                 self.warn_of_ambiguous_stack(route);
                 self.with_plugins(route, &lists)
             } else {
-                self.warn_of_closed(route);
-                route.closed()
+                self.warn_of_unavailable(route);
+                route.unavailable()
             };
             all.push((route.matching.clone(), compiled));
         }
@@ -214,8 +212,8 @@ impl Compilation<'_> {
     }
 
     /// Warns if a cache or an authenticating handler among the plugins may run at the wrong place in the route's stack.
-    fn warn_of_ambiguous_stack(&self, route: &ProgramRoute) {
-        for plugin in &self.artifacts.program.plugins {
+    fn warn_of_ambiguous_stack(&self, route: &AppRoute) {
+        for plugin in &self.artifacts.app.plugins {
             let handler = DeferredHandler {
                 name: plugin.hooks.name(),
                 may_authenticate: !plugin.hooks.admits_everybody(),
@@ -223,8 +221,7 @@ impl Compilation<'_> {
             let entry = self.compiler.registry.get(handler.name);
             let is_cache = entry.is_some_and(|entry| entry.cache_role() == CacheRole::Stores);
             let has_handler = plugin.hooks.points().contains(HookSet::REQUEST_HANDLER);
-            let runs_first =
-                handler.may_authenticate && self.artifacts.program.has_module_handler();
+            let runs_first = handler.may_authenticate && self.artifacts.app.has_module_handler();
             if has_handler && !runs_first && (is_cache || handler.may_authenticate) {
                 handler.check_route(route.name(), &route.stack, &route.ambiguity_warning);
             }
@@ -236,15 +233,15 @@ impl Compilation<'_> {
         names.all(|name| self.has_consumer(NAMESPACE, name))
     }
 
-    fn warn_of_patterns(&mut self, route: &ProgramRoute) {
+    fn warn_of_patterns(&mut self, route: &AppRoute) {
         for detail in route.matching.pattern_warnings() {
             let key = Key::namespace(NAMESPACE);
             let notice = (Warning { key, detail }, String::new());
-            self.artifacts.program.notices.push(notice);
+            self.artifacts.app.notices.push(notice);
         }
     }
 
-    fn warn_of_skipped(&mut self, route: &ProgramRoute, owner: Key, list: &[PluginUse]) {
+    fn warn_of_skipped(&mut self, route: &AppRoute, owner: Key, list: &[PluginUse]) {
         if list.is_empty() {
             return;
         }
@@ -253,60 +250,56 @@ impl Compilation<'_> {
             .map(|usage| format!("`{}`", usage.name))
             .collect();
         let detail = format!(
-            "route `{}` of the program skips {}: call `global_plugins(true)` on the builder to apply the plugins, or `global_plugins(false)` if this is intended",
+            "application route `{}` skips {}: call `global_plugins(true)` on the builder to apply the plugins, or `global_plugins(false)` if this is intended",
             route.name(),
             names.join(", ")
         );
-        self.add_program_notice(owner, detail);
+        self.add_app_notice(owner, detail);
     }
 
-    /// This is no error, because the secrets, services and consumers of global plugins may come after the start.
-    fn warn_of_closed(&mut self, route: &ProgramRoute) {
+    /// Reports an unavailable route. This is only a warning, because a global plugin's secrets, services and consumers may be created after startup.
+    fn warn_of_unavailable(&mut self, route: &AppRoute) {
         let detail = format!(
-            "route `{}` of the program responds with 503, because a plugin names a secret, a service or a consumer that does not exist: create it in namespace `{NAMESPACE}`",
+            "application route `{}` responds with 503, because a plugin names a secret, a service or a consumer that does not exist: create it in namespace `{NAMESPACE}`",
             route.name()
         );
-        self.add_program_notice(Key::globals(), detail);
+        self.add_app_notice(Key::globals(), detail);
     }
 
-    fn add_program_notice(&mut self, key: Key, detail: String) {
-        // The candidate for another namespace has only a part of this one.
+    fn add_app_notice(&mut self, key: Key, detail: String) {
+        // A candidate for another namespace contains only part of `default`.
         if self.live.is_some() && key.is_globals() {
             return;
         }
         let notice = (Warning { key, detail }, "/plugins".to_owned());
-        self.artifacts.program.notices.push(notice);
+        self.artifacts.app.notices.push(notice);
     }
 
-    fn with_plugins(&mut self, route: &ProgramRoute, lists: &[&[PluginUse]]) -> Arc<CompiledRoute> {
+    fn with_plugins(&mut self, route: &AppRoute, lists: &[&[PluginUse]]) -> Arc<CompiledRoute> {
         let compiled = self
-            .unchanged_program_route(route.name())
-            .unwrap_or_else(|| self.build_program_route(route, lists));
-        let routes = &mut self.artifacts.program.routes;
+            .unchanged_app_route(route.name())
+            .unwrap_or_else(|| self.build_app_route(route, lists));
+        let routes = &mut self.artifacts.app.routes;
         routes.insert(route.name().clone(), compiled.clone());
         compiled
     }
 
-    fn unchanged_program_route(&self, name: &str) -> Option<Arc<CompiledRoute>> {
-        let old = &self.old?.program;
-        let new = &self.artifacts.program;
+    fn unchanged_app_route(&self, name: &str) -> Option<Arc<CompiledRoute>> {
+        let old = &self.old?.app;
+        let new = &self.artifacts.app;
         let route = old.routes.get(name)?;
         let consumers = self.artifacts.consumers_or_empty(NAMESPACE);
         let is_unchanged = old.namespace.as_ref().map(Arc::as_ptr)
             == new.namespace.as_ref().map(Arc::as_ptr)
             && are_same_instances(&old.plugins, &new.plugins)
             && self.are_current(NAMESPACE, &old.referenced)
-            && route.order.holds_for(consumers);
+            && route.order.is_valid_for(consumers);
         is_unchanged.then(|| route.clone())
     }
 
-    fn build_program_route(
-        &self,
-        route: &ProgramRoute,
-        lists: &[&[PluginUse]],
-    ) -> Arc<CompiledRoute> {
+    fn build_app_route(&self, route: &AppRoute, lists: &[&[PluginUse]]) -> Arc<CompiledRoute> {
         let registry = &self.compiler.registry;
-        let inputs = &self.artifacts.program;
+        let inputs = &self.artifacts.app;
         let owners = [Key::namespace(NAMESPACE)];
         let listed = self.artifacts.plugins_of(owners.clone().into_iter());
         let members = self.members(NAMESPACE, &listed);
@@ -314,7 +307,7 @@ impl Compilation<'_> {
             .referenced
             .values()
             .any(|service| matches!(&service.stored.spec, Spec::Service(spec) if spec.hide_client));
-        let mut order = Order::new(registry, lists, inputs.plugins.clone(), &[]);
+        let mut order = PluginOrder::new(registry, lists, inputs.plugins.clone(), &[]);
         order.repair(&members);
         let may_require_auth = inputs
             .referenced
@@ -323,7 +316,7 @@ impl Compilation<'_> {
         let compares_credentials =
             may_require_auth && order.watch_supplied_credentials(&members, false);
         if may_hide_client {
-            order.watch(&members, note_credentials);
+            order.wrap_plugins(&members, note_credentials);
         }
 
         let ignores_preflights = order
@@ -339,7 +332,7 @@ impl Compilation<'_> {
         info.internals.is_candidate = self.live.is_some();
         info.internals.may_hide_client = may_hide_client;
         info.may_require_auth = may_require_auth;
-        info.internals.has_allowlist = !route.matching.audience.includes_strangers();
+        info.internals.has_allowlist = !route.matching.audience.allows_any_client();
         info.metrics = route_metrics(&info, None, &order);
         add_referenced_services(&mut info, &inputs.referenced, Upstream::clone);
         let entries = || listed.iter().filter_map(|plugin| registry.get(plugin.name));

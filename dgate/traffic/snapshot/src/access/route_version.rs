@@ -1,16 +1,15 @@
-//! A route with its level of protection, its neighbours in the router, and the requests that it may share with another
-//! route.
+//! The access audit's view of a route: its access level, its neighbours in the router, and the requests that may match both it and another route.
 
 use super::conditions::{self, ConditionSample};
 use super::findings::Finding;
 use super::hosts::{self, OTHER_HOSTS};
 use super::rewrites::Rewrite;
 use super::samples::{ParsedPatterns, PathSamples};
-use super::version::{Probe, Version};
+use super::version::{NamespaceVersion, Probe};
 use crate::CompiledRoute;
 use crate::destination::{Address, Destination};
 use crate::domain::DomainPattern;
-use crate::order::{Check, Level};
+use crate::order::{AccessLevel, Check};
 use crate::route_index::WHOLE_PATH;
 use crate::router::Pattern;
 use dgate_model::problem::Opening;
@@ -30,7 +29,7 @@ const MAX_DOMAIN_HOSTS: usize = 4;
 const MAX_PROBES: usize = 10_000;
 
 /// The methods that are tried for routes without `methods`.
-const USUAL_METHODS: [Method; 5] = [
+const COMMON_METHODS: [Method; 5] = [
     Method::GET,
     Method::POST,
     Method::PUT,
@@ -39,11 +38,11 @@ const USUAL_METHODS: [Method; 5] = [
 ];
 
 /// A route in one version of its namespace.
-pub(super) struct Entrance<'a> {
-    pub(super) version: Version<'a>,
+pub(super) struct RouteVersion<'a> {
+    pub(super) version: NamespaceVersion<'a>,
     pub(super) route: &'a CompiledRoute,
     pub(super) spec: &'a Route,
-    pub(super) level: Level,
+    pub(super) level: AccessLevel,
     hosts: OnceCell<Vec<DomainPattern>>,
     paths: OnceCell<Vec<Pattern>>,
     regions: OnceCell<Vec<Pattern>>,
@@ -53,31 +52,31 @@ pub(super) struct Entrance<'a> {
 /// The hosts and paths among which neighbours are searched.
 #[derive(Clone, Copy)]
 pub(super) struct Region<'a> {
-    /// Empty for all.
+    /// An empty list matches all hosts.
     pub(super) hosts: &'a [DomainPattern],
     pub(super) paths: &'a [Pattern],
 }
 
-/// The paths of a region that has all.
+/// Returns the patterns for a region that covers every path.
 pub(super) fn all_paths() -> &'static [Pattern] {
     static ALL: LazyLock<Option<Pattern>> = LazyLock::new(|| Pattern::parse("/**").ok());
     ALL.as_slice()
 }
 
-impl<'a> Version<'a> {
-    pub(super) fn entrance(self, name: &str) -> Option<Entrance<'a>> {
-        self.entrance_of(self.table.declared.get(name)?)
+impl<'a> NamespaceVersion<'a> {
+    pub(super) fn route_version(self, name: &str) -> Option<RouteVersion<'a>> {
+        self.route_version_for(self.table.declared.get(name)?)
     }
 
-    pub(super) fn entrances(self) -> impl Iterator<Item = Entrance<'a>> {
+    pub(super) fn route_versions(self) -> impl Iterator<Item = RouteVersion<'a>> {
         let routes = self.table.declared.values();
-        routes.filter_map(move |route| self.entrance_of(route))
+        routes.filter_map(move |route| self.route_version_for(route))
     }
 
-    /// `None` for the route of a program, the path of a plugin, and a redirect of `trailing_slash`.
-    pub(super) fn entrance_of(self, route: &'a CompiledRoute) -> Option<Entrance<'a>> {
+    /// Returns `None` for routes defined in code, plugin endpoints and `trailing_slash` redirects.
+    pub(super) fn route_version_for(self, route: &'a CompiledRoute) -> Option<RouteVersion<'a>> {
         let spec = route.spec().filter(|_| !route.destinations.is_empty())?;
-        Some(Entrance {
+        Some(RouteVersion {
             version: self,
             route,
             spec,
@@ -93,12 +92,12 @@ impl<'a> Version<'a> {
     pub(super) fn routes_in(
         self,
         region: Region<'_>,
-        is_wanted: &dyn Fn(&Entrance<'a>) -> bool,
-    ) -> BTreeMap<&'a str, Entrance<'a>> {
+        is_wanted: &dyn Fn(&RouteVersion<'a>) -> bool,
+    ) -> BTreeMap<&'a str, RouteVersion<'a>> {
         let mut found = BTreeMap::new();
         for path in region.paths {
             self.table.router.near(region.hosts, path, &mut |route| {
-                if let Some(route) = self.entrance_of(route).filter(is_wanted)
+                if let Some(route) = self.route_version_for(route).filter(is_wanted)
                     && (!route.has_regex_path()
                         || route.samples().iter().any(|own| own.is_near(path)))
                 {
@@ -110,7 +109,7 @@ impl<'a> Version<'a> {
     }
 }
 
-impl<'a> Entrance<'a> {
+impl<'a> RouteVersion<'a> {
     pub(super) fn name(&self) -> &'a str {
         &self.spec.name
     }
@@ -127,7 +126,7 @@ impl<'a> Entrance<'a> {
         self.route.info.paths.iter().any(|text| has_regex(text))
     }
 
-    /// Whether a request for it needs generated values.
+    /// Returns whether a matching request needs generated values for regular expressions or conditions.
     pub(super) fn is_sampled(&self) -> bool {
         self.has_regex_path() || self.has_regex_host() || conditions::count(self.spec) > 0
     }
@@ -149,7 +148,7 @@ impl<'a> Entrance<'a> {
         self.hosts.get_or_init(parse).as_slice()
     }
 
-    /// Its paths without a regular expression.
+    /// Returns the route's paths that contain no regular expression.
     pub(super) fn paths(&self) -> &[Pattern] {
         self.paths.get_or_init(|| {
             let plain = self.route.info.paths.iter().filter(|text| !has_regex(text));
@@ -157,7 +156,7 @@ impl<'a> Entrance<'a> {
         })
     }
 
-    /// All its paths, each with samples.
+    /// Returns all of the route's paths, each with samples.
     pub(super) fn samples(&self) -> &[PathSamples] {
         let parse = || -> Vec<PathSamples> {
             let texts = self.route.info.paths.iter();
@@ -169,10 +168,10 @@ impl<'a> Entrance<'a> {
         self.samples.get_or_init(parse).as_slice()
     }
 
-    /// Each of its paths with each path of another route, if one of the two has a regular expression.
+    /// Returns the pairs of paths from both routes in which at least one contains a regular expression.
     pub(super) fn regex_pairs<'s>(
         &'s self,
-        other: &'s Entrance<'_>,
+        other: &'s RouteVersion<'_>,
     ) -> Vec<(&'s PathSamples, &'s PathSamples)> {
         let mut pairs = Vec::new();
         if self.has_regex_path() || other.has_regex_path() {
@@ -200,7 +199,7 @@ impl<'a> Entrance<'a> {
         }
     }
 
-    /// What one of its destinations gets for each of its [paths](Self::paths).
+    /// Returns how each of the route's [paths](Self::paths) is rewritten for `destination`.
     pub(super) fn rewrites_to<'s>(&'s self, destination: &'s Destination) -> Vec<Rewrite<'s>> {
         let mut all = Vec::new();
         for base_path in destination.base_paths() {
@@ -214,8 +213,8 @@ impl<'a> Entrance<'a> {
         !path.has_regex && Rewrite::new(self.spec, &path.pattern, "").is_some()
     }
 
-    /// The path that it sends for a request, without a base path. `None` if that depends on more than the request's path.
-    pub(super) fn sent_path(&self, probe: &Probe) -> Option<String> {
+    /// Returns the upstream path for a request, without the base path, or `None` if it depends on more than the request path.
+    pub(super) fn forwarded_path(&self, probe: &Probe) -> Option<String> {
         let Some(template) = &self.spec.upstream_path else {
             let stripped = self.route.below_prefix(&probe.path);
             return Some(stripped.unwrap_or(&probe.path).to_owned());
@@ -230,29 +229,32 @@ impl<'a> Entrance<'a> {
         (!path.contains('{')).then_some(path)
     }
 
-    /// Whether `require_auth` of one of its destinations rejects an unauthenticated request.
+    /// Returns whether the destination's `require_auth` setting rejects this unauthenticated request.
     pub(super) fn is_rejected_by(&self, destination: &Destination, probe: &Probe) -> bool {
         destination.require_auth.is_some()
-            && destination.requires_auth_for(&self.sent_path(probe).unwrap_or_default())
+            && destination.requires_auth_for(&self.forwarded_path(probe).unwrap_or_default())
     }
 
-    /// Whether any client can satisfy `require_auth` on it.
+    /// Returns whether any client can satisfy `require_auth` on this route.
     pub(super) fn may_verify(&self) -> bool {
-        self.version.verified_level(self.route) != Level::Nobody
+        self.version.verified_level(self.route) != AccessLevel::Nobody
     }
 
-    /// Whether it only rejects. It has no destination, and protects that of the route behind it.
-    pub(super) fn is_block(&self) -> bool {
+    /// Returns whether the route exists only to reject requests. Such a route has no upstream, and protects the destination of the route that would otherwise match.
+    pub(super) fn is_deny_route(&self) -> bool {
         let mut checks = self.route.order.checks().iter();
-        self.level == Level::Nobody
+        self.level == AccessLevel::Nobody
             && self.route.destinations.iter().all(Destination::is_plugin)
             && !checks.any(Check::rejects_temporarily)
     }
 
-    /// The one of its destinations at which it may expose what another route protects.
-    pub(super) fn exposed_destination(&self, protected: &Entrance<'_>) -> Option<&'a Destination> {
+    /// Returns the destination through which this route may expose the content of `protected`.
+    pub(super) fn exposed_destination(
+        &self,
+        protected: &RouteVersion<'_>,
+    ) -> Option<&'a Destination> {
         let mut all = self.route.destinations.iter();
-        if protected.is_block() {
+        if protected.is_deny_route() {
             return all.find(|own| !own.is_plugin());
         }
         let others = &protected.route.destinations;
@@ -260,9 +262,8 @@ impl<'a> Entrance<'a> {
             .or_else(|| all.find(|own| others.iter().any(|other| own.shares_server(other))))
     }
 
-    /// Whether both routes lead a request to the same data. If their endpoint URLs differ in the path, that depends on
-    /// the request.
-    pub(super) fn delivers_like(&self, other: &Entrance<'_>, probe: &Probe) -> bool {
+    /// Returns whether both routes forward the request to the same content. The result depends on the request if their endpoint URLs have different paths.
+    pub(super) fn serves_same_content(&self, other: &RouteVersion<'_>, probe: &Probe) -> bool {
         if self.destination_shared_with(other.route).is_some() {
             return true;
         }
@@ -273,7 +274,7 @@ impl<'a> Entrance<'a> {
     }
 
     fn upstream_urls(&self, probe: &Probe) -> Vec<(&'a Address, String)> {
-        let Some(sent) = self.sent_path(probe) else {
+        let Some(sent) = self.forwarded_path(probe) else {
             return Vec::new();
         };
         let endpoints = self
@@ -286,10 +287,10 @@ impl<'a> Entrance<'a> {
             .collect()
     }
 
-    /// The finding that a change lets unauthenticated clients through this route.
-    pub(super) fn opened(
+    /// Builds the finding that a change admits unauthenticated clients through this route.
+    pub(super) fn exposure_finding(
         &self,
-        around: String,
+        bypassed: String,
         probe: Option<&Probe>,
         problem: String,
         remedy: &str,
@@ -298,48 +299,50 @@ impl<'a> Entrance<'a> {
             key: self.key(),
             tags: &self.spec.tags,
             code: Opening::OPENED,
-            around,
+            bypassed,
             method: probe.map(|probe| probe.method.to_string()),
             url: probe.map(|probe| self.version.url_of(probe)),
-            problem: self.version.introduction() + &problem,
+            problem: self.version.message_prefix() + &problem,
             remedy: remedy.to_owned(),
         }
     }
 
-    /// The one of its destinations that another route has too.
+    /// Returns the first destination that this route shares with `other`.
     pub(super) fn destination_shared_with(&self, other: &CompiledRoute) -> Option<&'a Destination> {
         let mut destinations = self.route.destinations.iter();
         destinations.find(|own| other.destinations.iter().any(|other| own.overlaps(other)))
     }
 
-    /// The checks that make its level `code`.
-    pub(super) fn code(&self) -> impl Iterator<Item = &'a Check> {
-        let Version { snapshot, .. } = self.version;
+    /// Returns the checks that run custom code, whose outcome the audit cannot predict.
+    pub(super) fn custom_code_checks(&self) -> impl Iterator<Item = &'a Check> {
+        let NamespaceVersion { snapshot, .. } = self.version;
         let name = self.name();
         let consumers = self.version.consumers();
         let checks = self.route.order.checks().iter();
-        checks.filter(move |check| snapshot.level_of_check(check, name, consumers) == Level::Code)
+        checks.filter(move |check| {
+            snapshot.level_of_check(check, name, consumers) == AccessLevel::Code
+        })
     }
 
-    /// Whether strangers pass it, or meet only these modules.
-    pub(super) fn is_open_but_for(&self, modules: &[String]) -> bool {
+    /// Returns whether the route is public, ignoring any checks that `modules` perform.
+    pub(super) fn is_public_ignoring(&self, modules: &[String]) -> bool {
         let is_listed = |check: &Check| modules.iter().any(|name| **name == *check.name);
         !self.level.is_protected()
             && self
-                .code()
+                .custom_code_checks()
                 .all(|check| check.is_module() && is_listed(check))
     }
 
-    /// Whether the request of a stranger goes to this route, and `require_auth` does not stop it.
-    pub(super) fn gets(&self, probe: &Probe) -> bool {
-        let found = self.version.route_of_stranger(probe);
+    /// Returns whether an unauthenticated request is routed here and is not rejected by `require_auth`.
+    pub(super) fn admits(&self, probe: &Probe) -> bool {
+        let found = self.version.route_for_unauthenticated(probe);
         let mut destinations = self.route.destinations.iter();
         found.is_some_and(|route| std::ptr::eq(route, self.route))
             && !destinations.all(|own| self.is_rejected_by(own, probe))
     }
 
-    /// Whether a new version of a route can open nothing that the old one did not.
-    pub(super) fn is_like(&self, other: &Self) -> bool {
+    /// Returns whether two versions of a route are equivalent for the audit, so that the new one exposes nothing new.
+    pub(super) fn is_equivalent(&self, other: &Self) -> bool {
         let own = self.spec;
         let new = other.spec;
         let destinations = &self.route.destinations;
@@ -347,18 +350,21 @@ impl<'a> Entrance<'a> {
         let code_name = |check: &'a Check| &*check.name;
         self.level.is_protected() == other.level.is_protected()
             && (!other.route.info.may_require_auth || self.may_verify() == other.may_verify())
-            && self.matches_like(other)
+            && self.matches_same_requests(other)
             && own.strip_path == new.strip_path
             && own.upstream_path == new.upstream_path
             && own.modules == new.modules
             && own.tags == new.tags
-            && self.code().map(code_name).eq(other.code().map(code_name))
+            && self
+                .custom_code_checks()
+                .map(code_name)
+                .eq(other.custom_code_checks().map(code_name))
             && destinations.len() == other.route.destinations.len()
             && pairs.all(|(own, other)| own.is_same(other))
     }
 
-    /// Whether the router gives the same requests to two versions of a route.
-    pub(super) fn matches_like(&self, other: &Self) -> bool {
+    /// Returns whether two versions of a route match the same requests.
+    pub(super) fn matches_same_requests(&self, other: &Self) -> bool {
         let own = self.spec;
         let new = other.spec;
         own.hosts == new.hosts
@@ -373,7 +379,7 @@ impl<'a> Entrance<'a> {
             && own.priority == new.priority
     }
 
-    /// The precedence of its best pattern for a host. Less is narrower, and a route without hosts comes last.
+    /// Returns the rank of the route's best pattern for `host`. More specific patterns sort first, and a route without hosts sorts last.
     pub(super) fn rank_of_host(&self, host: &str) -> impl Ord + use<> {
         let matching = self.hosts().iter().filter(|pattern| pattern.matches(host));
         let best = matching.map(DomainPattern::rank).min();
@@ -396,20 +402,21 @@ impl<'a> Entrance<'a> {
             .collect()
     }
 
-    /// Examples of the hosts, ports and methods that it has in common with another route. Strangers reach this route's
-    /// namespace on each host.
-    pub(super) fn overlap(&self, other: &Entrance<'_>) -> Overlap {
+    /// Returns sample hosts, ports, methods and conditions that match both routes. This route's namespace is publicly reachable on each host.
+    pub(super) fn overlap(&self, other: &RouteVersion<'_>) -> Overlap {
         Overlap {
             hosts: self.common_hosts(other),
-            ports: common(self.spec.ports.clone(), other.spec.ports.clone(), &[0]),
-            methods: common(self.methods(), other.methods(), &USUAL_METHODS),
+            ports: intersect(self.spec.ports.clone(), other.spec.ports.clone(), &[0]),
+            methods: intersect(self.methods(), other.methods(), &COMMON_METHODS),
             conditions: ConditionSample::for_routes(self.spec, other.spec),
         }
     }
 
-    fn common_hosts(&self, other: &Entrance<'_>) -> Vec<String> {
+    fn common_hosts(&self, other: &RouteVersion<'_>) -> Vec<String> {
         let is_common = |host: &String| {
-            self.has_host(host) && other.has_host(host) && self.version.admits_strangers_on(host)
+            self.has_host(host)
+                && other.has_host(host)
+                && self.version.is_publicly_reachable_on(host)
         };
         let declared = self.hosts().iter().chain(other.hosts());
         let mut all: Vec<_> = declared
@@ -428,24 +435,24 @@ impl<'a> Entrance<'a> {
                 all.extend(joint.filter(is_common));
             }
         }
-        let Version { snapshot, .. } = self.version;
-        let patterns = snapshot.open_patterns(self.version.namespace());
-        let of_domains = patterns.filter_map(hosts::example).filter(is_common);
-        all.extend(of_domains.take(MAX_DOMAIN_HOSTS));
+        let NamespaceVersion { snapshot, .. } = self.version;
+        let patterns = snapshot.public_patterns(self.version.namespace());
+        let domain_hosts = patterns.filter_map(hosts::example).filter(is_common);
+        all.extend(domain_hosts.take(MAX_DOMAIN_HOSTS));
         all.extend(OTHER_HOSTS.map(str::to_owned).into_iter().filter(is_common));
         all
     }
 
-    /// A request of a stranger that goes to this route.
+    /// Returns a sample unauthenticated request that reaches this route.
     pub(super) fn example(&self) -> Option<Probe> {
         let overlap = self.overlap(self);
         let mut paths = self.samples().iter();
-        paths.find_map(|path| overlap.find(&path.paths, |probe| self.gets(probe)))
+        paths.find_map(|path| overlap.find(&path.paths, |probe| self.admits(probe)))
     }
 }
 
-/// The items that both lists have. An empty list stands for all, of which `examples` are some.
-fn common<T: Clone + PartialEq>(mut one: Vec<T>, other: Vec<T>, examples: &[T]) -> Vec<T> {
+/// Intersects two lists in which an empty list means "any". Returns `examples` if both are empty.
+fn intersect<T: Clone + PartialEq>(mut one: Vec<T>, other: Vec<T>, examples: &[T]) -> Vec<T> {
     match (one.is_empty(), other.is_empty()) {
         (true, true) => examples.to_vec(),
         (true, false) => other,
@@ -457,7 +464,7 @@ fn common<T: Clone + PartialEq>(mut one: Vec<T>, other: Vec<T>, examples: &[T]) 
     }
 }
 
-/// What two routes have in common, apart from their paths.
+/// Sample request properties, other than the path, that match two routes.
 pub(super) struct Overlap {
     pub(super) hosts: Vec<String>,
     ports: Vec<u16>,

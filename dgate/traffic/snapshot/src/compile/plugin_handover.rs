@@ -1,4 +1,4 @@
-//! Finds the live version of a plugin that a rollout changes, so that the two can share a limit.
+//! Pairs a plugin that a rollout changes with its live instance, so that the two can share state such as rate limit counters.
 
 use super::Compilation;
 use dgate_core::handover::Handover;
@@ -7,8 +7,9 @@ use dgate_model::resource::{Key, Kind, Spec};
 use serde_json::Value as Json;
 
 impl Compilation<'_> {
-    /// The handover for a new plugin. In a candidate, it leads to a live plugin with the same name that the candidate no
-    /// longer has: the most similar one of the same resource, or else one that has moved between route and service.
+    /// Returns the `Handover` through which a new plugin can access the state of the live plugin that it replaces.
+    ///
+    /// The replaced plugin has the same name and is no longer listed in the candidate. The most similar one on the same resource is preferred, followed by one that moved between a route and its service. Outside a rollout, the handover is empty.
     pub(super) fn handover(&mut self, owner: Option<&Key>, usage: &PluginUse) -> Handover {
         let Some(live) = self.live else {
             return Handover::default();
@@ -27,7 +28,7 @@ impl Compilation<'_> {
                 .min_by_key(|(_, artifact)| differences(&artifact.usage.config, &usage.config))
         };
         let found = replaced(owner.clone())
-            .or_else(|| self.neighbours(owner).into_iter().find_map(replaced));
+            .or_else(|| self.related_owners(owner).into_iter().find_map(replaced));
         let Some((slot, artifact)) = found else {
             return Handover::default();
         };
@@ -43,8 +44,8 @@ impl Compilation<'_> {
         }
     }
 
-    /// The service of a route, or the routes of a service.
-    fn neighbours(&self, owner: &Key) -> Vec<Key> {
+    /// Returns a route's service, or a service's routes.
+    fn related_owners(&self, owner: &Key) -> Vec<Key> {
         let service_of = |spec: &Spec| match spec {
             Spec::Route(route) => {
                 let name = route.service.as_deref()?;

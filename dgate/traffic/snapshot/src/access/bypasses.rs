@@ -1,0 +1,567 @@
+//! Finds authentication bypasses between two routes: requests with which a public route reaches content that a protected route serves.
+//!
+//! | Cause | Protected route | Public route |
+//! | --- | --- | --- |
+//! | precedence | `/admin/**` | `/**` for one host |
+//! | fallthrough | `/admin/**` with `clients` | `/**` |
+//! | subpath | `/api` | `/**` |
+//! | path info | `/login.php` | `/**` |
+//! | regular expression | `/admin/**` | `~\.css$` |
+//! | rewrite | `/admin/**` | `/v1/**` with `strip_path` |
+//! | assets | `/report.html` | `/**`, which serves it as `/report` |
+
+#[cfg(feature = "js")]
+use super::assets;
+use super::conditions;
+use super::findings::{Finding, Findings, is_suppressed};
+use super::paths::{self, FILLERS, common_examples};
+use super::route_version::{Overlap, Region, RouteVersion};
+use super::samples::PathSamples;
+use super::version::{NamespaceVersion, Probe};
+use crate::destination::Destination;
+use crate::route_index::{Protection, RewriteQuery};
+use crate::router::{Audience, Pattern};
+use dgate_model::problem::Opening;
+use std::cell::OnceCell;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+/// Decides whether to report a bypass, given the names of the public route and of the bypassed route or module.
+pub(super) type Filter<'f> = &'f dyn Fn(&str, &str) -> bool;
+
+/// A request that bypasses authentication, with the cause and a suggested fix.
+pub(super) struct AuthBypass {
+    probe: Probe,
+    /// A "because" clause for the warning.
+    cause: String,
+    remedy: String,
+}
+
+impl AuthBypass {
+    fn report(
+        self,
+        public: &RouteVersion<'_>,
+        bypassed: &str,
+        to: &Destination,
+        findings: &mut Findings,
+    ) {
+        let problem = format!(
+            "unauthenticated clients reach {} `{}` with {} through route `{}`, {}",
+            to.kind,
+            to.name(),
+            public.version.describe_request(&self.probe),
+            public.name(),
+            self.cause
+        );
+        let remedy = self.remedy + &to.require_auth_advice();
+        findings.add(Finding {
+            code: Opening::SIDE_DOOR,
+            ..public.exposure_finding(bypassed.to_owned(), Some(&self.probe), problem, &remedy)
+        });
+    }
+}
+
+/// Finds all bypasses between the routes of one namespace version.
+pub(super) fn find_all(
+    version: NamespaceVersion<'_>,
+    findings: &mut Findings,
+    is_wanted: Filter<'_>,
+) {
+    for route in version.route_versions() {
+        if findings.is_full() {
+            return;
+        }
+        find_for_route(&route, findings, is_wanted);
+    }
+}
+
+/// Finds bypasses of a route's protection or, for a public route, of its module's handler.
+pub(super) fn find_for_route(
+    route: &RouteVersion<'_>,
+    findings: &mut Findings,
+    is_wanted: Filter<'_>,
+) {
+    if route.level.is_protected() {
+        find_in_region(route, route.region(), findings, is_wanted);
+        return;
+    }
+    for destination in &route.route.destinations {
+        if let Some(bypass) = find_module_bypass(route, destination)
+            && is_wanted(route.name(), destination.name())
+        {
+            bypass.report(route, destination.name(), destination, findings);
+        }
+    }
+}
+
+/// Finds bypasses between a route and the routes that compete with it within `region`.
+pub(super) fn find_in_region(
+    route: &RouteVersion<'_>,
+    region: Region<'_>,
+    findings: &mut Findings,
+    is_wanted: Filter<'_>,
+) {
+    if !route.version.may_have_protected_routes() {
+        return;
+    }
+    for neighbour in neighbours(route, region).into_values() {
+        let (public, protected) = if route.level.is_protected() {
+            (&neighbour, route)
+        } else {
+            (route, &neighbour)
+        };
+        if findings.is_full() {
+            return;
+        }
+        if let Some((bypass, destination)) = find_between(public, protected)
+            && is_wanted(public.name(), protected.name())
+        {
+            bypass.report(public, protected.name(), destination, findings);
+        }
+    }
+}
+
+/// Returns whether [`find_for_route`] or [`find_in_region`] would report that `public` bypasses the named route or module.
+pub(super) fn exists(public: &RouteVersion<'_>, bypassed: &str) -> bool {
+    if is_suppressed(&public.spec.tags, bypassed) {
+        return false;
+    }
+    let protected = public.version.route_version(bypassed);
+    let mut modules = public.route.destinations.iter();
+    protected.is_some_and(|protected| find_between(public, &protected).is_some())
+        || modules
+            .any(|module| module.name() == bypassed && find_module_bypass(public, module).is_some())
+}
+
+/// Returns the routes to the same destination that may match the same requests as `route` or forward the same paths. The result contains public routes if `route` is protected, and vice versa.
+fn neighbours<'a>(
+    route: &RouteVersion<'a>,
+    region: Region<'_>,
+) -> BTreeMap<&'a str, RouteVersion<'a>> {
+    let version = route.version;
+    let index = &version.table.index;
+    let is_protected = route.level.is_protected();
+    let is_neighbour = |other: &RouteVersion<'_>| {
+        if is_protected {
+            !other.level.is_protected() && other.exposed_destination(route).is_some()
+        } else {
+            other.level.is_protected() && route.exposed_destination(other).is_some()
+        }
+    };
+    let mut found = version.routes_in(region, &is_neighbour);
+    if !index.has_rewriting_routes() {
+        return found;
+    }
+    let destinations = route.route.destinations.iter();
+    let rewrites = destinations.flat_map(|destination| route.rewrites_to(destination));
+    let mut sent: Vec<_> = rewrites.map(|rewrite| rewrite.sent).collect();
+    if is_protected {
+        // A public route matters only if it forwards all of these paths, so routes for subpaths can be skipped.
+        sent.iter_mut().for_each(|path| path.rest = None);
+    }
+    if route.route.changes_paths() {
+        let region = Region {
+            paths: &sent,
+            ..region
+        };
+        found.extend(version.routes_in(region, &is_neighbour));
+    }
+    let protections: &[Protection] = if is_protected {
+        &[Protection::Conditional, Protection::Unprotected]
+    } else if version.snapshot.has_mtls(version.namespace()) {
+        &Protection::ALL
+    } else {
+        &[Protection::Protected, Protection::Conditional]
+    };
+    for destination in &route.route.destinations {
+        let mut prefixes: Vec<_> = sent.iter().map(Pattern::literal_prefix).collect();
+        if destination.has_assets() {
+            prefixes = vec![""];
+        }
+        for prefix in prefixes {
+            let query = RewriteQuery {
+                destination,
+                protections,
+                hosts: &route.spec.hosts,
+                prefix,
+                includes_narrower: !is_protected,
+            };
+            let others = index.rewriting(&query).into_iter();
+            let others = others.filter_map(|name| version.route_version(name));
+            found.extend(
+                others
+                    .filter(is_neighbour)
+                    .map(|other| (other.name(), other)),
+            );
+        }
+    }
+    found
+}
+
+fn find_between<'a>(
+    public: &RouteVersion<'a>,
+    protected: &RouteVersion<'a>,
+) -> Option<(AuthBypass, &'a Destination)> {
+    if !protected.level.is_protected()
+        || !public.is_public_ignoring(&protected.route.order.all_modules())
+        || is_suppressed(&public.spec.tags, protected.name())
+    {
+        return None;
+    }
+    let destination = public.exposed_destination(protected)?;
+    let pair = RoutePair {
+        public,
+        protected,
+        destination,
+        overlap: OnceCell::new(),
+    };
+    let bypass = pair
+        .check_path_pairs(RoutePair::by_precedence)
+        .or_else(|| pair.check_path_pairs(RoutePair::by_fallthrough))
+        .or_else(|| pair.check_path_pairs(RoutePair::by_subpath))
+        .or_else(|| pair.by_path_info())
+        .or_else(|| pair.by_regex())
+        .or_else(|| pair.by_rewrite())
+        .or_else(|| pair.by_assets())?;
+    Some((bypass, destination))
+}
+
+/// A public route and a protected route with the same destination.
+struct RoutePair<'p, 'a> {
+    public: &'p RouteVersion<'a>,
+    protected: &'p RouteVersion<'a>,
+    destination: &'a Destination,
+    overlap: OnceCell<Overlap>,
+}
+
+impl RoutePair<'_, '_> {
+    fn overlap(&self) -> &Overlap {
+        self.overlap
+            .get_or_init(|| self.public.overlap(self.protected))
+    }
+
+    /// Runs one kind of bypass check on every pair of a public and a protected path.
+    fn check_path_pairs(
+        &self,
+        kind: fn(&Self, &Pattern, &Pattern) -> Option<AuthBypass>,
+    ) -> Option<AuthBypass> {
+        self.public.paths().iter().find_map(|public| {
+            let mut all = self.protected.paths().iter();
+            all.find_map(|protected| kind(self, public, protected))
+        })
+    }
+
+    /// Returns whether the request matches the protected route but is routed to the public one.
+    fn is_diverted(&self, probe: &Probe) -> bool {
+        let table = self.public.version.table;
+        if !self.exposes(probe) || !self.matches_protected(probe) {
+            return false;
+        }
+        // A deny route is not meant to protect a different application on its own host.
+        !self.protected.is_deny_route()
+            || probe.matches_route_to(table, self.destination, Some(self.public.route))
+    }
+
+    fn matches_protected(&self, probe: &Probe) -> bool {
+        probe.matches_route(self.public.version.table, self.protected.route)
+    }
+
+    /// Returns whether the public route forwards an unauthenticated request to the protected route's content.
+    fn exposes(&self, probe: &Probe) -> bool {
+        self.public.admits(probe)
+            && !self.public.is_rejected_by(self.destination, probe)
+            && (self.protected.is_deny_route()
+                || self.public.serves_same_content(self.protected, probe))
+    }
+
+    /// Suggests where to configure authentication so that it covers every route to the destination.
+    fn shared_auth_advice(&self) -> &'static str {
+        if self.destination.endpoints().is_empty() {
+            "give both routes the same authentication"
+        } else {
+            "put the authentication on the service"
+        }
+    }
+
+    fn by_precedence(&self, public_path: &Pattern, protected_path: &Pattern) -> Option<AuthBypass> {
+        let priorities = self.public.spec.priority.cmp(&self.protected.spec.priority);
+        if priorities.is_lt() || priorities.is_eq() && self.public.spec.hosts.is_empty() {
+            return None;
+        }
+        let rank = |route: &RouteVersion<'_>, path: &Pattern| {
+            let spec = route.spec;
+            let count = conditions::count(spec)
+                + usize::from(!spec.ports.is_empty())
+                + usize::from(!spec.clients.is_empty());
+            (Reverse(count), spec.methods.is_empty(), path.rest)
+        };
+        let by_path = paths::compare(public_path, protected_path)
+            .then(rank(self.public, public_path).cmp(&rank(self.protected, protected_path)));
+        if by_path.is_lt() {
+            return None;
+        }
+        let examples = common_examples(public_path, protected_path);
+        let probe = self.overlap().find(&examples, |probe| {
+            let public_host = self.public.rank_of_host(&probe.host);
+            let by_host = public_host.cmp(&self.protected.rank_of_host(&probe.host));
+            let outranks = priorities.is_gt() || by_host.is_lt();
+            let is_narrower = by_path.then(by_host).is_lt();
+            outranks
+                && !is_narrower
+                && self.is_diverted(probe)
+                && !self.has_narrower_path(probe, protected_path)
+        })?;
+        let name = self.protected.name();
+        let reason = if priorities.is_gt() {
+            "priority"
+        } else {
+            "host"
+        };
+        Some(AuthBypass {
+            probe,
+            cause: format!("because its {reason} outranks the protected route `{name}`"),
+            remedy: format!(
+                "give route `{name}` a higher `priority`, or {}",
+                self.shared_auth_advice()
+            ),
+        })
+    }
+
+    /// Returns whether the public route matches with a more specific path than the protected one, which counts as a deliberate exception.
+    fn has_narrower_path(&self, probe: &Probe, protected_path: &Pattern) -> bool {
+        let Ok(requested) = Pattern::parse(&probe.path) else {
+            return false;
+        };
+        let mut all = self.public.paths().iter();
+        all.any(|path| {
+            paths::covers(path, &requested) && paths::compare(path, protected_path).is_lt()
+        })
+    }
+
+    fn by_fallthrough(
+        &self,
+        public_path: &Pattern,
+        protected_path: &Pattern,
+    ) -> Option<AuthBypass> {
+        let is_wider = paths::compare(public_path, protected_path).is_gt();
+        if !is_wider || !Audience::is_allowlist(&self.protected.spec.clients) {
+            return None;
+        }
+        let examples = common_examples(public_path, protected_path);
+        let probe = self.overlap().find(&examples, |probe| {
+            self.is_diverted(probe) && !self.has_narrower_path(probe, protected_path)
+        })?;
+        let name = self.protected.name();
+        Some(AuthBypass {
+            probe,
+            cause: format!(
+                "because `clients` of route `{name}` lets all other clients fall through"
+            ),
+            remedy: "replace `clients` with the plugin `ip-restriction`, which rejects them"
+                .to_owned(),
+        })
+    }
+
+    fn by_subpath(&self, public_path: &Pattern, protected_path: &Pattern) -> Option<AuthBypass> {
+        let is_shorter_prefix = public_path.rest.is_some()
+            && public_path.segments.len() < protected_path.segments.len();
+        let spec = self.protected.spec;
+        let is_for_one_operation = !spec.methods.is_empty() || conditions::count(spec) > 0;
+        if !is_shorter_prefix || is_for_one_operation || self.protected.is_deny_route() {
+            return None;
+        }
+        let prefix = paths::intended_prefix(protected_path)?;
+        #[cfg(feature = "js")]
+        if assets::is_page(self.destination, protected_path.as_str()) {
+            return None;
+        }
+        let mut examples = Vec::new();
+        for own in common_examples(public_path, protected_path) {
+            let own = own.trim_end_matches('/');
+            examples.extend(FILLERS.map(|filler| format!("{own}/{filler}")));
+        }
+        let probe = self.overlap().find(&examples, |probe| {
+            self.exposes(probe) && !self.matches_protected(probe)
+        })?;
+        Some(AuthBypass {
+            probe,
+            cause: format!(
+                "because the path `{}` of the protected route `{}` does not cover the paths below it",
+                protected_path.as_str(),
+                self.protected.name()
+            ),
+            remedy: format!("change that path to `{prefix}`"),
+        })
+    }
+
+    fn by_path_info(&self) -> Option<AuthBypass> {
+        let mut texts = self.protected.route.info.paths.iter();
+        if self.destination.endpoints().is_empty() || !texts.any(|text| text.contains('.')) {
+            return None;
+        }
+        let table = self.public.version.table;
+        let samples = self.protected.samples().iter().flat_map(|path| &path.paths);
+        samples.filter(|path| paths::is_script(path)).find_map(|script| {
+            let with_path_info = [format!("{script}/{}", FILLERS[0])];
+            let probe = self.overlap().find(&with_path_info, |probe| {
+                let direct = probe.with_path(script);
+                // A public route for only the script's subpaths is a deliberate exception.
+                let is_shielded = direct.matches_route(table, self.public.route) && !self.public.admits(&direct);
+                is_shielded && self.matches_protected(&direct) && self.exposes(probe) && !self.matches_protected(probe)
+            })?;
+            let name = self.protected.name();
+            Some(AuthBypass {
+                probe,
+                cause: format!("because servers also run the script `{script}` of the protected route `{name}` for the paths below it"),
+                remedy: format!("let route `{name}` match `{script}/**`"),
+            })
+        })
+    }
+
+    fn by_regex(&self) -> Option<AuthBypass> {
+        let mut pairs = self.public.regex_pairs(self.protected).into_iter();
+        pairs.find_map(|(public, protected)| self.overlapping(public, protected))
+    }
+
+    /// Finds a bypass between two paths of which at least one contains a regular expression.
+    ///
+    /// A sample of the public path that already matches the protected route is a deliberate exception, like `/api/health` in `/api/**`. Only variations of the other samples count as bypasses.
+    fn overlapping(&self, public: &PathSamples, protected: &PathSamples) -> Option<AuthBypass> {
+        // A deny route such as `~/\.` overlaps with nearly every route.
+        if protected.has_regex && self.protected.is_deny_route() {
+            return None;
+        }
+        let probe = public.paths.iter().find_map(|sample| {
+            let mut variations = public.vary(sample, protected);
+            variations.retain(|path| !public.paths.contains(path));
+            if variations.is_empty() {
+                return None;
+            }
+            self.overlap().find(&variations, |probe| {
+                self.is_diverted(probe)
+                    && !self.matches_protected(&probe.with_path(sample))
+                    && (protected.has_regex || !self.has_narrower_path(probe, &protected.pattern))
+            })
+        })?;
+        let name = self.protected.name();
+        let remedy = if self.protected.spec.clients.is_empty() {
+            format!("give route `{name}` a higher `priority`")
+        } else {
+            format!(
+                "give route `{name}` the highest `priority`, and `ip-restriction` instead of `clients`"
+            )
+        };
+        Some(AuthBypass {
+            probe,
+            cause: format!(
+                "because its path `{}` takes requests from `{}` of the protected route `{name}`",
+                public.pattern.as_str(),
+                protected.pattern.as_str()
+            ),
+            remedy,
+        })
+    }
+
+    fn by_rewrite(&self) -> Option<AuthBypass> {
+        let routes = [self.public, self.protected];
+        // A module receives the whole path, even with `strip_path`.
+        let is_unaffected =
+            self.destination.is_module() && routes.iter().any(|route| route.spec.strip_path);
+        if is_unaffected || !routes.iter().any(|route| route.route.changes_paths()) {
+            return None;
+        }
+        let destinations = self.protected.route.destinations.iter();
+        let shared = destinations.filter(|own| own.shares_server(self.destination));
+        for protected in shared.flat_map(|own| self.protected.rewrites_to(own)) {
+            for public in self.public.rewrites_to(self.destination) {
+                if !paths::covers(&public.sent, &protected.sent) {
+                    continue;
+                }
+                for sent in common_examples(&protected.sent, &protected.sent) {
+                    // If both routes forward the same request to the same path, the other checks cover the case.
+                    let request = public.request_for(&sent);
+                    if request == protected.request_for(&sent) {
+                        continue;
+                    }
+                    let probe = self
+                        .overlap()
+                        .find(request.as_slice(), |probe| self.public.admits(probe));
+                    if let Some(probe) = probe {
+                        return Some(self.rewrite_bypass(probe, &sent));
+                    }
+                }
+            }
+        }
+        None
+    }
+
+    fn rewrite_bypass(&self, probe: Probe, sent: &str) -> AuthBypass {
+        let name = self.protected.name();
+        AuthBypass {
+            probe,
+            cause: format!(
+                "because it sends `{sent}` and every other path that the protected route `{name}` sends"
+            ),
+            remedy: format!(
+                "{}, or let the open route send fewer paths",
+                self.shared_auth_advice()
+            ),
+        }
+    }
+
+    #[cfg(feature = "js")]
+    fn by_assets(&self) -> Option<AuthBypass> {
+        let (probe, detour) =
+            assets::find_route_bypass(self.public, self.protected, self.overlap())?;
+        let name = self.protected.name();
+        let (cause, remedy) = match &detour.rule {
+            Some(rule) => (
+                format!(
+                    "because the rule `{rule}` of `_redirects` serves `{}` of the protected route `{name}` there",
+                    detour.target
+                ),
+                "use status 302, or give both routes the same authentication".to_owned(),
+            ),
+            None => (
+                format!(
+                    "because that is the address of `{}`, which route `{name}` protects",
+                    detour.target
+                ),
+                format!("add `{}` to the paths of route `{name}`", detour.path),
+            ),
+        };
+        Some(AuthBypass {
+            probe,
+            cause,
+            remedy,
+        })
+    }
+
+    #[cfg(not(feature = "js"))]
+    fn by_assets(&self) -> Option<AuthBypass> {
+        None
+    }
+}
+
+/// Finds a request for which a public route directly serves an asset that `run_worker_first` reserves for the module.
+#[cfg(feature = "js")]
+fn find_module_bypass(route: &RouteVersion<'_>, module: &Destination) -> Option<AuthBypass> {
+    let (probe, detour) = assets::find_handler_bypass(route, module)?;
+    let how = match &detour.rule {
+        Some(rule) => format!("the rule `{rule}` of `_redirects` serves"),
+        None => "that is the address of".to_owned(),
+    };
+    Some(AuthBypass {
+        probe,
+        cause: format!(
+            "because {how} `{}`, for which the module's code must run first",
+            detour.target
+        ),
+        remedy: format!("add `{}` to `run_worker_first`", detour.path),
+    })
+}
+
+#[cfg(not(feature = "js"))]
+fn find_module_bypass(_: &RouteVersion<'_>, _: &Destination) -> Option<AuthBypass> {
+    None
+}
