@@ -17,21 +17,20 @@ use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 #[derive(Clone)]
 struct HandshakeAuth(Arc<ClientAuth>);
 
-/// The `https` port for redirects. It depends on the port at which the client has connected, according to `Host`.
+/// The HTTPS listener settings used for redirects and `Alt-Svc`. The redirect port depends on the port in the request's `Host` header.
 #[derive(Default)]
-pub(super) struct Https {
+pub(super) struct HttpsSettings {
     /// The port of the first TLS listener. 0 if there is none.
     listener: AtomicU16,
-    /// The port for clients of port 80, whose `Host` header has no port. If the gateway does not listen on port 80, a port
-    /// mapping (of a container or load balancer) leads to it, and usually there is another one for 443.
+    /// The redirect port for requests to port 80. If the gateway does not listen on port 80 itself, a container or load balancer maps that port and usually maps 443 too.
     for_port_80: AtomicU16,
-    /// `proxy.tls.public_port`, which replaces both. 0 if it is not set.
+    /// `proxy.tls.public_port`, which overrides both ports above, or 0 if it is not set.
     public: AtomicU16,
-    /// Whether a listener has HTTP/3.
+    /// Whether any listener supports HTTP/3.
     pub(super) http3: AtomicBool,
 }
 
-impl Https {
+impl HttpsSettings {
     pub(super) fn set_public(&self, port: Option<u16>) {
         self.public.store(port.unwrap_or(0), Ordering::Relaxed);
     }
@@ -43,7 +42,7 @@ impl Https {
         self.for_port_80.store(for_port_80, Ordering::Relaxed);
     }
 
-    /// Notes a TLS listener, which may have HTTP/3.
+    /// Records whether a TLS listener supports HTTP/3.
     #[cfg(feature = "tls")]
     pub(super) fn add_listener(&self, http3: bool) {
         if http3 {
@@ -75,14 +74,14 @@ pub(super) fn check(
     ctx: &Exchange,
     req: &Request,
     host: &str,
-    https: &Https,
-    stays_plain: impl FnOnce() -> bool,
+    https: &HttpsSettings,
+    skips_redirect: impl FnOnce() -> bool,
 ) -> Result<Option<Pipeline>, Error> {
     let tls = ctx.client().tls.is_some();
     if access.redirect_https
         && !tls
-        && !came_by_https(req)
-        && !stays_plain()
+        && !is_forwarded_https(req)
+        && !skips_redirect()
         && let Ok(location) = HeaderValue::from_str(&location(host, https, req))
     {
         return Ok(Some(Pipeline::of(Redirect(location))));
@@ -107,19 +106,19 @@ pub(super) fn check(
         return Ok(None);
     }
     Err(Error::new(ErrorKind::Misdirected).with_detail(if tls {
-        "this host asks for client certificates: use a connection that names it in its TLS handshake (SNI)"
+        "this host requests client certificates: use a connection that names it in its TLS handshake (SNI)"
     } else {
-        "this host asks for client certificates: use https"
+        "this host requests client certificates: use https"
     }))
 }
 
-/// Whether a trusted proxy has terminated TLS. Headers of other clients were removed before.
-fn came_by_https(req: &Request) -> bool {
+/// Returns whether a trusted proxy terminated TLS. The header has already been removed if the peer is untrusted.
+fn is_forwarded_https(req: &Request) -> bool {
     let proto = req.headers().get("x-forwarded-proto");
     proto.is_some_and(|proto| proto.as_bytes().eq_ignore_ascii_case(b"https"))
 }
 
-fn location(host: &str, https: &Https, req: &Request) -> String {
+fn location(host: &str, https: &HttpsSettings, req: &Request) -> String {
     let (name, port) = match host.rsplit_once(':') {
         Some((name, "80")) => (name, &https.for_port_80),
         Some((name, digits)) if digits.bytes().all(|b| b.is_ascii_digit()) => {
@@ -141,7 +140,7 @@ fn location(host: &str, https: &Https, req: &Request) -> String {
     }
 }
 
-/// Status 308 keeps the method and the body.
+/// Redirects with status 308, which preserves the method and body.
 struct Redirect(HeaderValue);
 
 impl Answer for Redirect {
@@ -178,7 +177,7 @@ mod tests {
         ] {
             let mut req = Request::new(Body::empty());
             *req.uri_mut() = target.parse().unwrap();
-            let https = Https::default();
+            let https = HttpsSettings::default();
             https.set(port, direct);
             assert_eq!(location(host, &https, &req), expected);
         }

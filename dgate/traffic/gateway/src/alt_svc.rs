@@ -1,8 +1,8 @@
-//! Tells HTTPS clients with `Alt-Svc` that the same port serves HTTP/3 (RFC 7838).
+//! Advertises HTTP/3 to HTTPS clients with the `Alt-Svc` header (RFC 7838).
 //!
-//! The port is that of `Host` and not that of the listener, so that port mappings need no setting.
+//! The advertised port comes from the `Host` header rather than the listener, so port mappings need no configuration.
 
-use super::access::Https;
+use super::access::HttpsSettings;
 use dgate_core::Exchange;
 use dgate_server::ConnInfo;
 use http::header::ALT_SVC;
@@ -11,14 +11,14 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The header for the response of an exchange.
+/// The header value, stored in the exchange until the response is ready.
 #[derive(Clone)]
 struct AltSvc(HeaderValue);
 
-/// Prepares the header if the listener has HTTP/3. Returns whether it has.
+/// Prepares the header and returns `true` if the listener supports HTTP/3.
 #[inline]
 pub(super) fn prepare(
-    https: &Https,
+    https: &HttpsSettings,
     conn: Option<&Arc<ConnInfo>>,
     ctx: &Exchange,
     host: Option<&HeaderValue>,
@@ -40,7 +40,7 @@ fn store_header(conn: Option<&Arc<ConnInfo>>, ctx: &Exchange, host: Option<&Head
 }
 
 fn value_for(host: Option<&HeaderValue>) -> Option<HeaderValue> {
-    // Most requests name the port of the last one.
+    // Cache the last value, because consecutive requests usually use the same port.
     thread_local! { static LAST: RefCell<Option<(u16, HeaderValue)>> = const { RefCell::new(None) }; }
     let port = host.and_then(|host| host.to_str().ok()?.rsplit_once(':')?.1.parse().ok());
     let port: u16 = port.unwrap_or(443);
@@ -56,7 +56,7 @@ fn value_for(host: Option<&HeaderValue>) -> Option<HeaderValue> {
     })
 }
 
-/// Sets a prepared header, unless a plugin, a module or a handler has set one. That of the upstream is already removed.
+/// Adds the prepared header, unless a plugin, module or handler has set one. The upstream's `Alt-Svc` header has already been removed.
 pub(super) fn set(ctx: &Exchange, headers: &mut HeaderMap) {
     if let Some(AltSvc(value)) = ctx.vars().remove()
         && !headers.contains_key(ALT_SVC)

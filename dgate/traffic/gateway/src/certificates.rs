@@ -1,6 +1,6 @@
-//! Connects a gateway to its [automatic certificates](dgate_acme), and answers their challenges over HTTP.
+//! Connects a gateway to its [automatic certificates](dgate_acme), and responds to ACME HTTP-01 challenges.
 
-use super::Edge;
+use super::DataPlane;
 use crate::Gateway;
 use dgate_acme::{self as acme, Acme};
 use dgate_core::{Body, Pipeline, Request, Response};
@@ -8,25 +8,25 @@ use http::{HeaderValue, header};
 use std::sync::Arc;
 
 impl Gateway {
-    /// The automatic certificates, if they are on.
+    /// Returns the ACME client, if automatic certificates are enabled.
     pub fn acme(&self) -> Option<Arc<Acme>> {
-        self.0.edge.acme.load_full()
+        self.0.data_plane.acme.load_full()
     }
 
+    /// Sets or removes the ACME client.
     pub fn set_acme(&self, acme: Option<Arc<Acme>>) {
-        self.0.edge.acme.store(acme);
+        self.0.data_plane.acme.store(acme);
     }
 }
 
-impl Edge {
-    /// The response to a challenge of this gateway. Access rules and layers do not apply, because the authority has no
-    /// credentials. Other tokens go to the routes.
+impl DataPlane {
+    /// Returns the response to one of this gateway's challenges. Access rules and layers do not apply, because the CA has no credentials. Requests with unknown tokens are routed normally.
     #[inline]
     pub(super) fn challenge(&self, req: &Request) -> Option<Pipeline> {
         self.response_to(req.uri().path().strip_prefix(acme::PATH)?)
     }
 
-    /// Whether a request asks for any token. It is not redirected, because an upstream may order certificates too.
+    /// Returns whether this is a challenge request, even with an unknown token. Such requests are not redirected to HTTPS, because an upstream may order its own certificates.
     pub(super) fn is_challenge(&self, req: &Request) -> bool {
         let is_token = |text: &str| {
             text.bytes()

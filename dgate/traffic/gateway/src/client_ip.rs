@@ -1,11 +1,11 @@
-//! Reads the address of the client from the headers of a trusted proxy.
+//! Reads the client's IP address from headers set by a trusted proxy.
 
 use super::Settings;
 use http::header::FORWARDED;
 use http::{HeaderMap, HeaderName};
 use std::net::{IpAddr, SocketAddr};
 
-/// The first of these headers that has a value.
+/// Returns the first of `names` that has a non-empty value.
 pub(super) fn first_present<'n>(
     headers: &HeaderMap,
     names: &'n [HeaderName],
@@ -15,8 +15,7 @@ pub(super) fn first_present<'n>(
         .find(|name| headers.get_all(*name).iter().any(|value| !value.is_empty()))
 }
 
-/// The last hop in a header that is not a trusted proxy, searched from the peer backwards. After an unreadable entry,
-/// the address is unknown, because the client may have written all entries before it.
+/// Returns the rightmost address in the header that is not a trusted proxy. Returns `None` on reaching a malformed entry, because the client may have forged everything to its left.
 pub(super) fn reported(
     headers: &HeaderMap,
     name: &HeaderName,
@@ -41,7 +40,7 @@ pub(super) fn reported(
     ip
 }
 
-/// Splits a list outside of quotes. It begins at the right, so that quotes of the client cannot affect what proxies have added.
+/// Splits a list at unquoted separators. It starts from the right, so that quotes sent by the client cannot affect entries added by proxies.
 fn split_from_right(list: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
     let mut quoted = false;
     list.rsplit(move |byte| {
@@ -50,7 +49,7 @@ fn split_from_right(list: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// The value of `for` in an element of `Forwarded` (RFC 7239 §4). `None` if a value from the client may have added one.
+/// Returns the `for` parameter of a `Forwarded` element (RFC 7239 §4), or `None` if the client may have injected one.
 fn parameter_for(element: &[u8]) -> Option<&[u8]> {
     let mut values = split_from_right(element, b';').filter_map(|pair| {
         let (name, value) = pair.trim_ascii().split_at_checked(4)?;

@@ -1,8 +1,6 @@
-//! Debug tokens, with which a request gets `Server-Timing` and a place in the log.
+//! Debug tokens, which enable `Server-Timing` and logging for individual requests.
 //!
-//! A token is its end in seconds since 1970, a dot, and a signature of that text. The key derives from the state, so all
-//! nodes of a cluster accept the token, and none has to store it. In the token of a team, its namespaces follow the
-//! end: `1767225600:shop:blog`. Nodes of older releases cannot read that, and ignore the token.
+//! A token consists of its expiry as a Unix timestamp, a dot and an HMAC signature. The key is derived from the replicated state, so every cluster node accepts the token without storing it. A namespace-scoped token lists its namespaces after the expiry, as in `1767225600:shop:blog`. Nodes on older releases ignore such tokens.
 
 use data_encoding::BASE64URL_NOPAD;
 use dgate_core::Exchange;
@@ -19,57 +17,57 @@ const LOG_TARGET: &str = "dgate::gateway::debug_token";
 /// The request header with the token.
 pub const HEADER: HeaderName = HeaderName::from_static("x-dgate-debug");
 
-/// Enough for a team with a hundred namespaces.
+/// The maximum token length in bytes, which is enough for a hundred namespaces.
 const MAX_LENGTH: usize = 8 << 10;
 
 /// The requests for which a token is valid.
 #[derive(Clone, Copy)]
-pub(super) enum Reach {
+pub(super) enum TokenScope {
     Gateway,
-    Team,
+    Namespaces,
 }
 
-/// Creates a token that is valid before the second `end`. With `namespaces`, it is valid only for their requests.
-pub fn issue(state: &State, end: u64, namespaces: Option<BTreeSet<String>>) -> String {
+/// Creates a token that expires at the Unix time `expiry`, optionally restricted to `namespaces`.
+pub fn issue(state: &State, expiry: u64, namespaces: Option<BTreeSet<String>>) -> String {
     let claims = match namespaces {
-        Some(namespaces) => format!("{end}:{}", Vec::from_iter(namespaces).join(":")),
-        None => end.to_string(),
+        Some(namespaces) => format!("{expiry}:{}", Vec::from_iter(namespaces).join(":")),
+        None => expiry.to_string(),
     };
     let signature = signer(state, &claims).finalize().into_bytes();
     format!("{claims}.{}", BASE64URL_NOPAD.encode(&signature))
 }
 
-/// Checks the token of a request to a namespace. The error is its fault, for the log.
+/// Verifies a token for a request to `namespace`. The error is a reason for the log.
 pub(super) fn check(
     state: &State,
     token: &HeaderValue,
     namespace: Option<&str>,
-) -> Result<Reach, &'static str> {
+) -> Result<TokenScope, &'static str> {
     const MALFORMED: &str = "it is not a token";
     let text = token.to_str().ok().filter(|text| text.len() <= MAX_LENGTH);
     let (claims, signature) = text.and_then(|it| it.rsplit_once('.')).ok_or(MALFORMED)?;
     let mut parts = claims.split(':');
-    let end = parts.next().unwrap_or_default();
-    let second: u64 = end.parse().map_err(|_| MALFORMED)?;
+    let expiry = parts.next().unwrap_or_default();
+    let expires_at: u64 = expiry.parse().map_err(|_| MALFORMED)?;
     let signature = BASE64URL_NOPAD.decode(signature.as_bytes());
     // This comparison takes constant time.
     signer(state, claims)
         .verify_slice(&signature.map_err(|_| MALFORMED)?)
         .map_err(|_| "it is not from this gateway or its cluster")?;
     let now = dgate_core::clock::now().duration_since(UNIX_EPOCH);
-    if !now.is_ok_and(|now| now.as_secs() < second) {
+    if !now.is_ok_and(|now| now.as_secs() < expires_at) {
         return Err("it has expired");
     }
-    if end == claims {
-        return Ok(Reach::Gateway);
+    if expiry == claims {
+        return Ok(TokenScope::Gateway);
     }
     if parts.any(|allowed| Some(allowed) == namespace) {
-        return Ok(Reach::Team);
+        return Ok(TokenScope::Namespaces);
     }
     Err("it is for the hosts of other namespaces")
 }
 
-/// Logs a token that has no effect, without its text.
+/// Logs why a token was ignored, without logging the token itself.
 pub(super) fn report(ctx: &Exchange, namespace: Option<&str>, reason: &'static str) {
     static RATE: NamespaceRateLimit<1> = NamespaceRateLimit::new();
     if let Some(suppressed) = RATE.admit(namespace) {

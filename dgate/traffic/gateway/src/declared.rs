@@ -1,4 +1,4 @@
-//! Applies the resources of a file, and finds the positions of their errors in it.
+//! Applies the resources declared in a configuration file, and maps their errors to positions in the file.
 
 use dgate_control::{Applied, ChangeSet, Control, Options, Rejection};
 use dgate_model::StartError;
@@ -12,7 +12,7 @@ const LOG_TARGET: &str = "dgate::gateway::declared";
 /// A bundle in a configuration file.
 pub struct DeclaredBundle<'a> {
     pub bundle: &'a Node,
-    /// The files whose texts the bundle includes.
+    /// The files whose contents the bundle includes.
     pub files: &'a Files,
     /// The file that contains the bundle.
     pub source: Option<&'a Path>,
@@ -77,7 +77,7 @@ impl DeclaredBundle<'_> {
     }
 }
 
-/// Applies what a configuration file declares; a file without resources declares none. See `control/file.rs`.
+/// Applies a configuration file's resources. `None` is treated as an empty bundle, which removes previously declared resources.
 ///
 /// `globals` are applied together with the bundle, because each may need the other.
 pub fn apply_file_resources(
@@ -99,7 +99,7 @@ pub fn apply_file_resources(
     let is_start = globals.is_none() && control.ledger().log().is_none();
     let has_stored = control.state().revision() > 0;
     match control.apply_file(declared.bundle, globals) {
-        // The stored resources serve traffic better than no gateway. Without any, it would be ready with only 404s.
+        // Starting with the stored resources is better than not starting. With none stored, the gateway would report ready but return only 404.
         Err(Rejection::Storage(error))
             if is_start
                 && has_stored

@@ -26,13 +26,13 @@ impl Gateway {
         port: u16,
         server_name: Option<&str>,
     ) -> Explanation {
-        let edge = &self.0.edge;
+        let data_plane = &self.0.data_plane;
         let settings = self.settings();
-        let snapshot = edge.snapshot.load_full();
+        let snapshot = data_plane.snapshot.load_full();
         let conn = connection(&snapshot, peer, port, server_name);
         let peer = conn.peer.ip();
         let sent_headers: Vec<HeaderName> = req.headers().keys().cloned().collect();
-        let validity = edge.check(&req, &settings, true);
+        let validity = data_plane.check(&req, &settings, true);
         let host = ingress::host_of(&req);
         let (client, _) = ingress::identify_client(&mut req, host.as_ref(), Some(&conn), &settings);
         req.headers_mut().remove(debug_token::HEADER);
@@ -63,7 +63,7 @@ impl Gateway {
         self.note_tls_requirements(&conn, &mut report);
         access::record_client_auth(&ctx, Some(&conn));
         #[cfg(feature = "acme")]
-        if edge.challenge(&req).is_some() {
+        if data_plane.challenge(&req).is_some() {
             let outcome = dgate_api::explanation::Outcome::Handler;
             report.conclude(
                 outcome,
@@ -75,15 +75,15 @@ impl Gateway {
             let note = "the application's layers run before the router, and can change the request or respond";
             report.notes.push(note.to_owned());
         }
-        let inquiry = RequestToExplain {
+        let context = RequestToExplain {
             ctx: &ctx,
             host,
             max_body: settings.max_body,
             registry: self.control().registry(),
         };
-        self.explain_from_host(&snapshot, &inquiry, req, &mut report);
+        self.explain_from_host(&snapshot, &context, req, &mut report);
         if matches!(report.response.as_ref().map(|r| r.status), Some(404 | 405))
-            && self.0.edge.lacks_routes()
+            && self.0.data_plane.lacks_routes()
         {
             report.reject(&dgate_core::ErrorKind::NotReady.into());
         }
@@ -92,9 +92,9 @@ impl Gateway {
 
     /// Adds notes on what the TLS handshake of `conn` would need.
     fn note_tls_requirements(&self, conn: &ConnInfo, report: &mut Explanation) {
-        if conn.tls.is_some() && !self.0.edge.https.is_served() {
+        if conn.tls.is_some() && !self.0.data_plane.https.is_served() {
             report.notes.push(
-                "this gateway has no HTTPS listener: start it with `proxy.tls` or `dgate serve --domain NAME[:PORT] --upstream URL`. If a proxy ends TLS, explain the `http://` URL with its address and `x-forwarded-proto: https`".to_owned(),
+                "this gateway has no HTTPS listener: start it with `proxy.tls` or `dgate serve --domain NAME[:PORT] --upstream URL`. If a proxy terminates TLS, explain the `http://` URL with its address and `x-forwarded-proto: https`".to_owned(),
             );
         }
         let client_auth = conn.tls.as_ref().and_then(|tls| tls.client_auth.as_ref());
@@ -109,17 +109,20 @@ impl Gateway {
     fn explain_from_host(
         &self,
         snapshot: &Snapshot,
-        inquiry: &RequestToExplain<'_>,
+        context: &RequestToExplain<'_>,
         req: Request,
         report: &mut Explanation,
     ) {
-        let RequestToExplain { ctx, host, .. } = *inquiry;
+        let RequestToExplain { ctx, host, .. } = *context;
         snapshot.explain_host(host, report);
         if let Err(error) = crate::streams::check_host(snapshot, ctx, host) {
             return report.reject(&error);
         }
         let access = match snapshot.site(host) {
-            Some(site) => self.0.edge.check_access(snapshot, site, ctx, &req, host),
+            Some(site) => self
+                .0
+                .data_plane
+                .check_access(snapshot, site, ctx, &req, host),
             None => Ok(None),
         };
         match access {
@@ -133,12 +136,12 @@ impl Gateway {
                     report.notes.push(note.to_owned());
                 }
             }
-            Ok(None) => snapshot.explain_route(inquiry, req, report),
+            Ok(None) => snapshot.explain_route(context, req, report),
         }
     }
 }
 
-/// Adds a note for each header of the client that the gateway has ignored or removed.
+/// Adds a note for each client header that the gateway ignored or removed.
 fn note_dropped_headers(
     sent_headers: &[HeaderName],
     req: &Request,

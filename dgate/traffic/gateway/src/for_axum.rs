@@ -1,9 +1,8 @@
-//! Lets an axum router use the layers and services of DGate without a gateway. The adapter does what they expect of
-//! one: it checks the request, finds the client, begins the exchange, and turns errors into responses.
+//! Lets an axum router use DGate's layers and services without a gateway. The adapter takes over the gateway's duties: it validates the request, identifies the client, creates the exchange, and converts errors into responses.
 
 use super::nesting::{WithoutPrefix, mark_reported, restore_prefix};
 use super::settings::Settings;
-use super::{Handling, begin_access_record, ingress, trailers};
+use super::{ResponseFuture, begin_access_record, ingress, trailers};
 use dgate_core::error::catch_panic;
 use dgate_core::internal::exchange::NestPrefix;
 use dgate_core::internal::placeholder::keep_sent_uri;
@@ -92,7 +91,7 @@ impl Adapter {
         self
     }
 
-    /// The stack for a request that has its whole path. `prefix` is that of a nested router.
+    /// Returns the stack for a request whose full path has been restored. `prefix` is the path at which the router is nested.
     fn stack_below(
         &self,
         prefix: Option<NestPrefix>,
@@ -105,7 +104,7 @@ impl Adapter {
             ctx.vars().insert(prefix);
             return stack;
         }
-        // A cache in the stack tells the prefixes apart by this.
+        // A cache in the stack uses the original URI to distinguish prefixes.
         keep_sent_uri(ctx, req.uri());
         mark_reported(req, &prefix.0);
         Pipeline::new(StripPrefixLayer::new(&prefix.0).layer(stack))
@@ -115,9 +114,9 @@ impl Adapter {
         &self,
         mut req: Request,
         prefix: Result<Option<NestPrefix>, Error>,
-    ) -> Handling {
+    ) -> ResponseFuture {
         let checked = ingress::check(&req, &self.settings, false).and(prefix);
-        // An exchange that a layer further out has begun knows no client, so a new one takes its place.
+        // An exchange created by an outer layer has no client information, so replace it.
         if let Some(upgrade) = Exchange::of(&req).and_then(Exchange::take_upgrade) {
             req.extensions_mut().insert(upgrade);
         }
@@ -131,7 +130,7 @@ impl Adapter {
             let stack = self.stack_below(prefix, &ctx, &mut req);
             catch_panic(|| stack.answer(req))
         });
-        Handling {
+        ResponseFuture {
             decorator: None,
             record: Some(record),
             work: work.map_err(Some),
@@ -150,22 +149,22 @@ impl Service<Request> for Adapter {
 
     fn call(&mut self, mut req: Request) -> Self::Future {
         let prefix = restore_prefix(&mut req).map_err(|_| Error::new(ErrorKind::UriTooLong));
-        // An adapter or a gateway further out has checked the request. The headers of its logins must stay.
+        // An outer adapter or gateway has already validated the request. Doing so again would strip the identity headers that its authentication plugins set.
         if let Some(ctx) = Exchange::of(&req).cloned()
             && ctx.client().has_clean_headers
             && let Ok(prefix) = &prefix
         {
             let stack = self.stack_below(prefix.clone(), &ctx, &mut req);
-            let answer = stack.answer(req);
+            let future = stack.answer(req);
             return Box::pin(async move {
-                let result = answer.await;
+                let result = future.await;
                 Ok(result.unwrap_or_else(|error| respond_early(&ctx, error, false)))
             });
         }
-        let handling = self.begin_exchange(req, prefix);
+        let future = self.begin_exchange(req, prefix);
         Box::pin(async move {
-            let response = handling.await.map(trace::Recorded::boxed);
-            Ok(response.map(trailers::clean_for_program))
+            let response = future.await.map(trace::Recorded::boxed);
+            Ok(response.map(trailers::sanitize_response))
         })
     }
 }

@@ -1,4 +1,4 @@
-//! The country and the network of client addresses, from the MaxMind databases of `proxy.geoip_file`.
+//! Looks up the location and autonomous system of client IP addresses in the MaxMind databases listed in `proxy.geoip_file`.
 
 use dgate_core::internal::placeholder::Locate;
 use dgate_model::config::{Config, ConfigError};
@@ -7,11 +7,11 @@ use serde::de::DeserializeOwned;
 use std::net::IpAddr;
 use std::path::Path;
 
-/// The databases. They are in memory, so a lookup never waits for a disk, and an update cannot change them in place.
+/// The GeoIP databases. They are loaded into memory, so lookups never block on disk and are unaffected by file updates.
 pub(super) struct Geoip(Vec<Reader<Vec<u8>>>);
 
 impl Geoip {
-    /// Reads the files of a configuration from `source`. `None` if it names none.
+    /// Loads the configured databases, or returns `None` if there are none. `source` is the configuration file, for error messages.
     pub(super) fn read(
         config: &Config,
         base: &Path,
@@ -39,7 +39,7 @@ impl Geoip {
         Ok(Some(Self(databases)))
     }
 
-    /// The first of these fields in the first database that has one.
+    /// Returns the first of `fields` that is present, searching the databases in order.
     fn field<T: DeserializeOwned>(&self, ip: IpAddr, fields: &[&[PathElement<'_>]]) -> Option<T> {
         let mut records = self.0.iter().filter_map(|reader| reader.lookup(ip).ok());
         records.find_map(|record| {

@@ -56,7 +56,7 @@ pub(super) fn identify_client(
     let is_proxied = present.origin && is_trusted;
 
     // Read the client's IP address before `Connection` can remove the header that contains it.
-    let mut named_ip = None;
+    let mut reported_ip = None;
     client.ip = peer_ip;
     if let Some(names) = &settings.client_ip_headers {
         if is_trusted {
@@ -67,8 +67,8 @@ pub(super) fn identify_client(
             });
         }
         if let Some(name) = client_ip::first_present(headers, names) {
-            named_ip = client_ip::reported(headers, name, peer_ip, settings);
-            client.ip = named_ip;
+            reported_ip = client_ip::reported(headers, name, peer_ip, settings);
+            client.ip = reported_ip;
         }
         // If this header is not listed, the proxy may have forwarded it unchecked from the client.
         headers.remove(REAL_IP);
@@ -89,10 +89,10 @@ pub(super) fn identify_client(
         has_port_mapping: settings.has_port_mapping,
     };
     if let Some(peer_ip) = peer_ip {
-        forwarded.set_client(peer_ip, client.ip, named_ip);
+        forwarded.set_client(peer_ip, client.ip, reported_ip);
     }
     client.address = forwarded.set_public_address(host, client.is_https());
-    if present.page_origin
+    if present.origin_header
         && let Some(address) = &mut client.address
     {
         address.same_origin = is_same_origin(headers, &address.host);
@@ -109,10 +109,10 @@ pub(super) fn identify_client(
 struct PresentHeaders {
     connection: bool,
     /// `Origin`.
-    page_origin: bool,
+    origin_header: bool,
     /// `X-Forwarded-*` and the like.
     origin: bool,
-    /// Such a header from an untrusted peer, or with a misspelt name.
+    /// A forwarding header from an untrusted peer, or with a misspelled name.
     forged_origin: bool,
     /// A header that only the gateway sets or reads.
     reserved: bool,
@@ -124,7 +124,7 @@ impl PresentHeaders {
         let mut present = Self::default();
         for name in headers.keys() {
             present.connection |= *name == header::CONNECTION;
-            present.page_origin |= *name == header::ORIGIN;
+            present.origin_header |= *name == header::ORIGIN;
             if is_origin_header(name) {
                 present.origin = true;
                 present.forged_origin |= !is_trusted || is_misspelt(name);
@@ -183,16 +183,21 @@ impl ForwardedHeaders<'_> {
         self.is_proxied && self.headers.contains_key(name)
     }
 
-    /// Sets `X-Forwarded-For` and `X-Real-IP`. `named_ip` is the address in one of `proxy.client_ip_headers`.
+    /// Sets `X-Forwarded-For` and `X-Real-IP`. `reported_ip` is the address in one of `proxy.client_ip_headers`.
     #[inline(always)]
-    fn set_client(&mut self, peer_ip: IpAddr, client_ip: Option<IpAddr>, named_ip: Option<IpAddr>) {
+    fn set_client(
+        &mut self,
+        peer_ip: IpAddr,
+        client_ip: Option<IpAddr>,
+        reported_ip: Option<IpAddr>,
+    ) {
         let peer = match self.conn {
             Some(conn) => Some(conn.forwarded_for().clone()),
             None => ip_value(peer_ip),
         };
         let mut has_earlier_hops = self.is_set_by_proxy(FOR);
         // Applications that read only `X-Forwarded-For` find the client there too.
-        if !has_earlier_hops && let Some(first) = named_ip.and_then(ip_value) {
+        if !has_earlier_hops && let Some(first) = reported_ip.and_then(ip_value) {
             self.headers.insert(FOR, first);
             has_earlier_hops = true;
         }
@@ -329,7 +334,7 @@ fn embedded_peer(req: &Request) -> Option<SocketAddr> {
         return Some(SocketAddr::new(peer.ip().to_canonical(), peer.port()));
     }
     if req.extensions().is_empty() {
-        return None; // a request made by the program itself, as in tests
+        return None; // The application created the request itself, as in tests.
     }
     static WARNED: Once = Once::new();
     WARNED.call_once(|| {
@@ -478,7 +483,7 @@ fn too_large(status: StatusCode) -> Error {
     })
 }
 
-/// Counts and logs a head that the connection has rejected, and returns the problem document for it.
+/// Records a request head that the HTTP parser rejected, and returns the problem details body.
 pub(super) fn reject(
     peer: Option<SocketAddr>,
     head: &[u8],

@@ -1,7 +1,7 @@
 //! Wraps the application's layers around the router. Each layer sees inner errors and panics as
 //! responses.
 
-use super::{Edge, ingress};
+use super::{DataPlane, ingress};
 use dgate_core::error::catch_panic;
 use dgate_core::internal::reply::set_relayed;
 use dgate_core::pipeline::Answer;
@@ -13,31 +13,31 @@ use std::task::Poll;
 use tower_layer::{Layer, layer_fn};
 
 /// Stacks the layers, outermost first. `None` without layers.
-pub(super) fn stack(edge: &Arc<Edge>, layers: &[PipelineLayer]) -> Option<Pipeline> {
+pub(super) fn stack(data_plane: &Arc<DataPlane>, layers: &[PipelineLayer]) -> Option<Pipeline> {
     if layers.is_empty() {
         return None;
     }
     let around = |inner: Pipeline, layer: &PipelineLayer| {
         let responding = inner.layer(layer_fn(|inner: Pipeline| {
-            let edge = edge.clone();
-            Pipeline::of(ErrorsToResponses { inner, edge })
+            let data_plane = data_plane.clone();
+            Pipeline::of(ErrorsToResponses { inner, data_plane })
         }));
         layer.layer(responding)
     };
-    let router = Pipeline::from_router(Router(edge.clone()));
+    let router = Pipeline::from_router(Router(data_plane.clone()));
     Some(layers.iter().rev().fold(router, around))
 }
 
 /// Turns errors and panics into responses.
 struct ErrorsToResponses {
     inner: Pipeline,
-    edge: Arc<Edge>,
+    data_plane: Arc<DataPlane>,
 }
 
 impl Answer for ErrorsToResponses {
     fn answer(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
         let ctx = Exchange::ensure(&mut req);
-        let exposed = self.edge.settings.load().expose_module_errors;
+        let exposed = self.data_plane.settings.load().expose_module_errors;
         let mut work: BoxFuture<Result<Response, BoxError>> =
             match catch_panic(|| self.inner.answer(req)) {
                 Ok(work) => work,
@@ -57,7 +57,7 @@ impl Answer for ErrorsToResponses {
 }
 
 /// The router as the innermost service of the application's layers.
-struct Router(Arc<Edge>);
+struct Router(Arc<DataPlane>);
 
 impl Answer for Router {
     fn answer(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {

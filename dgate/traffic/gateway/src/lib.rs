@@ -73,7 +73,7 @@ use tower_service::Service;
 pub struct Gateway(Arc<Shared>);
 
 struct Shared {
-    edge: Arc<Edge>,
+    data_plane: Arc<DataPlane>,
     /// The router wrapped in the application's layers. `None` if there are no layers, which saves
     /// an allocation.
     layered: Option<Pipeline>,
@@ -82,12 +82,12 @@ struct Shared {
 }
 
 /// The settings and the current snapshot, which every request uses.
-struct Edge {
+struct DataPlane {
     settings: ArcSwap<Settings>,
     snapshot: Current,
     recording: recording::Recording,
     /// The target port of `redirect_https`.
-    https: access::Https,
+    https: access::HttpsSettings,
     #[cfg(feature = "acme")]
     acme: arc_swap::ArcSwapOption<dgate_acme::Acme>,
     /// The default certificate of the listeners, for its metric.
@@ -99,9 +99,9 @@ struct Edge {
 
 impl Gateway {
     pub fn new(settings: Settings, control: Control, layers: &[PipelineLayer]) -> Self {
-        let https = access::Https::default();
+        let https = access::HttpsSettings::default();
         https.set_public(settings.public_https_port);
-        let edge = Arc::new(Edge {
+        let data_plane = Arc::new(DataPlane {
             settings: ArcSwap::from_pointee(settings),
             snapshot: control.snapshot().clone(),
             recording: recording::Recording::default(),
@@ -112,9 +112,9 @@ impl Gateway {
             default_certificate: std::sync::OnceLock::new(),
             lacks_routes: std::sync::OnceLock::new(),
         });
-        let layered = layers::stack(&edge, layers);
+        let layered = layers::stack(&data_plane, layers);
         Self(Arc::new(Shared {
-            edge,
+            data_plane,
             layered,
             control: Arc::new(control),
             server_settings: ArcSwap::default(),
@@ -128,19 +128,22 @@ impl Gateway {
 
     /// Makes this gateway a node of a cluster. While `lacks_routes` is true, a request without a route gets 503.
     pub fn join_cluster(&self, lacks_routes: impl Fn() -> bool + Send + Sync + 'static) {
-        let _ = self.0.edge.lacks_routes.set(Box::new(lacks_routes));
+        let _ = self.0.data_plane.lacks_routes.set(Box::new(lacks_routes));
         self.0.control.supervise_rollouts();
     }
 
     /// The current settings.
     pub fn settings(&self) -> Arc<Settings> {
-        self.0.edge.settings.load_full()
+        self.0.data_plane.settings.load_full()
     }
 
     /// Replaces the settings for new requests.
     pub fn set_settings(&self, settings: Settings) {
-        self.0.edge.https.set_public(settings.public_https_port);
-        self.0.edge.settings.store(Arc::new(settings));
+        self.0
+            .data_plane
+            .https
+            .set_public(settings.public_https_port);
+        self.0.data_plane.settings.store(Arc::new(settings));
     }
 
     /// All effective settings with their sources, as management tools see them.
@@ -155,14 +158,13 @@ impl Gateway {
 
     /// Starts, changes or ends the export of traces, for new requests.
     pub fn set_tracer(&self, tracer: Option<dgate_core::internal::timeline::Tracer>) {
-        self.0.edge.recording.set_tracer(tracer);
+        self.0.data_plane.recording.set_tracer(tracer);
     }
 
-    /// Sets the port for `redirect_https`: that of the first TLS listener. `direct`: clients reach this gateway
-    /// directly on port 80.
+    /// Sets the target port for `redirect_https` to the first TLS listener's port. `direct` means that the gateway itself listens on port 80.
     #[cfg(feature = "tls")]
     pub(crate) fn set_https_port(&self, port: u16, direct: bool) {
-        self.0.edge.https.set(port, direct);
+        self.0.data_plane.https.set(port, direct);
     }
 
     /// Handles a request. `conn` is `None` when the application calls the gateway directly.
@@ -173,12 +175,12 @@ impl Gateway {
         conn: Option<&Arc<ConnInfo>>,
         mut req: Request,
         tunnels: Option<&TunnelGuard>,
-    ) -> Handling {
-        let edge = &self.0.edge;
-        let settings = edge.settings.load();
+    ) -> ResponseFuture {
+        let data_plane = &self.0.data_plane;
+        let settings = data_plane.settings.load();
 
         // Validate before the gateway adds headers, which do not count towards the limits.
-        let validity = edge.check(&req, &settings, conn.is_some());
+        let validity = data_plane.check(&req, &settings, conn.is_some());
 
         // Begin the exchange. An invalid request needs it too, for its access record and its response headers.
         let host = ingress::host_of(&req);
@@ -188,7 +190,7 @@ impl Gateway {
         if conn.is_none() {
             nesting::adopt_prefix(&mut req, &mut client);
         }
-        let ctx = edge.recording.begin(
+        let ctx = data_plane.recording.begin(
             &mut req,
             client,
             has_debug_token,
@@ -197,7 +199,7 @@ impl Gateway {
         );
         let record = begin_access_record(&ctx, &mut req, &settings);
         settings.prepare(&ctx, &req);
-        let has_http3 = alt_svc::prepare(&edge.https, conn, &ctx, host);
+        let has_http3 = alt_svc::prepare(&data_plane.https, conn, &ctx, host);
 
         // Choose the stack.
         let mut handshake = None;
@@ -209,8 +211,9 @@ impl Gateway {
                 self.choose_stack(&ctx, &mut req, host, &settings)
             }
             Err(error) => {
-                edge.note_namespace(&ctx, host);
-                edge.refuse(error, &ctx, &req, host, &settings)
+                data_plane.note_namespace(&ctx, host);
+                data_plane
+                    .reject(error, &ctx, &req, host, &settings)
                     .map(Cow::Owned)
             }
         };
@@ -225,8 +228,8 @@ impl Gateway {
         }
 
         let adds_headers = has_debug_token || has_http3 || settings.has_response_headers();
-        Handling {
-            decorator: adds_headers.then(|| edge.clone()),
+        ResponseFuture {
+            decorator: adds_headers.then(|| data_plane.clone()),
             record: Some(record),
             work: work.map_err(Some),
         }
@@ -242,17 +245,18 @@ impl Gateway {
         host: Option<&HeaderValue>,
         settings: &Settings,
     ) -> Result<Cow<'_, Pipeline>, Error> {
-        let edge = &self.0.edge;
+        let data_plane = &self.0.data_plane;
         #[cfg(feature = "acme")]
-        if let Some(challenge) = edge.challenge(req) {
-            edge.note_namespace(ctx, host);
+        if let Some(challenge) = data_plane.challenge(req) {
+            data_plane.note_namespace(ctx, host);
             return Ok(Cow::Owned(challenge));
         }
         if let Some(layered) = &self.0.layered {
             add_connect_info(ctx, req);
             return Ok(Cow::Borrowed(layered));
         }
-        edge.route(ctx, req, host, settings.max_body)
+        data_plane
+            .route(ctx, req, host, settings.max_body)
             .map(Cow::Owned)
     }
 }
@@ -265,8 +269,7 @@ fn begin_access_record(ctx: &Exchange, req: &mut Request, settings: &Settings) -
         .expose_module_errors(settings.expose_module_errors)
 }
 
-/// Gives the exchange what it needs to become a tunnel. For a WebSocket over HTTP/2, it returns the handshake that the
-/// response must complete.
+/// Prepares the exchange for a protocol upgrade. For a WebSocket over HTTP/2, returns the handshake that the response must complete.
 #[inline(always)]
 fn prepare_upgrade(
     ctx: &Exchange,
@@ -282,17 +285,17 @@ fn prepare_upgrade(
     WebSocketHandshake::from_request(ctx, req)
 }
 
-/// The future of a request. It is a named type, so that a server can store it without a box.
-pub struct Handling {
+/// The response future for a request. It is a named type so that the server can store it without boxing.
+pub struct ResponseFuture {
     /// Set if the response gets additional headers.
-    decorator: Option<Arc<Edge>>,
+    decorator: Option<Arc<DataPlane>>,
     /// `None` after the future has ended.
     record: Option<trace::Record>,
-    /// The running stack, or the error that has kept it from starting. `poll` takes the error.
+    /// The running stack, or the error that prevented it from starting. `poll` takes the error.
     work: Result<BoxFuture<Result<Response, BoxError>>, Option<Error>>,
 }
 
-impl Drop for Handling {
+impl Drop for ResponseFuture {
     #[inline]
     fn drop(&mut self) {
         if let Some(record) = self.record.take() {
@@ -301,7 +304,7 @@ impl Drop for Handling {
     }
 }
 
-impl Future for Handling {
+impl Future for ResponseFuture {
     type Output = http::Response<trace::Recorded>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -326,16 +329,16 @@ impl Future for Handling {
         let decorator = this
             .decorator
             .as_ref()
-            .map(|edge| (edge, record.exchange().clone()));
+            .map(|data_plane| (data_plane, record.exchange().clone()));
         let mut response = record.finish(result);
-        if let Some((edge, ctx)) = decorator {
-            edge.decorate(&ctx, &mut response);
+        if let Some((data_plane, ctx)) = decorator {
+            data_plane.decorate(&ctx, &mut response);
         }
         Poll::Ready(response)
     }
 }
 
-impl Edge {
+impl DataPlane {
     /// Adds the headers that the gateway sets outside all stacks.
     #[inline]
     fn decorate(&self, ctx: &Exchange, response: &mut http::Response<trace::Recorded>) {
@@ -357,7 +360,7 @@ impl Edge {
         Ok(())
     }
 
-    /// The namespace that gets the requests for a host.
+    /// Returns the namespace that serves `host`.
     fn namespace_of(&self, host: &str) -> Option<Arc<str>> {
         if host.is_empty() {
             return None;
@@ -384,7 +387,7 @@ impl Edge {
     /// read the status. With `proxy.strict_requests`, other invalid requests get their host's error
     /// pages and headers.
     #[cold]
-    fn refuse(
+    fn reject(
         &self,
         error: Error,
         ctx: &Exchange,
@@ -467,17 +470,17 @@ impl Edge {
             return Ok(None);
         };
         #[cfg(feature = "acme")]
-        let stays_plain = || self.is_challenge(req);
+        let skips_redirect = || self.is_challenge(req);
         #[cfg(not(feature = "acme"))]
-        let stays_plain = || false;
-        let checked = access::check(&rules, ctx, req, host, &self.https, stays_plain);
+        let skips_redirect = || false;
+        let checked = access::check(&rules, ctx, req, host, &self.https, skips_redirect);
         if !matches!(checked, Ok(None)) {
             ctx.set_searched_namespace(site.namespace().clone());
         }
         checked
     }
 
-    /// The stack for the result of the router.
+    /// Returns the stack for a routing result.
     #[inline]
     fn stack(
         &self,
@@ -494,7 +497,7 @@ impl Edge {
                 ctx.set_route(site.info_of(&route), params);
                 return Ok(route.pipeline.clone());
             }
-            // Clients and caches take 404 and 405 as final.
+            // Respond with 503, because clients and caches treat 404 and 405 as final.
             Ok(_) if self.lacks_routes() => ingress::not_ready(),
             Ok(Resolved::MethodNotAllowed(methods)) => wrong_method(&methods),
             Ok(Resolved::NotFound) => no_route(req),
@@ -519,10 +522,10 @@ where
     }
 
     fn call(&mut self, req: http::Request<B>) -> Self::Future {
-        let answer = self.handle(None, req.map(boxed), None);
+        let future = self.handle(None, req.map(boxed), None);
         Box::pin(async move {
-            let response = answer.await.map(trace::Recorded::boxed);
-            Ok(response.map(trailers::clean_for_program))
+            let response = future.await.map(trace::Recorded::boxed);
+            Ok(response.map(trailers::sanitize_response))
         })
     }
 }
@@ -530,7 +533,7 @@ where
 impl std::fmt::Debug for Gateway {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("DGate")
-            .field("revision", &self.0.edge.snapshot.load().revision())
+            .field("revision", &self.0.data_plane.snapshot.load().revision())
             .finish_non_exhaustive()
     }
 }

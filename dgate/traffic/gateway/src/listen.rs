@@ -1,6 +1,6 @@
 //! Connects a gateway to the listeners and workers of a [`Server`].
 
-use super::{Handling, ingress};
+use super::{ResponseFuture, ingress};
 use crate::Gateway;
 use bytes::Bytes;
 use dgate_core::Request;
@@ -30,7 +30,7 @@ impl Gateway {
         Ok(server)
     }
 
-    /// Listens, but does not answer before [`Server::release`]: clients can connect and wait.
+    /// Binds the listeners but serves no requests until [`Server::release`]. Clients can already connect, and wait.
     pub fn listen_held(
         &self,
         listen: Vec<Listen>,
@@ -40,17 +40,19 @@ impl Gateway {
         #[cfg(feature = "tls")]
         let first_tls = listen
             .iter()
-            .filter(|one| !one.is_for_streams)
-            .position(|one| one.tls.is_some());
+            .filter(|listener| !listener.is_for_streams)
+            .position(|listener| listener.tls.is_some());
         #[cfg(feature = "tls")]
-        let on_80 = listen.iter().any(|one| {
-            one.tls.is_none() && !one.is_for_streams && one.address.socket_addr().port() == 80
+        let on_80 = listen.iter().any(|listener| {
+            listener.tls.is_none()
+                && !listener.is_for_streams
+                && listener.address.socket_addr().port() == 80
         });
         #[cfg(feature = "tls")]
-        for one in &listen {
-            if let Some(dgate_server::Tls::Domains { default, http3, .. }) = &one.tls {
-                let _ = self.0.edge.default_certificate.set(default.clone());
-                self.0.edge.https.add_listener(*http3);
+        for listener in &listen {
+            if let Some(dgate_server::Tls::Domains { default, http3, .. }) = &listener.tls {
+                let _ = self.0.data_plane.default_certificate.set(default.clone());
+                self.0.data_plane.https.add_listener(*http3);
             }
         }
         let server =
@@ -92,17 +94,17 @@ impl Host for Gateway {
     }
 
     fn has_named_streams(&self, port: StreamPort) -> bool {
-        let snapshot = self.0.edge.snapshot.load();
+        let snapshot = self.0.data_plane.snapshot.load();
         snapshot.has_named_streams(port.number, port.has_https)
     }
 
     fn default_server_name(&self, port: StreamPort) -> Option<Box<str>> {
-        let snapshot = self.0.edge.snapshot.load();
+        let snapshot = self.0.data_plane.snapshot.load();
         snapshot.default_server_name(port.number).map(Into::into)
     }
 
     fn find_stream(&self, port: StreamPort, name: Option<&str>) -> Option<StreamHandler> {
-        let snapshot = self.0.edge.snapshot.load();
+        let snapshot = self.0.data_plane.snapshot.load();
         let stream = snapshot
             .find_stream(port.number, port.has_https, name)?
             .clone();
@@ -117,7 +119,7 @@ impl Host for Gateway {
         #[cfg(feature = "acme")]
         let automatic = self
             .0
-            .edge
+            .data_plane
             .acme
             .load()
             .as_ref()
@@ -149,7 +151,7 @@ impl Host for Gateway {
 
     #[cfg(feature = "acme")]
     fn wait_for_certificate(&self, name: &str) -> Option<dgate_core::BoxFuture<()>> {
-        let acme = self.0.edge.acme.load();
+        let acme = self.0.data_plane.acme.load();
         acme.as_ref()?.demand(name, || self.default_certificate())
     }
 
@@ -161,9 +163,9 @@ impl Host for Gateway {
 
 #[cfg(feature = "tls")]
 impl Gateway {
-    /// The certificate of the listeners for names without their own.
+    /// Returns the certificate for server names that have no certificate of their own.
     pub fn default_certificate(&self) -> Option<Served> {
-        self.0.edge.default_certificate.get()?.get()
+        self.0.data_plane.default_certificate.get()?.get()
     }
 }
 
@@ -187,15 +189,15 @@ impl Proxy {
 
 impl Handler for Proxy {
     type Body = Recorded;
-    type Future = Handling;
+    type Future = ResponseFuture;
 
-    fn call(&self, conn: &Arc<ConnInfo>, req: http::Request<Upload>) -> Handling {
+    fn call(&self, conn: &Arc<ConnInfo>, req: http::Request<Upload>) -> ResponseFuture {
         let req: Request = req.map(boxed);
         self.gateway.handle(Some(conn), req, Some(&self.tunnels))
     }
 
     fn header_case(&self) -> HeaderCase {
-        self.gateway.0.edge.settings.load().header_case
+        self.gateway.0.data_plane.settings.load().header_case
     }
 
     fn max_http2_streams(&self) -> u32 {
@@ -218,9 +220,9 @@ impl Handler for Proxy {
         status: StatusCode,
         detail: Option<&str>,
     ) -> Bytes {
-        let edge = &self.gateway.0.edge;
+        let data_plane = &self.gateway.0.data_plane;
         ingress::reject(Some(conn.peer), head, status, detail, |host| {
-            edge.namespace_of(host)
+            data_plane.namespace_of(host)
         })
     }
 }

@@ -1,5 +1,4 @@
-//! Paths in nested axum routers. `Router::nest` removes a prefix from the path, but plugins need the path that the client
-//! has sent, for cache keys, signatures and redirects. So the prefix is put back for them, and removed again behind them.
+//! Supports nested axum routers. `Router::nest` strips a prefix from the path, but plugins need the client's full path for cache keys, signatures and redirects. The prefix is therefore restored before a plugin runs and stripped again afterwards.
 
 use axum::extract::{NestedPath, OriginalUri};
 use dgate_core::exchange::Client;
@@ -10,7 +9,7 @@ use http::{HeaderValue, Uri};
 use std::task::{Context, Poll};
 use tower_service::Service;
 
-/// The start of the client's path that a nested gateway or service already reports to its upstreams.
+/// The path prefix that an outer gateway or service already reports in `X-Forwarded-Prefix`.
 #[derive(Clone)]
 struct ReportedPrefix(String);
 
@@ -48,7 +47,7 @@ pub(super) fn adopt_prefix(req: &mut Request, client: &mut Client) {
     }
 }
 
-/// Puts the prefix back in front of the path, and returns it. `None` outside a nested router.
+/// Restores the prefix in the request path and returns it, or `None` outside a nested router.
 pub(super) fn restore_prefix(req: &mut Request) -> Result<Option<NestPrefix>, http::Error> {
     let Some((prefix, sent_rest)) = split_sent_path(req) else {
         return Ok(None);
@@ -64,9 +63,9 @@ pub(super) fn restore_prefix(req: &mut Request) -> Result<Option<NestPrefix>, ht
     Ok(Some(prefix))
 }
 
-/// Gives the service behind a plugin the path without the prefix, as axum would.
+/// Strips the prefix again before calling the inner service, as axum would.
 ///
-/// It wraps the service itself. A `Pipeline` inside it would run the plugin's request handler without the prefix.
+/// This must wrap the service directly. With a `Pipeline` in between, the plugin's request handler would see the stripped path.
 #[derive(Clone)]
 pub(super) struct WithoutPrefix<S>(pub(super) S);
 
@@ -98,7 +97,7 @@ fn remove_prefix(req: &mut Request) {
         // A plugin has replaced the path.
         _ => return,
     };
-    // The end of a valid path is always valid.
+    // A suffix of a valid path is always valid.
     if let Ok(uri) = with_path(req.uri(), rest) {
         *req.uri_mut() = uri;
     }

@@ -1,4 +1,4 @@
-//! Headers that describe the origin of a request: the names that applications read, and the formats of the scheme.
+//! Parses the `X-Forwarded-*` and `Forwarded` headers, which describe the scheme, host and port that the client originally requested.
 
 use dgate_core::exchange::PublicAddress;
 pub(super) use dgate_core::internal::exchange::{is_misspelt, is_origin_header, is_spelling_of};
@@ -12,7 +12,7 @@ pub(super) const HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 pub(super) const PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 pub(super) const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 
-/// Whether a header is `X-DGate-Shadow`, in any spelling. Upstreams may skip their side effects for it.
+/// Returns whether a header is `X-DGate-Shadow` in any spelling. Upstreams may skip side effects when it is present.
 pub(super) fn is_shadow_header(name: &HeaderName) -> bool {
     is_spelling_of(name, "x-dgate-shadow")
 }
@@ -32,7 +32,7 @@ pub(super) fn normalize_scheme(headers: &mut HeaderMap) -> bool {
     scheme.is_some()
 }
 
-/// A list has one entry per proxy, and the first one describes the client.
+/// Parses a scheme header. A list has one entry per proxy, and the first entry describes the client.
 fn scheme(value: &[u8]) -> Option<&'static str> {
     let mut hops = value.split(|b| *b == b',').map(<[u8]>::trim_ascii);
     let first = hops.find(|hop| !hop.is_empty())?;
@@ -41,7 +41,7 @@ fn scheme(value: &[u8]) -> Option<&'static str> {
             .iter()
             .any(|k| first.eq_ignore_ascii_case(k.as_bytes()))
     };
-    // The scheme of a WebSocket from Traefik, and the value of a switch.
+    // Traefik sends `wss` for WebSockets, and headers such as `X-Forwarded-Ssl` use `on`.
     if one_of(["https", "wss", "on"]) {
         Some("https")
     } else if one_of(["http", "ws", "off"]) {
@@ -77,7 +77,7 @@ fn scheme_from_other_headers(headers: &HeaderMap) -> Option<&'static str> {
 /// The client's port according to the scheme in [`PROTO`]: the port in `host`, or the default port of the scheme.
 pub(super) fn port_of(headers: &HeaderMap, host: Option<&HeaderValue>) -> HeaderValue {
     let host = headers.get(HOST).or(host);
-    // In a list, the first entry is the host that the client asked for.
+    // In a list, the first entry is the host that the client requested.
     let host = host.and_then(|hosts| hosts.as_bytes().split(|b| *b == b',').next());
     let port = host.and_then(|host| Authority::try_from(host.trim_ascii()).ok()?.port_u16());
     let secure = || headers.get(PROTO).is_some_and(|proto| proto == "https");
@@ -88,7 +88,7 @@ pub(super) fn port_of(headers: &HeaderMap, host: Option<&HeaderValue>) -> Header
     }
 }
 
-/// The address that the client asked for, according to a trusted proxy. `has_port`: [`PORT`] is from that proxy.
+/// Returns the address that the client requested, according to a trusted proxy. `has_port` means that the proxy set [`PORT`].
 pub(super) fn reported_address(headers: &HeaderMap, has_port: bool) -> Option<PublicAddress> {
     let https = headers.get(PROTO).is_some_and(|proto| proto == "https");
     let host = headers.get(HOST)?.to_str().ok()?.split(',').next()?.trim();
@@ -110,7 +110,7 @@ pub(super) fn reported_address(headers: &HeaderMap, has_port: bool) -> Option<Pu
     Some(address)
 }
 
-/// Whether a request comes from a page of `host`.
+/// Returns whether the `Origin` header names `host`.
 pub(super) fn is_same_origin(headers: &HeaderMap, host: &HeaderValue) -> bool {
     let origin = headers
         .get(ORIGIN)
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn recognises_origin_headers_in_all_spellings() {
-        for (name, tells) in [
+        for (name, expected) in [
             ("x-forwarded-for", true),
             ("x_forwarded_for", true),
             ("x.forwarded-anything", true),
@@ -144,7 +144,7 @@ mod tests {
             ("x", false),
         ] {
             let header = HeaderName::from_static(name);
-            assert_eq!(is_origin_header(&header), tells, "{name}");
+            assert_eq!(is_origin_header(&header), expected, "{name}");
         }
         assert!(is_misspelt(&HeaderName::from_static("x-real_ip")));
         assert!(!is_misspelt(&REAL_IP));
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn parses_all_usual_forms_of_the_scheme() {
-        for (name, value, settled) in [
+        for (name, value, expected) in [
             ("x-forwarded-proto", "https", Some("https")),
             ("x-forwarded-proto", "HTTPS", Some("https")),
             ("x-forwarded-proto", "wss", Some("https")),
@@ -172,9 +172,13 @@ mod tests {
         ] {
             let mut headers = HeaderMap::new();
             headers.insert(name, HeaderValue::from_static(value));
-            assert_eq!(normalize_scheme(&mut headers), settled.is_some(), "{value}");
+            assert_eq!(
+                normalize_scheme(&mut headers),
+                expected.is_some(),
+                "{value}"
+            );
             let seen = headers.get(PROTO).map(|value| value.to_str().unwrap());
-            assert_eq!(seen, settled, "{name}: {value}");
+            assert_eq!(seen, expected, "{name}: {value}");
         }
     }
 }

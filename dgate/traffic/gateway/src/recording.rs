@@ -1,7 +1,6 @@
-//! Begins the exchanges that may get a [timeline](dgate_core::internal::timeline): those with a debug token, and all while the
-//! gateway exports traces or runs a live trace.
+//! Creates each request's exchange and decides whether it records a [timeline](dgate_core::internal::timeline). A request may be recorded if it carries a debug token, if trace export is enabled, or if a live trace is running.
 
-use super::debug_token::{self, Reach};
+use super::debug_token::{self, TokenScope};
 use super::ingress;
 use super::settings::Settings;
 use arc_swap::ArcSwapOption;
@@ -17,7 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 #[derive(Default)]
 pub(super) struct Recording {
     tracer: ArcSwapOption<Tracer>,
-    /// Whether there is a tracer. This is faster to read.
+    /// Mirrors whether `tracer` is set, because this flag is cheaper to read.
     has_tracer: AtomicBool,
 }
 
@@ -27,7 +26,7 @@ impl Recording {
         self.tracer.store(tracer.map(Into::into));
     }
 
-    /// Creates the exchange of a request, and removes its debug token.
+    /// Creates the exchange and removes the request's debug token header.
     #[inline]
     pub(super) fn begin(
         &self,
@@ -49,7 +48,7 @@ impl Recording {
         ctx
     }
 
-    /// Applies the `trace_sample` of a route.
+    /// Applies a route's `trace_sample` setting.
     #[inline(never)]
     pub(super) fn sample_by_route(&self, ctx: &Exchange, req: &mut Request, ratio: f64) {
         if let Some(tracer) = self.tracer.load().as_deref() {
@@ -57,7 +56,7 @@ impl Recording {
         }
     }
 
-    /// `control` is present if there is a token to check.
+    /// The slow path of `begin`. `control` is present if there is a token to verify.
     #[inline(never)]
     fn begin_recorded(
         &self,
@@ -86,7 +85,7 @@ impl Recording {
             (Some(Err(reason)), namespace) => {
                 debug_token::report(&ctx, namespace.as_deref(), reason)
             }
-            (Some(Ok(Reach::Team)), Some(namespace)) => ctx.limit_debug_token(namespace),
+            (Some(Ok(TokenScope::Namespaces)), Some(namespace)) => ctx.limit_debug_token(namespace),
             _ => {}
         }
         ctx
@@ -99,7 +98,7 @@ fn begin_live(ctx: Exchange, req: &Request, control: &Control) -> Exchange {
     trace::begin_live(ctx, req, control.traces(), namespace.as_deref())
 }
 
-/// The namespace that gets the requests for the host of this one.
+/// Returns the namespace that serves the request's host.
 fn namespace_of(req: &Request, control: &Control) -> Option<Arc<str>> {
     let host = ingress::host_of(req)?;
     let snapshot = control.snapshot().load();

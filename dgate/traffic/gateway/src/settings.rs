@@ -47,23 +47,24 @@ pub struct Settings {
     pub workers: usize,
     /// Time limit for a graceful shutdown.
     pub shutdown_timeout: Duration,
-    /// The load balancers that may name their clients with the PROXY protocol.
+    /// The load balancers that may report client addresses with the PROXY protocol.
     pub(super) proxy_protocol: Vec<IpNet>,
-    /// The headers with the client address. `None` for only `X-Forwarded-For`.
+    /// The headers that contain the client's IP address, or `None` to use only `X-Forwarded-For`.
     pub(super) client_ip_headers: Option<std::sync::Arc<[HeaderName]>>,
     /// The port for redirects to HTTPS, if the configuration names one.
     pub(super) public_https_port: Option<u16>,
-    /// Whether clients use other ports than the listeners.
+    /// Whether the ports that clients connect to differ from the listeners' ports.
     pub(super) has_port_mapping: bool,
     /// Whether `proxy.strict_requests` is set.
     pub(super) is_strict: bool,
     /// Whether `proxy.tls.min_version` is 1.3.
     #[cfg(feature = "tls")]
     pub(super) requires_tls13: bool,
-    /// Why `dgate dev` has nothing to serve yet. All requests then get 503 with this text.
+    /// The reason why `dgate dev` cannot serve requests yet. While set, every request receives 503 with this message.
+    // Public only for `dgate-program`.
     #[doc(hidden)]
     pub not_ready: Option<Arc<str>>,
-    /// The headers for every response that have placeholders. They are not in `response_headers`.
+    /// The global response headers that contain placeholders, which are not in `response_headers`.
     header_templates: Vec<(HeaderName, Template)>,
     geoip: Option<Arc<Geoip>>,
     counts_consumers: bool,
@@ -148,13 +149,13 @@ impl Settings {
         }
     }
 
-    /// Whether an address is that of a trusted proxy.
+    /// Returns whether `ip` belongs to a trusted proxy.
     #[inline]
     pub(super) fn trusts(&self, ip: IpAddr) -> bool {
         self.trusted_proxies.iter().any(|net| net.contains(&ip))
     }
 
-    /// Whether the trace context from this peer counts.
+    /// Returns whether to accept trace context headers from this peer.
     #[inline]
     pub(super) fn accepts_trace_context(&self, peer: Option<&SocketAddr>) -> bool {
         match self.trace_context_from {
@@ -164,7 +165,8 @@ impl Settings {
         }
     }
 
-    /// Like [`Self::new`], with the files of the configuration from `source`.
+    /// Like [`Self::new`], but also loads the GeoIP databases. `source` is the configuration file, for error messages.
+    // Public only for `dgate-program`.
     #[doc(hidden)]
     pub fn read(config: &Config, base: &Path, source: Option<&Path>) -> Result<Self, ConfigError> {
         let geoip = Geoip::read(config, base, source)?.map(Arc::new);
@@ -174,7 +176,7 @@ impl Settings {
         })
     }
 
-    /// Gives an exchange what placeholders and error responses need later.
+    /// Stores the data that placeholders, error responses and metrics need in the exchange.
     #[inline]
     pub(super) fn prepare(&self, ctx: &Exchange, req: &Request) {
         if let Some(geoip) = &self.geoip {
@@ -191,7 +193,7 @@ impl Settings {
         }
     }
 
-    /// Whether responses get headers.
+    /// Returns whether any global response headers are configured.
     pub(super) fn has_response_headers(&self) -> bool {
         !self.response_headers.is_empty() || !self.header_templates.is_empty()
     }
@@ -208,7 +210,7 @@ impl Settings {
         }
     }
 
-    /// Tells an exchange how much of its request body hooks may read into memory.
+    /// Sets how much of the request body hooks may buffer.
     pub(super) fn limit_buffering(&self, ctx: &Exchange) {
         let default = match self.max_body.unwrap_or(u64::MAX) {
             unset if unset == LimitsConfig::MAX_BODY.bytes() => {

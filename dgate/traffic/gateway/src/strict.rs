@@ -1,6 +1,6 @@
-//! `proxy.strict_requests`: rejects requests that upstreams from behind nginx have never had to expect.
+//! Implements `proxy.strict_requests`, which rejects the requests that nginx would reject. Upstreams that used to run behind nginx may not handle them safely.
 //!
-//! `ingress.rs` has the checks for all requests, which run first.
+//! The checks in `ingress.rs` apply to all requests and run first.
 
 use super::ingress::host_of;
 use dgate_core::{Error, ErrorKind, Request};
@@ -21,7 +21,7 @@ const SINGLE_HEADERS: [HeaderName; 9] = [
     header::IF_UNMODIFIED_SINCE,
 ];
 
-/// `max_line` limits the request line and each header, with their line breaks.
+/// Runs the strict checks. `max_line` limits the request line and each header line, including the line break.
 pub(super) fn check(req: &Request, max_line: usize, snapshot: &Snapshot) -> Result<(), Error> {
     check_method(req.method())?;
     check_path(req.uri().path())?;
@@ -37,8 +37,9 @@ pub(super) fn check(req: &Request, max_line: usize, snapshot: &Snapshot) -> Resu
     check_repeated(req, host.unwrap_or(""), snapshot)
 }
 
-/// A route accepts any value of a repeated header, and nginx reads the first one or all together, depending on its version.
-/// Joining the values would let a request past a route that refuses one of them.
+/// Rejects repeated headers that must be unique or that a route matches on.
+///
+/// A route matches any value of a repeated header, whereas nginx reads the first value or the joined values, depending on its version. Joining them would let a request bypass a route that rejects one of the values.
 fn check_repeated(req: &Request, host: &str, snapshot: &Snapshot) -> Result<(), Error> {
     let headers = req.headers();
     if headers.len() == headers.keys_len() {
@@ -46,7 +47,7 @@ fn check_repeated(req: &Request, host: &str, snapshot: &Snapshot) -> Result<(), 
     }
     for name in headers.keys() {
         let is_repeated = headers.get_all(name).iter().nth(1).is_some();
-        // These lines become one before the router sees them.
+        // HTTP/2 cookie fields are joined before routing.
         let is_split_cookie = *name == header::COOKIE && req.version() >= Version::HTTP_2;
         if !is_repeated || is_split_cookie {
             continue;
@@ -66,7 +67,7 @@ fn check_method(method: &Method) -> Result<(), Error> {
     if method == Method::TRACE {
         return Err(Error::new(ErrorKind::MethodNotAllowed).with_detail("TRACE is not allowed"));
     }
-    // Some frameworks read `delete` as DELETE, which a route may refuse.
+    // Some frameworks treat `delete` as DELETE, which would bypass a route that rejects DELETE.
     let is_allowed = |byte: u8| matches!(byte, b'A'..=b'Z' | b'-' | b'_');
     if !method.as_str().bytes().all(is_allowed) {
         return bad_request("the method must be in upper case, without digits");
@@ -89,7 +90,7 @@ fn check_path(path: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Whether the text after a `%` names a byte other than zero.
+/// Returns whether the string after a `%` starts with two hex digits other than `00`.
 fn starts_with_escape(text: &str) -> bool {
     let digits = text.as_bytes().get(..2);
     digits.is_some_and(|digits| digits != b"00" && digits.iter().all(u8::is_ascii_hexdigit))
@@ -119,17 +120,17 @@ fn check_lengths(req: &Request, max_line: usize) -> Result<(), Error> {
     Ok(())
 }
 
-/// Whether removing the headers in `Connection` would hide one from the conditions of routes. nginx would see it.
+/// Returns whether `Connection` lists another request header. Removing that header would hide it from route conditions, whereas nginx would see it.
 fn hides_header(headers: &HeaderMap) -> bool {
-    let usual_options = ["close", "keep-alive", "upgrade", "te", "http2-settings"];
+    let standard_options = ["close", "keep-alive", "upgrade", "te", "http2-settings"];
     let lines = headers.get_all(header::CONNECTION).iter();
     let options = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
     options
         .map(<[u8]>::trim_ascii)
         .filter(|option| {
-            !usual_options
+            !standard_options
                 .iter()
-                .any(|usual| option.eq_ignore_ascii_case(usual.as_bytes()))
+                .any(|standard| option.eq_ignore_ascii_case(standard.as_bytes()))
         })
         .filter_map(|option| HeaderName::from_bytes(option).ok())
         .any(|name| headers.contains_key(name))

@@ -1,5 +1,4 @@
-//! Restricts the trailers of requests: removes the fields of the connection, and those that clients must not send as
-//! headers. Some upstreams merge trailers into the headers, although RFC 9110 §6.5.1 allows that only for known fields.
+//! Sanitizes request trailers by removing hop-by-hop fields and the fields that clients must not send as headers. Some upstreams merge trailers into the headers, although RFC 9110 §6.5.1 allows that only for known fields.
 
 use super::debug_token;
 use super::origin::{is_origin_header, is_shadow_header};
@@ -9,7 +8,7 @@ use dgate_core::{Body, Request};
 use http::{HeaderMap, Version};
 use http_body::Body as _;
 
-/// Restricts bodies that can have trailers: those with chunked encoding or over HTTP/2.
+/// Filters the trailers of any body that can carry them: chunked bodies, and HTTP/2 or later.
 pub(super) fn restrict(req: &mut Request) {
     let body = req.body();
     let chunked = req.version() >= Version::HTTP_2 || body.size_hint().exact().is_none();
@@ -29,8 +28,8 @@ fn remove_reserved(trailers: &mut HeaderMap) {
     });
 }
 
-/// Cleans the trailers of a response that the server of a program sends. The gateway's own listeners do that themselves.
-pub(super) fn clean_for_program(body: Body) -> Body {
+/// Sanitizes response trailers for an embedding application's server. The gateway's own listeners do this themselves.
+pub(super) fn sanitize_response(body: Body) -> Body {
     if body.size_hint().exact().is_some() {
         return body;
     }

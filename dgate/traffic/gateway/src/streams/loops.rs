@@ -10,27 +10,27 @@ use tokio::net::TcpStream;
 const MAX_HOPS: u8 = 2;
 
 /// The source and the destination of a connection.
-type Ends = [SocketAddr; 2];
+type AddressPair = [SocketAddr; 2];
 
 /// The hop count of each open local connection. The lock is taken only when a connection opens or
 /// closes.
-static HOPS: Mutex<BTreeMap<Ends, u8>> = Mutex::new(BTreeMap::new());
+static HOPS: Mutex<BTreeMap<AddressPair, u8>> = Mutex::new(BTreeMap::new());
 
-fn hops() -> MutexGuard<'static, BTreeMap<Ends, u8>> {
+fn hops() -> MutexGuard<'static, BTreeMap<AddressPair, u8>> {
     HOPS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The local and the remote address of a connection within this machine.
-fn ends_on_this_machine(socket: &TcpStream) -> Option<Ends> {
-    let ends = [socket.local_addr().ok()?, socket.peer_addr().ok()?];
-    let [local, remote] = ends.map(|end| SocketAddr::new(end.ip().to_canonical(), end.port()));
+fn local_address_pair(socket: &TcpStream) -> Option<AddressPair> {
+    let addresses = [socket.local_addr().ok()?, socket.peer_addr().ok()?];
+    let [local, remote] = addresses.map(|end| SocketAddr::new(end.ip().to_canonical(), end.port()));
     (local.ip() == remote.ip() || remote.ip().is_loopback()).then_some([local, remote])
 }
 
 /// Returns the number of streams that the connection has passed through, including this one, or
 /// `None` if there are too many.
 pub(super) async fn count(client: &TcpStream) -> Option<u8> {
-    let Some([local, remote]) = ends_on_this_machine(client) else {
+    let Some([local, remote]) = local_address_pair(client) else {
         return Some(1);
     };
     // The task that opened this connection wakes at the same time, and has not registered it yet.
@@ -39,15 +39,15 @@ pub(super) async fn count(client: &TcpStream) -> Option<u8> {
     (before < MAX_HOPS).then_some(before + 1)
 }
 
-/// Keeps the count of a connection to an upstream until it is dropped.
-pub(super) struct Hop(Ends);
+/// Keeps an upstream connection's hop count registered until it is dropped.
+pub(super) struct Hop(AddressPair);
 
 impl Hop {
-    /// `None` if the upstream is on another machine.
+    /// Registers the connection. Returns `None` if the upstream is on another machine.
     pub(super) fn enter(upstream: &TcpStream, count: u8) -> Option<Self> {
-        let ends = ends_on_this_machine(upstream)?;
-        hops().insert(ends, count);
-        Some(Self(ends))
+        let addresses = local_address_pair(upstream)?;
+        hops().insert(addresses, count);
+        Some(Self(addresses))
     }
 }
 

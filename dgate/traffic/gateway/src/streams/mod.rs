@@ -12,29 +12,29 @@ use dgate_core::internal::upstream::RelayEnd;
 use dgate_core::{Error, ErrorKind, Exchange};
 use dgate_server::{ConnInfo, Guard, Incoming};
 use dgate_snapshot::Snapshot;
-use dgate_snapshot::streams::{End, OpenConnection, Stream};
+use dgate_snapshot::streams::{CloseReason, OpenConnection, Stream};
 use http::Version;
 use loops::Hop;
 use record::Record;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use watch::Watch;
+use watch::ConnectionMonitor;
 
 impl Gateway {
-    /// Spawns the task for a connection, unless the stream refuses it.
+    /// Spawns the task for a connection, unless the stream rejects the client.
     pub(super) fn serve_stream(self, stream: Arc<Stream>, mut incoming: Incoming) {
         let mut record = Record::new(&self, &stream, &mut incoming);
         let client = (!incoming.may_hide_client).then(|| incoming.info.peer.ip());
         if !stream.allows(client) {
-            record.end = End::Denied;
+            record.end = CloseReason::Denied;
             if client.is_none() {
-                let detail = "`clients` needs the PROXY header within a second: let the load balancer send it at once";
+                let detail = "`clients` needs the PROXY header within a second: let the load balancer send it immediately";
                 record.detail = Some(detail.to_owned());
             }
             return;
         }
-        let watch = Watch {
+        let watch = ConnectionMonitor {
             gateway: self,
             names: [stream.namespace.clone(), stream.name.clone()],
             client,
@@ -42,14 +42,14 @@ impl Gateway {
             session: None,
         };
         let connection = StreamConnection {
-            place: None,
+            slot: None,
             record,
             info: incoming.info,
             guard: Arc::new(incoming.guard),
         };
         let socket = BatchedStream::new(incoming.socket);
         #[cfg(feature = "tls")]
-        if stream.ends_tls {
+        if stream.terminates_tls {
             tokio::spawn(connection.terminate(stream, watch, socket, incoming.tls));
             return;
         }
@@ -77,7 +77,7 @@ pub(super) fn check_host(snapshot: &Snapshot, ctx: &Exchange, host: &str) -> Res
 struct StreamConnection {
     /// Acquired after the handshake, so that unauthenticated clients cannot exhaust an `mtls`
     /// stream's limit.
-    place: Option<OpenConnection>,
+    slot: Option<OpenConnection>,
     record: Record,
     info: Arc<ConnInfo>,
     guard: Arc<Guard>,
@@ -88,7 +88,7 @@ impl StreamConnection {
     async fn terminate(
         mut self,
         stream: Arc<Stream>,
-        mut watch: Watch,
+        mut watch: ConnectionMonitor,
         client: BatchedStream,
         tls: Option<dgate_server::Tls>,
     ) {
@@ -96,7 +96,7 @@ impl StreamConnection {
         let tls = tls.unwrap_or_else(|| dgate_server::Tls::Domains {
             default: gateway
                 .0
-                .edge
+                .data_plane
                 .default_certificate
                 .get()
                 .cloned()
@@ -111,11 +111,11 @@ impl StreamConnection {
             match Box::pin(dgate_server::terminate(client, port, &tls, gateway, name)).await {
                 Ok(Some(client)) => client,
                 Ok(None) => {
-                    self.record.end = End::ClientClosed;
+                    self.record.end = CloseReason::ClientClosed;
                     return;
                 }
                 Err(error) => {
-                    self.record.end = End::HandshakeFailed;
+                    self.record.end = CloseReason::HandshakeFailed;
                     self.record.detail = Some(error.to_string());
                     return;
                 }
@@ -129,20 +129,20 @@ impl StreamConnection {
     async fn forward<C>(
         mut self,
         stream: Arc<Stream>,
-        watch: Watch,
+        watch: ConnectionMonitor,
         mut client: C,
         socket: fn(&C) -> &TcpStream,
     ) where
         C: AsyncRead + AsyncWrite + Unpin,
     {
-        self.place = stream.admit();
-        if self.place.is_none() {
-            self.record.end = End::Full;
+        self.slot = stream.admit();
+        if self.slot.is_none() {
+            self.record.end = CloseReason::Full;
             return;
         }
         let Some(hops) = loops::count(socket(&client)).await else {
             let detail = "the stream leads back to this gateway: correct the URLs of its service";
-            self.record.end = End::ConnectFailed;
+            self.record.end = CloseReason::ConnectFailed;
             self.record.detail = Some(detail.to_owned());
             return;
         };
@@ -151,32 +151,34 @@ impl StreamConnection {
             Ok(upstream) => upstream,
             Err(error) => return self.record.fail(&error),
         };
-        let mut cut = watch.start(self.guard.clone(), upstream.health_lookup());
+        let mut close_signal = watch.start(self.guard.clone(), upstream.health_lookup());
         let _hop = Hop::enter(upstream.socket(), hops);
         let idle_timeout = stream.idle_timeout;
-        // A long connection must not keep the lookups and checks of a replaced service running.
+        // A long-lived connection must not keep a replaced service's DNS lookups and health checks running.
         drop(stream);
         drop(ctx);
         self.record.endpoint = Some(upstream.endpoint());
-        let mut cause_of_cut = End::Shutdown;
-        let until_cut = async {
-            cause_of_cut = (&mut cut).await.unwrap_or(End::Shutdown);
+        let mut close_reason = CloseReason::Shutdown;
+        let until_closed = async {
+            close_reason = (&mut close_signal).await.unwrap_or(CloseReason::Shutdown);
         };
-        let relayed = upstream.relay(&mut client, idle_timeout, until_cut).await;
+        let relayed = upstream
+            .relay(&mut client, idle_timeout, until_closed)
+            .await;
         self.record.sent = relayed.sent;
         self.record.received = relayed.received;
         self.record.end = match relayed.end {
-            RelayEnd::ClientClosed => End::ClientClosed,
-            RelayEnd::UpstreamClosed => End::UpstreamClosed,
-            RelayEnd::ClientReset => End::ClientReset,
-            RelayEnd::UpstreamReset => End::UpstreamReset,
-            RelayEnd::Idle => End::Idle,
-            RelayEnd::Cut => cause_of_cut,
+            RelayEnd::ClientClosed => CloseReason::ClientClosed,
+            RelayEnd::UpstreamClosed => CloseReason::UpstreamClosed,
+            RelayEnd::ClientReset => CloseReason::ClientReset,
+            RelayEnd::UpstreamReset => CloseReason::UpstreamReset,
+            RelayEnd::Idle => CloseReason::Idle,
+            RelayEnd::Cut => close_reason,
         };
         if relayed.end == RelayEnd::UpstreamReset {
             tokio::select! {
                 () = dgate_core::internal::alive::delivered(socket(&client)) => {}
-                _ = &mut cut => {}
+                _ = &mut close_signal => {}
             }
         }
         if relayed.needs_reset {
@@ -185,7 +187,7 @@ impl StreamConnection {
     }
 }
 
-/// What the balancer and the PROXY protocol know about a client.
+/// Creates an exchange with the client information that the load balancer and the PROXY protocol need.
 fn exchange_of(info: &Arc<ConnInfo>) -> Exchange {
     let mut client = Client::default();
     client.connection = Some(Connection::new(info, Version::HTTP_11));

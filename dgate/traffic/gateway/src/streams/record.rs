@@ -1,10 +1,10 @@
-//! The access record and the metrics of a connection.
+//! Access logging and metrics for TCP stream connections.
 
 use crate::Gateway;
 use dgate_core::Error;
 use dgate_core::layer::trace::access::StreamRecord;
 use dgate_server::Incoming;
-use dgate_snapshot::streams::{Counts, End, Stream};
+use dgate_snapshot::streams::{CloseReason, Stream, StreamCounters};
 use http::StatusCode;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 pub(super) struct Record {
     names: [Arc<str>; 2],
     service: String,
-    counts: Arc<Counts>,
+    counts: Arc<StreamCounters>,
     client: IpAddr,
     pub(super) server_name: Option<Box<str>>,
     revision: u64,
@@ -22,7 +22,7 @@ pub(super) struct Record {
     pub(super) endpoint: Option<String>,
     pub(super) sent: u64,
     pub(super) received: u64,
-    pub(super) end: End,
+    pub(super) end: CloseReason,
     pub(super) detail: Option<String>,
 }
 
@@ -34,19 +34,19 @@ impl Record {
             counts: stream.counts(),
             client: incoming.info.peer.ip(),
             server_name: incoming.server_name.take(),
-            revision: gateway.0.edge.snapshot.load().revision(),
+            revision: gateway.0.data_plane.snapshot.load().revision(),
             begun: Instant::now(),
             endpoint: None,
             sent: 0,
             received: 0,
             // A connection is dropped without a recorded cause only when its runtime shuts down.
-            end: End::Shutdown,
+            end: CloseReason::Shutdown,
             detail: None,
         }
     }
 
     pub(super) fn fail(&mut self, error: &Error) {
-        self.end = End::ConnectFailed;
+        self.end = CloseReason::ConnectFailed;
         self.endpoint = error.upstream().map(str::to_owned);
         self.detail = Some(
             error
@@ -57,16 +57,17 @@ impl Record {
 
     fn status(&self) -> StatusCode {
         match self.end {
-            End::ClientClosed | End::UpstreamClosed | End::ClientReset | End::Idle => {
-                StatusCode::OK
-            }
-            End::HandshakeFailed => StatusCode::BAD_REQUEST,
-            End::Denied | End::Revoked => StatusCode::FORBIDDEN,
-            End::UpstreamReset
-            | End::ConnectFailed
-            | End::EndpointUnhealthy
-            | End::EndpointRemoved => StatusCode::BAD_GATEWAY,
-            End::Full | End::Shutdown => StatusCode::SERVICE_UNAVAILABLE,
+            CloseReason::ClientClosed
+            | CloseReason::UpstreamClosed
+            | CloseReason::ClientReset
+            | CloseReason::Idle => StatusCode::OK,
+            CloseReason::HandshakeFailed => StatusCode::BAD_REQUEST,
+            CloseReason::Denied | CloseReason::Revoked => StatusCode::FORBIDDEN,
+            CloseReason::UpstreamReset
+            | CloseReason::ConnectFailed
+            | CloseReason::EndpointUnhealthy
+            | CloseReason::EndpointRemoved => StatusCode::BAD_GATEWAY,
+            CloseReason::Full | CloseReason::Shutdown => StatusCode::SERVICE_UNAVAILABLE,
         }
     }
 }

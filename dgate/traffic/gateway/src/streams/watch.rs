@@ -1,10 +1,9 @@
-//! Waits for a reason to cut the open TCP connection of a stream: a shutdown, a change that excludes its client, or the
-//! loss of its endpoint.
+//! Monitors a stream's open connection for reasons to close it: shutdown, a configuration change that excludes the client, or an unhealthy or removed endpoint.
 
 use crate::Gateway;
 use dgate_core::Upstream;
 use dgate_server::Guard;
-use dgate_snapshot::streams::{End, Stream};
+use dgate_snapshot::streams::{CloseReason, Stream};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,10 +13,10 @@ use tokio::sync::oneshot;
 /// because health and DNS changes create no revision.
 const ENDPOINT_POLL: Duration = Duration::from_secs(1);
 
-/// What a connection was admitted for.
-pub(super) struct Watch {
+/// The data needed to recheck whether a connection is still allowed.
+pub(super) struct ConnectionMonitor {
     pub(super) gateway: Gateway,
-    /// The namespace and the name of its stream.
+    /// The stream's namespace and name.
     pub(super) names: [Arc<str>; 2],
     pub(super) client: Option<IpAddr>,
     /// Set if the gateway terminated TLS.
@@ -25,7 +24,7 @@ pub(super) struct Watch {
     pub(super) session: Option<Box<dgate_snapshot::Session>>,
 }
 
-impl Watch {
+impl ConnectionMonitor {
     /// Returns a channel that receives the reason to close the connection. The watch runs in a
     /// separate task, because it takes locks shared by all connections, and the connection's task
     /// is polled for every message.
@@ -33,27 +32,32 @@ impl Watch {
         mut self,
         guard: Arc<Guard>,
         endpoint_health: impl Fn(&Upstream) -> Option<bool> + Send + 'static,
-    ) -> oneshot::Receiver<End> {
-        let (mut sender, cut) = oneshot::channel();
+    ) -> oneshot::Receiver<CloseReason> {
+        let (mut sender, close_signal) = oneshot::channel();
         tokio::spawn(async move {
             let cause = tokio::select! {
                 () = sender.closed() => return,
-                () = guard.forced() => End::Shutdown,
-                cause = self.cause_of_cut(endpoint_health) => cause,
+                () = guard.forced() => CloseReason::Shutdown,
+                cause = self.close_reason(endpoint_health) => cause,
             };
             let _ = sender.send(cause);
         });
-        cut
+        close_signal
     }
 
-    async fn cause_of_cut(&mut self, endpoint_health: impl Fn(&Upstream) -> Option<bool>) -> End {
+    async fn close_reason(
+        &mut self,
+        endpoint_health: impl Fn(&Upstream) -> Option<bool>,
+    ) -> CloseReason {
         let mut revisions = self.gateway.control().revisions();
         while let Some(stream) = self.allowing_stream() {
             let follows_endpoint = stream.closes_removed || stream.closes_unhealthy;
             if follows_endpoint {
                 match endpoint_health(&stream.upstream) {
-                    None if stream.closes_removed => return End::EndpointRemoved,
-                    Some(false) if stream.closes_unhealthy => return End::EndpointUnhealthy,
+                    None if stream.closes_removed => return CloseReason::EndpointRemoved,
+                    Some(false) if stream.closes_unhealthy => {
+                        return CloseReason::EndpointUnhealthy;
+                    }
                     _ => {}
                 }
             }
@@ -63,12 +67,12 @@ impl Watch {
                 () = tokio::time::sleep(ENDPOINT_POLL), if follows_endpoint => {}
             }
         }
-        End::Revoked
+        CloseReason::Revoked
     }
 
     /// The current version of the stream, if it still allows the client.
     fn allowing_stream(&mut self) -> Option<Arc<Stream>> {
-        let snapshot = self.gateway.0.edge.snapshot.load();
+        let snapshot = self.gateway.0.data_plane.snapshot.load();
         #[cfg(feature = "tls")]
         if let Some(session) = &mut self.session
             && !snapshot.still_accepts(session)
