@@ -7,26 +7,24 @@
 //!
 //! Each part depends only on the parts listed before it:
 //!
-//! 1. `assets` serves static files. `engine`: the state of an engine and of a running hook, limits, and asynchronous operations.
+//! 1. `assets` serves static files, and `engine` provides runtime state, limits and asynchronous operations.
 //! 2. `bridge`: requests, responses and the context as JavaScript classes.
 //! 3. `builtins`: the built-in modules and globals.
-//! 4. `invocation`: the slots in which modules run, and one run in a slot.
+//! 4. `invocation`: engine pools and the execution of a single hook.
 //! 5. `hooks`: [`JsModule`] and its hooks.
 //! 6. `compile` creates modules from sources, and `testing` runs their tests.
 //!
-//! Most built-in modules are *optional*: they are compiled on their first use in the process, and loaded on their first
-//! use in a slot. `builtins/table.rs` lists them. A *slot* is one engine with the code of one group of modules.
+//! An *engine* is one QuickJS runtime loaded with a group of modules that import each other. Most built-in modules are *optional*: they are compiled on first use in the process, and loaded on first use in each engine. `builtins/table.rs` lists them.
 //!
-//! # The path of a hook
+//! # How a hook runs
 //!
 //! 1. `hooks/mod.rs` splits the request into its parts, and `hooks/invoke.rs` creates a `Call` with
 //!    the module's limits.
-//! 2. `invocation/group/mod.rs` selects this worker's slot. `invocation/loading.rs` initializes one
-//!    if necessary.
-//! 3. `invocation/slot.rs` enters the engine and starts the clock. The hook runs with a `bridge/context.rs` as `ctx`.
+//! 2. `invocation/group/mod.rs` selects this worker's engine. `invocation/loading.rs` initializes one if necessary.
+//! 3. `invocation/instance.rs` enters the engine and starts the clock. `bridge/context.rs` provides the hook's `ctx`.
 //! 4. An asynchronous function, such as `builtins/fetch.rs`, registers a future in
 //!    `engine/vm/mod.rs` and returns a promise. `invocation/mod.rs` polls the future in the
-//!    request's task and re-enters the slot with the result. This avoids the wakeup that a task per
+//!    request's task and re-enters the engine with the result. This avoids the wakeup that a task per
 //!    `fetch` would cost.
 //! 5. `hooks/results.rs` converts the returned value. `Call::error` in `engine/call.rs` converts a failure.
 //! 6. `invocation/background.rs` continues streams, `waitUntil`, and other work while the request runs.
@@ -78,6 +76,7 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 
+// Needed by `dgate-snapshot`.
 #[doc(hidden)]
 pub use assets::Detour;
 pub use bridge::coding::decoded;
@@ -103,6 +102,7 @@ pub use engine::links::JobServices;
 pub use engine::memory_state::MemoryState;
 pub use engine::memory_usage::module_memory;
 pub use engine::metrics::ModuleMetrics;
+// Needed by `dgate-admin`.
 #[doc(hidden)]
 pub use engine::metrics::module_conditions;
 pub use engine::metrics::publish_metrics;

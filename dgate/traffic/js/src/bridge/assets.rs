@@ -1,4 +1,4 @@
-//! The object in `env` whose `fetch` returns the assets of a module.
+//! The static assets binding: an object in `env` with a `fetch` method that serves the module's assets.
 
 use super::message::Received;
 use super::operation::{self, Answer};
@@ -40,7 +40,7 @@ fn begin<'js>(ctx: &Ctx<'js>, site: &Site, mut request: Request<'js>) -> Result<
     })
 }
 
-/// The host of the URL does not choose the files, so a redirect to any host leads to the same assets.
+/// Serves an asset, following redirects. The URL's host does not select files, so a redirect to any host resolves to the same assets.
 fn fetch(call: &Call, site: &Site, mut sent: Outgoing<'_>) -> Outcome {
     let failed =
         |reason: &str| Outcome::Fail(OperationError::type_error(format!("fetch: {reason}")));

@@ -1,7 +1,6 @@
-//! Bodies (WHATWG Fetch §2.2.4): bytes, a native stream that JavaScript has not touched, or a `ReadableStream`.
+//! Request and response bodies (WHATWG Fetch §2.2.4), stored as bytes, a native (Rust) stream or a `ReadableStream`.
 //!
-//! A native body passes a module without entering the engine, unless the module reads it. If a hook only reads the body
-//! of the gateway's own request or response, the data is kept and sent on, as in Envoy's Lua filter and OpenResty.
+//! A native body is not copied into the JavaScript engine unless the module reads it. When a hook reads the body of a proxied request or response, the data is buffered and still forwarded, as in Envoy's Lua filter and OpenResty.
 
 use super::budget::Budget;
 use super::coding::Coding;
@@ -28,13 +27,13 @@ use std::future::Future;
 use std::sync::Arc;
 use std::task::{self, Poll, Waker};
 
-/// Smaller bodies are not counted, because the object around them needs as much memory.
+/// Smaller bodies are not charged to the memory limit, because their wrapper object is about as large.
 const MIN_COUNTED_SIZE: usize = 1024;
 
-/// The description of the symbol of the method that returns `[bytes, content type]`, as in `blob.ts`.
+/// The `Symbol.for` key of the method that returns `[bytes, content type]`. See `blob.ts`.
 const EXTRACT: &str = "dgate.body";
 
-/// The bytes of a body. They count towards the memory limit while an object of the engine holds them.
+/// Body bytes that count towards the memory limit while a JavaScript object holds them.
 #[derive(Clone)]
 struct CountedBytes {
     bytes: Bytes,
@@ -50,7 +49,7 @@ impl CountedBytes {
         Ok(Self { bytes, charge })
     }
 
-    /// Converts the bytes into a body that counts until it is read.
+    /// Converts the bytes into a native body, which stays charged to the memory limit until it is read.
     fn into_cursor(self) -> Cursor {
         match self.charge {
             Some(_) => Cursor::from_module_bytes(Bytes::from_owner(self)),
@@ -76,11 +75,10 @@ pub(crate) struct BodyCell<'js> {
     /// Whether `text()` or a similar method was called, even without a body.
     #[qjs(skip_trace)]
     read_attempted: bool,
-    /// Provides a body of the gateway again after it was read.
+    /// Allows a proxied body to be replayed after it has been read.
     #[qjs(skip_trace)]
     origin: BodyStart,
-    /// The signal of the `fetch` that returned the body. An abort ends reading, as Fetch requires. It does not apply if
-    /// the body leaves the engine as a whole.
+    /// The `AbortSignal` of the `fetch` that returned the body. Aborting cancels reads, as Fetch requires, but does not affect a body that is handed to Rust unread.
     signal: Option<Value<'js>>,
 }
 
@@ -90,17 +88,17 @@ enum Content {
     None,
     Bytes(CountedBytes),
     Native(UnreadBody),
-    /// The body is in the `stream` of the cell.
+    /// The content is in `BodyCell::stream`.
     Stream,
 }
 
-/// A body that leaves the engine.
+/// A body that JavaScript hands to Rust for sending.
 pub(crate) enum OutBody<'js> {
     Empty,
     Bytes(Bytes),
-    /// A native body as it arrived.
+    /// A native body in its original content coding.
     Native(Cursor),
-    /// A native body whose receiver does not get its coding.
+    /// A native body that must be decompressed for its receiver.
     Decoded(Cursor),
     Stream(Object<'js>),
 }
@@ -117,7 +115,7 @@ impl<'js> BodyCell<'js> {
         Self::native(cursor, None)
     }
 
-    /// A body that has left the engine. Every use of it fails.
+    /// Creates the placeholder for a body that was already sent. Any use of it fails.
     pub(super) fn sent() -> Self {
         Self {
             source: Content::Native(UnreadBody::Own(None)),
@@ -143,7 +141,7 @@ impl<'js> BodyCell<'js> {
         }
     }
 
-    /// The body for a `ReadableStream`. The stream of a native body stands for that body, with its length and coding.
+    /// Creates a body from a `ReadableStream`. A stream that wraps a native body is unwrapped, which preserves the length and content coding.
     fn from_stream(ctx: &Ctx<'js>, glue: &Glue<'js>, stream: &Object<'js>) -> Result<Self> {
         let taken = native::call(&glue.unusable, [stream])?.as_bool() == Some(true);
         let source = native::call(&glue.source, [stream])?;
@@ -173,7 +171,7 @@ impl<'js> BodyCell<'js> {
         })
     }
 
-    /// The content without reading it: `null` without a body, a `Uint8Array`, or `undefined` for a stream.
+    /// Returns the content without consuming it: `null` for no body, a `Uint8Array` for bytes, or `undefined` for a stream.
     pub(super) fn peek(&self, ctx: &Ctx<'js>) -> Result<Value<'js>> {
         match &self.source {
             Content::None if !self.used => Ok(Value::new_null(ctx.clone())),
@@ -182,11 +180,13 @@ impl<'js> BodyCell<'js> {
         }
     }
 
-    /// Sets the signal that ends the reading of the body.
+    /// Sets the `AbortSignal` that cancels reads of the body.
     pub(crate) fn set_signal(&mut self, signal: Value<'js>) {
         self.signal = Some(signal);
     }
 
+    /// Creates an in-memory body.
+    ///
     /// # Errors
     /// The memory limit is exceeded.
     pub(crate) fn bytes(ctx: &Ctx<'js>, bytes: Bytes) -> Result<Self> {
@@ -233,7 +233,7 @@ impl<'js> BodyCell<'js> {
         Ok((Self::bytes(ctx, coerced(ctx, init)?.into())?, Some(TEXT)))
     }
 
-    /// The bytes and the type of a `Blob` or `FormData`. Their classes may not be loaded, so a method identifies them.
+    /// Extracts the bytes and content type of a `Blob` or `FormData`. These classes load lazily, so they are detected by a symbol-keyed method.
     fn extracted(
         ctx: &Ctx<'js>,
         object: &Object<'js>,
@@ -254,7 +254,7 @@ impl<'js> BodyCell<'js> {
         matches!(self.source, Content::None)
     }
 
-    /// Whether the module has read a body that is not there, such as that of a response to HEAD.
+    /// Whether the module tried to read a missing body, for example in a HEAD response.
     pub(super) fn was_read_while_absent(&self) -> bool {
         self.read_attempted && self.is_null()
     }
@@ -281,7 +281,7 @@ impl<'js> BodyCell<'js> {
         Ok(self.used || self.test_stream(ctx, |glue| &glue.unusable)?)
     }
 
-    /// Asks a function of the glue about the stream. False without a stream.
+    /// Calls a JavaScript predicate on the stream. Returns false if there is no stream.
     fn test_stream(
         &self,
         ctx: &Ctx<'js>,
@@ -295,12 +295,12 @@ impl<'js> BodyCell<'js> {
         Ok(native::call(function(&glue), [stream])?.as_bool() == Some(true))
     }
 
-    /// `body`: null, or always the same stream.
+    /// Implements the `body` getter, which returns `null` or the same stream on every access.
     pub(crate) fn stream(&mut self, ctx: &Ctx<'js>) -> Result<Value<'js>> {
         if self.used
             && let Content::Native(unread) = &mut self.source
         {
-            // The stream may be read after the hook, when the gateway no longer keeps the body.
+            // Rewind now, because the stream may be read after the hook, when the gateway no longer buffers the body.
             let again = self.origin.rewind();
             unread.with(|cursor| *cursor = again);
         }
@@ -329,7 +329,7 @@ impl<'js> BodyCell<'js> {
         Ok(stream.into_value())
     }
 
-    /// `text()`, `json()`, `arrayBuffer()` and `bytes()`: a promise.
+    /// Implements `text()`, `json()`, `arrayBuffer()` and `bytes()`.
     pub(crate) fn read(&mut self, ctx: &Ctx<'js>, read_as: ReadAs) -> Result<Promise<'js>> {
         let vm = vm(ctx)?;
         self.read_attempted = true;
@@ -355,7 +355,7 @@ impl<'js> BodyCell<'js> {
             }
             Content::Stream | Content::Bytes(_) => {
                 self.used = true;
-                // The chunks and the result are in the heap together. A full heap would fail other requests too.
+                // Allow half the limit, because the heap holds both the chunks and the result, and exhausting it would fail other requests too.
                 let limit = match &*vm.current.borrow() {
                     Some(call) => call.module.limits.memory / 2,
                     None => usize::MAX,
@@ -389,7 +389,7 @@ impl<'js> BodyCell<'js> {
                 Ok(bytes) => outcome(read_as, bytes),
                 Err(error) => {
                     let fail = failed(&error);
-                    // A response that is too large is an error of the module, not of the client.
+                    // An oversized response is the module's error, not the client's.
                     if is_upload || error.kind() != dgate_core::ErrorKind::BodyTooLarge {
                         owner.errors.lock().push(error);
                     }
@@ -397,13 +397,13 @@ impl<'js> BodyCell<'js> {
                 }
             }
         });
-        // A small body often arrives with its head. The invocation polls the rest.
+        // Poll once, because a small body often arrives with the headers. Otherwise the invocation continues polling.
         let mut now = task::Context::from_waker(Waker::noop());
         if !self.is_aborted()?
             && let Poll::Ready(outcome) = work.as_mut().poll(&mut now)
         {
             return if outcome.is_large() {
-                // The invocation leaves the worker for it.
+                // Settle asynchronously, so that the invocation can process the data off the worker thread.
                 reading(ctx, vm, &call, None, std::future::ready(outcome))
             } else {
                 outcome.settled(ctx, &vm.parser)
@@ -453,7 +453,7 @@ impl<'js> BodyCell<'js> {
         Ok(Self::streamed(second))
     }
 
-    /// Moves the body to Rust. A body of the gateway is complete, however much of it the hook has read.
+    /// Moves the body to Rust. A proxied body is rewound, so it is complete even if the hook has read from it.
     pub(crate) fn take(&mut self, ctx: &Ctx<'js>) -> Result<OutBody<'js>> {
         if self.is_null() {
             return Ok(OutBody::Empty);
@@ -487,7 +487,7 @@ impl<'js> BodyCell<'js> {
         }
     }
 
-    /// Moves the body into another request. Bytes also stay here, so that a second `fetch` sends them too.
+    /// Moves the body into another request. In-memory bytes are also retained, so a second `fetch` can send them again.
     pub(super) fn hand_over(&mut self, ctx: &Ctx<'js>) -> Result<Self> {
         if let Content::Bytes(counted) = &self.source {
             self.used = true;
@@ -503,13 +503,13 @@ impl<'js> BodyCell<'js> {
 }
 
 impl<'js> OutBody<'js> {
-    /// The body for `fetch`, and a copy of the bytes if it can be sent again.
+    /// Converts the body for `fetch`, and also returns its bytes if it can be replayed.
     pub(crate) fn replayable(self, ctx: &Ctx<'js>, vm: &Vm<'js>) -> Result<(Body, Option<Bytes>)> {
         let bytes = match &self {
             Self::Empty => Some(Bytes::new()),
             Self::Bytes(bytes) => Some(bytes.clone()),
             Self::Native(cursor) | Self::Decoded(cursor) => {
-                // A modifier's own message needs its body too.
+                // Enable buffering, because the message that the hook is modifying still needs this body.
                 if matches!(cursor.source(), BodySource::Request | BodySource::Response) {
                     cursor.count(&Budget::current(ctx, vm));
                 }
@@ -524,7 +524,7 @@ impl<'js> OutBody<'js> {
         Ok((self.into_body(ctx, vm)?, bytes))
     }
 
-    /// The body for Rust. The invocation sends a JavaScript stream in the background.
+    /// Converts to a Rust body. The invocation pumps a JavaScript stream into it in the background.
     pub(crate) fn into_body(self, ctx: &Ctx<'js>, vm: &Vm<'js>) -> Result<Body> {
         let limited = |side, body| match side {
             BodySource::Fetched => super::idle::limited(vm, body),

@@ -1,7 +1,6 @@
-//! Limits the bodies that the requests in one engine buffer together to `limits.memory`, as their data arrives.
+//! Limits the total size of the bodies buffered in one engine to `limits.memory`, checking it as data arrives.
 //!
-//! They are counted apart from the heap. An engine without memory fails all its requests, and clients must not be able
-//! to cause that with slow uploads.
+//! Bodies are accounted separately from the JavaScript heap. Exhausting the heap fails every request in the engine, and clients must not be able to cause that with slow uploads.
 
 use crate::engine::vm::{Buffered, Vm};
 use dgate_core::{Error, ErrorKind};
@@ -9,27 +8,27 @@ use rquickjs::Ctx;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// Bodies up to this size may exceed the limit by a quarter, so that large uploads do not lock them out.
+/// Bodies up to this size may exceed the limit by a quarter, so that large uploads do not starve them.
 const SMALL: usize = 64 * 1024;
 
-/// The buffered bytes of an engine and their limit.
+/// An engine's count of buffered bytes, and the limit for it.
 #[derive(Clone)]
 pub(super) struct Budget {
     buffered: Arc<Buffered>,
-    /// Whether it counts the windows of decoders, and not bodies.
+    /// Whether this budget tracks decompression windows instead of bodies.
     of_windows: bool,
     limit: usize,
 }
 
 impl Budget {
-    /// The budget of the current invocation.
+    /// Returns the current invocation's budget.
     pub(super) fn current<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>) -> Self {
         let limit = vm
             .current
             .borrow()
             .as_ref()
             .map_or(usize::MAX, |call| call.module.limits.memory);
-        // Unreachable clones and streams hold frames, and the collector of the engine does not know their size.
+        // Trigger garbage collection manually, because unreachable clones and streams hold frames that QuickJS does not account for.
         let all = || vm.buffered.bodies.load(Relaxed) + vm.buffered.windows.load(Relaxed);
         let used = all();
         let least = vm.collected.get().min(used);
@@ -53,7 +52,7 @@ impl Budget {
         }
     }
 
-    /// An empty share for one body.
+    /// Creates an empty reservation for one body.
     pub(super) fn share(&self) -> BudgetShare {
         BudgetShare {
             budget: self.clone(),
@@ -62,7 +61,7 @@ impl Budget {
     }
 }
 
-/// The bytes of one body. They count until this value is dropped.
+/// The part of a budget that one body has reserved. It is released on drop.
 pub(super) struct BudgetShare {
     budget: Budget,
     size: usize,
@@ -83,7 +82,7 @@ impl BudgetShare {
         self.size
     }
 
-    /// The separate budget for the windows of decoders, so that they do not reduce the size that a body may have.
+    /// Returns the budget for decompression windows, which is separate so that windows do not reduce the maximum body size.
     pub(super) fn windows(&self) -> Budget {
         Budget {
             of_windows: true,
@@ -91,10 +90,10 @@ impl BudgetShare {
         }
     }
 
-    /// Counts the window of a decoder, as at most a quarter of the limit, so that one body always fits.
+    /// Reserves memory for a decompression window. The reservation is capped at a quarter of the limit, so a single body always fits.
     ///
     /// # Errors
-    /// The window does not fit beside the others.
+    /// The engine's windows together exceed the limit.
     pub(super) fn grow_window(&mut self, size: usize) -> Result<(), Error> {
         let more = size.min(self.budget.limit / 4).saturating_sub(self.size);
         if more == 0 {
@@ -104,12 +103,12 @@ impl BudgetShare {
         self.check(0)
     }
 
-    /// Whether optional data should be dropped.
+    /// Whether memory is scarce enough that optional data should be dropped.
     pub(super) fn is_tight(&self) -> bool {
         self.size > SMALL && self.budget.used().load(Relaxed) > self.budget.limit / 2
     }
 
-    /// Checks the limit. The same body has `more` bytes in another share.
+    /// Checks the limit. `more` is the number of bytes that the same body holds in another reservation.
     ///
     /// # Errors
     /// This body exceeds the limit, alone or together with others.

@@ -1,4 +1,4 @@
-//! `request.cf` and `ctx.client.cf`: the place, the network and the protocol of the client, in the form of Workers.
+//! `request.cf` and `ctx.client.cf`: the client's location, network and protocol, in the Cloudflare Workers format.
 
 use dgate_core::Exchange;
 use dgate_core::internal::ExchangeInternals;
@@ -8,7 +8,7 @@ use rquickjs::{Ctx, Object, Result};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The header in which a `fetch` handler finds the address of the client.
+/// The header that gives a `fetch` handler the client's IP address.
 pub(crate) const CONNECTING_IP: HeaderName = HeaderName::from_static("cf-connecting-ip");
 
 pub(super) fn object<'js>(ctx: &Ctx<'js>, exchange: &Exchange) -> Result<Object<'js>> {

@@ -27,7 +27,7 @@ impl<'js> FromParam<'js> for RequireNew {
     }
 }
 
-/// The parameter `this` of a frequent method. It is cheaper than `self` and than [`rquickjs::function::This`].
+/// Extracts `this` for a frequently called method, more cheaply than `self` or [`rquickjs::function::This`].
 pub struct FastThis<'js, C: JsClass<'js>>(pub(super) Class<'js, C>);
 
 impl<'js, C: JsClass<'js>> FromParam<'js> for FastThis<'js, C> {
@@ -39,13 +39,13 @@ impl<'js, C: JsClass<'js>> FromParam<'js> for FastThis<'js, C> {
         let this = params.this();
         match raw::object(&this).and_then(Class::from_object) {
             Some(own) => Ok(Self(own)),
-            // This fails too, and creates the usual error.
+            // This conversion also fails, and produces the standard rquickjs error.
             None => Class::from_value(&this).map(Self),
         }
     }
 }
 
-/// The optional second argument of the constructors of `Request` and `Response`.
+/// The optional `init` argument of the `Request` and `Response` constructors.
 pub(super) struct Init<'js>(pub(super) Option<Object<'js>>);
 
 impl<'js> Init<'js> {
@@ -59,14 +59,14 @@ impl<'js> Init<'js> {
         init.transpose().map(Self)
     }
 
-    /// A member, unless it is undefined.
+    /// Returns a property, or `None` if it is `undefined`.
     pub(super) fn get(&self, name: &str) -> Result<Option<Value<'js>>> {
         let Some(init) = &self.0 else { return Ok(None) };
         Ok(Some(init.get::<_, Value>(name)?).filter(|value| !value.is_undefined()))
     }
 }
 
-/// An instance with this value. [`Class::instance`] would search for the prototype in a table.
+/// Creates a class instance with a cached prototype, which avoids the table lookup in [`Class::instance`].
 #[inline]
 pub(crate) fn instance<'js, C: JsClass<'js>>(
     vm: &Vm<'js>,
@@ -77,8 +77,7 @@ pub(crate) fn instance<'js, C: JsClass<'js>>(
     Class::instance_proto(value, prototype)
 }
 
-/// The object as an instance of a class. For a plain object, [`Object::as_class`] would create an exception with its
-/// stack trace, and discard it.
+/// Downcasts an object to a native class. Plain objects are ruled out first, because [`Object::as_class`] would create and discard an exception with a stack trace.
 pub(crate) fn downcast<'a, 'js, C: JsClass<'js>>(
     object: &'a Object<'js>,
 ) -> Option<&'a Class<'js, C>> {

@@ -1,8 +1,6 @@
-//! Content codings (RFC 9110 §8.4). Modules read decoded bodies, and a body that they only pass on stays compressed.
+//! Content codings (RFC 9110 §8.4). Modules read decompressed bodies, but a body that is only forwarded stays compressed.
 //!
-//! Modules copy the headers of a message to a new one with another body. The original `Content-Encoding` is then wrong,
-//! while one that the module has set for its own bytes is right. The original is therefore *marked*. Copies of the value
-//! keep the mark, and iteration omits the header, because a string cannot carry the mark.
+//! Modules often copy headers to a new message with a different body. A copied `Content-Encoding` is then wrong, whereas one that the module sets for its own bytes is correct. To distinguish them, the original header value is *marked* with a flag that survives copying. Iterating over `Headers` omits a marked value, because a JavaScript string cannot carry the flag.
 
 use super::budget::Budget;
 use super::framing::set_header;
@@ -26,7 +24,7 @@ const LAYERS: usize = 3;
 /// The largest decoded chunk, in bytes.
 const CHUNK: usize = 32 * 1024;
 
-/// The largest window of zstd in HTTP is 8 MiB (RFC 9659).
+/// HTTP limits the zstd window to 8 MiB (RFC 9659).
 pub(crate) const ZSTD_WINDOW_LOG: u32 = 23;
 
 type BoxBufRead = Pin<Box<dyn AsyncBufRead + Send>>;
@@ -57,7 +55,7 @@ impl Format {
         all.find(|format| name.eq_ignore_ascii_case(format.name()))
     }
 
-    /// The memory that the window of a decoder may take after this much output. `first` is the first byte of its input.
+    /// Returns an upper bound on the decoder's window memory after `output` bytes. `first` is the first input byte.
     pub(crate) fn window(self, first: u8, output: usize) -> usize {
         match self {
             // The decoder may fill its whole window before it returns a chunk. RFC 7932 §9.1 defines the size.
@@ -68,8 +66,7 @@ impl Format {
     }
 
     fn decoder(self, first: u8, input: BoxBufRead) -> io::Result<BoxBufRead> {
-        // With `multiple_members`, a decoder reads all input. Otherwise the upstream could get data that the module has
-        // not seen.
+        // `multiple_members` makes the decoder consume all input. Otherwise the upstream could receive data that the module has not seen.
         macro_rules! reader {
             ($decoder:expr) => {{
                 let mut decoder = $decoder;
@@ -123,7 +120,7 @@ fn brotli(input: BoxBufRead) -> BoxBufRead {
 pub(super) struct Coding(SmallVec<[Format; LAYERS]>);
 
 impl Coding {
-    /// The coding of a message. `None` if it has none, or an unsupported one.
+    /// Parses `Content-Encoding`. Returns `None` if it is missing or unsupported.
     pub(super) fn from_headers(headers: &HeaderMap) -> Option<Self> {
         let mut formats = SmallVec::<[Format; LAYERS]>::new();
         for value in headers.get_all(CONTENT_ENCODING) {
@@ -140,7 +137,7 @@ impl Coding {
 
     /// Like [`Self::from_headers`], and marks the header as the original one.
     pub(super) fn mark(headers: &mut HeaderMap) -> Option<Self> {
-        // Most messages have none, so one lookup decides.
+        // Fast path: most messages are not compressed.
         headers.get(CONTENT_ENCODING)?;
         let coding = Self::from_headers(headers);
         set_mark(headers, coding.is_some());
@@ -160,8 +157,7 @@ impl Coding {
         accepted.is_some_and(|list| self.0.iter().all(|f| formats(list).any(|a| a == *f)))
     }
 
-    /// Decodes a body while it streams. `invalid` is the kind of the error for corrupt data. The windows of the decoders
-    /// count towards `windows`.
+    /// Decompresses a streaming body. Corrupt data causes an error of kind `invalid`, and decoder memory is charged to `windows`.
     pub(super) fn decode(self, body: Body, invalid: ErrorKind, windows: Option<Budget>) -> Body {
         let chunks = stream::once(async move {
             let input = body.into_data_stream().map_err(io::Error::other);
@@ -184,7 +180,7 @@ impl Coding {
                         if let Err(error) = fits {
                             return Err(io::Error::other(axum_core::Error::new(error)));
                         }
-                        // A few bytes can decode to gigabytes, so other requests get a turn after each chunk.
+                        // A few bytes can expand to gigabytes, so yield to other requests after each chunk.
                         tokio::task::yield_now().await;
                         Ok(chunk)
                     }
@@ -203,19 +199,19 @@ impl Coding {
     }
 }
 
-/// Decodes the body of a response while it streams. `None` without a supported coding.
+/// Decompresses a streaming response body. Returns `None` if the headers declare no supported coding.
 pub fn decoded(headers: &HeaderMap, body: Body) -> Option<Body> {
     Some(Coding::from_headers(headers)?.decode(body, ErrorKind::UpstreamProtocol, None))
 }
 
-/// Whether `Content-Encoding` comes from a message that the gateway has given to a hook.
+/// Whether `Content-Encoding` originates from a received message instead of being set by the module.
 pub(super) fn is_marked(headers: &HeaderMap) -> bool {
     headers
         .get(CONTENT_ENCODING)
         .is_some_and(HeaderValue::is_sensitive)
 }
 
-/// The mark is the flag `sensitive`, which is the only data that a header value has besides its bytes.
+/// Marks or unmarks `Content-Encoding` through the `sensitive` flag, which is the only metadata in a `HeaderValue`.
 pub(super) fn set_mark(headers: &mut HeaderMap, marked: bool) {
     if let Some(value) = headers.get_mut(CONTENT_ENCODING) {
         value.set_sensitive(marked);
@@ -244,7 +240,7 @@ fn allowed_names(accepted: &HeaderValue) -> impl Iterator<Item = &str> {
         })
 }
 
-/// Whether `Accept-Encoding` invites a response that a module could not decode, such as one with a shared dictionary.
+/// Whether `Accept-Encoding` allows a coding that a module could not decode, such as one with a shared dictionary.
 pub(super) fn offers_unsupported(headers: &HeaderMap) -> bool {
     // Some clients still offer `compress`, but servers no longer use it.
     const HARMLESS: [&str; 4] = ["", "*", "compress", "identity"];
@@ -260,7 +256,7 @@ pub(super) fn offers_unsupported(headers: &HeaderMap) -> bool {
     })
 }
 
-/// Removes unsupported codings from `Accept-Encoding`, because a module may copy the header of its client.
+/// Removes unsupported codings from `Accept-Encoding`, because a module may have copied the client's header.
 pub(crate) fn narrow_accept_encoding(headers: &mut HeaderMap) {
     if !headers.contains_key(ACCEPT_ENCODING) {
         return;

@@ -1,5 +1,4 @@
-//! Reads the contents of `Headers`, `Request` and `Response`, so that `console.log` and tests can show and compare them.
-//! The glue reads the prototypes too.
+//! Exposes the prototypes and bodies of the native classes, so that `console.log` and test assertions can display and compare their instances. `Glue` also uses the prototypes.
 
 use super::class::downcast;
 use super::context::Context;
@@ -9,8 +8,7 @@ use super::response::Response;
 use rquickjs::function::Func;
 use rquickjs::{Class, Ctx, FromJs, Object, Result, Value};
 
-/// Installs `prototypes` and `peekBody` on `native`. The globals are not enough: modules can replace them, and the
-/// context has none.
+/// Installs `prototypes` and `peekBody` on `native`. The global constructors are not sufficient, because modules can replace them and `Context` is not a global.
 pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     let prototypes = Object::new(ctx.clone())?;
     prototypes.set("Context", Class::<Context>::prototype(ctx)?)?;
@@ -21,7 +19,7 @@ pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("peekBody", Func::from(peek_body))
 }
 
-/// The body of a request or response, as far as it is known without reading it.
+/// Returns a request or response body without consuming it, if it is already in memory.
 fn peek_body<'js>(ctx: Ctx<'js>, message: Object<'js>) -> Result<Value<'js>> {
     if let Some(request) = downcast::<Request>(&message) {
         return request.try_borrow()?.body.peek(&ctx);

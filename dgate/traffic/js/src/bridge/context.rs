@@ -1,4 +1,4 @@
-//! `ctx`, the context of a hook. Its parts are created on first access.
+//! The `ctx` object that is passed to every hook. Its properties are created lazily.
 
 use super::class::instance;
 use super::incoming::Incoming;
@@ -21,25 +21,25 @@ use rquickjs::{
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The argument of each hook.
+/// The native class behind `ctx`.
 #[derive(Trace, JsLifetime)]
 #[rquickjs::class]
 pub struct Context<'js> {
     #[qjs(skip_trace)]
     call: Arc<Call>,
-    /// The request of the hook, until JavaScript accesses it.
+    /// The incoming request, until JavaScript first accesses it.
     #[qjs(skip_trace)]
     incoming: Option<Incoming>,
-    /// The same request after the first access.
+    /// The JavaScript object for the incoming request, created on first access.
     given: Option<Class<'js, Request<'js>>>,
-    /// The request that the hook has assigned.
+    /// The replacement that the hook assigned to `ctx.request`.
     request: Option<Class<'js, Request<'js>>>,
     response: Option<Class<'js, Response<'js>>>,
-    /// The response of the hook, if it has assigned another one.
+    /// The original response, if the hook assigned a replacement to `ctx.response`.
     replaced: Option<Class<'js, Response<'js>>>,
-    /// Boxed, because each hook creates, copies and drops a context, and many need none of them.
+    /// Boxed, because every hook call creates, moves and drops a context, and many use none of these properties.
     accessed: Option<Box<AccessedParts<'js>>>,
-    /// Whether the hook has passed a request on.
+    /// Whether the hook has forwarded a request to the rest of the route.
     #[qjs(skip_trace)]
     pub(crate) has_passed_on: bool,
     /// Whether the hook has returned or thrown. Its module may still use the context.
@@ -47,7 +47,7 @@ pub struct Context<'js> {
     has_ended: bool,
 }
 
-/// The parts of a context that are created on first access, and then stay the same object.
+/// The `ctx` properties that are created on first access and then cached.
 #[derive(Default, Trace, JsLifetime)]
 struct AccessedParts<'js> {
     url: Option<Value<'js>>,
@@ -77,7 +77,7 @@ impl<'js> Context<'js> {
         }
     }
 
-    /// The object for a hook, without the names that its module uses for values of its own.
+    /// Creates the JavaScript object, hiding any built-in properties that clash with names the module assigns to `ctx` itself.
     #[inline]
     pub(crate) fn into_object(self, vm: &Vm<'js>) -> Result<Class<'js, Self>> {
         let has_own_names = !self.call().module.own_names.hidden.is_empty();
@@ -96,7 +96,7 @@ impl<'js> Context<'js> {
     fn hide_own_names(this: &Class<'js, Self>, vm: &Vm<'js>) -> Result<()> {
         let module = this.try_borrow()?.call().module.clone();
         let mut names = module.own_names.hidden.clone();
-        // A module with values is newer than `ctx.env`. A route may add some, so the compiler cannot know.
+        // A module with `env` values expects the built-in `ctx.env`. A route can add values, so this cannot be decided at compile time.
         if !module.env.values.is_empty() {
             names.retain(|name| *name != "env");
         }
@@ -110,12 +110,11 @@ impl<'js> Context<'js> {
         self.accessed.get_or_insert_default()
     }
 
-    /// The invocation.
     pub(crate) fn call(&self) -> &Arc<Call> {
         &self.call
     }
 
-    /// Creates the object for the request that was passed to the hook, unless it exists.
+    /// Creates the JavaScript object for the incoming request if it does not exist yet.
     #[inline]
     pub(crate) fn create_request(&mut self, vm: &Vm<'js>) -> Result<()> {
         if let Some(incoming) = self.incoming.take() {
@@ -125,29 +124,29 @@ impl<'js> Context<'js> {
         Ok(())
     }
 
-    /// The request that was passed to the hook, after [`Self::create_request`].
+    /// Returns the incoming request. Call [`Self::create_request`] first.
     pub(crate) fn given_object(&self) -> Option<&Class<'js, Request<'js>>> {
         self.given.as_ref()
     }
 
-    /// The replacement of the request, or else [`Self::given_object`].
+    /// Returns the replacement request if there is one, and otherwise [`Self::given_object`].
     pub(crate) fn request_object(&self) -> Option<&Class<'js, Request<'js>>> {
         self.request.as_ref().or(self.given.as_ref())
     }
 
-    /// The request that was passed to the hook.
+    /// Returns the incoming request, creating its object if necessary.
     pub(crate) fn given(&mut self, vm: &Vm<'js>) -> Result<Option<Class<'js, Request<'js>>>> {
         self.create_request(vm)?;
         Ok(self.given.clone())
     }
 
-    /// The request that was passed to the hook, or its replacement.
+    /// Returns the current value of `ctx.request`, creating its object if necessary.
     fn request_in_place(&mut self, vm: &Vm<'js>) -> Result<Option<Class<'js, Request<'js>>>> {
         self.create_request(vm)?;
         Ok(self.request_object().cloned())
     }
 
-    /// The request for a `fetch` handler.
+    /// Returns the `request` argument for a `fetch` handler.
     pub(crate) fn handled(&mut self, vm: &Vm<'js>) -> Result<Class<'js, Request<'js>>> {
         let request = self.request_in_place(vm)?.ok_or(rquickjs::Error::Unknown)?;
         request.try_borrow_mut()?.set_handler(self.call().id);
@@ -187,7 +186,7 @@ impl<'js> Context<'js> {
         }
     }
 
-    /// The response that was passed to the hook, or its replacement.
+    /// Returns the current value of `ctx.response`.
     pub(crate) fn response_in_place(&self) -> Option<Class<'js, Response<'js>>> {
         self.response.clone()
     }
@@ -201,12 +200,12 @@ impl<'js> Context<'js> {
         given.is_some_and(|given| given.borrow().has_read_head_body(negotiation))
     }
 
-    /// The headers of the request, if JavaScript has accessed or replaced it.
+    /// Returns the request headers if JavaScript has accessed or replaced the request.
     pub(crate) fn request_headers(&self) -> Option<http::HeaderMap> {
         Some(self.request_object()?.borrow().header_map())
     }
 
-    /// Ends the hook, and stores `ctx.state` for the following ones.
+    /// Marks the hook as ended and saves `ctx.state` for later hooks.
     #[inline]
     pub(crate) fn store_state(this: &Class<'js, Self>, ctx: &Ctx<'js>) -> Result<()> {
         let vm = vm(ctx)?;
@@ -216,7 +215,7 @@ impl<'js> Context<'js> {
         let state = match accessed.and_then(|parts| parts.state.clone()) {
             Some(state) => state,
             None => {
-                // Other code of the module may have changed it since the last hook.
+                // A callback may have changed the retained state since the previous hook.
                 let Some(kept) = HookState::kept(&vm, context.call()) else {
                     return Ok(());
                 };
@@ -225,19 +224,19 @@ impl<'js> Context<'js> {
             }
         };
         let call = context.call().clone();
-        // A `toJSON` may access the context.
+        // Release the borrow, because a `toJSON` method may access the context.
         drop(context);
         state.store(ctx, &vm, &call)
     }
 
-    /// The running hook of the same request, if the invocation of this context is over.
+    /// If this context's hook has ended, returns the hook that is now running for the same request.
     fn later_call(&self, vm: &Vm<'js>) -> Option<Arc<Call>> {
         let own = self.call();
         if !own.closed.load(Relaxed) {
             return None;
         }
         let current = vm.current.borrow().clone()?;
-        // Ids of requests can come from clients, so this compares the addresses of a part of the exchanges.
+        // Clients can choose request IDs, so compare the exchanges by pointer instead.
         let is_same_request = std::ptr::eq(own.exchange().client(), current.exchange().client());
         is_same_request.then_some(current)
     }
@@ -266,7 +265,7 @@ impl<'js> Context<'js> {
         prototype.fixed_accessor("response", Self::get_response, set_response)
     }
 
-    /// Runs the getter of a part that the context keeps.
+    /// Runs the getter for a cached property.
     fn get<T: IntoJs<'js>>(
         call: &NativeCall<'_, 'js>,
         getter: impl FnOnce(&mut Self, &Ctx<'js>) -> Result<T>,
@@ -353,7 +352,7 @@ impl<'js> Context<'js> {
             if let Some(reader) = &*vm.current.borrow()
                 && reader.id != self.call().id
             {
-                // It may be a later request handler, and the state may have the user of a login.
+                // The reader may be a later request handler, and the state may contain an authenticated user.
                 reader.set_depends_on_client();
             }
             state.resume(ctx, &vm, self.call())?;
@@ -432,7 +431,7 @@ impl<'js> Context<'js> {
         Ok(objects)
     }
 
-    /// `endpoints = …`: modules may use the name for a value of their own.
+    /// `endpoints = …`: lets a module shadow the built-in property.
     #[qjs(set, rename = "endpoints")]
     pub fn set_endpoints(&self, this: This<Object<'js>>, value: Value<'js>) -> Result<()> {
         let own = Property::from(value).writable().enumerable().configurable();
@@ -456,21 +455,21 @@ impl<'js> Context<'js> {
         Ok(log)
     }
 
-    /// `log = …`: modules may use the name for a value of their own.
+    /// `log = …`: lets a module shadow the built-in property.
     #[qjs(set, rename = "log")]
     pub fn set_log(&self, this: This<Object<'js>>, value: Value<'js>) -> Result<()> {
         let own = Property::from(value).writable().enumerable().configurable();
         this.0.prop("log", own)
     }
 
-    /// `env`: not enumerable, so that a logged `ctx` shows no secrets.
+    /// `env`: not enumerable, so that logging `ctx` does not reveal secrets.
     #[qjs(get, rename = "env")]
     pub fn env(this: This<Class<'js, Self>>, ctx: Ctx<'js>) -> Result<Object<'js>> {
         let values = this.0.try_borrow()?.call().module.env.clone();
         env::object(&ctx, &*vm(&ctx)?, &values)
     }
 
-    /// `env = …`: modules may use the name for a value of their own.
+    /// `env = …`: lets a module shadow the built-in property.
     #[qjs(set, rename = "env")]
     pub fn set_env(&self, this: This<Object<'js>>, value: Value<'js>) -> Result<()> {
         this.0

@@ -1,16 +1,16 @@
-//! The object `env` of a module.
+//! Builds the JavaScript `env` object from a module's variables, secrets and bindings.
 
 use crate::engine::env::{Binding, Env};
 use crate::engine::vm::Vm;
 use rquickjs::object::Property;
 use rquickjs::{Ctx, Function, IntoJs, Object, Result, Value};
 
-/// The most objects that a slot keeps. Each change of a route with values makes another one.
+/// Maximum number of `env` objects cached per engine. Every change to a route that sets `env` creates a new one.
 const KEPT: usize = 256;
 
 const BINDINGS: &str = "dgate:workers/bindings";
 
-/// The object for these values. It stays the same in a slot, so that modules can use it as the key of a cache.
+/// Returns the object for `env`. Its identity is stable within an engine, so modules can use it as a cache key.
 pub(crate) fn object<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, env: &Env) -> Result<Object<'js>> {
     if let Some(known) = vm.envs.borrow().get(&env.id) {
         return Ok(known.clone());
@@ -54,7 +54,7 @@ pub(crate) fn object<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, env: &Env) -> Result<Obj
     Ok(object)
 }
 
-/// A function of an optional built-in module.
+/// Loads an optional built-in module and returns one of its exported functions.
 fn export<'js>(vm: &Vm<'js>, module: &str, name: &str) -> Result<Function<'js>> {
     let load = vm.glue()?.load.clone();
     let exports: Object = load.call((module,))?;

@@ -1,4 +1,4 @@
-//! The headers that describe the connection and the length of a body. The gateway controls them, not the modules.
+//! Framing headers, which describe the connection and the body length. The gateway controls them, and modules cannot override them.
 
 use dgate_core::Body;
 use http::header::{CONNECTION, CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue, UPGRADE};
@@ -17,7 +17,7 @@ pub(super) fn is_framing(name: &HeaderName) -> bool {
     }
 }
 
-/// Removes the framing headers of another message, which JavaScript may have copied.
+/// Removes framing headers, which JavaScript may have copied from another message.
 pub(super) fn remove_framing(headers: &mut HeaderMap) {
     // One pass over the names costs less than seven lookups.
     while let Some(name) = headers.keys().find(|name| is_framing(name)).cloned() {
@@ -30,7 +30,7 @@ pub(crate) fn set_header(headers: &mut HeaderMap, name: HeaderName, value: Heade
     drop(headers.try_insert(name, value));
 }
 
-/// Sets the headers of an upgrade, in a request or a response.
+/// Sets the `Upgrade` and `Connection` headers for a protocol upgrade.
 pub(crate) fn upgrade(headers: &mut HeaderMap, protocol: HeaderValue) {
     set_header(headers, UPGRADE, protocol);
     set_header(headers, CONNECTION, HeaderValue::from_static("upgrade"));

@@ -1,5 +1,4 @@
-//! `Headers` (WHATWG Fetch §5.1): names in lower case, values as byte strings. A value with a character above U+00FF
-//! is sent as UTF-8, as in Workers.
+//! The `Headers` class (WHATWG Fetch §5.1). Names are lowercase and values are byte strings. A value containing a character above U+00FF is sent as UTF-8, as in Cloudflare Workers.
 
 use super::class::{FastThis, RequireNew, downcast, instance};
 use super::coding::is_marked;
@@ -28,19 +27,19 @@ use std::sync::Arc;
 pub struct Headers {
     #[qjs(skip_trace)]
     map: LendableMap,
-    /// The framing headers before their first change.
+    /// A snapshot of the framing headers, taken before JavaScript first changes one.
     #[qjs(skip_trace)]
     framing: Option<Framing>,
-    /// The headers before the first assignment to one that the gateway may drop.
+    /// A snapshot of all headers, taken before JavaScript first sets a header that the gateway may drop.
     #[qjs(skip_trace)]
     original: Option<Box<HeaderMap>>,
-    /// Counts the changes, for iterators.
+    /// Incremented on every change, so that iterators can detect modification.
     #[qjs(skip_trace)]
     version: u32,
 }
 
 impl Headers {
-    /// The map for a change of this name.
+    /// Records that the header `name` is about to change, and returns the mutable map.
     fn changing(&mut self, name: &HeaderName) -> &mut HeaderMap {
         self.version = self.version.wrapping_add(1);
         if self.framing.is_none() && is_framing(name) {
@@ -49,7 +48,7 @@ impl Headers {
         self.map.for_change()
     }
 
-    /// The map for a new value of this name.
+    /// Like `changing`, but first takes a snapshot if the gateway may drop the new value.
     fn assigning(&mut self, ctx: &Ctx<'_>, name: &HeaderName) -> Result<&mut HeaderMap> {
         if self.original.is_none() && is_watched(&*vm(ctx)?, name) {
             self.original = Some(Box::new(HeaderMap::clone(&self.map)));
@@ -129,7 +128,7 @@ pub(crate) fn headers_object<'js>(ctx: &Ctx<'js>, map: HeaderMap) -> Result<Clas
     HeadersCell::new(map).object(ctx).cloned()
 }
 
-/// Replaces a map that has usually been taken. Such a map owns nothing, and its destructor would be most of the cost.
+/// Overwrites a map that is usually empty after `mem::take`. Such a map owns no memory, so this skips its destructor, which would dominate the cost.
 #[inline]
 pub(crate) fn replace_map(place: &mut HeaderMap, map: HeaderMap) {
     if place.capacity() == 0 {
@@ -160,7 +159,7 @@ impl Headers {
         self.map.get_all(SET_COOKIE).iter().map(decode).collect()
     }
 
-    /// The older name of `getSetCookie` in Workers.
+    /// The legacy Cloudflare Workers equivalent of `getSetCookie`.
     #[qjs(rename = "getAll")]
     pub fn get_all<'js>(
         this: FastThis<'js, Self>,
@@ -177,25 +176,25 @@ impl Headers {
     }
 }
 
-/// Native functions for the iterators, which are written in JavaScript.
+/// Installs the native functions behind the `Headers` iterators, which are written in JavaScript.
 pub(crate) fn install<'js>(ctx: &Ctx<'js>, natives: &Object<'js>) -> Result<()> {
     natives.set("list", native::function(ctx, 1, list)?)?;
     natives.set("version", native::function(ctx, 1, version)?)
 }
 
-/// The argument of [`version`] and [`list`].
+/// Downcasts the argument of [`version`] and [`list`].
 fn as_headers<'a, 'js>(value: &'a Value<'js>) -> Result<&'a Class<'js, Headers>> {
     let headers = raw::object(value).and_then(Object::as_class);
     headers.ok_or_else(|| rquickjs::Error::new_from_js(value.type_name(), "Headers"))
 }
 
-/// A number that changes with the headers.
+/// Returns the modification counter of a `Headers` object.
 fn version<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
     let [headers] = call.arguments()?;
     Returned::new(call.ctx(), as_headers(&headers)?.try_borrow()?.version)
 }
 
-/// `[name, value]` of each header, sorted. Each `Set-Cookie` has its own entry.
+/// Returns sorted `[name, value]` pairs, with a separate pair for each `Set-Cookie`.
 fn list<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
     let ctx = call.ctx();
     let [headers] = call.arguments()?;
@@ -225,7 +224,7 @@ fn list<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
     Returned::new(ctx, LightValue::array(ctx, entries)?.into_value())
 }
 
-/// The separate values of a header.
+/// Returns a header's values without joining them.
 pub(crate) fn values<'js>(
     ctx: Ctx<'js>,
     headers: Class<'js, Headers>,
@@ -237,7 +236,7 @@ pub(crate) fn values<'js>(
     Ok(headers.map.get_all(name).iter().map(decode).collect())
 }
 
-/// A handler may admit a client for something that is in no key of a cache, such as its address.
+/// Marks the response as client-specific, because the handler may grant access based on data that no cache key covers, such as the IP address.
 pub(super) fn note_client_read(ctx: &Ctx<'_>) -> Result<()> {
     if let Some(call) = &*vm(ctx)?.current.borrow() {
         call.set_depends_on_client();
@@ -245,7 +244,7 @@ pub(super) fn note_client_read(ctx: &Ctx<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Whether a header of a request names the address of its client.
+/// Whether a request header carries the client's IP address.
 pub(crate) fn is_address_header(name: &HeaderName) -> bool {
     matches!(
         name.as_str(),
@@ -253,7 +252,7 @@ pub(crate) fn is_address_header(name: &HeaderName) -> bool {
     )
 }
 
-/// A handler may admit a client for any header that it reads.
+/// Reports a header read to the cache, because the handler may grant access based on that header.
 fn note_read(ctx: &Ctx<'_>, name: &HeaderName) -> Result<()> {
     if is_address_header(name) {
         return note_client_read(ctx);
@@ -284,7 +283,7 @@ fn joined<'a>(map: &'a HeaderMap, name: &HeaderName) -> Option<Cow<'a, str>> {
     Some(Cow::Owned(all))
 }
 
-/// Converts a header value into a byte string with one character per byte, or into the text of [`utf8_value`].
+/// Converts a header value to a string with one character per byte. A value from [`utf8_value`] is decoded as UTF-8 instead.
 fn decode(value: &HeaderValue) -> String {
     if let Ok(text) = value.to_str() {
         return text.to_owned();
@@ -298,13 +297,12 @@ fn decode(value: &HeaderValue) -> String {
     value.as_bytes().iter().map(|b| char::from(*b)).collect()
 }
 
-/// Whether a text is not a byte string.
+/// Whether the string contains characters outside Latin-1.
 fn needs_utf8(text: &str) -> bool {
     text.chars().any(|c| c > '\u{ff}')
 }
 
-/// The value for a text that is not a byte string. Modules must read it as the same text, so it has a mark. The only one
-/// that a value has is `is_sensitive`, which changes nothing but the compression of HTTP/2 and HTTP/3.
+/// Encodes a non-Latin-1 string as UTF-8, and flags the value so that modules read back the same string. The only available flag is `is_sensitive`, which affects nothing but HTTP/2 and HTTP/3 header compression.
 fn utf8_value(text: &str) -> Option<HeaderValue> {
     let mut value = HeaderValue::from_bytes(text.as_bytes()).ok()?;
     value.set_sensitive(true);
@@ -350,7 +348,7 @@ fn header_value<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<HeaderValue> 
     }
 }
 
-/// Converts a text without CR, LF and NUL, and removes surrounding whitespace.
+/// Converts a value to a header value, trimming whitespace and rejecting control characters such as CR, LF and NUL.
 fn convert_value<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<HeaderValue> {
     let usual = |bytes: &[u8]| {
         let bare = bytes.is_ascii() && bytes.trim_ascii().len() == bytes.len();
@@ -376,7 +374,7 @@ fn convert_value<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<HeaderValue>
     })
 }
 
-/// The map for any argument that `new Headers()` accepts.
+/// Converts any argument that `new Headers()` accepts.
 pub(super) fn to_header_map<'js>(ctx: &Ctx<'js>, init: &Value<'js>) -> Result<HeaderMap> {
     let mut map = HeaderMap::new();
     let Some(object) = init.as_object() else {
@@ -425,7 +423,7 @@ fn framing(map: &HeaderMap) -> Framing {
     fields.map(|(n, v)| (n.clone(), v.clone())).collect()
 }
 
-/// The headers of a request or response: a map until JavaScript accesses the object.
+/// Request or response headers, which stay a plain map until JavaScript accesses them.
 #[derive(Trace, JsLifetime)]
 pub(super) enum HeadersCell<'js> {
     Map(#[qjs(skip_trace)] LendableMap),
@@ -438,7 +436,7 @@ impl<'js> HeadersCell<'js> {
         Self::Map(LendableMap::Own(map))
     }
 
-    /// The object. Always the same one.
+    /// Returns the `Headers` object, creating it on first access.
     #[inline]
     pub(super) fn object(&mut self, ctx: &Ctx<'js>) -> Result<&Class<'js, Headers>> {
         if let Self::Map(map) = self {
@@ -457,7 +455,7 @@ impl<'js> HeadersCell<'js> {
         self.with_mut(|map| std::mem::take(map.for_change()))
     }
 
-    /// The map for a message that leaves the engine.
+    /// Shares the map with the gateway, which is about to send the message.
     #[inline]
     pub(super) fn lend(&mut self) -> Arc<HeaderMap> {
         self.with_mut(LendableMap::lend)
@@ -481,7 +479,7 @@ impl<'js> HeadersCell<'js> {
         }
     }
 
-    /// Compares the original headers with the current ones, if the gateway may drop a new value.
+    /// Calls `compare` with the original and current headers, if JavaScript set a header that the gateway may drop.
     #[inline]
     pub(super) fn if_watched(&self, compare: impl FnOnce(&HeaderMap, &HeaderMap)) {
         if let Self::Object(object) = self {
@@ -492,7 +490,7 @@ impl<'js> HeadersCell<'js> {
         }
     }
 
-    /// Reads the map without the new values that the gateway may drop.
+    /// Calls `read` with the headers as they were before JavaScript set one that the gateway may drop.
     pub(super) fn with_original(&self, read: impl FnOnce(&HeaderMap)) {
         if let Self::Object(object) = self
             && let Some(original) = &object.borrow().original
@@ -502,7 +500,6 @@ impl<'js> HeadersCell<'js> {
         self.with(read);
     }
 
-    /// Reads the map.
     pub(super) fn with<R>(&self, read: impl FnOnce(&HeaderMap) -> R) -> R {
         match self {
             Self::Map(map) => read(map),

@@ -1,4 +1,4 @@
-//! Applies the route's `timeouts.idle` to a fetched body that a module passes on, because `wall` ends with the hook.
+//! Applies the route's `timeouts.idle` to fetched bodies, which may keep streaming after the hook and its `limits.wall` have ended.
 
 use crate::engine::call::Call;
 use crate::engine::vm::Vm;
@@ -7,10 +7,10 @@ use dgate_core::internal::ExchangeInternals;
 use dgate_core::{Body, Error, ErrorKind};
 use std::time::Duration;
 
-/// The timeout outside a route.
+/// The idle timeout when there is no route.
 const DEFAULT: Duration = Duration::from_secs(60);
 
-/// Limits the pauses in a body by the route of the current invocation.
+/// Applies the current route's idle timeout to a forwarded body.
 pub(super) fn limited(vm: &Vm<'_>, body: Body) -> Body {
     let current = vm.current.borrow();
     let of_route = current
@@ -19,7 +19,7 @@ pub(super) fn limited(vm: &Vm<'_>, body: Body) -> Body {
     limited_to(body, of_route.unwrap_or(Some(DEFAULT)))
 }
 
-/// Limits the pauses in a body that the module reads. They may always last as long as `wall`.
+/// Applies the idle timeout to a body that the module reads. The timeout is at least `limits.wall`.
 pub(super) fn limited_for_reading(call: &Call, body: Body) -> Body {
     let exchange = call.exchange();
     let of_route = exchange.idle_timeout();
@@ -29,7 +29,7 @@ pub(super) fn limited_for_reading(call: &Call, body: Body) -> Body {
 
 fn limited_to(body: Body, limit: Option<Duration>) -> Body {
     limit_pauses(body, limit, |limit| {
-        let cause = format!("no data of a fetched body for {limit:?} (timeouts.idle)");
+        let cause = format!("a fetched body was idle for {limit:?} (timeouts.idle)");
         Error::new(ErrorKind::UpstreamTimeout).with_cause(cause)
     })
 }

@@ -1,4 +1,4 @@
-//! The client's request as a hook gets it. `request` turns it into an object on first access.
+//! The client's request in its native form, before `request.rs` converts it to a JavaScript object on first access.
 
 use super::tape::Cursor;
 use dgate_core::Body;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 pub(crate) const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 
-/// The head of the request.
+/// The request line and headers.
 #[derive(Clone)]
 pub(crate) struct RequestHead {
     pub(crate) method: Method,
@@ -17,16 +17,16 @@ pub(crate) struct RequestHead {
     pub(crate) https: bool,
 }
 
-/// The parts of the request. Most hooks access one of them or none.
+/// The request that is passed to a hook. It is converted lazily, because most hooks use little or none of it.
 #[derive(Clone)]
 pub(crate) struct Incoming {
-    /// Copied by the first hook that accesses it, because several hooks may.
+    /// Shared between hooks, and copied only when a hook accesses it.
     pub(crate) head: Arc<RequestHead>,
     /// `None` if the body is empty or was already sent.
     pub(crate) body: Option<Cursor>,
-    /// Whether the request has a body that this hook cannot get.
+    /// Whether the request has a body that is unavailable to this hook.
     pub(crate) body_gone: bool,
-    /// Whether its body has gone on, after the hook.
+    /// Whether the body was forwarded after the hook returned.
     pub(super) is_body_sent: bool,
 }
 
@@ -40,21 +40,20 @@ impl Incoming {
         }
     }
 
-    /// The head and the body of a request that JavaScript has not accessed. The head is only [lent](super::lending),
-    /// because the module may have kept `ctx`.
+    /// Returns the head and body to the gateway if JavaScript never accessed the request. The head stays [shared](super::lending), because the module may still hold `ctx`.
     pub(crate) fn give_back(&mut self) -> (Arc<RequestHead>, Body) {
         self.is_body_sent = self.body.is_some();
         let body = self.body.take().map(Cursor::into_body);
         (self.head.clone(), body.unwrap_or_default())
     }
 
-    /// The same URL as `request.url`.
+    /// Returns the value of `request.url`.
     pub(crate) fn href(&self) -> String {
         absolute(self.head.https, &self.head.uri, &self.head.headers)
     }
 }
 
-/// The URL that the client has used.
+/// Reconstructs the absolute URL that the client requested.
 pub(super) fn absolute(https: bool, uri: &Uri, headers: &HeaderMap) -> String {
     let https = match headers.get(X_FORWARDED_PROTO) {
         Some(proto) => {

@@ -1,11 +1,8 @@
-//! Writes values of the engine as JSON. For plain data, this is faster than `JSON.stringify`, which creates an array of
-//! keys and several strings per object.
+//! Serializes JavaScript values to JSON. For plain data this is faster than `JSON.stringify`, which allocates a key array and several strings per object.
 //!
-//! The results equal those of the engine. The engine handles everything that is not plain data: values deeper than
-//! [`DEPTH`], which includes cycles, and objects with other prototypes.
+//! The output is identical to QuickJS's. Everything else falls back to QuickJS: objects with custom prototypes, and values nested deeper than [`DEPTH`], which includes cycles.
 //!
-//! The global `JSON.parse` uses the native parser too. `JSON.stringify` stays the engine's, because this writer reads
-//! some getters twice before it leaves a value to the engine.
+//! This module also replaces the global `JSON.parse` with the native parser. It does not replace `JSON.stringify`, because the fallback can invoke a getter twice.
 
 use crate::engine::call::Call;
 use crate::engine::failure::Limit;
@@ -20,10 +17,10 @@ use rquickjs::atom::PredefinedAtom;
 use rquickjs::function::This;
 use rquickjs::{Ctx, Error, Exception, Function, Object, Result, Value};
 
-/// Maximum depth of converted values.
+/// Maximum nesting depth before falling back to QuickJS.
 const DEPTH: usize = 64;
 
-/// Maximum size of a text in bytes while a module is loaded. Afterwards, the limit is `limits.memory`.
+/// Maximum output size while a module is loading. Afterwards, the limit is `limits.memory`.
 const LOADING: usize = 1024 * 1024;
 
 /// Whether a byte is ASCII and needs no escape.
@@ -37,12 +34,12 @@ static PLAIN: [bool; 256] = {
     plain
 };
 
-/// `JSON.stringify(value)` in UTF-8. `None` for values without a JSON form.
+/// Returns `JSON.stringify(value)` as UTF-8, or `None` if the value has no JSON representation.
 pub(crate) fn to_json<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<Option<Vec<u8>>> {
     write(ctx, value, false)
 }
 
-/// Like [`to_json`], but also `None` unless the value is plain data, which `JSON.parse` would restore.
+/// Like [`to_json`], but returns `None` unless the value would survive a round trip through JSON.
 pub(super) fn to_plain_json<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<Option<Vec<u8>>> {
     match write(ctx, value, true) {
         Err(Error::FromJs { .. }) => Ok(None),
@@ -83,7 +80,7 @@ pub(super) fn install(ctx: &Ctx<'_>) -> Result<()> {
     json.set("parse", function.with_name("parse")?)
 }
 
-/// `JSON.parse(text, reviver)`. Revivers, errors and values other than strings are left to the engine's function.
+/// Implements `JSON.parse(text, reviver)`. Falls back to QuickJS for revivers, invalid JSON and non-string arguments.
 fn global_parse<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
     let ctx = call.ctx();
     let vm = vm(ctx)?;
@@ -100,7 +97,7 @@ fn global_parse<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
     Returned::new(ctx, engine_parse.call::<_, Value>(arguments)?)
 }
 
-/// The position of a value, for its `toJSON`.
+/// The key that is passed to a value's `toJSON` method.
 #[derive(Clone, Copy)]
 enum Member<'a, 'js> {
     Root,
@@ -108,16 +105,16 @@ enum Member<'a, 'js> {
     Name(AtomRef<'a, 'js>),
 }
 
-/// ECMAScript §25.5.2 without replacer and indentation.
+/// Implements `JSON.stringify` (ECMAScript §25.5.2) without a replacer or indentation.
 struct Writer<'a, 'js> {
     ctx: &'a Ctx<'js>,
     call: Option<&'a Call>,
     /// `Object.prototype`
     plain: &'a Object<'js>,
-    /// Whether it stops at the first value that is not plain data.
+    /// Whether to fail at the first value that is not plain data.
     is_plain_only: bool,
     out: Vec<u8>,
-    /// Maximum size of the text in bytes. The text is outside the engine's memory, but has the same limit.
+    /// Maximum output size in bytes. The buffer is outside the JavaScript heap, but the same limit applies.
     limit: usize,
     keys: &'a Keys<'js>,
     shapes: &'a Shapes<'js>,
@@ -153,7 +150,7 @@ impl<'js> Writer<'_, 'js> {
         self.members(value, depth)
     }
 
-    /// Called before a value that is not plain data.
+    /// Fails if the writer accepts only plain data.
     fn allow_other_value(&self) -> Result<()> {
         if self.is_plain_only {
             return Err(Error::new_from_js("value", "plain data"));
@@ -180,7 +177,7 @@ impl<'js> Writer<'_, 'js> {
         }
     }
 
-    /// Writes any value except an object of a supported kind.
+    /// Writes a primitive, and falls back to QuickJS for anything else.
     #[inline]
     fn primitive(&mut self, value: &LightValue<'_, 'js>) -> Result<bool> {
         match value.kind() {
@@ -199,7 +196,7 @@ impl<'js> Writer<'_, 'js> {
         Ok(true)
     }
 
-    /// Writes an object after its `toJSON` was called.
+    /// Writes an object or array without calling its `toJSON`.
     fn members(&mut self, object: &LightValue<'_, 'js>, depth: usize) -> Result<bool> {
         if object.is_array() {
             self.array(object, depth)?;

@@ -1,8 +1,6 @@
-//! Gives the gateway the headers of a message that JavaScript may have kept.
+//! Copy-on-write header maps, for returning headers to the gateway while JavaScript may still reference them.
 //!
-//! The engine does not tell whether a variable still refers to an object. So a message only lends its headers, and the
-//! gateway takes them after it has dropped its own references to the message. If the engine has freed the message by then,
-//! the headers move. Otherwise the gateway gets a copy.
+//! QuickJS does not reveal whether an object is still referenced. A message therefore shares its headers through an `Arc`, which the gateway unwraps after dropping its own references to the message. If the message has been freed by then, the headers are moved. Otherwise they are cloned.
 
 use super::coding::set_mark;
 use super::framing::remove_framing;
@@ -13,7 +11,7 @@ use std::sync::Arc;
 /// The headers that define the framing of a message.
 pub(super) type Framing = Vec<(HeaderName, HeaderValue)>;
 
-/// The headers of a message, or of a `Headers` object.
+/// A header map that is either owned by a JavaScript object or shared with the gateway.
 pub(super) enum LendableMap {
     Own(HeaderMap),
     Lent(Arc<HeaderMap>),
@@ -38,7 +36,7 @@ impl Deref for LendableMap {
 }
 
 impl LendableMap {
-    /// The map for a change, which the gateway does not see once the map is lent.
+    /// Returns the map for modification, cloning it first if it is shared.
     #[inline]
     pub(super) fn for_change(&mut self) -> &mut HeaderMap {
         match self {
@@ -58,15 +56,14 @@ impl LendableMap {
     }
 }
 
-/// The headers of the gateway's own message after a hook. Its body is unchanged, so it keeps the original framing
-/// headers, whatever JavaScript has set. A wrong length would change the message for its receiver.
+/// The headers of a proxied message after a hook. The body is unchanged, so the original framing headers are restored regardless of what JavaScript set. A wrong length would corrupt the message.
 pub(crate) struct LentHeaders {
     pub(super) map: Arc<HeaderMap>,
     /// The original framing headers, if JavaScript has changed one.
     pub(super) framing: Option<Framing>,
-    /// Whether the message has arrived with a marked coding.
+    /// Whether `Content-Encoding` was marked as original. See `coding.rs`.
     pub(super) is_marked: bool,
-    /// Whether `Content-Length` describes a body that the message does not have.
+    /// Whether `Content-Length` must be removed because the message has no body.
     pub(super) has_wrong_length: bool,
 }
 
@@ -80,7 +77,7 @@ impl LentHeaders {
         Some(length)
     }
 
-    /// Call it after the hook has ended, or it copies the headers.
+    /// Returns the final headers. Call this after the hook has ended to avoid cloning them.
     #[inline]
     pub(crate) fn into_map(self) -> HeaderMap {
         let mut map = Arc::unwrap_or_clone(self.map);

@@ -1,4 +1,4 @@
-//! `ctx.log`: the fields that a module adds to the access record. The object is in `builtins/log_fields.ts`.
+//! Native support for `ctx.log`, through which a module adds fields to the access log. The JavaScript side is `builtins/log_fields.ts`.
 
 use super::json::{from_json, to_json};
 use crate::engine::call::Call;
@@ -10,7 +10,7 @@ use rquickjs::{Ctx, Exception, Function, Object, Result, Value};
 use serde_json::{Map, Value as Json};
 use std::sync::Arc;
 
-/// Creates `ctx.log`. It does not refer to its context, which a cycle would keep until the next garbage collection.
+/// Creates `ctx.log`. It holds no reference to `ctx`, because the cycle would keep both alive until the next garbage collection.
 pub(super) fn object<'js>(ctx: &Ctx<'js>, call: &Arc<Call>) -> Result<Value<'js>> {
     let load = vm(ctx)?.glue()?.load.clone();
     let exports: Object = load.call(("dgate:log_fields",))?;
@@ -49,7 +49,7 @@ fn set<'js>(ctx: &Ctx<'js>, call: &Call, name: &str, value: Value<'js>) -> Resul
     Ok(())
 }
 
-/// A value that contains a secret becomes a text without it.
+/// Converts a value that contains a secret to a redacted string.
 fn without_secrets(vm: &Vm<'_>, value: Json) -> Json {
     let text = match &value {
         Json::Null => return value,

@@ -1,6 +1,6 @@
-//! Makes the head of a message that leaves the engine agree with its body: length, coding, validators and upgrade.
+//! Makes the headers of an outgoing message consistent with its body: length, content coding, validators and upgrade headers.
 //!
-//! Modules copy headers from one message to another, so these headers often describe another body.
+//! Modules copy headers between messages, so these headers often describe a different body.
 
 use super::body::OutBody;
 use super::coding::{Coding, is_marked, set_mark};
@@ -21,7 +21,7 @@ use http::header::{
 use http::{Method, StatusCode};
 use rquickjs::{Ctx, Exception, Result};
 
-/// Which of the headers that matter to hooks a request has. One pass over its names costs less than the lookups.
+/// Records which headers that need special handling are present in a request. One pass over the names is cheaper than separate lookups.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct NotableHeaders {
     has_accept_encoding: bool,
@@ -47,8 +47,7 @@ impl From<&HeaderMap> for NotableHeaders {
     }
 }
 
-/// The parts of the client's request on which the form of the response depends. Each hook moves it several times, so
-/// its rare parts are boxed.
+/// The request properties used for content negotiation and conditional responses. Rarely used fields are boxed, because every hook call moves this struct several times.
 #[derive(Clone, Default)]
 pub(crate) struct Negotiation {
     is_get_or_head: bool,
@@ -57,7 +56,7 @@ pub(crate) struct Negotiation {
     if_none_match: Option<Box<HeaderValue>>,
     /// Whether the hook has a `ctx.response`.
     has_response: bool,
-    /// The validators of that response, if it has any.
+    /// The `ETag` and `Last-Modified` of `ctx.response`, if present.
     original_validators: Option<Box<Validators>>,
 }
 
@@ -78,7 +77,7 @@ impl Negotiation {
         negotiation
     }
 
-    /// Adds the response that a response modifier gets.
+    /// Records the response that is passed to a response modifier.
     pub(crate) fn with_response(
         mut self,
         exchange: &Exchange,
@@ -95,7 +94,7 @@ impl Negotiation {
         self
     }
 
-    /// Renews copied validators. Returns whether the client already has this body.
+    /// Updates copied validators for a new body. Returns whether the new `ETag` matches the client's `If-None-Match`.
     fn revalidate(&self, vm: &Vm<'_>, headers: &mut HeaderMap, body: Option<&[u8]>) -> bool {
         if !self.is_get_or_head || Validators::from_headers(headers).is_empty() {
             return false;
@@ -113,20 +112,20 @@ impl Negotiation {
     }
 }
 
-/// The [`Received`] values of a call, by the address of their module.
+/// The [`Received`] values of a call, keyed by `ModuleInfo` pointer.
 #[derive(Clone, Default)]
 struct ReceivedByModule(Vec<(usize, Received)>);
 
-/// What one module has received in one call, and may copy to a new response.
+/// Metadata of the responses that a module received during one call, and may copy to a new response.
 #[derive(Clone, Default)]
 pub(crate) struct Received {
-    /// Those of responses to `fetch`.
+    /// The validators of `fetch` responses.
     validators: Vec<Validators>,
-    /// The last status that has no body.
+    /// The most recent status code that forbids a body.
     bodiless: Option<u16>,
     /// The protocol that an upstream has switched to.
     protocol: Option<HeaderValue>,
-    /// The `Content-Range` of each 206. One with several ranges has none.
+    /// The `Content-Range` of each 206 response, or `None` for a multipart response.
     ranges: Vec<Option<HeaderValue>>,
     /// The responses to `ctx.next` that have a `Content-Encoding`.
     encoded: Vec<EncodedResponse>,
@@ -134,7 +133,7 @@ pub(crate) struct Received {
 
 #[derive(Clone)]
 struct EncodedResponse {
-    /// The `Accept-Encoding` that the module passed on.
+    /// The `Accept-Encoding` that the module forwarded.
     accept_encoding: Option<HeaderValue>,
     status: StatusCode,
     coding: Option<Coding>,
@@ -165,8 +164,7 @@ impl Received {
         });
     }
 
-    /// The `Content-Encoding` of a matching response to `ctx.next`. `None` if a module negotiated for itself, because the
-    /// client might not understand the result.
+    /// Returns the `Content-Encoding` of a matching `ctx.next` response. Returns `None` if the module changed `Accept-Encoding`, because the client might not support the coding.
     fn negotiated_by_client(
         vm: &Vm<'_>,
         negotiation: &Negotiation,
@@ -201,7 +199,7 @@ impl Received {
         }
     }
 
-    /// Gives a failed hook the whole response if it has had a part, which is no valid JSON, for example.
+    /// Requests the full response if the hook failed after receiving partial content, which may be truncated JSON, for example.
     pub(crate) fn after_failure(exchange: &Exchange, module: &ModuleInfo) {
         let has_part = Self::read(exchange, module, |received| {
             Some(!received.ranges.is_empty())
@@ -211,7 +209,7 @@ impl Received {
         }
     }
 
-    /// Whether a new response is made from a received part, and claims to be that part or the whole.
+    /// Whether a new response is derived from partial content, but claims to be the same range or the full representation.
     fn is_changed_part(&self, status: StatusCode, headers: &HeaderMap, body: &OutBody<'_>) -> bool {
         if self.ranges.is_empty() {
             return false;
@@ -219,7 +217,7 @@ impl Received {
         if status != StatusCode::PARTIAL_CONTENT {
             return status == StatusCode::OK;
         }
-        // Players need ranges, and modules pipe such bodies without changing them. `dgate-core` still checks the length.
+        // Media players need ranges, and modules pipe media without changing it. `dgate-core` still checks the length.
         if matches!(body, OutBody::Native(_)) || is_audio_or_video(headers) {
             return false;
         }
@@ -241,7 +239,7 @@ impl Received {
         }
     }
 
-    /// Whether the current module has received this status, which has no body.
+    /// Whether the current module has received a response with this bodiless status.
     pub(super) fn has_status(vm: &Vm<'_>, status: u16) -> bool {
         let has = |received: &Self| match status {
             101 => Some(received.protocol.is_some()),
@@ -293,7 +291,7 @@ pub(super) fn is_bodiless(status: u16) -> bool {
     matches!(status, 101 | 204 | 205 | 304)
 }
 
-/// Gives changed headers the framing of the original ones, because the body is the same.
+/// Restores the original framing headers of a message whose body is unchanged.
 pub(crate) fn reframe(headers: &mut HeaderMap, original: &HeaderMap) {
     remove_framing(headers);
     set_mark(headers, false);
@@ -302,14 +300,14 @@ pub(crate) fn reframe(headers: &mut HeaderMap, original: &HeaderMap) {
     }
 }
 
-/// Settles the coding of a request. The client's upload stays as it is, and other bodies are decoded.
+/// Reconciles a request's `Content-Encoding` with its body. By default, a client upload stays compressed and other bodies are decompressed.
 pub(super) fn request<'js>(headers: &mut HeaderMap, body: OutBody<'js>) -> OutBody<'js> {
     settle_coding(headers, body, |_, side, _| {
         matches!(side, BodySource::Request | BodySource::Handled)
     })
 }
 
-/// Settles `Content-Encoding`. If the headers do not mention the coding of the body, `keeps_coding` decides about it.
+/// Reconciles `Content-Encoding` with the body. If the headers omit the body's coding, `keeps_coding` decides whether the body stays compressed.
 fn settle_coding<'js>(
     headers: &mut HeaderMap,
     body: OutBody<'js>,
@@ -340,8 +338,7 @@ fn settle_coding<'js>(
     }
 }
 
-/// Gives an unchanged response to `ctx.next` its `Content-Encoding` back. The service has already seen what the client
-/// accepts, and an object store sends the stored encoding regardless.
+/// Restores `Content-Encoding` on an unchanged `ctx.next` response. The service has already seen the client's `Accept-Encoding`, and an object store sends the stored encoding regardless.
 fn restore_coding(
     vm: &Vm<'_>,
     negotiation: &Negotiation,
@@ -368,7 +365,7 @@ fn restore_coding(
     }
 }
 
-/// Removes the framing headers. A body that is passed on keeps `Trailer`, because HTTP/1.1 sends only announced trailers.
+/// Removes the framing headers. A forwarded body keeps `Trailer`, because HTTP/1.1 sends only announced trailers.
 pub(super) fn remove_framing_for(headers: &mut HeaderMap, body: &OutBody<'_>) {
     if !matches!(body, OutBody::Native(_)) || !headers.contains_key(TRAILER) {
         remove_framing(headers);
@@ -408,7 +405,7 @@ fn note_returned_body(vm: &Vm<'_>, body: &OutBody<'_>) -> Option<StatusCode> {
     Some(result.status)
 }
 
-/// Builds a response that a module has made or fetched.
+/// Builds the Rust response for a `Response` that a module created or fetched.
 pub(super) fn response<'js>(
     ctx: &Ctx<'js>,
     vm: &Vm<'js>,
@@ -424,7 +421,7 @@ pub(super) fn response<'js>(
         OutBody::Stream(_) => negotiation.revalidate(vm, &mut headers, None),
         _ => false,
     };
-    // The headers of a response to HEAD describe the body of GET. If a modifier has replaced that, they do not.
+    // The headers of a HEAD response describe the GET body, unless a response modifier replaced that body.
     let describes_get = negotiation.is_head
         && match &body {
             OutBody::Empty => true,

@@ -1,5 +1,6 @@
-//! The native classes `Headers`, `Request`, `Response` and the context. Their parts are created on first access.
-//! Everything that a hook does not access is moved and not converted.
+//! Exposes HTTP messages to JavaScript through the native classes `Headers`, `Request`, `Response` and `Context`.
+//!
+//! Properties are created lazily, so data that a hook never accesses is moved without conversion.
 
 mod assets;
 pub(super) mod body;
@@ -39,7 +40,7 @@ mod whole;
 
 use rquickjs::{Class, Ctx, Object, Result};
 
-/// Defines the classes.
+/// Registers the native classes in a new engine.
 pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     context::Context::define_natives(ctx)?;
     headers::Headers::define_natives(ctx)?;

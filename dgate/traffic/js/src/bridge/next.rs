@@ -1,6 +1,6 @@
-//! `ctx.next()`: a request handler sends a request through the rest of its route.
+//! Implements `ctx.next()`, with which a request handler forwards a request to the rest of its route.
 //!
-//! In a `fetch` handler, the global `fetch` does the same with a request that is made from the client's, for the same host.
+//! In a `fetch` handler, the global `fetch` does the same for a request that is derived from the client's request and targets the same host.
 
 use super::cf::CONNECTING_IP;
 use super::coding::{narrow_accept_encoding, offers_unsupported};
@@ -37,7 +37,7 @@ const LOG_TARGET: &str = "dgate::js::bridge::next";
 /// Maximum number of calls by one handler, unless `limits.fetches` is higher.
 const MAX_CALLS: u32 = 50;
 
-/// The options of `ctx.next`: `service`, and those of `RequestInit` in the standard and in Workers. Most have no effect.
+/// The options that `ctx.next` accepts: `service`, and the standard and Cloudflare `RequestInit` fields. Most have no effect.
 const OPTIONS: [&str; 20] = [
     "service",
     "method",
@@ -61,7 +61,7 @@ const OPTIONS: [&str; 20] = [
     "url",
 ];
 
-/// The request for `ctx.passThroughOnException()`, in the locals of the handler's call.
+/// The request that `ctx.passThroughOnException()` saves in the handler's call-local storage.
 #[derive(Clone)]
 pub(crate) struct PassThrough {
     module: Arc<str>,
@@ -69,12 +69,12 @@ pub(crate) struct PassThrough {
     writes_before: Option<SentWrites>,
 }
 
-/// How many non-idempotent requests the modules of a client request have passed on.
+/// The number of non-idempotent requests that modules have forwarded for one client request.
 #[derive(Clone, Copy, Default, PartialEq)]
 struct SentWrites(u64);
 
 impl PassThrough {
-    /// The request head, unless sending it could repeat a write.
+    /// Takes the saved request head, unless sending it could repeat a write.
     pub(crate) fn take(exchange: &Exchange, module: &ModuleInfo) -> Option<Parts> {
         let saved = exchange.locals().remove::<Self>()?;
         let writes = exchange.request_locals().get().copied();
@@ -106,7 +106,7 @@ fn pass_on<'a>(ctx: &Ctx<'_>, call: &'a Call, what: &str) -> Result<MappedMutexG
     })
 }
 
-/// Finds the service that the options of `ctx.next` name.
+/// Resolves the `service` option of `ctx.next`.
 pub(super) fn chosen_service<'js>(
     ctx: &Ctx<'js>,
     call: &Call,
@@ -155,9 +155,9 @@ pub(super) fn service_name<'js>(
     Ok(Some(name))
 }
 
-/// An unknown option is not an error, because modules for 3.0.0 may pass some.
+/// Warns about unknown options. They are not errors, for compatibility with modules written for 3.0.0.
 fn check_option_names<'js>(call: &Call, options: &Object<'js>) -> Result<()> {
-    // Frameworks add properties of their own to requests.
+    // Frameworks add custom properties to requests.
     if options.instance_of::<Request<'js>>() {
         return Ok(());
     }
@@ -173,7 +173,7 @@ fn check_option_names<'js>(call: &Call, options: &Object<'js>) -> Result<()> {
     Ok(())
 }
 
-/// The context of the `fetch` handler that passes this request on. `None` if the request is for the network.
+/// Returns the `ctx` of the `fetch` handler that should forward this request, or `None` for an ordinary outbound request.
 pub(crate) fn handler_of<'js>(
     ctx: &Ctx<'js>,
     vm: &Vm<'js>,
@@ -201,8 +201,7 @@ pub(crate) fn handler_of<'js>(
     context.map(Some).ok_or_else(ended)
 }
 
-/// Passes on a request to which JavaScript has no access, except to its signal. `call` is the invocation of the handler, and
-/// `original` the request that it has got.
+/// Starts forwarding `request`, of which JavaScript can access only the signal. `call` is the handler's invocation, and `original` is the request that the handler received.
 pub(super) fn begin<'js>(
     ctx: &Ctx<'js>,
     vm: &Vm<'js>,
@@ -216,7 +215,7 @@ pub(super) fn begin<'js>(
         let (mut next, number) = count_call(ctx, &call)?;
         let url = request.href();
         let original = original.ok_or(rquickjs::Error::Unknown)?;
-        // A copy may go on as it came.
+        // A shadow request may always be forwarded with its original method.
         if request.method != original.try_borrow()?.method {
             call.may_send(ctx, &request.method)?;
         }
@@ -229,7 +228,7 @@ pub(super) fn begin<'js>(
         if let Some(service) = service {
             next = next.choose_service(service, &mut request);
         }
-        // An earlier handler may have chosen too.
+        // Read the choice from the request, because an earlier handler may have selected a service.
         let choice = request.extensions().get().cloned();
         call.exchange().note_service_choice(choice);
         if !request.method().is_idempotent() {
@@ -243,7 +242,7 @@ pub(super) fn begin<'js>(
     })
 }
 
-/// Returns the rest of the route, and the number of the new call.
+/// Enforces the call limit. Returns the rest of the route and the new call's sequence number.
 fn count_call(ctx: &Ctx<'_>, call: &Call) -> Result<(Next, u32)> {
     let (next, calls) = {
         let mut pass_on = pass_on(ctx, call, "ctx.next")?;
@@ -255,14 +254,14 @@ fn count_call(ctx: &Ctx<'_>, call: &Call) -> Result<(Next, u32)> {
     let limit = call.module.limits.fetches.max(MAX_CALLS);
     if calls > limit {
         let message = format!(
-            "ctx.next: this hook call has passed its request on {limit} times (limits.fetches)"
+            "ctx.next: this hook call has forwarded its request {limit} times (limits.fetches)"
         );
         return Err(Exception::throw_type(ctx, &message));
     }
     Ok((next, calls))
 }
 
-/// The request with what JavaScript cannot carry.
+/// Builds the Rust request, restoring the HTTP version, extensions and headers that are hidden from JavaScript.
 fn build_request(
     pass_on: &PassOn,
     sent: ReplacementRequest,
@@ -302,7 +301,7 @@ fn restore_connecting_ip(pass_on: &PassOn, headers: &mut HeaderMap) {
     }
 }
 
-/// The rest of the route may enter the same engine, so nothing of it runs before the first poll.
+/// Runs the rest of the route. Nothing may run before the first poll, because the route may re-enter the same engine.
 async fn run(
     call: Arc<Call>,
     next: Next,
@@ -367,11 +366,9 @@ fn warn_if_failed(call: &Call, result: &CallResult) {
     call.module.log(&call.exchange(), "warn", &message);
 }
 
-/// Gives a handler's response the marks of the call that it comes from. An error is then logged and
-/// handled as it is without the handler.
+/// Copies the extensions of the originating `ctx.next` call to a handler's response, so that errors are logged and handled as they would be without the handler.
 ///
-/// Error marks disable response modifiers, so they follow the error's own body and never pass to a
-/// response that may contain another call's data.
+/// Error extensions disable response modifiers, so they stay with the error's own body and are never copied to a response that may contain another call's data.
 pub(crate) fn restore(call: &Call, response: &mut Response) {
     let Some((result, is_same_content)) = take_source_of(call, response) else {
         return;
@@ -392,7 +389,7 @@ pub(crate) fn restore(call: &Call, response: &mut Response) {
     set_relayed(response, true);
 }
 
-/// Finds the call that a response comes from, and whether the response still has only its content.
+/// Returns the `ctx.next` call that a response comes from, and whether the response contains only that call's content.
 fn take_source_of(call: &Call, response: &Response) -> Option<(CallResult, bool)> {
     let mut pass_on = call.pass_on.lock();
     let progress = pass_on.as_mut()?.progress.as_mut()?;

@@ -1,4 +1,4 @@
-//! What `fetch` and `ctx.next` share: an operation that a signal can abort, and that gives a `Response`.
+//! Shared support for `fetch` and `ctx.next`: abortable asynchronous operations that resolve to a `Response`.
 
 use super::class::instance;
 use super::response::Response;
@@ -16,7 +16,7 @@ pub(crate) struct Answer {
     pub(crate) redirected: bool,
 }
 
-/// The response to `ctx.next`. The timeouts of its service limit the pauses of its body.
+/// The response to `ctx.next`. The service's timeouts already apply to its body.
 pub(super) struct ServiceAnswer {
     pub(super) answer: Answer,
     pub(super) call_number: u32,
@@ -52,7 +52,7 @@ impl IntoObject for UndecodedResponse {
     }
 }
 
-/// Starts the work that `prepare` returns, unless the signal is aborted already.
+/// Starts the future that `prepare` returns and creates its promise. Throws if the signal is already aborted.
 pub(crate) fn begin<'js, F: Future<Output = Outcome> + Send + 'static>(
     ctx: &Ctx<'js>,
     vm: &Vm<'js>,

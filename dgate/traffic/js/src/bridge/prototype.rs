@@ -1,5 +1,4 @@
-//! Adds the members that most requests use to a native class. They are functions of `engine/raw/native.rs`, and
-//! `#[rquickjs::methods]` defines all others.
+//! Defines frequently used methods and accessors on a native class, using the low-overhead functions from `engine/raw/native.rs`. All other members are defined with `#[rquickjs::methods]`.
 //!
 //! ```ignore
 //! Prototype::new::<Headers>(ctx)?.method("has", 1, Headers::has)?;
@@ -10,7 +9,7 @@ use rquickjs::class::JsClass;
 use rquickjs::object::{AsProperty, Property, PropertyFlags};
 use rquickjs::{Class, Ctx, Function, IntoJs, Object, Result, Value, qjs};
 
-/// The prototype of a class.
+/// A builder for a native class's prototype.
 pub(super) struct Prototype<'js>(Object<'js>);
 
 impl<'js> Prototype<'js> {
@@ -67,7 +66,7 @@ impl<'js> Prototype<'js> {
     }
 }
 
-/// The accessor of rquickjs takes only Rust closures.
+/// An accessor property made of `Function` objects. The rquickjs `Accessor` accepts only Rust closures.
 struct Accessor<'js> {
     get: Function<'js>,
     set: Option<Function<'js>>,

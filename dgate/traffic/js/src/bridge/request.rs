@@ -1,4 +1,4 @@
-//! `Request` (WHATWG Fetch §5.4).
+//! The `Request` class (WHATWG Fetch §5.4), and its conversion to and from Rust requests.
 
 use super::body::{BodyCell, OutBody};
 use super::budget::Budget;
@@ -28,7 +28,7 @@ use rquickjs::{Class, Ctx, Exception, JsLifetime, Object, Promise, Result, Value
 use std::sync::Arc;
 use url::Url;
 
-/// The largest declared length of an upload that is kept for another call of `ctx.next`.
+/// Maximum declared length of a request body that is buffered for repeated `ctx.next` calls.
 const MAX_REPLAYED_BODY: u64 = 1024 * 1024;
 
 /// The global class `Request`.
@@ -44,7 +44,7 @@ pub struct Request<'js> {
     signal: Option<Value<'js>>,
     #[qjs(skip_trace)]
     redirect: Redirect,
-    /// Set for the client's request and for requests that are made from it.
+    /// The client's exchange. Set for the incoming request and requests derived from it.
     #[qjs(skip_trace)]
     client: Option<WeakExchange>,
     /// See [`Incoming::body_gone`]. Such a request cannot be sent.
@@ -54,17 +54,17 @@ pub struct Request<'js> {
     /// headers when it replaces the client's request.
     #[qjs(skip_trace)]
     inherits_identity: bool,
-    /// Whether it has arrived with a marked coding.
+    /// Whether `Content-Encoding` was marked as original. See `coding.rs`.
     #[qjs(skip_trace)]
     is_marked: bool,
-    /// Set for the request of a `fetch` handler, and for requests that are made from it.
+    /// Set for a `fetch` handler's request and requests derived from it.
     #[qjs(skip_trace)]
     pub(super) handled: Option<Arc<OriginHandler>>,
 }
 
-/// The handler from whose request another one is made.
+/// Identifies the `fetch` handler that received a request, or the request it was derived from.
 pub(super) struct OriginHandler {
-    /// The id of its invocation.
+    /// The ID of the handler's invocation.
     pub(super) call: u64,
     url: String,
 }
@@ -89,7 +89,7 @@ pub(crate) enum Redirect {
     Manual,
 }
 
-/// An absolute URL. The URL of the client's request is composed on first access.
+/// An absolute URL. For the incoming request, it is assembled only when accessed.
 enum Address {
     Text(String),
     /// Already parsed, for `fetch`.
@@ -109,11 +109,11 @@ pub(crate) struct Outgoing<'js> {
     pub(crate) host: Option<HeaderValue>,
     pub(crate) body: OutBody<'js>,
     pub(crate) redirect: Redirect,
-    /// The client, if the request is made from its request, and the protocol in `Upgrade`.
+    /// For an upgrade: the client's exchange, if this request derives from the incoming one, and the requested protocol.
     pub(crate) upgrade: Option<(Option<WeakExchange>, HeaderValue)>,
 }
 
-/// A request that JavaScript has created in place of the client's.
+/// A request that JavaScript created to replace the client's request.
 pub(crate) struct ReplacementRequest {
     pub(crate) method: Method,
     pub(crate) uri: Uri,
@@ -121,7 +121,7 @@ pub(crate) struct ReplacementRequest {
     pub(crate) body: Body,
 }
 
-/// A request on its way out of the engine.
+/// The parts taken from a JavaScript `Request` in order to send it.
 struct LeavingRequest<'js> {
     method: Method,
     url: String,
@@ -132,7 +132,6 @@ struct LeavingRequest<'js> {
 }
 
 impl<'js> Request<'js> {
-    /// A request without a body.
     fn without_body(method: Method, url: Address, headers: HeaderMap) -> Self {
         Self {
             method,
@@ -149,13 +148,13 @@ impl<'js> Request<'js> {
         }
     }
 
-    /// Marks the client's request as that of the `fetch` handler with this invocation.
+    /// Associates the request with the `fetch` handler that has this invocation ID.
     pub(super) fn set_handler(&mut self, call: u64) {
         let url = self.href();
         self.handled = Some(Arc::new(OriginHandler { call, url }));
     }
 
-    /// The head of the client's request, with an empty body. `None` for another request.
+    /// Copies the client's request without its body. Returns `None` for any other request.
     pub(super) fn head(&self) -> Option<ReplacementRequest> {
         let uri = self.target()?;
         let mut headers = self.header_map();
@@ -168,7 +167,7 @@ impl<'js> Request<'js> {
         })
     }
 
-    /// Takes this request for the rest of the route. A body of the client is kept for another call while there is room.
+    /// Converts this request for `ctx.next`. The client's body is buffered for a repeated call if the memory budget allows.
     pub(super) fn pass_on(
         mut self,
         ctx: &Ctx<'js>,
@@ -177,7 +176,7 @@ impl<'js> Request<'js> {
     ) -> Result<ReplacementRequest> {
         let leaving = self.leave(ctx)?;
         drop(self);
-        // Parsing an unchanged URL could change its spelling.
+        // Reuse an unchanged target, because parsing would normalize it.
         let unchanged = original.target().filter(|_| leaving.url == original.href());
         original.replace_with(ctx, vm, leaving, unchanged, |body| {
             if let OutBody::Native(cursor) = body
@@ -209,7 +208,7 @@ impl<'js> Request<'js> {
         query.unwrap_or("")
     }
 
-    /// The client's request for a hook.
+    /// Wraps the client's request for a hook.
     #[inline]
     pub(super) fn from_incoming(incoming: Incoming, client: WeakExchange) -> Self {
         let RequestHead {
@@ -241,7 +240,7 @@ impl<'js> Request<'js> {
         }
     }
 
-    /// A request with an absolute URL.
+    /// Creates a request with an absolute URL.
     #[cfg(feature = "testing")]
     pub(crate) fn from_parts(
         method: Method,
@@ -254,7 +253,7 @@ impl<'js> Request<'js> {
         request
     }
 
-    /// A copy with this URL and without the body.
+    /// Copies the request with a different URL and no body.
     fn copy(&self, url: Address) -> Self {
         let mut copy = Self::without_body(self.method.clone(), url, self.header_map());
         copy.signal = self.signal.clone();
@@ -320,7 +319,7 @@ impl<'js> Request<'js> {
         let bodiless = matches!(request.method, Method::GET | Method::HEAD);
         let no_body = || Exception::throw_type(ctx, "a GET or HEAD request has no body");
         match body {
-            // Clients of search engines send GET requests with a body.
+            // A copied request is exempt, because search engine clients send GET requests with a body.
             Some(_) if bodiless && init_request.is_none() => {
                 return Err(no_body());
             }
@@ -381,7 +380,7 @@ impl<'js> Request<'js> {
         self.headers.with(Clone::clone)
     }
 
-    /// Takes a request that JavaScript has created, to replace this one.
+    /// Converts `new`, which JavaScript created, into a replacement for this request.
     pub(crate) fn replace(
         &self,
         ctx: &Ctx<'js>,
@@ -434,9 +433,9 @@ impl<'js> Request<'js> {
                 headers.insert(HOST, host);
             }
         }
-        // A module that names another consumer must not mix it with the groups of this one.
+        // If the module sets a different consumer, the authenticated consumer's groups must not be inherited.
         let inherits_identity = new.inherits_identity && !headers.contains_key(X_CONSUMER_USERNAME);
-        // A module must not drop the headers in which the gateway describes the client.
+        // A module must not drop the gateway's forwarding headers.
         self.headers.with(|original| {
             if upgrades && let Some(protocol) = original.get(UPGRADE) {
                 framing::upgrade(&mut headers, protocol.clone());
@@ -469,7 +468,7 @@ impl<'js> Request<'js> {
         })
     }
 
-    /// Takes the data for `fetch` from a request that only `fetch` uses.
+    /// Moves the request's data out for `fetch`. The request must not be visible to JavaScript.
     pub(crate) fn outgoing(&mut self, ctx: &Ctx<'js>) -> Result<Outgoing<'js>> {
         let url = match std::mem::replace(&mut self.url, Address::Text(String::new())) {
             Address::Url(url) => url,
@@ -568,7 +567,7 @@ impl<'js> Request<'js> {
         Ok(signal)
     }
 
-    /// `cf`: exists in the client's request, and in requests that are made from it.
+    /// `cf`: defined only on the client's request and requests derived from it.
     #[qjs(get, rename = "cf", configurable)]
     pub fn cf(&self, ctx: Ctx<'js>, this: This<Object<'js>>) -> Result<Option<Object<'js>>> {
         let Some(exchange) = self.client.as_ref().and_then(WeakExchange::upgrade) else {
@@ -625,7 +624,7 @@ impl<'js> Request<'js> {
     }
 }
 
-/// Whether the gateway describes the client or the exchange in this header.
+/// Whether this is one of the gateway's forwarding or tracing headers.
 fn is_set_by_gateway(name: &HeaderName) -> bool {
     name.as_str().starts_with("x-forwarded-")
         || matches!(
@@ -640,7 +639,7 @@ fn is_set_by_gateway(name: &HeaderName) -> bool {
         )
 }
 
-/// The object as a request. Routers such as itty-router pass a `Proxy` of one to their handlers.
+/// Downcasts to a `Request`, unwrapping the `Proxy` that routers such as itty-router pass to their handlers.
 fn request_in<'js>(object: &Object<'js>) -> Option<Class<'js, Request<'js>>> {
     match object.as_value().as_proxy() {
         Some(proxy) => downcast(&proxy.target().ok()?).cloned(),
@@ -666,7 +665,7 @@ fn redirect_mode<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<Redirect> {
     }
 }
 
-/// Normalises a method: common ones are in upper case (Fetch, "normalize a method").
+/// Parses a method and converts standard ones to uppercase (Fetch, "normalize a method").
 fn method<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<Method> {
     let text = coerced(ctx, value)?;
     let upper = text.to_ascii_uppercase();
@@ -684,13 +683,12 @@ fn method<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<Method> {
         .map_err(|_| Exception::throw_type(ctx, &format!("invalid HTTP method {text:?}")))
 }
 
-/// The error for a URL that is not absolute. It omits the URL, which may be the secret address of a webhook, because
-/// messages are logged.
+/// Returns the error message for an invalid absolute URL. It omits the URL, because messages are logged and a webhook URL may be secret.
 pub(super) fn not_absolute(error: url::ParseError) -> String {
     format!("the URL is not an absolute one: {error}")
 }
 
-/// An absolute URL without credentials.
+/// Parses an absolute URL and rejects embedded credentials.
 fn parse(ctx: &Ctx<'_>, url: &str) -> Result<Url> {
     let parsed = vm(ctx)?
         .parse_url(url)

@@ -1,4 +1,4 @@
-//! `Response` (WHATWG Fetch §5.5).
+//! The `Response` class (WHATWG Fetch §5.5), and its conversion to and from Rust responses.
 
 use super::body::{BodyCell, OutBody};
 use super::class::{Init, RequireNew, downcast, instance};
@@ -42,11 +42,11 @@ pub struct Response<'js> {
     reason: Option<String>,
     headers: HeadersCell<'js>,
     pub(crate) body: BodyCell<'js>,
-    /// Its `WebSocket`. Boxed, because few responses have one.
+    /// The `webSocket` property. Boxed, because it is rarely set.
     pub(crate) socket: Option<Box<Value<'js>>>,
     #[qjs(skip_trace)]
     kind: Kind,
-    /// Whether the gateway's response has arrived with a marked coding.
+    /// Whether `Content-Encoding` was marked as original. See `coding.rs`.
     #[qjs(skip_trace)]
     is_marked: bool,
 }
@@ -65,7 +65,7 @@ enum Kind {
 }
 
 impl<'js> Response<'js> {
-    /// The gateway's response for a hook.
+    /// Wraps the proxied response for `ctx.response`.
     #[inline]
     pub(crate) fn given(status: StatusCode, mut headers: HeaderMap, body: Option<Cursor>) -> Self {
         let body = if is_bodiless(status.as_u16()) {
@@ -81,12 +81,12 @@ impl<'js> Response<'js> {
         }
     }
 
-    /// Whether this is the gateway's response.
+    /// Whether this is the original `ctx.response`.
     pub(crate) fn is_given(&self) -> bool {
         matches!(self.kind, Kind::Given)
     }
 
-    /// Whether the module has read the body of a response to HEAD. The body that it makes from that is not that of GET.
+    /// Whether the module read the empty body of a HEAD response. A body derived from it would not match the GET body.
     pub(crate) fn has_read_head_body(&self, negotiation: &Negotiation) -> bool {
         negotiation.is_head && self.body.was_read_while_absent()
     }
@@ -105,7 +105,7 @@ impl<'js> Response<'js> {
         }
         let coding = Coding::mark(&mut parts.headers);
         if body.is_some() && coding.is_some() {
-            // The headers describe the body as the module reads it. `message` restores them for a client.
+            // The module reads the decompressed body, so these headers do not apply. `message.rs` restores the coding for the client.
             parts.headers.remove(CONTENT_ENCODING);
             parts.headers.remove(CONTENT_LENGTH);
         }
@@ -116,7 +116,7 @@ impl<'js> Response<'js> {
         }
     }
 
-    /// Like [`Self::fetched`], but the module reads the body with its `Content-Encoding`.
+    /// Like [`Self::fetched`], but does not decompress the body.
     pub(super) fn undecoded(response: dgate_core::Response) -> Self {
         let (parts, body) = response.into_parts();
         let body = BodyCell::arrived(Cursor::fetched(body, BodySource::Fetched), None);
@@ -180,7 +180,7 @@ impl<'js> Response<'js> {
         Ok(sent)
     }
 
-    /// The head of a response with a socket. `builtins/socket` adds the headers of the handshake.
+    /// Builds the 101 response for a `webSocket`. `builtins/socket` adds the handshake headers.
     #[cold]
     fn switching_protocols(&self) -> dgate_core::Response {
         let mut response = dgate_core::Response::new(Body::empty());
@@ -207,8 +207,7 @@ impl<'js> Response<'js> {
         }
     }
 
-    /// Sets the body of a new response. A module that changes every response also gets those with a status that has no
-    /// body. They stay without one.
+    /// Sets the body of a new response. If the module copied a bodiless status such as 304 from a received response, the body is ignored instead of rejected, so a module can rewrite every response.
     fn set_body(
         &mut self,
         ctx: &Ctx<'js>,
@@ -227,12 +226,12 @@ impl<'js> Response<'js> {
         Ok(())
     }
 
-    /// A response without a body, from a `ResponseInit`.
+    /// Creates a response without a body from a `ResponseInit`.
     fn init(ctx: &Ctx<'js>, init: Opt<Value<'js>>) -> Result<Self> {
         let init = Init::new(ctx, "Response", init.0)?;
         let mut response = Self::from_parts(200, HeaderMap::new(), BodyCell::default());
         if let Some(value) = init.get("status")? {
-            // Other responses do not pay for this lookup.
+            // Only status 101 needs the `webSocket` lookup.
             if value.as_number() == Some(101.0) {
                 response.socket = socket_from_init(ctx, &init)?;
             }
@@ -274,7 +273,7 @@ fn status<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<u16> {
     Err(Exception::throw_range(ctx, "the status must be 200–599"))
 }
 
-/// The member `webSocket` of a `ResponseInit`.
+/// Reads and validates `ResponseInit.webSocket`.
 #[cold]
 fn socket_from_init<'js>(ctx: &Ctx<'js>, init: &Init<'js>) -> Result<Option<Box<Value<'js>>>> {
     let Some(socket) = init.get("webSocket")?.filter(|value| !value.is_null()) else {
@@ -290,7 +289,7 @@ fn socket_from_init<'js>(ctx: &Ctx<'js>, init: &Init<'js>) -> Result<Option<Box<
     Ok(Some(Box::new(socket)))
 }
 
-/// A function of `builtins/socket/socket.ts`.
+/// Returns a function exported by `builtins/socket/socket.ts`.
 pub(crate) fn socket_function<'js>(ctx: &Ctx<'js>, name: &str) -> Result<Function<'js>> {
     let load = vm(ctx)?.glue()?.load.clone();
     let exports: Object = load.call(("dgate:socket/socket",))?;
@@ -552,7 +551,7 @@ pub(crate) fn from_value<'js>(
     Ok(response)
 }
 
-/// The value as a response, if it is one.
+/// Downcasts a value to a `Response`.
 pub(crate) fn as_response<'a, 'js>(value: &'a Value<'js>) -> Option<&'a Class<'js, Response<'js>>> {
     raw::object(value).and_then(downcast)
 }

@@ -8,7 +8,7 @@ use rquickjs::function::Func;
 use rquickjs::{Ctx, Result, Value};
 use std::sync::atomic::Ordering::Relaxed;
 
-/// A signal for the client of this exchange. Without an exchange, it never aborts.
+/// Creates an `AbortSignal` for the exchange's client. Without an exchange, the signal never aborts.
 pub(super) fn for_client<'js>(ctx: &Ctx<'js>, exchange: Option<Exchange>) -> Result<Value<'js>> {
     let vm = vm(ctx)?;
     let client_left = exchange.map(|exchange| exchange.client_left());
@@ -18,7 +18,7 @@ pub(super) fn for_client<'js>(ctx: &Ctx<'js>, exchange: Option<Exchange>) -> Res
         && let Some(call) = call
         && !call.closed.load(Relaxed)
     {
-        // Like the timeout of a signal, this does not keep the invocation running.
+        // As with `AbortSignal.timeout`, this operation must not keep the invocation alive.
         let running = Timeout::start(&call);
         let work = async move {
             drop(client_left.wait_for(|client_left| *client_left).await);

@@ -1,4 +1,4 @@
-//! Gives the body of a `FixedLengthStream` its length, so that it is sent with `Content-Length`.
+//! Reports the exact length of a `FixedLengthStream` body, so that it is sent with `Content-Length`.
 
 use crate::engine::channel::ChannelBody;
 use bytes::Bytes;
@@ -8,10 +8,10 @@ use rquickjs::{Object, Result, Symbol};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-/// The description of the symbol under which a stream has its length.
+/// The `Symbol.for` key of the property that holds a stream's declared length.
 const LENGTH: &str = "dgate.length";
 
-/// The body that receives the chunks of this stream.
+/// Creates the body for a stream's chunks, with an exact size hint if the stream declares a length.
 pub(super) fn body_of(stream: &Object<'_>, received: ChannelBody) -> Result<Body> {
     let key = Symbol::new_global(stream.ctx().clone(), LENGTH)?;
     Ok(match stream.get::<_, Option<u64>>(key)? {
@@ -23,7 +23,7 @@ pub(super) fn body_of(stream: &Object<'_>, received: ChannelBody) -> Result<Body
     })
 }
 
-/// Checks the length again, because a module can set the symbol on any stream.
+/// A body that enforces its declared length, because a module can set the length property on any stream.
 struct ExactLengthBody {
     received: ChannelBody,
     remaining: u64,
@@ -42,7 +42,7 @@ impl http_body::Body for ExactLengthBody {
             Some(data) => self.remaining.checked_sub(data.len() as u64),
             None => (self.remaining == 0).then_some(0),
         };
-        let message = "a stream does not have the length that it has declared";
+        let message = "a stream does not match its declared length";
         self.remaining =
             remaining.ok_or_else(|| Error::new(ErrorKind::Module).with_cause(message))?;
         Poll::Ready(frame.map(Ok))

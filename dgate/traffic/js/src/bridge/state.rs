@@ -1,7 +1,6 @@
-//! `ctx.state`. The exchange has it as JSON, for all modules and plugins, and a hook gets an object made from that.
+//! Implements `ctx.state`. The exchange stores the state as JSON shared by all modules and plugins, and each hook receives an object parsed from it.
 //!
-//! The later hooks of a module get the same object again if JSON would lose something: it has a value such as a promise or a
-//! `Map`, or code of the module can still change it. `engine/states.rs` keeps it for them.
+//! A module's later hooks reuse the same object if a round trip through JSON would lose data: when it contains a value such as a promise or a `Map`, or when the module's callbacks can still modify it. `engine/states.rs` retains these objects.
 
 use super::json::{from_json, to_json, to_plain_json};
 use crate::engine::call::Call;
@@ -22,14 +21,14 @@ use std::sync::Arc;
 
 const EMPTY: &[u8] = b"{}";
 
-/// The largest `Uint8Array` that gets a JSON form. That form has a property for each byte.
+/// Maximum size of a `Uint8Array` that is serialized, because its JSON has one property per byte.
 const MAX_WRITTEN_BYTES: usize = 64 * 1024;
 
-/// The state in one `ctx`.
+/// One hook's handle to the `ctx.state` object.
 #[derive(Clone, Trace, JsLifetime)]
 pub(super) struct HookState<'js> {
     pub(super) object: Object<'js>,
-    /// Its id in the engine. `None` if the module has no other hook that could get it.
+    /// The key under which the engine retains the object. `None` if the module has no other hook that could reuse it.
     #[qjs(skip_trace)]
     id: Option<u64>,
     /// See [`KeptState::users`].
@@ -37,21 +36,21 @@ pub(super) struct HookState<'js> {
     _user: Option<Arc<()>>,
 }
 
-/// The modules that have used the state, in the locals of the exchange.
+/// The modules that have used `ctx.state` in this request, stored in the exchange's locals.
 #[derive(Clone, Default)]
 struct Holders(Vec<Holder>);
 
 #[derive(Clone)]
 struct Holder {
     module: Arc<ModuleInfo>,
-    /// The id of its state in its engine.
+    /// The key of the module's retained state object.
     id: Option<u64>,
-    /// The names of its values that are not JSON.
+    /// The names of the properties that JSON cannot represent.
     kept_names: Vec<String>,
 }
 
 impl Holder {
-    /// Calls `change` with the entry of a module.
+    /// Calls `change` with the module's entry, creating the entry if necessary.
     fn update(exchange: &Exchange, module: &Arc<ModuleInfo>, change: impl FnOnce(&mut Self)) {
         let mut locals = exchange.request_locals();
         if let Some(Holders(all)) = locals.get_mut()
@@ -77,7 +76,7 @@ impl Holder {
         all.iter().find(|one| one.module.name == module.name)?.id
     }
 
-    /// Warns about the values that a reader gets only as JSON. `kept` is the id of the state that it has as an object.
+    /// Warns about values that the reader receives only as a lossy JSON copy. `kept` identifies the state object that the reader accesses directly.
     fn warn_about_copies(exchange: &Exchange, kept: Option<u64>) {
         let losing: Vec<Self> = match exchange.request_locals().get_mut() {
             Some(Holders(all)) => {
@@ -104,19 +103,19 @@ fn warn_about_copy(exchange: &Exchange, module: &ModuleInfo, names: &[String]) {
 }
 
 impl<'js> HookState<'js> {
-    /// The state for a `ctx` that has none yet.
+    /// Reuses or creates the state object when a hook first accesses `ctx.state`.
     pub(super) fn open(ctx: &Ctx<'js>, vm: &Vm<'js>, call: &Call) -> Result<Self> {
         let exchange = call.exchange();
         let json = shared_json(&exchange);
         if json != EMPTY {
-            // A login may have left its user there.
+            // An authentication plugin may have stored its user in the state.
             call.set_depends_on_client();
         }
         if let Some(kept) = Self::kept(vm, call) {
             Holder::warn_about_copies(&exchange, kept.id);
             kept.refresh(ctx, vm, json)?;
             if !kept.object.is_empty() {
-                // A callback may have stored a user, which the exchange does not have yet.
+                // A callback may have stored a user that is not yet saved to the exchange.
                 call.set_depends_on_client();
             }
             return Ok(kept);
@@ -149,7 +148,7 @@ impl<'js> HookState<'js> {
         }
     }
 
-    /// The state of an earlier hook, if this engine has kept it.
+    /// Returns an earlier hook's state if this engine retained it.
     #[inline]
     pub(super) fn kept(vm: &Vm<'js>, call: &Call) -> Option<Self> {
         let mut states = vm.states.borrow_mut();
@@ -168,7 +167,7 @@ impl<'js> HookState<'js> {
         vm.states.borrow_mut().get(self.id?).map(access)
     }
 
-    /// Prepares the object for code that runs between the hooks. What that changes goes to the exchange after the next hook.
+    /// Refreshes the object for code that runs between hooks. That code's changes are saved to the exchange after the next hook.
     pub(super) fn resume(&self, ctx: &Ctx<'js>, vm: &Vm<'js>, call: &Call) -> Result<()> {
         if self.with_kept(vm, |kept| kept.has_more = true).is_none() {
             return Ok(());
@@ -176,7 +175,7 @@ impl<'js> HookState<'js> {
         self.refresh(ctx, vm, shared_json(&call.exchange()))
     }
 
-    /// Applies what others have changed. `json` is what the exchange has now.
+    /// Applies changes made by other modules and plugins. `json` is the exchange's current state.
     fn refresh(&self, ctx: &Ctx<'js>, vm: &Vm<'js>, json: Vec<u8>) -> Result<()> {
         let Some(before) = self
             .with_kept(vm, |kept: &mut KeptState<'js>| {
@@ -206,14 +205,14 @@ impl<'js> HookState<'js> {
         let (mut json, kept_names) = to_shared_json(ctx, vm, &self.object)?;
         replace_lone_escapes(&mut json);
         let exchange = call.exchange();
-        // The callback of an operation may hold the object without its `ctx`.
+        // A pending operation's callback may hold the object without holding `ctx`.
         let has_more = !kept_names.is_empty() || !vm.outbox.borrow().is_empty();
         let is_unchanged = self.with_kept(vm, |kept| {
             kept.has_more |= has_more;
             kept.json == json
         });
         if !kept_names.is_empty() && only_hook(vm, &call.module) == Some(Hook::RequestModifier) {
-            // Only others can read them, and a plugin would do so unnoticed.
+            // Warn now, because only other modules and plugins can read these values, and a native plugin's read cannot be detected.
             warn_about_copy(&exchange, &call.module, &kept_names);
         }
         if self.id.is_some() || !kept_names.is_empty() {
@@ -227,7 +226,7 @@ impl<'js> HookState<'js> {
     }
 }
 
-/// The hook of a module that runs no other one in a request.
+/// Returns the module's hook if the module runs only one hook per request.
 fn only_hook(vm: &Vm<'_>, module: &ModuleInfo) -> Option<Hook> {
     let all = vm.hooks.borrow();
     let functions = all.get(module.index)?;
@@ -257,8 +256,7 @@ fn parse(ctx: &Ctx<'_>, json: &[u8]) -> Result<Map<String, Json>> {
     serde_json::from_slice(json).map_err(|e| Exception::throw_type(ctx, &format!("ctx.state: {e}")))
 }
 
-/// The JSON for others, and the names of the values that it does not represent. Each of those is in it, at least as
-/// `null`, because a cache must see that the state is not empty.
+/// Serializes the state, and also returns the names of properties that JSON cannot represent. These properties are included at least as `null`, because a cache must see that the state is not empty.
 fn to_shared_json<'js>(
     ctx: &Ctx<'js>,
     vm: &Vm<'js>,
@@ -294,7 +292,7 @@ fn to_shared_json<'js>(
     Ok((Json::Object(values).to_string().into_bytes(), kept_names))
 }
 
-/// What `JSON.stringify` makes of a value. `None` also if that throws, as for a cycle or a `BigInt`.
+/// Serializes like `JSON.stringify`, but returns `None` instead of throwing, for example on a cycle or a `BigInt`.
 fn json_form<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, value: &Value<'js>) -> Result<Option<Vec<u8>>> {
     let bytes = value.as_object().and_then(Object::as_typed_array::<u8>);
     if bytes.is_some_and(|bytes| bytes.len() > MAX_WRITTEN_BYTES) {

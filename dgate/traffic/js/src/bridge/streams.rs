@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
-/// The native body of a `ReadableStream`.
+/// The underlying source of a `ReadableStream` that reads a native body.
 #[derive(Trace, JsLifetime)]
 #[rquickjs::class]
 pub struct StreamSource<'js> {
@@ -38,13 +38,13 @@ pub struct StreamSource<'js> {
     pub(super) signal: Option<Value<'js>>,
 }
 
-/// What is left of a body after its first read.
+/// The unread part of a body after the first read.
 #[derive(Default)]
 pub(super) struct Remainder {
-    /// The body between two reads.
+    /// Holds the body between reads.
     body: Mutex<Option<OpenBody>>,
     is_cancelled: AtomicBool,
-    /// The running read. It holds the body, so it must end for the upstream to see a cancellation.
+    /// Wakes the pending read. That read owns the body, so it must end before the upstream sees a cancellation.
     reader: AtomicWaker,
 }
 
@@ -52,7 +52,7 @@ pub(super) struct Remainder {
 struct OpenBody {
     decoded: Body,
     source: BodySource,
-    /// What a read waits for, if that has a timeout of its own.
+    /// The kind of wait that a read causes, if a separate timeout covers it.
     awaited: Option<Awaited>,
 }
 
@@ -78,8 +78,7 @@ pub(super) fn reading<'js>(
     Ok(promise)
 }
 
-/// The decoded body. The route's `max_body` applies to a compressed upload again, because the router has counted only
-/// the bytes that arrive.
+/// Decompresses the body. The route's `max_body` is applied again, because the router counted only the compressed bytes.
 fn decoded(cursor: Cursor, call: &Call) -> std::result::Result<Body, Error> {
     let is_upload = matches!(cursor.source(), BodySource::Request | BodySource::Handled);
     if !is_upload || cursor.coding().is_none() {
@@ -119,7 +118,7 @@ impl<'js> StreamSource<'js> {
         let vm = vm(&ctx)?;
         let call = vm.call(&ctx, "reading a body")?;
         let body = self.rest.body.lock().take();
-        // A first chunk that is there at once may be the module's own text, which must not restart its limits.
+        // An immediately available first chunk may come from the module itself, so it must not reset the time limits.
         let mut renews_limits = body.is_some();
         let mut body = match body {
             Some(body) => body,
@@ -174,7 +173,7 @@ impl<'js> StreamSource<'js> {
         reading(&ctx, &vm, &call, self.signal.as_ref(), work)
     }
 
-    /// Drops the rest.
+    /// Discards the rest of the body.
     pub fn cancel(&self) {
         self.whole.lock().take();
         self.rest.is_cancelled.store(true, Relaxed);
@@ -183,18 +182,18 @@ impl<'js> StreamSource<'js> {
     }
 }
 
-/// The receiver of a JavaScript stream.
+/// The native sink that turns a JavaScript stream into a body.
 #[derive(Trace, JsLifetime)]
 #[rquickjs::class]
 pub struct Sink {
     #[qjs(skip_trace)]
     pub(super) channel: Arc<Channel>,
-    /// The invocation that sends the stream. Other requests may add its chunks.
+    /// The invocation that sends the stream. Other requests may also push chunks.
     #[qjs(skip_trace)]
     pub(super) owner: Weak<Call>,
 }
 
-/// Starts the limits of a stream's owner again. `current` is the id of the invocation that has added the chunk.
+/// Resets the time limits of the stream's owner. `current` is the ID of the invocation that pushed the chunk.
 fn renew(owner: &Weak<Call>, current: Option<u64>) {
     if let Some(owner) = owner.upgrade() {
         owner.chunk_passed();
@@ -206,7 +205,7 @@ fn renew(owner: &Weak<Call>, current: Option<u64>) {
 
 #[rquickjs::methods]
 impl Sink {
-    /// Sends a chunk. Returns whether the receiver wants more: directly if there is room, otherwise as a promise.
+    /// Sends a chunk and returns whether the receiver is still reading. Returns a promise if the channel is full.
     pub fn push<'js>(&self, ctx: Ctx<'js>, chunk: Value<'js>) -> Result<Value<'js>> {
         let Some(bytes) = raw::copy_bytes(&chunk) else {
             return Err(Exception::throw_type(
@@ -241,7 +240,7 @@ impl Sink {
         Ok(vm.start(&ctx, &call, work)?.1.into_value())
     }
 
-    /// Returns a promise that is settled when the stream is over, with true if the receiver was dropped before the end.
+    /// Returns a promise that resolves when the stream closes, to true if the receiver was dropped early.
     pub fn left<'js>(&self, ctx: Ctx<'js>) -> Result<Promise<'js>> {
         let vm = vm(&ctx)?;
         let call = vm.call(&ctx, "sending a stream")?;
@@ -257,7 +256,7 @@ impl Sink {
 
     /// Ends the body with an error, so that the receiver knows that it is incomplete.
     pub(crate) fn abort(&self, ctx: Ctx<'_>, reason: Text) -> Result<()> {
-        // The cause gets into the log and into traces.
+        // The cause appears in logs and traces.
         let cause = vm(&ctx)?.without_secrets(&reason.0).into_owned();
         let error = Error::new(ErrorKind::Module).with_cause(cause);
         self.channel.end(Err(error));

@@ -1,8 +1,6 @@
-//! A native body with several readers: a message, its clones, and the gateway, which sends on what a hook has read.
+//! Shares one streaming body between several readers: a message, its clones, and the gateway, which must still forward data that a hook has read.
 //!
-//! Each reader has a [`Cursor`]. The *tape* stores the frames between the first cursor and the last one, as they arrived,
-//! so the body keeps its length, its coding and its trailers. Stored frames count towards a [`Budget`]. A body that no
-//! module has read leaves the tape unchanged.
+//! Each reader has a [`Cursor`]. The shared buffer holds the unmodified frames between the slowest and the fastest cursor, which preserves the body's length, content coding and trailers. Buffered frames count towards a [`Budget`]. A body that no module reads is forwarded without buffering.
 
 use super::budget::{Budget, BudgetShare};
 use super::coding::Coding;
@@ -20,7 +18,7 @@ use std::task::{Context, Poll, Waker};
 /// An unread native body, which a message shares with its stream. `None` after one of them has taken it.
 pub(super) type SharedCursor = Arc<Mutex<Option<Cursor>>>;
 
-/// The cursor of a message, until it is taken. Most messages never get a stream, and need no [`SharedCursor`].
+/// Holds a message's cursor until it is taken. Most messages never create a stream, so they avoid allocating a [`SharedCursor`].
 pub(super) enum UnreadBody {
     Own(Option<Cursor>),
     Shared(SharedCursor),
@@ -38,7 +36,7 @@ impl UnreadBody {
         self.with(Option::take)
     }
 
-    /// The same cursor for a stream.
+    /// Shares the cursor with a `ReadableStream`.
     pub(super) fn share(&mut self) -> SharedCursor {
         let shared = match self {
             Self::Shared(shared) => return shared.clone(),
@@ -49,7 +47,7 @@ impl UnreadBody {
     }
 }
 
-/// The message for a body that is no longer available.
+/// The error message for a body that was already consumed.
 pub(super) const BODY_GONE_MESSAGE: &str = "the body has been read or sent: call clone() before that, or make a new Request or Response with another body";
 
 /// Where a body comes from.
@@ -65,7 +63,7 @@ pub(crate) enum BodySource {
     Fetched,
     /// The response to the handler's `ctx.next` call with this number.
     Service(u32),
-    /// Bytes of the module.
+    /// Bytes that the module created.
     Made,
 }
 
@@ -74,17 +72,17 @@ struct Tape {
     side: BodySource,
     coding: Option<Coding>,
     stored: VecDeque<Stored>,
-    /// The number of the first stored frame.
+    /// The sequence number of the first buffered frame.
     first: usize,
-    /// Number of cursors behind the last stored frame.
+    /// The number of cursors that have read every buffered frame.
     at_end: usize,
-    /// Bytes that the source has delivered.
+    /// Total bytes received from the source.
     length: u64,
-    /// Whether the body is stored from its start for a [`BodyBackup`].
+    /// Whether all frames are retained for a [`BodyBackup`].
     keep: bool,
-    /// Set when a module reads or clones the body.
+    /// The budget reservation, created when a module reads or clones the body.
     share: Option<BudgetShare>,
-    /// The cursors that wait. The source wakes only the last one.
+    /// The wakers of all waiting cursors, because the source wakes only the last one that polled it.
     waiting: Vec<Waker>,
 }
 
@@ -98,6 +96,7 @@ struct Stored {
     frame: Result<Bytes, Box<HeaderMap>>,
     /// Number of cursors that read this frame next.
     cursors: usize,
+    /// Bytes charged to the budget.
     counted: usize,
 }
 
@@ -150,9 +149,9 @@ impl Tape {
         }
     }
 
-    /// Checks the budget before the next frame. A body that is being `sent` has priority over slower readers.
+    /// Enforces the budget before another frame is read. If this reader is sending the body, slower readers lose their frames instead of this reader failing.
     fn make_room(&mut self, sent: bool) -> Result<(), Error> {
-        // A module may stream a body of any size, so the copy for the backup is given up early.
+        // A module may stream a body of any size, so discard the backup before the budget runs out.
         let only_spare = self.stored.front().is_some_and(|s| s.cursors == 0);
         if only_spare && self.share.as_ref().is_some_and(BudgetShare::is_tight) {
             self.release();
@@ -169,7 +168,7 @@ impl Tape {
         Ok(())
     }
 
-    /// Stores the next frame of the source, unless it has ended. With `stays`, the reader leaves it on the tape.
+    /// Buffers the source's next frame, if any. `stays` means that the caller will not consume the frame immediately.
     fn poll_source(&mut self, cx: &mut Context<'_>, stays: bool) -> Poll<Result<(), BoxError>> {
         let body = match &mut self.source {
             Input::Open(body) => body,
@@ -199,7 +198,7 @@ impl Tape {
     fn store(&mut self, frame: Frame<Bytes>, stays: bool) {
         let stays = stays || self.keep || self.at_end > 1 || !self.stored.is_empty();
         let frame = match frame.into_data() {
-            // A chunk of one byte can hold a whole buffer of the connection.
+            // Copy the data, because even a one-byte chunk can keep a whole connection buffer alive.
             Ok(data) if stays && !self.has_ended() => Ok(Bytes::copy_from_slice(&data)),
             Ok(data) => Ok(data),
             Err(other) => Err(Box::new(other.into_trailers().unwrap_or_default())),
@@ -241,13 +240,13 @@ impl Tape {
 /// One reader of a native body. A clone continues at the same position.
 pub(crate) struct Cursor {
     tape: Arc<Mutex<Tape>>,
-    /// A copy of the tape's side, so that reading it needs no lock.
+    /// Copied from the buffer, so that it can be read without locking.
     side: BodySource,
-    /// The number of the next frame.
+    /// The sequence number of the next frame.
     at: usize,
-    /// Bytes before that frame.
+    /// The number of bytes read so far.
     offset: u64,
-    /// Whether the reader has left the engine.
+    /// Whether this cursor was handed to the gateway for sending.
     sent: bool,
 }
 
@@ -273,7 +272,7 @@ impl Cursor {
         )
     }
 
-    /// A cursor that the tape already counts.
+    /// Creates a cursor at the first frame. The caller must already have registered it in the buffer.
     fn start(tape: Arc<Mutex<Tape>>, side: BodySource) -> Self {
         Self {
             tape,
@@ -284,12 +283,12 @@ impl Cursor {
         }
     }
 
-    /// The body of a response to `fetch` or `ctx.next`. `None` if it is empty.
+    /// Wraps a `fetch` or `ctx.next` response body. Returns `None` if it is empty.
     pub(super) fn fetched(body: Body, side: BodySource) -> Option<Self> {
         (!body.is_end_stream()).then(|| Self::on(Input::Open(body), side))
     }
 
-    /// Bytes of the module, which its engine counts.
+    /// Wraps bytes that the module created, which are already charged to the engine's memory limit.
     pub(super) fn from_module_bytes(bytes: Bytes) -> Self {
         let cursor = Self::on(Input::Ended, BodySource::Made);
         cursor.tape.lock().store(Frame::data(bytes), false);
@@ -308,12 +307,12 @@ impl Cursor {
         self.tape.lock().coding = Some(coding);
     }
 
-    /// Allows the tape to store frames. Call this before the body is read or cloned.
+    /// Enables buffering within `budget`. Call this before reading or cloning the body.
     pub(super) fn count(&self, budget: &Budget) {
         self.tape.lock().share.get_or_insert_with(|| budget.share());
     }
 
-    /// The stored bytes that count towards the budget.
+    /// Returns the number of buffered bytes that are charged to the budget.
     pub(super) fn counted_bytes(&self) -> usize {
         self.tape.lock().share.as_ref().map_or(0, BudgetShare::size)
     }
@@ -322,13 +321,12 @@ impl Cursor {
         BodyStart(Arc::downgrade(&self.tape))
     }
 
-    /// The whole body, if it is stored and has no trailers.
+    /// Returns the whole body if it is fully buffered and has no trailers.
     pub(super) fn bytes(&self) -> Option<Bytes> {
         self.tape.lock().bytes()
     }
 
-    /// Stores the rest of the body, of at most `limit` bytes, and returns [`Self::bytes`]. The cursor does not move.
-    /// `None` at once if the body has a coding, or if a faster reader has dropped a part of it.
+    /// Buffers the rest of the body, up to `limit` bytes, and returns [`Self::bytes`] without advancing the cursor. Returns `None` immediately if the body is compressed or a faster reader has evicted part of it.
     pub(super) fn poll_whole(
         &self,
         cx: &mut Context<'_>,
@@ -346,12 +344,12 @@ impl Cursor {
         Poll::Ready(Ok(None))
     }
 
-    /// The decoded body for the module.
+    /// Returns the decompressed body for the module to read.
     pub(super) fn read(self) -> Body {
         self.decoding(Body::new)
     }
 
-    /// The decoded body for a receiver outside the engine.
+    /// Returns the decompressed body for sending.
     pub(super) fn into_decoded(self) -> Body {
         self.decoding(Self::into_body)
     }
@@ -360,7 +358,7 @@ impl Cursor {
         let Some(coding) = self.coding() else {
             return body(self);
         };
-        // Only clients are limited, because a module chooses its upstreams.
+        // Decoder memory is limited only for client uploads, because a module chooses its own upstreams.
         let windows = self.tape.lock().share.as_ref().map(BudgetShare::windows);
         let (invalid, windows) = match self.source() {
             BodySource::Request | BodySource::Handled => (ErrorKind::BadRequest, windows),
@@ -369,11 +367,11 @@ impl Cursor {
         coding.decode(body(self), invalid, windows)
     }
 
-    /// The body as it arrived, for a receiver outside the engine.
+    /// Returns the unmodified body for sending.
     pub(super) fn into_body(mut self) -> Body {
         let mut tape = self.tape.lock();
         if self.side == BodySource::Handled && tape.share.is_none() && tape.at_end == 1 {
-            // The tape stores nothing for a single reader, but `upload` may need it later.
+            // A single reader needs no buffering, but `upload.rs` may need the buffer later.
             tape.keep = false;
         } else if tape.share.is_none()
             && let Input::Open(body) = &mut tape.source
@@ -458,19 +456,19 @@ impl http_body::Body for Cursor {
     }
 }
 
-/// The start of a body. It holds no data, so that a request in a global does not hold its body after the hook.
+/// A weak handle for rewinding a body, so that a request stored in a global does not keep its body alive after the hook.
 #[derive(Clone, Default)]
 pub(crate) struct BodyStart(Weak<Mutex<Tape>>);
 
 impl BodyStart {
-    /// `None` unless a part of the body has yet to arrive.
+    /// Returns a handle to the body if it is still being received.
     pub(super) fn arriving(&self) -> Option<ArrivingBody> {
         let tape = self.0.upgrade()?;
         let is_open = matches!(tape.lock().source, Input::Open(_));
         is_open.then(|| ArrivingBody(tape))
     }
 
-    /// A new reader of the whole body, while a [`BodyBackup`] keeps it.
+    /// Creates a cursor at the start of the body, if a [`BodyBackup`] still retains all frames.
     pub(super) fn rewind(&self) -> Option<Cursor> {
         let shared = self.0.upgrade()?;
         let mut tape = shared.lock();
@@ -484,8 +482,7 @@ impl BodyStart {
     }
 }
 
-/// Receives a body on behalf of its readers. It keeps the tape, so that a failure is still known
-/// after the reader that saw it is gone.
+/// Receives a body on behalf of its readers. It keeps the buffer alive, so a failure stays visible after the reader that encountered it is dropped.
 #[derive(Clone)]
 pub(super) struct ArrivingBody(Arc<Mutex<Tape>>);
 
@@ -510,10 +507,10 @@ impl ArrivingBody {
         Poll::Ready(Ok(()))
     }
 
-    /// Why the body has failed to arrive.
+    /// Returns the kind of error that interrupted the body, if any.
     pub(super) fn failure(&self) -> Option<ErrorKind> {
         match self.0.lock().source {
-            // `Cursor::into_body` leaves this error when it takes the body from the tape.
+            // `Cursor::into_body` sets `ErrorKind::Module` when it takes the source out of the buffer.
             Input::Failed(ErrorKind::Module) | Input::Open(_) | Input::Ended => None,
             Input::Failed(kind) => Some(kind),
         }
@@ -527,11 +524,11 @@ impl Drop for ArrivingBody {
     }
 }
 
-/// Keeps what a hook reads from a body of the gateway, until the hook has ended.
+/// Retains the data that a hook reads from a proxied body until the hook ends.
 pub(crate) struct BodyBackup(Option<Arc<Mutex<Tape>>>);
 
 impl BodyBackup {
-    /// The cursor for JavaScript, unless the body is empty, and the backup.
+    /// Returns a cursor for JavaScript, or `None` for an empty body, together with the backup.
     pub(crate) fn split(body: Body, side: BodySource) -> (Option<Cursor>, Self) {
         let cursor = (!body.is_end_stream()).then(|| Cursor::on(Input::Open(body), side));
         let backup = Self(cursor.as_ref().map(|cursor| cursor.tape.clone()));

@@ -45,7 +45,7 @@ pub(super) async fn collect(
     if let Some(bytes) = poll_fn(|cx| cursor.poll_whole(cx, limit)).await? {
         return Ok(bytes);
     }
-    // While this cursor exists, the tape stores and counts the frames.
+    // Holding this cursor keeps all frames buffered and charged to the budget.
     let start = cursor.clone();
     let mut share = cursor.coding().map(|_| budget.share());
     let mut body = cursor.read();

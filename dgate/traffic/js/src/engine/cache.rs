@@ -1,15 +1,15 @@
-//! The values behind `dgate/cache` and `caches`. The modules of a namespace share them, and a private module has its own.
+//! The in-memory cache behind `dgate/cache` and `caches`. Modules in a namespace share one cache, and each private module has its own.
 
 use dgate_core::expiring::{Entry, ExpiringCache};
 use std::sync::Arc;
 use std::time::Duration;
 use time::OffsetDateTime;
 
-/// Maximum size of the keys and values of an owner.
+/// Maximum total size of one cache, in bytes.
 const CAPACITY: u64 = 32 * 1024 * 1024;
-/// No entry is larger, with its key and the head of a response.
+/// Maximum size of an entry, including its key and any response headers.
 const MAX_ENTRY_BYTES: u64 = 2 * 1024 * 1024;
-/// The memory of an entry besides its key and its value.
+/// Estimated memory per entry in addition to its key and value.
 const ENTRY_OVERHEAD_BYTES: usize = 128;
 
 /// The namespace or the private module to which a cache belongs.
@@ -21,11 +21,11 @@ pub(crate) struct CacheOwner {
     pub(crate) created_at: OffsetDateTime,
 }
 
-/// The values of an owner. The newest and the most used ones stay.
+/// One owner's cache. Eviction favours keeping recent and frequently used entries.
 #[derive(Clone)]
 pub(crate) struct Cache(pub(crate) Arc<Values>);
 
-/// A value is JSON or a response.
+/// Each value is JSON or a serialized response.
 pub(crate) type Values = ExpiringCache<Key, Arc<[u8]>>;
 
 /// The two APIs have separate keys, so that neither can read or replace an entry of the other.
@@ -33,7 +33,7 @@ pub(crate) type Values = ExpiringCache<Key, Arc<[u8]>>;
 pub(crate) enum Key {
     /// A key of `dgate/cache`.
     Value(Box<str>),
-    /// The digest of a key of `caches`.
+    /// The hash of a `caches` key.
     Response(Box<[u8]>),
 }
 

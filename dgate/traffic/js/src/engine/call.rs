@@ -1,5 +1,6 @@
-//! The state of one hook run for host functions: its module, its remaining limits and its unfinished operations.
-//! `invocation` drives it.
+//! The per-invocation state that host functions use: the module, its remaining limits and its pending work.
+//!
+//! The `invocation` module drives a call through one or more *entries*, which are synchronous runs of JavaScript in the engine.
 
 use super::channel::Channel;
 use super::failure::{Failure, Limit};
@@ -22,7 +23,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// The state of one run of a hook, which its built-ins read. An `Invocation` drives the run.
+/// The state of one hook invocation, shared between its `Invocation` and the built-in functions.
 pub(crate) struct Call {
     pub(crate) id: u64,
     pub(crate) module: Arc<ModuleInfo>,
@@ -30,27 +31,27 @@ pub(crate) struct Call {
     exchange: ExchangeRef,
     /// Set while a request handler runs.
     pub(crate) pass_on: Mutex<Option<PassOn>>,
-    /// Whether `pass_on` was set at the start. Other hooks end without its lock.
+    /// Whether this is a request handler. Lets other hooks avoid locking `pass_on`.
     is_handler: bool,
     /// Whether the hook receives the response or the error, and so cannot stop the request.
     pub(crate) sees_outcome: AtomicBool,
-    /// Nanoseconds spent in the engine so far.
+    /// CPU time used so far, in nanoseconds.
     pub(crate) spent_nanos: AtomicU64,
-    /// Nanoseconds that the last entry took, including time without a core.
+    /// Wall-clock duration of the last entry, in nanoseconds.
     pub(crate) last_entry_nanos: AtomicU64,
-    /// Whether a chunk of a stream has passed since the last entry began.
+    /// Whether a stream chunk was sent or received since the last entry began.
     streamed: AtomicBool,
-    /// Nanoseconds of the invocation that `wall` does not count: until the time limits last started again, and `waits`.
+    /// Nanoseconds excluded from `limits.wall`: the time before the limits were last reset, plus `waits`.
     renewed: AtomicU64,
     pub(crate) waits: Waits,
     fetches: AtomicU32,
-    /// The first exceeded limit. It ended the invocation with all its operations.
+    /// The first limit that was exceeded, which ends the invocation and all its operations.
     pub(crate) exceeded: OnceLock<Limit>,
-    /// The stack at which the CPU limit interrupted the code. Not set if that was in a job, such as after an `await`.
+    /// The stack trace where the CPU limit interrupted the code. Unavailable inside a promise job, such as after an `await`.
     pub(crate) interrupted: OnceLock<String>,
     /// Whether the invocation has ended, so that no new operations may start.
     pub(crate) closed: AtomicBool,
-    /// Errors of read bodies. If the hook fails with one of them, the error keeps its kind.
+    /// Errors from reading bodies. If the hook fails with one of them, the original error kind is preserved.
     pub(crate) errors: Mutex<Vec<Error>>,
     /// Number of background operations after the response: `waitUntil` and streams that are being sent.
     pub(crate) background: AtomicU32,
@@ -58,31 +59,31 @@ pub(crate) struct Call {
     pub(crate) grpc_trailers: OnceLock<Arc<GrpcTrailers>>,
     /// The streams that are being sent.
     streams: Mutex<Vec<Arc<Channel>>>,
-    /// Number of running timeouts of signals. Other invocations cannot wait for these operations.
+    /// Number of pending operations that are never kept alive for other invocations, such as `AbortSignal` timeouts.
     timeouts: AtomicU32,
-    /// Operations that another invocation's code has started for this one, and that it has not polled yet.
+    /// Operations that were started for this call during another call's entry, and have not been polled yet.
     inherited: Mutex<Vec<StartedOperation>>,
     has_inherited: AtomicBool,
-    /// Number of pending promises for which its code may wait, apart from most of its own operations.
+    /// Number of pending promises that this call may be awaiting, excluding most of its own operations.
     pub(crate) reactions: AtomicU32,
     /// Whether the engine has a result for this invocation, such as a settled promise.
     pub(crate) settled: AtomicBool,
-    /// Whether the engine has registered its id.
+    /// Whether the call is registered in the `Vm`.
     pub(crate) registered: AtomicBool,
     pub(crate) waker: AtomicWaker,
 }
 
-/// Whose code a call runs. `vm/owners.rs` creates those that are no hook.
+/// The kind of code that a call runs. `vm/owners.rs` creates the calls that are not hooks.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
     Hook,
-    /// Code of the top level and of ended requests that one entry has resumed, in an engine without lasting sockets.
+    /// Continuations of top-level code or finished requests, resumed during one entry. Used in engines without persistent sockets.
     Leftover,
-    /// Such code and all callbacks, in an engine with lasting sockets. Each entry starts its limits again.
+    /// The same continuations, plus all socket and timer callbacks, in an engine with persistent sockets. Limits reset on every entry.
     Engine,
 }
 
-/// The exchange of an invocation. If the module stores `ctx` in a global, that keeps the exchange too.
+/// An invocation's reference to its exchange. A `ctx` stored in a global keeps this reference alive.
 #[derive(Clone)]
 pub(crate) enum ExchangeRef {
     Strong(Exchange),
@@ -96,7 +97,7 @@ impl Call {
         Self::with_pass_on(module, exchange, None)
     }
 
-    /// A call that can pass its request on.
+    /// Creates a call that can forward its request with `ctx.next`.
     pub(crate) fn with_pass_on(
         module: Arc<ModuleInfo>,
         exchange: ExchangeRef,
@@ -105,7 +106,7 @@ impl Call {
         Self::with_role(module, Role::Hook, exchange, pass_on)
     }
 
-    /// A call for code that belongs to no request. In an engine for shadow copies, it is a copy too.
+    /// Creates a call for code that belongs to no request. If `host` is a shadow request, the new call is one too.
     pub(super) fn of_engine(module: Arc<ModuleInfo>, role: Role, host: &Self) -> Arc<Self> {
         let exchange = if host.exchange().is_shadow() {
             host.exchange.clone()
@@ -192,7 +193,7 @@ impl Call {
         }
     }
 
-    /// Why a closed call can do nothing more. `which` follows the subject, as in "the request that …".
+    /// Explains why a closed call cannot start new work. `which` is an optional clause after the subject, as in "the request that …".
     pub(crate) fn describe_end(&self, which: &str) -> String {
         if let Some(limit) = self.exceeded.get() {
             return format!(
@@ -207,7 +208,7 @@ impl Call {
         format!("the request{which} has ended")
     }
 
-    /// The CPU time that is left of its limit.
+    /// Returns the remaining CPU time.
     #[inline]
     pub(crate) fn cpu_left(&self) -> Duration {
         let spent = Duration::from_nanos(self.spent_nanos.load(Relaxed));
@@ -216,13 +217,12 @@ impl Call {
 
     #[inline]
     pub(crate) fn add_cpu_time(&self, spent: Duration) {
-        // Only the thread in the engine adds to it.
+        // No atomic add is needed, because only the thread running the engine writes this field.
         let total = self.spent_nanos.load(Relaxed) + spent.as_nanos() as u64;
         self.spent_nanos.store(total, Relaxed);
     }
 
-    /// Records an exceeded limit, which ends the invocation. The call of an engine only reports it, because the other
-    /// callbacks go on.
+    /// Records an exceeded limit, which ends the invocation. A `Role::Engine` call only reports it, because other callbacks must keep running.
     pub(crate) fn exceed(&self, limit: Limit) {
         if self.role != Role::Engine {
             if self.exceeded.set(limit).is_err() {
@@ -235,7 +235,7 @@ impl Call {
         }
     }
 
-    /// Counts what the call of an engine has done in an entry, and starts its limits again. Returns its CPU time.
+    /// Records metrics for an engine-owned call after an entry and resets its limits. Returns the CPU time used.
     pub(super) fn end_callback(&self, is_ok: bool) -> Duration {
         self.fetches.store(0, Relaxed);
         self.errors.lock().clear();
@@ -246,7 +246,7 @@ impl Call {
         spent
     }
 
-    /// The exchange.
+    /// Returns the exchange, or an empty one if a weak reference has expired.
     pub(crate) fn exchange(&self) -> Cow<'_, Exchange> {
         match &self.exchange {
             ExchangeRef::Strong(exchange) => Cow::Borrowed(exchange),
@@ -258,7 +258,7 @@ impl Call {
         }
     }
 
-    /// The exchange, if the call does not hold it itself.
+    /// Returns a strong reference for the invocation to hold, if the call has only a weak one.
     pub(crate) fn exchange_to_hold(&self) -> Option<Exchange> {
         match &self.exchange {
             ExchangeRef::Strong(_) => None,
@@ -266,34 +266,33 @@ impl Call {
         }
     }
 
-    /// Records that a chunk of a stream has arrived or was sent.
+    /// Records that a stream chunk was sent or received.
     pub(crate) fn chunk_passed(&self) {
         self.streamed.store(true, Relaxed);
     }
 
-    /// Returns whether a chunk has passed since the last call.
+    /// Returns and clears the flag that `chunk_passed` sets.
     pub(crate) fn has_streamed(&self) -> bool {
         self.streamed.load(Relaxed) && self.streamed.swap(false, Relaxed)
     }
 
-    /// Starts `cpu` and `wall` again, at this age of the invocation. Returns the CPU time until now.
+    /// Resets the `cpu` and `wall` limits, `age` after the invocation started. Returns the CPU time used until now.
     pub(crate) fn restart_limits(&self, age: Duration) -> Duration {
         self.renewed.store(age.as_nanos() as u64, Relaxed);
         Duration::from_nanos(self.spent_nanos.swap(0, Relaxed))
     }
 
-    /// Takes this time out of `wall`.
+    /// Extends the `wall` deadline by `time`.
     pub(crate) fn extend_wall(&self, time: Duration) {
         self.renewed.fetch_add(time.as_nanos() as u64, Relaxed);
     }
 
-    /// The age at which the invocation exceeds `wall`.
+    /// Returns the `wall` deadline, relative to the start of the invocation.
     pub(crate) fn wall_deadline(&self) -> Duration {
         Duration::from_nanos(self.renewed.load(Relaxed)) + self.module.limits.wall
     }
 
-    /// Checks that the module may have a side effect. A copy may not, and is discarded even if the module catches the
-    /// error.
+    /// Checks that side effects are allowed. A shadow request fails this check, and is discarded even if the module catches the error.
     pub(crate) fn may_write(&self, what: &str) -> std::result::Result<(), String> {
         let exchange = self.exchange();
         exchange.discard_shadow();
@@ -305,12 +304,12 @@ impl Call {
         Ok(())
     }
 
-    /// The same check for a request with this method.
+    /// Applies `may_write` to an outbound request, unless its method is GET or HEAD.
     pub(crate) fn may_send(&self, ctx: &Ctx<'_>, method: &Method) -> Result<()> {
         if matches!(*method, Method::GET | Method::HEAD) {
             return Ok(());
         }
-        let allowed = self.may_write("fetch with another method than GET or HEAD");
+        let allowed = self.may_write("fetch with a method other than GET or HEAD");
         allowed.map_err(|message| Exception::throw_type(ctx, &message))
     }
 
@@ -353,7 +352,7 @@ impl Call {
             .any(|stream| stream.is_socket() && !stream.is_over())
     }
 
-    /// Records that a message has arrived at a WebSocket. In a client's session, each one has its own `fetches`.
+    /// Records an incoming WebSocket message. While serving a client's WebSocket, each message resets the `fetches` limit.
     pub(crate) fn event_arrived(&self) {
         self.chunk_passed();
         if self.serves_socket() {
@@ -385,7 +384,7 @@ impl Call {
             self.exchange().note_refusal(reason.clone());
             return rejection.to_error(hook, reason.clone());
         }
-        // A hook that fails with the error of a body passes on the original.
+        // If the hook failed with a body read error, return the original error.
         if let Failure::Thrown(thrown) = &failure
             && !thrown.code.is_empty()
         {
@@ -419,12 +418,12 @@ impl Call {
         }
     }
 
-    /// Number of running timeouts of signals.
+    /// Returns the number of pending operations that are not kept alive for other invocations.
     pub(crate) fn timeouts(&self) -> usize {
         self.timeouts.load(Relaxed) as usize
     }
 
-    /// Adds an operation that was started in the entry of another call.
+    /// Adds an operation that was started during another call's entry.
     pub(super) fn inherit(&self, operation: StartedOperation) {
         self.inherited.lock().push(operation);
         self.has_inherited.store(true, Relaxed);
@@ -451,7 +450,7 @@ impl Call {
     }
 }
 
-/// A running timeout of a signal.
+/// Marks a pending operation, such as an `AbortSignal` timeout, as one that other invocations do not keep alive.
 pub(crate) struct Timeout(Arc<Call>);
 
 impl Timeout {
@@ -467,14 +466,14 @@ impl Drop for Timeout {
     }
 }
 
-/// A running wait. It must be part of an operation of its call, so that its end wakes the invocation.
+/// A guard for a wait that `limits.wall` excludes. One of the call's operations must own it, so that the invocation wakes when the wait ends.
 pub(crate) struct Wait {
     call: Arc<Call>,
     awaited: Awaited,
 }
 
 impl Wait {
-    /// `None` if the module sets its own `wall`, which counts every wait.
+    /// Starts a wait. Returns `None` if the module sets `limits.wall` explicitly, because that includes all waits.
     pub(crate) fn begin(call: &Arc<Call>, awaited: Awaited) -> Option<Self> {
         if !call.module.limits.is_default_wall {
             return None;

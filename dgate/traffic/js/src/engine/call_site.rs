@@ -1,27 +1,27 @@
-//! Gives the error of an operation the stack of the code that has started it.
+//! Attaches the caller's stack trace to the error of an asynchronous operation.
 //!
-//! An operation fails when no code of a module runs, so its error has no frames of its own.
+//! No module code is running when an operation fails, so the error would otherwise have no stack frames.
 
 use super::text::Text;
 use rquickjs::{Ctx, Exception, JsLifetime, Object, Result, Value};
 
-/// The start of a frame in the `stack` of an error.
+/// The prefix of each frame in `error.stack`.
 const FRAME: &str = "\n    at ";
 
-/// An error that is never thrown. Its frames get their positions in the source only if they are needed.
+/// A stack trace, captured in an `Error` that is never thrown. Source positions are resolved lazily.
 #[derive(JsLifetime)]
 pub(crate) struct CallSite<'js>(pub(crate) Object<'js>);
 
 impl<'js> CallSite<'js> {
-    /// The place of the running code.
+    /// Captures the current stack.
     pub(crate) fn capture(ctx: &Ctx<'js>) -> Result<Self> {
         Exception::from_message(ctx.clone(), "").map(|error| Self(error.into_object()))
     }
 
-    /// Adds the frames to an error that has none in a module. Other values stay as they are.
+    /// Adds the captured frames to an error that has only native frames. Other values are left unchanged.
     #[cold]
     pub(crate) fn add_to(&self, reason: &Value<'js>) {
-        // The reason of an abort can be any object, such as a frozen one.
+        // Ignore failures, because an abort reason can be any object, including a frozen one.
         if let Some(error) = reason.as_object()
             && self.replace_frames(error).is_err()
         {

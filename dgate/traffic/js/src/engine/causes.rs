@@ -1,28 +1,27 @@
-//! Describes the errors inside an error for the log: its `cause`, the `errors` of an `AggregateError`, and the two
-//! parts of a `SuppressedError`. The labels are those of `console`:
+//! Formats nested errors for the log: `cause`, the `errors` of an `AggregateError`, and both parts of a `SuppressedError`. The labels match `console` output:
 //!
 //! ```text
-//!   [cause]: AggregateError: no warehouse answers
+//!   [cause]: AggregateError: all warehouses are unavailable
 //!       at reserve (stock.ts:9:11)
 //!     [errors][0]: TypeError: fetch: GET https://north.example: connection refused
-//!         at ask (stock.ts:2:10)
+//!         at query (stock.ts:2:10)
 //! ```
 //!
-//! Other properties of errors are left out, because those of HTTP clients contain the credentials of the request.
+//! Other properties are omitted, because errors from HTTP clients contain request credentials.
 
 use super::text::{Text, coerced};
 use super::vm::Vm;
 use rquickjs::{FromJs, Function, Object, Result, Value};
 use std::fmt::Write;
 
-/// Maximum number of errors in the text. With the next two limits, it usually fits a line of the log.
+/// Maximum number of nested errors. Together with the next two limits, this usually keeps the output within one log record.
 const MAX_ERRORS: usize = 16;
 const MAX_MESSAGE_BYTES: usize = 500;
 const MAX_FRAMES: usize = 3;
-/// Maximum number of the `errors` of one error. The first ones leave room for their own causes.
+/// Maximum number of items shown from one `errors` array, which leaves room for their own causes.
 const MAX_LISTED: u32 = 8;
 
-/// The lines for the errors inside `error`, each with a line break before it. Empty if there are none.
+/// Formats the errors nested in `error`, starting each line with a newline. Returns an empty string if there are none.
 pub(super) fn describe<'js>(vm: &Vm<'js>, error: &Object<'js>) -> String {
     let mut causes = Causes {
         vm,
@@ -34,14 +33,14 @@ pub(super) fn describe<'js>(vm: &Vm<'js>, error: &Object<'js>) -> String {
     causes.text
 }
 
-/// A property of the expected type. A getter that throws counts as a missing property.
+/// Reads a property. Returns `None` if it has the wrong type or its getter throws.
 pub(super) fn property<'js, T: FromJs<'js>>(object: &Object<'js>, name: &str) -> Option<T> {
     let found = object.get(name);
     drop(object.ctx().catch());
     found.ok()
 }
 
-/// The start of a text. Secrets are removed first, because the log would not recognize a part of one.
+/// Redacts and then truncates a string. The order matters, because a truncated secret would not be recognized.
 pub(super) fn shortened(vm: &Vm<'_>, text: &str, max_bytes: usize) -> String {
     let text = vm.without_secrets(text).into_owned();
     let (start, rest) = text.split_at(text.floor_char_boundary(max_bytes));
@@ -51,10 +50,10 @@ pub(super) fn shortened(vm: &Vm<'_>, text: &str, max_bytes: usize) -> String {
     format!("{start}… ({} bytes more)", rest.len())
 }
 
-/// The text while it is written. Writing to a `String` cannot fail.
+/// Accumulates the output. Write errors are ignored, because writing to a `String` cannot fail.
 struct Causes<'a, 'js> {
     vm: &'a Vm<'js>,
-    /// The errors around the current one.
+    /// The ancestors of the current error, for indentation and cycle detection.
     path: Vec<Object<'js>>,
     count: usize,
     text: String,
@@ -136,7 +135,7 @@ impl<'js> Causes<'_, 'js> {
         text
     }
 
-    /// Any other value, as `console` shows it.
+    /// Formats a non-error value as `console` would.
     fn inspected(&self, value: &Value<'js>) -> String {
         let inspect = || -> Result<String> {
             if !value.is_object() {
@@ -153,12 +152,12 @@ impl<'js> Causes<'_, 'js> {
     }
 }
 
-/// A `DOMException` and the errors of old packages are no errors for the engine, but have a stack.
+/// Also accepts any object with a `stack`, because `DOMException` and errors from older packages are not native errors.
 fn is_error(object: &Object<'_>) -> bool {
     object.is_error() || property::<Text>(object, "stack").is_some()
 }
 
-/// A stack starts with the message, and that may quote the frames of another error.
+/// Strips a multiline message from the start of a stack trace, because the message may quote another error's frames.
 pub(super) fn own_frames<'a>(stack: &'a str, message: &str) -> &'a str {
     match stack.split_once(message) {
         Some((_, frames)) if message.contains('\n') => frames,

@@ -1,5 +1,4 @@
-//! Carries a body out of the engine, one chunk at a time. The end is always signalled explicitly, because a body that
-//! stops without an error would look complete.
+//! A single-chunk channel that streams a body from JavaScript to Rust. The end is always signalled explicitly, because a body that stopped without an error would look complete.
 
 use bytes::Bytes;
 use dgate_core::Error;
@@ -9,35 +8,34 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-/// The engine's side. The other side is [`ChannelBody`].
+/// The sending half. The receiving half is [`ChannelBody`].
 #[derive(Default)]
 pub(crate) struct Channel(Mutex<ChannelState>);
 
 #[derive(Default)]
 struct ChannelState {
     chunk: Option<Bytes>,
-    /// The result of the body. Only the first one counts.
+    /// How the body ended. The first result wins.
     end: Option<Result<(), Error>>,
-    /// Whether the receiver was dropped.
     receiver_dropped: bool,
-    /// Whether it carries nothing, and stands for the WebSocket of a client.
+    /// Whether the channel only tracks the lifetime of a client's WebSocket and carries no data.
     is_socket: bool,
-    /// The receiver, if it waits for a chunk or the end.
+    /// Woken when a chunk or the end is available.
     receiver: Option<Waker>,
-    /// The sender, if it waits for room.
+    /// Woken when there is capacity for another chunk.
     sender: Option<Waker>,
-    /// The task that waits for the receiver to be dropped.
+    /// Woken when the body ends or the receiver is dropped.
     watcher: Option<Waker>,
 }
 
 impl Channel {
-    /// Creates both sides.
+    /// Creates the sending and receiving halves.
     pub(crate) fn new() -> (Arc<Self>, ChannelBody) {
         let channel = Arc::new(Self::default());
         (channel.clone(), ChannelBody(channel))
     }
 
-    /// Creates both sides for the WebSocket of a client, which is open until the receiver is dropped.
+    /// Creates a channel that represents a client's WebSocket, which counts as open until the receiver is dropped.
     pub(crate) fn for_socket() -> (Arc<Self>, ChannelBody) {
         let (channel, receiver) = Self::new();
         channel.0.lock().is_socket = true;
@@ -63,7 +61,7 @@ impl Channel {
         Poll::Ready(true)
     }
 
-    /// Ready after the body is over. Returns true if the receiver was dropped before the end.
+    /// Waits for the channel to close. Returns true if the receiver was dropped before the body ended.
     pub(crate) fn poll_left(&self, cx: &mut Context<'_>) -> Poll<bool> {
         let mut state = self.0.lock();
         if state.receiver_dropped || state.end.is_some() {

@@ -1,7 +1,6 @@
-//! Measures the time in an engine: when an entry began, when it must end, and how much CPU time it used.
+//! Tracks the CPU time and deadline of each *entry*, which is one synchronous run of JavaScript in an engine.
 //!
-//! The limits apply to CPU time. Reading it takes longer than a small hook, so a thread does it only if its last value
-//! is old, and after long entries.
+//! Limits apply to CPU time, but reading the thread's CPU clock costs more than a small hook. It is therefore read only when the cached reading is stale, and after slow entries.
 
 use super::turns::Turns;
 use rustix::time::{ClockId, clock_gettime};
@@ -10,20 +9,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-/// Maximum age of a thread's value at the start of an entry. The CPU time since then is counted too.
+/// Maximum age of the cached CPU reading when an entry starts. CPU time used since the reading is charged to the entry.
 const MAX_READING_AGE: Duration = Duration::from_millis(1);
 
-/// After entries longer than this, the CPU time is read.
+/// Entries that take longer than this are measured with the CPU clock.
 pub(crate) const SLOW: Duration = Duration::from_micros(200);
 
-/// The CPU time for reading the exception of an interrupt.
+/// Extra CPU time for reading the exception after an interrupt.
 const EXTRA_TIME: Duration = Duration::from_millis(5);
 
-/// The time after which an entry first pauses for other requests, and the time between two later pauses.
+/// How long an entry runs before it first yields to other requests.
 const FIRST_SLICE: Duration = Duration::from_millis(5);
+/// How long an entry runs between later yields.
 const SLICE: Duration = Duration::from_millis(1);
 
-/// The time for cleaning up. Entries with no more time than this never pause, so destructors can make them.
+/// The CPU budget for cleanup. An entry with at most this budget never yields, so it can run in a destructor.
 pub(crate) const GRACE: Duration = Duration::from_millis(10);
 
 thread_local! {
@@ -31,14 +31,13 @@ thread_local! {
     static LAST_CPU_READING: Cell<Option<(u64, u64)>> = const { Cell::new(None) };
 }
 
-/// The clock of an engine, as described at the top of this file. The engine's interrupt handler and the watchdog share
-/// it.
+/// An engine's time accounting, shared by its interrupt handler and the watchdog.
 pub(crate) struct Clock {
-    /// The queue of the engine, in which other entries wait during a pause.
+    /// The queue in which other entries wait while this one is suspended.
     pub(crate) turns: Arc<Turns>,
-    /// The value of [`now`] at the start of the entry. 0 while no thread is in the engine.
+    /// The value of [`now`] when the entry started, or 0 while the engine is idle.
     entered_at: AtomicU64,
-    /// The value of [`now`] at the end of the last pause, which may belong to an earlier entry. `u64::MAX` during a pause.
+    /// The value of [`now`] when the engine last resumed, possibly in an earlier entry. `u64::MAX` while suspended.
     resumed_at: AtomicU64,
     /// The value of [`now`] when the running call took over.
     armed_at: AtomicU64,
@@ -51,7 +50,7 @@ pub(crate) struct Clock {
     /// The CPU time that other threads have spent for the entry, in nanoseconds.
     cpu_elsewhere: AtomicU64,
     tripped: AtomicBool,
-    /// Whether the next interrupt comes one step later.
+    /// Whether the next interrupt is deferred by one interpreter step.
     spares_step: AtomicBool,
     /// Whether the watchdog checks this engine.
     watched: AtomicBool,
@@ -81,7 +80,7 @@ impl Clock {
         self.entered_at.store(now.max(1), Relaxed);
     }
 
-    /// Lets another call continue the entry, with this time limit.
+    /// Switches accounting to another call within the same entry. Returns the current time.
     pub(super) fn hand_over(&self, module_index: usize, budget: Duration) -> u64 {
         let now = now();
         self.armed_at.store(now, Relaxed);
@@ -103,8 +102,7 @@ impl Clock {
         now
     }
 
-    /// Whether the time is over. The engine asks every 0.2 ms of JavaScript, and native loops ask too. Time in which
-    /// the thread only waited for a core does not count.
+    /// Whether the CPU budget is exhausted. Called about every 0.2 ms of JavaScript execution, and from native loops. Time in which the thread was descheduled does not count.
     pub(crate) fn is_time_up(&self) -> bool {
         let now = now();
         if now < self.deadline.load(Relaxed) {
@@ -120,7 +118,7 @@ impl Clock {
         true
     }
 
-    /// Runs a job whose first step is never interrupted, because that step may hand the clock over to another call.
+    /// Runs a job without interrupting its first step, because that step may switch the clock to another call.
     pub(super) fn sparing_first_step<T>(&self, job: impl FnOnce() -> T) -> T {
         self.spares_step.store(true, Relaxed);
         let result = job();
@@ -128,35 +126,35 @@ impl Clock {
         result
     }
 
-    /// Whether an interrupt that is due must wait for the next step.
+    /// Returns and clears the flag that defers an interrupt by one step.
     pub(crate) fn take_spared_step(&self) -> bool {
         self.spares_step.swap(false, Relaxed)
     }
 
-    /// Whether the entry has run long enough for a pause.
+    /// Whether the entry has used its time slice and should yield.
     pub(crate) fn is_slice_over(&self) -> bool {
         let first_end = self.entered_at.load(Relaxed) + nanos(FIRST_SLICE);
         let later_end = self.resumed_at.load(Relaxed).saturating_add(nanos(SLICE));
         self.allows_pauses() && now() >= first_end.max(later_end)
     }
 
-    /// Whether the entry has more time than [`GRACE`].
+    /// Whether the entry may yield, which requires a budget above [`GRACE`].
     pub(super) fn allows_pauses(&self) -> bool {
         self.budget.load(Relaxed) > nanos(GRACE)
     }
 
-    /// Counts the CPU time that another thread has spent during a pause.
+    /// Adds CPU time that another thread used while the entry was suspended.
     pub(super) fn add_cpu_time(&self, spent: Duration) {
         self.cpu_elsewhere.fetch_add(nanos(spent), Relaxed);
     }
 
-    /// Ends the time of the entry now.
+    /// Exhausts the entry's budget immediately.
     pub(super) fn use_up(&self) {
         self.budget.store(0, Relaxed);
         self.deadline.store(0, Relaxed);
     }
 
-    /// Runs a pause. The CPU time that the thread spends in it does not count.
+    /// Calls `pause`, which suspends the entry, and excludes the CPU time that the thread uses meanwhile.
     pub(crate) fn without_counting(&self, pause: impl FnOnce()) {
         let before = thread_cpu_time(now());
         self.resumed_at.store(u64::MAX, Relaxed);
@@ -167,9 +165,9 @@ impl Clock {
         self.resumed_at.store(resumed_at, Relaxed);
     }
 
-    /// How long the current entry has run without a pause. It is zero during a pause and between entries.
+    /// Returns how long the current entry has run without yielding, or zero if the engine is suspended or idle.
     pub(crate) fn since_pause(&self) -> Duration {
-        // The time is read first. A thread that is delayed between the readings then gets too little, and never too much.
+        // Read the time first, so that preemption between the reads can only cause an underestimate.
         let now = now();
         let entered_at = self.entered_at.load(Relaxed);
         if entered_at == 0 {
@@ -194,7 +192,7 @@ impl Clock {
         result
     }
 
-    /// Whether the time may be over. Only the thread in the engine can tell, with [`Self::is_time_up`].
+    /// Whether the budget may be exhausted. Only the thread running the engine can confirm this, with [`Self::is_time_up`].
     pub(super) fn is_due(&self) -> bool {
         now() >= self.deadline.load(Relaxed)
     }
@@ -207,7 +205,7 @@ impl Clock {
         self.watched.store(watched, Relaxed);
     }
 
-    /// Whether the time was over, so that the engine was interrupted.
+    /// Whether the engine was interrupted for exhausting its budget.
     pub(crate) fn has_interrupted(&self) -> bool {
         self.tripped.load(Relaxed)
     }
@@ -233,12 +231,12 @@ impl Clock {
         self.entered_at.store(0, Relaxed);
     }
 
-    /// Whether a thread is in the engine.
+    /// Whether an entry is in progress.
     pub(crate) fn is_running(&self) -> bool {
         self.entered_at.load(Relaxed) > 0
     }
 
-    /// The current entry: its duration, and the index of its module.
+    /// Returns the current entry's duration and module index.
     pub(crate) fn running(&self) -> Option<(Duration, usize)> {
         let now = now();
         let entered_at = self.entered_at.load(Relaxed);
@@ -247,7 +245,7 @@ impl Clock {
     }
 }
 
-/// Runs work, and returns its CPU time.
+/// Runs `work` and returns the CPU time it used.
 pub(super) fn cpu_time_of(work: impl FnOnce()) -> Duration {
     let before = thread_cpu_time(now());
     work();
@@ -258,7 +256,7 @@ fn nanos(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// A clock in nanoseconds. Calculating with `Instant` costs more than reading the clock.
+/// Reads a clock in nanoseconds. `Instant` arithmetic would cost more than the read itself.
 fn read(clock: ClockId) -> u64 {
     let time = clock_gettime(clock);
     time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
@@ -268,7 +266,7 @@ fn now() -> u64 {
     read(ClockId::Monotonic)
 }
 
-/// The CPU time of this thread.
+/// Reads this thread's CPU time and caches it with the timestamp `at`.
 fn thread_cpu_time(at: u64) -> u64 {
     let time = read(ClockId::ThreadCPUTime);
     LAST_CPU_READING.set(Some((at, time)));

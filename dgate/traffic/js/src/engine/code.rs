@@ -1,4 +1,4 @@
-//! The compiled modules that a JavaScript engine loads, and their names.
+//! The bytecode and metadata from which a JavaScript engine is initialized.
 
 use super::config_schema::ExportedSchema;
 use super::env::Env;
@@ -17,21 +17,20 @@ use std::time::Duration;
 /// The compiled code of a group: modules of one namespace that import each other.
 pub(crate) struct Code {
     pub(crate) namespace: Arc<str>,
-    /// By name, with a leading `./`.
+    /// Bytecode by module name, with a leading `./`.
     pub(crate) modules: BTreeMap<String, Bytecode>,
-    /// Replaces the modules, if the group is one script with `addEventListener`.
+    /// Used instead of `modules` if the group is a single classic script that calls `addEventListener`.
     pub(crate) script: Option<Script>,
     pub(crate) lifetimes: Lifetimes,
     pub(crate) own_modules: OwnModules,
-    /// Whether the sources may define a `then` of their own.
+    /// Whether the sources may define custom thenables.
     pub(crate) has_thenables: bool,
-    /// The methods of `ctx` that must work without their object.
+    /// The `ctx` methods that must be bound, so that they work without `this`.
     pub(crate) bound_methods: Vec<&'static str>,
-    /// The source maps of these modules.
     pub(crate) maps: Arc<SourceMaps>,
-    /// The names by index.
+    /// Module names, by index.
     pub(crate) names: Vec<String>,
-    /// By index. Empty for a test.
+    /// Load-time settings, by module index. Empty for a test.
     pub(crate) top_level: Arc<[TopLevel]>,
     /// The `configSchema` of each module, by index. The first engine reads them.
     pub(crate) config_schemas: OnceLock<Vec<Option<ExportedSchema>>>,
@@ -39,38 +38,39 @@ pub(crate) struct Code {
     pub(crate) credentials: OnceLock<Vec<Option<serde_json::Value>>>,
     /// The largest memory limit in the group, in bytes.
     pub(crate) memory: usize,
-    /// The CPU time for loading all modules.
+    /// The CPU time limit for loading all modules.
     pub(crate) load_time: Duration,
-    /// The module that is a test and may import `dgate/test`.
+    /// The name of the test module, which may import `dgate/test`.
     pub(crate) test: Option<String>,
-    /// Further native functions, for a test.
+    /// Installs additional native functions for a test.
     pub(crate) natives: Option<Install>,
-    /// The environment, if it [is isolated](HostEnvironment::is_isolated). It replaces the log of the process.
+    /// The host environment, if it [is isolated](HostEnvironment::is_isolated). It receives output instead of the process log.
     pub(crate) isolated: Option<Arc<dyn HostEnvironment>>,
 }
 
-/// What a module sees while it is loaded.
+/// The environment in which a module's top-level code runs.
 pub(crate) struct TopLevel {
-    /// For the log.
+    /// The namespace to show in log records.
     pub(crate) namespace: String,
     pub(crate) env: Arc<Env>,
-    /// Whether it exports nothing. It may use `addEventListener`, and then expects its `env` in globals.
+    /// Whether the module has no exports. Such a script may use `addEventListener`, and expects its `env` values as globals.
     pub(crate) is_script: bool,
     /// Whether the global `WebAssembly` must not exist.
     pub(crate) hides_webassembly: bool,
     /// Set for `api: v1`.
     pub(crate) old: Option<OldCode>,
-    /// The missing locales of which one of its engines has warned.
+    /// The unsupported locales that have already caused a warning.
     pub(crate) missing_locales: Mutex<Vec<String>>,
 }
 
-/// What the adapter knows about the code of a module with `api: v1`.
+/// Static analysis results for a module with `api: v1`, used by the compatibility adapter.
 #[derive(Clone, Copy)]
 pub(crate) struct OldCode {
-    /// Whether it has calls in the style of version 1.
+    /// Whether the module calls DGate 1 APIs.
     pub(crate) has_version_1_calls: bool,
-    /// Whether its modifiers may read these bodies without waiting.
+    /// Whether the module's modifiers may read the request body synchronously.
     pub(crate) reads_request: bool,
+    /// Whether the module's modifiers may read the response body synchronously.
     pub(crate) reads_response: bool,
 }
 
@@ -97,12 +97,13 @@ pub(crate) fn sibling(specifier: &str, exists: impl Fn(&str) -> bool) -> Option<
     exists(name).then(|| name.to_owned())
 }
 
-/// What a module offers.
+/// The hooks and handlers that a module exports.
 #[derive(Clone, Copy)]
 pub(crate) struct Exports {
     pub(crate) hooks: HookSet,
-    /// Whether it has `fetch` and `scheduled`, as methods or as listeners.
+    /// Whether the module handles `fetch`, with a method or an event listener.
     pub(crate) fetch: bool,
+    /// Whether the module handles `scheduled`, with a method or an event listener.
     pub(crate) scheduled: bool,
     pub(crate) authenticate: bool,
     pub(crate) request_complete: bool,

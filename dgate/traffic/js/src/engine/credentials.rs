@@ -97,7 +97,7 @@ fn flag(value: &Json) -> Result<bool, String> {
     }
 }
 
-/// Follows `{ config: "field" }`. Any other value stands for itself.
+/// Resolves a `{ config: "field" }` reference. Other values are returned unchanged.
 fn setting<'a>(value: &'a Json, config: &'a Json, schema: &Json) -> Result<&'a Json, String> {
     Ok(referenced_field(value, "config", config, schema)?.unwrap_or(value))
 }

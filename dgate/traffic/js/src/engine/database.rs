@@ -1,11 +1,11 @@
-//! The value of a `hyperdrive` binding: the URL of a database, and its parts.
+//! Parses the database URL of a `hyperdrive` binding.
 
 use dgate_model::resource::NetPermission;
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use url::Url;
 
-/// The URL in the secret of a binding.
+/// A database URL read from a binding's secret.
 #[derive(PartialEq)]
 pub(crate) struct Database {
     pub(crate) url: String,
@@ -14,12 +14,12 @@ pub(crate) struct Database {
     encoded_password: Option<String>,
 }
 
-/// The URL of a PostgreSQL or MySQL database. Its fields are those of the binding.
+/// A parsed PostgreSQL or MySQL URL. Its fields become the binding's JavaScript properties.
 #[derive(PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct DatabaseUrl {
     connection_string: String,
-    /// Without the brackets of an IPv6 address.
+    /// The host, without brackets around an IPv6 address.
     host: String,
     port: u16,
     user: String,
@@ -27,7 +27,7 @@ pub struct DatabaseUrl {
     database: String,
 }
 
-/// A text is not the URL of a database. The message follows the name of the text, and does not quote it.
+/// An invalid database URL. Callers prefix the message with the secret's name, and it never quotes the value.
 #[derive(Debug, PartialEq, thiserror::Error)]
 #[error(
     "is not the URL of a database: write `postgres://USER:PASSWORD@HOST:PORT/DATABASE` or the same with `mysql://`, \
@@ -47,7 +47,7 @@ impl Database {
         }
     }
 
-    /// The texts that must not reach the log: the URL, and both spellings of its password.
+    /// Returns the strings to redact from logs: the URL, and the password in encoded and decoded form.
     pub(crate) fn secrets(&self) -> [Option<&str>; 3] {
         let password = self.parts.as_ref().ok().map(|parts| &*parts.password);
         [Some(&self.url), self.encoded_password.as_deref(), password]

@@ -1,4 +1,4 @@
-//! The `env` of a module, with the texts of its secrets. Each slot makes one object of it, on first use.
+//! A module's `env` with its secrets resolved. Each engine converts it to a JavaScript object on first use.
 
 use super::database::Database;
 use dgate_core::internal::secrets::{Registration, Scope, hide};
@@ -8,28 +8,28 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Finds the text of a secret by its name.
+/// Looks up a secret's value by name.
 pub(crate) type Secrets<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// A value that a module gets.
+/// A resolved `env` entry.
 #[derive(Clone, PartialEq)]
 pub(crate) enum Binding {
     Text(String),
-    /// The text of a secret.
+    /// A secret's value.
     Secret(String),
-    /// The text of a JSON value.
+    /// Serialized JSON.
     Json(String),
     Collection(String),
     Assets(Arc<crate::assets::Site>),
     Module(String),
     Hyperdrive(Arc<Database>),
-    /// The kind of a binding that does not exist here.
+    /// The name of a binding type that DGate does not support.
     Unsupported(String),
 }
 
-/// The values of a module, or of a module on a route.
+/// A module's bindings, including any overrides from its route.
 pub(crate) struct Env {
-    /// Identifies the object in a slot.
+    /// The key under which engines cache the JavaScript object.
     pub(crate) id: u64,
     pub(crate) values: BTreeMap<String, Binding>,
     /// The namespace in whose logs the secrets are redacted.
@@ -54,7 +54,7 @@ impl Env {
         hide(text, Scope::Team(&self.namespace))
     }
 
-    /// Reads the secrets. A missing one is left out: the caller reports it where it is declared.
+    /// Resolves declared values to bindings. Missing secrets are skipped, because the caller reports them at their declaration.
     pub(crate) fn resolve(declared: &Declared, secrets: Secrets<'_>) -> BTreeMap<String, Binding> {
         let bind = |(name, value): (&String, &EnvValue)| {
             #[deny(clippy::wildcard_enum_match_arm)]
@@ -75,7 +75,7 @@ impl Env {
         declared.iter().filter_map(bind).collect()
     }
 
-    /// The names of the modules that it binds.
+    /// Returns the modules that service bindings refer to.
     pub(crate) fn modules(&self) -> impl Iterator<Item = &str> {
         self.values.values().filter_map(|value| match value {
             Binding::Module(name) => Some(name.as_str()),
@@ -83,12 +83,12 @@ impl Env {
         })
     }
 
-    /// The texts of its secrets.
+    /// Returns the values of all bound secrets.
     pub(crate) fn secrets(&self) -> impl Iterator<Item = &str> {
         secrets_in(&self.values)
     }
 
-    /// Whether it names this collection.
+    /// Whether a binding refers to this collection.
     pub(crate) fn has_collection(&self, collection: &str) -> bool {
         let mut values = self.values.values();
         values.any(|value| matches!(value, Binding::Collection(name) if name == collection))

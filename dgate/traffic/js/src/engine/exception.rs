@@ -1,4 +1,4 @@
-//! Reads what JavaScript has thrown.
+//! Converts JavaScript exceptions to Rust failures.
 
 use super::causes::{self, own_frames, property, shortened};
 use super::failure::{Failure, Limit, Thrown};
@@ -7,10 +7,10 @@ use super::text::{Text, text};
 use super::vm::vm;
 use rquickjs::{CaughtError, Ctx, Object, Value};
 
-/// Maximum size of a message that has causes. The log cuts a long line at its end, where they are.
+/// Maximum message size for an error with causes. The log truncates long records, which would cut off the causes.
 const MAX_OUTER_MESSAGE_BYTES: usize = 2000;
 
-/// Converts an error of the engine, and takes the exception out of the context.
+/// Converts an rquickjs error to a `Failure` and clears the pending exception.
 pub(crate) fn failure<'js>(ctx: &Ctx<'js>, error: rquickjs::Error) -> Failure {
     let thrown = match CaughtError::from_error(ctx, error) {
         CaughtError::Error(rquickjs::Error::Allocation) => return Failure::Limit(Limit::Memory),
@@ -26,7 +26,7 @@ pub(crate) fn failure<'js>(ctx: &Ctx<'js>, error: rquickjs::Error) -> Failure {
     }
 }
 
-/// Reads an exception. Of the module's code, only getters can run.
+/// Extracts an exception's details. This may run getters, but no other module code.
 pub(crate) fn thrown<'js>(ctx: &Ctx<'js>, caught: CaughtError<'js>) -> Thrown {
     let value = match caught {
         CaughtError::Exception(exception) => exception.into_value(),
@@ -85,7 +85,7 @@ fn rejection(exception: &Object<'_>) -> Option<Rejection> {
     Some(rejection)
 }
 
-/// A readable text for a value that is not an object.
+/// Formats a thrown primitive value.
 fn primitive_text(value: &Value<'_>) -> String {
     if value.is_null() {
         "null".to_owned()

@@ -1,9 +1,9 @@
-//! Why code in the engine has failed: an exception, an exceeded limit, or a bug in the gateway.
+//! The ways in which module code can fail: an exception, an exceeded limit, or a bug in the gateway.
 
 use super::hook::Hook;
 use super::rejection::Rejection;
 
-/// Why an entry or an invocation failed.
+/// The reason why running JavaScript failed.
 #[derive(Clone, Debug)]
 pub(crate) enum Failure {
     Limit(Limit),
@@ -31,14 +31,14 @@ impl Failure {
     }
 }
 
-/// An exception.
+/// The details of a JavaScript exception.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Thrown {
     pub(crate) name: String,
     pub(crate) message: String,
     pub(crate) stack: String,
     pub(crate) code: String,
-    /// The errors inside it, as `causes.rs` writes them.
+    /// Nested errors, formatted by `causes.rs`.
     pub(crate) causes: String,
     /// Set for an `HttpError`.
     pub(crate) rejection: Option<Rejection>,

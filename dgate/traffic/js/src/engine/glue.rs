@@ -1,4 +1,4 @@
-//! The JavaScript functions and prototypes that Rust uses. A slot looks them up once, before any module runs.
+//! Handles to the JavaScript functions and prototypes that Rust uses. Each engine looks them up once, before any user module runs.
 
 use rquickjs::function::Constructor;
 use rquickjs::{Function, JsLifetime, Object, Result};
@@ -8,9 +8,9 @@ use rquickjs::{Function, JsLifetime, Object, Result};
 pub(crate) struct Glue<'js> {
     /// `load(name)`: the exports of an optional built-in module.
     pub(crate) load: Function<'js>,
-    /// `watch(promise, id)`: reports how it settles.
+    /// `watch(promise, id)`: reports the promise's result to the invocation `id`.
     pub(crate) watch: Function<'js>,
-    /// `resolve(value)`: a promise of a thenable.
+    /// `resolve(value)`: converts a thenable to a promise.
     pub(crate) resolve: Function<'js>,
     /// `withConfig(prototype, json)`: a derived prototype with a deeply frozen `config`.
     pub(crate) with_config: Function<'js>,
@@ -22,13 +22,13 @@ pub(crate) struct Glue<'js> {
     pub(crate) params: Function<'js>,
     /// `stream(source)`: a `ReadableStream` over a native body.
     pub(crate) stream: Function<'js>,
-    /// `source(stream)`: the native body under an untouched stream.
+    /// `source(stream)`: the native body that backs an unread stream.
     pub(crate) source: Function<'js>,
-    /// `disturbed(stream)`: whether it was read or cancelled.
+    /// `disturbed(stream)`: whether the stream was read or cancelled.
     pub(crate) disturbed: Function<'js>,
-    /// `unusable(stream)`: whether it is disturbed or locked.
+    /// `unusable(stream)`: whether the stream is disturbed or locked.
     pub(crate) unusable: Function<'js>,
-    /// `read(stream, how, limit)`: a promise of its content.
+    /// `read(stream, how, limit)`: reads the whole stream and returns a promise.
     pub(crate) read: Function<'js>,
     /// `pump(stream, sink)`: sends a stream to a native sink.
     pub(crate) pump: Function<'js>,
@@ -40,16 +40,16 @@ pub(crate) struct Glue<'js> {
     pub(crate) discard: Function<'js>,
     /// `abortable(signal, operation, promise)`: the signal aborts a `fetch` and the reading of its response.
     pub(crate) abortable: Function<'js>,
-    /// `signal(hasLeft, changed)`: the signal of a request.
+    /// `signal(hasLeft, changed)`: creates `request.signal`.
     pub(crate) signal: Function<'js>,
     pub(crate) search_params: Constructor<'js>,
     pub(crate) readable: Constructor<'js>,
     pub(crate) abort_signal: Constructor<'js>,
     /// `Object.prototype`
     pub(crate) object_prototype: Object<'js>,
-    /// An empty object for each class that most requests create, because the engine drops a shape with its last object.
+    /// One empty object per frequently used class, because QuickJS frees a shape (hidden class) with its last object.
     _shapes: Vec<Object<'js>>,
-    /// The prototypes of the classes that requests create.
+    /// This and the following fields are the prototypes of the native classes.
     pub(crate) context: Object<'js>,
     pub(crate) request: Object<'js>,
     pub(crate) response: Object<'js>,

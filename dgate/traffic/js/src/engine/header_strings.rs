@@ -1,22 +1,19 @@
-//! Remembers the header names and values that strings of an engine stand for. Modules use the same literals for each
-//! request, and a conversion checks, copies and allocates.
+//! Caches the conversion of JavaScript strings to header names and values. Modules use the same literals for every request, and each conversion would validate, copy and allocate.
 //!
-//! A string is found by its address. The table holds a reference to it, so the engine neither changes it nor uses the
-//! address again.
+//! Entries are keyed by the string's address. The cache holds a reference to the string, so QuickJS cannot mutate it or reuse the address.
 
 use super::raw;
 use http::{HeaderName, HeaderValue};
 use rquickjs::{JsLifetime, Value};
 use std::cell::{Cell, RefCell};
 
-/// Number of places. Each string has one possible place.
+/// Number of buckets in the direct-mapped cache.
 const TABLE_SIZE: usize = 128;
 
-/// The longest stored text, in bytes.
+/// Maximum length of a cached string.
 const MAX_BYTES: usize = 256;
 
-/// Number of other strings that a string outlasts without being used. Computed strings therefore rarely replace a
-/// literal, and rarely pay for being stored.
+/// Number of collisions that an unused entry survives, so that computed strings rarely evict a literal or incur the cost of insertion.
 const MAX_MISSES: u8 = 8;
 
 enum Converted {
@@ -31,12 +28,12 @@ struct Entry<'js> {
     misses: Cell<u8>,
 }
 
-/// The table of an engine. It takes memory only after the first use.
+/// An engine's header string cache, allocated on first use.
 #[derive(Default, JsLifetime)]
 pub(crate) struct HeaderStrings<'js>(RefCell<Vec<Option<Box<Entry<'js>>>>>);
 
 impl<'js> HeaderStrings<'js> {
-    /// The name for a string, if it is known.
+    /// Returns the cached header name for a string.
     #[inline]
     pub(crate) fn name(&self, string: &Value<'js>) -> Option<HeaderName> {
         self.find(string, |converted| match converted {
@@ -45,7 +42,7 @@ impl<'js> HeaderStrings<'js> {
         })
     }
 
-    /// The value for a string, if it is known.
+    /// Returns the cached header value for a string.
     #[inline]
     pub(crate) fn value(&self, string: &Value<'js>) -> Option<HeaderValue> {
         self.find(string, |converted| match converted {
@@ -54,14 +51,14 @@ impl<'js> HeaderStrings<'js> {
         })
     }
 
-    /// Offers the name for a string that is not known.
+    /// Caches a header name after a miss, unless its bucket is in active use.
     pub(crate) fn offer_name(&self, string: &rquickjs::String<'js>, name: &HeaderName) {
         if name.as_str().len() <= MAX_BYTES {
             self.offer(string, || Converted::Name(name.clone()));
         }
     }
 
-    /// Offers the value for a string that is not known.
+    /// Caches a header value after a miss, unless its bucket is in active use.
     pub(crate) fn offer_value(&self, string: &rquickjs::String<'js>, value: &HeaderValue) {
         if value.len() <= MAX_BYTES {
             self.offer(string, || Converted::Value(value.clone()));
@@ -105,9 +102,9 @@ impl<'js> HeaderStrings<'js> {
     }
 }
 
-/// `None` if the value is not a string.
+/// Returns a string's bucket, or `None` for other values.
 #[inline]
 fn place_of(value: &Value<'_>) -> Option<usize> {
-    // A string takes more than 16 bytes.
+    // Discard the low bits, because every string occupies more than 16 bytes.
     Some(raw::address_of_string(value)? / 16 % TABLE_SIZE)
 }

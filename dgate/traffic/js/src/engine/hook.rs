@@ -1,8 +1,8 @@
-//! The functions of a module that the gateway calls.
+//! Identifies the hooks, which are the exported module functions that the gateway calls.
 
 use dgate_core::hook::HookSet;
 
-/// The export names of the hooks. Messages use the first name of each.
+/// The accepted export names for each hook. Messages use the first name.
 pub(crate) const HOOKS: [&[&str]; 5] = [
     &["requestModifier"],
     &["fetchUpstream", "fetchUpstreamUrl"],
@@ -11,7 +11,7 @@ pub(crate) const HOOKS: [&[&str]; 5] = [
     &["errorHandler"],
 ];
 
-/// The indexes of the hooks in [`HOOKS`], followed by the handlers in the shape of Workers and by the hooks of plugins.
+/// A hook. The first five variants index [`HOOKS`]. They are followed by the Cloudflare Workers handlers and the plugin-only hooks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Hook {
     RequestModifier,
@@ -36,7 +36,7 @@ impl Hook {
         }
     }
 
-    /// The set that contains only this hook.
+    /// Returns the set containing only the hook at this index in `HOOKS`.
     pub(crate) fn set(at: usize) -> HookSet {
         [
             HookSet::REQUEST_MODIFIER,

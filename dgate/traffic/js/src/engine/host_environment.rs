@@ -1,5 +1,4 @@
-//! Replaces the environment of modules outside a gateway: `dgate module run` receives their log.
-//! `dgate module test` and the tries of the Admin API also answer their `fetch` calls.
+//! Lets tools intercept a module's interactions with its host. `dgate module run` captures logs, while `dgate module test` and Admin API test runs also mock `fetch`.
 
 use super::custom_metrics::{CustomSeries, Measurement};
 use dgate_core::{BoxFuture, Exchange, Request, Response};
@@ -7,15 +6,14 @@ use dgate_model::resource::NetPermission;
 use std::cell::Cell;
 use url::Url;
 
-/// The environment of modules, as described at the top of this file.
+/// Callbacks that observe or replace a module's logging, metrics and network access.
 pub trait HostEnvironment: Send + Sync + 'static {
-    /// Takes the request of a `fetch` and answers it without checking permissions. An error becomes the message of a
-    /// `TypeError`. `None` leaves the request to the network.
+    /// Intercepts a `fetch`, bypassing permission checks. An error becomes a `TypeError` message. Return `None` to send the request over the network.
     fn fetch(&self, _: &Url, _: &mut Request) -> Option<BoxFuture<Result<Response, String>>> {
         None
     }
 
-    /// Decides on a TCP connection, or on a lookup if there is no port.
+    /// Returns the policy for a TCP connection, or for a DNS lookup if there is no port.
     fn socket(&self, _host: &str, _port: Option<u16>) -> SocketRule {
         SocketRule::Permissions
     }
@@ -29,13 +27,13 @@ pub trait HostEnvironment: Send + Sync + 'static {
     /// Called after each change of `ctx.log`.
     fn log_fields_changed(&self, _: &Exchange) {}
 
-    /// Called when a hook starts. Work passed to `waitUntil` belongs to it.
+    /// Called when a hook starts. Work passed to `waitUntil` counts as part of the hook.
     fn began(&self) {}
 
     /// Called when a hook and all its work passed to `waitUntil` have ended.
     fn ended(&self) {}
 
-    /// Whether the modules leave no trace in the log and the metrics of the process, in which others serve traffic.
+    /// Whether to exclude the modules from the process's logs and metrics, because the process also serves live traffic.
     fn is_isolated(&self) -> bool {
         false
     }
@@ -45,9 +43,9 @@ pub trait HostEnvironment: Send + Sync + 'static {
 pub enum SocketRule {
     /// `permissions.net` decides, as in a gateway.
     Permissions,
-    /// These entries allow it. They stand in for `permissions.net` of a module that has none.
+    /// These entries apply, in place of a missing `permissions.net`.
     Permitted(Vec<NetPermission>),
-    /// It may not. The text says what to do.
+    /// Access is denied, with a message that explains how to allow it.
     Refused(String),
 }
 
@@ -56,7 +54,7 @@ pub enum SocketRule {
 pub struct LogRecord {
     /// `debug`, `info`, `warn` or `error`.
     pub level: &'static str,
-    /// Empty for the top level, which all modules of a group run together.
+    /// The module name. Empty for top-level code, because a group's modules are evaluated together.
     pub module: String,
     /// Exceptions include their source positions.
     pub message: String,
@@ -66,7 +64,7 @@ pub struct LogRecord {
 }
 
 impl LogRecord {
-    /// The level for a method of `console`.
+    /// Maps a `console` method to a log level.
     pub(crate) fn level_of(method: &str) -> &'static str {
         match method {
             "error" => "error",
@@ -81,7 +79,7 @@ thread_local! { static QUIET: Cell<bool> = const { Cell::new(false) }; }
 
 /// Runs `work`, and drops the console output of the modules that it loads on this thread.
 pub fn quietly<T>(work: impl FnOnce() -> T) -> T {
-    /// The thread is reused, also after a panic.
+    /// Restores the flag even after a panic, because the thread is reused.
     struct Restore(bool);
     impl Drop for Restore {
         fn drop(&mut self) {

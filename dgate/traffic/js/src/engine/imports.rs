@@ -1,11 +1,10 @@
-//! Resolves and loads the imports of a runtime with two functions.
+//! Adapts closures to the rquickjs `Resolver` and `Loader` traits.
 
 use rquickjs::loader::{ImportAttributes, Loader, Resolver};
 use rquickjs::module::Declared;
 use rquickjs::{Ctx, Error, Module, Result, Runtime};
 
-/// `resolve` gets the importing module and the specifier, and returns the name of a module. `load` gets that name. Both
-/// return `None` if the module does not exist.
+/// Installs a module loader. `resolve` maps the importing module and a specifier to a module name, and `load` loads that module. Both return `None` if the module does not exist.
 pub(crate) fn set<R, L>(runtime: &Runtime, resolve: R, load: L)
 where
     R: Fn(&str, &str) -> Option<String> + Send + 'static,
@@ -14,7 +13,7 @@ where
     set_in_context(runtime, move |_, base, name| resolve(base, name), load);
 }
 
-/// Like [`set`], and `resolve` gets the context too.
+/// Like [`set`], but also passes the context to `resolve`.
 pub(crate) fn set_in_context<R, L>(runtime: &Runtime, resolve: R, load: L)
 where
     R: Fn(&Ctx<'_>, &str, &str) -> Option<String> + Send + 'static,

@@ -1,6 +1,6 @@
-//! Parses JSON into values of the engine. This is faster than its own parser, which creates a string per key.
+//! Parses JSON into JavaScript values. This is faster than QuickJS's parser, which allocates a string for every key.
 //!
-//! The results equal those of the engine. It parses invalid texts again, so that the error messages are its own.
+//! The results are identical. Invalid input is parsed again by QuickJS, so the error messages match too.
 
 use super::clock::Clock;
 use super::json_reader::{JsonReader, Token};
@@ -17,7 +17,7 @@ use std::sync::Arc;
 /// Number of values between two checks of the time limit.
 const STEPS_PER_CHECK: u32 = 1024;
 
-/// The engine parses texts that are nested deeper, because it checks its stack.
+/// Deeper input falls back to QuickJS, which guards against stack overflow.
 const MAX_DEPTH: usize = 128;
 
 /// The state that an engine keeps for [`parse`].
@@ -25,7 +25,7 @@ const MAX_DEPTH: usize = 128;
 pub(crate) struct Parser<'js> {
     clock: Arc<Clock>,
     keys: Keys<'js>,
-    /// Writing JSON uses them too.
+    /// Shared with the JSON serializer.
     pub(crate) shapes: Shapes<'js>,
 }
 
@@ -47,7 +47,7 @@ pub(crate) fn parse<'js>(ctx: &Ctx<'js>, parser: &Parser<'js>, bytes: &[u8]) -> 
         Err(Stop::OutOfTime) => return Err(time_limit_error(ctx)),
         Err(failure) => failure,
     };
-    // The engine's parser reports a NUL and very deep nesting with other errors than `SyntaxError`.
+    // QuickJS would not report a NUL byte or very deep nesting as a `SyntaxError`.
     if (failure == Stop::TooDeep || json.contains('\0'))
         && let Err(error) = serde_json::from_str::<serde::de::IgnoredAny>(&json)
     {
@@ -59,8 +59,7 @@ pub(crate) fn parse<'js>(ctx: &Ctx<'js>, parser: &Parser<'js>, bytes: &[u8]) -> 
     ctx.json_parse(json.as_bytes())
 }
 
-/// `JSON.parse(text)`. `None` if the engine has to parse the text. That includes the end of the time limit, because a
-/// module would catch [`time_limit_error`] and treat a valid text as invalid.
+/// Parses a JavaScript string. Returns `None` if the caller must fall back to QuickJS. That includes timeouts, because a module could catch [`time_limit_error`] and treat valid JSON as invalid.
 pub(crate) fn parse_string<'js>(
     ctx: &Ctx<'js>,
     parser: &Parser<'js>,
@@ -68,19 +67,19 @@ pub(crate) fn parse_string<'js>(
 ) -> Result<Option<Value<'js>>> {
     let built = raw::with_bytes(text, |bytes| match std::str::from_utf8(bytes) {
         Ok(json) => build(ctx, parser, json),
-        // The text has a lone surrogate.
+        // The string contains a lone surrogate.
         Err(_) => Err(Stop::Unreadable),
     })?;
     Ok(built.ok())
 }
 
-/// Why a text has no value yet.
+/// The reason why the native parser failed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stop {
     Unreadable,
     TooDeep,
     OutOfTime,
-    /// The engine has thrown, because its memory is full.
+    /// QuickJS ran out of memory.
     Engine,
 }
 
@@ -109,7 +108,7 @@ fn build<'js>(ctx: &Ctx<'js>, parser: &Parser<'js>, json: &str) -> Built<Value<'
     }
 }
 
-/// Counts steps. The engine's interrupt handler does not run in native loops, so they check the time and pause themselves.
+/// Lets a native loop periodically check the CPU limit and yield, because the QuickJS interrupt handler does not run there.
 pub(crate) struct StepCounter<'a> {
     clock: &'a Clock,
     count: Cell<u32>,
@@ -125,7 +124,7 @@ impl<'a> StepCounter<'a> {
         }
     }
 
-    /// Counts a value. Returns false if the time is over.
+    /// Counts one step. Returns false if the CPU limit is exceeded.
     #[inline]
     pub(crate) fn step_within_time(&self) -> bool {
         self.count.set(self.count.get() + 1);
@@ -137,12 +136,12 @@ impl<'a> StepCounter<'a> {
     }
 }
 
-/// The clock has recorded that the invocation exceeded its limit. This error only ends the loop.
+/// Returns the error that aborts a native loop. The clock has already recorded the exceeded limit.
 pub(crate) fn time_limit_error(ctx: &Ctx<'_>) -> Error {
     Exception::throw_message(ctx, "interrupted")
 }
 
-/// Creates values from the tokens of a text.
+/// Builds JavaScript values from JSON tokens.
 struct ValueBuilder<'c, 'js> {
     ctx: &'c Ctx<'js>,
     parser: &'c Parser<'js>,
@@ -166,7 +165,7 @@ impl<'c, 'js> ValueBuilder<'c, 'js> {
         }
     }
 
-    /// A short array gets its memory at once. A long one grows in the engine, where the memory limit counts it.
+    /// Parses an array. A short array is allocated once. A long one grows on the JavaScript heap, where the memory limit applies.
     #[inline(never)]
     fn array(&mut self, depth: usize) -> Built<LightValue<'c, 'js>> {
         let mut first = FirstItems::new();

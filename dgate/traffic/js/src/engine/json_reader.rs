@@ -1,6 +1,6 @@
-//! Reads the tokens of valid JSON (RFC 8259) for `json`. It explains no errors, because the engine parses such texts again.
+//! A JSON tokenizer (RFC 8259) for `json.rs`. It reports no error details, because QuickJS parses invalid input again.
 //!
-//! The visitors of serde take twice as many instructions. `builtins/web/fuzz.rs` compares this reader with serde_json.
+//! A serde visitor takes twice as many instructions. `builtins/web/fuzz.rs` compares this tokenizer with serde_json.
 //!
 //! ```ignore
 //! let mut reader = JsonReader::new("[1]");
@@ -13,7 +13,7 @@ use std::borrow::Cow;
 /// Integers with at most this number of digits are exact in an `f64`.
 const MAX_EXACT_DIGITS: usize = 15;
 
-/// Whether a byte stands for itself in a string.
+/// Whether a byte may appear unescaped in a string.
 static IS_LITERAL: [bool; 256] = {
     let mut is_literal = [false; 256];
     let mut byte = b' ' as usize;
@@ -36,7 +36,7 @@ pub(crate) enum Token<'t> {
     Object,
 }
 
-/// A position in a text. The methods return `None` for invalid JSON, and for escapes of lone surrogates.
+/// A cursor over JSON input. Its methods return `None` for invalid JSON and for escaped lone surrogates.
 pub(crate) struct JsonReader<'t> {
     text: &'t str,
     at: usize,
@@ -103,7 +103,7 @@ impl<'t> JsonReader<'t> {
         self.text.as_bytes().get(self.at).copied()
     }
 
-    /// Reads this byte, if it is the next one.
+    /// Consumes `byte` if it is next.
     #[inline]
     fn skip(&mut self, byte: u8) -> bool {
         let is_next = self.peek() == Some(byte);
@@ -111,7 +111,7 @@ impl<'t> JsonReader<'t> {
         is_next
     }
 
-    /// Returns the byte after the whitespace, without reading it.
+    /// Skips whitespace and peeks at the next byte.
     #[inline]
     fn skip_whitespace(&mut self) -> Option<u8> {
         loop {
@@ -187,7 +187,7 @@ impl<'t> JsonReader<'t> {
     }
 }
 
-/// The number of bytes at the start that stand for themselves in a string.
+/// Returns the length of the prefix that contains no quote, backslash or control character.
 #[inline]
 fn literal_length(bytes: &[u8]) -> usize {
     let is_special = |byte: &u8| !IS_LITERAL[usize::from(*byte)];

@@ -1,15 +1,15 @@
-//! Remembers the object keys of recent JSON texts with their atoms, because lists and requests repeat the same keys.
+//! Caches the mapping between JSON object keys and QuickJS atoms (interned strings), because the same keys repeat across array items and requests.
 //!
-//! Each key has one possible place in the table, and replaces the key that is there. A miss therefore costs little.
+//! The cache is direct-mapped: a new key overwrites its bucket, which keeps misses cheap.
 
 use super::raw::light::{AtomRef, OwnedAtom};
 use rquickjs::{Ctx, JsLifetime, Result};
 use std::cell::RefCell;
 
-/// Number of places.
+/// Number of buckets.
 const TABLE_SIZE: usize = 128;
 
-/// The longest stored text, in bytes.
+/// Maximum length of a cached key.
 pub(super) const MAX_KEY_BYTES: usize = 39;
 
 #[derive(JsLifetime)]
@@ -25,12 +25,12 @@ impl Key<'_> {
     }
 }
 
-/// A cache of keys. Parsing looks them up by text, and writing by atom, so each has its own cache.
+/// A key cache. The parser looks keys up by string and the serializer by atom, so each has its own instance.
 #[derive(Default, JsLifetime)]
 pub(crate) struct Keys<'js>(RefCell<Vec<Option<Key<'js>>>>);
 
 impl<'js> Keys<'js> {
-    /// The atom of a text.
+    /// Returns the atom for a key, creating and caching it on a miss.
     #[inline]
     pub(crate) fn atom(&self, ctx: &Ctx<'js>, text: &str) -> Result<OwnedAtom<'js>> {
         let place = place_of_text(text.as_bytes());
@@ -44,7 +44,7 @@ impl<'js> Keys<'js> {
         Ok(atom)
     }
 
-    /// Appends the text of an atom to `out`. Returns false if it is not known.
+    /// Appends the atom's cached JSON to `out`. Returns false on a miss.
     #[inline]
     pub(crate) fn write(&self, atom: AtomRef<'_, 'js>, out: &mut Vec<u8>) -> bool {
         match self.0.borrow().get(place_of_atom(atom)) {
@@ -56,7 +56,7 @@ impl<'js> Keys<'js> {
         }
     }
 
-    /// Remembers the text for [`Self::write`].
+    /// Caches an atom's JSON for [`Self::write`].
     pub(crate) fn remember(&self, ctx: &Ctx<'js>, atom: AtomRef<'_, 'js>, text: &[u8]) {
         self.store(ctx, place_of_atom(atom), atom, text);
     }

@@ -1,7 +1,6 @@
-//! What an engine owns beyond its requests: its sockets, and the tasks that poll them and its timers.
+//! Engine resources that outlive individual requests: sockets, and the tasks that poll sockets and timers.
 //!
-//! An engine is *retired* when it gets no new requests, and *closed* when those that it had have ended. Closing ends its
-//! sockets and its tasks, so nothing connects again. Any thread may do both, also outside a runtime.
+//! An engine is *retired* when it stops accepting requests, and *closed* once its remaining requests have finished. Closing ends its sockets and tasks, so nothing reconnects. Both steps are safe on any thread, even outside a Tokio runtime.
 
 use super::call::Call;
 use super::meta::ModuleInfo;
@@ -16,11 +15,11 @@ use std::time::{Duration, Instant};
 /// How long the sockets and timers of a group of modules live.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lifetimes {
-    /// It imports no sockets. Timers end with their request.
+    /// The modules import no socket API. Timers end with their request.
     Plain,
     /// Sockets and timers belong to the engine.
     Lasting,
-    /// Sockets and timers end with their request, because it has a binding `hyperdrive`.
+    /// Sockets and timers end with their request, because the group has a `hyperdrive` binding.
     PerRequest,
 }
 
@@ -30,22 +29,21 @@ impl Lifetimes {
     }
 }
 
-/// The module whose `env` and permissions apply to code that belongs to no request, by the index of the module in which that
-/// code began. It is set after the first engine of the group has loaded.
+/// For each module index, the module that supplies `env` and permissions to code running outside a request. Set after the group's first engine has loaded.
 pub(crate) type OwnModules = Arc<OnceLock<Vec<Arc<ModuleInfo>>>>;
 
-/// A socket, for the engine that owns it.
+/// The interface through which an engine manages a socket.
 pub(crate) trait Connection: Send + Sync {
-    /// Closes it at once. It must not run JavaScript, and must not need a runtime.
+    /// Closes the socket immediately. Must not run JavaScript or require a Tokio runtime.
     fn close(&self);
 
-    /// The number of bytes that it has sent and received.
+    /// Returns the total number of bytes sent and received.
     fn bytes_transferred(&self) -> u64;
 }
 
 struct OpenSocket {
     id: u64,
-    /// The call that has opened it, or 0 for the top level.
+    /// The ID of the call that opened the socket, or 0 for top-level code.
     opener: u64,
     connection: Weak<dyn Connection>,
     /// Set by [`Lasting::close_idle_sockets`].
@@ -59,7 +57,7 @@ struct Activity {
     at: Instant,
 }
 
-/// The lasting state of one engine.
+/// An engine's lifecycle state, open sockets and I/O tasks.
 pub(crate) struct Lasting {
     pub(crate) lifetimes: Lifetimes,
     pub(super) modules: OwnModules,
@@ -68,9 +66,9 @@ pub(crate) struct Lasting {
     is_closed: AtomicBool,
     discards_copies: AtomicBool,
     sockets: Mutex<Vec<OpenSocket>>,
-    /// The calls whose tasks poll the operations of the engine.
+    /// The engine-owned calls, each of which has an I/O task.
     calls: Mutex<Vec<Arc<Call>>>,
-    /// The CPU time of these calls, in nanoseconds, until their tasks take it.
+    /// CPU time used by `calls` since an I/O task last collected it, in nanoseconds.
     pub(crate) spent_nanos: AtomicU64,
 }
 
@@ -89,7 +87,7 @@ impl Lasting {
         })
     }
 
-    /// Sends new requests to another engine. Returns false if that has happened before.
+    /// Stops the engine from receiving new requests. Returns false if it was already retired.
     pub(crate) fn retire(&self) -> bool {
         // `Slot::remove_awaited` explains the ordering.
         !self.is_retired.swap(true, SeqCst)
@@ -99,7 +97,7 @@ impl Lasting {
         self.is_retired.load(SeqCst)
     }
 
-    /// Asks for a replacement of the engine. Returns false if it needs none, or has asked before.
+    /// Marks the engine for replacement. Returns false if it is already marked or needs no replacement.
     pub(super) fn mark_broken(&self) -> bool {
         !self.is_retired() && !self.discards_copies() && !self.is_broken.swap(true, Relaxed)
     }
@@ -108,7 +106,7 @@ impl Lasting {
         self.is_broken.load(Relaxed)
     }
 
-    /// Ends the sockets and the tasks. Returns false if that has happened before.
+    /// Closes all sockets and stops the I/O tasks. Returns false if the engine was already closed.
     pub(crate) fn close(&self) -> bool {
         if self.is_closed.swap(true, Relaxed) {
             return false;
@@ -122,7 +120,7 @@ impl Lasting {
         self.is_closed.load(Relaxed)
     }
 
-    /// Discards all shadow copies in this engine from now on, because it could not connect for one of them.
+    /// Discards all further shadow requests in this engine, because one of them was denied a connection.
     pub(crate) fn discard_copies(&self) {
         self.discards_copies.store(true, Relaxed);
     }
@@ -131,7 +129,7 @@ impl Lasting {
         self.discards_copies.load(Relaxed)
     }
 
-    /// Adds a call of the engine, whose task [`Self::wake_tasks`] wakes.
+    /// Registers an engine-owned call for [`Self::wake_tasks`].
     pub(crate) fn add_call(&self, call: Arc<Call>) {
         self.calls.lock().push(call);
     }
@@ -171,9 +169,9 @@ impl Lasting {
         self.close_sockets(|socket| socket.opener == call.id);
     }
 
-    /// Closes the sockets that have transferred nothing since a call at least `max_idle` ago.
+    /// Closes sockets that have been idle for `max_idle`. Activity is sampled each time this method runs.
     pub(crate) fn close_idle_sockets(&self, max_idle: Duration) {
-        // Dropping a connection may drop its place, which needs the lock.
+        // Drop the connections after unlocking, because dropping a `SocketPlace` takes the lock.
         let mut connections = Vec::new();
         for socket in self.sockets.lock().iter_mut() {
             let Some(connection) = socket.connection.upgrade() else {
@@ -197,7 +195,7 @@ impl Lasting {
     }
 
     fn close_sockets(&self, is_chosen: impl Fn(&OpenSocket) -> bool) {
-        // Closing may drop a place, which needs the lock.
+        // Close the sockets after unlocking, because dropping a `SocketPlace` takes the lock.
         let chosen: Vec<_> = self
             .sockets
             .lock()
@@ -209,7 +207,7 @@ impl Lasting {
     }
 }
 
-/// Counts an open socket in its engine until it is dropped.
+/// Keeps a socket registered with its engine until dropped.
 pub(crate) struct SocketPlace {
     pub(super) id: u64,
     lasting: Arc<Lasting>,

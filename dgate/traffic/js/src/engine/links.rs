@@ -1,15 +1,14 @@
-//! What a module needs for its service bindings: the modules that it can call, and the one that has called it.
-//! `compile/links.rs` finds the former, and `hooks/callees.rs` calls them.
+//! Types for service bindings, through which one module calls another. `compile/links.rs` resolves the target modules, and `hooks/callees.rs` invokes them.
 
 use dgate_core::{BoxFuture, Exchange, Pipeline, Request, Response};
 use http::HeaderName;
 use std::sync::{Arc, Weak};
 
-/// The service bindings of a module in one snapshot. Most modules have none.
+/// A module's service bindings in one snapshot. Most modules have none.
 #[derive(Clone, Default)]
 pub(crate) struct Links {
     pub(crate) callees: Option<Arc<dyn Callees>>,
-    /// Set while the module runs for a service binding.
+    /// Set when the module was called through a service binding.
     pub(crate) caller: Option<Arc<Caller>>,
     /// Set while the module runs as a scheduled job.
     pub(crate) job_services: Option<JobServices>,
@@ -22,27 +21,27 @@ pub type JobServices = Arc<dyn Fn(&str) -> Result<Pipeline, String> + Send + Syn
 pub(crate) struct Caller {
     /// The number of service bindings between the route and the called module.
     pub(crate) depth: u32,
-    /// Weak, because a global of the called module may keep its `ctx`.
+    /// Weak, because the called module may store its `ctx` in a global.
     pub(crate) hook: Weak<dyn CallingHook>,
 }
 
-/// The response of a handler may depend on all that its called modules read. A cache in front of it must know that.
+/// Reports what a called module reads to the calling handler, because a cache must know everything that the handler's response depends on.
 pub(crate) trait CallingHook: Send + Sync {
     fn callee_depends_on_client(&self);
     fn callee_reads_header(&self, name: &HeaderName);
 }
 
 impl Links {
-    /// The hook that waits for this module, if it runs for a service binding.
+    /// Returns the hook that called this module through a service binding, if any.
     #[inline]
     pub(crate) fn calling_hook(&self) -> Option<Arc<dyn CallingHook>> {
         self.caller.as_ref()?.hook.upgrade()
     }
 }
 
-/// The modules that the service bindings of a module reach, also through other modules.
+/// The modules that are reachable through a module's service bindings, directly or transitively.
 pub(crate) trait Callees: Send + Sync {
-    /// Sends a request with an absolute URI to the handler of a module. The error is a message for the caller.
+    /// Sends a request with an absolute URI to a module's handler. Errors are messages for the calling module.
     fn call(
         self: Arc<Self>,
         module: &str,

@@ -1,7 +1,6 @@
-//! Long native calls that cannot pause, such as PBKDF2. They leave the worker, and their fiber pauses until they return.
+//! Offloads slow native calls that cannot yield, such as PBKDF2, to a blocking thread while the calling fiber is suspended.
 //!
-//! The call stays synchronous for the module, and its CPU time counts towards the limit. Nothing can stop it halfway, so
-//! each caller bounds the size of its work. An engine that is not on a worker makes the call on its own thread.
+//! The call still appears synchronous to the module, and counts towards its CPU limit. It cannot be interrupted, so callers must bound the amount of work. An engine that is not on a worker thread runs the call inline.
 //!
 //! ```text
 //! let sum = long_calls::run(&ctx, long_calls::time_for(data.len()), move || digest(&data))?;
@@ -17,36 +16,36 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
 
-/// The estimate from which a call is long. Leaving the worker costs about a twentieth of this.
+/// Minimum estimated duration for offloading a call. Offloading costs about a twentieth of this.
 const LONG_CALL: Duration = Duration::from_millis(1);
 
-/// Maximum number of calls of one worker that run at the same time.
+/// Maximum number of concurrently offloaded calls per worker.
 const THREADS_PER_WORKER: usize = 4;
 
-/// How long a call waits for a thread. A paused hook outlives its client, so this bounds the backlog.
+/// Maximum wait for a thread. A suspended hook outlives its client, so this bounds the backlog.
 const MAX_WAIT: Duration = Duration::from_secs(30);
 
 thread_local! { static FREE_THREADS: Arc<Semaphore> = Arc::new(Semaphore::new(THREADS_PER_WORKER)); }
 
-/// The estimate for one pass over this many bytes.
+/// Estimates the duration of one pass over `bytes` bytes.
 pub(crate) fn time_for(bytes: usize) -> Duration {
     Duration::from_nanos(bytes as u64)
 }
 
-/// The estimate for parsing or converting a text of this many bytes.
+/// Estimates the duration of parsing or converting a string of `bytes` bytes.
 pub(crate) fn time_for_text(bytes: usize) -> Duration {
     time_for(bytes.saturating_mul(2))
 }
 
-/// Whether a call with this estimate would leave a worker.
+/// Whether a call with this estimated duration should be offloaded.
 pub(crate) fn is_long(estimate: Duration) -> bool {
     estimate >= LONG_CALL
 }
 
-/// Runs a native call. `estimate` is its time on a fast machine.
+/// Runs a native call. `estimate` is its expected duration on a fast machine.
 ///
 /// # Errors
-/// The call is long, and the CPU time is over before or after it, or it has got no thread.
+/// A long call fails if the CPU limit is exceeded before or after it, or if no thread becomes available.
 #[inline]
 pub(crate) fn run<R: Send + 'static>(
     ctx: &Ctx<'_>,
@@ -70,7 +69,7 @@ fn run_long(ctx: &Ctx<'_>, estimate: Duration, work: Work) -> Result<()> {
         work();
         return Ok(());
     };
-    // The call could neither leave the worker nor end in time.
+    // Fail early if the call can neither be offloaded nor finish within the remaining budget.
     if on_worker() && !clock.allows_pauses() && estimate > GRACE {
         clock.use_up();
     }
@@ -92,7 +91,7 @@ fn run_long(ctx: &Ctx<'_>, estimate: Duration, work: Work) -> Result<()> {
     Ok(())
 }
 
-/// Pauses until another thread has done the work, and returns its CPU time. `None` if no thread became free.
+/// Suspends the fiber while another thread runs `work`. Returns the CPU time used, or `None` if no thread became available.
 fn run_on_thread(clock: &Clock, work: Work) -> Option<Duration> {
     let free_threads = FREE_THREADS.with(Arc::clone);
     let (sender, mut receiver) = oneshot::channel();
@@ -101,7 +100,7 @@ fn run_on_thread(clock: &Clock, work: Work) -> Option<Duration> {
             return;
         };
         let spent = dgate_model::blocking::spawn_blocking(|| clock::cpu_time_of(work)).await;
-        // After a panic, the caller misses the result.
+        // If `work` panicked, `run` detects the missing result.
         let _ = sender.send(spent.unwrap_or_default());
     });
     clock.without_counting(|| clock.turns.pause(Some(wait)));

@@ -115,6 +115,7 @@ impl MemoryState {
     }
 }
 
+// Hidden because only inner crates, such as `dgate-admin`, use `DocumentStore`.
 #[doc(hidden)]
 #[async_trait]
 impl DocumentStore for MemoryState {
@@ -252,6 +253,7 @@ impl StateStore for MemoryState {
         false
     }
 
+    // Used only inside `dgate-js`.
     #[doc(hidden)]
     fn into_document_store(self: Arc<Self>) -> Option<Arc<dyn DocumentStore>> {
         Some(self)

@@ -1,4 +1,4 @@
-//! What all invocations of a module share: its limits, its permissions and its log.
+//! The data shared by all invocations of a module: limits, permissions and logging.
 
 use super::cache::Cache;
 use super::env::Env;
@@ -26,7 +26,7 @@ use std::time::Duration;
 pub(crate) struct Limits {
     pub(crate) cpu: Duration,
     pub(crate) wall: Duration,
-    /// Whether the module sets no `wall`. Only then does it leave out the waits of `waits.rs`.
+    /// Whether `wall` is the default. Only the default excludes the waits defined in `waits.rs`.
     pub(crate) is_default_wall: bool,
     /// In bytes.
     pub(crate) memory: usize,
@@ -36,25 +36,25 @@ pub(crate) struct Limits {
 /// The permissions of a module.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Permissions {
-    /// `None`: public addresses.
+    /// Allowed hosts. `None` allows public IP addresses.
     pub(crate) net: Option<Vec<NetPermission>>,
-    /// `None`: the collections of its own namespace.
+    /// Allowed collections. `None` allows the collections in the module's namespace.
     pub(crate) state: Option<Vec<String>>,
-    /// `None`: no secrets.
+    /// Allowed secrets. `None` allows no secrets.
     pub(crate) secrets: Option<Vec<String>>,
     /// Whether `ctx.next` accepts `service`. A private module reaches only the service of its route.
     pub(crate) may_choose_service: bool,
 }
 
 impl Permissions {
-    /// The target with the address restrictions that apply to the module. `None` if the module may not access it.
+    /// Applies the module's IP address restrictions to a target. Returns `None` if access is denied.
     pub(crate) fn target(&self, target: Target) -> Option<Target> {
         let port = Some(target.port());
         restrict(self.net.as_deref(), target, port)
     }
 }
 
-/// The target with the address restrictions of a list such as `permissions.net`. `None` if the list does not allow it.
+/// Applies an allowlist such as `permissions.net` to a target. Returns `None` if access is denied.
 pub(crate) fn restrict(
     net: Option<&[NetPermission]>,
     target: Target,
@@ -69,14 +69,14 @@ pub(crate) fn restrict(
     if widest.is_only_public() {
         return Some(target.public_only());
     }
-    // The owner of a domain can point names below it to any address, so wildcards never allow this machine.
+    // A domain's owner can point subdomains at any IP address, so wildcards never allow the local machine.
     if widest.is_wildcard() {
         return Some(target.elsewhere_only());
     }
     Some(target)
 }
 
-/// Whether an entry allows a host. A lookup has no port, so an entry for any port allows it.
+/// Whether an entry allows a host. A DNS lookup has no port, so an entry for any port allows it.
 pub(crate) fn is_allowed(entry: &NetPermission, host: &str, port: Option<u16>) -> bool {
     match port {
         Some(port) => entry.allows(host, port),
@@ -84,7 +84,7 @@ pub(crate) fn is_allowed(entry: &NetPermission, host: &str, port: Option<u16>) -
     }
 }
 
-/// The entry of `permissions.net` that allows this host, for messages.
+/// Formats the `permissions.net` entry that would allow this host, for use in error messages.
 pub(crate) fn permission_for(host: &str, port: Option<u16>) -> String {
     let mut entry = if host.contains(':') {
         format!("[{host}]")
@@ -110,7 +110,7 @@ pub(crate) struct ModuleInfo {
     pub(crate) on_error: OnError,
     pub(crate) env: Arc<Env>,
     pub(crate) links: Links,
-    /// Whether a module of the group accesses a property `cf`. Only then is `ctx.client.cf` worth its cost.
+    /// Whether any module in the group accesses a `cf` property. Otherwise `ctx.client.cf` is omitted to save time.
     pub(crate) mentions_cf: bool,
     pub(crate) sockets: Arc<Sockets>,
     pub(crate) services: Arc<Services>,
@@ -118,25 +118,25 @@ pub(crate) struct ModuleInfo {
     /// The source maps of all modules in the group, because stack traces cross modules.
     pub(crate) maps: Arc<SourceMaps>,
     pub(crate) metrics: Arc<ModuleMetrics>,
-    /// Limits the records of failures, which clients can cause at will.
+    /// Rate-limits failure logs, because clients can trigger failures at will.
     pub(crate) failures: Arc<LogRateLimit>,
     pub(crate) warnings: Arc<Warnings>,
     pub(crate) read_secrets: Arc<ReadSecrets>,
     pub(crate) own_names: OwnNames,
-    /// Its index in its group.
+    /// The module's index in its group.
     pub(crate) index: usize,
 }
 
-/// The names of `ctx` that a module uses for values of its own. `compile/own_names.rs` finds them.
+/// The built-in `ctx` properties that a module overwrites with its own values, as detected by `compile/own_names.rs`.
 #[derive(Clone, Default)]
 pub(crate) struct OwnNames {
-    /// Those that its `ctx` lacks.
+    /// The built-in properties to hide from the module.
     pub(crate) hidden: Vec<&'static str>,
-    /// Whether its `ctx.log` has to work both as an object of its own and for the access log.
+    /// Whether `ctx.log` must serve both as the module's own object and as the access log fields.
     pub(crate) shares_log: bool,
 }
 
-/// Why a record is written.
+/// The source of a log record.
 #[derive(Clone, Copy, PartialEq)]
 enum Cause {
     Console,
@@ -145,7 +145,7 @@ enum Cause {
 }
 
 impl ModuleInfo {
-    /// A value for [`Self::failures`].
+    /// Creates the rate limiter for [`Self::failures`].
     pub(crate) fn rate_of_failures() -> Arc<LogRateLimit> {
         Arc::new(LogRateLimit::new(100))
     }
@@ -156,7 +156,7 @@ impl ModuleInfo {
         self.with_stack(head, &thrown.stack) + &thrown.causes
     }
 
-    /// An exception as the cause of an error. It gets into traces, so it hides what the module's log lines hide.
+    /// Converts an exception to an error cause. The cause appears in traces, so it is redacted like the module's logs.
     pub(crate) fn exception(&self, exchange: &Exchange, thrown: &Thrown) -> Exception {
         let hide = |text: &str| redact_credentials(exchange, self.env.redact(text)).into_owned();
         let stack = self.maps.stack(&thrown.stack) + &thrown.causes;
@@ -167,7 +167,7 @@ impl ModuleInfo {
         }
     }
 
-    /// Formats a failure for a caller that is not a client.
+    /// Formats a failure in full detail. The result must not be sent to clients.
     pub(crate) fn explain(&self, failure: &Failure) -> String {
         match failure {
             Failure::Thrown(thrown) => self.describe(thrown),
@@ -185,24 +185,24 @@ impl ModuleInfo {
         text
     }
 
-    /// Logs a message of the module.
+    /// Logs a message on behalf of the module.
     pub(crate) fn log(&self, exchange: &Exchange, level: &str, text: &str) {
         self.write(exchange, level, text, Cause::Console);
     }
 
-    /// Logs a warning about the code of the module, unless this version has logged it already.
+    /// Logs a warning once per module version.
     pub(crate) fn warn_once(&self, exchange: &Exchange, text: &str) {
         if self.warnings.admit(text) {
             self.log(exchange, "warn", text);
         }
     }
 
-    /// Logs an exception that nobody catches, and that does not fail a hook.
+    /// Logs an uncaught exception that does not fail a hook.
     pub(crate) fn log_uncaught(&self, exchange: &Exchange, level: &str, text: &str) {
         self.write(exchange, level, text, Cause::Uncaught);
     }
 
-    /// Records how long the module blocked its thread. Short entries, which are most, are not recorded, to save time.
+    /// Records how long the module blocked its thread. Callers skip short runs to save time.
     pub(crate) fn record_blocking_time(&self, exchange: &Exchange, took: Duration) {
         if !exchange.is_shadow() {
             self.metrics.record_blocking_time(took);
@@ -248,7 +248,7 @@ impl ModuleInfo {
             };
         }
         match level {
-            // The gateway has caused the failure, by refusing a write.
+            // The gateway caused this failure by rejecting a write in a shadow request.
             "error" if exchange.is_discarded() => event!(tracing::Level::DEBUG),
             "error" => event!(tracing::Level::ERROR),
             "warn" => event!(tracing::Level::WARN),
@@ -289,7 +289,7 @@ impl ModuleInfo {
         );
     }
 
-    /// Counts a failure, unless it is that of a copy.
+    /// Counts a failure, except in shadow requests.
     pub(crate) fn count_failure(&self, exchange: &Exchange, hook: &'static str) {
         if !exchange.is_shadow() {
             self.metrics.failed(hook);

@@ -1,4 +1,4 @@
-//! The metrics of a module. All its versions share them, and they end with the last one.
+//! Per-module metrics. They are shared by all versions of a module and dropped with the last version.
 
 use super::custom_metrics::{CustomMetrics, CustomSeries, Measurement, Recording};
 use super::failure::Limit;
@@ -15,18 +15,18 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// The label `hook` for work that goes on after its hook.
+/// The `hook` label for work that continues after its hook returns.
 pub(crate) const WAIT_UNTIL: &str = "waitUntil";
 
-/// The label `hook` for a module's stream that the gateway sends.
+/// The `hook` label for streaming a module's body.
 pub(crate) const SENDING_STREAM: &str = "sending a stream";
 
-/// The label `hook` for code that belongs to no request.
+/// The `hook` label for code that belongs to no request.
 pub(crate) const CALLBACK: &str = "callback";
 
 static MODULES: Family<ModuleMetrics> = Family::new();
 
-/// The name of a counter, and its label beside `namespace` and `module`.
+/// A counter's name and its optional label in addition to `namespace` and `module`.
 type Series = (&'static str, Option<(&'static str, &'static str)>);
 
 const SKIPPED: Series = ("dgate_scheduled_runs_skipped_total", None);
@@ -40,21 +40,21 @@ fn exceeded(limit: Limit) -> Series {
     ("dgate_module_limit_exceeded_total", Some(label))
 }
 
-/// The default belongs to no module, and counts nothing.
+/// The metric handles for one module. The default value exports nothing.
 #[derive(Default)]
 pub struct ModuleMetrics {
     names: Names,
-    /// Whether its values reach the recorder.
+    /// Whether values are sent to the metrics recorder.
     is_registered: bool,
     tally: Arc<Tally>,
     durations: [OnceLock<Histogram>; Hook::RequestComplete as usize + 1],
     callbacks: OnceLock<Histogram>,
     entries: OnceLock<Histogram>,
-    /// Only failures and scrapes use them.
+    /// A mutex is sufficient, because only failures and scrapes access the counters.
     counters: Mutex<BTreeMap<Series, OnceLock<Counter>>>,
     custom: CustomMetrics,
     pub(crate) outages: Outages,
-    /// The TCP sockets of all engines, including those of earlier versions.
+    /// The number of open TCP sockets across all engines and versions.
     open_sockets: AtomicUsize,
     socket_gauge: OnceLock<Gauge>,
 }
@@ -91,7 +91,7 @@ impl ModuleMetrics {
         })
     }
 
-    /// Lets the counters for a module with these hooks start at 0.
+    /// Declares the counters for these hooks, so that they are exported as 0 before the first failure.
     pub(crate) fn init_counters(&self, hooks: HookSet, handler: Hook, is_scheduled: bool) {
         let exported = (0..HOOKS.len()).filter(|index| hooks.contains(Hook::set(*index)));
         let names = exported.map(|index| {
@@ -105,7 +105,7 @@ impl ModuleMetrics {
         if is_scheduled {
             all.extend([errors(Hook::Scheduled.name()), SKIPPED]);
         }
-        // A library never runs by itself.
+        // A library module has no hooks, so it needs no counters.
         if !all.is_empty() {
             use Limit::*;
             all.push(errors(WAIT_UNTIL));
@@ -117,19 +117,19 @@ impl ModuleMetrics {
         }
     }
 
-    /// Lets the error counter of a hook that only plugins run start at 0.
+    /// Declares the error counter for a plugin-only hook, so that it starts at 0.
     pub(crate) fn init_error_counter(&self, hook: Hook) {
         let series = errors(hook.name());
         self.counters.lock().entry(series).or_default();
     }
 
-    /// Records the run of a hook.
+    /// Records a hook's outcome and duration.
     #[inline]
     pub(crate) fn record_run(&self, hook: Hook, is_ok: bool, took: Duration) {
         self.record(&self.durations[hook as usize], hook.name(), is_ok, took);
     }
 
-    /// Records the CPU time of a callback of a socket or timer.
+    /// Records the CPU time of a socket or timer callback.
     pub(crate) fn record_callback(&self, is_ok: bool, spent: Duration) {
         self.record(&self.callbacks, CALLBACK, is_ok, spent);
     }
@@ -220,14 +220,14 @@ impl ModuleMetrics {
         ];
         let extra_label = extra_label.map(|(key, value)| Label::new(key, value));
         match extra_label {
-            // The released order of the labels.
+            // Keep the released label order for compatibility.
             Some(limit) if limit.key() == "limit" => [limit].into_iter().chain(own).collect(),
             extra_label => own.into_iter().chain(extra_label).collect(),
         }
     }
 }
 
-/// Lets the counters of all modules start at 0.
+/// Registers every module's declared counters, so that unused ones are exported as 0.
 pub fn publish_metrics() {
     for module in MODULES.live_values() {
         let all: Vec<Series> = module.counters.lock().keys().copied().collect();

@@ -1,4 +1,4 @@
-//! Names the missing members of built-in modules in errors, for which the engine says only "not a function".
+//! Adds a hint to errors caused by unimplemented members of built-in modules, which QuickJS reports only as "not a function".
 //!
 //! Such a member must stay `undefined`, because packages test for it before they choose a fallback. `watchMembers` in
 //! `runtime.js` therefore reports reads of a default export, and the compiler finds those through `import * as`.
@@ -10,7 +10,7 @@ use std::cell::RefCell;
 const MAX_MEMBERS: usize = 4;
 const MAX_NAME_BYTES: usize = 100;
 
-/// The ends of the messages for a misuse of `undefined`. The engine gives these errors no code.
+/// Message suffixes that indicate a misuse of `undefined`. QuickJS provides no error codes.
 const SYMPTOMS: [&str; 6] = [
     "not a function",
     "not a constructor",

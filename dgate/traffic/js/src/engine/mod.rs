@@ -1,14 +1,15 @@
-//! The base of a JavaScript engine. It knows no class of the web and no built-in module.
+//! The core of the JavaScript engine, built on QuickJS. It does not depend on the web API classes or the built-in modules.
 //!
-//! - Per gateway: `services`, with `cache`, `store`, `threads` and `host_environment`.
-//! - Per module: `code`, `hook`, `env` with `database`, `links` and `read_secrets`, `imports`, `meta`, `counters`, `sockets`, and `trace` for source positions.
-//! - Per engine: `vm`, `glue` and `lasting`; `clock`, `watchdog`, `turns` and `pausable` for time; `raw` for all `unsafe` code.
-//! - Per engine: `vm` and `glue`; `clock`, `watchdog`, `turns`, `pausable` and `long_calls` for time; `raw` for all `unsafe` code.
-//! - Per run of a hook: `call`, `pass_on`, `operation`, `waits`, `channel` and `failure`.
-//! - Per engine: `vm` and `glue`; `clock`, `watchdog`, `turns` and `pausable` for time; `raw` for all `unsafe` code.
-//! - Per run of a hook: `call`, `pass_on`, `operation` with its `call_site`, `waits`, `channel`, `failure`, and `exception` with its `causes`.
-//! - Values: `text`, `header_strings`, and `json` with its `json_reader`, `keys` and `shapes`.
-//! - `regexp` matches the regular expressions that a module uses often.
+//! An *engine* is one QuickJS runtime, and an *entry* is one synchronous run of JavaScript in it. The main submodules are:
+//!
+//! - Per gateway: `services`, `cache`, `store`, `threads` and `host_environment`.
+//! - Per module: `code`, `module_info`, `env`, `links`, `metrics`, `websockets` and `source_maps`.
+//! - Per engine: `vm`, `glue` and `resources`.
+//! - Per hook invocation: `call`, `forwarding`, `operation`, `waits`, `channel`, `failure` and `exception`.
+//! - CPU limits and scheduling: `clock`, `watchdog`, `queue`, `pausable` and `long_calls`.
+//! - Value conversion: `text`, `header_strings`, `json`, `json_reader`, `keys` and `shapes`.
+//! - `regexp` speeds up frequently used regular expressions.
+//! - `raw` contains all `unsafe` code.
 
 pub(super) mod application_store;
 pub(super) mod cache;

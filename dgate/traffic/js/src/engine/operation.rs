@@ -1,6 +1,6 @@
-//! An *operation* is an asynchronous host function. It puts a future into the outbox of the `Vm` and returns a
-//! promise. The invocation polls the future, and enters the engine again to settle the promise with the result. It owns
-//! the operation; `invocation` describes what happens to operations of an ended invocation.
+//! Asynchronous host functions, called *operations*.
+//!
+//! An operation queues a future in `Vm::outbox` and returns a promise. The invocation owns and polls the future, then re-enters the engine to settle the promise. `invocation/background.rs` describes what happens to operations that outlive their hook.
 
 use super::call_site::CallSite;
 use super::json::{self, Parser};
@@ -13,7 +13,7 @@ use rquickjs::{CaughtError, Ctx, Function, IntoJs, JsLifetime, Object, Promise, 
 use std::pin::Pin;
 use std::task::{self, Poll};
 
-/// A future from the outbox with the id of its operation.
+/// An operation's ID and future.
 pub(crate) struct StartedOperation {
     pub(crate) id: u64,
     pub(crate) work: BoxFuture<'static, Outcome>,
@@ -31,7 +31,7 @@ impl Future for StartedOperation {
 /// The result of an operation.
 pub(crate) enum Outcome {
     Undefined,
-    /// A timer of 0. Such timers fire in the order of their ids.
+    /// A zero-delay timer fired. These timers fire in ID order.
     Turn,
     Null,
     Bytes(Bytes),
@@ -50,7 +50,7 @@ pub(crate) trait IntoObject: Send {
 }
 
 impl Outcome {
-    /// Whether the code that gets this data should not run on a worker.
+    /// Whether the data is large enough to be processed off the worker thread.
     pub(crate) fn is_large(&self) -> bool {
         let length = match self {
             Self::Json(bytes) | Self::Buffer(bytes) | Self::Bytes(bytes) => bytes.len(),
@@ -92,7 +92,7 @@ pub(crate) struct Resolvers<'js> {
 }
 
 impl<'js> Resolvers<'js> {
-    /// A pending promise and its functions.
+    /// Creates a pending promise and its resolving functions.
     pub(crate) fn new(ctx: &Ctx<'js>) -> Result<(Promise<'js>, Self)> {
         let (promise, resolve, reject) = Promise::new(ctx)?;
         let resolvers = Self {
@@ -127,7 +127,7 @@ pub(crate) fn rejected<'js>(ctx: &Ctx<'js>, error: rquickjs::Error) -> Result<Pr
     Ok(promise)
 }
 
-/// The exception as a value for a rejection. Exceeded time and memory limits are not converted but passed on.
+/// Converts an error to a rejection reason. CPU and memory limit errors are propagated instead.
 fn reason<'js>(ctx: &Ctx<'js>, error: rquickjs::Error) -> Result<Value<'js>> {
     let reason = match CaughtError::from_error(ctx, error) {
         CaughtError::Exception(exception) => exception.into_value(),
@@ -147,7 +147,7 @@ pub(crate) struct OperationError {
     /// The JavaScript class of the error.
     pub(crate) class: &'static str,
     pub(crate) message: String,
-    /// The property `code` of the error.
+    /// The error's `code` property.
     pub(crate) code: Option<&'static str>,
 }
 

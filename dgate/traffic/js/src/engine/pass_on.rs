@@ -1,29 +1,28 @@
-//! The rest of the route behind a request handler, for `ctx.next()`.
+//! The state that lets a request handler forward requests with `ctx.next()`.
 
 use dgate_core::{Error, Next};
 use http::{Extensions, HeaderValue, StatusCode, Version};
 use smallvec::SmallVec;
 
-/// What a running request handler needs to pass a request on. It refers to the exchange and to the module, so it is
-/// dropped when the invocation ends, also if a global keeps `ctx`.
+/// The rest of the route, and the request data that JavaScript cannot represent. It references the exchange and the module, so it is dropped when the invocation ends, even if a global still holds `ctx`.
 pub(crate) struct PassOn {
     pub(crate) next: Next,
-    /// Those of the client's request.
+    /// The HTTP version of the client's request.
     pub(crate) version: Version,
     pub(crate) extensions: Extensions,
     /// Set on first use.
     pub(crate) progress: Option<Box<PassOnProgress>>,
 }
 
-/// What has happened so far.
+/// Tracks a handler's `ctx.next` calls.
 #[derive(Default)]
 pub(crate) struct PassOnProgress {
     pub(crate) calls: u32,
-    /// The `CF-Connecting-IP` that the client has sent. The handler sees another one.
+    /// The `CF-Connecting-IP` value sent by the client. The handler sees the gateway's value instead.
     pub(crate) connecting_ip: Option<HeaderValue>,
-    /// The gateway's `traceparent`, if the handler does not see it.
+    /// The gateway's `traceparent`, if it is hidden from the handler.
     pub(crate) hidden_traceparent: Option<HeaderValue>,
-    /// The calls that have responded, in that order.
+    /// The results of completed calls, in completion order.
     pub(crate) results: SmallVec<[CallResult; 1]>,
     /// The number of the call whose unchanged body the handler returns.
     pub(crate) returned_body: Option<u32>,
@@ -31,7 +30,7 @@ pub(crate) struct PassOnProgress {
     pub(crate) has_responded: bool,
 }
 
-/// What a JavaScript `Response` cannot carry of a call's result.
+/// The parts of a `ctx.next` result that a JavaScript `Response` cannot represent.
 pub(crate) struct CallResult {
     pub(crate) number: u32,
     pub(crate) status: StatusCode,

@@ -1,4 +1,4 @@
-//! Work that enters an engine. On a worker it runs as a fiber, so that a long computation pauses for other requests.
+//! Runs JavaScript in a fiber on worker threads, so that a long computation can yield to other requests.
 
 use super::clock::Clock;
 use super::raw::fiber::{self, Paused, Progress};
@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-/// Runs work that may pause.
+/// Runs `work` in a fiber on a worker thread, or directly on any other thread.
 pub(crate) fn run<R: Send + 'static>(work: impl FnOnce() -> R + 'static) -> Progress<R> {
     if on_worker() {
         fiber::run(work)
@@ -16,8 +16,7 @@ pub(crate) fn run<R: Send + 'static>(work: impl FnOnce() -> R + 'static) -> Prog
     }
 }
 
-/// Pauses if the entry has run long enough for that. Returns false if its CPU time is over. The engine's interrupt handler
-/// calls it, and so do native loops.
+/// Yields if the time slice is used up, and returns false if the CPU limit is exceeded. Called by the interrupt handler and by native loops.
 pub(crate) fn may_continue(clock: &Clock) -> bool {
     if clock.is_time_up() {
         return false;
@@ -28,7 +27,7 @@ pub(crate) fn may_continue(clock: &Clock) -> bool {
     true
 }
 
-/// A future whose polls may pause. The fiber owns the inner future during a poll, so this one can be dropped at any time.
+/// A future that can be suspended in the middle of a poll. The fiber owns the inner future while polling it, so this wrapper can be dropped at any time.
 pub(crate) struct Pausable<T> {
     future: Option<BoxFuture<'static, T>>,
     paused: Option<Paused<Polled<T>>>,
@@ -59,7 +58,7 @@ impl<T: Send + 'static> Future for Pausable<T> {
                 self.paused = None;
                 match polled {
                     Polled::Ready(value) => return Poll::Ready(value),
-                    // It may have been woken during the pause, so it is polled again.
+                    // Poll again, because the future may have been woken while the fiber was suspended.
                     Polled::Pending(future) => self.future = Some(future),
                 }
             }

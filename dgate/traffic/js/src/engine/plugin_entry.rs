@@ -10,7 +10,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-/// What distinguishes one entry from the other uses of its module.
+/// The settings of one plugin entry.
 pub(crate) struct PluginEntry {
     /// `module/NAME`
     pub(crate) name: String,

@@ -1,5 +1,4 @@
-//! The parts that the modules of a gateway share outside their engines: the client for `fetch`, the caches, and the
-//! stores for `dgate/state` and `dgate/secrets`.
+//! Services shared by all modules in a gateway: the `fetch` client, the caches, and the stores for `dgate/state` and `dgate/secrets`.
 
 use super::cache::{Cache, CacheOwner, Values};
 use super::host_environment::HostEnvironment;
@@ -14,7 +13,7 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
-/// The services described at the top of this file.
+/// The gateway-wide dependencies of JavaScript engines.
 pub(crate) struct Services {
     pub(crate) client: Upstream,
     /// Opens the TCP sockets of modules.
@@ -24,9 +23,9 @@ pub(crate) struct Services {
     pub(crate) state: Arc<dyn DocumentStore>,
     pub(crate) secrets: Arc<dyn SecretStore>,
     pub(crate) threads: Threads,
-    /// Each task that continues after its hook holds a copy, so that a shutdown can wait for it.
+    /// Each background task holds a clone, so that graceful shutdown can wait for it.
     pub(crate) background_tasks: Arc<()>,
-    /// Set only by the command line, and for a try.
+    /// Set only for CLI commands and Admin API test runs.
     pub(crate) host_environment: Option<Arc<dyn HostEnvironment>>,
 }
 
@@ -36,7 +35,7 @@ impl Services {
         secrets: Option<Arc<dyn SecretStore>>,
         host_environment: Option<Arc<dyn HostEnvironment>>,
     ) -> Arc<Self> {
-        // The signal of a `fetch` and the `wall` limit end the wait.
+        // The client needs no timeouts, because the `AbortSignal` and `limits.wall` bound each `fetch`.
         let mut timeouts = TimeoutsConfig::default();
         timeouts.request = Some(Limit::None);
         timeouts.idle = Some(Limit::None);
@@ -44,8 +43,7 @@ impl Services {
         let builder = Upstream::builder().timeouts(&timeouts);
         // A module may have signed `Via`, so loops are detected by `CDN-Loop`.
         let client = builder.hide_dgate_headers(true).build();
-        let client =
-            client.expect("a client without endpoints and TLS settings has nothing to refuse");
+        let client = client.expect("a client without endpoints or TLS settings is always valid");
         Arc::new(Self {
             dialer: client.dialer(),
             client,
@@ -65,7 +63,7 @@ impl Services {
             .is_some_and(|o| o.is_isolated())
     }
 
-    /// The cache of this owner, which is created on its first use.
+    /// Returns the owner's cache, creating it on first use.
     pub(crate) fn cache(&self, owner: CacheOwner) -> Cache {
         let mut caches = self.caches.lock();
         caches.retain(|_, cache| cache.strong_count() > 0);

@@ -1,25 +1,22 @@
-//! Keeps the shapes of frequent JSON objects alive, which halves the cost of creating such an object.
+//! Keeps the shapes of frequently created JSON objects alive, which halves the cost of creating them.
 //!
-//! A *shape* is the engine's list of the keys of an object. For each new property, the engine looks for a shape with the
-//! keys so far and the new one, and otherwise builds it. A shape only lives as long as an object has it, so the engine
-//! usually builds all of them again for each object. This table holds an object for each start of a frequent list of keys.
-//! Literals and spreads with these keys gain too.
+//! A *shape* (hidden class) describes an object's keys. Whenever a property is added, QuickJS looks up the resulting shape or builds it. A shape is freed with its last object, so intermediate shapes are usually rebuilt for every object. This cache prevents that by holding a dummy object for each prefix of a frequent key list. Object literals and spreads with the same keys also benefit.
 
 use super::keys::MAX_KEY_BYTES;
 use super::raw::light::{AtomRef, LightValue};
 use rquickjs::{Ctx, JsLifetime, Result, Value};
 use std::cell::RefCell;
 
-/// Number of places.
+/// Number of buckets.
 const TABLE_SIZE: usize = 16;
 
-/// The most keys of a list. With [`TABLE_SIZE`], it limits the memory to about 100 KiB.
+/// Maximum number of keys per shape. Together with [`TABLE_SIZE`], this limits the cache to about 100 KiB.
 const MAX_KEYS: usize = 16;
 
-/// The score from which a list is frequent. Its holders cost up to half as much as this number of its objects.
+/// The score at which a key list is cached. Its dummy objects cost at most half as much as creating this many real objects.
 const FREQUENT: u8 = 16;
 
-/// Identifies the keys of an object in their order. A collision only causes a miss.
+/// A hash of an object's keys, in order. A collision only causes a cache miss.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct KeyList {
     hash: u32,
@@ -29,7 +26,7 @@ pub(crate) struct KeyList {
 impl KeyList {
     #[inline]
     pub(crate) fn push(&mut self, key: AtomRef<'_, '_>) {
-        // The factor moves the differences of small numbers into the high bits.
+        // The multiplication spreads small IDs into the high bits.
         self.hash = (self.hash ^ key.id()).wrapping_mul(0x9e37_79b1);
         self.count += 1;
     }
@@ -42,19 +39,18 @@ impl KeyList {
 #[derive(Default, JsLifetime)]
 struct Place<'js> {
     keys: KeyList,
-    /// Rises with each object that has these keys, and falls with each other one. At 0, another list gets the place.
+    /// Incremented on each hit and decremented on each collision. At 0, another key list can take the bucket.
     score: u8,
-    /// An object for each start of the list. `None` until the list is frequent. Modules never get these objects. The
-    /// engine copies a shared shape before it changes it, so theirs stay as they are.
+    /// One dummy object per prefix of the key list, or `None` until the list is frequent. Modules cannot access these objects, and QuickJS copies a shared shape before modifying it, so their shapes never change.
     held: Option<Vec<Value<'js>>>,
 }
 
-/// The table of an engine.
+/// An engine's shape cache.
 #[derive(Default, JsLifetime)]
 pub(crate) struct Shapes<'js>(RefCell<Vec<Place<'js>>>);
 
 impl<'js> Shapes<'js> {
-    /// Counts an object with these keys. It must be no proxy, so that no code runs.
+    /// Records an object with these keys. It must not be a `Proxy`, because no JavaScript may run here.
     pub(crate) fn count(
         &self,
         ctx: &Ctx<'js>,
@@ -86,8 +82,7 @@ impl<'js> Shapes<'js> {
     }
 }
 
-/// Creates objects without keys, with the first key of an object, with its first two keys, and so on. A long key ends
-/// the list.
+/// Creates a dummy object for each prefix of the object's keys, including the empty prefix. Stops at the first overlong key.
 #[cold]
 fn hold<'js>(ctx: &Ctx<'js>, object: &LightValue<'_, 'js>) -> Result<Vec<Value<'js>>> {
     let mut keys = Vec::new();

@@ -1,14 +1,14 @@
-//! What the WebSockets of one version of a module share: their counts, and the end of that version.
+//! Tracks a module version's WebSockets: it limits their number and memory, and notifies them when the version is replaced.
 
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use tokio::sync::Notify;
 
-/// The shared state of the sockets.
+/// State shared by all WebSockets of one module version.
 #[derive(Default)]
 pub(crate) struct Sockets {
-    /// Whether a module of the group accesses `webSocket`. Otherwise, `fetch` passes a client's socket on unchanged.
+    /// Whether any module in the group accesses `webSocket`. Otherwise `fetch` proxies a client's WebSocket unchanged.
     pub(crate) is_mentioned: bool,
     connections: Arc<AtomicUsize>,
     bytes: Arc<AtomicUsize>,
@@ -25,18 +25,18 @@ impl Sockets {
         })
     }
 
-    /// Counts a connection. `None` at the limit.
+    /// Reserves a connection. Returns `None` if the limit is reached.
     pub(crate) fn count_connection(&self, limit: usize) -> Option<Share> {
         let mut share = Share::new(&self.connections, limit);
         share.resize(1).then_some(share)
     }
 
-    /// An empty share of the memory for messages.
+    /// Creates an empty memory reservation for buffered messages.
     pub(crate) fn buffer(&self, limit: usize) -> Share {
         Share::new(&self.bytes, limit)
     }
 
-    /// The lease for a configuration that contains this version.
+    /// Returns the lease that a configuration holds while it contains this module version.
     pub(crate) fn lease(self: &Arc<Self>) -> Arc<Lease> {
         let mut known = self.lease.lock();
         if let Some(lease) = known.upgrade() {
@@ -60,7 +60,7 @@ impl Sockets {
     }
 }
 
-/// Keeps the sockets of a module open. Requests hold no lease, so the sockets close with the last configuration.
+/// Keeps a module version's WebSockets open. Only configurations hold leases, so the sockets close when the last one is dropped.
 pub(crate) struct Lease(Arc<Sockets>);
 
 impl Lease {
@@ -76,7 +76,7 @@ impl Drop for Lease {
     }
 }
 
-/// A part of a limited total. It is returned when it is dropped.
+/// A reservation against a shared limit, released on drop.
 pub(crate) struct Share {
     total: Arc<AtomicUsize>,
     limit: usize,

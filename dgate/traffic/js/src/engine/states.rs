@@ -1,7 +1,6 @@
-//! The objects `ctx.state` that an engine keeps between the hooks of a request. `bridge/state.rs` fills them.
+//! Retains `ctx.state` objects between the hooks of a request. `bridge/state.rs` creates and updates them.
 //!
-//! Only the engine can free its objects, and the end of a request does not enter it. So each hook checks some states before
-//! its code runs, which may need their memory.
+//! JavaScript objects can be freed only inside the engine, which does not run when a request ends. Each hook therefore sweeps a few retained objects first, which frees memory before the hook needs it.
 
 use super::raw::ids::ById;
 use dgate_core::Exchange;
@@ -12,22 +11,21 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The number of states that a hook checks. Checking all would slow down an engine with many running requests.
+/// Number of states swept per hook. Sweeping all of them would be slow with many concurrent requests.
 const CHECKS: usize = 16;
 
-/// The age at which a request counts as ended, if its stack does not report that. A state that refers to `ctx` would
-/// keep it forever.
+/// The age at which a request is assumed to have ended if its tower stack does not report completion. A state that references `ctx` would otherwise keep the request alive forever.
 const MAX_UNREPORTED_AGE: Duration = Duration::from_secs(300);
 
 /// The state of one module in one request.
 #[derive(JsLifetime)]
 pub(crate) struct KeptState<'js> {
     pub(crate) object: Object<'js>,
-    /// The JSON of the exchange, as the module has last read or written it.
+    /// The exchange's state as the module last read or wrote it.
     pub(crate) json: Vec<u8>,
-    /// Whether the object may have more than that JSON.
+    /// Whether the object may contain data that is missing from `json`.
     pub(crate) has_more: bool,
-    /// Each `ctx` that has the object holds a clone.
+    /// Counts the `ctx` objects that use this state, each of which holds a clone.
     pub(crate) users: Arc<()>,
     request: WeakExchange,
 }
@@ -43,7 +41,7 @@ impl<'js> KeptState<'js> {
         }
     }
 
-    /// Whether a new object from the JSON would not do.
+    /// Whether the object must be retained, because it cannot be recreated from JSON or is still in use.
     fn is_needed(&self) -> bool {
         self.has_more || Arc::strong_count(&self.users) > 1
     }
@@ -59,11 +57,11 @@ impl<'js> KeptState<'js> {
     }
 }
 
-/// The states of an engine, by the id of the call that has created each.
+/// An engine's retained states, keyed by the ID of the call that created them.
 #[derive(Default, JsLifetime)]
 pub(crate) struct States<'js> {
     table: ById<KeptState<'js>>,
-    /// The ids, in the order of their next check.
+    /// State IDs in sweep order.
     unchecked: VecDeque<u64>,
 }
 
@@ -73,7 +71,7 @@ impl<'js> States<'js> {
         self.table.is_empty()
     }
 
-    /// A state, if it is needed.
+    /// Returns a state, unless it no longer needs to be retained.
     pub(crate) fn get(&mut self, id: u64) -> Option<&mut KeptState<'js>> {
         self.table.get_mut(&id).filter(|state| state.is_needed())
     }
@@ -83,7 +81,7 @@ impl<'js> States<'js> {
         self.unchecked.push_back(id);
     }
 
-    /// Frees states that no hook can get any more.
+    /// Sweeps a few states and frees those that no hook can use.
     #[inline]
     pub(crate) fn free_unused(&mut self) {
         for _ in 0..CHECKS.min(self.unchecked.len()) {

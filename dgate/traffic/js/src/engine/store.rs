@@ -63,6 +63,7 @@ impl StoreError {
         }
     }
 
+    /// Creates an `invalid` error from diagnostics. Needed by `dgate-admin`.
     #[doc(hidden)]
     pub fn invalid(errors: &[Diagnostic]) -> Self {
         let lines: Vec<_> = errors.iter().map(ToString::to_string).collect();
@@ -70,7 +71,7 @@ impl StoreError {
     }
 }
 
-/// Checks the id of a document that is written.
+/// Validates a document ID before a write.
 pub fn check_id(id: &str) -> Result<(), StoreError> {
     match id_problem(id) {
         Some(problem) => Err(StoreError::new("invalid", format!("the id {problem}"))),
@@ -114,7 +115,7 @@ pub trait StateStore: Send + Sync + 'static {
         _id: &str,
         _increment: &Increment,
     ) -> Result<i64, StoreError> {
-        let message = "the store of this program does not implement `increment`";
+        let message = "this application's store does not implement `increment`";
         Err(StoreError::new("unavailable", message))
     }
     /// Deletes a document, if it exists.
@@ -156,7 +157,7 @@ pub trait StateStore: Send + Sync + 'static {
     async fn catch_up(&self) -> Result<(), StoreError> {
         Ok(())
     }
-    /// Returns the full interface of a built-in store.
+    /// Returns the full interface of a built-in store. Used only inside `dgate-js`.
     #[doc(hidden)]
     fn into_document_store(self: Arc<Self>) -> Option<Arc<dyn DocumentStore>> {
         None
@@ -197,6 +198,7 @@ pub struct StateRecord {
     pub revision: Option<u64>,
 }
 
+// Used only inside `dgate-js`.
 #[doc(hidden)]
 impl From<Document> for StateRecord {
     fn from(Document { id, data, version }: Document) -> Self {

@@ -1,8 +1,6 @@
-//! Converts JavaScript strings to Rust strings. All text that leaves the engine is converted here.
+//! Converts JavaScript strings to Rust strings. Every string that leaves the engine goes through this module.
 //!
-//! A JavaScript string may contain half of a surrogate pair, such as `"😀".slice(0, 1)`, and UTF-8 cannot. Such a half
-//! becomes U+FFFD, as in all conversions of the WHATWG standards. rquickjs fails instead, so native functions take
-//! [`Text`] or [`JsonText`], and never `String` or `Coerced<String>`.
+//! A JavaScript string may contain a lone surrogate, such as `"😀".slice(0, 1)`, which UTF-8 cannot represent. It is replaced with U+FFFD, as in the WHATWG standards. rquickjs would fail instead, so native functions must take [`Text`] or [`JsonText`], never `String` or `Coerced<String>`.
 
 use super::raw;
 use rquickjs::{Coerced, Ctx, FromJs, Result, String as JsString, Value};
@@ -17,7 +15,7 @@ impl<'js> FromJs<'js> for Text {
     }
 }
 
-/// A parameter with the result of `JSON.stringify`, for a parser in Rust.
+/// A parameter containing `JSON.stringify` output, sanitized for a Rust JSON parser.
 pub(crate) struct JsonText(pub(crate) String);
 
 impl<'js> FromJs<'js> for JsonText {
@@ -28,7 +26,7 @@ impl<'js> FromJs<'js> for JsonText {
     }
 }
 
-/// The text of a string.
+/// Converts a JavaScript string, replacing lone surrogates.
 pub(crate) fn text(string: &JsString<'_>) -> Result<String> {
     raw::with_bytes(string, |bytes| match std::str::from_utf8(bytes) {
         Ok(text) => text.to_owned(),
@@ -36,7 +34,7 @@ pub(crate) fn text(string: &JsString<'_>) -> Result<String> {
     })
 }
 
-/// The text of any value, as in a template literal.
+/// Converts any value to a string, as a template literal would.
 pub(crate) fn coerced<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<String> {
     match value.as_string() {
         Some(string) => text(string),
@@ -44,8 +42,7 @@ pub(crate) fn coerced<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<String>
     }
 }
 
-/// The engine writes a lone surrogate as three bytes, the first of which is 0xED. `String::from_utf8_lossy` would
-/// replace each of them.
+/// Replaces each lone surrogate with one U+FFFD. QuickJS encodes a surrogate as three bytes starting with 0xED, which `String::from_utf8_lossy` would replace individually.
 #[cold]
 fn without_surrogates(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
@@ -66,7 +63,7 @@ pub(crate) fn replace_lone_escapes(json: &mut [u8]) {
         let digits = json.get(at..at + ESCAPE.len())?.strip_prefix(br"\u")?;
         u16::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()
     };
-    // This search is faster than the loop, and most texts have no escape.
+    // Fast path: most JSON contains no escapes.
     if !json.contains(&b'\\') {
         return;
     }
@@ -93,7 +90,7 @@ pub(crate) fn replace_lone_escapes(json: &mut [u8]) {
 pub(crate) fn decoded(bytes: &[u8]) -> Cow<'_, str> {
     let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
     match std::str::from_utf8(bytes) {
-        // Eight times as fast for valid text, the usual case.
+        // For valid UTF-8, this is eight times as fast as `from_utf8_lossy`.
         Ok(text) => Cow::Borrowed(text),
         Err(_) => String::from_utf8_lossy(bytes),
     }

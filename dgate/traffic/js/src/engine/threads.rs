@@ -14,12 +14,12 @@ const LOG_TARGET: &str = "dgate::js::engine::threads";
 /// Number of threads. They run code that may block them, and more would take CPU time from the workers.
 pub(crate) const THREADS: usize = SIDE_THREADS;
 
-/// Maximum number of invocations that wait for a thread. Further ones fail at once.
+/// Maximum number of queued invocations per thread. Additional invocations fail immediately.
 const QUEUE_CAPACITY: usize = 1024;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// Started when the first module needs them.
+/// The thread pool, which starts on first use.
 #[derive(Default)]
 pub(crate) struct Threads {
     started: OnceLock<Vec<Thread>>,
@@ -35,7 +35,7 @@ struct Thread {
 #[derive(Default)]
 struct Load {
     queued: AtomicUsize,
-    /// The sequence number of its last wake-up, or 0 while it waits. A low number suggests a long call.
+    /// The sequence number of the thread's last wakeup, or 0 while it is idle. A low number suggests a long-running call.
     busy_since: AtomicU64,
 }
 
@@ -72,15 +72,14 @@ impl Threads {
     /// The index of the thread that will probably start an invocation first.
     pub(crate) fn choose(&self) -> usize {
         let threads = self.all();
-        // Starts with a different thread each time, because the first one of equal load is chosen.
+        // Rotate the starting thread, because ties go to the first candidate.
         let first = self.next.fetch_add(1, Relaxed);
         let candidates = (0..THREADS).map(|n| first.wrapping_add(n) % THREADS);
         let chosen = candidates.min_by_key(|index| threads[*index].load.rank());
         chosen.unwrap_or_default()
     }
 
-    /// Runs an invocation until `end`, on the thread with this index. Dropping the future ends the invocation. The end may
-    /// move while it runs.
+    /// Runs an invocation on the given thread. `end` returns the deadline, which may be extended meanwhile. Dropping the future cancels the invocation.
     pub(crate) async fn run<T, F>(
         &self,
         thread: usize,
@@ -96,7 +95,7 @@ impl Threads {
         let job: Job = Box::new(move || {
             tokio::task::spawn_local(async move {
                 tokio::select! {
-                    // First, because a caller that gave up in the meantime needs no result.
+                    // Check for cancellation first, because the caller may have timed out while the job was queued.
                     biased;
                     () = sender.closed() => {}
                     result = work() => drop(sender.send(result)),

@@ -1,8 +1,6 @@
-//! Decides which calls into an engine are so long that they leave their worker, and queues other calls in the meantime.
+//! Decides when to offload JavaScript from a worker to a blocking thread, and queues other callers while the engine is busy.
 //!
-//! A running entry cannot change its thread, so the decision comes first: an entry moves if it brings much data, or if
-//! a recent entry of its slot took long. It runs in the same engine as on the worker, so modules see no difference.
-//! An entry that turns out to be long stays on its worker, and pauses for the other tasks.
+//! An *entry* is one synchronous run of JavaScript. It cannot change threads once started, so the decision is made in advance: an entry is offloaded if it processes a lot of data, or if a recent entry was slow. It uses the same engine either way, so modules see no difference. An unexpectedly slow entry stays on the worker and yields periodically.
 
 use super::raw::fiber;
 use std::cell::Cell;
@@ -11,57 +9,56 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::{Mutex, Notify, OwnedMutexGuard};
 
-/// The CPU time of a long entry. Moving an entry costs about a hundredth of this.
+/// The CPU time above which an entry is slow. Offloading costs about a hundredth of this.
 const LONG_ENTRY: Duration = Duration::from_millis(5);
 
-/// Number of entries that move after a long one.
+/// Number of entries to offload after a slow one.
 const MOVES_AFTER_LONG_ENTRY: u32 = 8;
 
-/// The number of entries that move in a slot whose entries never run on the worker.
+/// The `moves_left` value that offloads every entry.
 const ALWAYS: u32 = u32::MAX;
 
-/// The size of data from which an entry is expected to be long, in bytes.
+/// The data size at which an entry is expected to be slow.
 pub(super) const LARGE_DATA_BYTES: usize = 256 * 1024;
 
 thread_local! { static IS_WORKER: Cell<bool> = const { Cell::new(false) }; }
 
-/// Lets long entries leave this thread. It must be a worker that has its slots to itself.
+/// Marks this thread as a worker, which enables yielding and offloading. The thread must have exclusive use of its engines.
 pub fn enter_worker() {
     IS_WORKER.set(true);
 }
 
-/// Whether long entries leave this thread.
+/// Whether this thread is a worker.
 pub(crate) fn on_worker() -> bool {
     IS_WORKER.get()
 }
 
-/// The queue of a slot.
+/// Serializes access to an engine while an entry is offloaded or suspended.
 #[derive(Default)]
 pub(crate) struct Turns {
-    /// Whether an entry has left its worker, or pauses. Entries that only wait do not count: under steady load, each
-    /// new entry would queue behind them, and the queue would never end.
+    /// Whether an entry is offloaded or suspended. Waiting entries do not set this flag, because under steady load every new entry would queue behind them and the queue would never drain.
     is_taken: AtomicBool,
-    /// Number of further entries that are expected to be long.
+    /// Number of upcoming entries to offload.
     moves_left: AtomicU32,
     queue: Arc<Mutex<()>>,
-    /// Whether an entry pauses. It may have begun without a turn.
+    /// Whether an entry is suspended. That entry may have started without a permit.
     is_paused: AtomicBool,
     resumed: Notify,
 }
 
-/// The right to enter a slot.
+/// Permission to enter an engine, released on drop.
 pub(crate) struct Turn {
     turns: Arc<Turns>,
     _guard: OwnedMutexGuard<()>,
 }
 
 impl Turns {
-    /// Whether another thread or a paused entry may be in the slot, so that entering it would block.
+    /// Whether entering the engine could block, because another thread or a suspended entry holds it.
     pub(crate) fn is_taken(&self) -> bool {
         self.is_taken.load(Relaxed)
     }
 
-    /// Whether the next entry leaves this thread.
+    /// Whether the next entry should be offloaded.
     pub(crate) fn moves_off_worker(&self) -> bool {
         self.moves_left.load(Relaxed) > 0 && on_worker()
     }
@@ -81,12 +78,12 @@ impl Turns {
         self.moves_left.store(moves_left, Relaxed);
     }
 
-    /// Moves all entries from now on.
+    /// Offloads all future entries.
     pub(crate) fn always_move(&self) {
         self.moves_left.store(ALWAYS, Relaxed);
     }
 
-    /// Lets the other tasks of this worker run in the middle of an entry. They keep out of the slot.
+    /// Suspends the current entry so that the worker can run other tasks. Tasks that need this engine queue meanwhile.
     pub(super) fn pause(&self, until: fiber::Until) {
         self.is_taken.store(true, Relaxed);
         self.is_paused.store(true, Relaxed);
@@ -117,7 +114,7 @@ impl Turns {
 }
 
 impl Turn {
-    /// Records that the entry moves to another thread. The worker keeps out of the slot until the turn ends.
+    /// Marks the entry as offloaded, so the worker does not enter the engine until the permit is dropped.
     pub(crate) fn leave_worker(&self) {
         self.turns.is_taken.store(true, Relaxed);
     }
@@ -145,7 +142,7 @@ mod tests {
         let mut waiting = pin!(turns.take());
         assert!(waiting.as_mut().now_or_never().is_none());
         drop(turn);
-        // New entries do not queue behind the waiting one, which still gets its turn.
+        // New entries bypass the waiting one, which still acquires its permit.
         assert!(!turns.is_needed());
         assert!(waiting.now_or_never().is_some());
     }

@@ -1,9 +1,8 @@
-//! The waits of a hook that have a timeout of their own. The default of `limits.wall` does not count them.
-//! `invocation/wall.rs` decides when each kind applies.
+//! Tracks when a hook is waiting for I/O that has its own timeout. The default `limits.wall` excludes this time, under the conditions in `invocation/wall.rs`.
 
 use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 
-/// What a hook waits for.
+/// The kind of I/O that a hook is waiting for.
 #[derive(Clone, Copy)]
 pub(crate) enum Awaited {
     /// The response to `ctx.next`.
@@ -14,7 +13,7 @@ pub(crate) enum Awaited {
     FetchedChunk,
 }
 
-/// The number of running waits of each kind.
+/// The number of active waits of each kind.
 #[derive(Default)]
 pub(crate) struct Waits([AtomicU16; 3]);
 

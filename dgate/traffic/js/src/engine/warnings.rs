@@ -1,16 +1,16 @@
-//! The warnings that a version of a module has caused, so that each is logged once.
+//! Deduplicates warnings, so that each is logged once per module version.
 
 use parking_lot::RwLock;
 
-/// Maximum number of different warnings. Their texts may contain names that clients choose.
+/// Maximum number of distinct warnings. The limit is needed because messages may contain client-controlled names.
 const MAX_WARNINGS: usize = 32;
 
-/// The texts of the logged warnings.
+/// The warnings that have already been logged.
 #[derive(Default)]
 pub(crate) struct Warnings(RwLock<Vec<Box<str>>>);
 
 impl Warnings {
-    /// Records a warning. Returns whether it has to be logged.
+    /// Records a warning and returns whether it should be logged.
     pub(super) fn admit(&self, text: &str) -> bool {
         let is_new = |logged: &[Box<str>]| {
             logged.len() < MAX_WARNINGS && logged.iter().all(|known| **known != *text)
@@ -19,7 +19,7 @@ impl Warnings {
             return false;
         }
         let mut logged = self.0.write();
-        // Another thread may have been faster.
+        // Check again, because another thread may have inserted it meanwhile.
         if !is_new(&logged) {
             return false;
         }

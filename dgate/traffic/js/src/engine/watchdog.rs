@@ -1,7 +1,6 @@
-//! The watchdog: a thread that checks the engines in use. It makes an engine whose time is over check its clock, and
-//! reports long entries while they last. A single native call cannot be interrupted.
+//! A thread that monitors running engines. It requests an interrupt when an engine's deadline or time slice expires, and warns about engines that block their thread, for example in a native call that cannot be interrupted.
 //!
-//! An entry registers its engine for [`ROUNDS`] checks, so idle engines cost nothing and an idle gateway sleeps.
+//! Entering an engine registers it for [`ROUNDS`] checks, so idle engines cost nothing and the thread sleeps when the gateway is idle.
 
 use super::clock::Clock;
 use super::code::Code;
@@ -12,13 +11,13 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "dgate::js::engine::watchdog";
 
-/// Longer entries are reported, and again each time their duration has doubled.
+/// Blocking a thread for this long causes a warning, which repeats whenever the duration doubles.
 pub(crate) const LONG: Duration = Duration::from_secs(1);
 
 /// Time between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Number of checks after which the next entry registers its engine again.
+/// Number of checks after which an engine's registration expires.
 const ROUNDS: u64 = 4;
 
 struct WatchedEngine {
@@ -26,7 +25,7 @@ struct WatchedEngine {
     alarm: Arc<Alarm>,
     code: Arc<Code>,
     rounds: u64,
-    /// The duration at which the entry is reported next.
+    /// The blocking time at which the next warning is logged.
     next_report: Duration,
 }
 
@@ -38,7 +37,7 @@ pub(crate) fn watch(clock: &Arc<Clock>, alarm: &Arc<Alarm>, code: &Arc<Code>) {
         let (sender, receiver) = channel();
         let thread = std::thread::Builder::new().name("dgate-watchdog".to_owned());
         if let Err(error) = thread.spawn(move || run(&receiver)) {
-            tracing::error!(target: LOG_TARGET, %error, "cannot start the watchdog of modules");
+            tracing::error!(target: LOG_TARGET, %error, "cannot start the module watchdog");
         }
         sender
     });
@@ -72,7 +71,7 @@ impl WatchedEngine {
         };
         self.rounds += 1;
         if self.rounds == ROUNDS {
-            // One more check follows, for an entry that begins at this moment.
+            // One more check follows, in case a thread is entering the engine right now.
             clock.set_watched(false);
         }
         let Some((_, index)) = clock.running() else {

@@ -1,4 +1,4 @@
-//! What a hook gets: the request, the response and the error.
+//! Converts a hook's arguments to JavaScript values and calls the hook.
 
 use crate::bridge::class::instance;
 use crate::bridge::context::Context;
@@ -17,14 +17,14 @@ use rquickjs::object::Property;
 use rquickjs::{Ctx, Exception, Object, Value};
 use std::sync::atomic::Ordering::Relaxed;
 
-/// A hook and what it gets.
+/// The hook to call and its arguments.
 pub(super) struct Arguments {
     pub(super) hook: Hook,
     pub(super) request: Option<Incoming>,
     pub(super) extra: ExtraArgument,
 }
 
-/// What a hook gets besides the request. It is boxed, because the arguments move several times.
+/// A hook's input in addition to the request. The variants are boxed, because the arguments are moved several times.
 pub(super) enum ExtraArgument {
     Nothing,
     Response(Box<GivenResponse>),
@@ -40,8 +40,7 @@ pub(super) struct GivenResponse {
 }
 
 impl Arguments {
-    /// Creates the context and calls the hook, in the current invocation. It takes the arguments out, so that closures
-    /// need only a reference to them.
+    /// Creates `ctx` and calls the hook in the current invocation. The arguments are taken out of `self`, so closures need to capture only a reference.
     pub(super) fn call<'js>(
         &mut self,
         ctx: &Ctx<'js>,
@@ -88,7 +87,7 @@ impl Arguments {
     }
 }
 
-/// The request with these headers and this body.
+/// Assembles the request that is passed to a hook.
 #[inline]
 pub(super) fn incoming(
     ctx: &Exchange,

@@ -1,4 +1,4 @@
-//! Serves the assets of a module in front of its request handler.
+//! Serves a module's static assets before its request handler runs.
 
 use super::JsModule;
 use crate::assets::{AssetRequest, Detour, Site};
@@ -13,26 +13,26 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub(crate) struct ModuleAssets {
     pub(crate) site: Arc<Site>,
-    /// The hooks that the code of the module exports.
+    /// The hooks that the module's code exports.
     pub(crate) hooks_of_code: HookSet,
 }
 
 impl ModuleAssets {
-    /// Whether the code of the module has a request handler.
+    /// Whether the module's code exports a request handler.
     fn has_handler(&self) -> bool {
         self.hooks_of_code.contains(HookSet::REQUEST_HANDLER)
     }
 }
 
-// For inner crates only.
+// Needed by `dgate-snapshot`.
 #[doc(hidden)]
 impl JsModule {
-    /// Whether it has assets.
+    /// Whether the module has static assets.
     pub fn has_assets(&self) -> bool {
         self.0.assets.is_some()
     }
 
-    /// Its [exports](Self::exports), without the handler that only its assets give it.
+    /// Returns the module's [exports](Self::exports), excluding the implicit handler that serves assets.
     pub fn hooks_of_code(&self) -> HookSet {
         match &self.0.assets {
             Some(assets) => assets.hooks_of_code,
@@ -40,13 +40,13 @@ impl JsModule {
         }
     }
 
-    /// Whether its `_redirects` has a rule with status 200.
+    /// Whether the module's `_redirects` file contains a rewrite (status 200).
     pub fn has_asset_rewrites(&self) -> bool {
         let assets = self.0.assets.as_ref();
         assets.is_some_and(|assets| assets.site.has_rewrites())
     }
 
-    /// The other paths at which its assets below a prefix are served.
+    /// Returns the alternative paths that also serve the assets under `prefix`.
     pub fn asset_detours(&self, prefix: &str) -> Vec<Detour> {
         match &self.0.assets {
             Some(assets) => assets.site.detours(prefix),
@@ -54,7 +54,7 @@ impl JsModule {
         }
     }
 
-    /// The paths at which an asset is served without the handler that `run_worker_first` puts in front of it.
+    /// Returns the paths that serve an asset while bypassing the handler that `run_worker_first` requires.
     pub fn asset_detours_around_handler(&self) -> Vec<Detour> {
         match &self.0.assets {
             Some(assets) if assets.has_handler() => assets.site.detours_around_module(),
@@ -62,7 +62,7 @@ impl JsModule {
         }
     }
 
-    /// Answers with an asset, or passes the request to the handler. The service stands in for a missing handler.
+    /// Serves a matching asset. Other requests go to the handler, or to the route's service if there is no handler.
     #[inline(never)]
     pub(super) fn handle_with_assets<'a>(
         &'a self,

@@ -1,7 +1,6 @@
-//! Runs the request handler of a module for a service binding.
+//! Calls another module's request handler through a service binding.
 //!
-//! The handler has its own `env`, limits and permissions. It shares the exchange of its caller, so it logs the same request
-//! id, sees the same consumer, and cannot write in a shadow copy.
+//! The called module has its own `env`, limits and permissions. It shares the caller's exchange, so it logs the same request ID, sees the same consumer, and cannot write during a shadow request.
 
 use super::{Inner, JsModule};
 use crate::engine::links::{Callees, Caller, Links};
@@ -15,22 +14,21 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::task::JoinSet;
 
-/// Maximum number of service bindings inside each other.
+/// Maximum nesting depth of service binding calls.
 const MAX_DEPTH: u32 = 16;
 
-/// Maximum number of calls that called modules make for one request. Each has its own `limits.fetches`, which would
-/// multiply with each level.
+/// Maximum number of nested calls per request. Each module has its own `limits.fetches`, so the total could otherwise grow exponentially with depth.
 const MAX_NESTED_CALLS: u32 = 1000;
 
-/// The number of those calls, in the variables of the exchange.
+/// The number of nested calls so far, stored in the exchange.
 #[derive(Clone, Default)]
 struct NestedCalls(u32);
 
-/// Modules by name. They have no links themselves, so modules that bind each other do not form a cycle of references.
+/// The callable modules, by name. They are stored without their own links, so mutual bindings do not create reference cycles.
 pub(crate) struct Reachable(pub(crate) BTreeMap<String, Arc<JsModule>>);
 
 impl JsModule {
-    /// The same module with these links.
+    /// Returns a copy of the module with these service bindings.
     pub(crate) fn with_links(&self, links: Links) -> Self {
         let mut meta = ModuleInfo::clone(&self.0.meta);
         meta.links = links;
@@ -63,7 +61,7 @@ impl Callees for Reachable {
             caller: Some(Arc::new(caller)),
             job_services: None,
         });
-        // In a task of its own, so that nested calls need no deeper stack. The set ends it if the caller stops waiting.
+        // Spawn a task, so that nested calls do not grow the stack. The `JoinSet` aborts it if the caller is dropped.
         let mut task = JoinSet::new();
         task.spawn(answer(callee, exchange, request));
         Ok(Box::pin(async move {
@@ -115,7 +113,7 @@ async fn answer(
     Ok(response)
 }
 
-/// What has happened, without the stack. That is in the log already.
+/// Formats an error without its stack trace, which has already been logged.
 fn describe(error: &Error) -> String {
     let cause = error.cause_text().unwrap_or_default();
     match cause.lines().next() {

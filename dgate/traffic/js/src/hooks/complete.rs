@@ -11,7 +11,7 @@ use http::request::Parts;
 use std::sync::Arc;
 
 impl JsModule {
-    /// Whether the module exports a function `requestComplete`.
+    /// Whether the module exports `requestComplete`. Needed by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn exports_request_complete(&self) -> bool {
         let exports = self.0.group.exports().get(self.0.meta.index);

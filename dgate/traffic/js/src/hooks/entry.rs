@@ -1,4 +1,4 @@
-//! Turns a module into a plugin: the same code and engines, with a configuration and with `authenticate`.
+//! Runs a module as a plugin, which shares the module's code and engines but adds `ctx.config` and the `authenticate` hook.
 
 use super::{Inner, JsModule};
 use crate::engine::code::Hook;
@@ -46,7 +46,7 @@ impl JsModule {
     }
 }
 
-// For inner crates only.
+// Needed by `dgate-snapshot`, `dgate-admin` and `dgate-program`.
 #[doc(hidden)]
 impl JsModule {
     /// Whether the module exports a function `authenticate`.
@@ -55,7 +55,7 @@ impl JsModule {
         exports.is_some_and(|exports| exports.authenticate)
     }
 
-    /// Whether a trial runs the module as a plugin if nothing else selects a mode.
+    /// Whether a test run treats the module as a plugin when no mode is specified.
     pub fn is_plugin_by_default(&self) -> bool {
         let has_schema = self.0.group.config_schema(self.0.meta.index).is_some();
         self.exports_authenticate()
@@ -66,7 +66,8 @@ impl JsModule {
     /// Whether `dgate dev` and `dgate module run` select plugin mode. Beside another hook, a function
     /// named `authenticate` or `requestComplete` may be only a helper.
     pub fn is_unambiguous_plugin(&self) -> bool {
-        let (group, index) = (&self.0.group, self.0.meta.index);
+        let group = &self.0.group;
+        let index = self.0.meta.index;
         self.is_plugin_by_default()
             && (self.exports() == HookSet::NONE
                 || group.config_schema(index).is_some()

@@ -19,12 +19,12 @@ pub(super) struct ForwardedHead {
     pub(super) negotiation: Negotiation,
 }
 
-/// The heads in a call, by the address of their module.
+/// The saved request heads of a call, keyed by module pointer.
 #[derive(Clone, Default)]
 struct ForwardedHeads(SmallVec<[(usize, ForwardedHead); 2]>);
 
 impl JsModule {
-    /// `may_be_used` says whether the later hooks may use `ctx.request`.
+    /// Saves the request head for later hooks. `may_be_used` is true if they may access `ctx.request`.
     pub(super) fn keep_head(
         &self,
         ctx: &Exchange,
@@ -63,7 +63,7 @@ impl JsModule {
         own.map(|(_, head)| head.clone()).unwrap_or_default()
     }
 
-    /// A copy that keeps its own head, so that one module can appear twice in a stack.
+    /// Returns a copy with a separate identity, so that one module can appear twice in a stack and save a head for each.
     pub(super) fn for_new_position(&self) -> Self {
         Self(Arc::new(super::Inner::clone(&self.0)))
     }

@@ -1,4 +1,4 @@
-//! The request handler of a module: `requestHandler`, or `fetch` in the shape of Workers.
+//! Runs a module's request handler: either `requestHandler` or a Cloudflare Workers-style `fetch`.
 
 use super::JsModule;
 use super::arguments::{Arguments, ExtraArgument, https};
@@ -17,8 +17,7 @@ use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderValue};
 
 impl JsModule {
-    /// Starts the handler at once, so that the future needs no room for the request. Without `next`, the handler cannot pass
-    /// the request on.
+    /// Starts the handler eagerly, so the returned future does not have to store the request. If `next` is `None`, the handler cannot forward the request.
     pub(super) fn handle<'a>(
         &'a self,
         ctx: &'a Exchange,
@@ -83,7 +82,7 @@ impl JsModule {
         })
     }
 
-    /// Sends the request to the service after an exception, if the handler has asked for that.
+    /// Forwards the request after an exception, if the handler called `ctx.passThroughOnException()`.
     async fn pass_through(
         &self,
         ctx: &Exchange,
@@ -110,7 +109,7 @@ impl JsModule {
     }
 }
 
-/// Sets `CF-Connecting-IP`, which a client must not be able to forge. Returns the state with the client's own value.
+/// Overwrites `CF-Connecting-IP`, so that clients cannot spoof it. Returns forwarding state holding the client's value, if it sent one.
 fn set_connecting_ip(ctx: &Exchange, headers: &mut HeaderMap) -> Option<Box<PassOnProgress>> {
     let address = ctx
         .client_ip()
@@ -127,8 +126,7 @@ fn set_connecting_ip(ctx: &Exchange, headers: &mut HeaderMap) -> Option<Box<Pass
     })
 }
 
-/// Removes the `traceparent` of a trace that the gateway has begun and does not sample. A tracer in the module would follow
-/// its flag, and drop all spans. Such a trace has the id of the request.
+/// Removes `traceparent` if the gateway started the trace and is not sampling it, because a tracer in the module would inherit that decision and drop all spans. Traces started by the gateway use the request ID as their trace ID.
 fn take_unsampled_traceparent(ctx: &Exchange, headers: &mut HeaderMap) -> Option<HeaderValue> {
     let parent = headers.get(TRACEPARENT)?.to_str().ok()?;
     let trace_id = parent.split('-').nth(1)?;

@@ -1,4 +1,4 @@
-//! Calls a hook: chooses its slot by the isolation of the module, creates its context, and starts the invocation.
+//! Invokes a hook: selects an engine according to the module's `isolation`, creates `ctx` and starts the invocation.
 
 use super::JsModule;
 use super::arguments::Arguments;
@@ -31,18 +31,18 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The slots of `isolation: request` for all hooks of a request, by group.
+/// The engines that a request's hooks share under `isolation: request`, keyed by group pointer.
 #[derive(Clone, Default)]
 struct RequestSlots(Vec<(usize, Arc<Slot>)>);
 
-/// The thread of `isolation: thread` for all hooks of a request, so that they see the same globals.
+/// The thread that runs all of a request's hooks under `isolation: thread`, so that they see the same globals.
 #[derive(Clone, Copy)]
 struct RequestThread(usize);
 
-/// A called hook: it has ended, or it waits.
+/// A hook's result, which is either ready or still pending.
 type CalledHook<T> = Either<Ready<T>, Pausable<T>>;
 
-/// Continues after a modifier.
+/// Applies `rest` to a modifier's result, without allocating if the result is ready.
 #[inline]
 pub(super) fn then<'a, T: Send + 'static>(
     step: CalledHook<T>,
@@ -55,7 +55,7 @@ pub(super) fn then<'a, T: Send + 'static>(
 }
 
 impl JsModule {
-    /// The slot for the hooks of this request. `None` if the request needs one of its own, and has none yet.
+    /// Selects the engine for this request. Returns `None` if a per-request engine must be created first.
     fn slot(&self, ctx: &Exchange, hook: Hook) -> Option<SlotChoice> {
         let group = self.0.group.for_request(ctx);
         if self.0.isolation != Isolation::Request {
@@ -69,7 +69,7 @@ impl JsModule {
         Some(SlotChoice::Ready(slot))
     }
 
-    /// The thread for the hooks of this request. All shadow copies use one, so that they cannot occupy the others.
+    /// Selects the thread for this request. All shadow requests share one thread, so they cannot occupy the others.
     fn thread(&self, ctx: &Exchange) -> usize {
         if ctx.is_shadow() {
             return 0;
@@ -87,8 +87,7 @@ impl JsModule {
         thread
     }
 
-    /// Runs a hook. `pass_on` is the rest of the route, and `convert` reads the result.
-    /// The state of a waiting hook is boxed, so that the future of a hook that does not wait stays small.
+    /// Runs a hook. `pass_on` enables `ctx.next`, and `convert` turns the result into a Rust value. A pending hook's state is boxed, which keeps the future small for synchronous hooks.
     pub(super) fn invoke<T: Send + 'static>(
         &self,
         ctx: &Exchange,
@@ -101,7 +100,7 @@ impl JsModule {
         let hook = arguments.hook;
         let isolation = self.0.isolation;
         let (exchange, begun) = match isolation {
-            // The time for creating the engine counts too.
+            // Include the time needed to create the engine.
             Isolation::Request => (ExchangeRef::Weak(ctx.downgrade()), Some(Instant::now())),
             _ => (ExchangeRef::Strong(ctx.clone()), None),
         };
@@ -132,7 +131,7 @@ impl JsModule {
                 if timed_call.waits.is_empty() {
                     return begun + timed_call.wall_deadline();
                 }
-                // The deadline moves only when the wait has ended.
+                // The real deadline is extended only after the wait ends, so return a provisional one.
                 Instant::now() + timed_call.module.limits.wall
             };
             let begin = as_begin_fn(move |ctx, vm| arguments.call(ctx, vm));
@@ -172,7 +171,7 @@ impl JsModule {
                 let exchange = ctx.clone();
                 let begun = begun.unwrap_or_else(Instant::now);
                 let begin = as_begin_fn(move |ctx, vm| arguments.call(ctx, vm));
-                // The slot is created in the fiber, so that a slow top level pauses too.
+                // Create the engine inside the fiber, so that slow top-level code can yield too.
                 return Either::Right(Pausable::new(async move {
                     let result = match new_request_slot(&group, &exchange) {
                         Ok(choice) => {
@@ -185,9 +184,9 @@ impl JsModule {
                 }));
             }
         };
-        // The time in which another thread is still in the slot counts too.
+        // Include any time spent waiting for another thread to leave the engine.
         let begun = begun.or_else(|| slot.is_entered().then(Instant::now));
-        // The closure is copied to another stack, so it holds as little as possible.
+        // The closure is copied to the fiber's stack, so it captures as little as possible.
         let first_entry = move || {
             let mut opening = Opening::new(slot, call);
             match opening.enter(|ctx, vm| arguments.call(ctx, vm), &convert) {
@@ -207,7 +206,7 @@ impl JsModule {
     }
 }
 
-/// Creates the slot of a request for `isolation: request`.
+/// Creates a per-request engine for `isolation: request`.
 fn new_request_slot(group: &Arc<Group>, ctx: &Exchange) -> Result<SlotChoice, Failure> {
     let slot = group.new_slot()?;
     let mut locals = ctx.request_locals();
@@ -216,7 +215,7 @@ fn new_request_slot(group: &Arc<Group>, ctx: &Exchange) -> Result<SlotChoice, Fa
     Ok(SlotChoice::Ready(slot))
 }
 
-/// What the metrics and the error message of a hook need to know about its run.
+/// Records a hook's metrics and converts its failures to errors.
 #[derive(Clone, Copy)]
 struct HookRun {
     hook: Hook,
@@ -243,7 +242,7 @@ impl HookRun {
         result.map_err(|failure| call.error(self.hook, failure))
     }
 
-    /// Continues after a first entry that has failed, waits, or has left something behind.
+    /// The slow path, for a hook that failed, is still pending, or started background work.
     #[inline(never)]
     fn proceed<T: Send + 'static>(
         self,
@@ -263,7 +262,7 @@ impl HookRun {
         }
     }
 
-    /// Like [`Self::end`], and finishes the invocation. Only a failure needs the call after that.
+    /// Like [`Self::end`], but also finishes the invocation. The call is cloned only on failure.
     fn finish<T>(self, invocation: Invocation, result: Result<T, Failure>) -> Result<T, Error> {
         self.count(invocation.call(), self.is_ok(&result), invocation.age());
         let result = result.map_err(|failure| (invocation.call().clone(), failure));
@@ -272,7 +271,7 @@ impl HookRun {
     }
 }
 
-/// The context of the hook that has just returned its result.
+/// Returns the `ctx` of the hook that has just finished.
 fn context_of<'js>(vm: &Vm<'js>, hook: Hook) -> rquickjs::Result<Class<'js, Context<'js>>> {
     if let Some(call) = &*vm.current.borrow() {
         let context = match hook {
@@ -288,9 +287,9 @@ fn context_of<'js>(vm: &Vm<'js>, hook: Hook) -> rquickjs::Result<Class<'js, Cont
     Err(rquickjs::Error::Unknown)
 }
 
-/// Gives up the context of a hook whose result has been read.
+/// Releases a hook's `ctx` after its result has been converted.
 fn release_context(vm: &Vm<'_>, hook: Hook) {
-    // `waitUntil` or the code behind a stream may still pass on the request of a `fetch` handler.
+    // Keep it while `waitUntil` or a stream may still forward a `fetch` handler's request.
     if hook == Hook::Fetch
         && let Some(call) = &*vm.current.borrow()
         && call.background.load(Relaxed) == 0
@@ -299,11 +298,10 @@ fn release_context(vm: &Vm<'_>, hook: Hook) {
     }
 }
 
-// For inner crates only.
+// Needed by `dgate-acme`.
 #[doc(hidden)]
 impl JsModule {
-    /// Calls an exported function outside any request, in an engine of its own. The DNS hooks of automatic certificates get
-    /// the name and the value of their record this way.
+    /// Calls an exported function in a dedicated engine, outside any request. ACME DNS hooks receive their record's name and value this way.
     ///
     /// # Errors
     /// A description of what the function threw, or of the limit that it exceeded.
@@ -331,10 +329,11 @@ impl JsModule {
             .map_err(|error| format!("`{name}` returned an invalid result: {error}"))
     }
 
-    /// Like [`Self::call`], for a function that answers a question with `true` or `false`.
+    /// Like [`Self::call`], for a predicate that returns `true` or `false`.
     ///
     /// # Errors
-    /// Also any other result, because a `Response` with status 403 must not count as `true`.
+    /// Also fails on a non-boolean result, because a `Response` with status 403 must not count as `true`.
+    #[doc(alias = "call_predicate")]
     pub async fn ask(&self, name: &'static str, argument: String) -> Result<bool, String> {
         let read = as_convert_fn(|_, _, value| Ok(value.as_bool()));
         let answer = self.call_export(name, (argument,), read).await?;
@@ -378,7 +377,7 @@ impl JsModule {
     }
 }
 
-/// Runs a hook completely if its slot belongs to another thread or is not ready yet.
+/// Waits until the engine is available, then runs a hook to completion.
 async fn run_when_ready<T: Send + 'static>(
     choice: SlotChoice,
     hook: Option<Hook>,
@@ -403,7 +402,7 @@ async fn run_when_ready<T: Send + 'static>(
     result
 }
 
-// Closures get the lifetimes of the engine only if a function requires them.
+// These identity functions make the compiler infer higher-ranked lifetimes for closures.
 pub(super) fn as_begin_fn<F>(begin: F) -> F
 where
     F: for<'js> FnOnce(&Ctx<'js>, &Vm<'js>) -> rquickjs::Result<Value<'js>>,

@@ -1,4 +1,4 @@
-//! Makes a module a tower layer.
+//! Implements tower's `Layer` for JavaScript modules.
 
 use super::JsModule;
 use dgate_core::hook::{Flow, Guard, HookLayer, HookService, HookSet, Hooks};

@@ -53,14 +53,14 @@ pub(super) struct Inner {
     pub(super) group: Arc<Group>,
     /// The exported hooks.
     pub(super) exports: HookSet,
-    /// The function that is its request handler, if it has one.
+    /// The hook that serves as the request handler: `requestHandler` or `fetch`.
     pub(super) handler: Hook,
     pub(super) scheduled: bool,
-    /// Whether it has `api: v1`.
+    /// Whether the module uses `api: v1`.
     pub(super) is_v1: bool,
-    /// Whether its response modifier or error handler may use the request.
+    /// Whether the response modifier or error handler may access `ctx.request`.
     pub(super) may_use_sent_request: bool,
-    /// Whether its group contains the package `@opentelemetry/api`.
+    /// Whether the module's group bundles `@opentelemetry/api`.
     pub(super) has_tracer: bool,
     pub(super) isolation: Isolation,
     pub(super) assets: Option<ModuleAssets>,
@@ -81,7 +81,7 @@ impl JsModule {
         self.0.exports
     }
 
-    /// The same module with the values of a route.
+    /// Returns a copy of the module with a route's `env` overrides. Needed by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn with_env(&self, declared: &resource::Env, secrets: Secrets<'_>) -> Self {
         let mut meta = ModuleInfo::clone(&self.0.meta);
@@ -103,7 +103,7 @@ impl JsModule {
         self.has(Hook::ResponseModifier) || self.has(Hook::ErrorHandler)
     }
 
-    /// Prepares the later hooks of the module for a request that goes on.
+    /// Saves the data that the module's later hooks need before the request is forwarded.
     fn forward(&self, ctx: &Exchange, req: &mut Request) {
         if !self.needs_stored_head() {
             return;
@@ -115,7 +115,7 @@ impl JsModule {
         self.keep_head(ctx, req, notable, self.0.may_use_sent_request);
     }
 
-    /// Whether requests pass if a hook fails.
+    /// Whether the module fails open (`on_error: continue`).
     fn continues_on_error(&self) -> bool {
         self.0.meta.on_error == OnError::Continue
     }
@@ -265,7 +265,7 @@ impl InPlaceModifiers for JsModule {
 #[async_trait::async_trait]
 impl Hooks for JsModule {
     fn points(&self) -> HookSet {
-        // These hooks need the request head, which is stored when the request passes. `authenticate` runs there too.
+        // The request modifier phase also saves the request head for later hooks and runs `authenticate`.
         if self.needs_stored_head() || self.authenticates() {
             self.0.exports | HookSet::REQUEST_MODIFIER
         } else {

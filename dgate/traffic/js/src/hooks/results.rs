@@ -1,4 +1,4 @@
-//! Converts the value that a hook returns, inside the engine.
+//! Converts a hook's JavaScript return value to a Rust request, response or target.
 
 use crate::bridge::class::downcast;
 use crate::bridge::context::Context;
@@ -59,7 +59,7 @@ pub(super) enum ModifiedResponse {
     Replaced(Box<Response>),
 }
 
-/// A finished hook.
+/// Provides access to the engine and `ctx` while a hook's result is converted.
 pub(super) struct FinishedHook<'a, 'js> {
     pub(super) ctx: &'a Ctx<'js>,
     pub(super) vm: &'a Vm<'js>,
@@ -71,7 +71,7 @@ impl<'js> FinishedHook<'_, 'js> {
         Exception::throw_type(self.ctx, message)
     }
 
-    /// The response in a value that must be a `Response`.
+    /// Converts a returned `Response`, string or JSON value to a response.
     pub(super) fn reply(
         &self,
         value: Value<'js>,
@@ -84,7 +84,7 @@ impl<'js> FinishedHook<'_, 'js> {
         self.send(response, negotiation).map(Box::new)
     }
 
-    /// Converts a `Response` for the client, who also gets its `webSocket`.
+    /// Converts a `Response` and connects its `webSocket`, if any, to the client.
     fn send(
         &self,
         response: Class<'js, JsResponse<'js>>,
@@ -107,7 +107,7 @@ impl<'js> FinishedHook<'_, 'js> {
         Ok(sent)
     }
 
-    /// The response of a request handler.
+    /// Converts a request handler's result.
     pub(super) fn handled(
         &self,
         hook: Hook,
@@ -125,8 +125,7 @@ impl<'js> FinishedHook<'_, 'js> {
         Ok(response)
     }
 
-    /// Nothing returned: the request in the context. A `Request`: this request. A `Response`: the response for the
-    /// client.
+    /// Converts a request modifier's result. A `Request` replaces the request, a `Response` is sent to the client, and no value forwards `ctx.request`.
     pub(super) fn request(
         &self,
         value: Value<'js>,
@@ -159,7 +158,7 @@ impl<'js> FinishedHook<'_, 'js> {
         Ok(ModifiedRequest::Replaced(Box::new(replacement)))
     }
 
-    /// Nothing returned: the response in the context. A `Response`: this response.
+    /// Converts a response modifier's result, which defaults to `ctx.response`.
     pub(super) fn response(
         &self,
         value: Value<'js>,
@@ -211,7 +210,7 @@ impl<'js> FinishedHook<'_, 'js> {
         Ok(selected.map(|endpoint| endpoint.target()))
     }
 
-    /// A URL, an item of `ctx.endpoints`, or nothing.
+    /// Converts the result of `fetchUpstream`: a URL, an item of `ctx.endpoints`, or no value.
     pub(super) fn target(&self, value: Value<'js>) -> rquickjs::Result<Option<Target>> {
         if value.is_undefined() || value.is_null() {
             return Ok(None);

@@ -1,4 +1,4 @@
-//! Runs the function `scheduled` of a module, outside any request and in an engine of its own.
+//! Runs a module's `scheduled` handler in a dedicated engine, outside any request.
 
 use super::JsModule;
 use super::invoke::{as_begin_fn, as_convert_fn};
@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 const LOG_TARGET: &str = "dgate::js::hooks::scheduled";
 
-/// Drives the timers and connections of all runs. It never ends, because the pool of `fetch` keeps its connections.
+/// The runtime for the timers and connections of all scheduled runs. It never shuts down, because `fetch` pools connections between runs.
 static DRIVER: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
     Builder::new_multi_thread()
         .worker_threads(1)
@@ -27,23 +27,22 @@ static DRIVER: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
         .build()
 });
 
-// For inner crates only.
+// Needed by `dgate-control` and other inner crates that run scheduled jobs.
 #[doc(hidden)]
 impl JsModule {
-    /// Whether it has the function `scheduled`.
+    /// Whether the module has a `scheduled` handler.
     pub fn is_scheduled(&self) -> bool {
         self.0.scheduled
     }
 
-    /// The same module, whose scheduled runs can call these services.
+    /// Returns a copy of the module that can call these services in scheduled runs.
     pub fn with_job_services(&self, services: JobServices) -> Self {
         let mut links = self.0.meta.links.clone();
         links.job_services = Some(services);
         self.with_links(links)
     }
 
-    /// Runs `scheduled` for a cron expression and a time in milliseconds since 1970. It blocks the thread until the run and
-    /// its `waitUntil` have ended. The run is logged and counted.
+    /// Runs `scheduled` with a cron expression and a Unix time in milliseconds, and records logs and metrics. Blocks until the handler and its `waitUntil` work have finished.
     ///
     /// # Errors
     /// A description of what the function threw, or of the limit that it exceeded.
@@ -91,7 +90,7 @@ impl JsModule {
             event.set("cron", cron)?;
             event.set("scheduledTime", time as f64)?;
             event.set("type", "scheduled")?;
-            // Runs are never repeated.
+            // `noRetry` does nothing, because runs are never retried.
             event.prop("noRetry", Function::new(ctx.clone(), || {})?)?;
             let env = env::object(ctx, vm, &own.module.env)?;
             let context = Context::new(own, None, None).into_object(vm)?;

@@ -1,8 +1,6 @@
-//! Decides what becomes of a running hook when its client disconnects.
+//! Handles hooks that are still running when their client disconnects.
 //!
-//! With sockets, it runs on to its end or its `wall`, so that it commits its transaction or releases its connection.
-//! Otherwise its operations are rejected. A timer cannot be rejected, so the hook continues while it waits for timers only,
-//! and its `finally` blocks run.
+//! If the module uses sockets, the hook runs until it finishes or reaches `limits.wall`, so it can commit its transaction or release its connection. Otherwise its pending operations are rejected. Timers cannot be rejected, so a hook that awaits only timers keeps running, which lets its `finally` blocks execute.
 
 use super::Invocation;
 use crate::engine::failure::Failure;
@@ -12,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use tokio::runtime::Handle;
 
 impl Invocation {
-    /// Moves an unfinished hook to a task of its own. Returns false if it ends here.
+    /// Moves an unfinished hook to a background task. Returns false if the hook should end now instead.
     pub(super) fn continue_without_client(&mut self) -> bool {
         let has_sockets = self.slot.lasting.lifetimes.has_sockets();
         if self.call.exceeded.get().is_some() || !has_sockets && !self.may_be_shared() {
@@ -40,7 +38,7 @@ impl Invocation {
         self.call.background.load(Relaxed) as usize > self.call.open_streams()
     }
 
-    /// Continues a hook without a client until it ends, or until it waits for anything else than timers.
+    /// Runs the hook until it finishes or awaits something other than a timer.
     async fn run_timers(&mut self) -> Result<(), Failure> {
         let entry = |this: &mut Self| -> Result<Option<()>, Failure> {
             this.enter(|_, _, _| Ok(None::<()>))?;
@@ -68,7 +66,7 @@ impl Invocation {
         self.run_rest().await
     }
 
-    /// Makes entries, the first one at once, until one returns a value.
+    /// Calls `entry` immediately, and then after each wakeup, until it returns `Some`.
     async fn run_until(
         &mut self,
         entry: fn(&mut Self) -> Result<Option<()>, Failure>,
@@ -84,7 +82,7 @@ impl Invocation {
         }
     }
 
-    /// Continues a hook without a client. `is_needed` says whether others need its operations now.
+    /// Runs a hook that uses no sockets. `is_needed` is true if `waitUntil` or another hook currently depends on its operations.
     async fn run_abandoned(&mut self, mut is_needed: bool) -> Result<(), Failure> {
         loop {
             if is_needed {
@@ -101,7 +99,7 @@ impl Invocation {
         }
     }
 
-    /// The task of a hook whose client has disconnected.
+    /// The body of the background task.
     async fn run_without_client(mut self, is_needed: bool) {
         let ended = if self.slot.lasting.lifetimes.has_sockets() {
             self.run_to_end().await

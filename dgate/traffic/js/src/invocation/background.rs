@@ -1,10 +1,8 @@
-//! Runs the work that a hook has left behind when it returns, such as that of `waitUntil`.
+//! Runs work that is still pending when a hook returns, such as `waitUntil` promises and response streams.
 //!
-//! An invocation owns the operations and streams that its code starts. After the hook has returned a result, or the
-//! client has disconnected, they continue in a separate task for as long as they are needed: while the request runs, by
-//! `waitUntil`, by the receiver of a stream, or by another hook in the slot that may wait for a promise in a global. An
-//! exceeded limit ends them at once. Unfinished work never looks complete: streams end with an error, and promises are
-//! rejected. If there is another invocation, it rejects them, so that the code that runs then may start new operations.
+//! An invocation owns the operations and streams that its code starts. After the hook returns or the client disconnects, they continue in a separate task for as long as something may need them: the active request, `waitUntil`, a stream's receiver, or another hook in the same engine that awaits a promise stored in a global. Exceeding a limit cancels them immediately.
+//!
+//! Cancelled work never looks complete: streams end with an error, and promises are rejected. If another invocation is active, it performs the rejections, so that rejection handlers can start new operations.
 
 use super::operations::Operations;
 use super::slot::Slot;
@@ -42,11 +40,11 @@ impl Invocation {
         self.operation_count() > self.call.timeouts()
     }
 
-    /// Whether a finished hook has left work, and its request still runs.
+    /// Whether a finished hook has pending work and its request is still active.
     pub(super) fn lives_with_request(&self) -> bool {
         let has_work = match self.finished_hook {
             None => false,
-            // Later hooks may use anything of these.
+            // Later hooks may depend on any work that these hooks started.
             Some(Hook::Authenticate | Hook::RequestModifier | Hook::FetchUpstream) => {
                 self.operation_count() > 0 || self.call.reactions.load(Relaxed) > 0
             }
@@ -68,7 +66,7 @@ impl Invocation {
         if background > 0 || self.lives_with_request() {
             return true;
         }
-        // This invocation itself is still counted.
+        // The count includes this invocation.
         self.may_be_shared() && self.slot.occupancy.awaited.load(Relaxed) > 1
     }
 
@@ -103,7 +101,7 @@ impl Invocation {
                     }
                     if self.lives_with_request() {
                         ready!(request_ended.as_mut().poll(cx));
-                        // `wall` counts again.
+                        // Poll again, because `limits.wall` applies from now on.
                         continue;
                     }
                     self.shadow_work = None;
@@ -122,12 +120,12 @@ impl Invocation {
         }
     }
 
-    /// Whether `wall` has ended work that was not passed to `waitUntil`, such as a forgotten timer. That is no failure.
+    /// Whether `limits.wall` cancelled only work that was not passed to `waitUntil`, such as a forgotten timer. This is not a failure.
     fn is_idle_at_wall(&self) -> bool {
         self.call.exceeded.get() == Some(&Limit::Wall) && self.call.background.load(Relaxed) == 0
     }
 
-    /// Waits for the work of `waitUntil` here, and not in another task.
+    /// Awaits `waitUntil` work in the current task instead of spawning one.
     pub(crate) async fn complete(mut self) -> Result<(), Failure> {
         self.stage = Stage::Returned;
         if !self.is_needed() {
@@ -147,7 +145,7 @@ impl Invocation {
         (engine, self.call.exchange().background_token())
     }
 
-    /// The task of the remaining operations.
+    /// Returns the future that drives the remaining operations.
     fn run_in_background(mut self) -> impl Future<Output = ()> {
         let counted = self.delay_shutdown();
         async move {
@@ -159,10 +157,10 @@ impl Invocation {
 
     pub(super) fn report_background(&self, ended: Result<(), Failure>) {
         let Err(failure) = ended else { return };
-        // A call of the engine has reported its limit already.
+        // An engine-owned call has already reported the exceeded limit.
         let is_reported =
             self.call.role != Role::Hook && !matches!(failure, Failure::Limit(Limit::Wall));
-        // Work that nobody needs may well meet `wall`.
+        // Work that nothing depends on is expected to reach `limits.wall`.
         let is_needed = self.is_awaited
             || self.call.background.load(Relaxed) > 0
             || matches!(failure, Failure::Limit(Limit::Cpu | Limit::Memory));
@@ -175,14 +173,14 @@ impl Invocation {
         }
     }
 
-    /// Stops counting this invocation as needed.
+    /// Removes this invocation from the engine's count of awaited invocations.
     pub(super) fn leave(&mut self) {
         if std::mem::replace(&mut self.is_awaited, false) {
             self.slot.remove_awaited();
         }
     }
 
-    /// Ends all remaining operations.
+    /// Cancels all remaining operations.
     fn end(&mut self) {
         close(&self.call);
         if self.slot.lasting.lifetimes == Lifetimes::PerRequest {
@@ -214,7 +212,7 @@ impl Invocation {
 
 /// Removes an ended invocation and its unfinished operations from the engine.
 fn forget(slot: &Arc<Slot>, call: &Arc<Call>, operations: &[u64]) {
-    // If there is no other invocation, the code that runs because of this gets a short time.
+    // Leave a small CPU budget for rejection handlers, which run here if no other invocation is active.
     let spent = call
         .module
         .limits
@@ -247,7 +245,7 @@ impl Drop for Invocation {
             && self.call.exceeded.get().is_some()
             && lasting.socket_count() > 0
         {
-            // Its `finally` blocks have not run, so a connection may still hold locks.
+            // The hook's `finally` blocks did not run, so a database connection may still hold locks.
             lasting.retire();
         }
         if self.stage == Stage::Background {

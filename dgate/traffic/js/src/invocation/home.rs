@@ -1,5 +1,4 @@
-//! What a slot with lasting sockets learns from its requests: their worker, on which the tasks of `resident` run too, and
-//! the version of their module.
+//! Tracks which worker last used an engine with persistent sockets, so that the engine's I/O task can run on the same worker. Also detects when the engine's module version has been replaced.
 
 use crate::engine::call::Call;
 use crate::engine::sockets::Sockets;
@@ -8,10 +7,11 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use tokio::runtime::Handle;
 
+/// The worker that last served a request with an engine, and the engine's module version.
 pub(super) struct Home {
     worker: AtomicUsize,
     runtime: Mutex<Option<Handle>>,
-    /// Whether a request has entered the slot since [`Self::take_visit`].
+    /// Whether a request has used the engine since [`Self::take_visit`].
     is_visited: AtomicBool,
     version: OnceLock<Arc<Sockets>>,
 }
@@ -26,10 +26,10 @@ impl Home {
         }
     }
 
-    /// Records that a request of this thread's worker has entered the slot.
+    /// Records that a request on the current worker used the engine.
     pub(super) fn visit(&self, call: &Call) {
         self.is_visited.store(true, Relaxed);
-        // A module that was compiled alone is in no configuration.
+        // A standalone module belongs to no configuration, so it must not be treated as outdated.
         if self.version.get().is_none() && !call.module.sockets.is_retired() {
             let _ = self.version.set(call.module.sockets.clone());
         }
@@ -43,8 +43,7 @@ impl Home {
         }
     }
 
-    /// Whether no configuration has the module any more. Its group usually goes with its last request, but a global that
-    /// keeps a `ctx` can keep the group too.
+    /// Whether the module version has been removed from all configurations. Its group is usually dropped with the last request, but a `ctx` stored in a global can keep the group alive.
     pub(super) fn is_outdated(&self) -> bool {
         self.version
             .get()
@@ -55,7 +54,7 @@ impl Home {
         self.is_visited.swap(false, Relaxed)
     }
 
-    /// The runtime and the index of the worker, unless it is this one.
+    /// Returns the preferred worker's runtime and index if it differs from `worker`.
     pub(super) fn other_than(&self, worker: usize) -> Option<(Handle, usize)> {
         if self.worker.load(Relaxed) == worker {
             return None;

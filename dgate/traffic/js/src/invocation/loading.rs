@@ -1,4 +1,4 @@
-//! Fills a new JavaScript engine: native functions, built-in modules, and the user's modules with their hooks.
+//! Initializes a new JavaScript engine with native functions, built-in modules and user modules, and finds the exported hooks.
 
 use crate::builtins::workers;
 use crate::engine::clock::Clock;
@@ -15,7 +15,7 @@ use rquickjs::promise::PromiseState;
 use rquickjs::{Ctx, Function, Module, Object, Promise, Runtime, Value};
 use std::sync::Arc;
 
-/// Lets a runtime import the modules of the group and the built-in ones.
+/// Installs the loader for the group's modules and the built-in modules.
 pub(super) fn set_imports(runtime: &Runtime, code: &Arc<Code>) {
     let resolver_code = code.clone();
     let code = code.clone();
@@ -141,7 +141,7 @@ fn evaluate<'js>(ctx: &Ctx<'js>, module: Module<'js, Declared>) -> rquickjs::Res
     module.namespace()
 }
 
-/// The value of a promise that must be settled after all jobs have run, because loading cannot wait.
+/// Runs jobs until the promise settles and returns its value. Fails if it stays pending, because loading cannot wait for I/O.
 fn settled_value<'js>(ctx: &Ctx<'js>, promise: &Promise<'js>) -> rquickjs::Result<Value<'js>> {
     let vm = vm(ctx)?;
     while promise.state() == PromiseState::Pending && vm.run_job(ctx) {}
@@ -156,7 +156,7 @@ fn settled_value<'js>(ctx: &Ctx<'js>, promise: &Promise<'js>) -> rquickjs::Resul
     Err(rquickjs::Exception::throw_type(ctx, message))
 }
 
-/// A property that exists. A `Proxy` may make up others when they are read.
+/// Reads a property only if it exists, because a `Proxy` may return a value for any name.
 fn property<'js>(object: &Object<'js>, name: &str) -> rquickjs::Result<Option<Value<'js>>> {
     if object.contains_key(name)? {
         object.get::<_, Value>(name).map(Some)
@@ -169,7 +169,7 @@ fn default_export<'js>(exports: &Object<'js>) -> rquickjs::Result<Option<Object<
     Ok(property(exports, "default")?.and_then(Value::into_object))
 }
 
-/// A method, bound to its object.
+/// Returns a method bound to its object.
 fn method<'js>(
     object: Option<&Object<'js>>,
     name: &str,
@@ -239,7 +239,7 @@ fn serialize_export<'js>(
 fn functions<'js>(exports: &Object<'js>) -> rquickjs::Result<HookFunctions<'js>> {
     let default = default_export(exports)?;
     let fetch = method(default.as_ref(), Hook::Fetch.name())?;
-    // Every app of Hono has an `errorHandler` of its own kind.
+    // Every Hono app has an unrelated `errorHandler` property, which is not a hook.
     let is_app = match (&default, &fetch) {
         (Some(app), Some(_)) => app.contains_key("onError")? && app.contains_key("routes")?,
         _ => false,

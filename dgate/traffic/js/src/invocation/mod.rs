@@ -1,9 +1,11 @@
-//! One run of a hook: enters a slot, polls the operations that the code has started, and enters the slot again with
-//! their results, within the limits. It runs in the request's own future, so no thread or task switch is needed.
+//! Drives one hook call to completion within its limits.
 //!
-//! `group` chooses the `slot`, and `loading` fills a new one. `opening` makes the first entry of most hooks.
-//! `background` continues what is left after the hook, and `abandoned` a hook whose client has left. `resident` polls the
-//! sockets and timers of an engine, on the worker of its `home`.
+//! An invocation enters the engine, polls the asynchronous operations that JavaScript started, and re-enters with their results. Each synchronous run of JavaScript is called an *entry*. All of this happens in the request's own future, without a thread or task switch.
+//!
+//! - `group` selects an engine (`instance`), and `loading` initializes new ones.
+//! - `fast_path` handles hooks that finish in their first entry.
+//! - `background` runs work that outlives the hook, and `abandoned` handles client disconnects.
+//! - `io_task` polls an engine's sockets and timers on the worker that `affinity` selects.
 
 mod abandoned;
 mod background;
@@ -42,10 +44,10 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::time::{Instant, Sleep};
 
-/// Maximum number of results per entry.
+/// Maximum number of operation results delivered per entry.
 const BATCH: usize = 64;
 
-/// CPU time after which a stream that never waits lets the other tasks of its thread run.
+/// CPU time after which an always-ready stream yields to other tasks.
 const SLICE: Duration = Duration::from_millis(1);
 
 /// Turns the result of a hook into a Rust value, inside the engine.
@@ -63,25 +65,24 @@ impl<T, F> Convert<T> for F where
 type CallFunction<'a> =
     &'a mut dyn for<'js> FnMut(&Ctx<'js>, &Vm<'js>) -> rquickjs::Result<Value<'js>>;
 
-/// Takes the result of that function.
+/// Receives the result of a `CallFunction`.
 type TakeResult<'a> =
     &'a mut dyn for<'js> FnMut(&Ctx<'js>, &Vm<'js>, Value<'js>) -> rquickjs::Result<()>;
 
-/// An invocation, as described at the top of this file. If it is dropped before [`Self::finish`], the client has
-/// disconnected.
+/// A running hook and its pending operations. Dropping it before [`Self::finish`] is treated as a client disconnect.
 pub(crate) struct Invocation {
     slot: Arc<Slot>,
     call: Arc<Call>,
-    /// Set if the call does not hold the exchange.
+    /// Keeps the exchange alive if the call holds only a weak reference.
     _exchange: Option<Exchange>,
-    /// Set if a copy has to wait for the work of `waitUntil`.
+    /// Makes a shadow request wait for `waitUntil` work.
     shadow_work: Option<Background>,
     stage: Stage,
-    /// Set when it has run as a hook of a request, which may go on.
+    /// The hook that finished, if it belongs to a request that may still be active.
     finished_hook: Option<Hook>,
-    /// Whether it counts in `Occupancy::awaited`. It does as long as a caller waits for one of its own results.
+    /// Whether a caller is waiting for this invocation's results, so that it counts in `Occupancy::awaited`.
     is_awaited: bool,
-    /// Whether chunks of streams start the time limits again.
+    /// Whether each stream chunk resets the time limits.
     renews_limits: bool,
     operations: Operations,
     started: Vec<StartedOperation>,
@@ -89,7 +90,7 @@ pub(crate) struct Invocation {
     ended: VecDeque<(u64, Outcome)>,
     begun: Instant,
     wall: Option<Pin<Box<Sleep>>>,
-    /// The age in nanoseconds since which `wall` does not count.
+    /// When the `wall` clock was suspended, in nanoseconds since the invocation started.
     wall_stopped_at: Option<NonZeroU64>,
 }
 
@@ -102,16 +103,16 @@ enum Stage {
     Returned,
     /// The remaining operations continue.
     Background,
-    /// Another value has taken everything over.
+    /// The state has been moved to another `Invocation`.
     Moved,
-    /// It makes one entry for the task of `resident`, which owns the operations.
+    /// A single entry on behalf of the engine's I/O task, which owns the operations.
     Engine,
 }
 
 /// The result of the first entry.
 pub(crate) enum Start<T, C> {
     Ended(Result<T, Failure>),
-    /// The hook waits. Contains the function that converts its result.
+    /// The hook is pending. Contains the function that will convert its result.
     Waits(C),
 }
 
@@ -120,7 +121,7 @@ impl Invocation {
         Opening::new(slot, call).into_invocation(Some(begun))
     }
 
-    /// One that has no operations, and that nobody awaits.
+    /// Creates an invocation that has no operations and is not awaited.
     #[inline]
     fn at_stage(slot: Arc<Slot>, call: Arc<Call>, stage: Stage, begun: Instant) -> Self {
         Self {
@@ -141,7 +142,7 @@ impl Invocation {
         }
     }
 
-    /// Continues the operations of a call that the engine has created.
+    /// Starts polling the operations of an engine-owned call.
     fn continue_for_engine(slot: &Arc<Slot>, call: Arc<Call>) {
         match call.role {
             Role::Engine => Self::reside(slot, call),
@@ -158,7 +159,7 @@ impl Invocation {
         self.begun.elapsed()
     }
 
-    /// Makes the time limits hold for the whole invocation, because no client can end an endless stream.
+    /// Stops stream chunks from resetting the time limits, because there is no client that could cancel an endless stream.
     pub(crate) fn without_client(mut self) -> Self {
         self.renews_limits = false;
         self
@@ -177,7 +178,7 @@ impl Invocation {
         }
     }
 
-    /// The first entry.
+    /// Runs the first entry.
     pub(crate) fn start<T, C>(
         &mut self,
         begin: impl for<'js> FnOnce(&Ctx<'js>, &Vm<'js>) -> rquickjs::Result<Value<'js>>,
@@ -208,11 +209,13 @@ impl Invocation {
             (Err(failure), ..) => Start::Ended(Err(failure)),
             (Ok(()), Some(converted), _) => Start::Ended(Ok(converted)),
             (Ok(()), None, Some(convert)) => Start::Waits(convert),
-            (Ok(()), None, None) => Start::Ended(Err(Failure::Broken("it ended twice".to_owned()))),
+            (Ok(()), None, None) => {
+                Start::Ended(Err(Failure::Broken("the hook returned twice".to_owned())))
+            }
         }
     }
 
-    /// Continues after the first entry.
+    /// Waits for a hook that is still pending after its first entry.
     pub(crate) async fn wait<T: Send + 'static>(
         &mut self,
         convert: impl Convert<T>,
@@ -247,8 +250,7 @@ impl Invocation {
         }
     }
 
-    /// Calls `entry` whenever there are results of operations, until it returns a value or the time is over. Returns
-    /// `None` if the next entry has to go through [`Self::queue`].
+    /// Calls `entry` whenever operations complete, until it returns a value or `limits.wall` expires. Returns `None` if the next entry must go through [`Self::queue`].
     fn poll_entries<T>(
         &mut self,
         cx: &mut Context<'_>,
@@ -273,7 +275,7 @@ impl Invocation {
             }
             if self.ended.is_empty() && !self.call.settled.swap(false, Relaxed) {
                 ready!(self.poll_wall(cx));
-                // A WebSocket has its own limit for silence.
+                // A WebSocket has its own idle timeout.
                 if self.call.serves_socket() {
                     self.call.restart_limits(self.age());
                     continue;
@@ -298,7 +300,7 @@ impl Invocation {
         let slot = &self.slot;
         let call = &self.call;
         let ended = &mut self.ended;
-        // Each callback of the engine has its own limits.
+        // Engine-owned callbacks run one at a time, because each has its own limits.
         let batch = if self.stage == Stage::Engine {
             1
         } else {
@@ -314,7 +316,7 @@ impl Invocation {
                     break;
                 };
                 vm.complete(ctx, id, outcome)?;
-                // Each result is a separate task of the event loop: the jobs that it causes run before the next one.
+                // Each result is a separate event loop task, so its microtasks run before the next result is delivered.
                 if !vm.run_jobs(ctx) {
                     return Ok(None);
                 }
@@ -350,14 +352,14 @@ impl Invocation {
         }
     }
 
-    /// Like [`Self::finish`], for a hook of a request. Its remaining work goes on while that runs.
+    /// Like [`Self::finish`], but lets the hook's pending work continue while its request is active.
     pub(crate) fn finish_hook(mut self, hook: Hook) {
         self.finished_hook = Some(hook);
         self.finish();
     }
 }
 
-/// Calls the function of an invocation, and then `end` if its result is there at once.
+/// Enters the engine and calls `begin`, followed by `end` if the result is available synchronously.
 fn first_entry(
     slot: &Arc<Slot>,
     call: &Arc<Call>,
@@ -376,7 +378,7 @@ fn first_entry(
     })
 }
 
-/// Records that the invocation of a call has ended.
+/// Closes the call and notifies the host environment.
 #[inline]
 fn close(call: &Call) {
     call.close();
@@ -385,7 +387,7 @@ fn close(call: &Call) {
     }
 }
 
-/// The value of a promise that is already settled. Otherwise watches the promise.
+/// Returns the result if it is a plain value or a settled promise. Otherwise watches the promise and returns `None`.
 fn settled_or_watch<'js>(
     vm: &Vm<'js>,
     id: u64,

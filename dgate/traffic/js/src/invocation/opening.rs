@@ -1,5 +1,4 @@
-//! The start of an invocation, up to the end of its first entry. Most hooks end there and leave nothing behind, so they
-//! never need the rest of an [`Invocation`].
+//! The fast path for synchronous hooks. Most hooks finish during their first entry into the engine and start no asynchronous work, so they never need a full [`Invocation`].
 
 use super::slot::Slot;
 use super::{Invocation, Stage, close, first_entry};
@@ -14,12 +13,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A call that counts in its slot. It must end with [`Self::close`] or [`Self::into_invocation`].
+/// A call that is counted as active in its engine. It must be consumed by [`Self::close`] or [`Self::into_invocation`].
 #[must_use]
 pub(crate) struct Opening {
     slot: Arc<Slot>,
     call: Arc<Call>,
-    /// Set if the call does not hold the exchange.
+    /// Keeps the exchange alive if the call holds only a weak reference.
     _exchange: Option<Exchange>,
     started: Vec<StartedOperation>,
 }
@@ -43,7 +42,7 @@ impl Opening {
         &self.call
     }
 
-    /// The first entry. Returns `None` if the hook waits.
+    /// Runs the hook. Returns `None` if its promise is still pending.
     #[inline]
     pub(crate) fn enter<T>(
         &mut self,
@@ -64,7 +63,7 @@ impl Opening {
         Ok(converted)
     }
 
-    /// Whether the first entry has left no operations, and the engine does not know the call.
+    /// Whether the hook left no operations, continuations or registration in the engine.
     #[inline]
     pub(crate) fn has_left_nothing(&self) -> bool {
         let is_known = self.call.registered.load(Relaxed) || self.call.settled.load(Relaxed);
@@ -72,20 +71,20 @@ impl Opening {
         self.started.is_empty() && !is_known && !may_resume
     }
 
-    /// The duration of the first entry. Most hooks therefore need no clock of their own.
+    /// Returns the duration measured by the engine, which saves most hooks from reading the clock again.
     #[inline]
     pub(crate) fn entry_time(&self) -> Duration {
         Duration::from_nanos(self.call.last_entry_nanos.load(Relaxed))
     }
 
-    /// Ends a call that [has left nothing](Self::has_left_nothing).
+    /// Ends a call that [has no pending work](Self::has_left_nothing).
     #[inline]
     pub(crate) fn close(self) {
         self.slot.remove_awaited();
         close(&self.call);
     }
 
-    /// Continues as an invocation that has begun at this time, or else with the first entry, which has just ended.
+    /// Converts to a full invocation. The start time defaults to the start of the entry that just ended.
     pub(crate) fn into_invocation(self, begun: Option<Instant>) -> Invocation {
         let begun = begun.unwrap_or_else(|| {
             let now = Instant::now();

@@ -1,4 +1,4 @@
-//! The unfinished asynchronous operations of one run of a hook, such as its `fetch` calls.
+//! Polls a hook invocation's pending asynchronous operations, such as `fetch` calls.
 
 use crate::engine::operation::{Outcome, StartedOperation};
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -6,8 +6,7 @@ use std::collections::VecDeque;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-/// The operations of an invocation. Usually there is one at a time, which has its own field. A set wakes its task
-/// needlessly after it has polled everything, and the whole request would be polled once more.
+/// A set of pending operations, optimized for the common case of one. That one is stored inline, because `FuturesUnordered` wakes its task after polling all futures, which would poll the whole request again.
 #[derive(Default)]
 pub(super) struct Operations {
     one: Option<StartedOperation>,
@@ -51,7 +50,7 @@ impl Operations {
         }
     }
 
-    /// The next finished operation.
+    /// Polls for the next finished operation.
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<(u64, Outcome)> {
         if let Some(one) = &mut self.one
             && let Poll::Ready(end) = Pin::new(one).poll(cx)

@@ -1,5 +1,4 @@
-//! Calls into an engine that wait for their turn, and run on another thread if they are expected to be long. [`turns`]
-//! decides that.
+//! Runs JavaScript after waiting for a busy engine, and offloads it to a blocking thread if it is expected to be slow. `engine/queue.rs` defines the policy. An *entry* is one synchronous run of JavaScript.
 
 use super::{Convert, Invocation, Stage, Start};
 use crate::engine::failure::Failure;
@@ -9,7 +8,7 @@ use dgate_core::upstream::{enter_worker, worker};
 use rquickjs::{Ctx, Value};
 
 impl Invocation {
-    /// Like [`Self::run`], with the turn for the first entry.
+    /// Like [`Self::run`], using an already acquired permit for the first entry.
     pub(crate) async fn run_in_turn<T: Send + 'static>(
         &mut self,
         turn: Turn,
@@ -27,7 +26,7 @@ impl Invocation {
         }
     }
 
-    /// Waits for a turn, and runs an entry.
+    /// Acquires a permit and runs `entry`.
     pub(super) async fn queue<R: Send + 'static>(
         &mut self,
         entry: impl FnOnce(&mut Self) -> R + Send + 'static,
@@ -41,7 +40,7 @@ impl Invocation {
         self.slot.turns.is_needed() || self.has_large_results()
     }
 
-    /// Whether the next entry leaves this thread because of the size of its data.
+    /// Whether the next entry should be offloaded because it processes a lot of data.
     fn has_large_results(&self) -> bool {
         self.ended.iter().any(|(_, outcome)| outcome.is_large()) && turns::on_worker()
     }
@@ -55,12 +54,12 @@ impl Invocation {
             return Ok(entry(self));
         }
         turn.leave_worker();
-        // The whole invocation moves. If the client disconnects, it is dropped after the entry, before the turn.
+        // Move the whole invocation to the thread. If the client disconnects, the invocation is dropped after the entry but before the permit.
         let stage = std::mem::replace(&mut self.stage, Stage::Moved);
         let mut moved = self.take(stage);
         let index = worker();
         let ended = dgate_model::blocking::spawn_blocking(move || {
-            // The thread belongs to the runtime of this worker.
+            // The blocking thread belongs to this worker's runtime.
             enter_worker(index);
             let result = entry(&mut moved);
             (moved, result, turn)

@@ -1,7 +1,6 @@
-//! The task that polls the sockets and timers of an engine, also between requests.
+//! The task that polls an engine's sockets and timers, even between requests.
 //!
-//! It does not keep its slot alive, and ends when the engine closes. It follows the slot to another worker, so that two
-//! workers do not wait for one engine.
+//! It holds only a weak reference to the engine and exits when the engine closes. If the engine moves to another worker, the task follows, so that two workers never contend for one engine.
 
 use super::operations::Operations;
 use super::slot::Slot;
@@ -21,7 +20,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, MissedTickBehavior};
 
-/// The time in which all callbacks together get `limits.cpu`, while no request runs.
+/// While no request is active, all callbacks share one `limits.cpu` budget per period.
 const IDLE_PERIOD: Duration = Duration::from_secs(10);
 
 /// How often a retired engine looks for idle sockets.
@@ -37,15 +36,16 @@ struct Resident {
     operations: Operations,
     started: Vec<StartedOperation>,
     ended: VecDeque<(u64, Outcome)>,
-    /// The start of the current period without requests, and the CPU time in it.
+    /// The start of the current period without requests.
     idle_since: Instant,
+    /// CPU time used since `idle_since`.
     spent_idle: Duration,
     /// When this task first saw that the engine is retired.
     retired_at: Option<Instant>,
 }
 
 impl Invocation {
-    /// Polls the operations of a call of the engine until the engine closes.
+    /// Spawns a task that polls an engine-owned call's operations until the engine closes.
     pub(super) fn reside(slot: &Arc<Slot>, call: Arc<Call>) {
         slot.lasting.add_call(call.clone());
         let resident = Resident {
@@ -96,9 +96,9 @@ impl Resident {
         }
     }
 
-    /// One long-lived stream can keep a retired engine alive, but must not keep its pools and their locks. No hook waits
-    /// longer than `wall` for a query, so a socket that is idle for that time is no longer needed. Heartbeats and reconnecting
-    /// drivers defeat that check, so the engine also has a deadline.
+    /// Closes a retired engine's sockets. One long-lived stream can keep the engine alive, but must not retain its connection pools and database locks.
+    ///
+    /// No hook waits longer than `wall` for a query, so a socket that is idle for that long is no longer needed. Heartbeats and reconnecting drivers defeat that check, so there is also an overall deadline.
     fn drain_if_retired(&mut self) {
         let Some(slot) = self.slot.upgrade() else {
             return;
@@ -154,7 +154,7 @@ impl Resident {
         self.ended = std::mem::take(&mut entry.ended);
         self.count_idle_time(is_idle);
         entry.slot.close_if_drained();
-        // A limit was reported when it was exceeded, and the running requests still need the other sockets.
+        // Keep running after an exceeded limit: it was already reported, and active requests still need the other sockets.
         if let Err(failure @ Failure::Broken(_)) = result {
             self.call.report_failure(CALLBACK, &failure);
             return Err(failure);
@@ -162,7 +162,7 @@ impl Resident {
         Ok(())
     }
 
-    /// Retires an engine that computes too much without requests.
+    /// Retires the engine if it uses too much CPU time between requests.
     fn count_idle_time(&mut self, is_idle: bool) {
         let spent = Duration::from_nanos(self.lasting.spent_nanos.swap(0, Relaxed));
         if !is_idle {
@@ -180,11 +180,11 @@ impl Resident {
     }
 }
 
-/// Without this task, such as after its runtime has ended, no socket of the engine would work.
+/// Retires the engine, because its sockets cannot work without this task, for example after the runtime shuts down.
 impl Drop for Resident {
     fn drop(&mut self) {
         self.call.close();
-        // These may hold the call.
+        // Drop unpolled operations too, because they may hold a reference to the call.
         self.call.take_inherited(&mut self.started);
         if self.lasting.close() {
             self.lasting.retire();

@@ -1,8 +1,6 @@
-//! A slot: a runtime with one context and the code of one group of modules.
+//! An engine instance: a QuickJS runtime with one context, loaded with one group of modules.
 //!
-//! A thread enters it only to run JavaScript, never across an `await`. The interrupt handler stops code that exceeds
-//! its time. After that, or after an out-of-memory error or a panic of the host, the slot is *retired*: requests that
-//! wait in it may finish, and new ones get another slot. Its sockets close after those requests.
+//! A thread locks the engine only for one synchronous run of JavaScript (an *entry*), never across an `await`. The interrupt handler stops code that exceeds its CPU limit. After an interrupt, an out-of-memory error or a panic in a host function, the engine is *retired*: pending requests may finish, but new ones use another engine. Its sockets close when the pending requests have ended.
 
 use super::Invocation;
 use super::home::Home;
@@ -36,16 +34,16 @@ use tokio::sync::Notify;
 
 const LOG_TARGET: &str = "dgate::js::invocation::slot";
 
-/// The duration of an entry from which waiting requests look for another slot.
+/// When an entry takes longer than this, waiting requests look for another engine.
 pub(super) const STALLED: Duration = Duration::from_millis(250);
 
-/// Number of slots in the process.
+/// Number of engines in the process.
 static COUNT: AtomicUsize = AtomicUsize::new(0);
 
-/// What an entry does. It is called once.
+/// The closure that an entry runs. It is called once.
 type EngineWork<'a> = &'a mut dyn for<'js> FnMut(&Ctx<'js>, &Vm<'js>) -> rquickjs::Result<()>;
 
-/// A slot, as described at the top of this file.
+/// A QuickJS runtime with its limits and lifecycle state.
 pub(crate) struct Slot {
     context: Context,
     code: Arc<Code>,
@@ -54,7 +52,7 @@ pub(crate) struct Slot {
     memory: Arc<Memory>,
     pub(super) lasting: Arc<Lasting>,
     pub(super) home: Home,
-    /// Whether the last entry took long.
+    /// Whether the last entry was slow.
     slow: AtomicBool,
     pub(crate) turns: Arc<Turns>,
     pub(crate) occupancy: Occupancy,
@@ -67,20 +65,19 @@ impl Drop for Slot {
     }
 }
 
-/// The invocations in a slot.
+/// Counts the invocations that are using an engine.
 #[derive(Default)]
 pub(crate) struct Occupancy {
-    /// Number of invocations that a caller waits for: unfinished hooks, streams that are being sent, `waitUntil`, and
-    /// other work whose request still runs. Each of them may wait for operations of another one.
+    /// Number of invocations that a caller is waiting for: unfinished hooks, outgoing streams, `waitUntil`, and other work for an active request. Any of them may await another invocation's operations.
     pub(super) awaited: AtomicU32,
-    /// Number of invocations that continue after that.
+    /// Number of invocations running in background tasks.
     pub(super) in_background: AtomicU32,
-    /// Notifies the latter when the former have ended.
+    /// Notifies background invocations when `awaited` reaches zero.
     pub(super) none_awaited: Notify,
 }
 
 impl Occupancy {
-    /// Whether nothing runs.
+    /// Whether no invocation is active.
     #[cfg(test)]
     pub(crate) fn is_empty(&self) -> bool {
         self.awaited.load(Relaxed) == 0 && self.background_count() == 0
@@ -147,7 +144,7 @@ impl Slot {
         Ok(slot)
     }
 
-    /// Number of slots in the process.
+    /// Returns the number of engines in the process.
     pub(crate) fn count() -> usize {
         COUNT.load(Relaxed)
     }
@@ -155,7 +152,7 @@ impl Slot {
     fn start_clock(&self, index: usize, budget: Duration) {
         self.clock.enter(index, budget);
         if budget.is_zero() {
-            // The watchdog would miss short entries.
+            // Interrupt now, because the watchdog would miss a short entry.
             self.interrupts.alarm().ring();
         }
         if !self.clock.is_watched() {
@@ -181,7 +178,7 @@ impl Slot {
         loaded.unwrap_or_else(|_| Err(Failure::Broken("loading panicked".to_owned())))
     }
 
-    /// Whether new requests should use another slot.
+    /// Whether new requests should use another engine.
     pub(crate) fn is_retired(&self) -> bool {
         self.lasting.is_retired()
     }
@@ -190,8 +187,7 @@ impl Slot {
     #[inline]
     pub(super) fn remove_awaited(&self) {
         let occupancy = &self.occupancy;
-        // Another thread may write `in_background` or retire the slot, and then read `awaited`.
-        // Only `SeqCst` on both sides guarantees that one of the threads sees the other's write.
+        // Another thread may write `in_background` or retire the engine, and then read `awaited`. Only `SeqCst` on both sides guarantees that one of the threads sees the other's write.
         if occupancy.awaited.fetch_sub(1, SeqCst) > 1 {
             return;
         }
@@ -201,7 +197,7 @@ impl Slot {
         self.close_if_drained();
     }
 
-    /// Closes the sockets of a retired slot that no request needs any more.
+    /// Closes a retired engine's sockets once no request needs them.
     #[inline]
     pub(super) fn close_if_drained(&self) {
         if self.is_retired() && self.occupancy.awaited.load(SeqCst) == 0 {
@@ -209,12 +205,12 @@ impl Slot {
         }
     }
 
-    /// Whether a thread is in the slot.
+    /// Whether a thread is running the engine.
     pub(crate) fn is_entered(&self) -> bool {
         self.clock.is_running()
     }
 
-    /// Whether one entry has kept the others waiting for a long time.
+    /// Whether a suspended or offloaded entry has held the engine for too long.
     pub(crate) fn is_stalled(&self) -> bool {
         self.turns.is_taken() && self.clock.running().is_some_and(|(took, _)| took > STALLED)
     }
@@ -238,7 +234,7 @@ impl Slot {
         result.ok_or_else(|| Failure::Broken("an entry has no result".to_owned()))
     }
 
-    /// [`Self::enter`] without a result. It is not generic, so it takes room in the processor's cache once.
+    /// The non-generic part of [`Self::enter`], which is compiled once to save instruction cache space.
     pub(super) fn enter_once(
         self: &Arc<Self>,
         call: &Arc<Call>,
@@ -246,11 +242,11 @@ impl Slot {
         work: EngineWork<'_>,
     ) -> Result<(), Failure> {
         if self.slow.load(Relaxed) {
-            // Sends complete responses first, so that they do not wait for this entry.
+            // Flush finished responses first, so that they do not wait for another slow entry.
             dgate_core::internal::batch::flush();
         }
         if self.turns.is_paused() && on_worker() {
-            // The worker would wait for a lock that it holds itself.
+            // Entering would deadlock, because a suspended fiber on this thread holds the lock.
             return Err(Failure::Broken("the engine is in use".to_owned()));
         }
         let mut new_calls = Vec::new();
@@ -302,12 +298,12 @@ impl Slot {
         if matches!(result, Err(Failure::Thrown(_))) {
             after_exception(ctx, vm, call);
         }
-        // Other invocations may wait for results of the code before an exception or an interrupt.
+        // Run jobs even after an exception or interrupt, because other invocations may depend on them.
         if vm.run_jobs(ctx) && !vm.unhandled.borrow().is_empty() {
             workers::announce_rejections(ctx, vm);
             vm.run_jobs(ctx);
         }
-        // It would make the next `import()` fail, even in another request.
+        // A stale exception would make the next `import()` fail, even in another request.
         let has_stale_exception = cfg!(debug_assertions) && ctx.has_exception();
         vm.check_socket_callback();
         let (took, mut spent) = self.clock.spent();
@@ -317,7 +313,7 @@ impl Slot {
             *new_calls = guests.new_calls;
         }
         self.record_time(call, took, spent);
-        // Code can catch the engine's own error, or it is lost with the job that it ends.
+        // Check the flag, because an out-of-memory error can be caught or lost with its job.
         if self.memory.exceeded() {
             result = Err(Failure::Limit(Limit::Memory));
         }
@@ -350,7 +346,7 @@ impl Slot {
         call.exceed(limit);
     }
 
-    /// Fails a shadow copy in an engine that has no connection. It would wait for its driver, or give another answer.
+    /// Fails a shadow request in an engine that was denied a connection. The request would otherwise hang in its database driver or produce a misleading response.
     #[cold]
     fn discard(&self, vm: &Vm<'_>, call: &Call) -> Failure {
         if self.lasting.close() {
@@ -384,7 +380,7 @@ impl Slot {
         }
     }
 
-    /// What each module exports, by index.
+    /// Returns each module's exports, by index.
     pub(crate) fn exports(&self) -> Vec<Exports> {
         self.context.with(|ctx| {
             let Ok(vm) = vm(&ctx) else { return Vec::new() };
@@ -414,7 +410,7 @@ fn on_large_stack(work: impl FnOnce() -> Result<(), Failure>) -> Result<(), Fail
     fiber::on_large_stack(work).unwrap_or(Err(Failure::Limit(Limit::Memory)))
 }
 
-/// Finishes what a hook has left behind when it threw.
+/// Runs pending jobs and saves `ctx.state` after a hook has thrown.
 fn after_exception<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, call: &Call) {
     vm.run_jobs(ctx);
     // Error handlers see the values that a failed hook has stored in `ctx.state`, as with plugins.

@@ -1,4 +1,4 @@
-//! The limit `wall` of an invocation. Its clock stands still during the waits of `engine/waits.rs`.
+//! Enforces `limits.wall`, an invocation's wall-clock limit. The clock is suspended during I/O that has its own timeout (see `engine/waits.rs`).
 
 use super::{Invocation, Stage};
 use crate::engine::waits::Awaited;
@@ -9,12 +9,12 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 impl Invocation {
-    /// Ready when the total time is over. The timer is created only when the invocation waits.
+    /// Resolves when the limit expires. The timer is created lazily, when the invocation first waits.
     pub(super) fn poll_wall(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let start = self.begun;
         if self.has_uncounted_wait() {
             let age = start.elapsed();
-            // Otherwise a series of short waits would never meet the timer.
+            // Check the deadline here, because a series of excluded waits would never poll the timer.
             if age >= self.call.wall_deadline() {
                 return Poll::Ready(());
             }
@@ -31,7 +31,7 @@ impl Invocation {
         wall.as_mut().poll(cx)
     }
 
-    /// Moves the deadline by the time for which the clock has stood still.
+    /// Resumes the clock and extends the deadline by the time it was suspended.
     pub(super) fn resume_wall(&mut self) {
         if let Some(stopped_at) = self.wall_stopped_at.take() {
             let stopped_at = Duration::from_nanos(stopped_at.get());
@@ -39,19 +39,19 @@ impl Invocation {
         }
     }
 
-    /// Whether only its request keeps it running. The timeouts of the route limit that.
+    /// Whether only the active request keeps this invocation alive, in which case the route's timeouts apply.
     fn waits_for_its_request(&self) -> bool {
         if !self.lives_with_request() || self.call.background.load(Relaxed) > 0 {
             return false;
         }
         let exchange = self.call.exchange();
-        // A copy can be given up without a report of its end.
+        // A shadow request can be abandoned without reporting its end.
         self.call.module.limits.is_default_wall
             && exchange.reports_its_end()
             && !exchange.is_shadow()
     }
 
-    /// Whether a wait runs that has its own timeout, and whose result someone needs.
+    /// Whether the invocation is waiting for I/O that has its own timeout and is still needed.
     fn has_uncounted_wait(&self) -> bool {
         if self.waits_for_its_request() {
             return true;

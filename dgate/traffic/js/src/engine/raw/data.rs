@@ -1,11 +1,10 @@
-//! The main userdata of an engine. Almost every native function needs it, so the context points to it, and no table is
-//! searched.
+//! Stores an engine's main userdata in the QuickJS context's opaque pointer. Almost every native function needs this data, so avoiding a table lookup matters.
 
 use rquickjs::{Ctx, Error, JsLifetime, Result, qjs};
 use std::any::TypeId;
 use std::ops::Deref;
 
-/// The userdata to which a context points. No other file can name the type, so only the runtime removes it.
+/// The target of the opaque pointer. The type is private, so only the runtime can remove it from the userdata.
 #[repr(C)]
 struct Stored<'js, T> {
     type_id: TypeId,
@@ -13,7 +12,7 @@ struct Stored<'js, T> {
     value: T,
 }
 
-// SAFETY: the only lifetime is that of the engine, and it changes in all fields.
+// SAFETY: `'js` is the only lifetime, and `Changed` replaces it in every field.
 unsafe impl<'js, T: JsLifetime<'js>> JsLifetime<'js> for Stored<'js, T> {
     type Changed<'to> = Stored<'to, T::Changed<'to>>;
 }
@@ -25,7 +24,7 @@ impl<T> Drop for Stored<'_, T> {
     }
 }
 
-/// A reference to the data of an engine.
+/// A reference to an engine's userdata.
 pub(crate) struct DataRef<'a, T>(&'a T);
 
 impl<T> Deref for DataRef<'_, T> {
@@ -37,7 +36,7 @@ impl<T> Deref for DataRef<'_, T> {
     }
 }
 
-/// Stores the data of the only context of a runtime. Fails if it has some already.
+/// Stores the userdata, or fails if it is already set. The runtime must have only this context.
 pub(crate) fn set<'js, T: JsLifetime<'js>>(ctx: &Ctx<'js>, value: T) -> Result<()> {
     if ctx.userdata::<Stored<'js, T>>().is_some() {
         return Err(Error::Unknown);
@@ -55,7 +54,7 @@ pub(crate) fn set<'js, T: JsLifetime<'js>>(ctx: &Ctx<'js>, value: T) -> Result<(
     Ok(())
 }
 
-/// The data of a context, if it has this type.
+/// Returns the userdata if it is set and has type `T`.
 #[inline]
 pub(crate) fn get<'a, 'js, T: JsLifetime<'js>>(ctx: &'a Ctx<'js>) -> Option<DataRef<'a, T>> {
     // SAFETY: the pointer is null or comes from `set`. Each `Stored` begins with the id of its type.

@@ -1,8 +1,6 @@
-//! Separate stacks for JavaScript. They are large enough for deep recursion on any thread, and let code pause.
+//! Runs JavaScript on separate stacks, which allow deep recursion on any thread and let synchronous code be suspended.
 //!
-//! Work that a worker starts with [`run`] is a *fiber*. When it calls [`pause`], `run` returns, and a task continues the
-//! fiber between the other tasks of the worker. A fiber never changes its thread, because its frames hold locks and
-//! addresses of thread-local values.
+//! [`run`] starts a *fiber* (a stackful coroutine). When the fiber calls [`pause`], `run` returns, and a spawned task resumes the fiber in between the worker's other tasks. A fiber never migrates to another thread, because its frames hold locks and pointers to thread-locals.
 
 use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
@@ -15,28 +13,27 @@ use std::task::{Context, Poll, ready};
 use std::thread::ThreadId;
 use tokio::sync::oneshot;
 
-/// The stack that JavaScript may use. It is enough for about 10,000 calls, as in V8.
+/// The JavaScript stack limit, which allows about 10,000 nested calls, as in V8.
 pub(crate) const JAVASCRIPT_BYTES: usize = 6 * 1024 * 1024;
 
-/// The size of a stack. Loading an optional module starts the limit of JavaScript anew, and native code needs room too.
-/// Only the pages in use take memory.
+/// The total stack size. Loading an optional module resets the JavaScript stack limit, and native code needs space too. Only touched pages use memory.
 const STACK_BYTES: usize = 2 * JAVASCRIPT_BYTES + 4 * 1024 * 1024;
 
 /// Maximum number of unused stacks that a thread keeps.
 const MAX_SPARE_STACKS: usize = 8;
 
-/// What a paused fiber waits for. With `None`, it only lets the other tasks run once.
+/// The event that resumes a paused fiber. `None` yields to other tasks once.
 pub(crate) type Until = Option<BoxFuture<'static, ()>>;
 
 type Running = Option<NonNull<Yielder<(), Until>>>;
 
 thread_local! {
     static SPARE_STACKS: RefCell<Vec<DefaultStack>> = const { RefCell::new(Vec::new()) };
-    /// The fiber on whose stack this thread is.
+    /// The fiber that this thread is currently running.
     static RUNNING: Cell<Running> = const { Cell::new(None) };
 }
 
-/// Restores [`RUNNING`] after a change of the stack, also during a panic.
+/// Restores [`RUNNING`] after a stack switch, even during a panic.
 struct RestoreRunning(Running);
 
 impl Drop for RestoreRunning {
@@ -45,7 +42,7 @@ impl Drop for RestoreRunning {
     }
 }
 
-/// `None` if the process is out of memory.
+/// Reuses or allocates a stack. Returns `None` if the process is out of memory.
 fn take_stack() -> Option<DefaultStack> {
     let spare = SPARE_STACKS.try_with(|stacks| stacks.borrow_mut().pop());
     spare
@@ -55,7 +52,7 @@ fn take_stack() -> Option<DefaultStack> {
 }
 
 fn return_stack(stack: DefaultStack) {
-    // A thread that is ending keeps none.
+    // The pool is unavailable during thread shutdown, so the stack is freed instead.
     let _ = SPARE_STACKS.try_with(|stacks| {
         let mut stacks = stacks.borrow_mut();
         if stacks.len() < MAX_SPARE_STACKS {
@@ -69,7 +66,7 @@ pub(crate) fn can_pause() -> bool {
     RUNNING.get().is_some()
 }
 
-/// Runs work on a stack with room for JavaScript: that of the fiber, or else a new one. `None` if there is no memory for it.
+/// Runs `work` on a stack large enough for JavaScript, using the current fiber's stack if possible. Returns `None` if allocation fails.
 pub(crate) fn on_large_stack<T>(work: impl FnOnce() -> T) -> Option<T> {
     if can_pause() {
         return Some(work());
@@ -80,21 +77,21 @@ pub(crate) fn on_large_stack<T>(work: impl FnOnce() -> T) -> Option<T> {
     Some(result)
 }
 
-/// Lets the other tasks of this thread run, if this code runs in a fiber.
+/// Suspends the current fiber so that other tasks can run. Does nothing outside a fiber.
 pub(crate) fn pause(until: Until) {
     let Some(yielder) = RUNNING.get() else { return };
     let _restore = RestoreRunning(Some(yielder));
-    // SAFETY: `RUNNING` names a fiber only while the thread is on its stack, where the yielder lives.
+    // SAFETY: `RUNNING` points to a yielder only while the thread is on the fiber stack that holds it.
     unsafe { yielder.as_ref() }.suspend(until);
 }
 
-/// How far work has come when [`run`] returns.
+/// The state of a fiber when [`run`] returns.
 pub(crate) enum Progress<R> {
     Done(R),
     Paused(Paused<R>),
 }
 
-/// Runs work as a fiber. The runtime of this thread must run its tasks on this thread only.
+/// Runs `work` as a fiber. Requires a current-thread Tokio runtime.
 pub(crate) fn run<R: Send + 'static>(work: impl FnOnce() -> R + 'static) -> Progress<R> {
     let Some(stack) = take_stack() else {
         return Progress::Done(work());
@@ -117,19 +114,19 @@ pub(crate) fn run<R: Send + 'static>(work: impl FnOnce() -> R + 'static) -> Prog
     }
 }
 
-/// Runs a fiber up to its next pause, or to its result.
+/// Runs a fiber until it pauses or returns.
 fn resume<R: 'static>(coroutine: &mut Coroutine<(), Until, R>) -> CoroutineResult<Until, R> {
     let _restore = RestoreRunning(RUNNING.get());
     coroutine.resume(())
 }
 
-/// A fiber that has paused. If its runtime ends first, it is leaked, because the frames of the engine cannot unwind.
+/// A suspended fiber. It is leaked if the Tokio runtime shuts down first, because QuickJS frames cannot unwind.
 struct PausedFiber<R: 'static> {
     coroutine: ManuallyDrop<Coroutine<(), Until, R>>,
     thread: ThreadId,
 }
 
-// SAFETY: only `finish` touches the coroutine, and only on its own thread. Dropping this value leaves it alone.
+// SAFETY: only `finish` accesses the coroutine, and only on the original thread. Dropping this value does not drop the coroutine.
 unsafe impl<R: Send + 'static> Send for PausedFiber<R> {}
 
 impl<R: Send + 'static> PausedFiber<R> {
@@ -153,7 +150,7 @@ impl<R: Send + 'static> PausedFiber<R> {
     }
 }
 
-/// Continues a fiber to its end, also if nobody waits for it any more. The `cpu` limit bounds that.
+/// Spawns a task that runs the fiber to completion, even if the result is no longer needed. The `cpu` limit bounds its run time.
 #[cold]
 fn continue_in_task<R: Send + 'static>(
     coroutine: Coroutine<(), Until, R>,
@@ -174,7 +171,7 @@ fn continue_in_task<R: Send + 'static>(
     Paused(receiver)
 }
 
-/// The result of a fiber that has paused.
+/// A future that resolves to a paused fiber's result.
 pub(crate) struct Paused<R>(oneshot::Receiver<R>);
 
 impl<R> Future for Paused<R> {
@@ -183,7 +180,7 @@ impl<R> Future for Paused<R> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<R> {
         match ready!(Pin::new(&mut self.0).poll(cx)) {
             Ok(result) => Poll::Ready(result),
-            // Without the pause, the panic would have reached this task too.
+            // Propagate the panic, as would have happened if the fiber had not paused.
             Err(_) => std::panic::resume_unwind(Box::new("a paused module has panicked")),
         }
     }

@@ -1,19 +1,18 @@
-//! A table with the ids of invocations or operations as keys.
+//! A fast hash map keyed by invocation or operation ID.
 //!
-//! The gateway chooses these ids, so their hash needs no protection against attacks. The default hash costs several
-//! times as much, and a `BTreeMap` moves its entries whenever the oldest one is removed.
+//! The gateway generates these IDs, so the hasher needs no HashDoS resistance. The default hasher is several times slower, and a `BTreeMap` shifts its entries whenever the oldest one is removed.
 
 use rquickjs::JsLifetime;
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 use std::ops::{Deref, DerefMut};
 
-/// An empty table with room for more entries frees its memory.
+/// A map with a larger capacity releases its memory when it becomes empty.
 const MAX_IDLE_CAPACITY: usize = 256;
 
 type Table<T> = HashMap<u64, T, BuildHasherDefault<IdHasher>>;
 
-/// The table. It has no order.
+/// An unordered map from IDs to values.
 pub(crate) struct ById<T>(Table<T>);
 
 // SAFETY: only the values have a lifetime.

@@ -1,25 +1,20 @@
-//! Makes an engine ask often enough whether it must stop.
+//! Makes QuickJS call its interrupt handler often enough to enforce the CPU limit.
 //!
-//! The engine counts calls and jumps, its *steps*, down from 10,000, and calls its interrupt handler at 0. A native call is
-//! one step however long it takes, so a loop over `Array.prototype.join` would exceed its limit by minutes. The engine has
-//! no function that changes the counter, so this file finds it in the context and writes to it.
+//! QuickJS counts calls and jumps (*steps*) down from 10,000 and calls the handler at 0. A native call is one step however long it takes, so a loop over `Array.prototype.join` could overrun its limit by minutes. There is no API for changing the counter, so this module locates it in the context's memory and writes to it directly. This is required for correctness and is not an optimization.
 //!
-//! This is no shortcut for speed: the CPU limit needs it.
-//!
-//! Only the thread in the engine writes to the counter. Other threads ring an [`Alarm`]. The engine notices it at the step
-//! after its next allocation, and after [`MAX_STEPS`] at the latest.
+//! Only the thread running the engine writes to the counter. Other threads set an [`Alarm`], which takes effect at the step after the next allocation, or after at most [`MAX_STEPS`].
 
 use rquickjs::{Context, Function, qjs};
 use std::sync::atomic::{AtomicBool, AtomicPtr, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
-/// The most steps between two looks at the alarm.
+/// Maximum number of steps between checks of the interrupt flag.
 const MAX_STEPS: i32 = 16;
 
-/// After this number of steps, the engine asks also without an alarm.
+/// Number of steps after which `must_stop` is called even if no interrupt was requested.
 const STEPS_WITHOUT_ALARM: i32 = 10_000;
 
-/// Tells an engine to ask soon whether it must stop.
+/// A flag that makes an engine call its interrupt handler soon.
 #[derive(Debug, Default)]
 pub(crate) struct Alarm {
     is_ringing: AtomicBool,
@@ -28,19 +23,19 @@ pub(crate) struct Alarm {
 }
 
 impl Alarm {
-    /// Any thread may call it.
+    /// Requests an interrupt check. Safe to call from any thread.
     pub(crate) fn ring(&self) {
         self.is_ringing.store(true, Relaxed);
     }
 
-    /// Lets the engine ask at its next step if the alarm rings.
+    /// Schedules the interrupt handler for the next step if an interrupt was requested.
     ///
     /// # Safety
-    /// This thread holds the lock of the engine, as in each function that the engine calls.
+    /// The calling thread must hold the engine's lock, as it does in every callback from QuickJS.
     #[inline]
     pub(super) unsafe fn pass_on(&self) {
         if self.is_ringing.load(Relaxed) {
-            // SAFETY: see above.
+            // SAFETY: the caller holds the engine's lock.
             unsafe { self.set_counter(1) };
         }
     }
@@ -57,14 +52,14 @@ impl Alarm {
     }
 }
 
-/// Connects an alarm with its engine.
+/// Connects an interrupt flag to its engine's step counter.
 pub(crate) struct InterruptHandler {
     alarm: Arc<Alarm>,
     _context: Context,
 }
 
 impl InterruptHandler {
-    /// Lets the engine call `must_stop` after each alarm, and every [`STEPS_WITHOUT_ALARM`]. `memory` is that of this engine.
+    /// Makes the engine call `must_stop` after each interrupt request, and every [`STEPS_WITHOUT_ALARM`] steps. `memory` must belong to the same engine.
     pub(crate) fn install(
         context: &Context,
         memory: &super::Memory,
@@ -99,24 +94,23 @@ impl InterruptHandler {
                 // `new Promise` turns the interruption into a rejection, so the next step must be interrupted too.
                 alarm.ring();
             }
-            // After an alarm the steps may be slow ones, so their number grows again from one.
+            // A request suggests that steps are slow, so the check interval restarts at one step.
             steps = if has_rung || stops {
                 1
             } else {
                 (steps * 2).min(MAX_STEPS)
             };
-            // SAFETY: the engine calls this closure.
+            // SAFETY: QuickJS calls this closure with the engine's lock held.
             unsafe { alarm.set_counter(steps) };
             stops
         };
         let runtime = context.runtime();
         runtime.set_interrupt_handler(Some(Box::new(on_interrupt)));
-        // SAFETY: `with` holds the lock of the engine.
+        // SAFETY: `with` holds the engine's lock.
         context.with(|_| unsafe { handler.alarm.set_counter(MAX_STEPS) });
         handler
     }
 
-    /// The alarm of the engine.
     pub(crate) fn alarm(&self) -> &Arc<Alarm> {
         &self.alarm
     }
@@ -128,9 +122,9 @@ impl Drop for InterruptHandler {
     }
 }
 
-/// Finds the only word of a context that each function call reduces by one.
+/// Locates the step counter, which is the only word in the context that every function call decrements.
 fn find_counter() -> Option<usize> {
-    // With the allocator of slots, which reports exact sizes.
+    // Use the counting allocator, because it reports exact allocation sizes.
     let (context, _) = super::engine(usize::MAX).ok()?;
     context.with(|ctx| {
         let raw = ctx.as_raw().as_ptr();
@@ -158,7 +152,7 @@ fn find_counter() -> Option<usize> {
 mod tests {
     use super::*;
 
-    /// The number of rounds that a loop with this body makes after the alarm has rung in its 1,000th round.
+    /// Requests an interrupt in a loop's 1,000th iteration, and returns how many more iterations run.
     fn rounds_after_alarm(body: &str) -> i32 {
         let (context, memory) = crate::engine::raw::engine(usize::MAX).unwrap();
         let is_due = Arc::new(AtomicBool::new(false));

@@ -1,7 +1,6 @@
-//! Values and atoms for native loops over data, such as those of JSON.
+//! Lightweight wrappers for QuickJS values and atoms, used in hot native loops such as JSON parsing.
 //!
-//! Each [`Value`] of rquickjs holds a reference to its context, and asks the engine for its type at each conversion.
-//! That takes a third of the time of such a loop. A [`LightValue`] borrows the context instead.
+//! Every rquickjs [`Value`] holds a counted reference to its context and queries its type on each conversion, which takes a third of such a loop's time. A [`LightValue`] borrows the context instead.
 
 use rquickjs::atom::PredefinedAtom;
 use rquickjs::{Ctx, Error, JsLifetime, Object, Result, Value, qjs};
@@ -10,19 +9,19 @@ use std::ffi::c_int;
 use std::marker::PhantomData;
 use std::mem::ManuallyDrop;
 
-/// The flags of a property in a literal: configurable, writable and enumerable. A failure to define it throws.
+/// The flags of an object literal's properties: configurable, writable and enumerable. A failed definition throws.
 const DATA_PROPERTY: c_int = (qjs::JS_PROP_C_W_E | qjs::JS_PROP_THROW) as c_int;
 
-/// The first items of a new array.
+/// The initial elements of a new array.
 pub(crate) type FirstItems<'c, 'js> = SmallVec<[LightValue<'c, 'js>; 8]>;
 
-/// A counted reference to a value of the engine.
+/// An owned reference to a JavaScript value.
 pub(crate) struct LightValue<'c, 'js> {
     ctx: &'c Ctx<'js>,
     raw: qjs::JSValue,
 }
 
-/// The type of a value, with the content of those that need no memory.
+/// A value's type, including the value itself if it is stored inline.
 pub(crate) enum Kind {
     Null,
     Bool(bool),
@@ -76,7 +75,7 @@ impl<'c, 'js> LightValue<'c, 'js> {
         }
     }
 
-    /// Another reference to a value.
+    /// Creates a new reference to an rquickjs value.
     #[inline]
     pub(crate) fn from_value(value: &'c Value<'js>) -> Self {
         let ctx = value.ctx();
@@ -86,7 +85,7 @@ impl<'c, 'js> LightValue<'c, 'js> {
     }
 
     /// # Safety
-    /// The caller owns `raw`, which is a result of a function of this engine.
+    /// The caller must own `raw`, which must have been returned by this engine.
     #[inline]
     unsafe fn from_result(ctx: &'c Ctx<'js>, raw: qjs::JSValue) -> Result<Self> {
         // SAFETY: the function only reads the tag.
@@ -116,7 +115,7 @@ impl<'c, 'js> LightValue<'c, 'js> {
 
     #[inline]
     pub(crate) fn kind(&self) -> Kind {
-        // SAFETY: each content is read only for its tag.
+        // SAFETY: each payload is read only after its tag has matched.
         unsafe {
             match qjs::JS_VALUE_GET_NORM_TAG(self.raw) {
                 qjs::JS_TAG_NULL => Kind::Null,
@@ -190,7 +189,7 @@ impl<'c, 'js> LightValue<'c, 'js> {
         Ok(u32::try_from(length).unwrap_or(u32::MAX))
     }
 
-    /// Defines a property as a literal does. Unlike an assignment, this runs no setter, such as that of `__proto__`.
+    /// Defines a data property. Unlike an assignment, this does not invoke setters such as `__proto__`.
     #[inline]
     pub(crate) fn define(&self, key: AtomRef<'_, 'js>, value: Self) -> Result<()> {
         let ctx = pointer(self.ctx);
@@ -229,7 +228,7 @@ impl<'c, 'js> LightValue<'c, 'js> {
         Ok(OwnKeys { ctx, table, count })
     }
 
-    /// Passes the text of a string to `read` without copying it. It is UTF-8, except for lone surrogates.
+    /// Passes a string's bytes to `read` without copying. They are UTF-8, except for lone surrogates.
     #[inline]
     pub(crate) fn with_bytes<T>(&self, read: impl FnOnce(&[u8]) -> T) -> Result<T> {
         let ctx = pointer(self.ctx);
@@ -250,7 +249,7 @@ impl<'c, 'js> LightValue<'c, 'js> {
 impl Drop for LightValue<'_, '_> {
     #[inline]
     fn drop(&mut self) {
-        // SAFETY: this is the end of our reference.
+        // SAFETY: `self` owns this reference and is not used again.
         unsafe { qjs::JS_FreeValue(pointer(self.ctx), self.raw) }
     }
 }
@@ -274,12 +273,12 @@ impl<'js> OwnKeys<'_, 'js> {
 
 impl Drop for OwnKeys<'_, '_> {
     fn drop(&mut self) {
-        // SAFETY: the table is ours, with its atoms.
+        // SAFETY: `self` owns the table and its atoms.
         unsafe { qjs::JS_FreePropertyEnum(pointer(self.ctx), self.table, self.count) }
     }
 }
 
-/// A borrowed key of a property.
+/// A borrowed atom (interned property key).
 #[derive(Clone, Copy)]
 pub(crate) struct AtomRef<'a, 'js> {
     raw: qjs::JSAtom,
@@ -297,7 +296,7 @@ impl<'js> AtomRef<'_, 'js> {
         Self::new(atom as qjs::JSAtom)
     }
 
-    /// A number that no other living atom of the engine has.
+    /// Returns an ID that is unique among the engine's live atoms.
     pub(crate) fn id(self) -> u32 {
         self.raw
     }
@@ -316,7 +315,7 @@ impl<'js> AtomRef<'_, 'js> {
     }
 }
 
-/// A counted reference to a key. [`rquickjs::Atom`] does not reveal its number.
+/// An owned reference to an atom. Unlike [`rquickjs::Atom`], it exposes the atom's ID.
 pub(crate) struct OwnedAtom<'js> {
     ctx: Ctx<'js>,
     raw: qjs::JSAtom,
@@ -356,7 +355,7 @@ impl<'js> OwnedAtom<'js> {
 impl Drop for OwnedAtom<'_> {
     #[inline]
     fn drop(&mut self) {
-        // SAFETY: this is the end of our reference.
+        // SAFETY: `self` owns this reference and is not used again.
         unsafe { qjs::JS_FreeAtom(pointer(&self.ctx), self.raw) }
     }
 }
@@ -380,7 +379,7 @@ mod tests {
     use super::*;
     use rquickjs::{Context, Runtime};
 
-    /// The engine aborts at its end if a reference is left.
+    /// QuickJS aborts on shutdown if a reference has leaked.
     #[test]
     fn builds_and_reads_values_without_leaks() {
         let runtime = Runtime::new().unwrap();

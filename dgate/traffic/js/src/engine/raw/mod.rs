@@ -1,11 +1,8 @@
-//! The only `unsafe` code of the engine: it loads bytecode, reads buffers and strings, counts memory, and switches stacks.
-//! `promises` observes promises, `interrupts` makes an engine check its time, and `light` has values for native loops.
-//! `data` and `native` make frequent calls cheaper.
-//! `regexp` takes over the matching of regular expressions.
+//! Safe wrappers around all of the engine's `unsafe` code.
 //!
-//! Loading bytecode is as powerful as running native code. Therefore [`Bytecode`] can only be created by [`compile`] in
-//! this process, and is never stored or sent, so [`load`] always reads valid code. Bytes of a buffer are copied before
-//! any other code can run, so that no slice of the engine's memory is used later.
+//! This file loads bytecode, reads buffers and strings, and enforces the memory limit. The submodules switch stacks (`fiber`), observe promises (`promises`), enforce CPU limits (`interrupts`), speed up frequent calls (`light`, `data`, `native`) and replace the regular expression matcher (`regexp`).
+//!
+//! Loading untrusted bytecode is equivalent to running native code. [`Bytecode`] can therefore only be created by [`compile`] in this process, and is never persisted or transmitted, so [`load`] always reads valid code. Buffer contents are copied before any other code can run, so no slice into the JavaScript heap can dangle.
 
 #![allow(unsafe_code)]
 
@@ -61,16 +58,16 @@ pub(crate) fn load<'js>(ctx: &Ctx<'js>, code: &Bytecode) -> Result<Module<'js, D
 /// Copies the bytes of an `ArrayBuffer`, a typed array or a `DataView`. `None` for other values.
 pub(crate) fn copy_bytes(value: &Value<'_>) -> Option<Vec<u8>> {
     let bytes = copy_object_bytes(object(value)?);
-    // A failed type check of the engine throws, and rquickjs leaves that exception pending.
+    // A failed QuickJS type check throws, and rquickjs leaves the exception pending.
     drop(value.ctx().catch());
     bytes
 }
 
 fn copy_object_bytes(object: &rquickjs::Object<'_>) -> Option<Vec<u8>> {
     if let Some(array) = object.as_typed_array::<u8>() {
-        // The engine returns the length from the creation of the view, but a view may track the length of its buffer.
+        // QuickJS reports the view's initial length, which is stale if the view tracks a resizable buffer.
         let length: Option<usize> = object.get("byteLength").ok();
-        // SAFETY: the getter has already run, and the slice is copied at once.
+        // SAFETY: the getter has already run, and the slice is copied immediately.
         let bytes = unsafe { array.as_bytes() }.filter(|bytes| Some(bytes.len()) == length);
         return bytes
             .map(<[u8]>::to_vec)
@@ -88,18 +85,18 @@ fn copy_view_bytes(object: &rquickjs::Object<'_>) -> Option<Vec<u8>> {
     let buffer = ArrayBuffer::from_object(object.get("buffer").ok()?)?;
     let offset: usize = object.get("byteOffset").ok()?;
     let length: usize = object.get("byteLength").ok()?;
-    // SAFETY: the getters have already run, and the slice is copied at once.
+    // SAFETY: the getters have already run, and the slice is copied immediately.
     let all = unsafe { buffer.as_bytes() }?;
     all.get(offset..offset.checked_add(length)?)
         .map(<[u8]>::to_vec)
 }
 
-/// Passes the text of a string to `read` without copying it. It is UTF-8, except for lone surrogates.
+/// Passes a string's bytes to `read` without copying. They are UTF-8, except for lone surrogates.
 pub(crate) fn with_bytes<T>(string: &JsString<'_>, read: impl FnOnce(&[u8]) -> T) -> Result<T> {
     light::LightValue::from_value(string).with_bytes(read)
 }
 
-/// The value as an object. [`Value::as_object`] first asks the engine which of six kinds of object it is.
+/// Casts a value to an object. This is faster than [`Value::as_object`], which first distinguishes six kinds of object.
 pub(crate) fn object<'a, 'js>(value: &'a Value<'js>) -> Option<&'a rquickjs::Object<'js>> {
     // SAFETY: the value has the tag of an object.
     value.is_object().then(|| unsafe { value.ref_object() })
@@ -113,7 +110,7 @@ pub(crate) fn address_of_string(value: &Value<'_>) -> Option<usize> {
     unsafe { qjs::JS_IsString(value).then(|| qjs::JS_VALUE_GET_PTR(value).addr()) }
 }
 
-/// Whether a job waits to be run. Asking costs a fifth of [`Ctx::execute_pending_job`] without a job.
+/// Whether a job is queued. On an empty queue, this costs a fifth as much as [`Ctx::execute_pending_job`].
 #[inline]
 pub(crate) fn has_pending_job(ctx: &Ctx<'_>) -> bool {
     // SAFETY: the context is alive, and the functions only read it.
@@ -122,7 +119,7 @@ pub(crate) fn has_pending_job(ctx: &Ctx<'_>) -> bool {
 
 /// Whether an object is one of JavaScript's plain objects or arrays.
 pub(crate) fn is_plain(object: &rquickjs::Object<'_>) -> bool {
-    /// `JS_CLASS_OBJECT`, the first class of the engine.
+    /// `JS_CLASS_OBJECT`, the first QuickJS class ID.
     const OBJECT: qjs::JSClassID = 1;
     // SAFETY: the value is alive, and the function only reads it.
     object.is_array() || unsafe { qjs::JS_GetClassID(object.as_raw()) } == OBJECT
@@ -143,19 +140,19 @@ pub(crate) fn bytes_array<'js>(ctx: &Ctx<'js>, bytes: &[u8]) -> Result<TypedArra
 /// other requests.
 const RESERVE: usize = 512 * 1024;
 
-/// Memory for the error of an interrupt, beyond what an engine has at that moment.
+/// Extra memory for creating an interrupt's error, on top of the engine's current usage.
 const INTERRUPT_RESERVE: usize = 64 * 1024;
 
 /// The largest allocation from the reserve.
 const MAX_RESERVE_ALLOCATION: usize = 16 * 1024;
 
-/// Memory that engines leave to the rest of the process, where a failed allocation would end it.
+/// Memory that engines leave free for Rust code, where a failed allocation would abort the process.
 const HEADROOM: usize = 8 * 1024 * 1024;
 
 /// How much an engine may grow between two checks of [`HEADROOM`].
 const GROWTH_STEP: usize = 2 * 1024 * 1024;
 
-/// Whether the system would give the process this much more memory. It may not under `ulimit -v` or `ulimit -d`.
+/// Whether the process can allocate `size` more bytes, which `ulimit -v` or `ulimit -d` may prevent.
 pub(crate) fn process_has_room(size: usize) -> bool {
     // The memory is never written, so it takes no pages.
     let mut probe = Vec::<u8>::new();
@@ -166,7 +163,7 @@ pub(crate) fn process_has_room(size: usize) -> bool {
 
 thread_local! { static IS_LIMIT_SUSPENDED: Cell<bool> = const { Cell::new(false) }; }
 
-/// Runs a step of bounded size that the engine cannot safely give up halfway. An exceeded limit is only recorded.
+/// Runs a bounded step in which QuickJS cannot safely handle allocation failure. Exceeding the limit is recorded but not enforced.
 fn without_memory_limit<T>(step: impl FnOnce() -> T) -> T {
     struct Restore(bool);
     impl Drop for Restore {
@@ -178,20 +175,19 @@ fn without_memory_limit<T>(step: impl FnOnce() -> T) -> T {
     step()
 }
 
-/// The memory of an engine. The engine's own limit is not sufficient: if no memory is left for an error object, it
-/// throws `null`, and it loses jobs that cannot be queued, so their promises never settle.
+/// Tracks and limits an engine's memory. QuickJS's built-in limit is not sufficient: it throws `null` when it cannot allocate an error, and drops jobs that it cannot queue, so their promises never settle.
 #[derive(Debug)]
 pub(crate) struct Memory {
     limit: usize,
-    /// The part of the limit for which the process had room.
+    /// How much of the limit the process is known to be able to allocate.
     granted: AtomicUsize,
     used: AtomicUsize,
-    /// Memory outside the engine that its objects hold, such as bodies.
+    /// Rust memory held by JavaScript objects, such as bodies.
     external: AtomicUsize,
-    /// The size up to which the last interrupt may allocate, even if the reserve is used up.
+    /// The total usage allowed while handling the last interrupt, even if the reserve is exhausted.
     interrupt_limit: AtomicUsize,
     exceeded: AtomicBool,
-    /// Most native calls that take long allocate, so the allocator looks at the alarm.
+    /// Checked by the allocator, because most slow native calls allocate.
     alarm: Arc<Alarm>,
 }
 
@@ -201,13 +197,12 @@ impl Memory {
         self.exceeded.load(Relaxed) && self.exceeded.swap(false, Relaxed)
     }
 
-    /// Makes the engine ask soon whether it must stop.
+    /// Makes the engine call its interrupt handler soon.
     pub(crate) fn ring_alarm(&self) {
         self.alarm.ring();
     }
 
-    /// Call it before the engine is interrupted. Without memory for the error it would throw `null`, which can be caught.
-    /// If that happens at the end of an async function, the engine aborts the process.
+    /// Reserves memory for an interrupt's error. Call this before interrupting, or QuickJS may throw a catchable `null` instead, which aborts the process if it happens at the end of an async function.
     pub(crate) fn make_room_for_interrupt(&self) {
         let limit = self.total().saturating_add(INTERRUPT_RESERVE);
         self.interrupt_limit.store(limit, Relaxed);
@@ -235,7 +230,7 @@ impl Memory {
         size <= MAX_RESERVE_ALLOCATION && wanted <= max_bytes || IS_LIMIT_SUSPENDED.get()
     }
 
-    // Only one thread at a time is in an engine.
+    // No atomic add is needed, because only one thread runs an engine at a time.
     fn add(&self, size: usize) {
         self.used.store(self.used.load(Relaxed) + size, Relaxed);
     }
@@ -246,7 +241,7 @@ impl Memory {
     }
 }
 
-/// Memory outside the engine that one of its objects holds. It counts towards the limit until this value is dropped.
+/// Charges Rust memory held by a JavaScript object to the engine's limit until dropped.
 #[derive(Debug)]
 pub(crate) struct MemoryCharge {
     memory: Arc<Memory>,
@@ -254,11 +249,11 @@ pub(crate) struct MemoryCharge {
 }
 
 impl MemoryCharge {
-    /// `None` if the limit does not allow this size.
+    /// Reserves `size` bytes. Returns `None` if that would exceed the limit.
     pub(crate) fn new(memory: &Arc<Memory>, size: usize) -> Option<Self> {
         let allowed = memory.has_room(size);
         allowed.then(|| {
-            // After they have left the engine, bodies may be dropped on any thread.
+            // This must be atomic, because a body handed to Rust may be dropped on any thread.
             memory.external.fetch_add(size, Relaxed);
             Self {
                 memory: memory.clone(),
@@ -274,7 +269,7 @@ impl Drop for MemoryCharge {
     }
 }
 
-/// An engine whose memory is counted and limited to this number of bytes.
+/// Creates a QuickJS runtime and context with a memory limit of `limit` bytes.
 pub(crate) fn engine(limit: usize) -> Result<(Context, Arc<Memory>)> {
     if !process_has_room(0) {
         return Err(Error::Allocation);
@@ -295,7 +290,7 @@ pub(crate) fn engine(limit: usize) -> Result<(Context, Arc<Memory>)> {
     Ok((context, memory))
 }
 
-/// The allocator of the process, with counting.
+/// Wraps the global allocator to track and limit an engine's memory.
 struct CountingAllocator(Arc<Memory>);
 
 impl CountingAllocator {

@@ -1,7 +1,6 @@
-//! Calls between Rust and JavaScript for the functions that most requests use. They need only the public functions of the engine.
+//! Low-overhead calls between Rust and JavaScript for frequently used functions, built on the public QuickJS API.
 //!
-//! They save 28 % of the instructions of a request whose function responds with JSON, compared with functions of rquickjs.
-//! Modules see no difference: they have the same errors, and no frame in stack traces, which a C function of the engine would have.
+//! Compared with rquickjs functions, they save 28 % of the instructions in a request that responds with JSON. Modules see no difference: errors are the same, and unlike QuickJS C functions they add no frame to stack traces.
 
 use rquickjs::class::JsClass;
 use rquickjs::function::OnceFn;
@@ -44,7 +43,7 @@ impl<'js> NativeCall<'_, 'js> {
         }
     }
 
-    /// The first arguments, which are required.
+    /// Returns the first `N` arguments, or fails if any is missing.
     #[inline]
     pub(crate) fn arguments<const N: usize>(&self) -> Result<[Value<'js>; N]> {
         if self.count < N {
@@ -57,7 +56,7 @@ impl<'js> NativeCall<'_, 'js> {
         Ok(std::array::from_fn(|index| unsafe { self.argument(index) }))
     }
 
-    /// An argument that may be missing.
+    /// Returns an optional argument.
     #[inline]
     pub(crate) fn optional(&self, index: usize) -> Option<Value<'js>> {
         // SAFETY: the index is checked.
@@ -68,7 +67,7 @@ impl<'js> NativeCall<'_, 'js> {
     /// The index is less than `count`.
     #[inline]
     unsafe fn argument(&self, index: usize) -> Value<'js> {
-        // SAFETY: the engine lends the arguments until the call returns. It may not align them on 32-bit systems.
+        // SAFETY: the arguments are valid until the call returns. They may be unaligned on 32-bit systems.
         unsafe {
             let value = self.arguments.add(index).read_unaligned();
             owned(self.ctx().clone(), value)
@@ -76,7 +75,7 @@ impl<'js> NativeCall<'_, 'js> {
     }
 }
 
-/// A reference of our own to a value that the engine lends.
+/// Creates an owned reference to a borrowed value.
 ///
 /// # Safety
 /// The value is alive, and belongs to the context.
@@ -89,14 +88,14 @@ unsafe fn owned(ctx: Ctx<'_>, value: qjs::JSValue) -> Value<'_> {
     }
 }
 
-/// The result of a [`Native`]. It owns a reference that only the engine frees, so it must be returned at once.
+/// The return value of a [`Native`]. It owns a reference that only QuickJS frees, so it must be returned immediately.
 #[must_use]
 pub(crate) struct Returned<'js>(qjs::JSValue, PhantomData<Ctx<'js>>);
 
 impl<'js> Returned<'js> {
     pub(crate) const UNDEFINED: Self = Self(qjs::JS_UNDEFINED, PhantomData);
 
-    /// A value that Rust keeps too.
+    /// Creates a new reference to a value that the caller keeps.
     #[inline]
     pub(crate) fn shared(value: &Value<'js>) -> Self {
         // SAFETY: the value is alive, and belongs to its context.
@@ -111,7 +110,7 @@ impl<'js> Returned<'js> {
     }
 }
 
-/// The class of the functions from [`function`], in the userdata of a runtime.
+/// The class ID of functions created by [`function`], stored in the runtime's userdata.
 #[derive(Clone, Copy, JsLifetime)]
 struct FunctionClass(qjs::JSClassID);
 
@@ -177,7 +176,7 @@ unsafe extern "C" fn call_native(
         std::mem::transmute::<*mut c_void, Native<'_>>(opaque)
     };
     let call = NativeCall {
-        // SAFETY: the engine lends its context and `this` until this function returns.
+        // SAFETY: the context and `this` are valid until this function returns.
         this: unsafe { owned(Ctx::from_raw(NonNull::new_unchecked(ctx)), this) },
         arguments,
         count: count as usize,
@@ -192,8 +191,7 @@ unsafe extern "C" fn call_native(
         .unwrap_or_else(|panic| throw(call.ctx(), move || resume_unwind(panic)))
 }
 
-/// Throws an error, or passes a panic through the frames of the engine. rquickjs does both only for its own functions,
-/// so this calls one.
+/// Throws an error, or propagates a panic across QuickJS frames. rquickjs does this only for its own functions, so a temporary one is called.
 #[cold]
 fn throw<'js>(ctx: &Ctx<'js>, fail: impl FnOnce() -> Error + 'js) -> qjs::JSValue {
     let fail = OnceFn::new(move || Err::<(), _>(fail()));
@@ -232,8 +230,7 @@ pub(crate) fn call<'js, const N: usize>(
     Ok(result)
 }
 
-/// Continues the panic of a native function, if there was one. rquickjs does that when one of its operations fails, and
-/// converting the marker of an exception fails without touching the exception.
+/// Resumes a native function's panic, if any. rquickjs resumes panics when one of its operations fails, and converting the exception marker fails without changing the pending exception.
 #[cold]
 fn raise(marker: Value<'_>) -> Error {
     let ctx = marker.ctx().clone();

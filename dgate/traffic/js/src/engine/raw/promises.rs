@@ -1,20 +1,19 @@
-//! Observes the promises of an engine, and adds reactions and jobs without running the code of a module. It needs only the
-//! public functions of the engine.
+//! Observes promises, and adds reactions and jobs without running module code. Uses only the public QuickJS API.
 
 use rquickjs::{Ctx, Error, Object, Result, Value, qjs};
 use std::ffi::{c_int, c_void};
 use std::ptr::NonNull;
 
-/// Gets the events of promises. Its functions must not panic, and their errors are dropped.
+/// Receives promise lifecycle events. Its methods must not panic, and their errors are ignored.
 pub(crate) trait PromiseObserver {
-    /// A promise was created. If it is the result of `then`, `parent` is about to get the reaction.
+    /// Called when a promise is created. If `then` created it, the reaction is about to be added to `parent`.
     fn created<'js>(promise: &Object<'js>, parent: &Value<'js>) -> Result<()>;
 
-    /// A job is about to call `then` of the value with which this promise was resolved.
+    /// Called before a job invokes `then` on the thenable that this promise was resolved with.
     fn adopts(promise: &Object<'_>) -> Result<()>;
 }
 
-/// Reports the promises of this engine from now on.
+/// Installs `O` as the engine's promise observer.
 pub(crate) fn observe<O: PromiseObserver>(ctx: &Ctx<'_>) {
     // SAFETY: the context is alive, and the hook needs no data.
     unsafe {
@@ -23,14 +22,14 @@ pub(crate) fn observe<O: PromiseObserver>(ctx: &Ctx<'_>) {
     }
 }
 
-/// Tells an object from all others that exist at the same time.
+/// Returns an object's address, which is unique among live objects.
 #[inline]
 pub(crate) fn address(object: &Value<'_>) -> usize {
     // SAFETY: this only reads the value itself.
     unsafe { qjs::JS_VALUE_GET_PTR(object.as_raw()).addr() }
 }
 
-/// Like `promise.then`, but it reads no property.
+/// Like `promise.then`, but without any property lookups.
 pub(crate) fn add_reaction<'js>(
     promise: &Value<'js>,
     on_fulfilled: &Value<'js>,
@@ -70,7 +69,7 @@ unsafe extern "C" fn job(
     _: c_int,
     values: *mut qjs::JSValue,
 ) -> qjs::JSValue {
-    // SAFETY: these are the two values of `enqueue`. The engine frees the result.
+    // SAFETY: `values` holds the two values passed to `enqueue`. QuickJS frees the result.
     unsafe {
         let function = values.read_unaligned();
         qjs::JS_Call(ctx, function, qjs::JS_UNDEFINED, 1, values.add(1))
@@ -91,8 +90,7 @@ unsafe extern "C" fn hook<O: PromiseObserver>(
     let Some(context) = NonNull::new(raw_ctx) else {
         return;
     };
-    // SAFETY: the engine calls this on the thread that holds its lock, and lends the values. Each gets a reference of its
-    // own, and nothing here outlives the call.
+    // SAFETY: QuickJS calls this hook with the engine's lock held and with live values. Each value is duplicated, and nothing outlives the call.
     let [promise, parent] = unsafe {
         let ctx = Ctx::from_raw(context);
         [promise, parent]
@@ -107,7 +105,7 @@ unsafe extern "C" fn hook<O: PromiseObserver>(
         O::adopts(promise)
     };
     if result.is_err() {
-        // The slot notices an exceeded limit without the exception.
+        // Exceeded limits are recorded separately, so the exception is not needed.
         drop(promise.ctx().catch());
     }
 }

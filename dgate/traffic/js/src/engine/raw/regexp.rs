@@ -1,8 +1,6 @@
-//! Brings the engine's calls of `lre_exec`, its matcher of regular expressions, to the faster one in `engine/regexp`.
+//! Redirects calls to `lre_exec`, the QuickJS regular expression matcher, to the faster matcher in `engine/regexp`.
 //!
-//! The engine has no hook for that, so the linker redirects the calls: `dgate/build.rs` passes `--wrap=lre_exec`, and
-//! the binary defines the new target with [`wrap_regexp_matcher!`](crate::wrap_regexp_matcher). Other programs keep the
-//! engine's matcher. A debug build runs both matchers, and aborts if they differ.
+//! QuickJS has no hook for this, so the linker redirects the calls: `dgate/build.rs` passes `--wrap=lre_exec`, and the binary defines the wrapper with [`wrap_regexp_matcher!`](crate::wrap_regexp_matcher). Other binaries keep the original matcher. Debug builds run both matchers and abort if they disagree.
 
 use super::{Memory, MemoryCharge};
 use crate::engine::regexp::{Charge, Exceeded, Header, Host, Matcher, Unit};
@@ -14,17 +12,17 @@ use std::ptr::{NonNull, null};
 use std::slice;
 use std::sync::Arc;
 
-/// The compiled patterns of an engine take at most this much, and at most a sixteenth of its memory limit.
+/// Maximum size of an engine's pattern cache, which is also capped at a sixteenth of the memory limit.
 const MAX_CACHE_BYTES: usize = 4 * 1024 * 1024;
 
-/// The results of `lre_exec`.
+// Return codes of `lre_exec`.
 const NO_MATCH: c_int = 0;
 const MATCH: c_int = 1;
 const OUT_OF_MEMORY: c_int = -1;
 const OUT_OF_TIME: c_int = -2;
 
 unsafe extern "C" {
-    /// It only reads constant tables.
+    /// Safe because it only reads constant tables.
     safe fn lre_canonicalize(character: u32, is_unicode: bool) -> c_int;
     fn lre_check_timeout(context: *mut qjs::JSContext) -> c_int;
 }
@@ -52,7 +50,7 @@ macro_rules! wrap_regexp_matcher {
         #[unsafe(no_mangle)]
         unsafe extern "C" fn __wrap_lre_exec($($argument: $type),+) -> ::std::ffi::c_int {
             let call = $crate::RegexpCall { $($argument),+ };
-            // SAFETY: only the engine calls this function, with the arguments that it has for `lre_exec`.
+            // SAFETY: only QuickJS calls this function, with valid `lre_exec` arguments.
             unsafe { call.run(|| __real_lre_exec($($argument),+)) }
         }
     };
@@ -60,7 +58,7 @@ macro_rules! wrap_regexp_matcher {
 
 /// The arguments of `lre_exec`.
 pub struct RegexpCall {
-    /// For the result: pointers into the text, or null.
+    /// Receives the capture positions, as pointers into the input or null.
     pub slots: *mut *const u8,
     pub bytecode: *const u8,
     pub text: *const u8,
@@ -72,14 +70,14 @@ pub struct RegexpCall {
 }
 
 impl RegexpCall {
-    /// Answers the call, if necessary with `in_engine`, which calls the real `lre_exec`.
+    /// Runs the match, falling back to `in_engine`, which calls the real `lre_exec`.
     ///
     /// # Safety
-    /// The fields are the arguments of a running call by the engine.
+    /// The fields must be the arguments of an `lre_exec` call that is in progress.
     pub unsafe fn run(&self, in_engine: impl FnOnce() -> c_int) -> c_int {
         // SAFETY: the caller guarantees the same.
         let compiled = catch_unwind(AssertUnwindSafe(|| unsafe { self.run_compiled() }));
-        // A panic cannot pass the frames of the engine. A release build asks the engine instead, and a debug build aborts.
+        // A panic cannot unwind through QuickJS. Release builds fall back to the original matcher, and debug builds abort.
         debug_assert!(compiled.is_ok(), "the matcher has panicked");
         let Ok(Some(status)) = compiled else {
             return in_engine();
@@ -105,12 +103,11 @@ impl RegexpCall {
         engine_status
     }
 
-    /// `None` if the pattern is not compiled.
+    /// Runs the fast matcher. Returns `None` if it has not compiled the pattern.
     unsafe fn run_compiled(&self) -> Option<c_int> {
         let start = usize::try_from(self.start).ok()?;
         let length = usize::try_from(self.length).ok()?;
-        // SAFETY: this thread is in the engine. The bytecode and the text are strings, which the engine holds during the
-        // call, and in a pause nothing else enters it. It has allocated as many slots as the header names.
+        // SAFETY: this thread holds the engine's lock, even while the match is suspended. QuickJS keeps the bytecode and input strings alive during the call, and has allocated as many slots as the header specifies.
         unsafe {
             let ctx = Ctx::from_raw(NonNull::new(self.context.cast())?);
             let data = ctx.userdata::<MatcherData>()?;
@@ -131,7 +128,7 @@ impl RegexpCall {
             }
             let matcher = data.matcher.borrow();
             for slot in 0..header.group_slots() {
-                // The engine trusts the pointers, so they are within the text whatever the matcher says.
+                // QuickJS trusts these pointers, so clamp them to the input.
                 self.slots.add(slot).write(
                     matcher.position(slot).map_or(null(), |position: usize| {
                         self.text.add(position.min(length) << self.is_wide)
@@ -148,7 +145,7 @@ impl RegexpCall {
     }
 }
 
-/// The userdata of an engine.
+/// Per-engine matcher state, stored as userdata.
 #[derive(JsLifetime)]
 struct MatcherData {
     matcher: RefCell<Matcher>,
@@ -169,7 +166,7 @@ impl MatcherData {
     }
 }
 
-/// Gives an engine its matcher, which takes no memory until it is called.
+/// Installs an engine's matcher, which allocates nothing until first use.
 pub(super) fn add_matcher(ctx: &Ctx<'_>, memory: &Arc<Memory>) -> Result<()> {
     let data = MatcherData {
         matcher: RefCell::new(Matcher::new(MAX_CACHE_BYTES.min(memory.limit / 16))),
@@ -190,7 +187,7 @@ impl Host for EngineHost<'_, '_> {
     }
 
     fn is_time_up(&self) -> bool {
-        // SAFETY: the context is alive, and this thread is in it. The function calls its interrupt handler.
+        // SAFETY: the context is alive and locked by this thread. The function calls the interrupt handler.
         unsafe { lre_check_timeout(self.ctx.as_raw().as_ptr()) != 0 }
     }
 
@@ -208,7 +205,7 @@ impl Host for EngineHost<'_, '_> {
 
 #[cfg(test)]
 pub(crate) mod reference {
-    //! The compiler and the matcher of the engine, for tests. Their program is linked without `--wrap`.
+    //! The QuickJS pattern compiler and matcher, as a reference for tests. Test binaries are linked without `--wrap`.
 
     use super::*;
     use std::ffi::{CString, c_char};
@@ -238,7 +235,7 @@ pub(crate) mod reference {
         lre_canonicalize(character, is_unicode).cast_unsigned()
     }
 
-    /// Bytecode of the engine.
+    /// A pattern compiled by QuickJS.
     pub(crate) struct Compiled(Vec<u8>);
 
     impl Compiled {
@@ -275,7 +272,7 @@ pub(crate) mod reference {
             &self.0
         }
 
-        /// The positions of the groups, or none without a match. `None` if the engine was interrupted.
+        /// Returns the capture positions, which are empty if there is no match. Returns `None` if interrupted.
         pub(crate) fn find<U: Unit>(
             &self,
             ctx: &Ctx<'_>,
@@ -287,7 +284,7 @@ pub(crate) mod reference {
             let mut slots = vec![null(); header.all_slots()];
             let base = text.as_ptr().cast::<u8>();
             let is_wide = c_int::from(size_of::<U>() == 2);
-            // SAFETY: the engine has made the bytecode, and the slots are as many as it names.
+            // SAFETY: QuickJS generated the bytecode, and `slots` has the length that its header specifies.
             let status = unsafe {
                 lre_exec(
                     slots.as_mut_ptr(),

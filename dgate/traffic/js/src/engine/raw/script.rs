@@ -1,7 +1,6 @@
-//! Bytecode of a classic script, which is not in strict mode. rquickjs has bytecode for modules only.
+//! Compiles and runs classic (non-strict) scripts, because rquickjs supports bytecode only for modules.
 //!
-//! The script is the body of an `async` function, as wrangler bundles it. Its declarations therefore do not replace the
-//! globals that built-in modules use, and it ends with a promise, like a module.
+//! The script is wrapped in an `async` function, as in a wrangler bundle. Its declarations therefore cannot replace globals that built-in modules use, and it evaluates to a promise, like a module.
 
 use super::without_memory_limit;
 use rquickjs::{Ctx, Error, Promise, Result, Value, qjs};
@@ -11,7 +10,7 @@ use std::ffi::CString;
 pub(crate) struct Script(Box<[u8]>);
 
 impl Script {
-    /// Number of lines that the engine sees before the first line of the source.
+    /// Number of wrapper lines inserted before the source.
     pub(crate) const ADDED_LINES: u32 = 1;
 
     /// Compiles a script. Syntax errors are exceptions.
@@ -27,7 +26,7 @@ impl Script {
         let context = ctx.as_raw().as_ptr();
         let eval_flags = (qjs::JS_EVAL_TYPE_GLOBAL | qjs::JS_EVAL_FLAG_COMPILE_ONLY) as i32;
         let write_flags = (qjs::JS_WRITE_OBJ_BYTECODE | qjs::JS_WRITE_OBJ_STRIP_SOURCE) as i32;
-        // SAFETY: both texts end with NUL. The engine returns `size` bytes or null, and they are copied before they are freed.
+        // SAFETY: both strings are NUL-terminated. QuickJS returns `size` bytes or null, and the bytes are copied before they are freed.
         unsafe {
             let function = qjs::JS_Eval(
                 context,
@@ -54,7 +53,7 @@ impl Script {
         }
     }
 
-    /// Starts the script, and returns the promise of its end.
+    /// Runs the script and returns a promise for its completion.
     pub(crate) fn run<'js>(&self, ctx: &Ctx<'js>) -> Result<Promise<'js>> {
         let context = ctx.as_raw().as_ptr();
         let flags = qjs::JS_READ_OBJ_BYTECODE as i32;

@@ -1,24 +1,23 @@
-//! Reads the bytecode of libregexp, the engine's compiler of patterns. No other file knows its format.
+//! Decodes the bytecode produced by libregexp, the QuickJS regular expression compiler. Only this file depends on the format.
 //!
-//! The format is private to the engine, whose version is pinned. After an upgrade, compare this file with
-//! `libregexp-opcode.h` and `lre_exec_backtrack`.
+//! The format is internal to QuickJS, so its version is pinned. After an upgrade, compare this file with `libregexp-opcode.h` and `lre_exec_backtrack`.
 
 use super::class::{Case, Class, LINE_ENDS, Range, SPACES, complement};
 use super::host::Host;
 use super::step::{Assertion, Index, Loop, Step};
 use std::collections::BTreeMap;
 
-/// The flags in two bytes, the number of groups, the number of registers, and the length of the code in four bytes.
+/// The header contains flags (2 bytes), the group count (1), the register count (1) and the code length (4).
 const HEADER_BYTES: usize = 8;
 
 const FLAG_UNICODE: u16 = 1 << 4;
 const FLAG_STICKY: u16 = 1 << 5;
 const FLAG_UNICODE_SETS: u16 = 1 << 8;
 
-/// The length of the loop over all start positions, with which a pattern without the flag `y` begins.
+/// The size of the prologue that tries every start position in a non-sticky pattern.
 const SEARCH_LOOP_BYTES: usize = 11;
 
-/// The codes of the instructions. With `_I` they ignore case, and with `_M` they know lines.
+/// Opcodes. The suffix `_I` means case-insensitive, and `_M` means multiline.
 mod op {
     pub(super) const CHAR: u8 = 1;
     pub(super) const CHAR_I: u8 = 2;
@@ -62,18 +61,18 @@ mod op {
     pub(super) const PREV: u8 = 44;
 }
 
-/// The start of bytecode.
+/// The bytecode header.
 #[derive(Clone, Copy)]
 pub(crate) struct Header(pub(crate) [u8; HEADER_BYTES]);
 
 impl Header {
-    /// The length of the header and the code. The names of groups follow, which a match does not need.
+    /// Returns the size of the header and code, excluding the trailing group names, which matching does not need.
     pub(crate) fn total_bytes(self) -> usize {
         let [.., a, b, c, d] = self.0;
         HEADER_BYTES + u32::from_ne_bytes([a, b, c, d]) as usize
     }
 
-    /// The number of slots for groups. The whole match is the first group.
+    /// Returns the number of capture slots. Group 0 is the whole match.
     pub(crate) fn group_slots(self) -> usize {
         2 * usize::from(self.0[2])
     }
@@ -95,14 +94,14 @@ impl Header {
     }
 }
 
-/// The steps that match a pattern at one position.
+/// A decoded pattern, which matches at a single start position.
 pub(super) struct Pattern {
     pub(super) header: Header,
     pub(super) steps: Vec<Step>,
     pub(super) classes: Vec<Class>,
 }
 
-/// `None` if the bytecode is too long, or has a reference in a lookbehind or to a name that several groups share.
+/// Decodes a pattern. Returns `None` if it is too long, or contains a backreference inside a lookbehind or to a duplicate group name.
 pub(super) fn decode(bytecode: &[u8], host: &dyn Host) -> Option<Pattern> {
     let length = Index::try_from(bytecode.len()).ok()?;
     let header = Header(*bytecode.first_chunk()?);
@@ -138,7 +137,7 @@ struct Decoder<'a> {
     offset: usize,
     header: Header,
     classes: Vec<Class>,
-    /// The classes by the bytes of their instruction.
+    /// Deduplicates character classes by their encoded instruction.
     known_classes: BTreeMap<&'a [u8], Index>,
     host: &'a dyn Host,
 }
@@ -237,7 +236,7 @@ impl Decoder<'_> {
             op::NOT_SPACE => Some(complement(SPACES)),
             op::RANGE | op::RANGE_I => {
                 let mut ranges = self.list_of_ranges(Self::short)?;
-                // The highest number stands for all characters from there on.
+                // An upper bound of 0xffff means that the range is unbounded.
                 if let Some((_, last @ 0xffff)) = ranges.last_mut() {
                     *last = u32::MAX;
                 }
@@ -254,20 +253,20 @@ impl Decoder<'_> {
             .collect()
     }
 
-    /// Reads a distance from the end of the instruction.
+    /// Reads a relative jump and returns its absolute offset.
     fn target(&mut self) -> Option<Index> {
         let distance = self.long()?.cast_signed();
         let target = self.offset.checked_add_signed(distance as isize)?;
         (target < self.bytecode.len()).then_some(target as Index)
     }
 
-    /// Reads the number of a group, and returns the slot of its start.
+    /// Reads a group number and returns the slot for the group's start position.
     fn group(&mut self) -> Option<Index> {
         let slot = 2 * Index::from(self.byte()?);
         (usize::from(slot) < self.header.group_slots()).then_some(slot)
     }
 
-    /// Reads the number of a register, and returns its slot.
+    /// Reads a register number and returns its slot.
     fn register(&mut self) -> Option<Index> {
         let slot = self.header.group_slots() + usize::from(self.byte()?);
         (slot < self.header.all_slots()).then_some(slot as Index)

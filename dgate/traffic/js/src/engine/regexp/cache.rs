@@ -1,7 +1,6 @@
-//! Decides which patterns of an engine are worth compiling, and keeps their programs.
+//! Detects frequently used regular expressions and caches their compiled programs.
 //!
-//! Patterns are found by their bytecode and not by its address: addresses are reused, and `new RegExp` and `split`
-//! compile the same pattern again and again.
+//! Patterns are keyed by bytecode content instead of address, because addresses are reused, and `new RegExp` and `split` recompile the same pattern repeatedly.
 
 use super::host::{Charge, Host};
 use super::program::Program;
@@ -10,20 +9,18 @@ use std::collections::hash_map::Entry as MapEntry;
 
 const LOG_TARGET: &str = "dgate::js::engine::regexp";
 
-/// A pattern is hot when the engine may have spent about the time of a compilation on it. The unit of this *heat* is one
-/// position of a text.
+/// A pattern is compiled once its estimated matching cost in QuickJS reaches the cost of compiling it. Costs are measured in input positions.
 const HOT: usize = 1024;
 const HOT_PER_BYTE: usize = 2;
 const HEAT_OF_CALL: usize = 16;
 
-/// The memory of an entry without programs, with its share of the map.
+/// Estimated size of an empty entry, including hash map overhead.
 const ENTRY_BYTES: usize = 192;
 
-/// The most patterns with the same fingerprint. Each call may compare its bytecode with all of them.
+/// Maximum number of patterns per fingerprint, because a lookup may compare against all of them.
 const MAX_VARIANTS: usize = 8;
 
-/// A full cache is emptied after so many calls that it could not serve. If that happened at once, a module with too many
-/// patterns would compile them all the time.
+/// A full cache is cleared after this many misses. Clearing it immediately would make a module with too many patterns recompile them constantly.
 const MISSES_BEFORE_RESET: u32 = 100_000;
 
 pub(super) struct Cache {
@@ -40,16 +37,16 @@ struct Entry {
 
 struct Variant {
     bytecode: Box<[u8]>,
-    /// `None` if only the engine can match the pattern.
+    /// `None` if the pattern is unsupported and must be matched by QuickJS.
     program: Option<Program>,
     _charge: Charge,
 }
 
-/// The memory of the cache.
+/// Tracks the cache's memory usage.
 struct Room {
     max_bytes: usize,
     used_bytes: usize,
-    /// `None` until something has not fitted.
+    /// `None` until a reservation fails.
     misses_since_full: Option<u32>,
 }
 
@@ -65,7 +62,7 @@ impl Room {
         None
     }
 
-    /// Counts a call without a program, and returns whether the cache is full.
+    /// Records a cache miss and returns whether the cache is full.
     fn count_miss(&mut self) -> bool {
         if let Some(misses) = &mut self.misses_since_full {
             *misses += 1;
@@ -86,7 +83,7 @@ impl Cache {
         }
     }
 
-    /// The program for a call that may try this number of positions. `None` leaves the call to the engine.
+    /// Returns the program for a search over `positions` start positions, or `None` to fall back to QuickJS.
     pub(super) fn program(
         &mut self,
         bytecode: &[u8],
@@ -128,7 +125,7 @@ impl Cache {
 }
 
 impl Variant {
-    /// `None` if there is no room for it.
+    /// Compiles a pattern. Returns `None` if it does not fit in the cache.
     #[cold]
     fn compile(bytecode: &[u8], room: &mut Room, host: &dyn Host) -> Option<Self> {
         let program = Program::compile(bytecode, host);
@@ -145,7 +142,7 @@ impl Variant {
     }
 }
 
-/// A hash of short bytecode, and of samples of long bytecode. One class of Unicode can take thousands of bytes.
+/// Hashes bytecode. Long bytecode is sampled, because one Unicode class can take thousands of bytes.
 fn fingerprint(bytecode: &[u8]) -> u64 {
     const SAMPLES: usize = 16;
     const ODD_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;

@@ -1,10 +1,10 @@
-//! A test for one character. Letters, `.`, `\s` and `[a-z]` are all classes.
+//! Character classes for the regular expression matcher. Literals, `.`, `\s` and `[a-z]` are all represented as classes.
 
 use super::host::Host;
 use super::symbols::{HIGHER, Symbols};
 use std::sync::OnceLock;
 
-/// The first and the last character of a range.
+/// An inclusive range of code points.
 pub(super) type Range = (u32, u32);
 
 pub(super) const LINE_ENDS: &[Range] = &[(0x0a, 0x0a), (0x0d, 0x0d), (0x2028, 0x2029)];
@@ -22,11 +22,11 @@ pub(super) const SPACES: &[Range] = &[
     (0xfeff, 0xfeff),
 ];
 
-/// How a character is changed before it is compared.
+/// The case folding applied before characters are compared.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Case {
     Exact,
-    /// The flag `i`, whose rules differ with the flags `u` and `v`.
+    /// The `i` flag. The `u` and `v` flags select different folding rules.
     Folded {
         is_unicode: bool,
     },
@@ -43,14 +43,14 @@ impl Case {
 
 /// A set of characters.
 pub(super) struct Class {
-    /// Exact for Latin-1. With [`HIGHER`], the ranges decide.
+    /// An exact bitset for Latin-1. If it contains [`HIGHER`], other characters are looked up in `ranges`.
     pub(super) symbols: Symbols,
     ranges: Box<[Range]>,
     case: Case,
 }
 
 impl Class {
-    /// The ranges are sorted, and do not overlap.
+    /// Creates a class from sorted, non-overlapping ranges.
     pub(super) fn new(ranges: Vec<Range>, case: Case, host: &dyn Host) -> Self {
         let mut symbols = Symbols::NONE;
         for &(first, last) in &ranges {
@@ -72,7 +72,7 @@ impl Class {
         let has_higher = ranges
             .last()
             .is_some_and(|&(_, last)| last >= HIGHER as u32);
-        // Some higher characters fold to Latin-1, such as the Kelvin sign to `k`.
+        // Some non-Latin-1 characters fold to Latin-1, such as the Kelvin sign to `k`.
         if has_higher || case != Case::Exact {
             symbols = symbols.with(HIGHER);
         }
@@ -103,7 +103,7 @@ pub(super) fn is_in(ranges: &[Range], character: u32) -> bool {
         .is_some_and(|&(first, _)| first <= character)
 }
 
-/// All characters outside the ranges, none of which starts at 0.
+/// Returns the complement of `ranges`. No range may start at 0.
 pub(super) fn complement(ranges: &[Range]) -> Vec<Range> {
     let mut gaps = Vec::new();
     let mut start = 0;
@@ -115,13 +115,13 @@ pub(super) fn complement(ranges: &[Range]) -> Vec<Range> {
     gaps
 }
 
-/// A character of Latin-1, and what it is compared as.
+/// A Latin-1 character and its case-folded form.
 struct Fold {
     folded: u32,
     symbol: usize,
 }
 
-/// The folds of all of Latin-1, sorted by their result. They are the same in all engines.
+/// Returns the Latin-1 case folding table, sorted by folded value and shared by all engines.
 fn latin1_folds(is_unicode: bool, host: &dyn Host) -> &'static [Fold] {
     static FOLDS: [OnceLock<Vec<Fold>>; 2] = [OnceLock::new(), OnceLock::new()];
     FOLDS[usize::from(is_unicode)].get_or_init(|| {

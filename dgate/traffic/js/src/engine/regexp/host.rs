@@ -1,4 +1,4 @@
-//! What the matcher needs from its engine: the tables of Unicode, and the limits of the module.
+//! The interface through which the regular expression matcher accesses Unicode tables and the module's resource limits.
 
 use std::any::Any;
 
@@ -7,20 +7,20 @@ pub(crate) type Charge = Box<dyn Any>;
 
 /// The engine in which a pattern is matched.
 pub(crate) trait Host {
-    /// The character that stands for `character` in all its cases.
+    /// Returns the canonical form of `character` for case-insensitive comparison.
     fn fold_case(&self, character: u32, is_unicode: bool) -> u32;
 
-    /// Whether the CPU limit is reached. The call may pause, while other engines run on this thread.
+    /// Whether the CPU limit is exceeded. This call may yield to other engines on the same thread.
     fn is_time_up(&self) -> bool;
 
-    /// Counts memory that a match needs. `None` means that the module has exceeded its limit.
+    /// Reserves memory that a match requires. Returns `None` if the module exceeds its limit.
     fn charge(&self, bytes: usize) -> Option<Charge>;
 
-    /// Counts memory that only saves time. `None` if the module is near its limit, which is no failure.
+    /// Reserves optional memory for caching. Returns `None` without failing the module if it is near its limit.
     fn charge_if_spare(&self, bytes: usize) -> Option<Charge>;
 }
 
-/// The limit that has ended a match.
+/// The limit that aborted a match.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Exceeded {
     Time,

@@ -1,16 +1,14 @@
 //! A faster matcher for the regular expressions that a module uses often. It saves 63 % of the CPU time of ua-parser-js with
 //! isbot, 51 % of marked, and 10 % of Prism.
 //!
-//! The engine still parses each pattern, and compiles it to bytecode. `raw/regexp.rs` brings its calls here.
+//! QuickJS still parses each pattern and compiles it to bytecode, and `raw/regexp.rs` redirects matching here:
 //!
-//! 1. `cache` counts the use of each pattern. The engine matches it until it is hot.
-//! 2. `bytecode` reads it as a list of `step`s, with a `class` for each test of a character. `simplify` merges steps.
-//! 3. `prefix` computes which `symbols` can come next at each step, and `program` keeps that in tables.
-//! 4. `search` runs the program on a `text`, with a `stack`. It skips start positions and alternatives that must fail, and
-//!    takes a loop over one class in one scan.
+//! 1. `cache` tracks how often each pattern is used. QuickJS matches a pattern until it becomes hot.
+//! 2. `bytecode` decodes the pattern into instructions (`step`) and character classes (`class`), and `simplify` merges common instruction sequences.
+//! 3. `prefix` computes which characters can come next at each instruction, and `program` stores them in lookup tables.
+//! 4. `search` runs the program with backtracking. It skips start positions and alternatives that cannot match, and matches a repeated class in a single scan.
 //!
-//! The CPU and memory limits of the module apply through `host`. Each engine has its own [`Matcher`], so nothing is shared
-//! with the engines that run while a match pauses.
+//! `host` applies the module's CPU and memory limits. Each engine has its own [`Matcher`], so a suspended match shares no state with other engines.
 
 mod bytecode;
 mod cache;
@@ -34,14 +32,14 @@ pub(crate) use text::Unit;
 use cache::Cache;
 use stack::{Stack, UNSET};
 
-/// The matcher of one engine.
+/// An engine's pattern cache and backtracking stack.
 pub(crate) struct Matcher {
     cache: Cache,
     stack: Stack,
 }
 
 impl Matcher {
-    /// A matcher whose compiled patterns take at most this number of bytes.
+    /// Creates a matcher that caches up to `cache_bytes` of compiled patterns.
     pub(crate) fn new(cache_bytes: usize) -> Self {
         Self {
             cache: Cache::new(cache_bytes),
@@ -49,7 +47,7 @@ impl Matcher {
         }
     }
 
-    /// Whether the pattern matches the text at `start` or later. `None` leaves the call to the engine.
+    /// Returns whether the pattern matches at or after `start`, or `None` to fall back to QuickJS.
     pub(crate) fn find<U: Unit>(
         &mut self,
         bytecode: &[u8],
@@ -64,7 +62,7 @@ impl Matcher {
         Some(search::search(program, text, start, &mut self.stack, host))
     }
 
-    /// A position of the last match: the start of its group `n` in the slot `2 * n`, and the end in the next one.
+    /// Returns a capture position from the last match. Slots `2 * n` and `2 * n + 1` hold the start and end of group `n`.
     pub(crate) fn position(&self, slot: usize) -> Option<usize> {
         let position = *self.stack.slots.get(slot)?;
         (position != UNSET).then_some(position as usize)

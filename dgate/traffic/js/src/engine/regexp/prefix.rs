@@ -1,14 +1,13 @@
-//! Computes for each step of a regular expression which two symbols must come next, so that the rest of it can match.
+//! Computes two-character lookahead sets for each instruction of a regular expression, so the matcher can skip paths that cannot match.
 //!
-//! The sets may be too large, but never too small: in `a*b`, the first step needs `a` or `b`, and before a
-//! reference to a group anything may come.
+//! The sets are conservative: they may be too large, but never too small. For example, `a*b` must start with `a` or `b`, while a backreference may start with anything.
 
 use super::class::Class;
 use super::simplify::Simplified;
 use super::step::{Assertion, Index, Repeat, Step};
 use super::symbols::{END, HIGHER, Symbols};
 
-/// Each level of nested loops may need a further pass. This bounds the time of a compilation, which cannot pause.
+/// Bounds the compile time, because compilation cannot yield. Each level of loop nesting may need another pass.
 const MAX_PASSES: usize = 12;
 
 const TEXT_END: Symbols = Symbols::NONE.with(END);
@@ -17,7 +16,7 @@ const LINE_END: Symbols = TEXT_END
     .with(b'\r' as usize)
     .with(HIGHER);
 
-/// The symbols that may be at a position, and at the one after it.
+/// The symbols allowed at the current and the next input position.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) struct Prefix {
     pub(super) first: Symbols,
@@ -34,7 +33,7 @@ impl Prefix {
         second: Symbols::ALL,
     };
 
-    /// One character of a class, and then one of the symbols.
+    /// Returns the prefix for one character from `class` followed by a symbol from `then`.
     fn after_class(class: &Class, then: Symbols) -> Self {
         // The second half of a surrogate pair is a symbol too.
         let second = if class.symbols.contains(HIGHER) {
@@ -67,15 +66,15 @@ impl Prefix {
     }
 }
 
-/// The positions of a text for which prefixes are valid.
+/// The input positions that the analysis covers.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Positions {
     All,
-    /// All but the first, so `^` fails.
+    /// Every position except the first, so `^` never matches.
     Later,
 }
 
-/// The prefix of each step. `None` if loops are nested too deeply.
+/// Computes each step's prefix by fixed-point iteration. Returns `None` if loops are nested too deeply.
 pub(super) fn prefixes(
     code: &Simplified,
     classes: &[Class],
@@ -103,7 +102,7 @@ struct Analysis<'a> {
 }
 
 impl Analysis<'_> {
-    /// Computes each prefix from those of the steps that follow it, and returns whether one has changed.
+    /// Recomputes each step's prefix from its successors. Returns whether anything changed.
     fn widen(&mut self) -> bool {
         let mut has_changed = false;
         for at in (0..self.prefixes.len()).rev() {

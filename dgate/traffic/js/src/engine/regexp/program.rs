@@ -1,4 +1,4 @@
-//! A compiled pattern: its steps, and the tables with which the matcher skips what cannot match.
+//! A compiled regular expression: its instructions, and lookahead tables for skipping paths that cannot match.
 
 use super::bytecode::{self, Header};
 use super::class::Class;
@@ -15,7 +15,7 @@ pub(super) struct Program {
     pub(super) steps: Box<[Step]>,
     pub(super) classes: Box<[Class]>,
     pub(super) choices: Box<[Choice]>,
-    /// What a match begins with, unless it is at the start of the text.
+    /// The required prefix of a match that starts after position 0.
     pub(super) later_start: Prefix,
     /// For each step, the index in `sets` of the symbols at which it may succeed.
     set_of_step: Box<[Index]>,
@@ -23,7 +23,7 @@ pub(super) struct Program {
 }
 
 impl Program {
-    /// `None` if only the engine can match this pattern.
+    /// Compiles libregexp bytecode. Returns `None` if the pattern is unsupported.
     pub(super) fn compile(bytecode: &[u8], host: &dyn Host) -> Option<Self> {
         let pattern = bytecode::decode(bytecode, host)?;
         let code = simplify(pattern.steps);
@@ -64,7 +64,7 @@ impl Program {
         &self.sets[self.set_of_step[step as usize] as usize]
     }
 
-    /// The memory that the program takes.
+    /// Returns the program's memory usage.
     pub(super) fn bytes(&self) -> usize {
         size_of::<Self>()
             + size_of_val(&*self.steps)
@@ -75,7 +75,7 @@ impl Program {
     }
 }
 
-/// Many alternatives, with a table of those that each symbol allows. Bit 0 stands for the first alternative.
+/// A large alternation. Its tables map each symbol to a bitmask of viable alternatives, with bit 0 for the first.
 pub(super) struct Choice {
     pub(super) alternatives: Box<[Index]>,
     by_first: [u32; symbols::COUNT],
@@ -100,7 +100,7 @@ impl Choice {
         }
     }
 
-    /// The alternatives that may match before these two symbols.
+    /// Returns the bitmask of alternatives that can start with these two symbols.
     #[inline(always)]
     pub(super) fn candidates(&self, first: usize, second: usize) -> u32 {
         self.by_first[first] & self.by_second[second]

@@ -1,5 +1,4 @@
-//! Runs a compiled regular expression on a text, by backtracking. It tries the same paths in the same order as the
-//! engine, but leaves out those that the next symbol rules out.
+//! The backtracking interpreter for compiled regular expressions. It explores paths in the same order as QuickJS, but skips any that the next input character rules out.
 
 use super::class::{Case, Class};
 use super::host::{Exceeded, Host};
@@ -9,10 +8,10 @@ use super::step::{Index, Loop, Repeat, Step};
 use super::symbols::Symbols;
 use super::text::{Text, Unit};
 
-/// The steps and characters between two checks of the CPU limit, as in the engine.
+/// Number of steps and characters between CPU limit checks, as in QuickJS.
 const WORK_BETWEEN_CHECKS: usize = 10_000;
 
-/// Where a match continues.
+/// The current instruction and input position.
 #[derive(Clone, Copy)]
 struct Place {
     step: Index,
@@ -20,7 +19,7 @@ struct Place {
 }
 
 impl Place {
-    /// The next step, at a position.
+    /// Advances to the next step, at `position`.
     #[inline(always)]
     fn next_at(self, position: usize) -> Self {
         Self {
@@ -29,23 +28,23 @@ impl Place {
         }
     }
 
-    /// Another step, at the same position.
+    /// Jumps to `step` without consuming input.
     #[inline(always)]
     fn jump(self, step: Index) -> Self {
         Self { step, ..self }
     }
 }
 
-/// The result of a step. `None` if it has failed.
+/// The state after a step, or `None` if the step did not match.
 type Outcome = Result<Option<Place>, Exceeded>;
 
-/// Characters of one class in a row.
+/// Consecutive characters from one class.
 struct Run {
     count: u32,
     end: usize,
 }
 
-/// Looks for the first match from `start` on. If there is one, the slots of the stack have its groups.
+/// Finds the first match at or after `start`. On success, `stack.slots` holds the capture positions.
 pub(super) fn search<U: Unit>(
     program: &Program,
     units: &[U],
@@ -74,7 +73,7 @@ struct Search<'a, U> {
     text: Text<'a, U>,
     stack: &'a mut Stack,
     host: &'a dyn Host,
-    /// Since the last check of the CPU limit.
+    /// Work done since the last CPU limit check.
     work: usize,
 }
 
@@ -100,7 +99,7 @@ impl<U: Unit> Search<'_, U> {
         }
     }
 
-    /// The first position from this one on whose two symbols allow a match.
+    /// Finds the first offset at or after `position` where the next two symbols can start a match.
     fn next_start(&mut self, mut position: usize) -> Result<Option<usize>, Exceeded> {
         let text = self.text;
         let prefix = &self.program.later_start;
@@ -122,7 +121,7 @@ impl<U: Unit> Search<'_, U> {
         Ok(None)
     }
 
-    /// Runs the steps. A failure leaves the stack as it was.
+    /// Runs the program from one start position. A failed match leaves the stack unchanged.
     fn matches_at(&mut self, mut place: Place) -> Result<bool, Exceeded> {
         loop {
             self.spend(1)?;
@@ -175,7 +174,7 @@ impl<U: Unit> Search<'_, U> {
         }
     }
 
-    /// Returns to the latest alternative that is left.
+    /// Resumes the most recent untried alternative.
     #[inline(always)]
     fn backtrack(&mut self) -> Outcome {
         while let Some(frame) = self.stack.pop() {
@@ -226,7 +225,7 @@ impl<U: Unit> Search<'_, U> {
         Ok(None)
     }
 
-    /// The position after the next character, if that is in the class.
+    /// Matches one character from `class` and returns the position after it.
     #[inline(always)]
     fn take(&self, class: Index, position: usize) -> Option<usize> {
         let character = self.text.character(position)?;
@@ -287,7 +286,7 @@ impl<U: Unit> Search<'_, U> {
         self.end_greedily(place.next_at(optional.end), required.end)
     }
 
-    /// Takes as many characters of a class as there are, up to `max`.
+    /// Consumes up to `max` consecutive characters from `class`.
     #[inline(always)]
     fn scan(&mut self, class: &Class, start: usize, max: u32) -> Result<Run, Exceeded> {
         let text = self.text;
@@ -313,7 +312,7 @@ impl<U: Unit> Search<'_, U> {
         Ok(run)
     }
 
-    /// Gives characters back until the step after a greedy `Repeat` may succeed.
+    /// Shortens a greedy `Repeat` until the following step can match.
     #[inline(always)]
     fn end_greedily(&mut self, mut next: Place, earliest: usize) -> Outcome {
         let expected = self.program.expected_by(next.step);
@@ -335,7 +334,7 @@ impl<U: Unit> Search<'_, U> {
         Ok(Some(next))
     }
 
-    /// Takes up to `allowed` characters until the step after a lazy `Repeat` may succeed.
+    /// Extends a lazy `Repeat` by up to `allowed` characters, until the following step can match.
     fn end_lazily(&mut self, class: Index, repeat: Place, mut allowed: u32) -> Outcome {
         let expected = self.program.expected_by(repeat.step + 1);
         let mut position = repeat.position;
@@ -358,7 +357,7 @@ impl<U: Unit> Search<'_, U> {
         Ok(Some(repeat.next_at(position)))
     }
 
-    /// Lets a lazy `Repeat` take at least one more character.
+    /// Extends a lazy `Repeat` by at least one character.
     fn extend(&mut self, place: Place, allowed: u32) -> Outcome {
         let Step::Repeat(Repeat { class, .. }) = self.program.steps[place.step as usize] else {
             return Ok(None);
@@ -426,7 +425,7 @@ impl<U: Unit> Search<'_, U> {
         Ok((!is_negative).then_some(after))
     }
 
-    /// A reference to a group that has not matched is empty.
+    /// Matches a backreference. An unset group matches the empty string.
     fn reference(&mut self, slot: Index, ignores_case: bool, place: Place) -> Outcome {
         let start = self.stack.slots[slot as usize];
         let end = self.stack.slots[slot as usize + 1];
@@ -478,7 +477,7 @@ impl<U: Unit> Search<'_, U> {
         self.program.expected_by(place.step).contains(symbol)
     }
 
-    /// Counts work. From time to time it checks the CPU limit, and may then pause.
+    /// Records work and periodically checks the CPU limit, which may yield.
     #[inline(always)]
     fn spend(&mut self, work: usize) -> Result<(), Exceeded> {
         self.work += work;

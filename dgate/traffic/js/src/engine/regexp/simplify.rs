@@ -1,14 +1,14 @@
-//! Replaces groups of steps with one: a loop over one class with a `Repeat`, and many alternatives with a `Choose`.
+//! Peephole optimizations for regular expressions: a loop over one character class becomes a `Repeat`, and a large alternation becomes a table-driven `Choose`.
 
 use super::step::{Index, Repeat, Step};
 
 /// Fewer alternatives are not worth the memory of a table.
 const MIN_ALTERNATIVES: usize = 8;
 
-/// A table has one bit for each alternative. If there are more, the first one is a further choice.
+/// A lookup table has one bit per alternative. Larger alternations are nested in the first alternative.
 const MAX_ALTERNATIVES: usize = u32::BITS as usize;
 
-/// The steps of a pattern, and the first step of each alternative of each [`Step::Choose`].
+/// The optimized steps, and the jump targets for each [`Step::Choose`].
 pub(super) struct Simplified {
     pub(super) steps: Vec<Step>,
     pub(super) choices: Vec<Vec<Index>>,
@@ -43,7 +43,7 @@ pub(super) fn simplify(mut original: Vec<Step>) -> Simplified {
     Simplified { steps, choices }
 }
 
-/// For each step, whether a later one leads back to it.
+/// Returns whether each step is the target of a backward jump.
 fn loop_starts(steps: &mut [Step]) -> Vec<bool> {
     let mut is_loop_start = vec![false; steps.len()];
     for (at, step) in steps.iter_mut().enumerate() {
@@ -55,7 +55,7 @@ fn loop_starts(steps: &mut [Step]) -> Vec<bool> {
     is_loop_start
 }
 
-/// The loop over one class that starts at a step, and the number of its steps.
+/// Recognizes a single-class loop at `at`. Returns the `Repeat` and the number of steps it replaces.
 fn repeat_at(steps: &[Step], at: usize) -> Option<(Repeat, usize)> {
     let start = at as Index;
     let unbounded = |class, min, is_greedy| Repeat {
@@ -86,7 +86,7 @@ fn repeat_at(steps: &[Step], at: usize) -> Option<(Repeat, usize)> {
             },
             ..,
         ] if preferred.min(fallback) == start => Some((unbounded(class, 1, preferred == start), 2)),
-        // `a{2,5}`. For `a{0,5}`, a split before it skips the first round.
+        // `a{2,5}`. For `a{0,5}`, a preceding split skips the first iteration.
         [
             Step::SetCounter { rounds, .. },
             Step::Take(class),
@@ -105,8 +105,7 @@ fn repeat_at(steps: &[Step], at: usize) -> Option<(Repeat, usize)> {
     }
 }
 
-/// The alternatives of a long choice that starts at a step. For `a|b|c`, the engine writes a split to `c`, a split to `b`,
-/// and then `a`.
+/// Recognizes a large alternation at `start` and returns its jump targets. For `a|b|c`, QuickJS emits a split to `c`, a split to `b`, and then `a`.
 fn alternatives_at(steps: &[Step], start: usize, is_loop_start: &[bool]) -> Option<Vec<Index>> {
     let mut alternatives = Vec::new();
     let mut at = start;
@@ -130,7 +129,7 @@ fn alternatives_at(steps: &[Step], start: usize, is_loop_start: &[bool]) -> Opti
     Some(alternatives)
 }
 
-/// Lets a jump to a jump go to the target of that one. Each alternative ends with a jump to the end of the next.
+/// Collapses chains of jumps, which arise because each alternative jumps to the end of the next one.
 fn shorten_jumps(steps: &mut [Step]) {
     for at in (0..steps.len()).rev() {
         if let Step::Jump(target) = steps[at]

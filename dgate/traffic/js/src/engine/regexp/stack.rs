@@ -1,28 +1,28 @@
-//! The memory for matching a regular expression: its slots, and the frames to which it returns after a failure.
+//! The regular expression matcher's working memory: capture slots and the backtracking stack.
 
 use super::host::{Charge, Exceeded, Host};
 use super::step::Index;
 
-/// The value of a slot without a position.
+/// The value of a slot that has not been set.
 pub(super) const UNSET: u32 = u32::MAX;
 
-/// The frames that an engine keeps between matches, which take 3 KiB. More are charged, and freed after the match.
+/// Stack capacity retained between matches (3 KiB). Additional frames count towards the memory limit and are freed after the match.
 const KEPT_FRAMES: usize = 256;
 
-/// What to do when the steps after it have failed. The engine's strings are so short that a position fits into `u32`.
+/// An action to take when backtracking. QuickJS limits string length, so positions fit in a `u32`.
 #[derive(Clone, Copy)]
 pub(super) enum Frame {
     /// Continue at a step.
     Resume { step: Index, position: u32 },
-    /// Give a slot its earlier value.
+    /// Restore a slot's previous value.
     Restore { slot: Index, value: u32 },
-    /// Let a greedy `Repeat` end before `position`, but not before `earliest`. `next` is the step after it.
+    /// Shorten a greedy `Repeat` to end in `earliest..position`, then continue at `next`.
     Shorten {
         next: Index,
         position: u32,
         earliest: u32,
     },
-    /// Let the lazy `Repeat` at `step` take more characters, at most `allowed`.
+    /// Extend the lazy `Repeat` at `step` by at most `allowed` characters.
     Extend {
         step: Index,
         position: u32,
@@ -50,14 +50,14 @@ pub(super) struct Stack {
 }
 
 impl Stack {
-    /// Prepares a match.
+    /// Clears the stack for a new match.
     pub(super) fn reset(&mut self, slots: usize) {
         self.frames.clear();
         self.slots.clear();
         self.slots.resize(slots, UNSET);
     }
 
-    /// Frees the frames of a match that has needed many.
+    /// Frees the frames if they grew beyond the retained capacity.
     pub(super) fn release(&mut self) {
         if !self.charges.is_empty() {
             self.frames = Vec::new();
@@ -79,11 +79,11 @@ impl Stack {
         self.frames.pop()
     }
 
-    /// Changes a slot until the steps after this one fail.
+    /// Sets a slot and saves its previous value for backtracking.
     #[inline(always)]
     pub(super) fn set(&mut self, slot: Index, value: u32, host: &dyn Host) -> Result<(), Exceeded> {
         let value = std::mem::replace(&mut self.slots[slot as usize], value);
-        // The counter of a loop without alternatives needs one frame for all its rounds.
+        // Consecutive writes to the same slot, such as a loop counter, need only one frame.
         if matches!(self.frames.last(), Some(&Frame::Restore { slot: last, .. }) if last == slot) {
             return Ok(());
         }

@@ -1,22 +1,21 @@
-//! The instructions of a compiled regular expression. `bytecode` reads them from the engine's, and `simplify` adds those
-//! that replace several.
+//! The instruction set of the regular expression matcher. `bytecode.rs` decodes instructions from QuickJS bytecode, and `simplify.rs` merges them into `Repeat` and `Choose`.
 
-/// The number of a step, a class, a choice or a slot. The size of bytecode is limited, so that it fits.
+/// The index of a step, class, choice or slot. Bytecode size is limited so that every index fits.
 pub(super) type Index = u16;
 
-/// One instruction. Unless it says otherwise, the next step follows if it succeeds.
+/// One instruction. On success, execution continues with the next step unless noted otherwise.
 ///
-/// *Slots* hold the start and the end of each group, and after them the counters and positions of loops.
+/// *Slots* hold the start and end of each capture group, followed by loop counters and loop positions.
 #[derive(Clone, Copy)]
 pub(super) enum Step {
-    /// Takes one character of a class.
+    /// Consumes one character from a class.
     Take(Index),
-    /// Takes several characters of a class.
+    /// Consumes a run of characters from a class.
     Repeat(Repeat),
     /// Moves one character back, in a lookbehind.
     Back,
     Assert(Assertion),
-    /// Takes the text of a group again. The slot is that of its start.
+    /// Matches a backreference. `slot` holds the group's start position.
     Reference {
         slot: Index,
         ignores_case: bool,
@@ -27,7 +26,7 @@ pub(super) enum Step {
         preferred: Index,
         fallback: Index,
     },
-    /// Tries many alternatives in their order.
+    /// Tries the branches of a large alternation in order.
     Choose(Index),
     /// Stores the position in a slot.
     Save(Index),
@@ -36,16 +35,16 @@ pub(super) enum Step {
         first: Index,
         last: Index,
     },
-    /// Fails if the position is still the one in a slot, which ends a loop over an empty match.
+    /// Fails if the position equals the one saved in a slot, which prevents endless loops over empty matches.
     RequireProgress(Index),
-    /// Stores the maximum number of rounds of a loop.
+    /// Initializes a loop counter with the maximum number of iterations.
     SetCounter {
         slot: Index,
         rounds: u32,
     },
-    /// Ends a round of a loop with a counter.
+    /// Ends one iteration of a counted loop.
     Loop(Loop),
-    /// Starts a lookahead or a lookbehind. Its body follows, and `after` is the step behind that.
+    /// Starts a lookahead or lookbehind. Its body follows, and `after` is the first step after the body.
     Look {
         is_negative: bool,
         after: Index,
@@ -65,24 +64,24 @@ pub(super) struct Repeat {
 
 #[derive(Clone, Copy)]
 pub(super) struct Loop {
-    /// The slot with the rounds that are left.
+    /// The slot that holds the number of remaining iterations.
     pub(super) counter: Index,
     pub(super) body: Index,
-    /// So many of the last rounds may be left out.
+    /// The number of iterations beyond the required minimum.
     pub(super) optional_rounds: u32,
     pub(super) is_greedy: bool,
-    /// Whether an optional round must move on from the position in the slot after the counter.
+    /// Whether an optional iteration must advance past the position saved in slot `counter + 1`.
     pub(super) requires_progress: bool,
 }
 
-/// A condition for a position.
+/// A zero-width assertion.
 #[derive(Clone, Copy)]
 pub(super) enum Assertion {
     TextStart,
     TextEnd,
     LineStart,
     LineEnd,
-    /// `\b`, or `\B` if it is negative. The flags `i` and `u` together add two characters to words.
+    /// `\b`, or `\B` if negated. With both the `i` and `u` flags, U+017F and U+212A are also word characters.
     WordBoundary {
         is_negative: bool,
         ignores_case: bool,
@@ -90,7 +89,7 @@ pub(super) enum Assertion {
 }
 
 impl Step {
-    /// Calls `visit` with each step that this one names.
+    /// Calls `visit` with each of this step's jump targets.
     pub(super) fn for_each_target(&mut self, mut visit: impl FnMut(&mut Index)) {
         match self {
             Self::Jump(target)

@@ -1,11 +1,11 @@
-//! A coarse view of what is at a position of a text, so that sets of characters have a small, fixed size.
+//! A reduced alphabet that lets the regular expression matcher store character sets as small, fixed-size bitsets.
 //!
-//! A *symbol* is a character of Latin-1, [`HIGHER`] or [`END`].
+//! A *symbol* is a Latin-1 character, [`HIGHER`] or [`END`].
 
 /// Any character above U+00FF.
 pub(super) const HIGHER: usize = 256;
 
-/// The end of the text.
+/// The end of the input.
 pub(super) const END: usize = 257;
 
 /// The number of symbols.

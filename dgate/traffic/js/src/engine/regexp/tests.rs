@@ -1,4 +1,4 @@
-//! Compares the matcher with the engine's on seeded random patterns, and tests its limits and its cache.
+//! Compares the regular expression matcher with QuickJS on seeded random patterns, and tests its limits and cache.
 
 use super::program::Program;
 use super::search::search;
@@ -9,10 +9,10 @@ use rquickjs::{Context, Ctx, Runtime};
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// Enough positions to make any pattern of these tests hot in one call.
+/// An input length that makes any pattern in these tests hot in one call.
 const LONG: usize = 20_000;
 
-/// A host that counts.
+/// A mock host with configurable CPU and memory limits.
 struct Limits {
     checks_left: Cell<u32>,
     max_bytes: usize,
@@ -75,7 +75,7 @@ fn in_engine(test: impl FnOnce(&Ctx<'_>)) {
     Context::full(&runtime).unwrap().with(|ctx| test(&ctx));
 }
 
-/// The positions of the groups, or none without a match.
+/// Returns the capture positions, which are empty if there is no match.
 fn groups<U: Unit>(program: &Program, text: &[U], start: usize) -> Vec<Option<usize>> {
     let mut matcher = Matcher::new(0);
     if !search(program, text, start, &mut matcher.stack, &Limits::none()).unwrap() {
@@ -107,7 +107,7 @@ fn random_pattern(random: &mut Rng, depth: u32) -> String {
         .join("|")
 }
 
-/// So many alternatives that they get a table, or several.
+/// Generates an alternation large enough to need one or more lookup tables.
 fn random_words(random: &mut Rng) -> String {
     let count = random.usize(7..70);
     let word = |_| {

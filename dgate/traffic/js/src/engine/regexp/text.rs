@@ -1,10 +1,10 @@
-//! Reads the characters of a string. A position counts code units, as in JavaScript.
+//! Reads characters from the input of a regular expression. Positions are in code units, as in JavaScript.
 
 use super::class::{LINE_ENDS, is_in};
 use super::step::Assertion;
 use super::symbols::{END, HIGHER};
 
-/// A code unit: `u8` in a string that has only Latin-1, and otherwise `u16`.
+/// A code unit: `u8` for Latin-1 strings and `u16` for all others.
 pub(crate) trait Unit: Copy + Into<u32> {}
 
 impl Unit for u8 {}
@@ -52,7 +52,7 @@ impl<U: Unit> Text<'_, U> {
         })
     }
 
-    /// The start of the character before a position, which is not 0.
+    /// Returns the start of the preceding character. `position` must not be 0.
     #[inline(always)]
     pub(super) fn before(&self, position: usize) -> usize {
         if self.is_inside_pair(position - 1) {
@@ -62,7 +62,7 @@ impl<U: Unit> Text<'_, U> {
         }
     }
 
-    /// Whether a position is between the two halves of one character.
+    /// Whether `position` splits a surrogate pair in Unicode mode.
     #[inline(always)]
     pub(super) fn is_inside_pair(&self, position: usize) -> bool {
         size_of::<U>() > 1
@@ -71,7 +71,7 @@ impl<U: Unit> Text<'_, U> {
             && matches!(self.unit_before(position), Some(0xd800..=0xdbff))
     }
 
-    /// No surrogate ends a line or is part of a word, so code units suffice here.
+    /// Tests an assertion. Code units are sufficient, because surrogates are neither line terminators nor word characters.
     #[inline]
     pub(super) fn satisfies(&self, assertion: Assertion, position: usize) -> bool {
         let ends_line = |unit| is_in(LINE_ENDS, unit);

@@ -1,5 +1,4 @@
-//! Detects an engine whose top-level client has failed for good. Node would crash in these cases, and be restarted.
-//! `invocation/group` replaces such an engine.
+//! Detects permanent failures of clients created at the top level, such as database connections. Node would crash and be restarted in these cases, so `invocation/group` replaces the engine.
 
 use super::Vm;
 use crate::engine::call::{Call, Role};
@@ -12,7 +11,7 @@ use rquickjs::promise::PromiseState;
 const MAX_TRACKED: usize = 1024;
 
 impl<'js> Vm<'js> {
-    /// Tracks a new promise if the top level of a module with sockets has created it.
+    /// Tracks a promise that top-level code creates in an engine with persistent sockets.
     #[inline]
     pub(super) fn track_if_top_level(&self, promise: &Value<'js>) {
         if self.lasting.lifetimes != Lifetimes::Lasting || self.current.borrow().is_some() {
@@ -27,7 +26,7 @@ impl<'js> Vm<'js> {
         }
     }
 
-    /// A promise that is settled while the module loads would have the same result in a new engine.
+    /// Stops tracking promises that settled during loading, because a new engine would produce the same result.
     pub(crate) fn forget_settled_promises(&self) {
         self.top_level_promises.borrow_mut().retain(|value| {
             let promise = value.as_promise();
@@ -35,8 +34,7 @@ impl<'js> Vm<'js> {
         });
     }
 
-    /// Checks a rejected promise for which the running code has waited. Only hooks count, because drivers that reconnect
-    /// handle their own rejections.
+    /// Marks the engine as broken if a hook awaited a rejected top-level promise. Other callers are ignored, because drivers that reconnect handle their own rejections.
     pub(super) fn check_awaited_rejection(&self, rejected: usize) {
         let tracked = self.top_level_promises.borrow();
         if tracked.iter().any(|promise| address(promise) == rejected)
@@ -47,7 +45,7 @@ impl<'js> Vm<'js> {
         }
     }
 
-    /// Checks whether a callback of a socket has left an uncaught error in this entry.
+    /// Marks the engine as broken if a socket callback has just caused an uncaught error.
     #[inline]
     pub(crate) fn check_socket_callback(&self) {
         if self.owners.socket.get().is_none() {

@@ -1,23 +1,19 @@
-//! Makes code after `await` and `then` continue as the request that waited, and with its stores of `AsyncLocalStorage`.
+//! Propagates the async context across `await` and `then`. The context consists of the *owner* (the request that the code runs for) and the *frame* (its `AsyncLocalStorage` stores).
 //!
-//! The engine has no hook for that. But jobs run in the order in which they are queued, so a *label* that is queued right
-//! before a job can name the owner and the frame of that job. Both then hold until the next label.
+//! QuickJS has no hook for this, but it runs promise jobs in FIFO order. A *label* is an extra job that is queued immediately before a real job and restores its context. That context stays current until the next label.
 //!
-//! | Code | What queues the label |
+//! | Code | When the label is added |
 //! | --- | --- |
-//! | `await promise`, `promise.then` | the engine reads `constructor`. The getter makes the label a reaction of a pending promise |
-//! | `await` of another value | the engine creates a promise for the value |
-//! | `then` of a subclass | the engine creates the promise of the result |
-//! | `queueMicrotask`, `process.nextTick` | that function |
+//! | `await promise`, `promise.then` | In the `constructor` getter, as a reaction if pending |
+//! | `await` of a non-promise | When QuickJS wraps the value in a promise |
+//! | `then` on a subclass | When QuickJS creates the result promise |
+//! | `queueMicrotask`, `process.nextTick` | In the function itself |
 //!
-//! Two frequent cases need no label: a job in an empty queue, and the reaction to an operation that was just started.
+//! Two common cases need no label: a job added to an empty queue, and the first reaction to a newly started operation.
 //!
-//! `await` of an object with its own `then` creates a promise that looks like any other. Therefore an engine with such code,
-//! or with `AsyncLocalStorage`, *labels all*: each new promise gets a label as its first reaction, and keeps it for the job
-//! that calls `then`.
+//! Awaiting a custom thenable creates a promise that is indistinguishable from any other. An engine that uses thenables or `AsyncLocalStorage` therefore labels every promise: each one receives a label as its first reaction, and stores it for the job that calls `then`.
 //!
-//! The engine takes a label for a handler of the rejection, so this file decides which of these rejections are unhandled:
-//! those whose labels no other reaction follows.
+//! QuickJS treats a label as a rejection handler, so this module detects unhandled rejections itself: a rejection is unhandled if no real reaction follows its labels.
 
 use super::owners::Owner;
 use super::{Rejection, Vm, vm};
@@ -33,20 +29,19 @@ use rquickjs::{Class, Ctx, Function, JsLifetime, Object, Promise, Result, Symbol
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::Ordering::Relaxed;
 
-/// A function that makes an owner and a frame the current ones.
+/// A callable object that restores an async context.
 #[derive(Trace, JsLifetime)]
 struct Label<'js> {
     #[qjs(skip_trace)]
     owner: Owner,
-    /// The stores of `AsyncLocalStorage`.
+    /// The `AsyncLocalStorage` stores.
     frame: Option<Value<'js>>,
-    /// Set if its argument is the reason of a rejection.
+    /// Set if the label is a rejection handler, which receives the reason as its argument.
     #[qjs(skip_trace)]
     rejection: Option<RejectionOf>,
 }
 
-/// The promise of a label. A reference would be a cycle, which keeps all that waits for a lost promise until the next
-/// garbage collection.
+/// Identifies a label's promise by address. A reference would form a cycle, keeping everything that awaits an abandoned promise alive until the next garbage collection.
 #[derive(Clone, Copy)]
 struct RejectionOf {
     address: usize,
@@ -56,11 +51,11 @@ struct RejectionOf {
 /// Why a promise has a label.
 #[derive(Clone, Copy, PartialEq)]
 enum Cause {
-    /// It is new.
+    /// The promise was just created.
     Creation,
-    /// Code may wait for it. That counts in `Call::reactions`.
+    /// Code may be awaiting the promise. Counted in `Call::reactions`.
     Waiting,
-    /// Code may handle it after its rejection.
+    /// Code may be adding a handler to an already rejected promise.
     LateHandler,
 }
 
@@ -97,43 +92,45 @@ impl Drop for Label<'_> {
     }
 }
 
-/// A rejected promise. Its address alone could be that of a newer one.
+/// Identifies a rejected promise. The reason is included because addresses can be reused.
 #[derive(PartialEq, JsLifetime)]
 struct Rejected<'js> {
     address: usize,
     reason: Value<'js>,
 }
 
-/// The state of the labels in an engine.
+/// An engine's async context tracking state.
 #[derive(Default, JsLifetime)]
 pub(super) struct Labels<'js> {
     /// The value of `Promise.prototype.constructor`.
     promise_class: RefCell<Option<Value<'js>>>,
-    /// Set if the engine labels all: the property in which a promise keeps the label of its creation.
+    /// The property in which a promise stores its creation label. Set only when every promise is labelled.
     key: RefCell<Option<Symbol<'js>>>,
-    /// The current frame, and that of the last label.
+    /// The current `AsyncLocalStorage` frame.
     frame: RefCell<Option<Value<'js>>>,
+    /// The frame that the last label restored.
     labelled_frame: RefCell<Option<Value<'js>>>,
-    /// The label for the current frame and the owner with the id `current_for`.
+    /// The cached label for the current frame and the owner with ID `current_for`.
     current: RefCell<Option<Class<'js, Label<'js>>>>,
     current_for: Cell<u64>,
-    /// The address of a pending promise whose next reaction needs no label, if the owner with this id adds it.
+    /// A promise address and an owner ID. That owner's next reaction to the promise needs no label.
     covered: Cell<(usize, u64)>,
     /// The address of the promise whose `constructor` was read last.
     just_read: Cell<usize>,
-    /// Whether the gateway creates a promise that needs no label.
+    /// Set while the gateway creates an internal promise that needs no label.
     is_creating: Cell<bool>,
-    /// Whether the running job may be a reaction in the code of a module.
+    /// Whether the running job may be a reaction in module code, as opposed to a label.
     is_reaction: Cell<bool>,
-    /// The rejection whose label was the last job, and the last one that a reaction has followed.
+    /// The rejection that the previous job labelled. It counts as handled if a real reaction runs next.
     announced: RefCell<Option<Rejected<'js>>>,
+    /// The most recent rejection that was found to be handled.
     handled: RefCell<Option<Rejected<'js>>>,
     is_in_job: Cell<bool>,
-    /// The callbacks that jobs have passed to `process.nextTick`. As in Node, they wait until no job is left.
+    /// Callbacks that jobs passed to `process.nextTick`. As in Node, they run once the job queue is empty.
     ticks: RefCell<Vec<Tick<'js>>>,
 }
 
-/// The job `run(callback)` with its label.
+/// A deferred `run(callback)` job and its label.
 #[derive(JsLifetime)]
 struct Tick<'js> {
     label: Class<'js, Label<'js>>,
@@ -142,7 +139,7 @@ struct Tick<'js> {
 }
 
 impl<'js> Vm<'js> {
-    /// Begins to follow promises, and gives `dgate:runtime` the functions for that.
+    /// Starts observing promises and installs the native functions that `dgate:runtime` uses for labels.
     pub(crate) fn install_labels(&self, ctx: &Ctx<'js>, natives: &Object<'js>) -> Result<()> {
         promises::observe::<Observer>(ctx);
         let class = ctx.globals().get("Promise")?;
@@ -167,7 +164,7 @@ impl<'js> Vm<'js> {
         self.labels.key.borrow().is_some()
     }
 
-    /// The current stores of `AsyncLocalStorage`.
+    /// Returns the current `AsyncLocalStorage` stores.
     pub(crate) fn frame(&self) -> Option<Value<'js>> {
         self.labels.frame.borrow().clone()
     }
@@ -191,7 +188,7 @@ impl<'js> Vm<'js> {
         labels.is_in_job.set(was_in_job);
         let has_ticks = !labels.ticks.borrow().is_empty();
         if has_ticks && !raw::has_pending_job(ctx) && self.queue_ticks().is_err() {
-            // The engine is out of memory, which the entry reports.
+            // The engine is out of memory, which is reported when it returns.
             drop(ctx.catch());
         }
         if has_run && labels.is_reaction.get() {
@@ -201,7 +198,7 @@ impl<'js> Vm<'js> {
                 labels.handled.replace(Some(rejected));
             }
             if self.labels_all() {
-                // The job may have called `enterWith`, and the next one may share its label.
+                // Reset the frame, because this job may have called `enterWith` and the next job may share its label.
                 let frame = labels.labelled_frame.borrow().clone();
                 self.set_frame(frame);
             }
@@ -218,7 +215,7 @@ impl<'js> Vm<'js> {
         Ok(())
     }
 
-    /// Drops what only holds between the jobs of one task.
+    /// Clears the state that is valid only within one event loop task.
     #[inline]
     pub(super) fn end_labels(&self) {
         let labels = &self.labels;
@@ -230,7 +227,7 @@ impl<'js> Vm<'js> {
         labels.handled.take();
     }
 
-    /// The promise of an operation. The code that waits for it next continues as `owner`.
+    /// Creates an operation's promise. The next code to await it resumes as `owner`.
     pub(super) fn operation_promise(
         &self,
         ctx: &Ctx<'js>,
@@ -245,7 +242,7 @@ impl<'js> Vm<'js> {
         Ok((promise, resolvers))
     }
 
-    /// Lets the next reaction of a pending promise go without a label.
+    /// Skips the label for the next reaction to a pending promise.
     pub(super) fn cover(&self, promise: &Value<'js>) {
         self.labels.covered.set((address(promise), self.owner_id()));
     }
@@ -274,7 +271,7 @@ impl<'js> Vm<'js> {
         promises::enqueue(&label, reason)
     }
 
-    /// Lets the next job count as the handler of an operation that has just failed. Its first reaction has no label.
+    /// Treats the next job as the rejection handler of a failed operation, because an operation's first reaction has no label.
     pub(super) fn announce_if_rejected(&self, promise: &Promise<'js>) {
         if promise.state() == PromiseState::Rejected {
             self.labels.announced.replace(Some(Rejected {
@@ -291,7 +288,7 @@ impl<'js> Vm<'js> {
         created
     }
 
-    /// A label with the current frame.
+    /// Creates a label that captures the current frame.
     fn new_label(
         &self,
         ctx: &Ctx<'js>,
@@ -306,7 +303,7 @@ impl<'js> Vm<'js> {
         Class::instance(ctx.clone(), label)
     }
 
-    /// The label of the running code.
+    /// Returns a label for the current async context.
     fn current_label(&self, ctx: &Ctx<'js>) -> Result<Class<'js, Label<'js>>> {
         let labels = &self.labels;
         let id = self.owner_id();
@@ -345,7 +342,7 @@ impl<'js> Vm<'js> {
     /// Labels the job that the running code queues next.
     #[inline]
     fn label_job(&self, ctx: &Ctx<'js>) -> Result<()> {
-        // A frame can end before the job begins.
+        // With `AsyncLocalStorage`, even an empty queue needs a label, because the frame can change before the job runs.
         if !raw::has_pending_job(ctx) && !self.labels_all() {
             return Ok(());
         }
@@ -387,7 +384,7 @@ impl<'js> Vm<'js> {
         }
     }
 
-    /// Counts a rejection as unhandled, until a reaction follows.
+    /// Records a rejection as unhandled until a real reaction follows.
     fn note_rejection(&self, promise: RejectionOf, reason: Value<'js>) {
         self.check_awaited_rejection(promise.address);
         let rejected = Rejected {
@@ -468,7 +465,7 @@ impl PromiseObserver for Observer {
         let vm = vm(ctx)?;
         let labels = &vm.labels;
         if labels.covered.get().0 == address(promise) {
-            // It has the address of a promise that was freed.
+            // The new promise reuses the address of a freed one.
             labels.covered.take();
         }
         if labels.is_creating.get() {
@@ -489,7 +486,7 @@ impl PromiseObserver for Observer {
             return vm.label_job(ctx);
         }
         vm.add_label(promise, &vm.current_label(ctx)?, Cause::Creation)?;
-        // Code that waits for it must still count in `Call::reactions`.
+        // Code that awaits this promise must still be counted in `Call::reactions`.
         vm.uncover();
         Ok(())
     }

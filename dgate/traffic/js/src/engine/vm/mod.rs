@@ -1,9 +1,6 @@
-//! The Rust data of a slot: the running invocation, the table of pending operations, and the JavaScript functions that
-//! Rust calls. It is stored in the runtime's userdata, because a JavaScript value elsewhere would abort the process
-//! when the runtime is dropped.
+//! An engine's Rust-side state: the current invocation, pending operations, and the JavaScript functions that Rust calls. It is stored as runtime userdata, because a JavaScript value that outlived the runtime would abort the process.
 //!
-//! `labels` follows promises, so that `owners` knows whose code runs. `outliving` starts sockets and timers.
-//! `broken` detects failed clients.
+//! `labels` propagates async context through promises, `owners` attributes running code to requests, `long_lived` starts sockets and timers, and `broken` detects permanently failed clients.
 
 mod broken;
 mod labels;
@@ -52,9 +49,9 @@ struct Pending<'js> {
     resolvers: Resolvers<'js>,
     owner: Owner,
     abort: Option<AbortHandle>,
-    /// A timer or a socket. It may end without settling its promise, through `clearTimeout` or with its invocation.
+    /// Whether this is a timer or socket operation. These may end without settling their promise, through `clearTimeout` or with their invocation.
     timer: bool,
-    /// The id of its socket.
+    /// The ID of the socket that the operation uses.
     socket: Option<u64>,
 }
 
@@ -65,17 +62,17 @@ struct Orphan<'js> {
     reason: String,
 }
 
-/// Maximum number of unhandled rejections that one entry reports.
+/// Maximum number of unhandled rejections reported per entry into the engine.
 const MAX_UNHANDLED: usize = 64;
 
 /// A rejected promise and its reason.
 #[derive(JsLifetime)]
 pub(crate) struct Rejection<'js> {
-    /// `None` if a label has noticed the rejection.
+    /// `None` if `labels.rs` detected the rejection, because it knows only the address.
     pub(crate) promise: Option<Value<'js>>,
     pub(crate) address: usize,
     pub(crate) reason: Value<'js>,
-    /// The call whose code has rejected it. `None` for the top level.
+    /// The call that rejected the promise, or `None` for top-level code.
     pub(crate) call: Option<Arc<Call>>,
 }
 
@@ -93,8 +90,7 @@ struct RegisteredCall<'js> {
     settled: Option<Settled<'js>>,
 }
 
-/// The `ctx` objects of running hooks, by the id of the invocation. Most hooks end in their first entry, so the newest
-/// has its own field.
+/// The `ctx` objects of running hooks, by invocation ID. The newest is stored inline, because most hooks finish synchronously.
 #[derive(Default, JsLifetime)]
 pub(crate) struct Contexts<'js> {
     newest: u64,
@@ -127,32 +123,32 @@ impl<'js> Contexts<'js> {
     }
 }
 
-/// The bytes that the bodies of an engine take outside its heap.
+/// The memory that an engine's bodies use outside the JavaScript heap, in bytes.
 #[derive(Default)]
 pub(crate) struct Buffered {
     pub(crate) bodies: AtomicUsize,
-    /// The windows of the decoders of uploads.
+    /// Decompression windows for request bodies.
     pub(crate) windows: AtomicUsize,
 }
 
 /// The functions of one module, in the order of [`Hook`].
 pub(crate) type HookFunctions<'js> = Vec<Option<Function<'js>>>;
 
-/// The data of a slot, as described at the top of this file.
+/// The per-engine state that native functions access through `vm(ctx)`.
 #[derive(JsLifetime)]
 pub(crate) struct Vm<'js> {
-    /// For native loops, which the interrupt handler cannot stop.
+    /// Lets native loops check the CPU limit, because the interrupt handler cannot stop them.
     pub(crate) clock: Arc<Clock>,
     pub(crate) parser: Parser<'js>,
-    /// The engine's own `JSON.parse`.
+    /// The original QuickJS `JSON.parse`.
     pub(crate) engine_parse: RefCell<Option<Function<'js>>>,
     /// The object keys that were recently written as JSON, each with its quotes and colon.
     pub(crate) written_keys: Keys<'js>,
     pub(crate) header_strings: HeaderStrings<'js>,
     memory: Arc<Memory>,
-    /// For `error.stack`.
+    /// Source maps for `error.stack`.
     pub(crate) maps: Arc<SourceMaps>,
-    /// By the module's index in its group.
+    /// Each module's hooks, by module index.
     pub(crate) hooks: RefCell<Vec<HookFunctions<'js>>>,
     /// All exports of each module, by the same index.
     pub(crate) exports: RefCell<Vec<Object<'js>>>,
@@ -161,38 +157,39 @@ pub(crate) struct Vm<'js> {
     owners: Owners,
     pub(crate) lasting: Arc<Lasting>,
     parked: RefCell<Vec<Parked>>,
-    /// The promises that were pending when the modules had loaded, in an engine with lasting sockets.
+    /// The promises that were still pending after loading. Tracked only in engines with persistent sockets.
     top_level_promises: RefCell<Vec<Value<'js>>>,
-    /// The exports of the optional built-in modules that are loaded. `None` while one is evaluated.
+    /// The exports of loaded optional built-in modules. An entry is `None` while its module is being evaluated.
     pub(crate) optional_exports: RefCell<BTreeMap<String, Option<Object<'js>>>>,
-    /// What each module sees while it is loaded, and the index of the one that is being loaded.
+    /// Each module's load-time environment.
     pub(crate) top_level: Arc<[TopLevel]>,
+    /// The index of the module that is loading.
     pub(crate) loading: Cell<usize>,
-    /// Gets the console output of the top level, in a try.
+    /// Receives top-level console output during an Admin API test run.
     pub(crate) isolated: Option<Arc<dyn HostEnvironment>>,
-    /// The objects for each `env`, by its id.
+    /// Cached `env` objects, by `Env::id`.
     pub(crate) envs: RefCell<BTreeMap<u64, Object<'js>>>,
     pub(crate) entry_prototypes: EntryPrototypes<'js>,
     pub(crate) missing_members: MissingMembers,
     pub(crate) states: RefCell<States<'js>>,
-    /// An address on the stack from before the engine was entered.
+    /// The stack pointer at the time the engine was entered.
     pub(crate) stack_top: Cell<usize>,
     pending: RefCell<ById<Pending<'js>>>,
     orphans: RefCell<Vec<Orphan<'js>>>,
-    /// The call whose code runs. It can change between two jobs.
+    /// The call that owns the running code. It can change between promise jobs.
     pub(crate) current: RefCell<Option<Arc<Call>>>,
     pub(crate) contexts: RefCell<Contexts<'js>>,
     /// Invocations that JavaScript refers to by id.
     calls: RefCell<ById<RegisteredCall<'js>>>,
-    /// The new operations of the call that has entered the engine.
+    /// Newly started operations, which the call that entered the engine will poll.
     pub(crate) outbox: RefCell<Vec<StartedOperation>>,
     /// Unhandled rejections.
     pub(crate) unhandled: RefCell<Vec<Rejection<'js>>>,
-    /// Bytes of buffered bodies, and their lowest number since the last garbage collection for them.
     pub(crate) buffered: Arc<Buffered>,
+    /// The low-water mark of `buffered` since it last triggered garbage collection.
     pub(crate) collected: Cell<usize>,
     last_id: Cell<u64>,
-    /// The last parsed URL and its text, because the modules of a slot often fetch the same URL.
+    /// Caches the last parsed URL, because modules often fetch the same URL repeatedly.
     url: RefCell<Option<(Box<str>, Url)>>,
 }
 
@@ -244,14 +241,14 @@ impl<'js> Vm<'js> {
         }
     }
 
-    /// Records how deep the stack is now.
+    /// Records the current stack pointer.
     #[inline]
     pub(crate) fn mark_stack(&self) {
         let here = 0_u8;
         self.stack_top.set(std::ptr::from_ref(&here).addr());
     }
 
-    /// The bytes of stack that are used since [`Self::mark_stack`].
+    /// Returns the stack growth since [`Self::mark_stack`], in bytes.
     pub(crate) fn stack_used(&self) -> usize {
         let here = 0_u8;
         self.stack_top
@@ -264,7 +261,7 @@ impl<'js> Vm<'js> {
         self.optional_exports.borrow().get(name)?.clone()
     }
 
-    /// The glue. It is missing until the built-in modules are loaded.
+    /// Returns the JavaScript glue functions. Fails until the built-in modules have loaded.
     pub(crate) fn glue(&self) -> Result<Ref<'_, Glue<'js>>> {
         Ref::filter_map(self.glue.borrow(), Option::as_ref).map_err(|_| rquickjs::Error::Unknown)
     }
@@ -274,10 +271,10 @@ impl<'js> Vm<'js> {
         self.hooks.borrow().get(index)?[hook as usize].clone()
     }
 
-    /// The current invocation.
+    /// Returns the current invocation. `what` names the attempted action in error messages.
     ///
     /// # Errors
-    /// There is none, such as while a module is loaded, or it has ended.
+    /// The module is still loading, or the invocation has ended.
     pub(crate) fn call(&self, ctx: &Ctx<'js>, what: &str) -> Result<Arc<Call>> {
         match &*self.current.borrow() {
             Some(call) if !call.closed.load(Relaxed) => Ok(call.clone()),
@@ -291,7 +288,7 @@ impl<'js> Vm<'js> {
         }
     }
 
-    /// Counts memory that an object holds outside the engine.
+    /// Charges Rust memory held by a JavaScript object to the memory limit.
     ///
     /// # Errors
     /// The memory limit is exceeded. The invocation ends as soon as the engine returns.
@@ -315,8 +312,7 @@ impl<'js> Vm<'js> {
         Ok(url)
     }
 
-    /// Starts an operation for the current invocation, and returns its id and its promise. The argument `call` proves
-    /// that there is one.
+    /// Starts an operation for the current invocation and returns its ID and promise. The `Call` argument proves that an invocation exists.
     pub(crate) fn start(
         &self,
         ctx: &Ctx<'js>,
@@ -336,7 +332,7 @@ impl<'js> Vm<'js> {
         self.abortable(ctx, None, false, work)
     }
 
-    /// Like [`Self::start`], for a timer of the gateway. If it ends early, its promise is dropped without being settled.
+    /// Like [`Self::start`], for an internal timer. If the timer is cancelled, its promise never settles.
     pub(crate) fn start_timer(
         &self,
         ctx: &Ctx<'js>,
@@ -360,12 +356,12 @@ impl<'js> Vm<'js> {
     }
 
     fn next_id(&self) -> u64 {
-        // Ids start at 1, so that the id of a timer is truthy.
+        // IDs start at 1, so that timer IDs are truthy.
         self.last_id.set(self.last_id.get() + 1);
         self.last_id.get()
     }
 
-    /// Gives an operation to the call that polls it.
+    /// Hands an operation to the call that will poll it.
     fn deliver(&self, call: &Call, operation: StartedOperation) {
         if self.is_host(call) {
             self.outbox.borrow_mut().push(operation);
@@ -400,9 +396,9 @@ impl<'js> Vm<'js> {
         Ok((id, promise))
     }
 
-    /// Lets the error of an operation have the stack of the running code.
+    /// Captures the current stack trace for use if the operation fails.
     pub(crate) fn keep_call_site(&self, ctx: &Ctx<'js>, id: u64) -> Result<()> {
-        // This may run `Error.prepareStackTrace` of a module, so nothing is borrowed yet.
+        // Capture before borrowing, because this may run a module's `Error.prepareStackTrace`.
         let call_site = CallSite::capture(ctx)?;
         if let Some(pending) = self.pending.borrow_mut().get_mut(&id) {
             pending.resolvers.call_site = Some(call_site);
@@ -422,7 +418,7 @@ impl<'js> Vm<'js> {
         pending.resolvers.reject(reason)
     }
 
-    /// Ends a timer. Ignores ids of other operations.
+    /// Cancels a timer. IDs of other operations are ignored.
     pub(crate) fn drop_timer(&self, id: u64) {
         let mut pending = self.pending.borrow_mut();
         if pending
@@ -447,8 +443,7 @@ impl<'js> Vm<'js> {
         Ok(())
     }
 
-    /// Removes the operations of an ended invocation. The promises of timers are dropped. [`Self::settle_orphans`]
-    /// rejects the others, because globals of a module may refer to them.
+    /// Removes an ended invocation's operations. Timer promises are dropped. [`Self::settle_orphans`] rejects the other promises, because module globals may still reference them.
     pub(crate) fn abandon(&self, call: &Call, operations: &[u64]) {
         let mut pending = self.pending.borrow_mut();
         let abandoned = operations.iter().filter_map(|id| pending.remove(id));
@@ -459,7 +454,7 @@ impl<'js> Vm<'js> {
         self.orphans.borrow_mut().extend(orphans);
     }
 
-    /// Whether the hook of an invocation has no result yet.
+    /// Whether the hook's promise is still pending.
     pub(crate) fn is_waiting(&self, call: &Call) -> bool {
         let calls = self.calls.borrow();
         calls
@@ -467,7 +462,7 @@ impl<'js> Vm<'js> {
             .is_some_and(|entry| entry.settled.is_none())
     }
 
-    /// Cancels the stream in the result of a hook whose client has disconnected, as background work.
+    /// Cancels a hook's response stream in the background after the client has disconnected.
     pub(crate) fn discard_result(&self, call: &Arc<Call>) -> Result<()> {
         let result = match self
             .calls
@@ -540,11 +535,10 @@ impl<'js> Vm<'js> {
         }
     }
 
-    /// An invocation other than `except` that can continue its remaining work: the newest, because it has the most time
-    /// left.
+    /// Returns an open invocation that can take over the remaining work of `except`. Picks the newest, because it has the most time left.
     pub(crate) fn other_open_call(&self, except: u64) -> Option<Arc<Call>> {
         let mut newest: Option<Arc<Call>> = None;
-        // Thousands of clients may disconnect at once, so this reads only the invocations whose id could win.
+        // Compare IDs before upgrading, because thousands of clients may disconnect simultaneously.
         for (&id, entry) in self.calls.borrow().iter() {
             let is_newer = newest.as_ref().is_none_or(|newest| id > newest.id);
             if is_newer
@@ -572,7 +566,7 @@ impl<'js> Vm<'js> {
     /// Passes the result of a pending promise to [`Self::settle`] as soon as there is one. The invocation must be
     /// registered.
     pub(crate) fn watch(&self, id: u64, promise: Promise<'js>) -> Result<()> {
-        // It does not matter who reports the result.
+        // The reaction only stores the result, so it needs no async context.
         self.cover(&promise);
         let watch = self.glue()?.watch.clone();
         watch.call::<_, ()>((promise, id as f64))?;
@@ -580,8 +574,7 @@ impl<'js> Vm<'js> {
         Ok(())
     }
 
-    /// The result of an invocation's hook, if it has ended. The invocation is then removed, unless it has background
-    /// work.
+    /// Takes the hook's result if its promise has settled, and unregisters the invocation unless it has background work.
     pub(crate) fn take_settled(&self, call: &Call) -> Option<Settled<'js>> {
         let mut calls = self.calls.borrow_mut();
         let settled = calls.get_mut(&call.id)?.settled.take()?;
@@ -619,7 +612,7 @@ impl<'js> Vm<'js> {
     /// Records that background work has ended.
     pub(crate) fn background_ended(&self, id: u64) -> Option<Arc<Call>> {
         let call = self.calls.borrow().get(&id)?.call.upgrade()?;
-        // A promise with its own `then` may report this more than once.
+        // A custom thenable may report completion more than once.
         let _ = call
             .background
             .fetch_update(Relaxed, Relaxed, |count: u32| count.checked_sub(1));
@@ -635,7 +628,7 @@ impl<'js> Vm<'js> {
 
     /// Removes the secrets of the engine's namespace, and the request's credentials, from a string.
     pub(crate) fn without_secrets<'t>(&self, text: &'t str) -> Cow<'t, str> {
-        // A dry run shows the errors of loading, so a module without secrets must not be able to test guesses with them.
+        // Dry runs return load errors, so redacting them would let a module without secrets confirm guessed values.
         let mut secrets = self
             .top_level
             .iter()
@@ -654,7 +647,7 @@ impl<'js> Vm<'js> {
     }
 }
 
-/// The userdata of a slot.
+/// Returns the engine's `Vm`.
 #[inline]
 pub(crate) fn vm<'a, 'js>(ctx: &'a Ctx<'js>) -> Result<DataRef<'a, Vm<'js>>> {
     // `ok_or` would create and drop the error in each call.

@@ -1,6 +1,6 @@
-//! Starts the sockets and timers that may outlive their request. `engine/lasting.rs` says how long they live.
+//! Starts socket operations and timers that may outlive their request. `engine/resources.rs` defines their lifetimes.
 //!
-//! Those of the top level are *parked* until the first request, so that checking a module never reaches a database.
+//! Operations started by top-level code are deferred until the first request, so validating a module never connects to a database.
 
 use super::owners::Owner;
 use super::{Pending, Vm};
@@ -14,33 +14,33 @@ use std::sync::{Arc, Weak};
 /// The number of sockets at which an engine is retired.
 const SOCKETS_TO_RETIRE: usize = 64;
 
-/// Maximum number of sockets of an engine.
+/// Maximum number of open sockets per engine.
 const MAX_SOCKETS: usize = 128;
 
-/// Creates the future of an operation. The call has the permissions and the log for it.
+/// Creates an operation's future from the call that supplies its permissions and log.
 type CreateWork = Box<dyn FnOnce(Arc<Call>) -> BoxFuture<'static, Outcome> + Send>;
 
-/// An operation of the top level.
+/// An operation that top-level code started, waiting for the first request.
 pub(super) struct Parked {
     id: u64,
     module: usize,
     create: CreateWork,
 }
 
-/// How an operation differs from others.
+/// Optional settings for a new operation.
 #[derive(Default)]
 struct Traits {
-    /// The id that it must have.
+    /// An ID to reuse instead of allocating one.
     id: Option<u64>,
     abort: Option<AbortHandle>,
     socket: Option<u64>,
 }
 
 impl<'js> Vm<'js> {
-    /// Counts a new socket in the engine, and in `limits.fetches`.
+    /// Registers a new socket with the engine and counts it towards `limits.fetches`.
     ///
     /// # Errors
-    /// The engine has too many, or the code may open none.
+    /// Too many sockets are open, or the running code is not allowed to open one.
     pub(crate) fn add_socket(
         &self,
         ctx: &Ctx<'js>,
@@ -65,7 +65,7 @@ impl<'js> Vm<'js> {
             );
             return Err(Exception::throw_message(ctx, &message));
         }
-        // An engine that is retired before its first request would never get one.
+        // Never retire during loading, or the engine could not serve any request.
         if let Some(call) = &call
             && count >= SOCKETS_TO_RETIRE
             && lasting.retire()
@@ -79,10 +79,9 @@ impl<'js> Vm<'js> {
         Ok(lasting.add_socket(self.next_id(), opener, connection))
     }
 
-    /// Starts an operation of a socket. If it ends with its request or its engine, its promise is dropped. The code that
-    /// waits for that promise next belongs to whoever owns the socket.
+    /// Starts a socket operation. If its request or engine ends first, the promise never settles. The next code to await the promise resumes as the socket's owner.
     ///
-    /// `create` gets the call whose code runs, or that of the engine for the top level.
+    /// `create` receives the current call, or an engine-owned call for top-level code.
     pub(crate) fn start_lasting<F: Future<Output = Outcome> + Send + 'static>(
         &self,
         ctx: &Ctx<'js>,
@@ -98,8 +97,7 @@ impl<'js> Vm<'js> {
         Ok(self.start_outliving(ctx, call, traits, create)?.1)
     }
 
-    /// Starts a timer of `setTimeout` and its relatives. An interval keeps its first id. The top level of every module may
-    /// start an immediate one, because packages choose `setImmediate` by themselves if it exists.
+    /// Starts a timer for `setTimeout`, `setInterval` or `setImmediate`. An interval reuses its `id`. Top-level code may always start an immediate, because packages use `setImmediate` whenever it exists.
     pub(crate) fn start_global_timer(
         &self,
         ctx: &Ctx<'js>,
@@ -119,12 +117,12 @@ impl<'js> Vm<'js> {
         self.start_outliving(ctx, call, traits, create)
     }
 
-    /// Whether the top level has started operations that wait for the first request.
+    /// Whether any top-level operations are waiting for the first request.
     pub(crate) fn has_parked(&self) -> bool {
         !self.parked.borrow().is_empty()
     }
 
-    /// The current call. `None` for a top level that may park its operation.
+    /// Returns the current call, or `None` if top-level code is running and its operation can be deferred.
     fn caller(&self, ctx: &Ctx<'js>, what: &str, may_park: bool) -> Result<Option<Arc<Call>>> {
         let is_lasting = self.lasting.lifetimes == Lifetimes::Lasting;
         if is_lasting && self.lasting.is_closed() {
@@ -166,7 +164,7 @@ impl<'js> Vm<'js> {
         Ok((id, promise))
     }
 
-    /// The call that polls the sockets and timers that a call starts for this module.
+    /// Returns the call that should poll a socket or timer started by `call`.
     fn poller(&self, module: usize, call: &Arc<Call>) -> Arc<Call> {
         if self.lasting.lifetimes != Lifetimes::Lasting || call.role == Role::Engine {
             return call.clone();
@@ -176,7 +174,7 @@ impl<'js> Vm<'js> {
 
     fn give(&self, poller: &Arc<Call>, id: u64, mut work: BoxFuture<'static, Outcome>) {
         if self.lasting.lifetimes == Lifetimes::PerRequest {
-            // Other requests do not keep it running.
+            // Other requests must not keep this operation alive.
             let unshared = Timeout::start(poller);
             work = Box::pin(async move {
                 let _unshared = unshared;
@@ -186,7 +184,7 @@ impl<'js> Vm<'js> {
         self.deliver(poller, StartedOperation { id, work });
     }
 
-    /// Starts the operations of the top level, in the first entry.
+    /// Starts the deferred top-level operations when the first request enters the engine.
     #[cold]
     pub(super) fn start_parked(&self, host: &Arc<Call>) {
         for Parked { id, module, create } in self.parked.take() {

@@ -1,11 +1,8 @@
-//! Tracks for which request the code in an engine runs, and whose limits it counts towards.
+//! Attributes running code to a request, so that the correct limits and permissions apply.
 //!
-//! The call that enters the engine is the *host* of that entry. If its code resolves a promise for which another call waits,
-//! that one continues in the same entry, as a *guest* with its own limits. `labels` says when.
+//! An *entry* is one synchronous run of JavaScript, and the call that starts it is the *initiator*. If the initiator resolves a promise that another call awaits, that call resumes within the same entry under its own limits. `labels.rs` detects these switches.
 //!
-//! Code that belongs to no running request gets a call of the engine, with the `env` and the permissions of the module
-//! itself. With lasting sockets, that call lives as long as the engine. Otherwise each entry makes a new one, which ends
-//! like the work that a hook leaves behind.
+//! Code that belongs to no active request runs in an engine-owned call, with the module's own `env` and permissions. With persistent sockets, that call lives as long as the engine. Otherwise each entry creates a new one, which ends like a hook's background work.
 
 use super::Vm;
 use crate::engine::call::{Call, Role};
@@ -19,11 +16,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// The call to which code belongs, as long as that runs.
+/// The call that owns a continuation, for as long as that call is active.
 #[derive(Clone)]
 pub(super) struct Owner {
     pub(super) call: Weak<Call>,
-    /// The index of its module.
+    /// The index of the call's module.
     pub(super) module: usize,
 }
 
@@ -36,36 +33,36 @@ impl From<&Arc<Call>> for Owner {
     }
 }
 
-/// The calls in an entry besides the current one.
+/// Tracks switches between calls during an entry.
 #[derive(Default)]
 pub(super) struct Owners {
-    /// Set while a guest runs.
+    /// The initiator, saved while another call is running.
     host: RefCell<Option<Arc<Call>>>,
-    /// The calls of the engine, at most one for each module.
+    /// The engine-owned calls, at most one per module.
     of_engine: RefCell<Vec<Arc<Call>>>,
-    /// Those of them that nothing polls yet.
+    /// The engine-owned calls that have no task yet.
     unpolled: RefCell<Vec<Arc<Call>>>,
-    /// Whether this entry has changed any field here.
+    /// Whether the current entry has modified this struct.
     is_used: Cell<bool>,
-    /// The CPU time of the entry before the current call took over.
+    /// CPU time used in this entry before the last switch.
     spent_before: Cell<Duration>,
-    /// The time that is left for the calls of the engine, after an interrupt in this entry.
+    /// The cleanup time left for engine-owned calls after an interrupt in this entry.
     grace: Cell<Option<Duration>>,
-    /// The socket whose operation has caused the running jobs.
+    /// The socket that triggered the running jobs.
     pub(super) socket: Cell<Option<u64>>,
 }
 
-/// What an entry has done besides the work of its host.
+/// Summarizes the call switches during an entry.
 #[derive(Default)]
 pub(crate) struct GuestWork {
-    /// The CPU time that the clock no longer shows.
+    /// CPU time used before the last switch, which the clock no longer includes.
     pub(crate) spent: Duration,
-    /// The new calls of the engine. Their operations need a task.
+    /// New engine-owned calls, which need a task to poll their operations.
     pub(crate) new_calls: Vec<Arc<Call>>,
 }
 
 impl<'js> Vm<'js> {
-    /// The owner of the running code. The top level has no call.
+    /// Returns the owner of the running code. Top-level code has no call.
     pub(super) fn owner(&self) -> Owner {
         match &*self.current.borrow() {
             Some(call) => call.into(),
@@ -76,7 +73,7 @@ impl<'js> Vm<'js> {
         }
     }
 
-    /// A number that differs for each [`Self::owner`].
+    /// Returns a unique ID for the current [`Self::owner`].
     pub(super) fn owner_id(&self) -> u64 {
         match &*self.current.borrow() {
             Some(call) => call.id,
@@ -84,13 +81,13 @@ impl<'js> Vm<'js> {
         }
     }
 
-    /// The call that has entered the engine.
+    /// Returns the call that started the current entry.
     pub(super) fn host(&self) -> Option<Arc<Call>> {
         let host = self.owners.host.borrow().clone();
         host.or_else(|| self.current.borrow().clone())
     }
 
-    /// Whether this call has entered the engine.
+    /// Whether `call` started the current entry.
     pub(super) fn is_host(&self, call: &Call) -> bool {
         match &*self.owners.host.borrow() {
             Some(host) => host.id == call.id,
@@ -98,7 +95,7 @@ impl<'js> Vm<'js> {
         }
     }
 
-    /// The call of the engine for code of this module. `None` while the modules are loaded.
+    /// Finds or creates a module's engine-owned call. Returns `None` while modules are loading.
     pub(super) fn engine_call(&self, module: usize) -> Option<Arc<Call>> {
         let owners = &self.owners;
         owners.is_used.set(true);
@@ -120,7 +117,7 @@ impl<'js> Vm<'js> {
         };
         let call = Call::of_engine(module, role, &host);
         if host.closed.load(Relaxed) && !is_lasting {
-            // Nobody needs this code, and it could try its operations again for ever.
+            // No request needs this code, and it could otherwise retry its operations forever.
             call.close();
         } else {
             owners.unpolled.borrow_mut().push(call.clone());
@@ -129,10 +126,10 @@ impl<'js> Vm<'js> {
         Some(call)
     }
 
-    /// Lets the following code run as this owner, or as the engine if the owner has ended.
+    /// Switches to `owner`, or to an engine-owned call if the owner has ended.
     pub(super) fn switch_to_owner(&self, owner: &Owner) {
         if self.clock.has_interrupted() {
-            // The time of the previous code was over when this job began.
+            // The previous call exhausted its CPU budget before this job started.
             self.after_interrupt();
         }
         let call = owner.call.upgrade().filter(|call| self.may_run(call));
@@ -141,7 +138,7 @@ impl<'js> Vm<'js> {
         }
     }
 
-    /// Runs a listener and its jobs as this call, and returns to the host.
+    /// Runs a listener and its jobs on behalf of `call`, then switches back to the initiator.
     pub(crate) fn run_as<T>(
         &self,
         ctx: &Ctx<'js>,
@@ -160,7 +157,7 @@ impl<'js> Vm<'js> {
         if matches!(call.exceeded.get(), Some(Limit::Cpu | Limit::Memory)) {
             return false;
         }
-        // The last entry of a call runs the code that its end causes.
+        // A closed call still runs its own cleanup code in its final entry.
         !call.closed.load(Relaxed)
             || self.is_host(call) && self.lasting.lifetimes != Lifetimes::Lasting
     }
@@ -180,12 +177,12 @@ impl<'js> Vm<'js> {
         self.charge_time(&previous);
         let host = self.owners.host.take().unwrap_or_else(|| previous.clone());
         if previous.id != host.id && previous.role != Role::Engine {
-            // Its task must see what its code has done.
+            // Wake the call's task, so that it notices the effects of this code.
             previous.waker.wake();
         }
         let mut budget = next.cpu_left();
         if host.closed.load(Relaxed) {
-            // A destructor may have made this entry, so it must not pause.
+            // This entry may be running in a destructor, so it must not yield.
             budget = budget.min(GRACE);
         }
         if next.role != Role::Hook {
@@ -212,7 +209,7 @@ impl<'js> Vm<'js> {
         }
     }
 
-    /// Runs all pending jobs, and returns to the host. Returns false if the host has no time left.
+    /// Runs all pending jobs and switches back to the initiator. Returns false if the initiator has exceeded its CPU limit.
     #[inline]
     pub(crate) fn run_jobs(&self, ctx: &Ctx<'js>) -> bool {
         if !raw::has_pending_job(ctx) && !self.clock.has_interrupted() {
@@ -244,8 +241,7 @@ impl<'js> Vm<'js> {
         !is_exceeded && !self.clock.has_interrupted()
     }
 
-    /// Ends the current call, whose time is over. Its promises are now in an undefined state, so the engine is retired. Its
-    /// remaining jobs get a short time, because other calls may wait for them.
+    /// Ends the current call after it exceeded its CPU limit. Its promises are now in an undefined state, so the engine is retired. Its remaining jobs get a grace period, because other calls may depend on them.
     #[cold]
     fn after_interrupt(&self) {
         let owners = &self.owners;
@@ -254,7 +250,7 @@ impl<'js> Vm<'js> {
         };
         let is_of_engine = call.role != Role::Hook;
         if is_of_engine && owners.grace.get().is_some() {
-            // That time is over too. The clock stays so, and interrupts each job of the engine at its second step.
+            // The grace period is over too. Leave the clock expired, so every engine-owned job is interrupted at its second step.
             return;
         }
         self.lasting.retire();
@@ -271,7 +267,7 @@ impl<'js> Vm<'js> {
         self.clock.hand_over(next.module.index, grace);
     }
 
-    /// Makes a call the host of an entry.
+    /// Starts an entry with `call` as its initiator.
     #[inline]
     pub(crate) fn begin_entry(&self, call: &Arc<Call>) {
         self.current.replace(Some(call.clone()));
@@ -281,7 +277,7 @@ impl<'js> Vm<'js> {
         }
     }
 
-    /// Ends an entry, after the host was charged for its time.
+    /// Ends an entry. The initiator must already have been charged for its CPU time.
     #[inline]
     pub(crate) fn end_entry(&self, host: &Call) -> Option<GuestWork> {
         self.current.replace(None);

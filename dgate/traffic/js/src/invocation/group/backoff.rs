@@ -1,13 +1,14 @@
-//! Spaces out the replacements of broken engines, so that a database outage does not load the module for each request.
+//! Throttles the replacement of broken engines, so that a database outage does not reload the module for every request.
 
+use dgate_core::internal::backoff::ExponentialBackoff;
 use std::time::{Duration, Instant};
 
-const FIRST_DELAY: Duration = Duration::from_millis(250);
-const MAX_DELAY: Duration = Duration::from_secs(8);
-/// The time without a replacement after which the delays start again.
+const DELAYS: ExponentialBackoff =
+    ExponentialBackoff::new(Duration::from_millis(250), Duration::from_secs(8));
+/// The delay resets after this long without a replacement.
 const RESET_AFTER: Duration = Duration::from_secs(60);
 
-/// Exponential backoff. The first replacement is immediate.
+/// Applies exponential backoff to engine replacements. The first replacement is immediate.
 #[derive(Default)]
 pub(super) struct Backoff {
     last: Option<Instant>,
@@ -24,9 +25,9 @@ impl Backoff {
             return false;
         }
         self.delay = if elapsed >= RESET_AFTER {
-            FIRST_DELAY
+            DELAYS.initial()
         } else {
-            MAX_DELAY.min(self.delay * 2)
+            DELAYS.after(self.delay)
         };
         self.last = Some(now);
         true

@@ -1,9 +1,6 @@
-//! A group: compiled modules that import each other, and the slots in which they run.
+//! Manages the engines for a *group*, which is a set of compiled modules that import each other.
 //!
-//! Each worker has a seat for its slot, and so has each thread of `isolation: thread`. Other threads share the first
-//! seat, and use a slot that no other thread is in. A thread without a slot takes an idle one from another seat, so the
-//! number of slots follows the load and not the number of cores. If none is idle, another thread creates one, because
-//! evaluating the modules may take seconds. `sweeper` frees slots that stay idle.
+//! Each worker and each `isolation: thread` thread has its own pool of engines. All other threads share the first pool and pick an engine that is not in use. A thread without an engine steals an idle one from another pool, so the number of engines scales with load instead of core count. If none is idle, a new engine is created on a helper thread, because evaluating the modules may take seconds. `sweeper` frees engines that stay idle.
 
 mod backoff;
 mod sweeper;
@@ -31,45 +28,45 @@ use tokio::sync::oneshot;
 
 const LOG_TARGET: &str = "dgate::js::invocation::group";
 
-/// Idle time after which a slot is freed.
+/// Idle time after which an engine is freed.
 const IDLE: Duration = Duration::from_secs(10);
 
-/// The same for the last slot of a group. Its globals may hold cached data.
+/// The idle timeout for a group's last engine, which is longer because its globals may hold cached data.
 const IDLE_LAST: Duration = Duration::from_secs(60);
 
-/// Up to this number of slots in the process, every group keeps one, whether it is used or not.
+/// While the process has at most this many engines, every group keeps one even if it is unused.
 const FEW_SLOTS: usize = 32;
 
-/// The number of slots up to which a seat gets further ones beside those that are stalled.
+/// A pool that contains a stalled engine may grow to at least this size.
 const SLOTS_BESIDE_STALLED: usize = 4;
 
-/// A group of modules, as described at the top of this file.
+/// A set of modules that import each other, and the engines that run them.
 pub(crate) struct Group {
     code: Arc<Code>,
     /// The exports of each module, by index.
     exports: Vec<Exports>,
     /// Whether a request may call several hooks of the group.
     several_hooks: bool,
-    /// One per worker, followed by one per thread.
+    /// One pool per worker, followed by one per `isolation: thread` thread.
     seats: Box<[Mutex<Seat>]>,
     workers: usize,
-    /// Maximum number of slots per seat. More than one only if several threads share the seat.
+    /// Maximum number of engines per pool. A pool normally grows beyond one only if several threads share it.
     max_slots: usize,
     services: Arc<Services>,
-    /// The same modules with separate slots. Created by the first copy.
+    /// The same modules with separate engines, created by the first shadow request.
     shadow_group: OnceLock<Arc<Group>>,
-    /// Whether this is such a group. It needs no slot after its rollout.
+    /// Whether this group serves shadow requests. It keeps no engine after the rollout ends.
     is_shadow: bool,
 }
 
-/// The slots of a thread.
+/// One thread's pool of engines.
 #[derive(Default)]
 struct Seat {
-    /// Each with the time since its last use.
+    /// The engines and their idle times.
     slots: Vec<(Arc<Slot>, Duration)>,
-    /// Requests that may call another hook. They keep the slots here, so that their hooks see the same globals.
+    /// Requests that may call another hook. They pin the engines to this pool, so that all their hooks see the same globals.
     requests: Vec<WeakExchange>,
-    /// Requests that wait for the slot that is being created.
+    /// Requests that are waiting for a new engine.
     waiting: Vec<oneshot::Sender<SlotResult>>,
     replacements: Backoff,
 }
@@ -79,7 +76,7 @@ impl Seat {
         self.slots.push((slot, Duration::ZERO));
     }
 
-    /// The slot for a request, unless the seat needs another one.
+    /// Selects an engine for a request. Returns `None` if the pool needs another engine.
     fn choose(&mut self, group: &Group) -> Option<Arc<Slot>> {
         if self
             .slots
@@ -93,7 +90,7 @@ impl Seat {
             if s.turns.is_taken() {
                 !group.avoids(s)
             } else {
-                // A callback of a socket may still run on the last worker. Another slot would have another pool.
+                // A socket callback may still be running on the previous worker. Wait for it, because a new engine would open another connection pool.
                 !s.is_entered() || s.lasting.lifetimes == Lifetimes::Lasting && on_worker()
             }
         });
@@ -107,7 +104,7 @@ impl Seat {
         Some(slot.clone())
     }
 
-    /// Removes the retired slots, and a broken one if its replacement is due.
+    /// Removes retired engines, and broken ones once the backoff allows a replacement.
     #[cold]
     fn remove_unusable(&mut self) {
         for (slot, _) in &self.slots {
@@ -128,13 +125,13 @@ impl Seat {
     }
 
     fn forget_ended(&mut self) {
-        // A global may keep the exchange of an ended request.
+        // A global may keep the exchange alive after its request has ended.
         let runs =
             |request: &WeakExchange| request.upgrade().is_some_and(|one| !one.has_completed());
         self.requests.retain(runs);
     }
 
-    /// Removes a slot that nothing uses, and that has been idle for this time.
+    /// Removes an unused engine that is outdated or has been idle for `min_idle`.
     fn take_idle(&mut self, min_idle: Duration) -> Option<Arc<Slot>> {
         let unused = |(slot, idle): &(Arc<Slot>, Duration)| {
             (*idle >= min_idle || slot.home.is_outdated()) && Arc::strong_count(slot) == 1
@@ -147,15 +144,15 @@ impl Seat {
 
 type SlotResult = Result<Arc<Slot>, Failure>;
 
-/// The slot for a request.
+/// The result of selecting an engine for a request.
 pub(crate) enum SlotChoice {
     Ready(Arc<Slot>),
-    /// The seat with this index has no slot that can be entered at once.
+    /// No engine in the pool with this index is immediately available.
     Pending(Arc<Group>, usize),
 }
 
 impl SlotChoice {
-    /// Waits for the slot, and for a turn if it needs one.
+    /// Waits for an engine, and for a permit if the engine requires one.
     pub(crate) async fn ready(self) -> Result<(Arc<Slot>, Option<Turn>), Failure> {
         loop {
             let slot = match &self {
@@ -183,14 +180,14 @@ impl SlotChoice {
         }
     }
 
-    /// Waits for a turn. `None` if the slot stalls, and the request can have another one.
+    /// Waits for a permit. Returns `None` if the engine stalls and the request can use another one.
     async fn turn_in(&self, slot: &Slot) -> Option<Turn> {
         let mut turn = pin!(slot.turns.take());
         let Self::Pending(group, index) = self else {
             return Some(turn.await);
         };
         loop {
-            // Boxed, because the future of every waiting hook would grow by the timer.
+            // Boxed, because the timer would enlarge the future of every pending hook.
             if let Ok(turn) = Box::pin(tokio::time::timeout(STALLED / 4, &mut turn)).await {
                 return Some(turn);
             }
@@ -200,7 +197,7 @@ impl SlotChoice {
         }
     }
 
-    /// Waits for the slot.
+    /// Waits for an engine.
     #[cfg(test)]
     pub(crate) async fn wait(self) -> SlotResult {
         Ok(self.ready().await?.0)
@@ -208,8 +205,7 @@ impl SlotChoice {
 }
 
 impl Group {
-    /// Checks that the modules can be evaluated. The group starts with slots where the `older` version has some, so
-    /// that the first requests after a configuration change find them.
+    /// Creates a group and verifies that its modules can be evaluated. Pools that were in use in the `older` version are prewarmed, so requests do not wait after a configuration change.
     pub(crate) fn new(
         code: Arc<Code>,
         services: Arc<Services>,
@@ -258,8 +254,7 @@ impl Group {
         Ok(group)
     }
 
-    /// The group for a request. Copies have their own, because other requests must not see what a copy leaves in a
-    /// global, such as the rejected promise of a write.
+    /// Returns the group that serves a request. Shadow requests use separate engines, because live requests must not see their globals, such as the rejected promise of a denied write.
     pub(crate) fn for_request<'a>(self: &'a Arc<Self>, request: &Exchange) -> &'a Arc<Self> {
         if !request.is_shadow() {
             return self;
@@ -288,7 +283,7 @@ impl Group {
         self.code.names.len()
     }
 
-    /// The number of slots.
+    /// Returns the number of pooled engines.
     pub(crate) fn slots(&self) -> usize {
         self.seats.iter().map(|seat| seat.lock().slots.len()).sum()
     }
@@ -308,13 +303,13 @@ impl Group {
         self.code.config_schemas.get()?.get(index)?.as_ref()
     }
 
-    /// The slot of the first worker.
+    /// Selects an engine from the first worker's pool.
     #[cfg(test)]
     pub(crate) fn first_slot(self: &Arc<Self>) -> SlotChoice {
         SlotChoice::Pending(self.clone(), 0)
     }
 
-    /// The slot for a request of this worker. `request` is `None` if an earlier hook has already registered it.
+    /// Selects an engine on the current worker. `request` is `None` if an earlier hook has already pinned the pool.
     pub(crate) fn slot_for(self: &Arc<Self>, request: Option<&Exchange>) -> SlotChoice {
         let index = dgate_core::upstream::worker().min(self.workers - 1);
         let mut seat = self.seats[index].lock();
@@ -329,13 +324,12 @@ impl Group {
         }
     }
 
-    /// The slot of a thread of `isolation: thread`. No other thread enters it, so requests never wait for each other
-    /// there.
+    /// Selects the engine of an `isolation: thread` thread. No other thread uses that engine, so there is no contention for it.
     pub(crate) fn slot_of_thread(self: &Arc<Self>, thread: usize) -> SlotChoice {
         SlotChoice::Pending(self.clone(), self.workers + thread)
     }
 
-    /// Keeps the slot of a thread with it while a request may call another hook.
+    /// Pins a thread's engines for as long as the request may call another hook.
     pub(crate) fn keep_slots_of_thread(&self, thread: usize, request: &Exchange) {
         if self.several_hooks {
             self.seats[self.workers + thread].lock().keep_for(request);
@@ -346,17 +340,17 @@ impl Group {
         self.several_hooks
     }
 
-    /// Tells the slots as which module their code runs outside requests.
+    /// Sets the modules that supply `env` and permissions to code running outside a request.
     pub(crate) fn set_own_modules(&self, modules: Vec<Arc<ModuleInfo>>) {
         let _ = self.code.own_modules.set(modules);
     }
 
-    /// Whether requests take another slot than this one. Those with several hooks stay, so that all see the same globals.
+    /// Whether requests should bypass this engine because it is stalled. Requests with several hooks cannot, because their hooks must see the same globals.
     fn avoids(&self, slot: &Slot) -> bool {
         !self.several_hooks && !self.is_shadow && slot.is_stalled()
     }
 
-    /// Whether a seat with these slots gets no further one.
+    /// Whether a pool with these engines has reached its size limit.
     fn is_full(&self, slots: &[(Arc<Slot>, Duration)]) -> bool {
         if slots.iter().any(|(slot, _)| self.avoids(slot)) {
             return slots.len() >= self.max_slots.max(SLOTS_BESIDE_STALLED);
@@ -364,13 +358,13 @@ impl Group {
         slots.len() >= self.max_slots
     }
 
-    /// Whether a seat has a slot that requests do not avoid, or can get one.
+    /// Whether the pool contains a usable engine or can grow.
     fn has_alternative(&self, index: usize) -> bool {
         let seat = self.seats[index].lock();
         !self.is_full(&seat.slots) || seat.slots.iter().any(|(slot, _)| !self.avoids(slot))
     }
 
-    /// A slot of this seat, or an idle one of another seat, which then moves here.
+    /// Returns an engine from this pool, or steals an idle one from another pool.
     fn find(&self, index: usize) -> Option<Arc<Slot>> {
         let mut seat = self.seats[index].lock();
         let own = seat.choose(self);
@@ -383,7 +377,7 @@ impl Group {
         Some(slot)
     }
 
-    /// Has a slot created for a seat.
+    /// Requests a new engine for a pool. A helper thread creates it.
     fn request_slot(self: &Arc<Self>, index: usize) -> oneshot::Receiver<SlotResult> {
         let mut seat = self.seats[index].lock();
         let (sender, receiver) = oneshot::channel();
@@ -404,7 +398,7 @@ impl Group {
         receiver
     }
 
-    /// Creates a slot for all waiting requests.
+    /// Creates an engine and sends it to all waiting requests.
     fn create_slot(&self, index: usize) {
         let created = catch_unwind(AssertUnwindSafe(|| self.new_slot()));
         let created = created
@@ -421,17 +415,17 @@ impl Group {
         }
     }
 
-    /// A separate slot, for `isolation: request`.
+    /// Creates an engine without adding it to a pool, as `isolation: request` requires.
     pub(crate) fn new_slot(&self) -> SlotResult {
         let created = Slot::new(&self.code).map(Arc::new);
-        // Nobody waits for a copy, and an endless loop in one must not hold up the live requests of the worker.
+        // No client waits for a shadow request, and its infinite loop must not delay the worker's live requests.
         if self.is_shadow
             && let Ok(slot) = &created
         {
             slot.turns.always_move();
         }
         created.map_err(|failure| match failure {
-            // This is not a limit of the waiting invocation.
+            // Do not report this as a limit that the waiting invocation exceeded.
             Failure::Limit(limit) => Failure::error(format!(
                 "evaluating the modules exceeded the limit: {}",
                 limit.as_str()
@@ -440,7 +434,7 @@ impl Group {
         })
     }
 
-    /// Frees idle slots. `passed` is the time since the last call.
+    /// Frees idle engines. `passed` is the time since the previous sweep.
     pub(crate) fn sweep(&self, passed: Duration) {
         let mut remaining = self.slots();
         for seat in &self.seats {
@@ -456,7 +450,7 @@ impl Group {
                 *idle += passed;
             }
             let idle = seat.take_idle(min_idle);
-            // The worker must not wait while engines are dropped.
+            // Unlock first, so that the worker is not blocked while engines are dropped.
             drop(seat);
             remaining = remaining.saturating_sub(retired.len() + usize::from(idle.is_some()));
         }

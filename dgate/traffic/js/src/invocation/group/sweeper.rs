@@ -19,7 +19,7 @@ static SWEPT: Mutex<Swept> = Mutex::new(Swept {
     runs: false,
 });
 
-/// Sweeps a group for as long as it exists.
+/// Registers a group for sweeping until it is dropped, and starts the thread if necessary.
 pub(super) fn add(group: &Arc<Group>) {
     let mut swept = SWEPT.lock();
     swept.groups.push(Arc::downgrade(group));
