@@ -1,5 +1,4 @@
-//! The configuration that a translation of nginx, Kong or OpenAPI builds: settings and resources, each with remarks
-//! about what the translation leaves out there. It writes them as YAML with comments.
+//! The output of an nginx, Kong or OpenAPI import: settings and resources, with warnings about anything that was not translated exactly. It is written as YAML with comments.
 
 use crate::layout::YamlWriter;
 use crate::literals::{self, VARIABLE_END, VARIABLE_START};
@@ -9,60 +8,62 @@ use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write as _};
 
-/// Leaves room for a number at the end of a name.
+/// Leaves room for a numeric suffix.
 const MAX_NAME_LENGTH: usize = 56;
 
-/// A note names at most this many further lines that it applies to.
-const MAX_FURTHER_PLACES: usize = 8;
+/// The maximum number of additional source lines listed in one warning.
+const MAX_OTHER_POSITIONS: usize = 8;
 
 const RESOURCE_INDENT: usize = 4;
 
-const HOW_TO_OPEN: &str =
+const FAIL_CLOSED_HINT: &str =
     "This route returns 500. Replace what is missing, and then remove its first plugin, `mock`.";
 
-/// A line of a source file.
+/// A position in a source file.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
+pub(super) struct SourcePos {
     pub(super) file: String,
     pub(super) line: usize,
 }
 
-impl Place {
-    /// The place without the folders of its file.
+impl SourcePos {
+    /// Formats the position as `file:line`, without the directory.
     pub(super) fn short(&self) -> String {
         let name = self.file.rsplit(['/', '\\']).next().unwrap_or_default();
         format!("{name}:{}", self.line)
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for SourcePos {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.file, self.line)
     }
 }
 
-/// Something that is left out or works differently. Its text names the directive or plugin, and contains no secret.
+/// Describes something that was omitted or behaves differently. The message names the directive or plugin and must not contain secrets.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Remark {
-    pub(super) place: Place,
+pub(super) struct ImportWarning {
+    pub(super) source_pos: SourcePos,
     pub(super) text: String,
-    /// A route with such a remark returns 500.
+    /// Whether the untranslated feature may restrict access. If so, the route fails closed with 500.
     pub(super) may_restrict_access: bool,
 }
 
-impl Remark {
-    pub(super) fn note(place: &Place, text: impl Into<String>) -> Self {
+impl ImportWarning {
+    /// Creates an informational warning.
+    pub(super) fn note(source_pos: &SourcePos, text: impl Into<String>) -> Self {
         Self {
-            place: place.clone(),
+            source_pos: source_pos.clone(),
             text: text.into(),
             may_restrict_access: false,
         }
     }
 
-    pub(super) fn access(place: &Place, text: impl Into<String>) -> Self {
+    /// Creates a warning that makes its route fail closed.
+    pub(super) fn blocking(source_pos: &SourcePos, text: impl Into<String>) -> Self {
         Self {
             may_restrict_access: true,
-            ..Self::note(place, text)
+            ..Self::note(source_pos, text)
         }
     }
 }
@@ -97,31 +98,32 @@ impl Kind {
 
 struct Resource {
     fields: Value,
-    /// Comments that say where in the source it comes from.
+    /// Comments that identify the resource's source lines.
     origins: Vec<String>,
-    remarks: Vec<Remark>,
+    warnings: Vec<ImportWarning>,
 }
 
-type PlacesOfRemarks<'a> = BTreeMap<(&'a str, bool), BTreeSet<&'a Place>>;
+type WarningPositions<'a> = BTreeMap<(&'a str, bool), BTreeSet<&'a SourcePos>>;
 
+/// The DGate configuration being built by an import.
 #[derive(Default)]
 pub(super) struct Draft {
-    /// The fields of the file beside `version` and `resources`, such as `proxy`.
+    /// Top-level fields other than `version` and `resources`, such as `proxy`.
     pub(super) settings: Map<String, Value>,
-    /// The remarks that concern no single resource. They stand at the top.
-    pub(super) remarks: Vec<Remark>,
+    /// General warnings, which are written at the top of the file.
+    pub(super) warnings: Vec<ImportWarning>,
     resources: BTreeMap<Kind, Vec<Resource>>,
     names: BTreeSet<(Kind, String)>,
     /// The last number that was appended to each name.
     numbers: BTreeMap<(Kind, String), usize>,
-    /// Whether the translation has marked variables in the texts.
+    /// Whether strings contain variable markers that must be written as `${…}`.
     pub(super) has_variables: bool,
 }
 
 impl Draft {
-    /// Returns a valid and unused name that resembles `wish`.
-    pub(super) fn reserve_name(&mut self, kind: Kind, wish: &str) -> String {
-        let stem = valid_name(wish);
+    /// Returns a valid and unused name that resembles `preferred_name`.
+    pub(super) fn reserve_name(&mut self, kind: Kind, preferred_name: &str) -> String {
+        let stem = valid_name(preferred_name);
         let mut name = stem.clone();
         let number = self.numbers.entry((kind, stem.clone())).or_insert(1);
         while !self.names.insert((kind, name.clone())) {
@@ -131,29 +133,29 @@ impl Draft {
         name
     }
 
-    /// Like [`Self::reserve_name`], but a valid name stays as it is, with its `_` and `.`.
-    pub(super) fn keep_name(&mut self, kind: Kind, wish: &str) -> String {
-        let lower = wish.to_ascii_lowercase();
+    /// Like [`Self::reserve_name`], but preserves an already valid name, including any `_` and `.`.
+    pub(super) fn keep_name(&mut self, kind: Kind, preferred_name: &str) -> String {
+        let lower = preferred_name.to_ascii_lowercase();
         if is_name(&lower) && self.names.insert((kind, lower.clone())) {
             return lower;
         }
-        self.reserve_name(kind, wish)
+        self.reserve_name(kind, preferred_name)
     }
 
-    /// Adds a resource. A route returns 500 if one of its remarks may restrict access.
-    pub(super) fn add(&mut self, kind: Kind, fields: Value, remarks: Vec<Remark>) {
-        self.add_with_origins(kind, fields, remarks, Vec::new());
+    /// Adds a resource. A route with a blocking warning is made to return 500.
+    pub(super) fn add(&mut self, kind: Kind, fields: Value, warnings: Vec<ImportWarning>) {
+        self.add_with_origins(kind, fields, warnings, Vec::new());
     }
 
     pub(super) fn add_with_origins(
         &mut self,
         kind: Kind,
         mut fields: Value,
-        remarks: Vec<Remark>,
+        warnings: Vec<ImportWarning>,
         origins: Vec<String>,
     ) {
-        if is_closed(kind, &remarks) {
-            close(&mut fields);
+        if fails_closed(kind, &warnings) {
+            fail_closed(&mut fields);
         }
         if literals::escape_plugins(&mut fields) && !self.resources.contains_key(&Kind::Secret) {
             let purpose = "Prevents an imported string from being read as a secret reference.";
@@ -167,7 +169,7 @@ impl Draft {
         let resource = Resource {
             fields: escaped(kind, fields),
             origins,
-            remarks,
+            warnings,
         };
         self.resources.entry(kind).or_default().push(resource);
     }
@@ -178,31 +180,31 @@ impl Draft {
         resources.map(|resource| &resource.fields)
     }
 
-    /// The places of all remarks, by their text and by whether they may restrict access.
-    fn places_of_remarks(&self) -> PlacesOfRemarks<'_> {
+    /// Groups the source positions of all warnings by message and severity.
+    fn warning_positions(&self) -> WarningPositions<'_> {
         let resources = self.resources.values().flatten();
-        let mut places = PlacesOfRemarks::new();
-        for remark in resources
-            .flat_map(|resource| &resource.remarks)
-            .chain(&self.remarks)
+        let mut positions = WarningPositions::new();
+        for warning in resources
+            .flat_map(|resource| &resource.warnings)
+            .chain(&self.warnings)
         {
-            places
-                .entry((&remark.text, remark.may_restrict_access))
+            positions
+                .entry((&warning.text, warning.may_restrict_access))
                 .or_default()
-                .insert(&remark.place);
+                .insert(&warning.source_pos);
         }
-        places
+        positions
     }
 
-    /// Lists each remark once, in the order of the source.
+    /// Reports each warning once, in source order.
     pub(super) fn report(&self, notes: &mut Notes) {
-        let mut remarks = Vec::from_iter(self.places_of_remarks());
-        remarks.sort_by_key(|(_, places)| places.first().copied());
-        for ((text, may_restrict_access), places) in remarks {
-            let Some(first) = places.first() else {
+        let mut warnings = Vec::from_iter(self.warning_positions());
+        warnings.sort_by_key(|(_, positions)| positions.first().copied());
+        for ((text, may_restrict_access), positions) in warnings {
+            let Some(first) = positions.first() else {
                 continue;
             };
-            let text = format!("{text}{}", further_places(first, &places));
+            let text = format!("{text}{}", format_other_positions(first, &positions));
             if may_restrict_access {
                 notes.access(&first.to_string(), &text);
             } else {
@@ -215,8 +217,8 @@ impl Draft {
         let resources = self.resources.values().flatten();
         let plugins = resources.filter_map(|resource| resource.fields["plugins"].as_array());
         let mut out = YamlWriter::new(plugins.flatten());
-        let mut unwritten = self.places_of_remarks();
-        write_remarks(&mut out, 0, &self.remarks, &mut unwritten);
+        let mut unwritten = self.warning_positions();
+        write_warnings(&mut out, 0, &self.warnings, &mut unwritten);
         out.text.push_str("version: 1\n");
         for (name, mut value) in self.settings.clone() {
             escape_variables(&mut value);
@@ -231,9 +233,14 @@ impl Draft {
                 for origin in &resource.origins {
                     out.comment(RESOURCE_INDENT, origin);
                 }
-                write_remarks(&mut out, RESOURCE_INDENT, &resource.remarks, &mut unwritten);
-                if is_closed(*kind, &resource.remarks) {
-                    out.comment(RESOURCE_INDENT, HOW_TO_OPEN);
+                write_warnings(
+                    &mut out,
+                    RESOURCE_INDENT,
+                    &resource.warnings,
+                    &mut unwritten,
+                );
+                if fails_closed(*kind, &resource.warnings) {
+                    out.comment(RESOURCE_INDENT, FAIL_CLOSED_HINT);
                 }
                 out.item(RESOURCE_INDENT, &resource.fields);
             }
@@ -247,18 +254,17 @@ impl Draft {
     }
 }
 
-/// Whether a route with these remarks returns 500.
-pub(super) fn closes_route(remarks: &[Remark]) -> bool {
-    remarks.iter().any(|remark| remark.may_restrict_access)
+/// Returns whether a route with these warnings must return 500.
+pub(super) fn has_blocking_warning(warnings: &[ImportWarning]) -> bool {
+    warnings.iter().any(|warning| warning.may_restrict_access)
 }
 
-fn is_closed(kind: Kind, remarks: &[Remark]) -> bool {
-    kind == Kind::Route && closes_route(remarks)
+fn fails_closed(kind: Kind, warnings: &[ImportWarning]) -> bool {
+    kind == Kind::Route && has_blocking_warning(warnings)
 }
 
-/// Puts a plugin in front that returns 500. The route stays whole, so that removing this plugin opens it. Plugins of
-/// the service and global ones run earlier, so a translation lists those that may respond on the route instead.
-fn close(route: &mut Value) {
+/// Prepends a plugin that returns 500. The rest of the route is kept, so removing the plugin enables it. Global and service plugins run earlier, so importers must put any plugin that can respond on the route itself.
+fn fail_closed(route: &mut Value) {
     let body = "The configuration of this route is incomplete.\n";
     let mut plugins = vec![json!({"name": "mock", "config": {"status": 500, "body": body}})];
     if let Some(Value::Array(others)) = route.get_mut("plugins") {
@@ -267,9 +273,9 @@ fn close(route: &mut Value) {
     route["plugins"] = Value::Array(plugins);
 }
 
-pub(super) fn valid_name(wish: &str) -> String {
-    let words = wish
-        .split(|letter: char| !letter.is_ascii_alphanumeric())
+pub(super) fn valid_name(preferred_name: &str) -> String {
+    let words = preferred_name
+        .split(|ch: char| !ch.is_ascii_alphanumeric())
         .filter(|word| !word.is_empty());
     let mut name = Vec::from_iter(words).join("-").to_ascii_lowercase();
     name.truncate(MAX_NAME_LENGTH);
@@ -279,7 +285,7 @@ pub(super) fn valid_name(wish: &str) -> String {
     }
 }
 
-/// The fields with `${…}` escaped. That depends on the kind, because the source of a module has no variables.
+/// Escapes `${…}` in a resource's fields. The kind matters because variables are not expanded in module source code.
 fn escaped(kind: Kind, fields: Value) -> Value {
     let list = kind.list_name();
     let mut bundle = json!({});
@@ -288,42 +294,42 @@ fn escaped(kind: Kind, fields: Value) -> Value {
     bundle[list][0].take()
 }
 
-/// Writes a note only at its first resource. The reason for a 500 stands at each route that it closes.
-fn write_remarks<'a>(
+/// Writes warnings as comments. Informational warnings appear only once, whereas blocking warnings appear on every affected route.
+fn write_warnings<'a>(
     out: &mut YamlWriter,
     indent: usize,
-    remarks: &'a [Remark],
-    unwritten: &mut PlacesOfRemarks<'a>,
+    warnings: &'a [ImportWarning],
+    unwritten: &mut WarningPositions<'a>,
 ) {
-    for Remark {
-        place,
+    for ImportWarning {
+        source_pos,
         text,
         may_restrict_access,
-    } in remarks
+    } in warnings
     {
         if *may_restrict_access {
-            out.comment(indent, &format!("{}: {text}", place.short()));
-        } else if let Some(places) = unwritten.remove(&(text.as_str(), false)) {
+            out.comment(indent, &format!("{}: {text}", source_pos.short()));
+        } else if let Some(positions) = unwritten.remove(&(text.as_str(), false)) {
             out.comment(
                 indent,
                 &format!(
                     "{}: {text}{}",
-                    place.short(),
-                    further_places(place, &places)
+                    source_pos.short(),
+                    format_other_positions(source_pos, &positions)
                 ),
             );
         }
     }
 }
 
-/// Returns a text such as ` (also site.conf:9)`, or an empty one if `named` is the only place.
-fn further_places(named: &Place, places: &BTreeSet<&Place>) -> String {
-    let mut others = places.iter().filter(|place| **place != named);
+/// Formats the positions other than `named`, as in ` (also site.conf:9)`. Returns an empty string if there are none.
+fn format_other_positions(named: &SourcePos, positions: &BTreeSet<&SourcePos>) -> String {
+    let mut others = positions.iter().filter(|source_pos| **source_pos != named);
     let listed = Vec::from_iter(
         others
             .by_ref()
-            .take(MAX_FURTHER_PLACES)
-            .map(|place| place.short()),
+            .take(MAX_OTHER_POSITIONS)
+            .map(|source_pos| source_pos.short()),
     )
     .join(", ");
     match others.count() {

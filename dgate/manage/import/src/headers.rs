@@ -1,20 +1,20 @@
-//! The headers that the gateway treats specially, whatever the source of an import does with them.
+//! Identifies headers that the gateway manages itself, so importers cannot translate rules for them exactly.
 
 use dgate_core::authenticate::claims_identity;
 use dgate_core::internal::exchange::is_origin_header;
 use http::HeaderName;
 
-const OF_THE_CONNECTION: &str =
+const CONNECTION_HEADERS: &str =
     "connection content-length keep-alive proxy-connection te trailer transfer-encoding upgrade";
 
 /// Whether this is a connection-level header, which no plugin can change.
-pub(super) fn is_of_the_connection(header: &str) -> bool {
-    OF_THE_CONNECTION
+pub(super) fn is_connection_header(header: &str) -> bool {
+    CONNECTION_HEADERS
         .split(' ')
         .any(|name| name.eq_ignore_ascii_case(header))
 }
 
-/// Whether the gateway may replace or remove it before it chooses a route. A condition on it has no exact translation.
+/// Returns whether the gateway may replace or remove the header before routing, which makes conditions on it inexact.
 pub(super) fn is_changed_before_routing(header: &str) -> bool {
     let Ok(name) = HeaderName::try_from(header) else {
         return true;

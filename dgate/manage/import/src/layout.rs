@@ -1,5 +1,4 @@
-//! Writes YAML as a person would: what fits on a line stands on one line, and a long plugin that several resources have
-//! is written once, with an anchor.
+//! Writes readable YAML for imported configurations. Values that fit on one line use flow style, and long repeated plugins use anchors and aliases.
 
 use crate::literals::VARIABLE_START;
 use dgate_model::config::to_yaml;
@@ -8,14 +7,14 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 const LINE_WIDTH: usize = 120;
-/// A plugin with less JSON than this is easier to read than an alias.
+/// Plugins with shorter JSON are repeated, which is easier to read than an alias.
 const MIN_ANCHORED_BYTES: usize = 90;
-/// Keeps the output far below the limit that the gateway has for the expansion of aliases.
+/// Keeps the output well below the gateway's alias expansion limit.
 const MAX_ALIASED_BYTES: usize = 200_000;
-/// YAML needs a `?` before a longer key.
+/// Longer keys require YAML's explicit `?` syntax.
 const MAX_KEY_BYTES: usize = 1000;
 
-/// A reader asks first what a resource matches, and where requests go. Other fields follow, and `plugins` come last.
+/// The fields written first: identity, match conditions and destination. `plugins` is always last.
 const FIRST_FIELDS: [&str; 14] = [
     "name",
     "root",
@@ -36,17 +35,17 @@ const FIRST_FIELDS: [&str; 14] = [
 #[derive(Default)]
 pub(super) struct YamlWriter {
     pub(super) text: String,
-    /// The plugins that occur several times, by their JSON. Each has the name of its anchor once it is written.
+    /// Repeated plugins, keyed by JSON. The value is the anchor name once the plugin has been written.
     repeated: BTreeMap<String, Option<String>>,
     anchors_per_plugin: BTreeMap<String, usize>,
     aliased_bytes: usize,
 }
 
 impl YamlWriter {
-    /// `plugins` are all those that will be written.
+    /// Creates a writer. `plugins` must include every plugin that will be written.
     pub(super) fn new<'a>(plugins: impl Iterator<Item = &'a Value>) -> Self {
         let mut counts = BTreeMap::<String, usize>::new();
-        // A `mock` may close its route, and the reader must be able to remove it from one route alone.
+        // A `mock` may make its route fail closed, and users must be able to remove it from each route separately.
         for plugin in plugins.filter(|plugin| plugin["name"] != "mock") {
             *counts.entry(plugin.to_string()).or_default() += 1;
         }
@@ -58,11 +57,10 @@ impl YamlWriter {
     }
 
     pub(super) fn comment(&mut self, indent: usize, comment: &str) {
-        // YAML 1.1 also ends a line at the separators of Unicode.
+        // YAML 1.1 also treats Unicode line and paragraph separators as line breaks.
         let comment = comment.replace(
-            |letter: char| {
-                letter.is_control()
-                    || matches!(letter, '\u{2028}' | '\u{2029}' | '\u{fffe}' | '\u{ffff}')
+            |ch: char| {
+                ch.is_control() || matches!(ch, '\u{2028}' | '\u{2029}' | '\u{fffe}' | '\u{ffff}')
             },
             " ",
         );
@@ -106,7 +104,7 @@ impl YamlWriter {
         (has_room && self.repeated.contains_key(&json)).then_some(json)
     }
 
-    /// `head` is the key with its colon, or the dash of an item.
+    /// Writes a value after `head`, which is either `key:` or a list item's dash.
     fn value(&mut self, indent: usize, head: &str, value: &Value) {
         let room = LINE_WIDTH.saturating_sub(indent + head.len() + 1);
         let mut line = Line::default();
@@ -143,13 +141,13 @@ impl YamlWriter {
         for (name, value) in in_reading_order(fields) {
             self.field(indent + 2, name, value);
         }
-        // The first field of an item stands on the line of the dash.
+        // A list item's first field shares a line with the dash.
         if head == "-" {
             self.text.replace_range(dash..=dash, "-");
         }
     }
 
-    /// Returns `None` if the value needs lines of its own.
+    /// Appends a value in flow style. Returns `None` if it requires block style.
     fn add_to_line(&self, value: &Value, room: usize, line: &mut Line) -> Option<()> {
         match value {
             Value::Object(fields) if !fields.is_empty() => {
@@ -180,7 +178,7 @@ impl YamlWriter {
     }
 }
 
-/// A value in the flow style of YAML, which may still turn out too long.
+/// A partially built flow-style value, which is discarded if it becomes too long.
 #[derive(Default)]
 struct Line {
     text: String,
@@ -196,7 +194,7 @@ fn in_reading_order(fields: &Map<String, Value>) -> Vec<(&String, &Value)> {
     fields
 }
 
-/// Writes a text on one line, with quotes if it needs them inside of brackets.
+/// Formats a single-line string, quoted if flow style requires it.
 fn scalar(text: &str) -> String {
     let has_syntax = text.contains([
         ',',
@@ -215,10 +213,10 @@ fn scalar(text: &str) -> String {
         return text.to_owned();
     }
     // Single quotes keep a regular expression readable.
-    if text.contains(['\\', '"']) && text.chars().all(|letter| matches!(letter, ' '..='~')) {
+    if text.contains(['\\', '"']) && text.chars().all(|ch| matches!(ch, ' '..='~')) {
         return format!("'{}'", text.replace('\'', "''"));
     }
-    // With a space in front, `to_yaml` always uses double quotes.
+    // A leading space forces `to_yaml` to use double quotes.
     to_yaml(&json!(format!(" {text}")))
         .trim_end()
         .replacen(' ', "", 1)
@@ -230,7 +228,7 @@ mod tests {
     use dgate_model::config::{Format, parse};
 
     #[test]
-    fn any_text_is_read_back_as_it_was() {
+    fn arbitrary_strings_round_trip() {
         let parts = [
             "a", " ", "\n", ": ", " #", "'", "\"", "\\", ",", "]", "{", "- ", "no", "1",
             "\u{2028}", "&", "\t",

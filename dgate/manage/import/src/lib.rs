@@ -83,7 +83,7 @@ impl Format {
 }
 
 impl Import {
-    /// `check` returns the warnings or else the errors that `dgate check` finds in a file with this name and content.
+    /// Runs the import. `check` validates the output like `dgate check`, given a file name and content, and returns warnings on success.
     pub fn run(
         self,
         check: impl Fn(&Path, &[u8]) -> Result<Vec<String>, Vec<StartError>>,
@@ -115,7 +115,7 @@ impl Import {
             Err(code) => return code,
         };
         notes.print();
-        // The paths in a file are relative to it.
+        // Relative paths resolve against the source file's directory.
         let base = url.map_or(self.source.as_path(), |_| Path::new(""));
         let file = base.with_file_name("<output>");
         let checked = check(&file, text.as_bytes());
@@ -133,12 +133,12 @@ impl Import {
             print_error("`dgate check` has warnings about the output:", None);
         }
         let name = format!("{}:", file.display());
-        let mut said = BTreeSet::new();
+        let mut reported = BTreeSet::new();
         for line in findings.lines() {
-            // Routes that share a plugin have the same finding, such as a missing folder.
+            // Routes that share a plugin have the same finding, such as a missing directory.
             if line
                 .split_once(": plugin `")
-                .is_some_and(|(_, finding)| !said.insert(finding))
+                .is_some_and(|(_, finding)| !reported.insert(finding))
             {
                 continue;
             }
@@ -219,13 +219,13 @@ impl Import {
         let key = self.key.as_deref();
         let mut bundle =
             old::OldGateway::new(url, auth, key, self.ca_cert.as_deref())?.read(notes)?;
-        // The values of a running gateway are final.
+        // A running gateway's values are already expanded.
         escape_variables(&mut bundle);
         Ok(bundle)
     }
 }
 
-/// Whether an error concerns only variables and files that may exist on another machine. It does not change the exit code.
+/// Returns whether an error is caused only by variables or files that may exist on another machine. Such errors do not affect the exit code.
 fn depends_on_machine(error: &StartError) -> bool {
     match error {
         StartError::Io { source, .. } | StartError::Config(ConfigError::Read { source, .. }) => {
@@ -247,13 +247,13 @@ fn is_missing_file(diagnostic: &Diagnostic) -> bool {
     diagnostic.detail.contains(&not_found.to_string())
 }
 
-/// `tree` is missing if the file is not YAML, JSON or TOML.
+/// Detects the source format. `tree` is `None` if the file is not YAML, JSON or TOML.
 fn recognize(bytes: &[u8], tree: Option<&Node>) -> Option<Format> {
     match tree {
         Some(tree) if kong::recognizes(tree) => Some(Format::Kong),
         Some(tree) if openapi::recognizes(tree) => Some(Format::Openapi),
         Some(tree) if config::is_old(tree) => None,
-        // A compose file or a manifest can contain a configuration of nginx.
+        // A Compose file or Kubernetes manifest may embed an nginx configuration.
         Some(tree) if tree.get("services").or(tree.get("apiVersion")).is_some() => None,
         None if has_top_field(bytes, "_format_version") => Some(Format::Kong),
         None if has_top_field(bytes, "openapi") => Some(Format::Openapi),
@@ -261,7 +261,7 @@ fn recognize(bytes: &[u8], tree: Option<&Node>) -> Option<Format> {
     }
 }
 
-/// Whether a line begins with this field of YAML or JSON, for a file that cannot be parsed.
+/// Returns whether any line starts with this YAML or JSON key. Used for files that fail to parse.
 fn has_top_field(bytes: &[u8], name: &str) -> bool {
     let text = config::text::decode(bytes).unwrap_or_default();
     text.lines().any(|line| {

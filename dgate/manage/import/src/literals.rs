@@ -1,32 +1,31 @@
-//! Keeps the texts of an imported file from becoming DGate's variables, placeholders or references to secrets.
+//! Escapes imported strings so that DGate does not interpret them as variables, placeholders or secret references.
 //!
-//! Until the output is written, a translation marks the places that need an escape with characters that Unicode
-//! reserves for such internal use.
+//! Until the output is written, positions that need special handling are marked with Unicode noncharacters.
 
 use dgate_core::placeholder::{Escape, Template};
 use serde_json::{Value, json};
 
-/// These enclose the name of a variable. The output has `${` and `}` for them, while any `${` of the source stays text.
+/// Marks the start of a variable name. The markers are written as `${` and `}`, whereas a literal `${` is escaped.
 pub(super) const VARIABLE_START: char = '\u{FDD0}';
 pub(super) const VARIABLE_END: char = '\u{FDD1}';
-/// Stands for a `{` of the source, in a text that may also have placeholders.
+/// Represents a literal `{` in a string that may also contain placeholders.
 pub(super) const LITERAL_BRACE: &str = "\u{FDD2}";
 
 const SECRET_START: &str = "${secret:";
 const DOLLAR_SECRET: &str = "dollar-sign";
 
-/// Replaces the marks that a source file has itself.
-pub(super) fn without_marks(text: &str) -> String {
+/// Replaces marker characters that already occur in a source file.
+pub(super) fn without_markers(text: &str) -> String {
     text.replace([VARIABLE_START, VARIABLE_END], "\u{fffd}")
         .replace(LITERAL_BRACE, "\u{fffd}")
 }
 
-/// Marks a text of the source for a plugin that may get `placeholders: true`.
+/// Marks the braces in a literal string for a plugin that may enable `placeholders`.
 pub(super) fn literal(text: &str) -> String {
     text.replace('{', LITERAL_BRACE)
 }
 
-/// Percent-encodes the braces of the source in a path or a query.
+/// Percent-encodes literal braces in a path or query.
 pub(super) fn encode_braces(text: &str) -> String {
     let mut parts = text.split(LITERAL_BRACE);
     let mut encoded = parts.next().unwrap_or_default().to_owned();
@@ -41,7 +40,7 @@ pub(super) fn encode_braces(text: &str) -> String {
     encoded
 }
 
-/// Escapes the texts in the plugins of a resource. Returns whether the output needs [`dollar_secret`] for that.
+/// Escapes the strings in a resource's plugins. Returns whether the output must include [`dollar_secret`].
 pub(super) fn escape_plugins(resource: &mut Value) -> bool {
     let patterns = format!("{} {}", resource["paths"], resource["hosts"]);
     let plugins = resource.get_mut("plugins").and_then(Value::as_array_mut);
@@ -53,7 +52,7 @@ pub(super) fn escape_plugins(resource: &mut Value) -> bool {
         }
         let has_placeholders =
             plugin["config"]["placeholders"] == true || plugin["name"] == "forward-auth";
-        for text in texts_in(plugin) {
+        for text in strings_in(plugin) {
             if has_placeholders {
                 *text = double_braces(text, &patterns);
             }
@@ -70,7 +69,7 @@ pub(super) fn escape_plugins(resource: &mut Value) -> bool {
     needs_secret
 }
 
-/// A reference to a secret has no escape, so the `$` of a text that looks like one comes from this secret.
+/// Returns a secret whose value is `$`. Secret references have no escape syntax, so a literal `${secret:` takes its `$` from this secret.
 pub(super) fn dollar_secret() -> Value {
     json!({"name": DOLLAR_SECRET, "data": "$"})
 }
@@ -89,7 +88,7 @@ fn double_braces(text: &str, patterns: &str) -> String {
     escaped
 }
 
-/// Whether the gateway would replace or refuse `{word}`, on a route with these paths and hosts.
+/// Returns whether the gateway would expand or reject `{word}` on a route with these path and host patterns.
 fn is_placeholder(word: &str, patterns: &str) -> bool {
     if word.contains('{') {
         return false;
@@ -105,11 +104,11 @@ fn is_placeholder(word: &str, patterns: &str) -> bool {
     }
 }
 
-fn texts_in(value: &mut Value) -> Vec<&mut String> {
+fn strings_in(value: &mut Value) -> Vec<&mut String> {
     match value {
         Value::String(text) => vec![text],
-        Value::Array(items) => items.iter_mut().flat_map(texts_in).collect(),
-        Value::Object(fields) => fields.values_mut().flat_map(texts_in).collect(),
+        Value::Array(items) => items.iter_mut().flat_map(strings_in).collect(),
+        Value::Object(fields) => fields.values_mut().flat_map(strings_in).collect(),
         _ => Vec::new(),
     }
 }

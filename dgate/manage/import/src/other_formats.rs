@@ -1,4 +1,4 @@
-//! Recognizes the files of Caddy, Docker Compose and others that have no import, and says what to do with them instead.
+//! Detects formats that cannot be imported, such as Caddyfiles and Compose files, and suggests an alternative.
 
 use dgate_model::config::{Node, Value};
 use std::path::Path;
@@ -19,7 +19,7 @@ const CADDY_DIRECTIVES: [&str; 7] = [
     "respond",
 ];
 
-/// `tree` is missing if the file is not YAML, JSON or TOML.
+/// Returns migration advice for a recognized format. `tree` is `None` if the file is not YAML, JSON or TOML.
 pub(super) fn advice(path: &Path, text: &str, tree: Option<&Node>) -> Option<&'static str> {
     if let Some(advice) = tree.and_then(advice_for_tree) {
         return Some(advice);
@@ -53,13 +53,13 @@ fn advice_for_tree(tree: &Node) -> Option<&'static str> {
     if tree.at("/apps/http").is_some() {
         return Some(CADDY);
     }
-    let of_traefik = [
+    let traefik_pointers = [
         "/entryPoints",
         "/http/routers",
         "/http/middlewares",
         "/tcp/routers",
     ];
-    of_traefik
+    traefik_pointers
         .iter()
         .any(|pointer| tree.at(pointer).is_some())
         .then_some(TRAEFIK)

@@ -1,42 +1,42 @@
-//! Reads and builds the texts of regular expressions.
+//! Inspects and builds regular expression source strings.
 
 const SPECIAL: &str = r"\.+*?()|[]{}^$";
 
 pub(super) fn escape(text: &str) -> String {
     let mut out = String::new();
-    for letter in text.chars() {
-        if SPECIAL.contains(letter) {
+    for ch in text.chars() {
+        if SPECIAL.contains(ch) {
             out.push('\\');
         }
-        out.push(letter);
+        out.push(ch);
     }
     out
 }
 
-/// The text with which every match begins, and the rest of the expression. It must not have a `|` outside of groups.
+/// Splits a regex into its literal prefix and the remainder. The regex must not contain a top-level alternation.
 pub(super) fn split_literal(regex: &str) -> (String, &str) {
     let mut literal = String::new();
     let mut rest = regex;
     loop {
-        let mut letters = rest.chars();
-        let letter = match letters.next() {
-            Some('\\') => letters.next().filter(char::is_ascii_punctuation),
-            other => other.filter(|letter| !SPECIAL.contains(*letter)),
+        let mut chars = rest.chars();
+        let ch = match chars.next() {
+            Some('\\') => chars.next().filter(char::is_ascii_punctuation),
+            other => other.filter(|ch| !SPECIAL.contains(*ch)),
         };
-        let is_repeated = letters.as_str().starts_with(['*', '?', '{', '+']);
-        let Some(letter) = letter.filter(|_| !is_repeated) else {
+        let is_repeated = chars.as_str().starts_with(['*', '?', '{', '+']);
+        let Some(ch) = ch.filter(|_| !is_repeated) else {
             return (literal, rest);
         };
-        literal.push(letter);
-        rest = letters.as_str();
+        literal.push(ch);
+        rest = chars.as_str();
     }
 }
 
-/// Puts alternatives into a group, so that more can stand before and after them.
+/// Wraps a top-level alternation in a group, so that the regex can be concatenated.
 pub(super) fn enclosed(regex: &str) -> String {
     let mut depth = 0;
-    for (_, letter) in operators(regex) {
-        match letter {
+    for (_, ch) in operators(regex) {
+        match ch {
             '(' => depth += 1,
             ')' => depth -= 1,
             '|' if depth == 0 => return format!("(?:{regex})"),
@@ -50,15 +50,12 @@ pub(super) fn ends_with_anchor(regex: &str) -> bool {
     operators(regex).last() == Some(&(regex.len().saturating_sub(1), '$'))
 }
 
-/// Gives each group without a name the name `groupN`, where `N` is its number.
+/// Names each unnamed capture group `groupN`, where `N` is its index.
 pub(super) fn name_groups(regex: &str) -> String {
     let mut out = String::new();
     let mut copied = 0;
     let mut number = 0;
-    for (position, _) in operators(regex)
-        .into_iter()
-        .filter(|(_, letter)| *letter == '(')
-    {
+    for (position, _) in operators(regex).into_iter().filter(|(_, ch)| *ch == '(') {
         let inner = &regex[position + 1..];
         if inner.starts_with("?<") || inner.starts_with("?P<") {
             number += 1;
@@ -72,17 +69,17 @@ pub(super) fn name_groups(regex: &str) -> String {
     out + &regex[copied..]
 }
 
-/// The characters that are neither escaped nor in a class, with their positions.
+/// Returns the unescaped characters outside character classes, with their byte offsets.
 fn operators(regex: &str) -> Vec<(usize, char)> {
     let mut found = Vec::new();
     let mut is_in_class = false;
-    let mut letters = regex.char_indices();
-    while let Some((position, letter)) = letters.next() {
-        match letter {
-            '\\' => _ = letters.next(),
+    let mut chars = regex.char_indices();
+    while let Some((position, ch)) = chars.next() {
+        match ch {
+            '\\' => _ = chars.next(),
             '[' => is_in_class = true,
             ']' => is_in_class = false,
-            _ if !is_in_class => found.push((position, letter)),
+            _ if !is_in_class => found.push((position, ch)),
             _ => {}
         }
     }

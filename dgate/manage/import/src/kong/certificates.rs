@@ -1,18 +1,18 @@
-//! Makes a domain of each certificate with its server names.
+//! Translates each Kong certificate and its SNIs into a domain.
 
-use super::declared::Declared;
+use super::declared::KongConfig;
 use crate::draft::{Draft, Kind};
 use serde_json::json;
 
-/// Returns the names that have a certificate.
-pub(super) fn translate(declared: &Declared, draft: &mut Draft) -> Result<Vec<String>, String> {
+/// Adds the domains to `draft` and returns all server names that have a certificate.
+pub(super) fn translate(declared: &KongConfig, draft: &mut Draft) -> Result<Vec<String>, String> {
     let mut all_names = Vec::new();
     for certificate in &declared.certificates {
         let mut names = Vec::new();
         for (_, sni) in &certificate.parts {
-            names.push(sni.required_text("name")?.to_owned());
+            names.push(sni.required_string("name")?.to_owned());
         }
-        // Without a name, it is a client certificate for a service.
+        // A certificate without SNIs is a service's client certificate.
         let Some(first_name) = names.first() else {
             continue;
         };
@@ -20,17 +20,17 @@ pub(super) fn translate(declared: &Declared, draft: &mut Draft) -> Result<Vec<St
         let domain = json!({
             "name": draft.reserve_name(Kind::Domain, first_name),
             "patterns": names,
-            "cert": entity.required_text("cert")?,
-            "key": entity.required_text("key")?,
+            "cert": entity.required_string("cert")?,
+            "key": entity.required_string("key")?,
         });
-        let mut remarks = Vec::new();
+        let mut warnings = Vec::new();
         if entity.has("cert_alt") {
-            remarks.push(entity.note(
+            warnings.push(entity.note(
                 "cert_alt",
                 "`cert_alt` is left out: a domain has one certificate",
             ));
         }
-        draft.add(Kind::Domain, domain, remarks);
+        draft.add(Kind::Domain, domain, warnings);
         super::listen_for_https(draft);
         all_names.append(&mut names);
     }

@@ -1,17 +1,18 @@
-//! Selects the plugins of a route as Kong does: of each name the most specific instance, in the order of Kong's
-//! priorities. What is set for single consumers becomes a limit in their `metadata`, or a group that `acl` denies.
+//! Builds a route's plugin chain as Kong does: the most specific instance of each plugin runs, in priority order.
+//!
+//! Consumer-scoped plugins become a limit in the consumer's `metadata`, or a group that `acl` denies.
 
 use super::consumers::{ANONYMOUS_HEADER, Consumers};
-use super::declared::{Declared, Plugin};
+use super::declared::{KongConfig, Plugin};
 use super::plugins::{self, Limit, Translation, entry};
 use super::services::Services;
 use super::streams;
-use crate::draft::{Draft, Remark, closes_route};
+use crate::draft::{Draft, ImportWarning, has_blocking_warning};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Where the file has a plugin.
+/// The level at which a plugin is declared.
 #[derive(Clone, Copy, PartialEq, PartialOrd)]
 pub(super) enum Level {
     Global,
@@ -34,15 +35,15 @@ impl Step {
 #[derive(Default)]
 pub(super) struct Chain {
     pub(super) steps: Vec<Step>,
-    pub(super) remarks: Vec<Remark>,
-    /// The whole path for the upstream.
+    pub(super) warnings: Vec<ImportWarning>,
+    /// A replacement for the entire upstream path.
     pub(super) upstream_path: Option<String>,
     pub(super) sets_host: bool,
 }
 
 impl Chain {
-    pub(super) fn is_closed(&self) -> bool {
-        closes_route(&self.remarks)
+    pub(super) fn fails_closed(&self) -> bool {
+        has_blocking_warning(&self.warnings)
     }
 
     pub(super) fn responds(&self) -> bool {
@@ -50,8 +51,8 @@ impl Chain {
     }
 
     pub(super) fn uses_numbered_groups(&self) -> bool {
-        let texts = self.steps.iter().map(|step| step.plugin.to_string());
-        texts
+        let strings = self.steps.iter().map(|step| step.plugin.to_string());
+        strings
             .chain(self.upstream_path.clone())
             .any(|text| text.contains("{params.group"))
     }
@@ -63,15 +64,15 @@ struct Instance<'a> {
 }
 
 pub(super) struct Chains<'a> {
-    declared: &'a Declared,
-    /// The most specific come first.
+    declared: &'a KongConfig,
+    /// All plugin instances, most specific first.
     instances: Vec<Instance<'a>>,
     service_names: Vec<String>,
 }
 
 impl<'a> Chains<'a> {
     pub(super) fn read(
-        declared: &'a Declared,
+        declared: &'a KongConfig,
         consumers: &Consumers,
         services: &Services,
     ) -> Result<Self, String> {
@@ -86,7 +87,7 @@ impl<'a> Chains<'a> {
                 translation,
             });
         }
-        close_repeated(&mut instances);
+        block_duplicates(&mut instances);
         instances.sort_by_key(|instance| Reverse(instance.plugin.scope.specificity()));
         let service_names = services
             .all
@@ -100,7 +101,7 @@ impl<'a> Chains<'a> {
         })
     }
 
-    /// Puts the notes about each plugin where it was listed. [`Self::of_route`] has those of routes.
+    /// Attaches each plugin's informational warnings to the entity that declares it. [`Self::for_route`] handles route plugins.
     pub(super) fn distribute_notes(
         &self,
         draft: &mut Draft,
@@ -114,22 +115,22 @@ impl<'a> Chains<'a> {
         {
             let scope = plugin.scope;
             let list = match (scope.consumer, scope.route, scope.service) {
-                (Some(consumer), _, _) => &mut consumers.all[consumer].remarks,
+                (Some(consumer), _, _) => &mut consumers.all[consumer].warnings,
                 (None, Some(_), _) => continue,
-                (None, None, Some(service)) => &mut services.all[service].remarks,
-                (None, None, None) => &mut draft.remarks,
+                (None, None, Some(service)) => &mut services.all[service].warnings,
+                (None, None, None) => &mut draft.warnings,
             };
             list.extend(
                 translation
-                    .remarks
+                    .warnings
                     .iter()
-                    .filter(|remark| !remark.may_restrict_access)
+                    .filter(|warning| !warning.may_restrict_access)
                     .cloned(),
             );
         }
     }
 
-    pub(super) fn of_route(
+    pub(super) fn for_route(
         &self,
         route: usize,
         route_name: &str,
@@ -151,34 +152,34 @@ impl<'a> Chains<'a> {
         let mut selections = Vec::from_iter(
             by_name
                 .into_values()
-                .map(|instances| Selection::new(&instances)),
+                .map(|instances| ApplicableInstances::new(&instances)),
         );
-        order_logins(&mut selections);
-        let last_login = selections.iter().rposition(Selection::is_login);
-        let has_login = last_login.is_some();
-        let guests = guests(&selections);
-        let mut builder = Builder {
+        order_auth_plugins(&mut selections);
+        let last_auth = selections.iter().rposition(ApplicableInstances::is_auth);
+        let has_auth = last_auth.is_some();
+        let anonymous_consumers = anonymous_consumers(&selections);
+        let mut builder = ChainBuilder {
             chain: Chain::default(),
             consumers,
-            has_login,
+            has_auth,
             route_name,
             service_name: service.map_or("", |service| &self.service_names[service]),
         };
         for (position, mut selection) in selections.into_iter().enumerate() {
-            if !has_login {
+            if !has_auth {
                 selection.for_consumers.clear();
             }
             builder.add(&selection);
-            if last_login == Some(position) {
-                builder.add_consumer_headers(&guests);
+            if last_auth == Some(position) {
+                builder.add_consumer_headers(&anonymous_consumers);
             }
         }
         builder.chain
     }
 }
 
-/// Of two instances for the same requests, Kong 2 runs one, and Kong 3 refuses the file. Routes get the first one.
-fn close_repeated(instances: &mut [Instance]) {
+/// Makes routes fail closed if a plugin is declared twice with the same scope. Kong 2 runs one instance, and Kong 3 rejects the file. The first instance is translated.
+fn block_duplicates(instances: &mut [Instance]) {
     let mut first_positions = BTreeMap::new();
     for position in 0..instances.len() {
         let plugin = instances[position].plugin;
@@ -189,19 +190,19 @@ fn close_repeated(instances: &mut [Instance]) {
             continue;
         }
         let text = format!("`{}` is listed twice for the same requests", plugin.name);
-        let remark = plugin.entity.access("name", text);
-        instances[first].translation.remarks.push(remark);
+        let warning = plugin.entity.blocking_warning("name", text);
+        instances[first].translation.warnings.push(warning);
     }
 }
 
 /// The instances of one plugin that can run on a route.
-struct Selection<'a> {
+struct ApplicableInstances<'a> {
     general: Option<&'a Instance<'a>>,
-    /// Those that replace the general one for a consumer or group.
+    /// Instances that override `general` for a consumer or consumer group.
     for_consumers: Vec<&'a Instance<'a>>,
 }
 
-impl<'a> Selection<'a> {
+impl<'a> ApplicableInstances<'a> {
     fn new(instances: &[&'a Instance<'a>]) -> Self {
         let mut for_consumers = Vec::new();
         let mut seen_consumers = BTreeSet::new();
@@ -223,23 +224,25 @@ impl<'a> Selection<'a> {
         }
     }
 
-    fn is_login(&self) -> bool {
+    fn is_auth(&self) -> bool {
         self.general
-            .is_some_and(|instance| instance.translation.is_login)
+            .is_some_and(|instance| instance.translation.is_auth)
     }
 }
 
-/// In Kong, the last required login sets the consumer, or else the first optional one that succeeds. In DGate, it is
-/// always the first.
-fn order_logins(selections: &mut [Selection]) {
-    let first = selections.iter().position(Selection::is_login).unwrap_or(0);
+/// Reorders authentication plugins so that the same one sets the consumer. Kong uses the last required plugin, or else the first optional one that succeeds. DGate always uses the first.
+fn order_auth_plugins(selections: &mut [ApplicableInstances]) {
+    let first = selections
+        .iter()
+        .position(ApplicableInstances::is_auth)
+        .unwrap_or(0);
     let end = selections
         .iter()
-        .rposition(Selection::is_login)
+        .rposition(ApplicableInstances::is_auth)
         .map_or(0, |last| last + 1);
     selections[first..end].sort_by_key(|selection| match selection.general {
         Some(Instance { translation, .. })
-            if translation.is_login && translation.anonymous.is_none() =>
+            if translation.is_auth && translation.anonymous.is_none() =>
         {
             (false, translation.priority)
         }
@@ -247,30 +250,32 @@ fn order_logins(selections: &mut [Selection]) {
     });
 }
 
-/// The consumers as which a request without credentials may pass. With a required login, there are none.
-fn guests(selections: &[Selection]) -> Vec<usize> {
-    let logins = selections.iter().filter(|selection| selection.is_login());
-    let guests = logins.map(|login| login.general?.translation.anonymous);
-    guests.collect::<Option<_>>().unwrap_or_default()
+/// Returns the consumers used for unauthenticated requests, or an empty list if authentication is required.
+fn anonymous_consumers(selections: &[ApplicableInstances]) -> Vec<usize> {
+    let auth_plugins = selections.iter().filter(|selection| selection.is_auth());
+    let anonymous_consumers = auth_plugins.map(|auth| auth.general?.translation.anonymous);
+    anonymous_consumers
+        .collect::<Option<_>>()
+        .unwrap_or_default()
 }
 
-struct Builder<'a> {
+struct ChainBuilder<'a> {
     chain: Chain,
     consumers: &'a mut Consumers,
-    has_login: bool,
+    has_auth: bool,
     route_name: &'a str,
     service_name: &'a str,
 }
 
-impl Builder<'_> {
-    fn add(&mut self, selection: &Selection) {
+impl ChainBuilder<'_> {
+    fn add(&mut self, selection: &ApplicableInstances) {
         for instance in selection.general.iter().chain(&selection.for_consumers) {
             let scope = instance.plugin.scope;
             let is_on_route = scope.route.is_some() && scope.consumer.is_none();
-            let remarks = instance.translation.remarks.iter();
-            self.chain.remarks.extend(
-                remarks
-                    .filter(|remark| remark.may_restrict_access || is_on_route)
+            let warnings = instance.translation.warnings.iter();
+            self.chain.warnings.extend(
+                warnings
+                    .filter(|warning| warning.may_restrict_access || is_on_route)
                     .cloned(),
             );
         }
@@ -290,17 +295,16 @@ impl Builder<'_> {
                 .clone_from(&translation.upstream_path);
         }
         for mut entry in translation.entries.iter().cloned() {
-            if entry["name"] == "cache" && self.has_login {
+            if entry["name"] == "cache" && self.has_auth {
                 entry["config"]["per_consumer"] = json!(true);
             }
             self.push(entry, level_of(plugin));
         }
     }
 
-    /// Sends the headers of Kong that DGate lacks. The gateway removes a client's `X-Consumer-*` and `X-Credential-*` by
-    /// itself, but not `X-Anonymous-Consumer`, by which an upstream tells guests from users.
-    fn add_consumer_headers(&mut self, guests: &[usize]) {
-        let headers = self.consumers.store_headers(guests);
+    /// Adds the Kong consumer headers that DGate does not send by default. The gateway strips client-supplied `X-Consumer-*` and `X-Credential-*` headers, but `X-Anonymous-Consumer`, which upstreams use to detect anonymous clients, must be removed explicitly.
+    fn add_consumer_headers(&mut self, anonymous_consumers: &[usize]) {
+        let headers = self.consumers.store_headers(anonymous_consumers);
         let mut config = json!({"remove": {"headers": [ANONYMOUS_HEADER]}});
         if !headers.is_empty() {
             config["placeholders"] = json!(true);
@@ -309,7 +313,7 @@ impl Builder<'_> {
         self.push(entry("request-transform", config), Level::Global);
     }
 
-    fn deny_terminated_consumers(&mut self, selection: &Selection) {
+    fn deny_terminated_consumers(&mut self, selection: &ApplicableInstances) {
         let mut groups = Vec::new();
         let mut level = Level::Global;
         for Instance { plugin, .. } in &selection.for_consumers {
@@ -333,7 +337,7 @@ impl Builder<'_> {
         }
     }
 
-    fn add_limits(&mut self, selection: &Selection) {
+    fn add_limits(&mut self, selection: &ApplicableInstances) {
         let limit_of = |instance: &Instance| instance.translation.limit.clone();
         let mut own_limits = Vec::new();
         for instance in &selection.for_consumers {
@@ -342,22 +346,22 @@ impl Builder<'_> {
         let general = selection
             .general
             .and_then(|instance| Some((instance.plugin, limit_of(instance)?)));
-        let mut open_windows = Vec::from_iter(
+        let mut remaining_windows = Vec::from_iter(
             own_limits
                 .iter()
                 .flat_map(|(_, limit)| limit.windows.keys().copied()),
         );
-        open_windows.sort_unstable();
-        open_windows.dedup();
+        remaining_windows.sort_unstable();
+        remaining_windows.dedup();
         if let Some((plugin, limit)) = &general {
             self.hide_limit_headers(limit, level_of(plugin));
             let zone = self.zone(plugin, limit);
             for (seconds, amount) in &limit.windows {
-                let mut config = limit.config(*seconds, amount, self.has_login);
+                let mut config = limit.config(*seconds, amount, self.has_auth);
                 config["zone"] = json!(zone);
                 if limit.is_by_consumer() && !own_limits.is_empty() {
                     config["limit_from"] = json!(self.store_limits(*seconds, &own_limits));
-                    open_windows.retain(|open| open != seconds);
+                    remaining_windows.retain(|open| open != seconds);
                 }
                 self.push(entry("rate-limit", config), level_of(plugin));
             }
@@ -368,7 +372,7 @@ impl Builder<'_> {
         if general.is_none() {
             self.hide_limit_headers(first, Level::Global);
         }
-        for seconds in open_windows {
+        for seconds in remaining_windows {
             let mut config = first.config(seconds, &Limit::unlimited(seconds), true);
             config["by"] = json!("consumer");
             config["zone"] = json!("consumers");
@@ -377,7 +381,7 @@ impl Builder<'_> {
         }
     }
 
-    /// `rate-limit` always sends its headers, so a plugin before it removes them.
+    /// Adds a plugin that removes the rate limit headers, because `rate-limit` always sends them.
     fn hide_limit_headers(&mut self, limit: &Limit, level: Level) {
         if !limit.hides_headers {
             return;
@@ -402,7 +406,7 @@ impl Builder<'_> {
             .store_limits(&plugins::duration(seconds), amounts.collect())
     }
 
-    /// All routes to which an instance applies share its count.
+    /// Returns the zone name through which all routes of a plugin instance share counters.
     fn zone(&self, plugin: &Plugin, limit: &Limit) -> String {
         let mut zone = match level_of(plugin) {
             Level::Global if limit.is_by_service => format!("global-{}", self.service_name),

@@ -1,18 +1,17 @@
-//! Translates consumers with their credentials and groups. A credential that cannot work as in Kong is left out, so its
-//! owner gets 401.
+//! Translates Kong consumers with their credentials and groups. A credential that cannot be translated exactly is omitted, so requests that use it get 401.
 
-use super::declared::{Declared, Owner};
+use super::declared::{KongConfig, ParentEntity};
 use super::entity::Entity;
 use super::set_list;
 use super::variables::has_variable;
-use crate::draft::{Draft, Kind, Remark};
+use crate::draft::{Draft, ImportWarning, Kind};
 use dgate_model::config::is_name;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 pub(super) const ANONYMOUS_HEADER: &str = "X-Anonymous-Consumer";
 
-/// The fields of a consumer that Kong sends to the upstream, with their headers.
+/// The consumer fields that Kong forwards to the upstream, and their header names.
 const ID_HEADERS: [(&str, &str); 2] = [
     ("id", "X-Consumer-ID"),
     ("custom_id", "X-Consumer-Custom-ID"),
@@ -22,27 +21,27 @@ const ID_HEADERS: [(&str, &str); 2] = [
 pub(super) struct Consumer {
     pub(super) name: String,
     pub(super) groups: Vec<String>,
-    pub(super) remarks: Vec<Remark>,
+    pub(super) warnings: Vec<ImportWarning>,
     credentials: Vec<Value>,
     metadata: BTreeMap<String, Value>,
 }
 
 pub(super) struct Consumers {
-    /// In the order of [`Declared::consumers`].
+    /// In the order of [`KongConfig::consumers`].
     pub(super) all: Vec<Consumer>,
-    /// Kong decodes secrets in the plugin, and DGate cannot. So they are decoded here, if all instances agree.
+    /// Whether JWT secrets are Base64-decoded during the import, because DGate's plugin cannot decode them. Requires `secret_is_base64` on every `jwt` instance.
     pub(super) has_decoded_secrets: bool,
-    /// The limits of consumers by position, under their name in `metadata`.
+    /// Pairs of consumer index and limit, keyed by `metadata` field name.
     limits: BTreeMap<String, Vec<(usize, Value)>>,
-    /// Those of [`ID_HEADERS`] for which a consumer has a value, with their placeholders.
+    /// The [`ID_HEADERS`] that at least one consumer uses, with their placeholders.
     id_headers: BTreeMap<&'static str, String>,
 }
 
-/// A credential, or why it is left out.
-type Outcome = Result<Value, String>;
+/// A translated credential, or the reason for omitting it.
+type CredentialResult = Result<Value, String>;
 
 impl Consumers {
-    pub(super) fn read(declared: &Declared, draft: &mut Draft) -> Result<Self, String> {
+    pub(super) fn read(declared: &KongConfig, draft: &mut Draft) -> Result<Self, String> {
         let mut encodings = Vec::new();
         for plugin in declared
             .plugins
@@ -52,7 +51,7 @@ impl Consumers {
             encodings.push(plugin.config.flag("secret_is_base64", false)?);
         }
         let mut consumers = Self {
-            all: named(&declared.consumers, draft)?,
+            all: with_unique_names(&declared.consumers, draft)?,
             has_decoded_secrets: !encodings.is_empty() && !encodings.contains(&false),
             limits: BTreeMap::new(),
             id_headers: BTreeMap::new(),
@@ -61,7 +60,7 @@ impl Consumers {
         for (consumer, owner) in consumers.all.iter_mut().zip(&declared.consumers) {
             for (list, part) in &owner.parts {
                 if *list == "acls" {
-                    consumer.join(&group_name(part.required_text("group")?));
+                    consumer.join(&group_name(part.required_string("group")?));
                     continue;
                 }
                 match credential(list, part, declared, consumers.has_decoded_secrets)? {
@@ -69,7 +68,7 @@ impl Consumers {
                     Err(reason) => {
                         let text =
                             format!("this entry of `{list}` is left out, so it gets 401: {reason}");
-                        consumer.remarks.push(part.note("", text));
+                        consumer.warnings.push(part.note("", text));
                     }
                 }
             }
@@ -77,10 +76,10 @@ impl Consumers {
         Ok(consumers)
     }
 
-    fn store_ids(&mut self, owners: &[Owner]) -> Result<(), String> {
+    fn store_ids(&mut self, owners: &[ParentEntity]) -> Result<(), String> {
         for (consumer, owner) in self.all.iter_mut().zip(owners) {
             for (field, header) in ID_HEADERS {
-                let Some(id) = owner.entity.text(field)? else {
+                let Some(id) = owner.entity.string(field)? else {
                     continue;
                 };
                 consumer.metadata.insert(field.to_owned(), json!(id));
@@ -90,12 +89,15 @@ impl Consumers {
         Ok(())
     }
 
-    /// Marks the guests in their `metadata`, and returns the headers for the upstream with their placeholders.
-    pub(super) fn store_headers(&mut self, guests: &[usize]) -> BTreeMap<&'static str, String> {
+    /// Flags anonymous consumers in their `metadata` and returns the upstream headers with their placeholders.
+    pub(super) fn store_headers(
+        &mut self,
+        anonymous_consumers: &[usize],
+    ) -> BTreeMap<&'static str, String> {
         let field = "anonymous";
         let mut headers = self.id_headers.clone();
-        for guest in guests {
-            let metadata = &mut self.all[*guest].metadata;
+        for index in anonymous_consumers {
+            let metadata = &mut self.all[*index].metadata;
             metadata.insert(field.to_owned(), json!(true));
             headers.insert(ANONYMOUS_HEADER, metadata_placeholder(field));
         }
@@ -131,7 +133,7 @@ impl Consumers {
             if !consumer.metadata.is_empty() {
                 fields["metadata"] = json!(consumer.metadata);
             }
-            draft.add(Kind::Consumer, fields, consumer.remarks);
+            draft.add(Kind::Consumer, fields, consumer.warnings);
         }
     }
 }
@@ -148,30 +150,31 @@ fn metadata_placeholder(field: &str) -> String {
     format!("{{consumer.metadata.{field}}}")
 }
 
-/// The name of a group cannot have a comma.
+/// Escapes commas, which group names cannot contain.
 pub(super) fn group_name(name: &str) -> String {
     name.replace(',', "%2C")
 }
 
-/// Valid names are given out first, so that the upstream never takes `Admin` for `admin`.
-fn named(owners: &[Owner], draft: &mut Draft) -> Result<Vec<Consumer>, String> {
-    let mut wishes = Vec::new();
-    for (position, Owner { entity, .. }) in owners.iter().enumerate() {
-        let username = entity.text("username")?;
-        let wish = username.or(entity.text("custom_id")?);
-        let wish = wish.ok_or_else(|| entity.error("username", "is missing"))?;
-        wishes.push((position, wish));
+/// Creates consumers with unique names. Already valid names are assigned first, so that `Admin` never takes the name of `admin`.
+fn with_unique_names(owners: &[ParentEntity], draft: &mut Draft) -> Result<Vec<Consumer>, String> {
+    let mut preferred_names = Vec::new();
+    for (position, ParentEntity { entity, .. }) in owners.iter().enumerate() {
+        let username = entity.string("username")?;
+        let preferred_name = username.or(entity.string("custom_id")?);
+        let preferred_name =
+            preferred_name.ok_or_else(|| entity.error("username", "is missing"))?;
+        preferred_names.push((position, preferred_name));
     }
-    wishes.sort_by_key(|(position, wish)| {
-        !is_name(wish) || !owners[*position].entity.has("username")
+    preferred_names.sort_by_key(|(position, preferred_name)| {
+        !is_name(preferred_name) || !owners[*position].entity.has("username")
     });
     let mut consumers = Vec::from_iter(owners.iter().map(|_| Consumer::default()));
-    for (position, wish) in wishes {
-        let name = draft.keep_name(Kind::Consumer, wish);
-        if name != wish {
+    for (position, preferred_name) in preferred_names {
+        let name = draft.keep_name(Kind::Consumer, preferred_name);
+        if name != preferred_name {
             let text = format!("the upstream gets the new name `{name}` in `X-Consumer-Username`");
             consumers[position]
-                .remarks
+                .warnings
                 .push(owners[position].entity.note("username", text));
         }
         consumers[position].name = name;
@@ -182,11 +185,11 @@ fn named(owners: &[Owner], draft: &mut Draft) -> Result<Vec<Consumer>, String> {
 fn credential(
     list: &str,
     entity: &Entity,
-    declared: &Declared,
+    declared: &KongConfig,
     is_base64: bool,
-) -> Result<Outcome, String> {
+) -> Result<CredentialResult, String> {
     for field in ["key", "password", "secret", "rsa_public_key"] {
-        let text = entity.text(field)?.unwrap_or_default();
+        let text = entity.string(field)?.unwrap_or_default();
         if text.starts_with("{vault://") || text.contains("{{") && text.contains("}}") {
             return Ok(Err(format!(
                 "`{field}` refers to a vault or template: write `${{NAME}}` for a variable"
@@ -205,8 +208,8 @@ fn credential(
     }
 }
 
-fn key(entity: &Entity) -> Result<Outcome, String> {
-    let Some(key) = entity.text("key")? else {
+fn key(entity: &Entity) -> Result<CredentialResult, String> {
+    let Some(key) = entity.string("key")? else {
         return Ok(Err("Kong has generated its `key`".into()));
     };
     if entity.number("ttl")?.is_some_and(|seconds| seconds > 0) {
@@ -215,32 +218,32 @@ fn key(entity: &Entity) -> Result<Outcome, String> {
     Ok(Ok(json!({"key": key})))
 }
 
-fn password(entity: &Entity) -> Result<Outcome, String> {
-    let username = entity.required_text("username")?;
+fn password(entity: &Entity) -> Result<CredentialResult, String> {
+    let username = entity.required_string("username")?;
     if username.contains(':') && !has_variable(username) {
         return Ok(Err("a user name cannot have a colon".into()));
     }
-    let password = entity.required_text("password")?;
+    let password = entity.required_string("password")?;
     Ok(Ok(
         json!({"basic": {"username": username, "password": password}}),
     ))
 }
 
-fn signature_key(entity: &Entity) -> Result<Outcome, String> {
-    let Some(secret) = entity.text("secret")? else {
+fn signature_key(entity: &Entity) -> Result<CredentialResult, String> {
+    let Some(secret) = entity.string("secret")? else {
         return Ok(Err("Kong has generated its `secret`".into()));
     };
     Ok(Ok(
-        json!({"hmac": {"id": entity.required_text("username")?, "secret": secret}}),
+        json!({"hmac": {"id": entity.required_string("username")?, "secret": secret}}),
     ))
 }
 
-fn token_key(entity: &Entity, is_base64: bool) -> Result<Outcome, String> {
-    let Some(key) = entity.text("key")? else {
+fn token_key(entity: &Entity, is_base64: bool) -> Result<CredentialResult, String> {
+    let Some(key) = entity.string("key")? else {
         return Ok(Err("Kong has generated its `key`".into()));
     };
     let mut jwt = json!({"key": key});
-    let algorithm = entity.text("algorithm")?.unwrap_or("HS256");
+    let algorithm = entity.string("algorithm")?.unwrap_or("HS256");
     if algorithm != "HS256" {
         jwt["algorithm"] = json!(algorithm);
     }
@@ -249,15 +252,15 @@ fn token_key(entity: &Entity, is_base64: bool) -> Result<Outcome, String> {
         "HS384" => 48,
         "HS512" => 64,
         _ => {
-            jwt["public_key"] = json!(entity.required_text("rsa_public_key")?);
+            jwt["public_key"] = json!(entity.required_string("rsa_public_key")?);
             return Ok(Ok(json!({"jwt": jwt})));
         }
     };
-    let Some(written) = entity.text("secret")? else {
+    let Some(written) = entity.string("secret")? else {
         return Ok(Err("Kong has generated its `secret`".into()));
     };
     let secret = if is_base64 {
-        decoded(written)
+        decode_base64(written)
     } else {
         Some(written.to_owned())
     };
@@ -275,8 +278,8 @@ fn token_key(entity: &Entity, is_base64: bool) -> Result<Outcome, String> {
     Ok(Ok(json!({"jwt": jwt})))
 }
 
-/// Kong takes both alphabets, with or without padding.
-fn decoded(secret: &str) -> Option<String> {
+/// Decodes Base64 as Kong does, accepting the standard and URL-safe alphabets with optional padding.
+fn decode_base64(secret: &str) -> Option<String> {
     let standard = secret
         .trim_end_matches('=')
         .replace('-', "+")

@@ -1,18 +1,19 @@
-//! The entities of a file. Each can stand within its owner, or at the top with a reference to it. Here, they are in flat
-//! lists, and refer to each other by position.
+//! Parses a Kong declarative configuration into flat entity lists that refer to each other by index.
+//!
+//! In the file, an entity is either nested in its parent or declared at the top level with a reference to the parent.
 
 use super::entity::Entity;
-use crate::draft::Remark;
+use crate::draft::ImportWarning;
 use std::collections::HashMap;
 
-/// The order of routes compares each with all others.
+/// Limits the entities per kind, because ordering routes can take quadratic time.
 const MAX_ENTITIES: usize = 20_000;
 
 const TOP_FIELDS: &str = "_format_version _transform _info _workspace _konnect _plugin_configs $schema services routes \
     plugins consumers consumer_groups consumer_group_consumers upstreams targets certificates snis ca_certificates vaults \
     keys key_sets licenses partials plugins_partials rbac_roles custom_plugins cloned_plugins";
 
-/// The lists of a consumer, which can also stand at the top.
+/// A consumer's child lists, which may also appear at the top level.
 pub(super) const CONSUMER_LISTS: &str = "acls keyauth_credentials basicauth_credentials jwt_secrets hmacauth_credentials \
     oauth2_credentials mtls_auth_credentials";
 
@@ -21,7 +22,7 @@ pub(super) struct Route {
     pub(super) service: Option<usize>,
 }
 
-/// The requests to which a plugin applies. Without any field, it is global.
+/// The requests to which a plugin applies. The default scope is global.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Scope {
     pub(super) service: Option<usize>,
@@ -37,34 +38,34 @@ pub(super) struct Plugin {
     pub(super) scope: Scope,
 }
 
-/// An entity with those that belong to it, such as an upstream with its targets.
-pub(super) struct Owner {
+/// An entity and its children, such as an upstream and its targets.
+pub(super) struct ParentEntity {
     pub(super) entity: Entity,
-    /// Each has the name of its list.
+    /// The child entities, each with the name of its list.
     pub(super) parts: Vec<(&'static str, Entity)>,
 }
 
 #[derive(Default)]
-pub(super) struct Declared {
-    /// Before format 3.0, a regular expression has no `~`.
+pub(super) struct KongConfig {
+    /// Whether the format predates 3.0, so that regex paths have no `~` prefix.
     pub(super) is_before_3: bool,
     pub(super) has_hashed_passwords: bool,
     pub(super) services: Vec<Entity>,
     pub(super) routes: Vec<Route>,
-    /// Only those that are enabled.
+    /// The enabled plugins.
     pub(super) plugins: Vec<Plugin>,
-    pub(super) consumers: Vec<Owner>,
-    pub(super) upstreams: Vec<Owner>,
-    pub(super) certificates: Vec<Owner>,
+    pub(super) consumers: Vec<ParentEntity>,
+    pub(super) upstreams: Vec<ParentEntity>,
+    pub(super) certificates: Vec<ParentEntity>,
     pub(super) authorities: Vec<Entity>,
-    /// What has no translation, and may restrict any route.
-    pub(super) unknown: Vec<Remark>,
-    /// By kind, and name or id.
+    /// Warnings for unknown top-level fields, which could restrict access to any route.
+    pub(super) unknown: Vec<ImportWarning>,
+    /// Entity indices, keyed by kind and by name or ID.
     positions: HashMap<(&'static str, String), usize>,
 }
 
-impl Declared {
-    pub(super) fn read(root: &Entity, remarks: &mut Vec<Remark>) -> Result<Self, String> {
+impl KongConfig {
+    pub(super) fn read(root: &Entity, warnings: &mut Vec<ImportWarning>) -> Result<Self, String> {
         let mut declared = Self {
             is_before_3: is_before_3(root)?,
             has_hashed_passwords: !root.flag("_transform", true)?,
@@ -75,7 +76,7 @@ impl Declared {
         let known = format!("{TOP_FIELDS} {CONSUMER_LISTS} {}", anchors.join(" "));
         declared.unknown = root.unknown_fields("the file", &known);
         if root.has("vaults") {
-            remarks.push(root.note(
+            warnings.push(root.note(
                 "vaults",
                 "`vaults` are left out: only `{vault://env/NAME}` becomes a variable",
             ));
@@ -103,8 +104,8 @@ impl Declared {
         self.positions.get(&(kind, name_or_id.to_owned())).copied()
     }
 
-    /// The entity of this kind to which `field` refers.
-    pub(super) fn referred(
+    /// Returns the index of the entity of `kind` that `field` refers to.
+    pub(super) fn resolve_reference(
         &self,
         entity: &Entity,
         field: &str,
@@ -129,13 +130,13 @@ impl Declared {
         position: usize,
     ) -> Result<(), String> {
         if kind != "consumer" && position >= MAX_ENTITIES {
-            let place = entity.place("name");
+            let source_pos = entity.source_pos("name");
             return Err(format!(
-                "{place}: more than {MAX_ENTITIES} {kind}s: split the file"
+                "{source_pos}: more than {MAX_ENTITIES} {kind}s: split the file"
             ));
         }
         for field in ["id", "name", "username"] {
-            let Some(name) = entity.text(field)? else {
+            let Some(name) = entity.string(field)? else {
                 continue;
             };
             let earlier = self.positions.insert((kind, name.to_owned()), position);
@@ -152,12 +153,12 @@ impl Declared {
         list: &str,
         kind: &'static str,
         part_lists: &'static str,
-    ) -> Result<Vec<Owner>, String> {
+    ) -> Result<Vec<ParentEntity>, String> {
         let mut owners = Vec::new();
         for entity in root.children(list)? {
             self.register(kind, &entity, owners.len())?;
             let parts = Vec::new();
-            owners.push(Owner { entity, parts });
+            owners.push(ParentEntity { entity, parts });
         }
         for list in part_lists.split_whitespace() {
             for owner in &mut owners {
@@ -167,7 +168,7 @@ impl Declared {
                     .extend(nested.into_iter().map(|part| (list, part)));
             }
             for part in root.children(list)? {
-                let owner = self.referred(&part, kind, kind)?;
+                let owner = self.resolve_reference(&part, kind, kind)?;
                 let owner = owner.ok_or_else(|| part.error(kind, "is missing"))?;
                 owners[owner].parts.push((list, part));
             }
@@ -187,7 +188,7 @@ impl Declared {
                 .push(entity.with_defaults(&defaults.child("service")?));
         }
         for route in root.children("routes")? {
-            let service = self.referred(&route, "service", "service")?;
+            let service = self.resolve_reference(&route, "service", "service")?;
             self.add_route(route.with_defaults(&route_defaults), service)?;
         }
         Ok(())
@@ -259,23 +260,23 @@ impl Declared {
         shared_configs: &Entity,
     ) -> Result<Plugin, String> {
         let mut config = entity.child("config")?;
-        if let Some(shared) = entity.text("_config")? {
+        if let Some(shared) = entity.string("_config")? {
             if shared_configs.get(shared).is_none() {
                 return Err(entity.error("_config", "is not in `_plugin_configs`"));
             }
             config = config.with_defaults(&shared_configs.child(shared)?);
         }
-        let referred = |kind, nested: Option<usize>| match nested {
+        let resolve_reference = |kind, nested: Option<usize>| match nested {
             Some(position) => Ok(Some(position)),
-            None => self.referred(&entity, kind, kind),
+            None => self.resolve_reference(&entity, kind, kind),
         };
         let scope = Scope {
-            service: referred("service", owner.service)?,
-            route: referred("route", owner.route)?,
-            consumer: referred("consumer", owner.consumer)?,
+            service: resolve_reference("service", owner.service)?,
+            route: resolve_reference("route", owner.route)?,
+            consumer: resolve_reference("consumer", owner.consumer)?,
             is_for_group: owner.is_for_group || entity.has("consumer_group"),
         };
-        let name = entity.required_text("name")?.to_owned();
+        let name = entity.required_string("name")?.to_owned();
         Ok(Plugin {
             name,
             entity,
@@ -295,7 +296,7 @@ impl Scope {
         self.consumer.is_some() || self.is_for_group
     }
 
-    /// Of the instances of one plugin, Kong runs only that with the highest value.
+    /// Ranks the scope. Kong runs only the highest-ranked instance of each plugin.
     pub(super) fn specificity(&self) -> (usize, [bool; 3]) {
         let parts = [
             self.is_for_consumers(),

@@ -1,8 +1,9 @@
-//! A map of the file, such as a route or the configuration of a plugin. Its fields are read by type, and each error has
-//! its line. `null` counts as left out. No error quotes a value, because it may be a secret.
+//! Typed access to a map in a Kong file, such as a route or plugin configuration.
+//!
+//! `null` is treated as missing. Errors include a line number but never a value, because values may be secrets.
 
 use super::variables::has_variable;
-use crate::draft::{Place, Remark};
+use crate::draft::{ImportWarning, SourcePos};
 use dgate_model::config::{Node, Value};
 use serde_json::json;
 use std::rc::Rc;
@@ -26,26 +27,26 @@ impl Entity {
         Ok(root)
     }
 
-    /// The line of a field, or else that of the entity.
-    pub(super) fn place(&self, field: &str) -> Place {
+    /// Returns the position of a field, or of the entity if the field is missing.
+    pub(super) fn source_pos(&self, field: &str) -> SourcePos {
         let entry = self.node.entry(field);
         let span = entry.map_or(self.node.span, |(key, _)| key.span);
-        Place {
+        SourcePos {
             file: self.file.to_string(),
             line: span.line.max(1),
         }
     }
 
     pub(super) fn error(&self, field: &str, problem: &str) -> String {
-        format!("{}: `{field}` {problem}", self.place(field))
+        format!("{}: `{field}` {problem}", self.source_pos(field))
     }
 
-    pub(super) fn note(&self, field: &str, text: impl Into<String>) -> Remark {
-        Remark::note(&self.place(field), text)
+    pub(super) fn note(&self, field: &str, text: impl Into<String>) -> ImportWarning {
+        ImportWarning::note(&self.source_pos(field), text)
     }
 
-    pub(super) fn access(&self, field: &str, text: impl Into<String>) -> Remark {
-        Remark::access(&self.place(field), text)
+    pub(super) fn blocking_warning(&self, field: &str, text: impl Into<String>) -> ImportWarning {
+        ImportWarning::blocking(&self.source_pos(field), text)
     }
 
     pub(super) fn get(&self, field: &str) -> Option<&Node> {
@@ -69,16 +70,18 @@ impl Entity {
         filled.map(|(key, _)| key.text.as_str())
     }
 
-    /// A remark for each field that is not among the words of `known`.
-    pub(super) fn unknown_fields(&self, owner: &str, known: &str) -> Vec<Remark> {
+    /// Returns a blocking warning for each field that is not in the space-separated list `known`.
+    pub(super) fn unknown_fields(&self, owner: &str, known: &str) -> Vec<ImportWarning> {
         let is_known = |field: &str| has_word(known, field) || has_word(BOOKKEEPING, field);
         let unknown = self.fields().filter(|field| !is_known(field));
         unknown
-            .map(|field| self.access(field, format!("`{field}` of {owner} has no translation")))
+            .map(|field| {
+                self.blocking_warning(field, format!("`{field}` of {owner} has no translation"))
+            })
             .collect()
     }
 
-    pub(super) fn text(&self, field: &str) -> Result<Option<&str>, String> {
+    pub(super) fn string(&self, field: &str) -> Result<Option<&str>, String> {
         let Some(node) = self.get(field) else {
             return Ok(None);
         };
@@ -89,12 +92,12 @@ impl Entity {
         }
     }
 
-    pub(super) fn required_text(&self, field: &str) -> Result<&str, String> {
-        self.text(field)?
+    pub(super) fn required_string(&self, field: &str) -> Result<&str, String> {
+        self.string(field)?
             .ok_or_else(|| self.error(field, "is missing"))
     }
 
-    pub(super) fn texts(&self, field: &str) -> Result<Vec<String>, String> {
+    pub(super) fn strings(&self, field: &str) -> Result<Vec<String>, String> {
         self.items(field)?
             .iter()
             .map(|item| {
@@ -105,7 +108,7 @@ impl Entity {
             .collect()
     }
 
-    /// Kong reads YAML 1.1, in which `yes` and `off` are booleans.
+    /// Reads a boolean. Kong uses YAML 1.1, so values such as `yes` and `off` are accepted.
     pub(super) fn flag(&self, field: &str, default: bool) -> Result<bool, String> {
         let word = match self.get(field).map(|node| &node.value) {
             None => return Ok(default),
@@ -138,7 +141,7 @@ impl Entity {
             .collect()
     }
 
-    /// A number or a variable.
+    /// Reads a number or a variable.
     pub(super) fn amount(&self, field: &str) -> Result<Option<serde_json::Value>, String> {
         match self.get(field).and_then(Node::as_str) {
             Some(text) if has_variable(text) => Ok(Some(json!(text))),
@@ -146,7 +149,7 @@ impl Entity {
         }
     }
 
-    /// A number or a variable as text, with a unit behind it.
+    /// Reads a number or a variable and appends `unit`.
     pub(super) fn with_unit(&self, field: &str, unit: &str) -> Result<Option<String>, String> {
         Ok(self.amount(field)?.map(|amount| match amount.as_str() {
             Some(variable) => format!("{variable}{unit}"),
@@ -154,7 +157,7 @@ impl Entity {
         }))
     }
 
-    /// A map, which is empty if the field is missing.
+    /// Reads a nested map, which is empty if the field is missing.
     pub(super) fn child(&self, field: &str) -> Result<Self, String> {
         match self.get(field) {
             Some(node) if matches!(node.value, Value::Map(_)) => Ok(self.wrap(node.clone())),
@@ -178,7 +181,7 @@ impl Entity {
         Ok(children)
     }
 
-    /// The name or id of another entity, which is a text, or a map with one of them.
+    /// Reads a reference to another entity: a name or ID, either as a string or inside a map.
     pub(super) fn reference(&self, field: &str) -> Result<Option<&str>, String> {
         let Some(node) = self.get(field) else {
             return Ok(None);
@@ -192,7 +195,7 @@ impl Entity {
             .ok_or_else(|| self.error(field, "must be a name or an id"))
     }
 
-    /// Takes the missing fields from `defaults`, also in nested maps.
+    /// Recursively fills in missing fields from `defaults`.
     pub(super) fn with_defaults(mut self, defaults: &Self) -> Self {
         fill(&mut self.node, &defaults.node);
         self

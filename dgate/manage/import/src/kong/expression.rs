@@ -1,9 +1,9 @@
-//! Reads the `expression` of a route, such as `http.path ^= "/a" && http.method == "GET"`, as rules.
+//! Converts a Kong route `expression`, such as `http.path ^= "/a" && http.method == "GET"`, into match rules.
 
 use super::entity::Entity;
 use super::rules::{Conditions, PathRule, Rank, Rule, port_condition};
 use super::variables::has_variable;
-use crate::draft::Remark;
+use crate::draft::ImportWarning;
 use crate::headers::is_changed_before_routing;
 use crate::regex;
 use dgate_model::config::parse_network;
@@ -22,19 +22,19 @@ struct Comparison {
     value: String,
 }
 
-/// A request must meet all comparisons of one inner list.
+/// An expression in disjunctive normal form: a request must satisfy all comparisons in one inner list.
 type Alternatives = Vec<Vec<Comparison>>;
 
 pub(super) fn read(
     route: &Entity,
     strips_path: bool,
-    remarks: &mut Vec<Remark>,
+    warnings: &mut Vec<ImportWarning>,
 ) -> Result<Vec<Rule>, String> {
     let mut parser = Parser {
-        rest: route.required_text("expression")?,
+        rest: route.required_string("expression")?,
     };
     let parsed = parser.any_of(0).filter(|_| parser.rest.trim().is_empty());
-    // The empty comparison has no translation.
+    // An empty comparison represents an untranslatable expression.
     let alternatives = parsed.unwrap_or_else(|| vec![vec![Comparison::default()]]);
     let rank = Rank {
         expression_priority: Some(route.number("priority")?.unwrap_or(0)),
@@ -53,13 +53,13 @@ pub(super) fn read(
         }
         if !rules
             .iter_mut()
-            .any(|earlier| absorb_method(earlier, &rule))
+            .any(|earlier| merge_methods(earlier, &rule))
         {
             rules.push(rule);
         }
     }
     if !is_complete {
-        remarks.push(route.access(
+        warnings.push(route.blocking_warning(
             "expression",
             "a part of `expression` has no translation, so the route matches more requests",
         ));
@@ -67,8 +67,8 @@ pub(super) fn read(
     Ok(rules)
 }
 
-/// Adds the method of `later` if the rules differ in nothing else.
-fn absorb_method(earlier: &mut Rule, later: &Rule) -> bool {
+/// Merges `later` into `earlier` if they differ only in their methods. Returns whether they were merged.
+fn merge_methods(earlier: &mut Rule, later: &Rule) -> bool {
     let methods = earlier.conditions.methods.clone();
     let both_have_methods = !methods.is_empty() && !later.conditions.methods.is_empty();
     let with_same_methods = Conditions {
@@ -87,7 +87,7 @@ fn absorb_method(earlier: &mut Rule, later: &Rule) -> bool {
     true
 }
 
-/// Adds a comparison to a rule. Without a translation, it returns nothing, and the rule still covers all matches.
+/// Adds a comparison to a rule. Returns `None` if it is untranslatable, in which case the rule matches a superset.
 fn narrow(rule: &mut Rule, comparison: &Comparison, strips_path: bool) -> Option<()> {
     let Comparison {
         field,
@@ -168,7 +168,7 @@ fn narrow_path(rule: &mut PathRule, operator: &str, value: &str, strips_path: bo
 }
 
 fn path_in_any_case(operator: &str, value: &str) -> Option<PathRule> {
-    // In Kong, a capital would never match.
+    // An uppercase letter can never match `lower(http.path)`.
     if value.contains(char::is_uppercase) {
         return None;
     }
@@ -214,7 +214,7 @@ fn host_pattern(operator: &str, value: &str) -> Option<String> {
     DomainPattern::parse(&pattern).is_ok().then_some(pattern)
 }
 
-/// Each method returns nothing for invalid or too large input.
+/// A recursive descent parser. Its methods return `None` for invalid or oversized input.
 struct Parser<'a> {
     rest: &'a str,
 }
@@ -229,11 +229,11 @@ impl<'a> Parser<'a> {
                 alternatives.extend(self.operand(depth)?);
             } else if self.skip("&&") {
                 operators.push("&&");
-                alternatives = both(&alternatives, &self.operand(depth)?);
+                alternatives = conjunction(&alternatives, &self.operand(depth)?);
             } else {
                 return Some(alternatives);
             }
-            // Kong's order of the two operators is not the usual one, so only parentheses are trusted.
+            // Kong's precedence of `&&` and `||` is unconventional, so mixing them requires parentheses.
             let is_mixed = operators.first() != operators.last();
             if is_mixed
                 || alternatives.len() > MAX_ALTERNATIVES
@@ -272,7 +272,7 @@ impl<'a> Parser<'a> {
         }]])
     }
 
-    /// Functions stand before their field: `lower(http.path)` gives `lower http.path`.
+    /// Parses a field, prefixed by any function names: `lower(http.path)` becomes `lower http.path`.
     fn field(&mut self) -> Option<String> {
         let mut words = vec![self.word()];
         while self.skip("(") {
@@ -292,23 +292,22 @@ impl<'a> Parser<'a> {
             return Some(self.word().to_owned());
         }
         let mut text = String::new();
-        let mut letters = self.rest.chars();
+        let mut chars = self.rest.chars();
         loop {
-            match letters.next()? {
+            match chars.next()? {
                 '"' => break,
-                '\\' => text.push(letters.next().filter(|next| matches!(next, '\\' | '"'))?),
-                letter => text.push(letter),
+                '\\' => text.push(chars.next().filter(|next| matches!(next, '\\' | '"'))?),
+                ch => text.push(ch),
             }
         }
-        self.rest = letters.as_str();
+        self.rest = chars.as_str();
         Some(text)
     }
 
     fn word(&mut self) -> &'a str {
         let text = self.rest.trim_start();
-        self.rest = text.trim_start_matches(|letter: char| {
-            letter.is_ascii_alphanumeric() || "._:/".contains(letter)
-        });
+        self.rest =
+            text.trim_start_matches(|ch: char| ch.is_ascii_alphanumeric() || "._:/".contains(ch));
         &text[..text.len() - self.rest.len()]
     }
 
@@ -321,7 +320,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-fn both(left: &Alternatives, right: &Alternatives) -> Alternatives {
+fn conjunction(left: &Alternatives, right: &Alternatives) -> Alternatives {
     let mut pairs = Vec::new();
     for first in left {
         pairs.extend(

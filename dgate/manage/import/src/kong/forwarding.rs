@@ -1,20 +1,20 @@
-//! Turns the path of a rule into patterns, with the fields that give the upstream the same path as Kong does.
+//! Converts a Kong route path into DGate patterns, with rewrites that produce the same upstream path as Kong.
 
 use super::rules::PathRule;
 use crate::regex;
 use serde_json::Value;
 
-/// The parameter for what follows the match.
+/// The name of the parameter that captures the rest of the path.
 const REST: &str = "rest";
 
 /// How Kong builds the path for the upstream.
-pub(super) struct Handling<'a> {
+pub(super) struct PathHandling<'a> {
     pub(super) strips_path: bool,
     /// The path of the service.
     pub(super) base: &'a str,
-    /// `path_handling: v1` puts no slash after the base.
+    /// Whether `path_handling: v1` applies, which inserts no slash after `base`.
     pub(super) is_v1: bool,
-    /// The whole path, from `request-transformer`.
+    /// A replacement for the entire path, from `request-transformer`.
     pub(super) replacement: Option<&'a str>,
 }
 
@@ -25,21 +25,21 @@ pub(super) enum Action {
     Strip {
         segments: usize,
     },
-    /// The path after that of the service.
+    /// Appends this path to the service's path.
     Append(String),
-    /// The whole path.
+    /// Replaces the entire path.
     Replace(String),
-    /// A plugin responds.
-    Refuse(Value),
+    /// Rejects the request with this plugin.
+    Reject(Value),
 }
 
-/// Which paths can match, given the text with which all of them begin.
+/// Which paths a branch can match, relative to its literal prefix.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Reach {
+pub(super) enum MatchExtent {
     Exact,
-    /// The text, and all below it.
+    /// The prefix itself and its subpaths.
     Segments,
-    /// Those that continue the last segment, as `/orders-old` does for `/orders`.
+    /// Paths that extend the last segment, such as `/orders-old` for `/orders`.
     LongerSegment,
     Any,
 }
@@ -48,7 +48,7 @@ pub(super) enum Reach {
 pub(super) struct Branch {
     pub(super) patterns: Vec<String>,
     pub(super) start: String,
-    pub(super) reach: Reach,
+    pub(super) extent: MatchExtent,
     pub(super) action: Action,
 }
 
@@ -57,20 +57,20 @@ impl Branch {
         self.patterns.iter().any(|pattern| pattern.starts_with('~'))
     }
 
-    /// Matches the same paths as the rule.
+    /// Creates a branch that matches the same paths as `path`.
     pub(super) fn new(path: &PathRule, action: Action) -> Self {
         match path {
             PathRule::Regex(regex) => Self::from_regex(regex, action),
             PathRule::Exact(text) => Self {
                 patterns: vec![text.clone()],
                 start: text.clone(),
-                reach: Reach::Exact,
+                extent: MatchExtent::Exact,
                 action,
             },
             PathRule::Prefix(text) => Self {
                 patterns: prefix_patterns(text),
                 start: text.clone(),
-                reach: Reach::Any,
+                extent: MatchExtent::Any,
                 action,
             },
         }
@@ -80,13 +80,13 @@ impl Branch {
         Self {
             patterns: vec![format!("~^{regex}")],
             start: regex::split_literal(regex).0,
-            reach: Reach::Any,
+            extent: MatchExtent::Any,
             action,
         }
     }
 }
 
-/// `/a/**` alone would match `/a` for the prefix `/a/`, and miss `/ab` for the prefix `/a`.
+/// Returns the patterns for a string prefix. `/a/**` alone would wrongly match `/a` for the prefix `/a/`, and miss `/ab` for the prefix `/a`.
 fn prefix_patterns(text: &str) -> Vec<String> {
     if text == "/" {
         return vec!["/**".into()];
@@ -97,8 +97,8 @@ fn prefix_patterns(text: &str) -> Vec<String> {
     vec![format!("{text}/**"), format!("{text}{{{REST}}}/**")]
 }
 
-/// Where two branches match a path, the first one is right.
-pub(super) fn branches(path: &PathRule, handling: &Handling) -> Vec<Branch> {
+/// Returns the branches for a path. If several match a request, the first must take precedence.
+pub(super) fn branches(path: &PathRule, handling: &PathHandling) -> Vec<Branch> {
     let base = handling.base;
     if let Some(replacement) = handling.replacement {
         return vec![Branch::new(path, Action::Replace(replacement.to_owned()))];
@@ -137,12 +137,12 @@ fn stripped_prefix(text: &str) -> Vec<Branch> {
     let below = Branch {
         patterns: vec![format!("{text}/**")],
         start: text.to_owned(),
-        reach: Reach::Segments,
+        extent: MatchExtent::Segments,
         action: strip(text),
     };
     let regex = format!("{}(?<{REST}>[^/].*)", regex::escape(text));
     let longer = Branch {
-        reach: Reach::LongerSegment,
+        extent: MatchExtent::LongerSegment,
         ..Branch::from_regex(&regex, Action::Append(format!("/{{{REST}}}")))
     };
     vec![below, longer]
@@ -174,7 +174,7 @@ fn stripped_regex(regex: &str, base: &str) -> Vec<Branch> {
     vec![whole, general]
 }
 
-fn without_slash(path: &PathRule, handling: &Handling) -> Branch {
+fn without_slash(path: &PathRule, handling: &PathHandling) -> Branch {
     let regex = path.to_regex();
     let rest = unused_name(&regex);
     let action = Action::Replace(format!("{}{{{rest}}}", handling.base));

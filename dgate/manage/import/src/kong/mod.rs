@@ -1,8 +1,8 @@
-//! Translates the declarative file of Kong.
+//! Translates a Kong declarative configuration.
 //!
-//! `declared` finds the entities, wherever they stand. `routes` makes routes of them: `rules` and `expression` read
-//! what a route matches, `forwarding` the path for the upstream, and `precedence` keeps Kong's order. `chain` selects the
-//! plugins of each route, and `placement` lists those that routes share in one place.
+//! - `declared`: collects nested and top-level entities
+//! - `routes`: builds the routes, using `rules` and `expression` for match conditions, `forwarding` for the upstream path, and `precedence` for Kong's route order
+//! - `chain`, `placement`: select each route's plugins and deduplicate shared ones
 
 mod certificates;
 mod chain;
@@ -25,7 +25,7 @@ mod variables;
 use super::draft::Draft;
 use chain::Chains;
 use consumers::Consumers;
-use declared::Declared;
+use declared::KongConfig;
 use dgate_model::config::{self, Node};
 use entity::Entity;
 use serde_json::json;
@@ -36,7 +36,7 @@ pub(super) fn recognizes(tree: &Node) -> bool {
     tree.get("_format_version").is_some()
 }
 
-/// The error has the form `file:line: message`.
+/// Translates a configuration file. Errors have the form `file:line: message`.
 pub(super) fn translate(file: &Path, bytes: &[u8]) -> Result<Draft, String> {
     let name = file.display().to_string();
     let mut draft = Draft::default();
@@ -44,13 +44,13 @@ pub(super) fn translate(file: &Path, bytes: &[u8]) -> Result<Draft, String> {
     draft.has_variables = true;
     let text = variables::mark(
         &name,
-        &crate::literals::without_marks(&text),
-        &mut draft.remarks,
+        &crate::literals::without_markers(&text),
+        &mut draft.warnings,
     );
     let tree = config::tree_of(file, text.as_bytes()).map_err(|error| error.to_string())?;
-    let declared = Declared::read(&Entity::root(&name, tree)?, &mut draft.remarks)?;
+    let declared = KongConfig::read(&Entity::root(&name, tree)?, &mut draft.warnings)?;
 
-    // The port is the default of Kong, which is built on nginx and refuses the same requests.
+    // Use Kong's default port. Kong is built on nginx, so it rejects the same malformed requests.
     let proxy = json!({"listen": ":8000", "strict_requests": true});
     draft.settings.insert("proxy".into(), proxy);
     let mut consumers = Consumers::read(&declared, &mut draft)?;

@@ -1,5 +1,6 @@
-//! Decides where each plugin is listed. DGate runs the lists of the namespace, the service and the route in this order,
-//! and Kong has its own. So a plugin stays global or on its service only as far as all routes there begin with it.
+//! Assigns imported Kong plugins to the namespace, a service or a route.
+//!
+//! DGate runs plugins in that order, whereas Kong orders them by priority. A plugin can therefore stay global or on its service only if it is in the common prefix of all affected routes' chains.
 
 use super::chain::{Level, Step};
 use serde_json::Value;
@@ -9,18 +10,18 @@ use std::collections::BTreeMap;
 pub(super) struct RouteSteps {
     pub(super) service: Option<String>,
     pub(super) steps: Vec<Step>,
-    /// Nothing may respond before its 500.
-    pub(super) is_closed: bool,
+    /// Whether the route fails closed, in which case no plugin may respond before its 500.
+    pub(super) fails_closed: bool,
 }
 
-pub(super) struct Lists {
+pub(super) struct PluginLists {
     pub(super) global: Vec<Value>,
     pub(super) services: BTreeMap<String, Vec<Value>>,
     pub(super) routes: Vec<Vec<Value>>,
 }
 
-pub(super) fn place(mut routes: Vec<RouteSteps>) -> Lists {
-    // DGate treats `cors` as Kong does: it runs first, and only the most specific one.
+pub(super) fn assign_plugins(mut routes: Vec<RouteSteps>) -> PluginLists {
+    // As in Kong, `cors` always runs first, and only the most specific instance applies.
     let mut cors_of_routes = Vec::new();
     for route in &mut routes {
         let position = route
@@ -42,7 +43,7 @@ pub(super) fn place(mut routes: Vec<RouteSteps>) -> Lists {
         .collect();
     let plugins_of =
         |route: &RouteSteps| route.steps.iter().map(|step| step.plugin.clone()).collect();
-    let mut lists = Lists {
+    let mut lists = PluginLists {
         global,
         services,
         routes: routes.iter().map(plugins_of).collect(),
@@ -64,7 +65,7 @@ pub(super) fn place(mut routes: Vec<RouteSteps>) -> Lists {
     lists
 }
 
-/// Keeps a global `cors` off the namespace, where it would answer the preflights without a route. Returns that plugin.
+/// Moves a global `cors` plugin to the services and returns it. On the namespace, it would respond to preflights that match no route.
 pub(super) fn move_cors_to_services(routes: &mut [RouteSteps]) -> Option<Value> {
     let mut moved = None;
     for step in routes.iter_mut().flat_map(|route| &mut route.steps) {
@@ -76,7 +77,7 @@ pub(super) fn move_cors_to_services(routes: &mut [RouteSteps]) -> Option<Value> 
     moved
 }
 
-/// For a route without the method `OPTIONS`: Kong routes a preflight by that method, and not by the one that it announces.
+/// Disables preflight handling on a route that does not accept `OPTIONS`. Kong routes preflights by their actual method, not by `Access-Control-Request-Method`.
 pub(super) fn ignore_preflights(route: &mut RouteSteps) {
     for step in &mut route.steps {
         if step.plugin["name"] == "cors" {
@@ -86,7 +87,7 @@ pub(super) fn ignore_preflights(route: &mut RouteSteps) {
     }
 }
 
-/// Removes the plugins with which all routes begin, and which are at least as general as `level`.
+/// Removes and returns the leading plugins that all routes share and that were declared at `level` or above.
 fn take_shared(mut routes: Vec<&mut RouteSteps>, level: Level) -> Vec<Value> {
     let mut shared = Vec::new();
     while let Some(step) = routes
@@ -95,7 +96,7 @@ fn take_shared(mut routes: Vec<&mut RouteSteps>, level: Level) -> Vec<Value> {
         .cloned()
     {
         let begins_with_it =
-            |route: &&mut RouteSteps| !route.is_closed && route.steps.first() == Some(&step);
+            |route: &&mut RouteSteps| !route.fails_closed && route.steps.first() == Some(&step);
         if step.level > level || step.responds() || !routes.iter().all(begins_with_it) {
             break;
         }
@@ -107,14 +108,14 @@ fn take_shared(mut routes: Vec<&mut RouteSteps>, level: Level) -> Vec<Value> {
     shared
 }
 
-impl Lists {
+impl PluginLists {
     fn all(&mut self) -> impl Iterator<Item = &mut Vec<Value>> {
         std::iter::once(&mut self.global)
             .chain(self.services.values_mut())
             .chain(&mut self.routes)
     }
 
-    /// A limit needs its `zone` only if it stands in several lists.
+    /// Removes `zone` from rate limits that appear in only one list.
     fn remove_needless_zones(&mut self) {
         let mut counts = BTreeMap::<String, usize>::new();
         let limits = |plugin: &&mut Value| plugin["name"] == "rate-limit";

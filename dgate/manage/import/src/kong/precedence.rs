@@ -1,13 +1,12 @@
-//! Keeps Kong's order of routes. A route gets a `priority` only if it may share a request with one that Kong ranks
-//! lower, and DGate might choose that one.
+//! Preserves Kong's route order. A route gets a `priority` only if it may overlap a route that Kong ranks lower but DGate might prefer.
 
-use super::forwarding::{Action, Branch, Reach};
+use super::forwarding::{Action, Branch, MatchExtent};
 use super::rules::{Conditions, Rank};
 use super::variables::has_variable;
 use dgate_pattern::host::DomainPattern;
 use std::collections::BTreeMap;
 
-/// One path of a route, with one way to forward it.
+/// One path of a route, with its upstream path rewrite.
 #[derive(Clone)]
 pub(super) struct Entry {
     /// The position of the route in the file.
@@ -20,15 +19,15 @@ pub(super) struct Entry {
 
 const MAX_COMPARISONS: usize = 5_000_000;
 
-/// The limit of comparisons was reached at the route with this position.
-pub(super) struct TooManyRivals {
+/// The comparison limit was exceeded while processing the route with this index.
+pub(super) struct TooManyOverlaps {
     pub(super) route: usize,
 }
 
-/// Finds the entries that may share a request with another one, without a look at all of them.
+/// Finds potentially overlapping entries without a full scan.
 #[derive(Default)]
 struct OverlapIndex {
-    /// Positions of entries, by the start of their path and then by exact host. Other hosts have the empty name.
+    /// Entry indices by literal path prefix, then by exact host. All other host patterns use the empty key.
     positions: BTreeMap<String, BTreeMap<String, Vec<usize>>>,
     comparisons: usize,
 }
@@ -44,7 +43,7 @@ impl OverlapIndex {
         }
     }
 
-    fn candidates(&mut self, entry: &Entry) -> Result<Vec<usize>, TooManyRivals> {
+    fn candidates(&mut self, entry: &Entry) -> Result<Vec<usize>, TooManyOverlaps> {
         let start = &entry.branch.start;
         let shorter = start
             .char_indices()
@@ -65,7 +64,7 @@ impl OverlapIndex {
         }
         self.comparisons += found.len();
         if self.comparisons > MAX_COMPARISONS {
-            return Err(TooManyRivals { route: entry.route });
+            return Err(TooManyOverlaps { route: entry.route });
         }
         Ok(found)
     }
@@ -76,18 +75,19 @@ fn exact_hosts(entry: &Entry) -> Option<&[String]> {
     (!hosts.is_empty() && hosts.iter().all(|host| is_exact(host))).then_some(hosts)
 }
 
-/// Removes the entries for paths such as `/orders-old` of `/orders`, where these get 404 without them. `entries` are in
-/// Kong's order. Returns the route of a removed one.
-pub(super) fn remove_needless(entries: &mut Vec<Entry>) -> Result<Option<usize>, TooManyRivals> {
+/// Removes entries for partial-segment matches, such as `/orders-old` for `/orders`, if those requests would then get 404 rather than reach another route. `entries` must be in Kong's order. Returns the route index of one removed entry.
+pub(super) fn remove_partial_segment_matches(
+    entries: &mut Vec<Entry>,
+) -> Result<Option<usize>, TooManyOverlaps> {
     let mut kept = Vec::<Entry>::new();
     let mut index = OverlapIndex::default();
     let mut route_of_removed = None;
     for entry in entries.drain(..).rev() {
-        if entry.branch.reach == Reach::LongerSegment
+        if entry.branch.extent == MatchExtent::LongerSegment
             && !index
                 .candidates(&entry)?
                 .iter()
-                .any(|lower| may_share(&entry, &kept[*lower]))
+                .any(|lower| may_overlap(&entry, &kept[*lower]))
         {
             route_of_removed = Some(entry.route);
             continue;
@@ -99,8 +99,8 @@ pub(super) fn remove_needless(entries: &mut Vec<Entry>) -> Result<Option<usize>,
     Ok(route_of_removed)
 }
 
-/// `entries` are in Kong's order.
-pub(super) fn set_priorities(entries: &mut [Entry]) -> Result<(), TooManyRivals> {
+/// Assigns the priorities needed to preserve the order of `entries`, which must be Kong's order.
+pub(super) fn set_priorities(entries: &mut [Entry]) -> Result<(), TooManyOverlaps> {
     let mut index = OverlapIndex::default();
     for position in (0..entries.len()).rev() {
         let entry = &entries[position];
@@ -109,49 +109,50 @@ pub(super) fn set_priorities(entries: &mut [Entry]) -> Result<(), TooManyRivals>
         let competing = candidates
             .iter()
             .map(|lower| &entries[*lower])
-            .filter(|lower| may_share(entry, lower) && !is_interchangeable(entry, lower));
+            .filter(|lower| may_overlap(entry, lower) && !is_interchangeable(entry, lower));
         let needed =
-            competing.map(|lower| lower.priority + usize::from(!wins_anyway(entry, lower)));
+            competing.map(|lower| lower.priority + usize::from(!wins_by_default(entry, lower)));
         entries[position].priority = needed.max().unwrap_or(0);
     }
     Ok(())
 }
 
-fn is_interchangeable(one: &Entry, other: &Entry) -> bool {
-    let both_keep = one.branch.action == Action::Keep && other.branch.action == Action::Keep;
-    both_keep && one.route == other.route && one.conditions == other.conditions
+fn is_interchangeable(first: &Entry, other: &Entry) -> bool {
+    let both_keep = first.branch.action == Action::Keep && other.branch.action == Action::Keep;
+    both_keep && first.route == other.route && first.conditions == other.conditions
 }
 
-/// If in doubt, they do.
-fn may_share(one: &Entry, other: &Entry) -> bool {
-    let methods = &one.conditions.methods;
+/// Returns whether two entries can match the same request, or `true` if that cannot be decided.
+fn may_overlap(first: &Entry, other: &Entry) -> bool {
+    let methods = &first.conditions.methods;
     let other_methods = &other.conditions.methods;
     let share_method = methods.is_empty()
         || other_methods.is_empty()
         || methods.iter().any(|method| other_methods.contains(method));
-    may_share_path(&one.branch, &other.branch)
+    may_share_path(&first.branch, &other.branch)
         && share_method
-        && may_share_host(&one.conditions.hosts, &other.conditions.hosts)
+        && may_share_host(&first.conditions.hosts, &other.conditions.hosts)
 }
 
-fn may_share_path(one: &Branch, other: &Branch) -> bool {
-    if one.start.len() > other.start.len() {
-        return may_share_path(other, one);
+fn may_share_path(first: &Branch, other: &Branch) -> bool {
+    if first.start.len() > other.start.len() {
+        return may_share_path(other, first);
     }
-    let Some(more) = other.start.strip_prefix(&one.start) else {
+    let Some(more) = other.start.strip_prefix(&first.start) else {
         return false;
     };
     if more.is_empty() {
-        let ends_segment = |branch: &Branch| matches!(branch.reach, Reach::Exact | Reach::Segments);
-        let continues_segment = |branch: &Branch| branch.reach == Reach::LongerSegment;
-        return !(ends_segment(one) && continues_segment(other)
-            || continues_segment(one) && ends_segment(other));
+        let ends_segment =
+            |branch: &Branch| matches!(branch.extent, MatchExtent::Exact | MatchExtent::Segments);
+        let continues_segment = |branch: &Branch| branch.extent == MatchExtent::LongerSegment;
+        return !(ends_segment(first) && continues_segment(other)
+            || continues_segment(first) && ends_segment(other));
     }
-    match one.reach {
-        Reach::Exact => false,
-        Reach::Segments => more.starts_with('/'),
-        Reach::LongerSegment => !more.starts_with('/'),
-        Reach::Any => true,
+    match first.extent {
+        MatchExtent::Exact => false,
+        MatchExtent::Segments => more.starts_with('/'),
+        MatchExtent::LongerSegment => !more.starts_with('/'),
+        MatchExtent::Any => true,
     }
 }
 
@@ -160,17 +161,17 @@ fn may_share_host(hosts: &[String], others: &[String]) -> bool {
         has_variable(pattern)
             || DomainPattern::parse(pattern).is_ok_and(|pattern| pattern.matches(host))
     };
-    let may_be_same = |one: &String, other: &String| match (is_exact(one), is_exact(other)) {
-        (true, true) => one == other,
-        (true, false) => covers(other, one),
-        (false, true) => covers(one, other),
+    let may_be_same = |first: &String, other: &String| match (is_exact(first), is_exact(other)) {
+        (true, true) => first == other,
+        (true, false) => covers(other, first),
+        (false, true) => covers(first, other),
         (false, false) => true,
     };
     hosts.is_empty()
         || others.is_empty()
         || hosts
             .iter()
-            .any(|one| others.iter().any(|other| may_be_same(one, other)))
+            .any(|first| others.iter().any(|other| may_be_same(first, other)))
 }
 
 fn is_exact(host: &str) -> bool {
@@ -178,7 +179,7 @@ fn is_exact(host: &str) -> bool {
 }
 
 /// Whether DGate certainly prefers `entry` at the same priority.
-fn wins_anyway(entry: &Entry, lower: &Entry) -> bool {
+fn wins_by_default(entry: &Entry, lower: &Entry) -> bool {
     let hosts = &entry.conditions.hosts;
     let lower_hosts = &lower.conditions.hosts;
     let are_exact = |hosts: &[String]| !hosts.is_empty() && hosts.iter().all(|host| is_exact(host));
@@ -207,7 +208,7 @@ fn weight(conditions: &Conditions) -> (usize, bool) {
 }
 
 fn has_better_path(branch: &Branch, lower: &Branch) -> bool {
-    if lower.reach == Reach::Exact {
+    if lower.extent == MatchExtent::Exact {
         return false;
     }
     let is_longer = branch.start.len() > lower.start.len();
@@ -216,7 +217,7 @@ fn has_better_path(branch: &Branch, lower: &Branch) -> bool {
     match (branch.is_regex(), lower.is_regex()) {
         (true, true) => branch.patterns[0].len() > lower.patterns[0].len(),
         (true, false) => is_longer || !has_fixed_pattern,
-        (false, true) => branch.reach == Reach::Exact,
-        (false, false) => is_longer || branch.reach == Reach::Exact && !has_fixed_pattern,
+        (false, true) => branch.extent == MatchExtent::Exact,
+        (false, false) => is_longer || branch.extent == MatchExtent::Exact && !has_fixed_pattern,
     }
 }

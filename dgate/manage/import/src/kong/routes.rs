@@ -1,49 +1,49 @@
-//! Translates the routes for HTTP. One route of Kong becomes several if its paths need different fields.
+//! Translates Kong HTTP routes. One Kong route becomes several DGate routes if its paths need different settings.
 
 use super::chain::{Chain, Chains, Level, Step};
 use super::consumers::Consumers;
-use super::declared::{Declared, Route};
+use super::declared::{KongConfig, Route};
 use super::entity::Entity;
-use super::forwarding::{self, Action, Branch, Handling};
+use super::forwarding::{self, Action, Branch, PathHandling};
 use super::placement::{self, RouteSteps};
 use super::plugins::{entry, message};
-use super::precedence::{self, Entry, TooManyRivals};
+use super::precedence::{self, Entry, TooManyOverlaps};
 use super::rules::{self, Conditions, PathRule, ROUTE_FIELDS};
 use super::services::{Service, Services};
 use super::{expression, set_list, streams};
-use crate::draft::{Draft, Kind, Remark};
+use crate::draft::{Draft, ImportWarning, Kind};
 use crate::regex;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// The limit for the paths of all routes together.
+/// The maximum total number of path entries.
 const MAX_ENTRIES: usize = 50_000;
-const MAX_ENTRIES_OF_ROUTE: usize = 2_000;
+const MAX_ENTRIES_PER_ROUTE: usize = 2_000;
 
-/// What all parts of a route share.
-struct Source {
+/// The settings shared by all DGate routes generated from one Kong route.
+struct SourceRoute {
     name: String,
     service: Option<usize>,
     chain: Chain,
     preserves_host: bool,
-    gate: Option<Gate>,
+    protocol_check: Option<ProtocolCheck>,
 }
 
-/// Kong matches a route whatever its `protocols` are, and then refuses the requests of other ones.
-struct Gate {
+/// Enforces a route's `protocols`. Kong matches the route first, and then rejects requests with other protocols.
+struct ProtocolCheck {
     headers: BTreeMap<String, String>,
-    refusal: Value,
+    rejection: Value,
 }
 
-/// A route of the output, without its plugins.
-struct Output {
+/// A generated route, without its plugins.
+struct OutputRoute {
     fields: Value,
-    remarks: Vec<Remark>,
+    warnings: Vec<ImportWarning>,
 }
 
 pub(super) fn translate(
-    declared: &Declared,
+    declared: &KongConfig,
     chains: &Chains,
     services: &mut Services,
     consumers: &mut Consumers,
@@ -57,16 +57,16 @@ pub(super) fn translate(
         {
             continue;
         }
-        let wish = route
+        let preferred_name = route
             .entity
-            .text("name")?
+            .string("name")?
             .or(service.map(|service| service.name.as_str()));
-        let name = draft.keep_name(Kind::Route, wish.unwrap_or("route"));
-        let chain = chains.of_route(position, &name, consumers);
-        let mut source = Source::read(route, name, chain, service, draft)?;
+        let name = draft.keep_name(Kind::Route, preferred_name.unwrap_or("route"));
+        let chain = chains.for_route(position, &name, consumers);
+        let mut source = SourceRoute::read(route, name, chain, service, draft)?;
         source
             .chain
-            .remarks
+            .warnings
             .extend(declared.unknown.iter().cloned());
         entries.extend(read_entries(
             position,
@@ -83,27 +83,29 @@ pub(super) fn translate(
         sources.insert(position, source);
     }
     if sources.is_empty() {
-        draft.remarks.extend(declared.unknown.iter().cloned());
+        draft.warnings.extend(declared.unknown.iter().cloned());
     }
-    // Kong leaves the order of equal routes open. Here, one with plugins comes first, because they may guard it.
+    // Kong does not define the order of equally ranked routes. Prefer routes with more plugins, which may restrict access.
     entries.sort_by_key(|entry| {
         let chain = &sources[&entry.route].chain;
-        Reverse((entry.rank, chain.is_closed(), chain.steps.len()))
+        Reverse((entry.rank, chain.fails_closed(), chain.steps.len()))
     });
-    let too_many_rivals = |TooManyRivals { route }| {
+    let too_many_overlaps = |TooManyOverlaps { route }| {
         declared.routes[route].entity.error(
             "paths",
             "overlap with too many other routes: split the file",
         )
     };
-    if let Some(route) = precedence::remove_needless(&mut entries).map_err(too_many_rivals)? {
+    if let Some(route) =
+        precedence::remove_partial_segment_matches(&mut entries).map_err(too_many_overlaps)?
+    {
         let text = "with `strip_path`, a path such as `/a` no longer matches `/ab`, unless another route would get that request";
         draft
-            .remarks
+            .warnings
             .push(declared.routes[route].entity.note("paths", text));
     }
-    let mut entries = with_gates(entries, &sources);
-    precedence::set_priorities(&mut entries).map_err(too_many_rivals)?;
+    let mut entries = with_protocol_checks(entries, &sources);
+    precedence::set_priorities(&mut entries).map_err(too_many_overlaps)?;
 
     write_routes(entries, &sources, services, draft);
     Ok(())
@@ -112,12 +114,12 @@ pub(super) fn translate(
 /// Adds the routes to the draft, and the plugins that they share to the namespace and the services.
 fn write_routes(
     entries: Vec<Entry>,
-    sources: &BTreeMap<usize, Source>,
+    sources: &BTreeMap<usize, SourceRoute>,
     services: &mut Services,
     draft: &mut Draft,
 ) {
     let needs_fallback = needs_fallback(&entries);
-    let leaves_requests = !entries.iter().any(gets_all);
+    let lacks_catch_all = !entries.iter().any(is_catch_all);
     let mut outputs = Vec::new();
     let mut steps = Vec::new();
     for (route, parts) in merge(entries) {
@@ -128,7 +130,7 @@ fn write_routes(
         }
     }
     let mut cors = None;
-    if leaves_requests {
+    if lacks_catch_all {
         cors = placement::move_cors_to_services(&mut steps);
     }
     for (output, route) in outputs.iter().zip(&mut steps) {
@@ -140,9 +142,9 @@ fn write_routes(
     let mut add_fallback = |name: &str, mut fields: Value, cors: Option<Value>| {
         fields["name"] = json!(draft.reserve_name(Kind::Route, name));
         fields["paths"] = json!(["/**"]);
-        outputs.push(Output {
+        outputs.push(OutputRoute {
             fields,
-            remarks: Vec::new(),
+            warnings: Vec::new(),
         });
         let mut fallback = only_plugin(message(404, "no Route matched with those values"));
         let level = Level::Route;
@@ -152,7 +154,7 @@ fn write_routes(
         steps.push(fallback);
     };
     if cors.is_some() {
-        // Without a route, Kong answers no preflight. Its other responses 404 have the headers of a global `cors`.
+        // Kong does not handle preflights that match no route, but adds global `cors` headers to its other 404 responses.
         let preflights =
             json!({"priority": -1, "headers": {"access-control-request-method": "/.+/"}});
         add_fallback("no-route-preflight", preflights, None);
@@ -160,20 +162,20 @@ fn write_routes(
     } else if needs_fallback {
         add_fallback("no-route", json!({}), None);
     }
-    let lists = placement::place(steps);
+    let lists = placement::assign_plugins(steps);
     if !lists.global.is_empty() {
-        // In `proxy.plugins`, a login would be missing from `dgate apply`, from backups and on other nodes.
+        // Use the namespace, because authentication in `proxy.plugins` would be missing from `dgate apply`, backups and other nodes.
         let namespace = json!({"name": "default", "plugins": lists.global});
         draft.add(Kind::Namespace, namespace, Vec::new());
     }
     services.plugins = lists.services;
     for (mut output, plugins) in outputs.into_iter().zip(lists.routes) {
         set_list(&mut output.fields, "plugins", &plugins);
-        draft.add(Kind::Route, output.fields, output.remarks);
+        draft.add(Kind::Route, output.fields, output.warnings);
     }
 }
 
-impl Source {
+impl SourceRoute {
     fn read(
         route: &Route,
         name: String,
@@ -183,7 +185,7 @@ impl Source {
     ) -> Result<Self, String> {
         let entity = &route.entity;
         chain
-            .remarks
+            .warnings
             .extend(entity.unknown_fields("the route", ROUTE_FIELDS));
         let mut preserves_host = entity.flag("preserve_host", false)? || chain.sets_host;
         match service {
@@ -194,7 +196,7 @@ impl Source {
                 ));
             }
             Some(service) => {
-                chain.remarks.extend(service.restrictions());
+                chain.warnings.extend(service.restrictions());
                 if !preserves_host
                     && !chain.responds()
                     && let Some(host) = &service.host_header
@@ -212,13 +214,13 @@ impl Source {
                 });
             }
         }
-        let gate = Gate::read(entity, &mut chain.remarks, draft)?;
+        let protocol_check = ProtocolCheck::read(entity, &mut chain.warnings, draft)?;
         Ok(Self {
             name,
             service: route.service,
             chain,
             preserves_host,
-            gate,
+            protocol_check,
         })
     }
 
@@ -228,15 +230,15 @@ impl Source {
         is_first: bool,
         services: &mut Services,
         draft: &mut Draft,
-    ) -> (Output, RouteSteps) {
+    ) -> (OutputRoute, RouteSteps) {
         let mut fields = match_fields(part);
-        if let Action::Refuse(plugin) = &part.branch.action {
+        if let Action::Reject(plugin) = &part.branch.action {
             fields["name"] =
                 json!(draft.keep_name(Kind::Route, &format!("{}-other-protocols", self.name)));
             return (
-                Output {
+                OutputRoute {
                     fields,
-                    remarks: Vec::new(),
+                    warnings: Vec::new(),
                 },
                 only_plugin(plugin.clone()),
             );
@@ -260,47 +262,48 @@ impl Source {
         match &part.branch.action {
             Action::Strip { .. } => fields["strip_path"] = json!(true),
             Action::Append(path) | Action::Replace(path) => fields["upstream_path"] = json!(path),
-            Action::Keep | Action::Refuse(_) => {}
+            Action::Keep | Action::Reject(_) => {}
         }
-        let remarks = self
+        let warnings = self
             .chain
-            .remarks
+            .warnings
             .iter()
-            .filter(|remark| is_first || remark.may_restrict_access);
-        let output = Output {
+            .filter(|warning| is_first || warning.may_restrict_access);
+        let output = OutputRoute {
             fields,
-            remarks: remarks.cloned().collect(),
+            warnings: warnings.cloned().collect(),
         };
         let steps = RouteSteps {
             service,
             steps: self.chain.steps.clone(),
-            is_closed: self.chain.is_closed(),
+            fails_closed: self.chain.fails_closed(),
         };
         (output, steps)
     }
 }
 
-impl Gate {
+impl ProtocolCheck {
     fn read(
         route: &Entity,
-        remarks: &mut Vec<Remark>,
+        warnings: &mut Vec<ImportWarning>,
         draft: &mut Draft,
     ) -> Result<Option<Self>, String> {
-        let protocols = route.texts("protocols")?;
+        let protocols = route.strings("protocols")?;
         let has = |names: &[&str]| {
             protocols
                 .iter()
                 .any(|protocol| names.contains(&protocol.as_str()))
         };
         if !protocols.is_empty() && !has(&["http", "https", "grpc", "grpcs"]) {
-            remarks.push(route.access("protocols", "these `protocols` have no translation"));
+            warnings
+                .push(route.blocking_warning("protocols", "these `protocols` have no translation"));
         }
         let mut headers = BTreeMap::new();
-        let mut refusal = None;
+        let mut rejection = None;
         if has(&["https", "grpcs"]) && !has(&["http", "grpc"]) {
             super::listen_for_https(draft);
             headers.insert("X-Forwarded-Proto".into(), "https".into());
-            refusal = Some(match route.number("https_redirect_status_code")? {
+            rejection = Some(match route.number("https_redirect_status_code")? {
                 Some(status @ (301 | 302 | 307 | 308)) => {
                     let location = "https://{request.host}{request.uri}";
                     entry(
@@ -313,13 +316,13 @@ impl Gate {
         }
         if is_grpc(route)? {
             headers.insert("Content-Type".into(), "/^application/grpc/".into());
-            refusal = Some(message(415, "Non-gRPC request matched gRPC route"));
+            rejection = Some(message(415, "Non-gRPC request matched gRPC route"));
         }
-        Ok(refusal.map(|refusal| Self { headers, refusal }))
+        Ok(rejection.map(|rejection| Self { headers, rejection }))
     }
 }
 
-/// Sends the `host_header` of an upstream.
+/// Builds the plugin that sends an upstream's `host_header`.
 fn host_step(host: &str) -> Step {
     let config = json!({"replace": {"headers": {"Host": host}}});
     Step {
@@ -329,7 +332,7 @@ fn host_step(host: &str) -> Step {
 }
 
 fn is_grpc(route: &Entity) -> Result<bool, String> {
-    let protocols = route.texts("protocols")?;
+    let protocols = route.strings("protocols")?;
     Ok(!protocols.is_empty()
         && protocols
             .iter()
@@ -338,7 +341,7 @@ fn is_grpc(route: &Entity) -> Result<bool, String> {
 
 fn read_entries(
     position: usize,
-    declared: &Declared,
+    declared: &KongConfig,
     service: Option<&Service>,
     chain: &mut Chain,
 ) -> Result<Vec<Entry>, String> {
@@ -346,21 +349,21 @@ fn read_entries(
     let forwards = !chain.responds();
     let strips_path = route.flag("strip_path", !is_grpc(route)?)? && forwards;
     let rules = if route.has("expression") {
-        expression::read(route, strips_path, &mut chain.remarks)?
+        expression::read(route, strips_path, &mut chain.warnings)?
     } else {
-        rules::read(route, declared.is_before_3, &mut chain.remarks)?
+        rules::read(route, declared.is_before_3, &mut chain.warnings)?
     };
     let base = service
         .filter(|_| forwards)
         .map_or("/", |service| &service.path);
-    let asks_for_v1 = route.text("path_handling")? == Some("v1");
+    let asks_for_v1 = route.string("path_handling")? == Some("v1");
     if asks_for_v1 && !declared.is_before_3 && !base.ends_with('/') {
-        chain.remarks.push(route.note(
+        chain.warnings.push(route.note(
             "path_handling",
             "`path_handling: v1` is left out, as by the default router of Kong 3",
         ));
     }
-    let handling = Handling {
+    let handling = PathHandling {
         strips_path,
         base,
         is_v1: asks_for_v1 && declared.is_before_3,
@@ -369,7 +372,7 @@ fn read_entries(
     let names_groups = chain.uses_numbered_groups();
     let mut entries = Vec::<Entry>::new();
     for rule in rules {
-        if entries.len() > MAX_ENTRIES_OF_ROUTE {
+        if entries.len() > MAX_ENTRIES_PER_ROUTE {
             return Err(route.error("paths", "are too many for one route: split it"));
         }
         let path = match rule.path {
@@ -389,23 +392,23 @@ fn read_entries(
     Ok(entries)
 }
 
-/// Limits each entry to its protocols, and adds one behind it that refuses the others.
-fn with_gates(entries: Vec<Entry>, sources: &BTreeMap<usize, Source>) -> Vec<Entry> {
+/// Restricts each entry to its protocols and follows it with an entry that rejects all others.
+fn with_protocol_checks(entries: Vec<Entry>, sources: &BTreeMap<usize, SourceRoute>) -> Vec<Entry> {
     let mut all = Vec::new();
     for mut entry in entries {
-        let Some(gate) = &sources[&entry.route].gate else {
+        let Some(protocol_check) = &sources[&entry.route].protocol_check else {
             all.push(entry);
             continue;
         };
-        let action = Action::Refuse(gate.refusal.clone());
-        let refusal = Entry {
+        let action = Action::Reject(protocol_check.rejection.clone());
+        let rejection = Entry {
             branch: Branch {
                 action,
                 ..entry.branch.clone()
             },
             ..entry.clone()
         };
-        for (name, pattern) in &gate.headers {
+        for (name, pattern) in &protocol_check.headers {
             if !entry
                 .conditions
                 .headers
@@ -419,24 +422,24 @@ fn with_gates(entries: Vec<Entry>, sources: &BTreeMap<usize, Source>) -> Vec<Ent
             }
         }
         all.push(entry);
-        all.push(refusal);
+        all.push(rejection);
     }
     all
 }
 
-/// Without a route for all requests, DGate would answer a wrong method with 405, and give HEAD to the route for GET.
+/// Returns whether a catch-all 404 route is needed. Without one, DGate would respond to unmatched methods with 405 and route HEAD like GET.
 fn needs_fallback(entries: &[Entry]) -> bool {
     entries
         .iter()
         .any(|entry| !entry.conditions.methods.is_empty())
-        && !entries.iter().any(gets_all)
+        && !entries.iter().any(is_catch_all)
 }
 
-fn gets_all(entry: &Entry) -> bool {
+fn is_catch_all(entry: &Entry) -> bool {
     entry.conditions == Conditions::default() && entry.branch.patterns == ["/**"]
 }
 
-/// Joins the entries that differ only in their patterns, and returns them by route. Its main part comes first.
+/// Merges entries that differ only in their patterns and groups them by route, with each route's main entry first.
 fn merge(entries: Vec<Entry>) -> BTreeMap<usize, Vec<Entry>> {
     let mut routes = BTreeMap::<usize, Vec<Entry>>::new();
     for mut entry in entries {
@@ -465,7 +468,7 @@ fn merge(entries: Vec<Entry>) -> BTreeMap<usize, Vec<Entry>> {
         parts.sort_by_key(|part| match part.branch.action {
             Action::Keep | Action::Strip { .. } => 0,
             Action::Append(_) | Action::Replace(_) => 1,
-            Action::Refuse(_) => 2,
+            Action::Reject(_) => 2,
         });
     }
     routes
@@ -502,6 +505,6 @@ fn only_plugin(plugin: Value) -> RouteSteps {
     RouteSteps {
         service: None,
         steps,
-        is_closed: false,
+        fails_closed: false,
     }
 }

@@ -1,11 +1,10 @@
-//! What a route matches. A rule has one path, because Kong ranks each path of a route by itself.
+//! Converts a Kong route's match conditions into rules. Each rule has one path, because Kong ranks each path separately.
 //!
-//! A condition without a translation is dropped, and closes the route. The rule then matches more requests, so none of
-//! those that Kong gives to the route can fall to another one.
+//! An untranslatable condition is dropped and makes the route fail closed. The rule then matches a superset of the original requests, so none can fall through to another route.
 
 use super::entity::Entity;
 use super::variables::has_variable;
-use crate::draft::Remark;
+use crate::draft::ImportWarning;
 use crate::headers::is_changed_before_routing;
 use crate::literals::VARIABLE_START;
 use crate::regex;
@@ -22,13 +21,13 @@ pub(super) const ROUTE_FIELDS: &str = "name service plugins protocols methods ho
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum PathRule {
     Exact(String),
-    /// It compares text, not segments.
+    /// A string prefix, which need not end at a segment boundary.
     Prefix(String),
-    /// It matches at the start of the path, and has no `|` outside of groups.
+    /// A regex that is implicitly anchored at the start and has no top-level alternation.
     Regex(String),
 }
 
-/// The fields of a route in DGate. An empty one matches all requests.
+/// A DGate route's match conditions. An empty field matches all requests.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Conditions {
     pub(super) hosts: Vec<String>,
@@ -38,7 +37,7 @@ pub(super) struct Conditions {
     pub(super) clients: Vec<String>,
 }
 
-/// The order of Kong 3: the highest rank wins, and the first field that differs decides.
+/// Route precedence in Kong 3. Fields are compared in order, and the highest rank wins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rank {
     pub(super) expression_priority: Option<i64>,
@@ -77,11 +76,11 @@ impl PathRule {
         Self::Regex(literal_regex(&text) + "$")
     }
 
-    /// The error is a prefix that covers all matches.
+    /// Translates a regex path. On failure, `Err` contains a prefix that covers all matches.
     pub(super) fn regex(text: &str) -> Result<Self, Self> {
         let text = regex::enclosed(text.strip_prefix('^').unwrap_or(text));
         let (literal, rest) = regex::split_literal(&text);
-        // DGate decodes the path for a regular expression, so an escape would not match.
+        // DGate matches regexes against the decoded path, so a percent escape would never match.
         let has_escape = decode(&text) != text;
         if has_escape || has_variable(&text) || Pattern::parse(&format!("~^{text}")).is_err() {
             return Err(Self::covering(&literal));
@@ -93,7 +92,7 @@ impl PathRule {
         })
     }
 
-    /// A prefix of all paths that begin with this text, whatever its variables and escapes mean.
+    /// Returns the prefix of `text` that precedes its first variable or percent escape.
     pub(super) fn covering(text: &str) -> Self {
         match text.split(['%', VARIABLE_START]).next() {
             Some(start) if start.starts_with('/') => Self::prefix(start),
@@ -110,10 +109,9 @@ impl PathRule {
     }
 }
 
-/// Whether a path means itself as a pattern of DGate.
+/// Returns whether `path` can be used literally as a DGate pattern.
 fn is_plain(path: &str) -> bool {
-    let is_safe =
-        |letter: char| letter.is_ascii_alphanumeric() || "/-._~@,=+!$&'()".contains(letter);
+    let is_safe = |ch: char| ch.is_ascii_alphanumeric() || "/-._~@,=+!$&'()".contains(ch);
     let has_odd_segment =
         path.contains("//") || path.split('/').any(|segment| matches!(segment, "." | ".."));
     path.starts_with('/')
@@ -122,17 +120,17 @@ fn is_plain(path: &str) -> bool {
         && path.matches('/').count() < 200
 }
 
-/// A regular expression sees the path decoded, except for `%2F` and `%25`.
+/// Builds a regex for a literal path. Regexes match the decoded path, except for `%2F` and `%25`.
 fn literal_regex(path: &str) -> String {
     let kept = path.replace("%25", "%2525").replace("%2F", "%252F");
     regex::escape(&decode(&kept))
 }
 
-/// The rules of a route without `expression`.
+/// Reads the rules of a route that has no `expression`.
 pub(super) fn read(
     route: &Entity,
     is_before_3: bool,
-    remarks: &mut Vec<Remark>,
+    warnings: &mut Vec<ImportWarning>,
 ) -> Result<Vec<Rule>, String> {
     let kinds = [
         "methods",
@@ -150,7 +148,7 @@ pub(super) fn read(
             "is missing: a route needs `paths`, `hosts`, `methods`, `headers` or `snis`",
         ));
     }
-    let hosts = route.texts("hosts")?;
+    let hosts = route.strings("hosts")?;
     let rank = Rank {
         kinds_of_conditions,
         has_only_plain_hosts: !hosts.is_empty() && !hosts.iter().any(|host| host.contains('*')),
@@ -158,14 +156,14 @@ pub(super) fn read(
         ..Rank::default()
     };
     let mut paths = Vec::new();
-    for text in route.texts("paths")? {
-        paths.push(read_path(route, &text, is_before_3, rank, remarks)?);
+    for text in route.strings("paths")? {
+        paths.push(read_path(route, &text, is_before_3, rank, warnings)?);
     }
     if paths.is_empty() {
         paths.push((PathRule::any(), rank));
     }
     let mut rules = Vec::new();
-    for conditions in read_conditions(route, remarks)? {
+    for conditions in read_conditions(route, warnings)? {
         for (path, rank) in paths.iter().cloned() {
             let conditions = conditions.clone();
             rules.push(Rule {
@@ -183,7 +181,7 @@ fn read_path(
     text: &str,
     is_before_3: bool,
     mut rank: Rank,
-    remarks: &mut Vec<Remark>,
+    warnings: &mut Vec<ImportWarning>,
 ) -> Result<(PathRule, Rank), String> {
     if !text.starts_with(['/', '~', VARIABLE_START]) {
         return Err(route.error(
@@ -191,7 +189,7 @@ fn read_path(
             "must each begin with `/`, or with `~` for a regular expression",
         ));
     }
-    let is_ordinary = |letter: char| letter.is_ascii_alphanumeric() || ".-_~/%".contains(letter);
+    let is_ordinary = |ch: char| ch.is_ascii_alphanumeric() || ".-_~/%".contains(ch);
     let regex = match text.strip_prefix('~') {
         None if is_before_3 && !has_variable(text) && !text.chars().all(is_ordinary) => Some(text),
         marked => marked,
@@ -202,14 +200,14 @@ fn read_path(
             let text = format!(
                 "the regular expression `{regex}` has no translation, so the route has a wider path"
             );
-            remarks.push(route.access("paths", text));
+            warnings.push(route.blocking_warning("paths", text));
             prefix
         });
         return Ok((path, rank));
     }
     rank.prefix_length = text.len();
     if has_variable(text) {
-        remarks.push(route.access(
+        warnings.push(route.blocking_warning(
             "paths",
             "a variable in `paths` hides the order of routes, so the route has a wider path",
         ));
@@ -219,34 +217,39 @@ fn read_path(
         let text = format!(
             "the path `{text}` is plain text, as in Kong: a regular expression begins with `~`"
         );
-        remarks.push(route.note("paths", text));
+        warnings.push(route.note("paths", text));
     }
     Ok((PathRule::prefix(text), rank))
 }
 
-/// Hosts with different ports need different conditions.
-fn read_conditions(route: &Entity, remarks: &mut Vec<Remark>) -> Result<Vec<Conditions>, String> {
+/// Reads the non-path conditions, producing one set for each port in `hosts`.
+fn read_conditions(
+    route: &Entity,
+    warnings: &mut Vec<ImportWarning>,
+) -> Result<Vec<Conditions>, String> {
     let mut shared = Conditions {
         methods: route
-            .texts("methods")?
+            .strings("methods")?
             .iter()
             .map(|method| method.to_ascii_uppercase())
             .collect(),
-        headers: read_headers(route, remarks)?,
+        headers: read_headers(route, warnings)?,
         ..Conditions::default()
     };
     let sources = route.children("sources")?;
     if route.has("destinations") || sources.iter().any(|source| source.has("port")) {
-        remarks.push(route.access(
+        warnings.push(route.blocking_warning(
             "sources",
             "`destinations` and the ports of `sources` have no translation",
         ));
     } else {
         for source in &sources {
-            shared.clients.push(source.required_text("ip")?.to_owned());
+            shared
+                .clients
+                .push(source.required_string("ip")?.to_owned());
         }
     }
-    let hosts_by_port = read_hosts(route, remarks)?;
+    let hosts_by_port = read_hosts(route, warnings)?;
     if hosts_by_port.is_empty() {
         return Ok(vec![shared]);
     }
@@ -264,14 +267,14 @@ fn read_conditions(route: &Entity, remarks: &mut Vec<Remark>) -> Result<Vec<Cond
 /// Reads the hosts of a route, grouped by port. Hosts without a port have the key `None`.
 fn read_hosts(
     route: &Entity,
-    remarks: &mut Vec<Remark>,
+    warnings: &mut Vec<ImportWarning>,
 ) -> Result<BTreeMap<Option<u16>, Vec<String>>, String> {
-    let mut hosts = route.texts("hosts")?;
+    let mut hosts = route.strings("hosts")?;
     if route.has("snis") && hosts.is_empty() {
-        remarks.push(route.note("snis", "`snis` have become `hosts`"));
-        hosts = route.texts("snis")?;
+        warnings.push(route.note("snis", "`snis` have become `hosts`"));
+        hosts = route.strings("snis")?;
     } else if route.has("snis") {
-        remarks.push(route.note("snis", "`snis` are left out: `hosts` alone decide"));
+        warnings.push(route.note("snis", "`snis` are left out: `hosts` alone decide"));
     }
     let mut hosts_by_port = BTreeMap::<_, Vec<String>>::new();
     for text in &hosts {
@@ -300,7 +303,7 @@ fn read_hosts(
     Ok(hosts_by_port)
 }
 
-/// Kong reads the port from `Host`. Without one there, it takes that of its listener.
+/// Builds a `Host` header condition for a port. Kong uses the listener's port if the header has none.
 pub(super) fn port_condition(port: u16) -> (String, String) {
     let pattern = match port {
         80 | 443 | 8000 | 8443 => format!("/^[^:]+(:0*{port})?$/"),
@@ -309,21 +312,21 @@ pub(super) fn port_condition(port: u16) -> (String, String) {
     ("Host".into(), pattern)
 }
 
-/// One of the values must match, and Kong ignores their case.
+/// Reads header conditions. As in Kong, any listed value may match, case-insensitively.
 fn read_headers(
     route: &Entity,
-    remarks: &mut Vec<Remark>,
+    warnings: &mut Vec<ImportWarning>,
 ) -> Result<BTreeMap<String, String>, String> {
     let headers = route.child("headers")?;
     let mut conditions = BTreeMap::new();
     for name in headers.fields() {
-        let values = headers.texts(name)?;
+        let values = headers.strings(name)?;
         let alternative = |value: &String| match value.strip_prefix("~*") {
             Some(regex) => regex.to_owned(),
             None => format!("^{}$", regex::escape(value)),
         };
         let pattern = match values.as_slice() {
-            [only] if has_variable(only) || only.chars().all(|letter| letter.is_ascii_digit()) => {
+            [only] if has_variable(only) || only.chars().all(|ch| ch.is_ascii_digit()) => {
                 only.clone()
             }
             _ => format!(
@@ -336,7 +339,7 @@ fn read_headers(
             || is_changed_before_routing(name)
             || Matcher::parse(&pattern).is_err()
         {
-            remarks.push(headers.access(
+            warnings.push(headers.blocking_warning(
                 name,
                 format!("the condition for the header `{name}` has no translation"),
             ));

@@ -1,13 +1,14 @@
-//! Makes streams of the routes for TCP and TLS. A stream cannot answer 500, so one that may lack a restriction is left
-//! out, with all others that could get its connections.
+//! Translates Kong TCP and TLS routes into streams.
+//!
+//! A stream cannot fail closed with status 500. If a restriction cannot be translated, the stream is omitted, along with every other stream that could receive its connections.
 
-use super::declared::{Declared, Route};
+use super::declared::{KongConfig, Route};
 use super::entity::Entity;
 use super::plugins::is_harmless;
 use super::rules::ROUTE_FIELDS;
 use super::services::Services;
 use super::set_list;
-use crate::draft::{Draft, Kind, Remark};
+use crate::draft::{Draft, ImportWarning, Kind};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -15,18 +16,18 @@ struct Stream<'a> {
     route: &'a Entity,
     fields: Value,
     ports: Vec<i64>,
-    /// Why it is left out.
-    obstacles: Vec<Remark>,
+    /// The reasons for omitting the stream, if any.
+    blockers: Vec<ImportWarning>,
 }
 
 pub(super) fn is_stream(route: &Entity) -> Result<bool, String> {
-    let protocols = route.texts("protocols")?;
+    let protocols = route.strings("protocols")?;
     Ok(protocols.iter().any(|name| is_for_streams(name)))
 }
 
-/// Such a plugin does not run for HTTP, and so does not replace a more general instance there.
+/// Returns whether a plugin applies only to streams, in which case it does not override a more general HTTP instance.
 pub(super) fn is_only_for_streams(plugin: &Entity) -> Result<bool, String> {
-    let protocols = plugin.texts("protocols")?;
+    let protocols = plugin.strings("protocols")?;
     Ok(!protocols.is_empty() && protocols.iter().all(|name| is_for_streams(name)))
 }
 
@@ -35,7 +36,7 @@ fn is_for_streams(protocol: &str) -> bool {
 }
 
 pub(super) fn translate(
-    declared: &Declared,
+    declared: &KongConfig,
     services: &Services,
     certified_names: &[String],
     draft: &mut Draft,
@@ -47,29 +48,32 @@ pub(super) fn translate(
             .is_none_or(|service| services.all[service].is_enabled);
         if is_enabled && is_stream(&route.entity)? {
             let mut stream = Stream::read(route, services, certified_names)?;
-            stream.obstacles.extend(declared.unknown.iter().cloned());
+            stream.blockers.extend(declared.unknown.iter().cloned());
             stream.apply_plugins(declared, position)?;
             streams.push(stream);
         }
     }
-    let left_out = streams.iter().filter(|stream| !stream.obstacles.is_empty());
-    let lost_ports = Vec::from_iter(left_out.map(|stream| stream.ports.clone()));
+    let left_out = streams.iter().filter(|stream| !stream.blockers.is_empty());
+    let omitted_ports = Vec::from_iter(left_out.map(|stream| stream.ports.clone()));
     let mut ports = BTreeSet::new();
     for mut stream in streams {
         let shares_port = |lost: &Vec<i64>| {
             lost.is_empty() || lost.iter().any(|port| stream.ports.contains(port))
         };
-        if !stream.obstacles.is_empty() || lost_ports.iter().any(shares_port) {
+        if !stream.blockers.is_empty() || omitted_ports.iter().any(shares_port) {
             let text = "this route for streams is left out: it, or another one for its port, has no full translation";
-            draft.remarks.push(stream.route.access("protocols", text));
-            draft.remarks.append(&mut stream.obstacles);
+            draft
+                .warnings
+                .push(stream.route.blocking_warning("protocols", text));
+            draft.warnings.append(&mut stream.blockers);
             continue;
         }
-        let wish = stream
+        let preferred_name = stream
             .route
-            .text("name")?
+            .string("name")?
             .or(stream.fields["service"].as_str());
-        stream.fields["name"] = json!(draft.keep_name(Kind::Stream, wish.unwrap_or_default()));
+        stream.fields["name"] =
+            json!(draft.keep_name(Kind::Stream, preferred_name.unwrap_or_default()));
         ports.extend(stream.ports);
         draft.add(Kind::Stream, stream.fields, Vec::new());
     }
@@ -91,29 +95,29 @@ impl<'a> Stream<'a> {
             route: entity,
             fields: json!({}),
             ports: Vec::new(),
-            obstacles: entity.unknown_fields("the route", ROUTE_FIELDS),
+            blockers: entity.unknown_fields("the route", ROUTE_FIELDS),
         };
         match route.service.map(|service| &services.all[service]) {
             Some(service) if service.is_for_streams => {
                 stream.fields["service"] = json!(service.name);
-                stream.obstacles.extend(service.restrictions());
+                stream.blockers.extend(service.restrictions());
             }
-            _ => stream.refuse(
+            _ => stream.omit(
                 "service",
                 "a stream needs a service with the protocol `tcp`",
             ),
         }
         stream.read_addresses()?;
-        let names = entity.texts("snis")?;
+        let names = entity.strings("snis")?;
         set_list(&mut stream.fields, "hosts", &names);
-        let protocols = entity.texts("protocols")?;
+        let protocols = entity.strings("protocols")?;
         let has = |protocol: &str| protocols.iter().any(|listed| listed == protocol);
         if has("udp") || entity.has("expression") {
-            stream.refuse("protocols", "a stream has neither UDP nor an `expression`");
+            stream.omit("protocols", "a stream has neither UDP nor an `expression`");
         } else if has("tls") && (!has("tcp") || !names.is_empty()) {
             stream.fields["tls"] = json!("terminate");
             if names.is_empty() || !names.iter().all(|name| certified_names.contains(name)) {
-                stream.refuse(
+                stream.omit(
                     "snis",
                     "a stream that ends TLS needs `snis`, each with a certificate",
                 );
@@ -126,34 +130,34 @@ impl<'a> Stream<'a> {
         for destination in self.route.children("destinations")? {
             self.ports.extend(destination.number("port")?);
             if destination.has("ip") {
-                self.refuse(
+                self.omit(
                     "destinations",
                     "a stream cannot match the `ip` of a destination",
                 );
             }
         }
         if self.ports.is_empty() {
-            self.refuse("destinations", "a stream needs a `port` in `destinations`");
+            self.omit("destinations", "a stream needs a `port` in `destinations`");
         }
         set_list(&mut self.fields, "ports", &self.ports);
         let mut clients = Vec::new();
         for source in self.route.children("sources")? {
-            clients.extend(source.text("ip")?.map(str::to_owned));
+            clients.extend(source.string("ip")?.map(str::to_owned));
             if source.has("port") {
-                self.refuse("sources", "a stream cannot match the `port` of a source");
+                self.omit("sources", "a stream cannot match the `port` of a source");
             }
         }
         set_list(&mut self.fields, "clients", &clients);
         Ok(())
     }
 
-    fn apply_plugins(&mut self, declared: &Declared, position: usize) -> Result<(), String> {
+    fn apply_plugins(&mut self, declared: &KongConfig, position: usize) -> Result<(), String> {
         let service = declared.routes[position].service;
         for plugin in &declared.plugins {
             if !plugin.scope.covers(position, service) || is_harmless(plugin) {
                 continue;
             }
-            let protocols = plugin.entity.texts("protocols")?;
+            let protocols = plugin.entity.strings("protocols")?;
             let is_global = plugin.scope.route.is_none() && plugin.scope.service.is_none();
             let has_default_for_http =
                 protocols.is_empty() && is_global && plugin.name != "ip-restriction";
@@ -162,16 +166,18 @@ impl<'a> Stream<'a> {
             }
             let only_allows = plugin.config.fields().eq(["allow"]);
             if plugin.name == "ip-restriction" && only_allows && self.fields["clients"].is_null() {
-                self.fields["clients"] = json!(plugin.config.texts("allow")?);
+                self.fields["clients"] = json!(plugin.config.strings("allow")?);
                 continue;
             }
             let text = format!("a stream cannot have the plugin `{}`", plugin.name);
-            self.obstacles.push(plugin.entity.access("name", text));
+            self.blockers
+                .push(plugin.entity.blocking_warning("name", text));
         }
         Ok(())
     }
 
-    fn refuse(&mut self, field: &str, reason: &str) {
-        self.obstacles.push(self.route.access(field, reason));
+    fn omit(&mut self, field: &str, reason: &str) {
+        self.blockers
+            .push(self.route.blocking_warning(field, reason));
     }
 }

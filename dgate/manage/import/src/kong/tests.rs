@@ -1,4 +1,4 @@
-//! Tests of the translation. `tests/it/client/import_kong.rs` sends requests to its output.
+//! Unit tests for the Kong import. `tests/it/client/import_kong.rs` tests the output with real requests.
 
 use dgate_model::config::{Format, parse};
 use serde_json::{Value, json};
@@ -22,7 +22,7 @@ impl Output {
         Self { text, json }
     }
 
-    /// A file with one service, which has these routes.
+    /// Translates a file with one service and the given routes.
     #[track_caller]
     fn from_routes(version: &str, routes: &str) -> Self {
         Self::new(
@@ -31,7 +31,7 @@ impl Output {
         )
     }
 
-    /// A file with one route, which has this plugin.
+    /// Translates a file with one route and the given plugin.
     #[track_caller]
     fn from_plugin(plugin: &str) -> Self {
         Self::from_routes(
@@ -56,13 +56,13 @@ impl Output {
     }
 
     #[track_caller]
-    fn is_closed(&self, route: &str) -> bool {
+    fn fails_closed(&self, route: &str) -> bool {
         self.route(route)["plugins"][0]["config"]["status"] == 500
     }
 }
 
 #[test]
-fn a_plain_file_gives_what_a_person_would_write() {
+fn a_simple_file_produces_minimal_output() {
     let output = Output::new(
         "3.0",
         "services:
@@ -103,7 +103,7 @@ fn a_resource_begins_with_its_name_and_ends_with_its_plugins() {
 }
 
 #[test]
-fn a_global_login_is_among_the_resources() {
+fn global_authentication_goes_on_the_namespace() {
     let output = Output::new(
         "3.0",
         "plugins: [{name: key-auth}]\nservices: [{url: 'http://app', routes: [{paths: [/]}]}]",
@@ -142,7 +142,7 @@ fn a_needless_escape_in_a_regular_expression_is_accepted() {
         "2.1",
         r"{name: r, paths: ['/sheets/([^\/]+)'], strip_path: false}",
     );
-    assert!(!output.is_closed("r"));
+    assert!(!output.fails_closed("r"));
     assert_eq!(output.route("r")["paths"], json!([r"~^/sheets/([^\/]+)"]));
 }
 
@@ -218,7 +218,7 @@ consumers:
 }
 
 #[test]
-fn a_credential_that_cannot_work_is_left_out_without_showing_it() {
+fn unsupported_credentials_are_omitted_without_leaking() {
     let output = Output::new(
         "3.0",
         "_transform: false
@@ -270,7 +270,7 @@ fn only_an_internal_upstream_keeps_an_unverified_certificate() {
 }
 
 #[test]
-fn what_may_restrict_access_closes_its_route() {
+fn untranslated_access_control_fails_closed() {
     let plugins = [
         "{name: my-own-plugin}",
         "{name: pre-function, config: {access: ['return']}}",
@@ -289,26 +289,26 @@ fn what_may_restrict_access_closes_its_route() {
         "{name: post-function, config: {log: ['return']}}, {name: post-function, config: {access: ['return']}}",
     ];
     for plugin in plugins {
-        assert!(Output::from_plugin(plugin).is_closed("r"), "{plugin}");
+        assert!(Output::from_plugin(plugin).fails_closed("r"), "{plugin}");
     }
     for plugin in [
         "{name: http-log}",
         "{name: request-transformer, config: {add: {body: ['source:edge']}}}",
         "{name: post-function, config: {log: ['return']}}",
     ] {
-        assert!(!Output::from_plugin(plugin).is_closed("r"), "{plugin}");
+        assert!(!Output::from_plugin(plugin).fails_closed("r"), "{plugin}");
     }
 }
 
 #[test]
-fn a_plugin_on_a_consumer_closes_only_routes_with_a_login() {
+fn a_consumer_plugin_blocks_only_authenticated_routes() {
     let output = Output::new(
         "3.0",
         "routes: [{name: open, paths: [/a]}, {name: members, paths: [/b], plugins: [{name: key-auth}]}]
 consumers: [{username: ann, plugins: [{name: ip-restriction, config: {allow: [10.0.0.1]}}]}]",
     );
-    assert!(output.is_closed("members"));
-    assert!(!output.is_closed("open"));
+    assert!(output.fails_closed("members"));
+    assert!(!output.fails_closed("open"));
 }
 
 #[test]
@@ -323,7 +323,7 @@ fn expressions_become_conditions() {
 }
 
 #[test]
-fn a_match_without_a_translation_is_wider_and_closed() {
+fn an_untranslatable_match_is_widened_and_fails_closed() {
     let cases = [
         (
             r#"expression: 'http.path ^= "/a/" && !(http.method == "GET")'"#,
@@ -334,13 +334,13 @@ fn a_match_without_a_translation_is_wider_and_closed() {
     ];
     for (fields, path) in cases {
         let output = Output::from_routes("3.0", &format!("{{name: r, {fields}}}"));
-        assert!(output.is_closed("r"), "{fields}");
+        assert!(output.fails_closed("r"), "{fields}");
         assert_eq!(output.route("r")["paths"][0], path);
     }
 }
 
 #[test]
-fn a_stream_that_may_lack_a_restriction_takes_its_port_with_it() {
+fn an_untranslatable_stream_omits_all_streams_on_its_port() {
     let output = Output::new(
         "3.0",
         "services:
@@ -360,7 +360,7 @@ fn a_stream_that_may_lack_a_restriction_takes_its_port_with_it() {
 }
 
 #[test]
-fn a_broken_file_gets_its_line() {
+fn errors_include_the_line_number() {
     let cases = [
         "services:\n  - {name: a}",
         "services:\n  - a",
@@ -379,7 +379,7 @@ fn a_broken_file_gets_its_line() {
 }
 
 #[test]
-fn no_changed_file_panics() {
+fn mutated_files_do_not_panic() {
     let file = r##"_format_version: "2.1"
 services:
   - url: "https://a:1/b"
@@ -390,13 +390,13 @@ services:
       - {name: request-transformer, config: {replace: {uri: "/$(uri_captures[1])", headers: ["a:${B}"]}}}
       - {name: cors, config: {origins: ["http://a:80", ".*"]}}
       - {name: rate-limiting, config: {second: 9223372036854775807}}"##;
-    let letters = Vec::from_iter(file.chars());
+    let chars = Vec::from_iter(file.chars());
     let mut random = fastrand::Rng::with_seed(1);
     let mut translated = 0;
     for _ in 0..500 {
-        let mut changed = letters.clone();
-        changed[random.usize(..letters.len())] = letters[random.usize(..letters.len())];
-        changed.remove(random.usize(..letters.len()));
+        let mut changed = chars.clone();
+        changed[random.usize(..chars.len())] = chars[random.usize(..chars.len())];
+        changed.remove(random.usize(..chars.len()));
         if let Ok(output) = translate(&String::from_iter(changed)) {
             assert!(parse(&output, Format::Yaml).is_ok(), "{output}");
             translated += 1;
@@ -406,7 +406,7 @@ services:
 }
 
 #[test]
-fn a_text_beside_a_template_does_not_become_a_placeholder() {
+fn literals_next_to_templates_are_escaped() {
     let output = Output::from_plugin(
         "{name: request-transformer, config: {add: {headers: ['a:{client.ip} ${id}', 'b:$(headers.c)']}}}",
     );

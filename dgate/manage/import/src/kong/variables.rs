@@ -1,41 +1,41 @@
-//! Finds the variables in the text of a file, before it is parsed: those of decK are not always valid YAML.
+//! Replaces environment variable references in a Kong file with markers. This runs before parsing, because decK's syntax is not always valid YAML.
 
-use crate::draft::{Place, Remark};
+use crate::draft::{ImportWarning, SourcePos};
 use crate::literals::{VARIABLE_END, VARIABLE_START};
 
-/// A variable at the start of a text.
-struct Found {
+/// A variable reference parsed from the start of a string.
+struct VariableRef {
     name: String,
     length: usize,
-    /// Kong does not replace it, so a script must have done that.
-    is_of_shell: bool,
+    /// Whether it uses shell syntax. Kong does not expand this syntax, so a script presumably did.
+    is_shell_syntax: bool,
 }
 
 pub(super) fn has_variable(text: &str) -> bool {
     text.contains(VARIABLE_START)
 }
 
-/// Replaces each variable with the form of the draft. All lines keep their numbers.
-pub(super) fn mark(file: &str, text: &str, remarks: &mut Vec<Remark>) -> String {
+/// Encloses each variable name in marker characters, preserving line numbers.
+pub(super) fn mark(file: &str, text: &str, warnings: &mut Vec<ImportWarning>) -> String {
     let mut out = String::new();
-    let mut line_of_shell = None;
+    let mut first_shell_line = None;
     for (index, line) in text.split_inclusive('\n').enumerate() {
         if line.trim_start().starts_with('#') {
             out.push_str(line);
         } else if mark_line(line, &mut out) {
-            line_of_shell.get_or_insert(index + 1);
+            first_shell_line.get_or_insert(index + 1);
         }
     }
-    if let Some(line) = line_of_shell {
+    if let Some(line) = first_shell_line {
         let file = file.to_owned();
         let text =
             "`$NAME` and `${NAME}` have become variables, although Kong itself reads them as text";
-        remarks.push(Remark::note(&Place { file, line }, text));
+        warnings.push(ImportWarning::note(&SourcePos { file, line }, text));
     }
     out
 }
 
-/// Returns whether the line has a variable of the shell.
+/// Appends the marked line to `out` and returns whether it contained a shell variable.
 fn mark_line(line: &str, out: &mut String) -> bool {
     let mut has_shell_variable = false;
     let mut rest = line;
@@ -51,27 +51,27 @@ fn mark_line(line: &str, out: &mut String) -> bool {
         out.push(VARIABLE_START);
         out.push_str(&found.name);
         out.push(VARIABLE_END);
-        has_shell_variable |= found.is_of_shell;
+        has_shell_variable |= found.is_shell_syntax;
         rest = &rest[found.length..];
     }
     out.push_str(rest);
     has_shell_variable
 }
 
-fn variable_at(text: &str, starts_word: bool) -> Option<Found> {
+fn variable_at(text: &str, starts_word: bool) -> Option<VariableRef> {
     if let Some(inner) = enclosed(text, "${{", "}}") {
-        return of_deck(inner);
+        return parse_deck(inner);
     }
     if let Some(inner) = enclosed(text, "{vault://env/", "}") {
-        return of_vault(inner);
+        return parse_vault(inner);
     }
     if let Some(inner) = enclosed(text, "${", "}") {
-        return in_braces(inner);
+        return parse_braced(inner);
     }
     if !starts_word {
         return None;
     }
-    without_braces(text.strip_prefix('$')?)
+    parse_bare(text.strip_prefix('$')?)
 }
 
 fn enclosed<'a>(text: &'a str, start: &str, end: &str) -> Option<&'a str> {
@@ -81,55 +81,55 @@ fn enclosed<'a>(text: &'a str, start: &str, end: &str) -> Option<&'a str> {
     Some(inner)
 }
 
-/// `env "DECK_KEY"`, perhaps with a conversion such as `| toInt`.
-fn of_deck(inner: &str) -> Option<Found> {
+/// Parses decK's `env "DECK_KEY"`, with an optional conversion such as `| toInt`.
+fn parse_deck(inner: &str) -> Option<VariableRef> {
     let call = inner.split('|').next()?.trim();
     let name = call
         .strip_prefix("env")?
         .trim_matches([' ', '"', '\\', '`']);
-    is_name(name).then(|| Found {
+    is_name(name).then(|| VariableRef {
         name: name.to_owned(),
         length: "${{}}".len() + inner.len(),
-        is_of_shell: false,
+        is_shell_syntax: false,
     })
 }
 
-/// Kong reads `my-key` from `MY_KEY`.
-fn of_vault(inner: &str) -> Option<Found> {
+/// Parses an `env` vault reference. Kong reads `my-key` from `MY_KEY`.
+fn parse_vault(inner: &str) -> Option<VariableRef> {
     let name = inner.replace('-', "_").to_ascii_uppercase();
-    is_name(&name).then(|| Found {
+    is_name(&name).then(|| VariableRef {
         name,
         length: "{vault://env/}".len() + inner.len(),
-        is_of_shell: false,
+        is_shell_syntax: false,
     })
 }
 
-/// Only a name in capitals counts, because `${id}` is usually JavaScript or a template in a text.
-fn in_braces(inner: &str) -> Option<Found> {
+/// Parses `${NAME}`. The name must be uppercase, because `${id}` is usually JavaScript or a template.
+fn parse_braced(inner: &str) -> Option<VariableRef> {
     let name = inner.split(":-").next()?;
     let is_safe_in_yaml = !inner.contains([' ', '"', '\'', '\\', '{', '[', ']']);
-    (is_name(name) && !name.contains(char::is_lowercase) && is_safe_in_yaml).then(|| Found {
+    (is_name(name) && !name.contains(char::is_lowercase) && is_safe_in_yaml).then(|| VariableRef {
         name: inner.to_owned(),
         length: "${}".len() + inner.len(),
-        is_of_shell: true,
+        is_shell_syntax: true,
     })
 }
 
-/// Only a whole word in capitals counts, because passwords have `$` too.
-fn without_braces(text: &str) -> Option<Found> {
-    let is_capital = |letter: char| matches!(letter, 'A'..='Z' | '0'..='9' | '_');
+/// Parses `$NAME`. It must be a whole uppercase word, because passwords can contain `$`.
+fn parse_bare(text: &str) -> Option<VariableRef> {
+    let is_capital = |ch: char| matches!(ch, 'A'..='Z' | '0'..='9' | '_');
     let after = text.trim_start_matches(is_capital);
     let name = &text[..text.len() - after.len()];
     let ends_word = after.is_empty()
         || after.starts_with([' ', '\r', '\n', '"', '\'', ':', '/', ',', ']', '}']);
-    (name.len() > 2 && is_name(name) && ends_word).then(|| Found {
+    (name.len() > 2 && is_name(name) && ends_word).then(|| VariableRef {
         name: name.to_owned(),
         length: "$".len() + name.len(),
-        is_of_shell: true,
+        is_shell_syntax: true,
     })
 }
 
 fn is_name(text: &str) -> bool {
-    let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
+    let is_allowed = |ch: char| ch.is_ascii_alphanumeric() || ch == '_';
     text.starts_with(|first: char| !first.is_ascii_digit()) && text.chars().all(is_allowed)
 }

@@ -1,68 +1,73 @@
-//! The checks that nginx makes before it serves a request: limits, addresses, passwords and `auth_request`.
+//! Translates nginx's access control into plugins: rate and connection limits, `allow`/`deny`, `auth_basic` and `auth_request`.
 
 use super::action::Action;
 use super::auth_request;
 use super::client_address;
 use super::networks::{self, AddressRules};
 use super::scope::Scope;
+use super::symbolic_request::SymbolicRequest;
 use super::syntax::{Directive, named};
 use super::template::Template;
-use super::visit::Visit;
 use super::zones::{burst_of, enforced_limits};
-use crate::draft::Remark;
+use crate::draft::ImportWarning;
 use serde_json::{Value, json};
 
 const ADDRESS_RULES: [&str; 2] = ["allow", "deny"];
 
-fn address_rules(scope: &Scope<'_>) -> Result<AddressRules, Remark> {
+fn address_rules(scope: &Scope<'_>) -> Result<AddressRules, ImportWarning> {
     AddressRules::from_directives(&scope.all_of(&ADDRESS_RULES))
 }
 
-pub(super) fn has_login(scope: &Scope<'_>) -> bool {
+pub(super) fn has_auth(scope: &Scope<'_>) -> bool {
     password_file(scope).is_some() || scope.active("auth_request").is_some()
 }
 
-/// nginx asks for no password without a file.
+/// Returns `auth_basic_user_file` if basic authentication is enabled. nginx requires no password without it.
 fn password_file<'a>(scope: &Scope<'a>) -> Option<&'a Directive> {
     scope.active("auth_basic")?;
     scope.get("auth_basic_user_file")
 }
 
-/// Whether either an address or a login lets a request in.
-pub(super) fn is_either_enough(scope: &Scope<'_>) -> bool {
-    scope.value("satisfy") == Some("any") && has_login(scope)
+/// Returns whether `satisfy any` applies, so that either an allowed IP address or authentication grants access.
+pub(super) fn uses_satisfy_any(scope: &Scope<'_>) -> bool {
+    scope.value("satisfy") == Some("any") && has_auth(scope)
 }
 
-pub(super) fn denies_all(scope: &Scope<'_>) -> Result<bool, Remark> {
-    Ok(!is_either_enough(scope) && address_rules(scope)?.denies_all())
+pub(super) fn denies_all(scope: &Scope<'_>) -> Result<bool, ImportWarning> {
+    Ok(!uses_satisfy_any(scope) && address_rules(scope)?.denies_all())
 }
 
-/// For `satisfy any`: the clients that need no login, and then all others.
-pub(super) fn split_by_trust<'a>(visit: &Visit<'a>) -> Result<Vec<Visit<'a>>, Remark> {
-    let trusted = address_rules(&visit.scope)?.explicitly_allowed();
-    let mut visits = Vec::new();
-    if let Some(selection) = visit.selection.with_clients(trusted) {
-        let mut trusted = visit.with_selection(selection);
+/// Splits requests for `satisfy any`: first the clients allowed by IP address, then the clients that must authenticate.
+pub(super) fn split_by_trust<'a>(
+    request: &SymbolicRequest<'a>,
+) -> Result<Vec<SymbolicRequest<'a>>, ImportWarning> {
+    let trusted = address_rules(&request.scope)?.explicitly_allowed();
+    let mut requests = Vec::new();
+    if let Some(selection) = request.selection.with_clients(trusted) {
+        let mut trusted = request.with_selection(selection);
         trusted.is_trusted = Some(true);
-        visits.push(trusted);
+        requests.push(trusted);
     }
-    let mut others = visit.clone();
+    let mut others = request.clone();
     others.is_trusted = Some(false);
-    visits.push(others);
-    Ok(visits)
+    requests.push(others);
+    Ok(requests)
 }
 
-/// Adds the checks of all blocks that the requests have passed.
-pub(super) fn add_checks(visit: &Visit<'_>, action: &mut Action) -> Result<(), Remark> {
-    for scope in visit.passed_scopes.iter().chain([&visit.scope]) {
+/// Adds the access checks of every block that the request passed through.
+pub(super) fn add_checks(
+    request: &SymbolicRequest<'_>,
+    action: &mut Action,
+) -> Result<(), ImportWarning> {
+    for scope in request.passed_scopes.iter().chain([&request.scope]) {
         let earlier = action.plugins.clone();
-        add_rate_limits(visit, scope, action)?;
-        add_connection_limits(visit, scope, action)?;
-        if !is_either_enough(scope) {
-            add_address_check(visit, scope, action)?;
-            add_logins(visit, scope, action)?;
-        } else if !is_trusted_in(visit, scope)? {
-            add_logins(visit, scope, action)?;
+        add_rate_limits(request, scope, action)?;
+        add_connection_limits(request, scope, action)?;
+        if !uses_satisfy_any(scope) {
+            add_address_check(request, scope, action)?;
+            add_authentication(request, scope, action)?;
+        } else if !is_trusted_in(request, scope)? {
+            add_authentication(request, scope, action)?;
         }
         let added = action.plugins.split_off(earlier.len());
         action
@@ -72,24 +77,24 @@ pub(super) fn add_checks(visit: &Visit<'_>, action: &mut Action) -> Result<(), R
     Ok(())
 }
 
-fn is_trusted_in(visit: &Visit<'_>, scope: &Scope<'_>) -> Result<bool, Remark> {
-    let clients = &visit.selection.clients;
+fn is_trusted_in(request: &SymbolicRequest<'_>, scope: &Scope<'_>) -> Result<bool, ImportWarning> {
+    let clients = &request.selection.clients;
     let trusted = address_rules(scope)?.explicitly_allowed();
     Ok(!clients.is_empty() && networks::subtract(clients, &trusted).is_empty())
 }
 
 fn add_address_check(
-    visit: &Visit<'_>,
+    request: &SymbolicRequest<'_>,
     scope: &Scope<'_>,
     action: &mut Action,
-) -> Result<(), Remark> {
+) -> Result<(), ImportWarning> {
     let rules = address_rules(scope)?;
     let mut config = Value::Null;
     if let Some(allowed) = rules.allow_list() {
-        config["allow"] = json!(networks::texts(allowed));
+        config["allow"] = json!(networks::to_strings(allowed));
     }
     if !rules.denied.is_empty() {
-        config["deny"] = json!(networks::texts(&rules.denied));
+        config["deny"] = json!(networks::to_strings(&rules.denied));
     }
     if rules.denies_all() {
         config = json!({"deny": ["0.0.0.0/0", "::/0"]});
@@ -98,29 +103,33 @@ fn add_address_check(
         return Ok(());
     }
     action.add_plugin("ip-restriction", config);
-    let admitted_proxies = rules.passing_within(&visit.http.real_ip.proxies);
-    let checked = client_address::check_rule(visit, scope, &admitted_proxies);
-    action.remarks.extend(checked.err());
+    let admitted_proxies = rules.passing_within(&request.http.real_ip.proxies);
+    let checked = client_address::check_rule(request, scope, &admitted_proxies);
+    action.warnings.extend(checked.err());
     Ok(())
 }
 
-fn add_logins(visit: &Visit<'_>, scope: &Scope<'_>, action: &mut Action) -> Result<(), Remark> {
+fn add_authentication(
+    request: &SymbolicRequest<'_>,
+    scope: &Scope<'_>,
+    action: &mut Action,
+) -> Result<(), ImportWarning> {
     let subrequest = scope.active("auth_request");
     let is_off = |realm: &&Directive| {
-        visit
+        request
             .constant(realm, realm.arg(0))
             .is_ok_and(|name| name == "off")
     };
-    // With `satisfy any`, a password that is turned off lets nobody in.
+    // With `satisfy any`, disabled basic authentication does not grant access, so the check stays.
     if let Some(file) = password_file(scope)
         && let Some(realm) = scope
             .get("auth_basic")
-            .filter(|realm| !is_off(realm) || is_either_enough(scope))
+            .filter(|realm| !is_off(realm) || uses_satisfy_any(scope))
     {
-        let path = visit.http.folder.join(visit.constant(file, file.arg(0))?);
+        let path = request.http.dir.join(request.constant(file, file.arg(0))?);
         let mut config =
             json!({"users_file": path.display().to_string(), "hide_credentials": false});
-        let name = visit.constant(realm, realm.arg(0)).unwrap_or_default();
+        let name = request.constant(realm, realm.arg(0)).unwrap_or_default();
         if !name.is_empty()
             && name
                 .chars()
@@ -129,50 +138,57 @@ fn add_logins(visit: &Visit<'_>, scope: &Scope<'_>, action: &mut Action) -> Resu
             config["realm"] = json!(name);
         }
         action.add_plugin("basic-auth", config);
-        if subrequest.is_some() && is_either_enough(scope) {
+        if subrequest.is_some() && uses_satisfy_any(scope) {
             let text =
                 "`satisfy any`: a request must pass both `auth_basic` and `auth_request` here";
-            action.remarks.push(Remark::note(&realm.place, text));
+            action
+                .warnings
+                .push(ImportWarning::note(&realm.source_pos, text));
         }
     }
     match subrequest {
-        Some(subrequest) => auth_request::add(visit, scope, subrequest, action),
+        Some(subrequest) => auth_request::add(request, scope, subrequest, action),
         None => Ok(()),
     }
 }
 
 fn add_rate_limits(
-    visit: &Visit<'_>,
+    request: &SymbolicRequest<'_>,
     scope: &Scope<'_>,
     action: &mut Action,
-) -> Result<(), Remark> {
+) -> Result<(), ImportWarning> {
     for limit in enforced_limits(scope) {
         let name = limit.option("zone").unwrap_or_default();
-        let zone = zone(visit, limit, "limit_req_zone", name)?;
+        let zone = zone(request, limit, "limit_req_zone", name)?;
         // nginx does not count requests with an empty key.
-        if visit
+        if request
             .constant(zone, zone.arg(0))
             .is_ok_and(|key| key.is_empty())
         {
             continue;
         }
         let mut config = rate(zone).ok_or_else(|| {
-            Remark::access(&zone.place, "the `rate` of `limit_req_zone` cannot be read")
+            ImportWarning::blocking(
+                &zone.source_pos,
+                "the `rate` of `limit_req_zone` cannot be read",
+            )
         })?;
         let own = burst_of(limit);
-        let shared = *visit.http.largest_bursts.get(name).unwrap_or(&own);
+        let shared = *request.http.largest_bursts.get(name).unwrap_or(&own);
         config["burst"] = json!(u64::from(shared) + 1);
         config["zone"] = json!(name);
         if own < shared {
             config["reserve"] = json!(shared - own);
         }
-        let key = key(visit, scope, zone, action);
+        let key = key(request, scope, zone, action);
         if key != "client_ip" {
             config["by"] = json!(key);
         }
         if own > 0 && !limit.has_arg("nodelay") {
             let text = "`limit_req` delays a burst, and `rate-limit` passes it at once";
-            action.remarks.push(Remark::note(&limit.place, text));
+            action
+                .warnings
+                .push(ImportWarning::note(&limit.source_pos, text));
         }
         action.add_plugin("rate-limit", config);
     }
@@ -180,38 +196,39 @@ fn add_rate_limits(
 }
 
 fn add_connection_limits(
-    visit: &Visit<'_>,
+    request: &SymbolicRequest<'_>,
     scope: &Scope<'_>,
     action: &mut Action,
-) -> Result<(), Remark> {
+) -> Result<(), ImportWarning> {
     for limit in scope.all("limit_conn") {
-        let zone = zone(visit, limit, "limit_conn_zone", limit.arg(0))?;
+        let zone = zone(request, limit, "limit_conn_zone", limit.arg(0))?;
         let maximum = limit.arg(1).parse::<u32>();
-        let maximum =
-            maximum.map_err(|_| Remark::access(&limit.place, "`limit_conn` has no number"))?;
-        let config = json!({"max_inflight": maximum, "by": key(visit, scope, zone, action)});
+        let maximum = maximum.map_err(|_| {
+            ImportWarning::blocking(&limit.source_pos, "`limit_conn` has no number")
+        })?;
+        let config = json!({"max_inflight": maximum, "by": key(request, scope, zone, action)});
         action.add_plugin("concurrency-limit", config);
     }
     Ok(())
 }
 
 fn zone<'a>(
-    visit: &Visit<'a>,
+    request: &SymbolicRequest<'a>,
     limit: &Directive,
     kind: &'a str,
     name: &str,
-) -> Result<&'a Directive, Remark> {
+) -> Result<&'a Directive, ImportWarning> {
     let has_name = |zone: &&Directive| {
         zone.option("zone").and_then(|text| text.split(':').next()) == Some(name)
     };
-    named(visit.http.directives, kind)
+    named(request.http.directives, kind)
         .find(has_name)
         .ok_or_else(|| {
             let text = format!(
                 "the zone of `{}` is missing: import the whole nginx.conf",
                 limit.name
             );
-            Remark::access(&limit.place, text)
+            ImportWarning::blocking(&limit.source_pos, text)
         })
 }
 
@@ -225,7 +242,12 @@ fn rate(zone: &Directive) -> Option<Value> {
     }
 }
 
-fn key(visit: &Visit<'_>, scope: &Scope<'_>, zone: &Directive, action: &mut Action) -> String {
+fn key(
+    request: &SymbolicRequest<'_>,
+    scope: &Scope<'_>,
+    zone: &Directive,
+    action: &mut Action,
+) -> String {
     let key = zone.arg(0);
     let header = key.strip_prefix("$http_");
     if let Some(header) = header.filter(|name| !name.contains('$') && *name != "x_forwarded_for") {
@@ -234,14 +256,16 @@ fn key(visit: &Visit<'_>, scope: &Scope<'_>, zone: &Directive, action: &mut Acti
     if key == "$server_name" || !key.contains('$') {
         return "global".to_owned();
     }
-    if visit.expand(zone, key).ok() != Some(Template::placeholder("client.ip")) {
+    if request.expand(zone, key).ok() != Some(Template::placeholder("client.ip")) {
         let text = format!(
             "the key of `{}` has no translation, so it counts by address",
             zone.name
         );
-        action.remarks.push(Remark::note(&zone.place, text));
+        action
+            .warnings
+            .push(ImportWarning::note(&zone.source_pos, text));
     }
-    let checked = client_address::check_limit(visit, scope);
-    action.remarks.extend(checked.err());
+    let checked = client_address::check_limit(request, scope);
+    action.warnings.extend(checked.err());
     "client_ip".to_owned()
 }

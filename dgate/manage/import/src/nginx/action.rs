@@ -1,13 +1,13 @@
-//! What a route of an imported nginx configuration does with its requests: its fields, plugins and service.
+//! The behavior of a route imported from nginx: its fields, plugins and service.
 
 use super::paths::Paths;
 use super::template::{Piece, Template};
-use crate::draft::{Remark, closes_route};
+use crate::draft::{ImportWarning, has_blocking_warning};
 use crate::literals::{encode_braces, literal};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 
-const REFUSING_PLUGINS: [&str; 5] = [
+const REJECTING_PLUGINS: [&str; 5] = [
     "basic-auth",
     "forward-auth",
     "ip-restriction",
@@ -15,34 +15,35 @@ const REFUSING_PLUGINS: [&str; 5] = [
     "concurrency-limit",
 ];
 
+/// How a route handles the requests that it matches.
 #[derive(Clone, Default, PartialEq)]
 pub(super) struct Action {
     /// Fields of the route, such as `strip_path`.
     pub(super) fields: Map<String, Value>,
     pub(super) plugins: Vec<Value>,
     pub(super) service: Option<Service>,
-    /// The source of a module that answers for missing files.
+    /// The source of a module that handles requests for missing files.
     pub(super) handler: Option<String>,
 
-    /// The source of a module that changes the cookies of the upstream.
+    /// The source of a module that modifies upstream cookies.
     pub(super) cookie_module: Option<String>,
-    /// Whether it is the redirect from `/app` to the proxied location `/app/`.
+    /// Whether this action redirects `/app` to the proxied location `/app/`.
     pub(super) adds_slash: bool,
-    /// 0 means no limit. `None` if nginx responds before it looks at the size.
+    /// The request body limit, or 0 for no limit. `None` if nginx responds before checking the size.
     pub(super) max_body: Option<u64>,
 
-    /// Whether the prefix of the route needs the parameter `rest`.
+    /// Whether the route's prefix pattern must capture the `rest` parameter.
     pub(super) uses_rest: bool,
-    /// The groups of the route's expression that need a name.
+    /// The capture groups of the path regex that must be named.
     pub(super) used_groups: BTreeSet<usize>,
     /// The groups of host regexes that the action uses, as pairs of the regex's origin and the group number.
     pub(super) used_host_groups: BTreeSet<(String, usize)>,
-    pub(super) remarks: Vec<Remark>,
+    pub(super) warnings: Vec<ImportWarning>,
 }
 
 #[derive(Clone, PartialEq)]
 pub(super) struct Service {
-    /// What it is named after.
+    /// The string from which the service name is derived.
     pub(super) label: String,
     pub(super) fields: Value,
 }
@@ -56,7 +57,7 @@ impl Action {
         }
     }
 
-    /// Whether it would do something else on a route with other paths.
+    /// Returns whether the behavior depends on the route's path pattern.
     pub(super) fn depends_on_pattern(&self) -> bool {
         self.uses_rest || !self.used_groups.is_empty() || self.fields.contains_key("strip_path")
     }
@@ -67,7 +68,7 @@ impl Action {
             .any(|plugin| plugin["name"] == "files" && plugin["config"]["accel_redirect"].is_null())
     }
 
-    /// Resolves dot segments and `%2F` before the path is changed, so that no request leaves the new prefix.
+    /// Resolves dot segments and `%2F` before rewriting, so that requests cannot escape the new prefix.
     pub(super) fn normalize_path(&mut self) {
         self.fields.insert("normalize_path".to_owned(), json!(true));
     }
@@ -89,17 +90,20 @@ impl Action {
         })
     }
 
-    pub(super) fn may_refuse(&self) -> bool {
-        closes_route(&self.remarks) || self.plugins.iter().any(may_refuse)
+    pub(super) fn may_reject(&self) -> bool {
+        has_blocking_warning(&self.warnings) || self.plugins.iter().any(may_reject)
     }
 
-    /// Whether it may serve a request that `other` refuses, or keeps from the upstream.
+    /// Returns whether this action may serve a request that `other` rejects or does not forward.
     pub(super) fn admits_more_than(&self, other: &Self) -> bool {
-        if closes_route(&self.remarks) || self.is_redirect() || self.plugins.iter().any(is_error) {
+        if has_blocking_warning(&self.warnings)
+            || self.is_redirect()
+            || self.plugins.iter().any(is_error)
+        {
             return false;
         }
-        let is_missing = |plugin: &Value| may_refuse(plugin) && !self.plugins.contains(plugin);
-        closes_route(&other.remarks)
+        let is_missing = |plugin: &Value| may_reject(plugin) && !self.plugins.contains(plugin);
+        has_blocking_warning(&other.warnings)
             || other.plugins.iter().any(is_missing)
             || (self.service.is_some() && other.service.is_none())
     }
@@ -110,12 +114,12 @@ impl Action {
             .all(|field| self.fields.get(*field) == other.fields.get(*field))
     }
 
-    /// The text with placeholders, on a route with these paths. `None` if the route has no parameter for a piece.
+    /// Renders a template with DGate placeholders. Returns `None` if a route with `paths` cannot capture a required value.
     pub(super) fn render(&mut self, template: &Template, paths: &Paths) -> Option<String> {
         self.render_as(template, paths, false)
     }
 
-    /// Like [`Self::render`], for a redirect. nginx does not encode the parts of the request's URL in its query.
+    /// Like [`Self::render`], for a redirect URL. As in nginx, parts of the request URL are inserted into the query without encoding.
     pub(super) fn render_url(&mut self, template: &Template, paths: &Paths) -> Option<String> {
         self.render_as(template, paths, true)
     }
@@ -133,11 +137,11 @@ impl Action {
                 }
                 (Piece::Query, _) => text.push_str("{request.query}"),
                 (Piece::Placeholder(name), _) if is_raw => {
-                    text.push_str(&format!("{{{}}}", as_sent(name)))
+                    text.push_str(&format!("{{{}}}", raw_value(name)))
                 }
                 (Piece::Placeholder(name), _) => text.push_str(&format!("{{{name}}}")),
                 (Piece::PathAfter(0), _) => text.push_str(&format!("{{{raw}request.path}}")),
-                // Other routes have `{rest}`, which can leave out doubled slashes at the start, as nginx does.
+                // Non-regex routes use `{rest}` instead, which can drop repeated leading slashes as nginx does.
                 (Piece::PathAfter(1), Paths::Regex(_)) if text.ends_with('/') => {
                     text.pop();
                     text.push_str(&format!("{{{raw}request.path}}"));
@@ -165,7 +169,7 @@ impl Action {
         Some(text.replace("{request.path}?{request.query}", "{request.uri}"))
     }
 
-    /// Makes the upstream or `files` get `path`. Returns what is left to put before it, in the URL or the root.
+    /// Rewrites the request path to `path`. Returns the prefix that the caller must add to the service URL or file root.
     pub(super) fn set_path(&mut self, path: &Template, paths: &Paths) -> Option<String> {
         match (path.pieces(), path.for_paths(paths).pieces(), paths) {
             ([Piece::PathAfter(0)], ..) => return Some(String::new()),
@@ -207,8 +211,8 @@ impl Action {
     }
 }
 
-/// The placeholder that keeps the spelling of a part of the request's URL. Other values stay encoded.
-fn as_sent(placeholder: &str) -> String {
+/// Returns the raw variant of a placeholder for part of the request URL. Other placeholders stay encoded.
+fn raw_value(placeholder: &str) -> String {
     if let Some(name) = placeholder.strip_prefix("request.query.") {
         return format!("raw.request.raw_query.{name}");
     }
@@ -222,13 +226,13 @@ fn is_error(plugin: &Value) -> bool {
     plugin["config"]["status"].as_u64().unwrap_or_default() >= 400
 }
 
-fn may_refuse(plugin: &Value) -> bool {
-    is_error(plugin) || REFUSING_PLUGINS.iter().any(|name| plugin["name"] == *name)
+fn may_reject(plugin: &Value) -> bool {
+    is_error(plugin) || REJECTING_PLUGINS.iter().any(|name| plugin["name"] == *name)
 }
 
-/// Whether a path pattern can have this text as it is.
+/// Returns whether `path` can be used literally as a path pattern.
 pub(super) fn is_plain(path: &str) -> bool {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/-._~".contains(letter);
+    let is_plain = |ch: char| ch.is_ascii_alphanumeric() || "/-._~".contains(ch);
     let has_dot_segment = path.split('/').any(|segment| matches!(segment, "." | ".."));
     path.starts_with('/') && path.chars().all(is_plain) && !path.contains("//") && !has_dot_segment
 }

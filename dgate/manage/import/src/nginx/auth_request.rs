@@ -1,21 +1,21 @@
-//! Translates `auth_request` and its location into `forward-auth`.
+//! Translates nginx's `auth_request`, and the location that proxies to the authentication service, into the `forward-auth` plugin.
 
 use super::action::Action;
 use super::auth_variables::{copied_header, with_unset_variables};
 use super::directives;
 use super::forwarded;
 use super::header_values;
-use super::locations::{Entry, Role};
+use super::locations::{LocationEntry, LocationKind};
 use super::scope::Scope;
+use super::symbolic_request::{SymbolicRequest, variable_name, variables_in};
 use super::syntax::{Directive, named};
 use super::template::{Piece, Template};
 use super::upstreams::Target;
-use super::visit::{Visit, variable_name, variables_in};
-use crate::draft::Remark;
-use crate::headers::is_of_the_connection;
+use crate::draft::ImportWarning;
+use crate::headers::is_connection_header;
 use serde_json::{Value, json};
 
-/// `forward-auth` sends these headers with these values by itself.
+/// The headers and values that `forward-auth` sends by default.
 const AUTOMATIC_HEADERS: [(&str, &str); 13] = [
     ("host", "$proxy_host"),
     ("x-auth-request-redirect", "$request_uri"),
@@ -32,10 +32,10 @@ const AUTOMATIC_HEADERS: [(&str, &str); 13] = [
     ("x-real-ip", "$remote_addr"),
 ];
 
-/// The start of the placeholder in `sign_in` for a header of the service's response.
+/// The prefix of `sign_in` placeholders that read a header from the service's response.
 const RESPONSE_HEADER: &str = "response.header.";
 
-/// With these, the location of the service takes part in the decision.
+/// Directives in the subrequest's location that can affect the access decision.
 const DECIDING_DIRECTIVES: [&str; 7] = [
     "proxy_pass_request_headers",
     "if",
@@ -47,14 +47,14 @@ const DECIDING_DIRECTIVES: [&str; 7] = [
 ];
 
 pub(super) fn add(
-    visit: &Visit<'_>,
+    request: &SymbolicRequest<'_>,
     scope: &Scope<'_>,
     directive: &Directive,
     action: &mut Action,
-) -> Result<(), Remark> {
+) -> Result<(), ImportWarning> {
     let mut config = json!({"address": null, "style": "auth_request"});
-    add_service(visit, directive, action, &mut config)?;
-    let settings = visit.scope.all("proxy_set_header");
+    add_service(request, directive, action, &mut config)?;
+    let settings = request.scope.all("proxy_set_header");
     let mut headers = Vec::from_iter(
         settings
             .iter()
@@ -73,19 +73,21 @@ pub(super) fn add(
         .into_iter()
         .find(|page| page.has_arg("401"))
     {
-        let url = sign_in(&after_check(visit, scope), page, action);
-        let url = url.map(|url| forwarded::ignoring_proxies(visit, &url));
-        let url = url.and_then(|url| action.render_url(&url, &visit.selection.paths));
+        let url = sign_in(&after_check(request, scope), page, action);
+        let url = url.map(|url| forwarded::ignoring_forwarded_headers(request, &url));
+        let url = url.and_then(|url| action.render_url(&url, &request.selection.paths));
         match url.filter(|url| has_valid_headers(url)) {
             Some(url) => {
                 config["sign_in"] = json!(url);
-                if !sends_cookies_to_login(visit, scope, page) {
+                if !sends_cookies_to_login(request, scope, page) {
                     config["sign_in_cookies"] = json!(false);
                 }
             }
             None => {
                 let text = "`error_page 401` is left out: set `sign_in` of `forward-auth`";
-                action.remarks.push(Remark::note(&page.place, text));
+                action
+                    .warnings
+                    .push(ImportWarning::note(&page.source_pos, text));
             }
         }
     }
@@ -93,8 +95,7 @@ pub(super) fn add(
     Ok(())
 }
 
-/// Whether the client gets the `Set-Cookie` of the service. nginx drops it unless a directive adds it to the response.
-/// `scope` has the `auth_request`, and `sender` makes the response.
+/// Returns whether the client receives the service's `Set-Cookie`, which nginx drops unless a directive copies it. `scope` contains the `auth_request`, and `sender` produces the response.
 fn passes_cookies(scope: &Scope<'_>, sender: &Scope<'_>) -> bool {
     let headers = [sender.all("add_header"), sender.all("more_set_headers")].concat();
     let args = headers.iter().flat_map(|header| &header.args);
@@ -103,10 +104,14 @@ fn passes_cookies(scope: &Scope<'_>, sender: &Scope<'_>) -> bool {
         .any(|header| header == "set-cookie")
 }
 
-/// Whether the redirect of `error_page 401` has the `Set-Cookie` of the service.
-fn sends_cookies_to_login(visit: &Visit<'_>, scope: &Scope<'_>, page: &Directive) -> bool {
+/// Returns whether the `error_page 401` redirect includes the service's `Set-Cookie`.
+fn sends_cookies_to_login(
+    request: &SymbolicRequest<'_>,
+    scope: &Scope<'_>,
+    page: &Directive,
+) -> bool {
     let target = page.args.last().map_or("", String::as_str);
-    match super::page_locations::enter(visit, target) {
+    match super::page_locations::enter(request, target) {
         // The service sends this page itself, with its cookies.
         Some(login) if login.block().child("return").is_none() => true,
         Some(login) => passes_cookies(scope, &login.scope),
@@ -114,10 +119,10 @@ fn sends_cookies_to_login(visit: &Visit<'_>, scope: &Scope<'_>, page: &Directive
     }
 }
 
-/// The visit inside a location, after its `set` directives.
-fn enter<'a>(visit: &Visit<'a>, blocks: &[&'a Directive]) -> Visit<'a> {
-    let mut inner = visit.clone();
-    inner.scope = visit.server.scope.enter_all(blocks);
+/// Returns the request state inside a location, after running its `set` directives.
+fn enter<'a>(request: &SymbolicRequest<'a>, blocks: &[&'a Directive]) -> SymbolicRequest<'a> {
+    let mut inner = request.clone();
+    inner.scope = request.server.scope.enter_all(blocks);
     inner.location = blocks.last().copied();
     inner.branch = None;
     for set in named(inner.block().children(), "set") {
@@ -127,44 +132,45 @@ fn enter<'a>(visit: &Visit<'a>, blocks: &[&'a Directive]) -> Visit<'a> {
     inner
 }
 
-fn entry_for<'a>(visit: &Visit<'a>, path: &str) -> Option<&'a Entry<'a>> {
-    let entry = visit
+fn entry_for<'a>(request: &SymbolicRequest<'a>, path: &str) -> Option<&'a LocationEntry<'a>> {
+    let entry = request
         .locations
         .iter()
         .find(|entry| entry.paths.contains(path))?;
-    matches!(entry.role, Role::Serves).then_some(entry)
+    matches!(entry.role, LocationKind::Normal).then_some(entry)
 }
 
-/// Where `try_files /dev/null @name` leads.
-fn next_location<'a>(visit: &Visit<'a>) -> Option<&'a Directive> {
-    let [file, name] = visit.block().child("try_files")?.args.as_slice() else {
+/// Returns the named location targeted by `try_files /dev/null @name`.
+fn next_location<'a>(request: &SymbolicRequest<'a>) -> Option<&'a Directive> {
+    let [file, name] = request.block().child("try_files")?.args.as_slice() else {
         return None;
     };
     if file.contains('$') || !name.starts_with('@') {
         return None;
     }
-    visit.server.named_location(name)
+    request.server.named_location(name)
 }
 
-/// Sets `address` and `set_headers` from the location of the service.
+/// Derives `address` and `set_headers` from the subrequest's location.
 fn add_service(
-    visit: &Visit<'_>,
+    request: &SymbolicRequest<'_>,
     directive: &Directive,
     action: &mut Action,
     config: &mut Value,
-) -> Result<(), Remark> {
-    let unclear = |reason: &str| {
-        Remark::access(
-            &directive.place,
+) -> Result<(), ImportWarning> {
+    let untranslatable = |reason: &str| {
+        ImportWarning::blocking(
+            &directive.source_pos,
             format!("`auth_request` has no translation: {reason}"),
         )
     };
-    let uri = visit.constant(directive, directive.arg(0))?;
+    let uri = request.constant(directive, directive.arg(0))?;
     if uri.contains('?') {
-        return Err(unclear("nginx does not read a query in it"));
+        return Err(untranslatable("nginx does not read a query in it"));
     }
-    let entry = entry_for(visit, &uri).ok_or_else(|| unclear("its location is not known"))?;
-    let mut inner = enter(visit, &entry.blocks);
+    let entry =
+        entry_for(request, &uri).ok_or_else(|| untranslatable("its location is not known"))?;
+    let mut inner = enter(request, &entry.blocks);
     let mut children = Vec::from_iter(inner.block().children());
     if let Some(location) = next_location(&inner) {
         children.retain(|child| child.name != "try_files");
@@ -173,19 +179,22 @@ fn add_service(
     }
     inner.path = uri.as_str().into();
     inner.query = Template::default();
-    inner.has_left_location = false;
+    inner.is_rewritten_in_place = false;
     let pass = inner
-        .pass()
-        .ok_or_else(|| unclear("its location has no `proxy_pass`"))?;
-    if let Some(child) = children.into_iter().find(|child| may_decide(child)) {
-        return Err(unclear(&format!("its location has `{}`", child.name)));
+        .pass_directive()
+        .ok_or_else(|| untranslatable("its location has no `proxy_pass`"))?;
+    if let Some(child) = children.into_iter().find(|child| may_affect_access(child)) {
+        return Err(untranslatable(&format!(
+            "its location has `{}`",
+            child.name
+        )));
     }
     if inner
         .scope
         .value("proxy_method")
         .is_some_and(|method| method != "GET")
     {
-        return Err(unclear("its location has `proxy_method`"));
+        return Err(untranslatable("its location has `proxy_method`"));
     }
     let target = Target::new(&inner, pass)?;
     set_headers(
@@ -196,23 +205,23 @@ fn add_service(
     let path = target
         .path
         .constant()
-        .ok_or_else(|| unclear("its path depends on the request"))?;
+        .ok_or_else(|| untranslatable("its path depends on the request"))?;
     let query = target
         .query
         .constant()
-        .ok_or_else(|| unclear("its query depends on the request"))?;
+        .ok_or_else(|| untranslatable("its query depends on the request"))?;
     let endpoint = target
         .endpoints
         .first()
         .filter(|endpoint| endpoint.url.starts_with("http"));
-    let endpoint = endpoint.ok_or_else(|| unclear("its service needs a host and a port"))?;
+    let endpoint = endpoint.ok_or_else(|| untranslatable("its service needs a host and a port"))?;
     let mark = if query.is_empty() { "" } else { "?" };
     config["address"] = json!(format!("{}{path}{mark}{query}", endpoint.url));
     Ok(())
 }
 
-/// Whether this directive in the location of the service may change the decision.
-fn may_decide(directive: &Directive) -> bool {
+/// Returns whether a directive in the subrequest's location can affect the access decision.
+fn may_affect_access(directive: &Directive) -> bool {
     let name = directive.name.as_str();
     if DECIDING_DIRECTIVES.contains(&name) {
         return directive.arg(0) != "on";
@@ -220,68 +229,74 @@ fn may_decide(directive: &Directive) -> bool {
     !directives::is_known(name)
 }
 
-/// Whether the service gets what this `proxy_set_header` sends without a setting, or does not need it.
+/// Returns whether a `proxy_set_header` is redundant with `forward-auth`.
 fn is_automatic(set: &Directive) -> bool {
     let name = set.arg(0).to_ascii_lowercase();
     let clients_own = format!("$http_{}", name.replace('-', "_"));
     let is_unchanged = set.arg(1) == clients_own && name != "host";
     is_unchanged
-        || is_of_the_connection(&name)
+        || is_connection_header(&name)
         || AUTOMATIC_HEADERS.contains(&(name.as_str(), set.arg(1)))
 }
 
-/// Translates the `proxy_set_header` directives in the location of the service into `set_headers`.
-fn set_headers(inner: &Visit<'_>, action: &mut Action, config: &mut Value) -> Result<(), Remark> {
+/// Translates the subrequest's `proxy_set_header` directives into `set_headers`.
+fn set_headers(
+    inner: &SymbolicRequest<'_>,
+    action: &mut Action,
+    config: &mut Value,
+) -> Result<(), ImportWarning> {
     for set in inner.scope.all("proxy_set_header") {
         if is_automatic(set) {
             continue;
         }
         let name = set.arg(0);
-        // The placeholders of these variables describe the client's request, and not the one to the service.
-        let is_of_subrequest = |name: &String| name.starts_with("arg_") || name == "is_args";
+        // Placeholders for these variables would refer to the client's request, not the subrequest.
+        let is_subrequest_variable = |name: &String| name.starts_with("arg_") || name == "is_args";
         let value = header_values::render(inner, set, action, &mut json!({}));
-        let value = value.filter(|_| !variables_in(set.arg(1)).iter().any(is_of_subrequest));
+        let value = value.filter(|_| !variables_in(set.arg(1)).iter().any(is_subrequest_variable));
         if let Some(value) = value {
             config["set_headers"][name] = json!(value);
         } else if forwarded::is_set_by_the_gateway(name) {
             let text =
                 format!("the value of {name} has no translation, so `forward-auth` sends its own");
-            action.remarks.push(Remark::note(&set.place, text));
+            action
+                .warnings
+                .push(ImportWarning::note(&set.source_pos, text));
         } else {
             let text = format!(
                 "`auth_request` has no translation: the service would not get the header {name}"
             );
-            return Err(Remark::access(&set.place, text));
+            return Err(ImportWarning::blocking(&set.source_pos, text));
         }
     }
     Ok(())
 }
 
-/// The directives with this name in a block, at any depth.
-fn all_below<'a>(block: &'a Directive, name: &str) -> Vec<&'a Directive> {
+/// Returns all directives with this name in a block, at any depth.
+fn find_descendants<'a>(block: &'a Directive, name: &str) -> Vec<&'a Directive> {
     let mut found = Vec::new();
     for child in block.children() {
         if child.name == name {
             found.push(child);
         }
-        found.extend(all_below(child, name));
+        found.extend(find_descendants(child, name));
     }
     found
 }
 
-/// Expands the URL of the login. In its query, the values of `auth_request_set` without a translation stay empty.
+/// Expands the sign-in URL. Untranslatable `auth_request_set` variables in its query are left empty.
 fn login_url(
-    visit: &Visit<'_>,
+    request: &SymbolicRequest<'_>,
     directive: &Directive,
     url: &str,
     action: &mut Action,
 ) -> Option<Template> {
-    let (place, query) = url.split_once('?').unwrap_or((url, ""));
-    let mut known = visit.clone();
-    for set in all_below(visit.server.block, "auth_request_set") {
+    let (base_url, query) = url.split_once('?').unwrap_or((url, ""));
+    let mut known = request.clone();
+    for set in find_descendants(request.server.block, "auth_request_set") {
         let name = variable_name(set.arg(0));
         let is_only_in_query =
-            variables_in(query).contains(&name) && !variables_in(place).contains(&name);
+            variables_in(query).contains(&name) && !variables_in(base_url).contains(&name);
         if is_only_in_query && known.variable(&name).is_none() {
             known
                 .variables
@@ -289,15 +304,17 @@ fn login_url(
             let text = format!(
                 "`${name}` is empty in `sign_in`, which can have only headers from the response of the service"
             );
-            action.remarks.push(Remark::note(&directive.place, text));
+            action
+                .warnings
+                .push(ImportWarning::note(&directive.source_pos, text));
         }
     }
     known.expand(directive, url).ok()
 }
 
-/// Returns a copy of the visit with the values that `auth_request_set` gives after a 401 of the service.
-fn after_check<'a>(visit: &Visit<'a>, scope: &Scope<'_>) -> Visit<'a> {
-    let mut after = with_unset_variables(visit);
+/// Returns the request state with the values that `auth_request_set` assigns after the service responds with 401.
+fn after_check<'a>(request: &SymbolicRequest<'a>, scope: &Scope<'_>) -> SymbolicRequest<'a> {
+    let mut after = with_unset_variables(request);
     after
         .variables
         .insert("upstream_status".to_owned(), Some("401".into()));
@@ -311,26 +328,30 @@ fn after_check<'a>(visit: &Visit<'a>, scope: &Scope<'_>) -> Visit<'a> {
     after
 }
 
-/// Whether `sign_in` accepts the headers of the service in this URL: as the whole URL, or in its query.
+/// Checks that response header placeholders appear only where `sign_in` allows them: as the whole URL or in the query.
 fn has_valid_headers(url: &str) -> bool {
-    let (place, _query) = url.split_once('?').unwrap_or((url, ""));
+    let (base_url, _query) = url.split_once('?').unwrap_or((url, ""));
     let is_whole = url.starts_with('{') && url.find('}') == Some(url.len() - 1);
-    is_whole || !place.contains(RESPONSE_HEADER)
+    is_whole || !base_url.contains(RESPONSE_HEADER)
 }
 
-/// The URL to which `error_page 401` redirects, by itself or in a location.
-fn sign_in(visit: &Visit<'_>, page: &Directive, action: &mut Action) -> Option<Template> {
+/// Returns the URL to which `error_page 401` redirects, directly or through a location.
+fn sign_in(
+    request: &SymbolicRequest<'_>,
+    page: &Directive,
+    action: &mut Action,
+) -> Option<Template> {
     let target = page.args.last()?;
     if !target.starts_with(['@', '/']) {
-        return login_url(visit, page, target, action);
+        return login_url(request, page, target, action);
     }
-    let blocks = match visit.server.named_location(target) {
+    let blocks = match request.server.named_location(target) {
         Some(location) => vec![location],
-        None => entry_for(visit, target)?.blocks.clone(),
+        None => entry_for(request, target)?.blocks.clone(),
     };
-    let inner = enter(visit, &blocks);
+    let inner = enter(request, &blocks);
     let Some(redirect) = inner.block().child("return") else {
-        // nginx shows the page of the service at the URL of the request, so the service must learn that URL.
+        // nginx serves the sign-in page at the original URL. A redirect must pass that URL explicitly.
         let page = Template::from(format!("{target}?rd=").as_str());
         let is_oauth2_proxy = target.starts_with("/oauth2/");
         return is_oauth2_proxy
@@ -344,10 +365,10 @@ fn sign_in(visit: &Visit<'_>, page: &Directive, action: &mut Action) -> Option<T
     login_url(&inner, redirect, url, action)
 }
 
-/// Whether an `auth_request` of the server leads to the location of this visit.
-pub(super) fn is_check_location(visit: &Visit<'_>) -> bool {
-    let checks = all_below(visit.server.block, "auth_request");
+/// Returns whether the current location is the target of an `auth_request` in this server.
+pub(super) fn is_auth_location(request: &SymbolicRequest<'_>) -> bool {
+    let checks = find_descendants(request.server.block, "auth_request");
     checks
         .iter()
-        .any(|check| visit.selection.paths.contains(check.arg(0)))
+        .any(|check| request.selection.paths.contains(check.arg(0)))
 }

@@ -1,11 +1,11 @@
-//! The variables that `auth_request_set` assigns after the service has responded.
+//! Resolves the nginx variables that `auth_request_set` assigns from the authentication service's response.
 
 use super::scope::Scope;
+use super::symbolic_request::{SymbolicRequest, variable_name};
 use super::syntax::Directive;
 use super::template::Template;
-use super::visit::{Visit, variable_name};
 
-/// The header of the service's response that `auth_request_set` puts into this variable.
+/// Returns the name of the response header that `auth_request_set` copies into the variable `value`.
 pub(super) fn copied_header(scope: &Scope<'_>, value: &str) -> Option<String> {
     scope.active("auth_request")?;
     let settings = scope.all("auth_request_set");
@@ -16,25 +16,29 @@ pub(super) fn copied_header(scope: &Scope<'_>, value: &str) -> Option<String> {
     Some(source.strip_prefix("upstream_http_")?.replace('_', "-"))
 }
 
-/// The scopes whose `auth_request` these requests have passed.
-fn checking_scopes<'v, 'a>(visit: &'v Visit<'a>) -> impl Iterator<Item = &'v Scope<'a>> {
-    let scopes = visit.passed_scopes.iter().chain([&visit.scope]);
+/// Returns the current and previous scopes in which `auth_request` is enabled.
+fn checking_scopes<'v, 'a>(
+    request: &'v SymbolicRequest<'a>,
+) -> impl Iterator<Item = &'v Scope<'a>> {
+    let scopes = request.passed_scopes.iter().chain([&request.scope]);
     scopes.filter(|scope| scope.active("auth_request").is_some())
 }
 
-/// Like [`copied_header`], also for the locations that have passed the requests on.
-pub(super) fn copied_on_the_way(visit: &Visit<'_>, value: &str) -> Option<String> {
-    checking_scopes(visit).find_map(|scope| copied_header(scope, value))
+/// Like [`copied_header`], but also searches the locations that redirected the request internally.
+pub(super) fn copied_header_in_any_scope(
+    request: &SymbolicRequest<'_>,
+    value: &str,
+) -> Option<String> {
+    checking_scopes(request).find_map(|scope| copied_header(scope, value))
 }
 
-/// Returns a copy of the visit in which the variables of other `auth_request_set` directives are empty. That includes
-/// those in the location of the service, which nginx never runs.
-pub(super) fn with_unset_variables<'a>(visit: &Visit<'a>) -> Visit<'a> {
-    let mut unset = visit.http.assigned.by_auth_request.clone();
-    for set in checking_scopes(visit).flat_map(|scope| scope.all("auth_request_set")) {
+/// Returns a copy of the request in which variables are empty if their `auth_request_set` did not run. This includes directives in the subrequest's location, which nginx never runs.
+pub(super) fn with_unset_variables<'a>(request: &SymbolicRequest<'a>) -> SymbolicRequest<'a> {
+    let mut unset = request.http.assigned.by_auth_request.clone();
+    for set in checking_scopes(request).flat_map(|scope| scope.all("auth_request_set")) {
         unset.remove(&variable_name(set.arg(0)));
     }
-    let mut known = visit.clone();
+    let mut known = request.clone();
     for name in unset {
         known
             .variables

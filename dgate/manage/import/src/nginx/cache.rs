@@ -1,30 +1,30 @@
-//! Translates `proxy_cache` and its settings into the plugin `cache`.
+//! Translates nginx's `proxy_cache` directives into the `cache` plugin.
 
 use super::action::Action;
 use super::scope::Scope;
+use super::symbolic_request::{SymbolicRequest, single_variable, variables_in};
 use super::syntax::{Directive, named};
 use super::units;
-use super::visit::{Visit, single_variable, variables_in};
-use crate::draft::Remark;
+use crate::draft::ImportWarning;
 use serde_json::{Value, json};
 
-/// The key of the plugin `cache` already covers these variables.
+/// Variables that the `cache` plugin's key already covers.
 const KEY_VARIABLES: &str = "scheme host http_host proxy_host proxy_port server_name request_method request_uri uri \
     document_uri is_args args query_string";
 
-/// By default, nginx removes a response that nobody has asked for during this time.
+/// nginx's default `inactive` time, after which an unused response is evicted.
 const DEFAULT_INACTIVE_MS: u64 = 600_000;
 
-pub(super) fn add(visit: &Visit<'_>, action: &mut Action) {
-    let Some(cache) = visit.scope.active("proxy_cache") else {
+pub(super) fn add(request: &SymbolicRequest<'_>, action: &mut Action) {
+    let Some(cache) = request.scope.active("proxy_cache") else {
         return;
     };
-    let mut exceptions = visit.scope.all("proxy_cache_bypass");
-    exceptions.extend(visit.scope.all("proxy_no_cache"));
+    let mut exceptions = request.scope.all("proxy_cache_bypass");
+    exceptions.extend(request.scope.all("proxy_no_cache"));
     let mut variables = Vec::new();
     for exception in exceptions {
         for text in &exception.args {
-            match visit.constant(exception, text).as_deref() {
+            match request.constant(exception, text).as_deref() {
                 Ok("" | "0") => {}
                 // The exception applies to every request.
                 Ok(_) => return,
@@ -32,15 +32,17 @@ pub(super) fn add(visit: &Visit<'_>, action: &mut Action) {
             }
         }
     }
-    let Some(mut config) = config(&visit.scope, &variables) else {
+    let Some(mut config) = config(&request.scope, &variables) else {
         let text =
             "`proxy_cache` is left out, because its key or its exceptions have no translation";
-        action.remarks.push(Remark::note(&cache.place, text));
+        action
+            .warnings
+            .push(ImportWarning::note(&cache.source_pos, text));
         return;
     };
-    set_stale_times(visit, cache, &mut config);
+    set_stale_times(request, cache, &mut config);
     action.add_plugin("cache", config);
-    action.remarks.extend(differences(&visit.scope));
+    action.warnings.extend(differences(&request.scope));
 }
 
 fn config(scope: &Scope<'_>, exceptions: &[&str]) -> Option<Value> {
@@ -61,7 +63,7 @@ fn config(scope: &Scope<'_>, exceptions: &[&str]) -> Option<Value> {
     Some(config)
 }
 
-/// Returns `None` if the key has a part that no header of the request determines.
+/// Returns the request headers in `proxy_cache_key`, or `None` if the key uses an unsupported variable.
 fn headers_in_key(scope: &Scope<'_>) -> Option<Vec<String>> {
     let mut headers = Vec::new();
     for name in variables_in(scope.value("proxy_cache_key").unwrap_or_default()) {
@@ -118,19 +120,19 @@ fn ignores_header(scope: &Scope<'_>, name: &str) -> bool {
     ignored.any(|header| header.eq_ignore_ascii_case(name))
 }
 
-/// Translates `proxy_cache_use_stale`. nginx serves an expired response until `inactive` of its zone removes it.
-fn set_stale_times(visit: &Visit<'_>, cache: &Directive, config: &mut Value) {
-    let Some(cases) = visit.scope.active("proxy_cache_use_stale") else {
+/// Translates `proxy_cache_use_stale`. nginx serves a stale response until the zone's `inactive` time evicts it.
+fn set_stale_times(request: &SymbolicRequest<'_>, cache: &Directive, config: &mut Value) {
+    let Some(cases) = request.scope.active("proxy_cache_use_stale") else {
         return;
     };
     let is_zone = |path: &&Directive| {
         let zone = path.option("keys_zone").unwrap_or_default();
         zone.split(':').next() == Some(cache.arg(0))
     };
-    let zone = named(visit.http.directives, "proxy_cache_path").find(is_zone);
+    let zone = named(request.http.directives, "proxy_cache_path").find(is_zone);
     let inactive = zone.and_then(|zone| units::milliseconds(zone.option("inactive")?));
     let time = json!(units::duration(inactive.unwrap_or(DEFAULT_INACTIVE_MS)));
-    if cases.has_arg("updating") && visit.scope.is_on("proxy_cache_background_update") {
+    if cases.has_arg("updating") && request.scope.is_on("proxy_cache_background_update") {
         config["stale_while_revalidate"] = time.clone();
     }
     if cases.args.iter().any(|case| case != "updating") {
@@ -138,12 +140,12 @@ fn set_stale_times(visit: &Visit<'_>, cache: &Directive, config: &mut Value) {
     }
 }
 
-fn differences(scope: &Scope<'_>) -> Vec<Remark> {
+fn differences(scope: &Scope<'_>) -> Vec<ImportWarning> {
     let mut notes = Vec::new();
     let mut note = |name: &str, differs: fn(&Directive) -> bool, result: &str| {
         if let Some(directive) = scope.all(name).into_iter().find(|found| differs(found)) {
             let text = format!("`{name}` has no exact translation: {result}");
-            notes.push(Remark::note(&directive.place, text));
+            notes.push(ImportWarning::note(&directive.source_pos, text));
         }
     };
     note(

@@ -1,30 +1,30 @@
-//! Translates `try_files /media/$1 @app` in `location ~ ^/files/(.*)$`.
+//! Translates an nginx `try_files` that uses a capture group, such as `try_files /media/$1 @app` in `location ~ ^/files/(.*)$`.
 //!
-//! `files` and the upstream get the same path. So the route keeps only `/$1`, the root of the plugin ends with `/media`,
-//! and the URL of the service with `/files`.
+//! In DGate, the `files` plugin and the upstream receive the same path. The route therefore rewrites the path to `/$1`, and `/media` is appended to the plugin's root and `/files` to the service URL.
 
 use super::action::{Action, is_plain};
 use super::paths::Paths;
-use super::pcre_letters::outer_letters;
+use super::pcre_scanner::top_level_chars;
 use super::static_files;
+use super::symbolic_request::SymbolicRequest;
 use super::syntax::Directive;
 use super::template::{Piece, Template};
-use super::visit::Visit;
 use serde_json::json;
 
+/// A path split into the suffix that the files and the upstream share, and their separate prefixes.
 pub(super) struct CapturedFiles {
-    /// The part of the path before `rest`.
+    /// The upstream's path prefix, which precedes `rest`.
     pub(super) start: String,
     pub(super) rest: Template,
     roots: Vec<String>,
 }
 
 impl CapturedFiles {
-    /// Returns `None` unless the upstream and all files get the same end of the path.
-    pub(super) fn find(visit: &Visit<'_>, upstream_path: &Template) -> Option<Self> {
-        let lookup = visit.file_lookup.as_deref()?;
-        let Paths::Regex(regex) = &visit.selection.paths else {
-            return Self::below_alias(lookup, &visit.selection.paths, upstream_path);
+    /// Returns `None` unless the upstream path and all file paths share a suffix.
+    pub(super) fn find(request: &SymbolicRequest<'_>, upstream_path: &Template) -> Option<Self> {
+        let lookup = request.file_lookup.as_deref()?;
+        let Paths::Regex(regex) = &request.selection.paths else {
+            return Self::below_alias(lookup, &request.selection.paths, upstream_path);
         };
         if *upstream_path != Template::path() {
             return None;
@@ -41,7 +41,11 @@ impl CapturedFiles {
     }
 
     /// Handles `alias` with `try_files $uri @app`. The `files` plugin is then added in the same way as for `root`.
-    fn below_alias(lookup: &Visit<'_>, paths: &Paths, upstream_path: &Template) -> Option<Self> {
+    fn below_alias(
+        lookup: &SymbolicRequest<'_>,
+        paths: &Paths,
+        upstream_path: &Template,
+    ) -> Option<Self> {
         let Paths::Prefix(prefix) = paths else {
             return None;
         };
@@ -73,20 +77,23 @@ fn text_before_group(source: &str) -> Option<&str> {
         .strip_prefix('^')?
         .strip_suffix(")$")?
         .split_once('(')?;
-    let ends_earlier = outer_letters(group)
-        .iter()
-        .any(|(_, letter)| *letter == ')');
+    let ends_earlier = top_level_chars(group).iter().any(|(_, ch)| *ch == ')');
     if ends_earlier || group.starts_with('?') || !is_plain(start) || start.contains('.') {
         return None;
     }
     start.strip_suffix('/')
 }
 
-fn root_of(lookup: &Visit<'_>, try_files: &Directive, file: &str, group: &Piece) -> Option<String> {
+fn root_of(
+    lookup: &SymbolicRequest<'_>,
+    try_files: &Directive,
+    file: &str,
+    group: &Piece,
+) -> Option<String> {
     let path = lookup.expand(try_files, file).ok()?;
-    let (root, path) = static_files::place_on_disk(lookup, &path).ok()??;
-    let folder = path.start().strip_suffix('/')?;
+    let (root, path) = static_files::resolve_file_path(lookup, &path).ok()??;
+    let dir = path.start().strip_suffix('/')?;
     let has_alias = lookup.scope.get("alias").is_some();
     (path.pieces().get(1..)? == std::slice::from_ref(group) && !has_alias)
-        .then(|| format!("{root}{folder}"))
+        .then(|| format!("{root}{dir}"))
 }

@@ -1,42 +1,42 @@
-//! The requests that meet a condition of nginx's `if`, `rewrite` or `map`, or those that do not.
+//! The result of splitting a set of requests by the condition of an nginx `if`, `rewrite` or `map`.
 
-use super::predicate::Test;
+use super::predicate::Predicate;
 use super::selection::Selection;
+use super::symbolic_request::SymbolicRequest;
 use super::template::{Captures, captures_in_text};
-use super::visit::Visit;
 
-/// Requests, and whether they meet the condition. A request belongs to the first case that has it.
+/// A subset of requests and the condition's result for them. Cases can overlap, and the first matching case applies.
 pub(super) struct Case<'a> {
-    pub(super) visit: Visit<'a>,
-    pub(super) is_met: bool,
+    pub(super) request: SymbolicRequest<'a>,
+    pub(super) is_match: bool,
 }
 
-impl Test {
-    /// The case of requests whose value is known.
-    pub(super) fn case<'a>(&self, mut visit: Visit<'a>, value: &str) -> Case<'a> {
-        let is_met = self.accepts(value);
+impl Predicate {
+    /// Evaluates the predicate for requests in which the variable has a known value.
+    pub(super) fn case<'a>(&self, mut request: SymbolicRequest<'a>, value: &str) -> Case<'a> {
+        let is_match = self.accepts(value);
         if let Self::Matches(regex) = self
-            && is_met
+            && is_match
         {
-            visit.set_captures(regex, captures_in_text(regex, value));
+            request.set_captures(regex, captures_in_text(regex, value));
         }
-        Case { visit, is_met }
+        Case { request, is_match }
     }
 
-    /// The case of requests that meet it with any value.
-    pub(super) fn met<'a>(
+    /// Builds the case for a selection that is known to satisfy the predicate.
+    pub(super) fn matching_case<'a>(
         &self,
-        visit: &Visit<'a>,
+        request: &SymbolicRequest<'a>,
         selection: Selection,
         captures: Captures,
     ) -> Case<'a> {
-        let mut visit = visit.with_selection(selection);
+        let mut request = request.with_selection(selection);
         if let Self::Matches(regex) = self {
-            visit.set_captures(regex, captures);
+            request.set_captures(regex, captures);
         }
         Case {
-            visit,
-            is_met: true,
+            request,
+            is_match: true,
         }
     }
 }

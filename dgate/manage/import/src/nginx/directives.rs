@@ -1,10 +1,10 @@
-//! Which directives are translated, which need no translation, and which are left out. All others may restrict access.
+//! Classifies nginx directives as translated, irrelevant or safe to omit. Any other directive is assumed to restrict access, so its routes fail closed.
 
 use super::syntax::Directive;
-use crate::draft::Remark;
+use crate::draft::ImportWarning;
 use dgate_cli::translate::nginx::{HARMLESS, WITHOUT_EFFECT, is_listed};
 
-/// A list for [`is_listed`].
+/// The translated directives, in the format that [`is_listed`] expects.
 const TRANSLATED: &str = "add_header alias allow auth_basic auth_basic_user_file auth_request auth_request_set autoindex break \
     client_max_body_size default_type deny empty_gif error_page expires geo grpc_next_upstream* grpc_hide_header grpc_pass grpc_pass_header grpc_set_header grpc_read_timeout \
     grpc_connect_timeout gzip gzip_min_length gzip_types if index internal large_client_header_buffers limit_conn limit_conn_zone limit_except limit_req limit_req_dry_run \
@@ -19,14 +19,14 @@ pub(super) fn is_known(name: &str) -> bool {
     is_listed(TRANSLATED, name) || is_listed(WITHOUT_EFFECT, name)
 }
 
-/// The remarks about the directives of a block that are left out.
-pub(super) fn left_out(block: &[Directive]) -> Vec<Remark> {
-    block.iter().filter_map(remark).collect()
+/// Returns a warning for each untranslated directive in a block.
+pub(super) fn untranslated_warnings(block: &[Directive]) -> Vec<ImportWarning> {
+    block.iter().filter_map(warning).collect()
 }
 
-fn remark(directive: &Directive) -> Option<Remark> {
+fn warning(directive: &Directive) -> Option<ImportWarning> {
     let name = directive.name.as_str();
-    let place = &directive.place;
+    let source_pos = &directive.source_pos;
     let is_default = match name {
         "merge_slashes" => directive.arg(0) == "on",
         "disable_symlinks" | "modsecurity" | "ssi" => directive.arg(0) == "off",
@@ -37,10 +37,13 @@ fn remark(directive: &Directive) -> Option<Remark> {
     }
     if name == "ssi" {
         let text = "`ssi` is left out, so pages lose their includes (`<!--# include … -->`): put the included text into the files, or keep nginx as the upstream for these pages";
-        return Some(Remark::note(place, text));
+        return Some(ImportWarning::note(source_pos, text));
     }
     if is_listed(HARMLESS, name) {
-        return Some(Remark::note(place, format!("`{name}` is left out")));
+        return Some(ImportWarning::note(
+            source_pos,
+            format!("`{name}` is left out"),
+        ));
     }
     let text = match name {
         "include" if directive.arg(0).contains('*') => format!(
@@ -53,5 +56,5 @@ fn remark(directive: &Directive) -> Option<Remark> {
         }
         _ => format!("`{name}` has no translation, and may restrict access"),
     };
-    Some(Remark::access(place, text))
+    Some(ImportWarning::blocking(source_pos, text))
 }

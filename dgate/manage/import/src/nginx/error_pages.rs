@@ -1,44 +1,43 @@
-//! Translates `error_page` into the plugin `error-pages`, if it leads to a file, a fixed text, a redirect, or a
-//! fixed path of an upstream.
+//! Translates nginx's `error_page` into the `error-pages` plugin. The target may be a file, a fixed body, a redirect or a fixed upstream path.
 
 use super::action::Action;
 use super::expression::Expression;
 use super::forwarded;
-use super::page_locations::{enter, only_passes_on};
+use super::page_locations::{always_proxies, enter};
 use super::paths::Paths;
 use super::responses;
 use super::static_files;
+use super::symbolic_request::SymbolicRequest;
 use super::syntax::Directive;
 use super::template::Template;
 use super::upstreams::Target;
-use super::visit::Visit;
-use crate::draft::Remark;
+use crate::draft::ImportWarning;
 use crate::literals::literal;
 use serde_json::{Map, Value, json};
 use std::path::PathBuf;
 
 const CHECKS: [&str; 3] = ["deny", "auth_basic", "auth_request"];
 
-/// Adds the pages for the errors of a route with files or an upstream.
-pub(super) fn add(visit: &Visit<'_>, action: &mut Action) {
-    let Some(mut config) = config(visit, None, action) else {
+/// Adds error pages to a route that serves files or proxies.
+pub(super) fn add(request: &SymbolicRequest<'_>, action: &mut Action) {
+    let Some(mut config) = config(request, None, action) else {
         return;
     };
-    if visit.scope.is_on("proxy_intercept_errors") {
+    if request.scope.is_on("proxy_intercept_errors") {
         config["upstream"] = json!(true);
     }
     action.add_plugin("error-pages", config);
 }
 
-/// Adds the page for the status of a `mock`.
-pub(super) fn add_for_status(visit: &Visit<'_>, status: u16, action: &mut Action) {
-    if let Some(mut config) = config(visit, Some(status), action) {
+/// Adds the error page for a route that always responds with `status`.
+pub(super) fn add_for_status(request: &SymbolicRequest<'_>, status: u16, action: &mut Action) {
+    if let Some(mut config) = config(request, Some(status), action) {
         config["upstream"] = json!(true);
         action.add_plugin("error-pages", config);
     }
 }
 
-/// Removes the plugin of [`add_for_status`], and returns its page.
+/// Removes the plugin added by [`add_for_status`] and returns its page.
 pub(super) fn take_page(action: &mut Action, status: u64) -> Option<Value> {
     let mut plugins = action.plugins.iter();
     let at = plugins.position(|plugin| plugin["name"] == "error-pages")?;
@@ -46,14 +45,18 @@ pub(super) fn take_page(action: &mut Action, status: u64) -> Option<Value> {
     plugin["config"]["pages"].get(status.to_string()).cloned()
 }
 
-fn config(visit: &Visit<'_>, only_status: Option<u16>, action: &mut Action) -> Option<Value> {
+fn config(
+    request: &SymbolicRequest<'_>,
+    only_status: Option<u16>,
+    action: &mut Action,
+) -> Option<Value> {
     let mut config = json!({});
     // The first directive for a status wins.
-    for directive in visit.scope.all("error_page").into_iter().rev() {
-        if page_for_all_methods(visit).is_some_and(|other| std::ptr::eq(other, directive)) {
+    for directive in request.scope.all("error_page").into_iter().rev() {
+        if page_for_all_methods(request).is_some_and(|other| std::ptr::eq(other, directive)) {
             continue;
         }
-        let is_sign_in = directive.has_arg("401") && visit.scope.active("auth_request").is_some();
+        let is_sign_in = directive.has_arg("401") && request.scope.active("auth_request").is_some();
         let statuses = directive
             .args
             .iter()
@@ -61,26 +64,32 @@ fn config(visit: &Visit<'_>, only_status: Option<u16>, action: &mut Action) -> O
         let statuses = Vec::from_iter(
             statuses.filter(|status| only_status.is_none_or(|only| only == *status)),
         );
-        if is_sign_in || statuses.is_empty() || leads_here(visit, directive) {
+        if is_sign_in || statuses.is_empty() || leads_here(request, directive) {
             continue;
         }
         if directive.has_arg("497") {
             let text = "`error_page 497` is left out: plain HTTP on a port with TLS gets 400";
-            action.remarks.push(Remark::note(&directive.place, text));
+            action
+                .warnings
+                .push(ImportWarning::note(&directive.source_pos, text));
             if statuses.iter().all(|status| matches!(status, ..400 | 497)) {
                 continue;
             }
         }
-        let Some(page) = page(visit, directive, action) else {
-            let serving = serving_visit(visit, directive);
+        let Some(page) = page(request, directive, action) else {
+            let page_request = enter_page_location(request, directive);
             let text = if statuses.iter().all(|status| *status < 400) {
                 "`error_page` is left out, so clients get the redirects of the upstream, and must be able to follow them"
-            } else if serving.is_some_and(|serving| serving.pass().is_some()) {
+            } else if page_request
+                .is_some_and(|page_request| page_request.pass_directive().is_some())
+            {
                 "`error_page` is left out, because its page comes from an upstream that needs the request or has checks: add a second upstream to `urls` with `backup: true`, or a saved page to `error-pages`"
             } else {
                 "`error_page` is left out: it leads to no file or fixed text"
             };
-            action.remarks.push(Remark::note(&directive.place, text));
+            action
+                .warnings
+                .push(ImportWarning::note(&directive.source_pos, text));
             continue;
         };
         // 494 to 499 exist only inside nginx.
@@ -96,69 +105,75 @@ fn config(visit: &Visit<'_>, only_status: Option<u16>, action: &mut Action) -> O
     Some(config)
 }
 
-/// Whether the requests are already in the named location of an inherited `error_page`, which passes them to an upstream.
-fn leads_here(visit: &Visit<'_>, directive: &Directive) -> bool {
-    let name = visit.location.map(|location| location.arg(0));
-    visit.pass().is_some()
+/// Returns whether the request is already in the proxying named location that an inherited `error_page` targets.
+fn leads_here(request: &SymbolicRequest<'_>, directive: &Directive) -> bool {
+    let name = request.location.map(|location| location.arg(0));
+    request.pass_directive().is_some()
         && name == directive.args.last().map(String::as_str)
-        && visit.redirects > 0
+        && request.redirects > 0
 }
 
-fn page(visit: &Visit<'_>, directive: &Directive, action: &mut Action) -> Option<Value> {
+fn page(
+    request: &SymbolicRequest<'_>,
+    directive: &Directive,
+    action: &mut Action,
+) -> Option<Value> {
     let new_status = directive.args.iter().find_map(|arg| arg.strip_prefix('='));
     let target = directive.args.last()?;
     if !target.starts_with(['/', '@', '$']) || target.starts_with("$scheme") {
         let status = new_status.and_then(redirect_status).unwrap_or(302);
-        return redirect_page(visit, directive, status, action);
+        return redirect_page(request, directive, status, action);
     }
-    let serving = serving_visit(visit, directive)?;
-    let answer = serving
+    let page_request = enter_page_location(request, directive)?;
+    let return_directive = page_request
         .block()
         .child("return")
-        .filter(|_| serving.location.is_some());
-    if let Some(page) = answer.and_then(|answer| returned_redirect(&serving, answer, action)) {
+        .filter(|_| page_request.location.is_some());
+    if let Some(page) = return_directive
+        .and_then(|return_directive| returned_redirect(&page_request, return_directive, action))
+    {
         return Some(page);
     }
-    let mut page = match (answer, serving.pass()) {
-        (Some(answer), _) => text_page(&serving, answer)?,
-        (None, Some(pass)) => upstream_page(&serving, pass, action)?,
-        (None, None) => file_page(&serving)?,
+    let mut page = match (return_directive, page_request.pass_directive()) {
+        (Some(return_directive), _) => text_page(&page_request, return_directive)?,
+        (None, Some(pass)) => upstream_page(&page_request, pass, action)?,
+        (None, None) => file_page(&page_request)?,
     };
-    // The requests for missing files are routed on to the page's location, which decides about their status.
-    let is_routed_on = directive.has_arg("404") && visit.pass().is_none();
+    // Requests for missing files are redirected internally to the page's location, which determines the status.
+    let is_redirected = directive.has_arg("404") && request.pass_directive().is_none();
     let status = match new_status {
-        Some("") if answer.is_none() && !is_routed_on => Some(200),
-        Some("") => Some(answer?.arg(0).parse::<u16>().ok()?),
+        Some("") if return_directive.is_none() && !is_redirected => Some(200),
+        Some("") => Some(return_directive?.arg(0).parse::<u16>().ok()?),
         Some(status) => Some(status.parse::<u16>().ok()?),
         None => None,
     };
     let is_error = status.is_none_or(|status| status >= 400);
     match status {
-        Some(200..=203) if has_checks(&serving) => return None,
+        Some(200..=203) if has_checks(&page_request) => return None,
         Some(200..=203 | 400..600) => page["status"] = json!(status),
         Some(_) => return None,
         None => {}
     }
-    let wanted = responses::appended_headers(&serving, is_error);
-    let sent = responses::appended_headers(visit, true);
-    let further = responses::further_headers(&wanted, &sent);
-    if !further.is_empty() {
-        page["headers"] = json!(further);
+    let wanted = responses::appended_headers(&page_request, is_error);
+    let sent = responses::appended_headers(request, true);
+    let additional = responses::additional_headers(&wanted, &sent);
+    if !additional.is_empty() {
+        page["headers"] = json!(additional);
     }
     Some(page)
 }
 
 /// Whether `error_page 405 =200 $uri` lets all methods read the files of a block.
-pub(super) fn allows_all_methods(visit: &Visit<'_>) -> bool {
-    page_for_all_methods(visit).is_some()
+pub(super) fn allows_all_methods(request: &SymbolicRequest<'_>) -> bool {
+    page_for_all_methods(request).is_some()
 }
 
-fn page_for_all_methods<'a>(visit: &Visit<'a>) -> Option<&'a Directive> {
-    let mut pages = visit.scope.all("error_page").into_iter();
+fn page_for_all_methods<'a>(request: &SymbolicRequest<'a>) -> Option<&'a Directive> {
+    let mut pages = request.scope.all("error_page").into_iter();
     let page = pages.find(|page| page.has_arg("405"))?;
     let is_success = matches!(page.arg(1), "=" | "=200");
     let is_same_path = matches!(page.arg(2), "$uri" | "$request_uri");
-    (is_success && is_same_path && visit.pass().is_none()).then_some(page)
+    (is_success && is_same_path && request.pass_directive().is_none()).then_some(page)
 }
 
 fn redirect_status(text: &str) -> Option<u16> {
@@ -168,19 +183,19 @@ fn redirect_status(text: &str) -> Option<u16> {
 
 /// Translates a redirect to the last argument of a directive.
 fn redirect_page(
-    visit: &Visit<'_>,
+    request: &SymbolicRequest<'_>,
     directive: &Directive,
     status: u16,
     action: &mut Action,
 ) -> Option<Value> {
-    let url = visit.expand(directive, directive.args.last()?).ok()?;
-    let url = forwarded::ignoring_proxies(visit, &url);
-    let location = action.render_url(&url, &visit.selection.paths)?;
+    let url = request.expand(directive, directive.args.last()?).ok()?;
+    let url = forwarded::ignoring_forwarded_headers(request, &url);
+    let location = action.render_url(&url, &request.selection.paths)?;
     let headers = json!({"Location": location.replace(' ', "%20")});
     (!location.is_empty()).then(|| json!({"body": "", "status": status, "headers": headers}))
 }
 
-/// Turns on the placeholders of the plugin if one of its redirects has some.
+/// Enables the plugin's `placeholders` setting if a redirect URL needs it.
 pub(super) fn enable_placeholders(config: &mut Value) {
     let pages = config["pages"].as_object().into_iter();
     let pages = pages.flat_map(Map::values);
@@ -190,30 +205,34 @@ pub(super) fn enable_placeholders(config: &mut Value) {
     }
 }
 
-/// Translates a `return` with a URL. Its status replaces that of the error, also without `=`.
+/// Translates a `return` with a URL. Its status replaces the error status, even without `=`.
 fn returned_redirect(
-    serving: &Visit<'_>,
-    answer: &Directive,
+    page_request: &SymbolicRequest<'_>,
+    return_directive: &Directive,
     action: &mut Action,
 ) -> Option<Value> {
-    let mut children = serving.block().children().iter();
+    let mut children = page_request.block().children().iter();
     if children.any(|child| matches!(child.name.as_str(), "if" | "rewrite" | "set")) {
         return None;
     }
-    let status = match answer.args.as_slice() {
+    let status = match return_directive.args.as_slice() {
         [url] if url.contains("://") => 302,
         [status, _] => redirect_status(status)?,
         _ => return None,
     };
-    redirect_page(serving, answer, status, action)
+    redirect_page(page_request, return_directive, status, action)
 }
 
 /// Translates a page at a fixed path of an upstream. The plugin fetches it without credentials, so it must be public.
-fn upstream_page(serving: &Visit<'_>, pass: &Directive, action: &mut Action) -> Option<Value> {
-    if has_checks(serving) || !only_passes_on(serving) {
+fn upstream_page(
+    page_request: &SymbolicRequest<'_>,
+    pass: &Directive,
+    action: &mut Action,
+) -> Option<Value> {
+    if has_checks(page_request) || !always_proxies(page_request) {
         return None;
     }
-    let mut request = serving.clone();
+    let mut request = page_request.clone();
     request.query = Template::default();
     let target = Target::new(&request, pass).ok()?;
     let path = target
@@ -226,7 +245,9 @@ fn upstream_page(serving: &Visit<'_>, pass: &Directive, action: &mut Action) -> 
     }
     if target.endpoints.len() > 1 {
         let text = "error pages come only from the first server of this upstream";
-        action.remarks.push(Remark::note(&pass.place, text));
+        action
+            .warnings
+            .push(ImportWarning::note(&pass.source_pos, text));
     }
     let url = match target.query.constant() {
         Some(query) if !query.is_empty() => format!("{origin}{path}?{query}"),
@@ -234,7 +255,7 @@ fn upstream_page(serving: &Visit<'_>, pass: &Directive, action: &mut Action) -> 
     };
     url.parse::<http::Uri>().ok()?;
     let mut page = json!({"url": url});
-    let mut headers = serving.scope.all("proxy_set_header").into_iter();
+    let mut headers = page_request.scope.all("proxy_set_header").into_iter();
     let host = headers.find(|set| set.arg(0).eq_ignore_ascii_case("host"));
     if host.is_some_and(|set| !matches!(set.arg(1), "$proxy_host" | "")) {
         page["preserve_host"] = json!(true);
@@ -242,28 +263,34 @@ fn upstream_page(serving: &Visit<'_>, pass: &Directive, action: &mut Action) -> 
     Some(page)
 }
 
-fn has_checks(serving: &Visit<'_>) -> bool {
+fn has_checks(page_request: &SymbolicRequest<'_>) -> bool {
     let mut checks = CHECKS.iter();
-    checks.any(|name| serving.scope.active(name).is_some())
+    checks.any(|name| page_request.scope.active(name).is_some())
 }
 
-/// Returns the visit in the location that serves the page, with the path that a `rewrite` gives it.
-fn serving_visit<'a>(visit: &Visit<'a>, directive: &Directive) -> Option<Visit<'a>> {
+/// Returns the request state in the location that serves the page, after applying any `rewrite`.
+fn enter_page_location<'a>(
+    request: &SymbolicRequest<'a>,
+    directive: &Directive,
+) -> Option<SymbolicRequest<'a>> {
     let target = directive
         .args
         .last()
         .filter(|target| !target.contains(['$', '?']))?;
-    let mut serving = enter(visit, target)?;
-    let Some(rewrite) = serving.location.and_then(|block| block.child("rewrite")) else {
-        return Some(serving);
+    let mut page_request = enter(request, target)?;
+    let Some(rewrite) = page_request
+        .location
+        .and_then(|block| block.child("rewrite"))
+    else {
+        return Some(page_request);
     };
-    let paths = match serving.path.constant() {
+    let paths = match page_request.path.constant() {
         Some(path) => Paths::Exact(path.to_owned()),
-        None => serving.selection.paths.clone(),
+        None => page_request.selection.paths.clone(),
     };
     let matched = Paths::Regex(Expression::from_pcre(rewrite.arg(0), false)?);
     if !matched.overlaps(&paths) {
-        return Some(serving);
+        return Some(page_request);
     }
     let path = rewrite.arg(1);
     let is_fixed = path.starts_with('/') && !path.contains(['$', '?']);
@@ -272,44 +299,49 @@ fn serving_visit<'a>(visit: &Visit<'a>, directive: &Directive) -> Option<Visit<'
     }
     match rewrite.arg(2) {
         "break" => {
-            serving.path = path.into();
-            serving.has_left_location = true;
+            page_request.path = path.into();
+            page_request.is_rewritten_in_place = true;
         }
-        "last" | "" => serving = enter(visit, path)?,
+        "last" | "" => page_request = enter(request, path)?,
         _ => return None,
     }
-    Some(serving)
+    Some(page_request)
 }
 
-fn text_page(serving: &Visit<'_>, answer: &Directive) -> Option<Value> {
-    let status = answer.arg(0).parse::<u16>().ok()?;
+fn text_page(page_request: &SymbolicRequest<'_>, return_directive: &Directive) -> Option<Value> {
+    let status = return_directive.arg(0).parse::<u16>().ok()?;
     let is_conditional = ["if", "rewrite"]
         .iter()
-        .any(|name| serving.block().child(name).is_some());
-    if is_conditional || matches!(status, 300..400) || answer.arg(1).is_empty() {
+        .any(|name| page_request.block().child(name).is_some());
+    if is_conditional || matches!(status, 300..400) || return_directive.arg(1).is_empty() {
         return None;
     }
-    let body = serving.constant(answer, answer.arg(1)).ok()?;
-    Some(json!({"body": literal(&body), "content_type": responses::text_type(serving)}))
+    let body = page_request
+        .constant(return_directive, return_directive.arg(1))
+        .ok()?;
+    Some(json!({"body": literal(&body), "content_type": responses::text_type(page_request)}))
 }
 
-fn file_page(serving: &Visit<'_>) -> Option<Value> {
-    let mut children = serving.location.iter().flat_map(|block| block.children());
+fn file_page(page_request: &SymbolicRequest<'_>) -> Option<Value> {
+    let mut children = page_request
+        .location
+        .iter()
+        .flat_map(|block| block.children());
     if children.any(|child| child.name.ends_with("_pass") || child.name == "empty_gif") {
         return None;
     }
     let on_disk = |path: &str| {
         let path = format!("/{}", path.strip_prefix('/')?.trim_start_matches('/'));
-        let (folder, below) =
-            static_files::place_on_disk(serving, &path.as_str().into()).ok()??;
-        Some(PathBuf::from(format!("{folder}{}", below.constant()?)))
+        let (dir, below) =
+            static_files::resolve_file_path(page_request, &path.as_str().into()).ok()??;
+        Some(PathBuf::from(format!("{dir}{}", below.constant()?)))
     };
-    let first_tried = static_files::tried_files(serving).and_then(<[String]>::first);
-    let has_root = static_files::root_or_alias(serving)?.name == "root";
+    let first_tried = static_files::tried_files(page_request).and_then(<[String]>::first);
+    let has_root = static_files::root_or_alias(page_request)?.name == "root";
     let fixed = first_tried.filter(|file| has_root && file.starts_with('/') && !file.contains('$'));
-    let mut file = on_disk(fixed.map(String::as_str).or(serving.path.constant())?)?;
-    // A page that is missing at the time of the import is replaced by the fallback of its location.
-    let try_files = serving.block().child("try_files");
+    let mut file = on_disk(fixed.map(String::as_str).or(page_request.path.constant())?)?;
+    // If the page does not exist at import time, use the location's `try_files` fallback.
+    let try_files = page_request.block().child("try_files");
     let fallback = try_files.and_then(|entries| on_disk(entries.args.last()?));
     if let Some(fallback) = fallback.filter(|fallback| fallback.is_file() && !file.exists()) {
         file = fallback;
@@ -317,7 +349,7 @@ fn file_page(serving: &Visit<'_>) -> Option<Value> {
     Some(json!({"file": file.display().to_string()}))
 }
 
-/// Writes the usual `error_page 500 502 503 504` as one page for `5xx`.
+/// Collapses the common `error_page 500 502 503 504` into one `5xx` page.
 fn join_server_errors(pages: &mut Map<String, Value>) {
     let Some(page) = pages.get("500").cloned() else {
         return;

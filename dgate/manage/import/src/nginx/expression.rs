@@ -1,9 +1,8 @@
-//! A regular expression of nginx, and what paths several of them have in common.
+//! Compiles nginx regular expressions and compares the sets of strings that they match.
 //!
-//! A route has one pattern and no order, so the translation must know whether two expressions can match the same path,
-//! and whether one contains the other. [`some_path_matches`] finds out by walking their automata side by side.
+//! Unlike nginx locations, routes are not tried in source order, so the translation must know whether two regexes overlap and whether one contains the other. [`any_string_matches`] decides this by searching their product automaton.
 
-use super::{effort, pcre};
+use super::{pcre, work_budget};
 use crate::regex::split_literal;
 use regex_automata::MatchKind;
 use regex_automata::hybrid::LazyStateID;
@@ -17,44 +16,45 @@ use std::rc::Rc;
 
 const MAX_COMPILED_BYTES: usize = 256 << 10;
 const MAX_VISITED_STATES: usize = 5_000;
-const MAX_KEPT_EXPRESSIONS: usize = 8_000;
-const MAX_KEPT_ANSWERS: usize = 100_000;
-const EFFORT_OF_COMPILING: usize = 5_000;
+const MAX_CACHED_REGEXES: usize = 8_000;
+const MAX_CACHED_RESULTS: usize = 100_000;
+const COMPILE_COST: usize = 5_000;
 
 // These caches exist because a translation compiles and compares the same few regexes many times.
 thread_local! {
     static EXPRESSIONS: RefCell<HashMap<String, Expression>> = RefCell::default();
-    static ANSWERS: RefCell<HashMap<Question, bool>> = RefCell::default();
+    static SEARCH_RESULTS: RefCell<HashMap<SearchKey, bool>> = RefCell::default();
     static NEXT_ID: Cell<u64> = const { Cell::new(0) };
 }
 
-/// The arguments of [`search`], with the ids of the expressions.
+/// The cache key for a [`search`] result, with regexes identified by ID.
 #[derive(PartialEq, Eq, Hash)]
-struct Question {
+struct SearchKey {
     prefix: String,
     expressions: Vec<u64>,
     required: usize,
 }
 
+/// A compiled regex that is cheap to clone.
 #[derive(Clone)]
 pub(super) struct Expression(Rc<Compiled>);
 
 struct Compiled {
     id: u64,
     source: String,
-    /// The source of the expression that this one narrows, and whose groups it has.
+    /// The source of the regex that this one was narrowed from. Both have the same capture groups.
     origin: String,
     names: Vec<(String, usize)>,
-    /// Whether its groups capture the same texts as in nginx.
+    /// Whether the groups capture the same substrings as in nginx.
     has_exact_groups: bool,
-    /// All texts that match begin with this.
+    /// A literal prefix of every matching string.
     start: String,
-    lowercase_start: String,
+    lowercase_prefix: String,
     matcher: PikeVM,
-    /// Accepts whole texts in which the expression is found.
+    /// Accepts every string that contains a match.
     automaton: DFA,
     cache: RefCell<Cache>,
-    /// The first byte of each range that the automaton treats alike.
+    /// One representative byte for each of the automaton's byte classes.
     distinct_bytes: Vec<u8>,
 }
 
@@ -65,7 +65,7 @@ impl PartialEq for Expression {
 }
 
 impl Expression {
-    /// `None` if Rust's `regex` has no such expression.
+    /// Compiles a PCRE pattern. Returns `None` if the `regex` crate cannot express it.
     pub(super) fn from_pcre(text: &str, ignores_case: bool) -> Option<Self> {
         let converted = pcre::convert(text);
         if converted.is_wider {
@@ -85,7 +85,7 @@ impl Expression {
         Self::compile(source, source, Vec::new(), true)
     }
 
-    /// `source` must have the same groups.
+    /// Compiles a narrower variant of this regex. `source` must have the same capture groups.
     pub(super) fn narrowed_to(&self, source: &str) -> Option<Self> {
         Self::compile(
             source,
@@ -102,15 +102,15 @@ impl Expression {
         has_exact_groups: bool,
     ) -> Option<Self> {
         let key = format!("{source:?} {origin:?} {names:?} {has_exact_groups}");
-        EXPRESSIONS.with_borrow_mut(|known| {
-            if let Some(expression) = known.get(&key) {
+        EXPRESSIONS.with_borrow_mut(|cache| {
+            if let Some(expression) = cache.get(&key) {
                 return Some(expression.clone());
             }
-            if known.len() == MAX_KEPT_EXPRESSIONS {
-                known.clear();
+            if cache.len() == MAX_CACHED_REGEXES {
+                cache.clear();
             }
             let expression = Self::build(source, origin, names, has_exact_groups)?;
-            known.insert(key, expression.clone());
+            cache.insert(key, expression.clone());
             Some(expression)
         })
     }
@@ -121,8 +121,8 @@ impl Expression {
         names: Vec<(String, usize)>,
         has_exact_groups: bool,
     ) -> Option<Self> {
-        effort::spend(EFFORT_OF_COMPILING + source.len());
-        if effort::is_spent() {
+        work_budget::spend(COMPILE_COST + source.len());
+        if work_budget::is_exhausted() {
             return None;
         }
         let syntax = syntax::Config::new().unicode(false).utf8(false);
@@ -132,13 +132,13 @@ impl Expression {
         let mut builder = PikeVM::builder();
         builder.syntax(syntax).thompson(limits.clone());
         let matcher = builder.build(source).ok()?;
-        // Clearing the cache would change the ids of states during a walk.
+        // Clearing the cache would invalidate state IDs during a search.
         let settings = DFA::config().minimum_cache_clear_count(Some(0));
         let mut builder = DFA::builder();
         builder.syntax(syntax).thompson(limits);
         builder.configure(settings.match_kind(MatchKind::All));
         let automaton = builder.build(&format!("(?:{source}).*")).ok()?;
-        effort::spend(automaton.get_nfa().memory_usage());
+        work_budget::spend(automaton.get_nfa().memory_usage());
         let classes = automaton.byte_classes();
         let begins_range = |byte: &u8| *byte == b' ' || classes.get(*byte) != classes.get(byte - 1);
         let distinct_bytes = (b' '..=u8::MAX).filter(begins_range).collect();
@@ -149,8 +149,8 @@ impl Expression {
             origin: origin.to_owned(),
             names,
             has_exact_groups,
-            start: fixed_start(source).to_owned(),
-            lowercase_start: lowercase_start(source),
+            start: literal_prefix(source).to_owned(),
+            lowercase_prefix: lowercase_prefix(source),
             matcher,
             cache: RefCell::new(automaton.create_cache()),
             automaton,
@@ -162,8 +162,8 @@ impl Expression {
     }
 
     /// A prefix of every matching string, after both are converted to lowercase.
-    pub(super) fn lowercase_start(&self) -> &str {
-        &self.0.lowercase_start
+    pub(super) fn lowercase_prefix(&self) -> &str {
+        &self.0.lowercase_prefix
     }
 
     pub(super) fn origin(&self) -> &str {
@@ -178,13 +178,13 @@ impl Expression {
         self.0.has_exact_groups
     }
 
-    /// With the whole match as group 0.
+    /// Returns the number of capture groups, including group 0.
     pub(super) fn group_count(&self) -> usize {
         self.0.matcher.get_nfa().group_info().all_group_len()
     }
 
     pub(super) fn matches(&self, text: &str) -> bool {
-        effort::spend(text.len());
+        work_budget::spend(text.len());
         if let Some(is_match) = self.state_after(text).and_then(|end| self.accepts(end)) {
             return is_match;
         }
@@ -192,7 +192,7 @@ impl Expression {
         matcher.is_match(&mut matcher.create_cache(), text)
     }
 
-    /// Where each group matches. Empty if the expression does not match.
+    /// Returns the span of each capture group, or an empty list if there is no match.
     pub(super) fn groups(&self, text: &str) -> Vec<Option<Range<usize>>> {
         let matcher = &self.0.matcher;
         let mut captures = matcher.create_captures();
@@ -201,29 +201,29 @@ impl Expression {
         spans.map(|span| span.map(|span| span.range())).collect()
     }
 
-    /// Whether it matches a file with this name in a folder below `prefix`, but not that folder. In doubt, it says yes.
+    /// Returns whether the regex matches the file `name` in some directory under `prefix` without matching that directory. Returns `true` if the search is inconclusive.
     pub(super) fn matches_only_the_file(&self, prefix: &str, name: &str) -> bool {
-        self.search_for_folder(prefix, name).unwrap_or(true)
+        self.search_for_dir(prefix, name).unwrap_or(true)
     }
 
-    fn search_for_folder(&self, prefix: &str, name: &str) -> Option<bool> {
-        let mut waiting = vec![self.state_after(prefix.trim_end_matches('/'))?];
+    fn search_for_dir(&self, prefix: &str, name: &str) -> Option<bool> {
+        let mut pending = vec![self.state_after(prefix.trim_end_matches('/'))?];
         let mut visited = HashSet::new();
-        while let Some(state) = waiting.pop() {
-            effort::spend(self.0.distinct_bytes.len() + name.len());
-            if effort::is_spent() {
+        while let Some(state) = pending.pop() {
+            work_budget::spend(self.0.distinct_bytes.len() + name.len());
+            if work_budget::is_exhausted() {
                 return None;
             }
-            let folder = self.next(state, b'/')?;
+            let dir = self.next(state, b'/')?;
             let mut bytes = name.bytes();
-            let file = bytes.try_fold(folder, |state, byte| self.next(state, byte))?;
-            if self.accepts(file)? && !self.accepts(folder)? {
+            let file = bytes.try_fold(dir, |state, byte| self.next(state, byte))?;
+            if self.accepts(file)? && !self.accepts(dir)? {
                 return Some(true);
             }
             for byte in &self.0.distinct_bytes {
                 let next = self.next(state, *byte)?;
                 if visited.insert(next) {
-                    waiting.push(next);
+                    pending.push(next);
                 }
             }
         }
@@ -256,27 +256,29 @@ impl Expression {
     }
 }
 
-/// It saves most walks in a long list of redirects.
-fn fixed_start(source: &str) -> &str {
+/// Returns an anchored regex's literal prefix, which avoids most searches in long redirect lists.
+fn literal_prefix(source: &str) -> &str {
     let Some(rest) = source.strip_prefix('^').filter(|rest| !rest.contains('|')) else {
         return "";
     };
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/-_".contains(letter);
+    let is_plain = |ch: char| ch.is_ascii_alphanumeric() || "/-_".contains(ch);
     let after = rest.trim_start_matches(is_plain);
-    let may_lack_last_letter = after.starts_with(['?', '*', '{']);
+    let is_last_char_optional = after.starts_with(['?', '*', '{']);
     let length = rest.len() - after.len();
-    &rest[..length.saturating_sub(usize::from(may_lack_last_letter))]
+    &rest[..length.saturating_sub(usize::from(is_last_char_optional))]
 }
 
-fn lowercase_start(source: &str) -> String {
+fn lowercase_prefix(source: &str) -> String {
     match source.trim_start_matches("(?i)").strip_prefix('^') {
-        Some(rest) if pcre::is_sequence(rest) => split_literal(rest).0.to_ascii_lowercase(),
+        Some(rest) if pcre::has_no_top_level_alternation(rest) => {
+            split_literal(rest).0.to_ascii_lowercase()
+        }
         _ => String::new(),
     }
 }
 
-/// Whether a path begins with `prefix`, matches all of `required` and none of `excluded`. In doubt, it says yes.
-pub(super) fn some_path_matches(
+/// Returns whether any string starts with `prefix` and matches all of `required` but none of `excluded`. Returns `true` if the search is inconclusive.
+pub(super) fn any_string_matches(
     prefix: &str,
     required: &[&Expression],
     excluded: &[&Expression],
@@ -292,32 +294,32 @@ pub(super) fn some_path_matches(
             return false;
         }
     }
-    effort::spend(prefix.len());
-    if effort::is_spent() {
+    work_budget::spend(prefix.len());
+    if work_budget::is_exhausted() {
         return true;
     }
     let expressions = [required, excluded].concat();
-    let question = Question {
+    let key = SearchKey {
         prefix: prefix.to_owned(),
-        expressions: expressions.iter().map(|one| one.0.id).collect(),
+        expressions: expressions.iter().map(|regex| regex.0.id).collect(),
         required: required.len(),
     };
-    ANSWERS.with_borrow_mut(|known| {
-        if known.len() == MAX_KEPT_ANSWERS {
-            known.clear();
+    SEARCH_RESULTS.with_borrow_mut(|cache| {
+        if cache.len() == MAX_CACHED_RESULTS {
+            cache.clear();
         }
-        *known
-            .entry(question)
+        *cache
+            .entry(key)
             .or_insert_with(|| search(prefix, &expressions, required.len()).unwrap_or(true))
     })
 }
 
-/// The first `required` expressions must match, and the others must not.
+/// Searches for a string that matches only the first `required` regexes. Returns `None` if a limit is exceeded.
 fn search(prefix: &str, expressions: &[&Expression], required: usize) -> Option<bool> {
     let start = expressions
         .iter()
         .map(|expression| expression.state_after(prefix));
-    let mut waiting = vec![start.collect::<Option<Vec<_>>>()?];
+    let mut pending = vec![start.collect::<Option<Vec<_>>>()?];
     let mut visited = HashSet::new();
     let mut next = Vec::new();
     let mut bytes = Vec::new();
@@ -326,8 +328,8 @@ fn search(prefix: &str, expressions: &[&Expression], required: usize) -> Option<
     }
     bytes.sort_unstable();
     bytes.dedup();
-    while let Some(states) = waiting.pop() {
-        effort::spend(bytes.len() * expressions.len());
+    while let Some(states) = pending.pop() {
+        work_budget::spend(bytes.len() * expressions.len());
         let mut is_wanted = true;
         for (index, (expression, state)) in expressions.iter().zip(&states).enumerate() {
             is_wanted &= expression.accepts(*state)? == (index < required);
@@ -341,11 +343,11 @@ fn search(prefix: &str, expressions: &[&Expression], required: usize) -> Option<
                 next.push(expression.next(*state, *byte)?);
             }
             let (wanted, unwanted) = next.split_at(required);
-            let is_hopeless = wanted.iter().any(LazyStateID::is_dead)
+            let is_dead_end = wanted.iter().any(LazyStateID::is_dead)
                 || unwanted.iter().any(LazyStateID::is_match);
-            if !is_hopeless && waiting.last() != Some(&next) && !visited.contains(&next) {
+            if !is_dead_end && pending.last() != Some(&next) && !visited.contains(&next) {
                 visited.insert(next.clone());
-                waiting.push(next.clone());
+                pending.push(next.clone());
             }
         }
         if visited.len() > MAX_VISITED_STATES {

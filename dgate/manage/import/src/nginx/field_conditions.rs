@@ -1,18 +1,18 @@
-//! Splits requests by a test on a header, a cookie, a parameter or the whole query. nginx treats a missing one as empty.
+//! Splits requests by an nginx condition on a header, cookie, query parameter or the whole query. nginx treats missing values as empty.
 
 use super::case::Case;
-use super::expression::{Expression, some_path_matches};
+use super::expression::{Expression, any_string_matches};
 use super::list_patterns::List;
-use super::predicate::Test;
+use super::predicate::Predicate;
 use super::selection::{Selection, WHOLE_QUERY};
+use super::symbolic_request::SymbolicRequest;
 use super::template::{Piece, Template};
-use super::visit::Visit;
 use crate::headers::is_changed_before_routing;
 use crate::regex::escape;
 
 const NOT_EMPTY: &str = "/./";
 
-/// An entry in `headers` or `query` of a route.
+/// A key in a route's `headers` or `query` conditions.
 #[derive(Clone, Copy)]
 pub(super) enum Field<'n> {
     Header(&'n str),
@@ -20,8 +20,7 @@ pub(super) enum Field<'n> {
 }
 
 impl Field<'_> {
-    /// Returns the part of a selection that meets a condition: one selection or none. A route has one condition for each
-    /// field, so the result is `None` if an earlier condition overlaps only partly.
+    /// Intersects a selection with a condition, producing at most one selection. A route allows one condition per field, so this returns `None` if an existing condition overlaps only partially.
     pub(super) fn narrow(self, selection: &Selection, condition: &str) -> Option<Vec<Selection>> {
         let mut narrowed = selection.clone();
         let earlier = match self {
@@ -36,13 +35,13 @@ impl Field<'_> {
         };
         let earlier = expression_of(&earlier)?;
         let later = expression_of(condition)?;
-        if !some_path_matches("", &[&earlier, &later], &[]) {
+        if !any_string_matches("", &[&earlier, &later], &[]) {
             return Some(Vec::new());
         }
-        if !some_path_matches("", &[&earlier], &[&later]) {
+        if !any_string_matches("", &[&earlier], &[&later]) {
             return Some(vec![selection.clone()]);
         }
-        let is_within = !some_path_matches("", &[&later], &[&earlier]);
+        let is_within = !any_string_matches("", &[&later], &[&earlier]);
         is_within.then(|| vec![narrowed])
     }
 }
@@ -59,56 +58,66 @@ fn expression_of(condition: &str) -> Option<Expression> {
 
 /// Splits by the value of a placeholder. Returns `None` if routes cannot test it.
 pub(super) fn by_placeholder<'a>(
-    visit: &Visit<'a>,
+    request: &SymbolicRequest<'a>,
     placeholder: &str,
-    test: &Test,
+    test: &Predicate,
 ) -> Option<Vec<Case<'a>>> {
     match placeholder.strip_prefix("request.")?.split_once('.')? {
-        ("header", name) if routes_see_header(visit, name) => {
-            by_field(visit, Field::Header(name), test)
+        ("header", name) if routes_see_header(request, name) => {
+            by_field(request, Field::Header(name), test)
         }
-        ("cookie", name) => by_item(visit, List::Cookies, name, test),
-        ("query", _) if visit.query.pieces().is_empty() => Some(vec![test.case(visit.clone(), "")]),
+        ("cookie", name) => by_item(request, List::Cookies, name, test),
+        ("query", _) if request.query.pieces().is_empty() => {
+            Some(vec![test.case(request.clone(), "")])
+        }
         // After a `rewrite`, nginx reads the new query.
-        ("query", name) if visit.query.pieces() == [Piece::Query] && !depends_on_encoding(test) => {
-            by_item(visit, List::Query, name, test)
-                .or_else(|| by_decoded_parameter(visit, name, test))
+        ("query", name)
+            if request.query.pieces() == [Piece::Query] && !depends_on_encoding(test) =>
+        {
+            by_item(request, List::Query, name, test)
+                .or_else(|| by_decoded_parameter(request, name, test))
         }
         _ => None,
     }
 }
 
-/// Splits by the query that the client has sent.
-pub(super) fn by_query<'a>(visit: &Visit<'a>, test: &Test) -> Option<Vec<Case<'a>>> {
+/// Splits requests by the original query string.
+pub(super) fn by_query<'a>(
+    request: &SymbolicRequest<'a>,
+    test: &Predicate,
+) -> Option<Vec<Case<'a>>> {
     if depends_on_encoding(test) {
         return None;
     }
-    by_field(visit, Field::Query(WHOLE_QUERY), test)
+    by_field(request, Field::Query(WHOLE_QUERY), test)
 }
 
-/// Like [`by_query`], for `$args`. After a test for any text, the other requests are known to have no query.
-pub(super) fn by_args<'a>(visit: &Visit<'a>, test: &Test) -> Option<Vec<Case<'a>>> {
-    let mut cases = by_query(visit, test)?;
+/// Like [`by_query`], for `$args`. If the predicate accepts every non-empty query, the remaining requests are known to have none.
+pub(super) fn by_args<'a>(
+    request: &SymbolicRequest<'a>,
+    test: &Predicate,
+) -> Option<Vec<Case<'a>>> {
+    let mut cases = by_query(request, test)?;
     let accepts_any_text =
-        matches!(test, Test::Matches(regex) if matches!(regex.source(), "." | ".+"));
-    if accepts_any_text && visit.query.pieces() == [Piece::Query] {
-        let mut without_query = visit.clone();
+        matches!(test, Predicate::Matches(regex) if matches!(regex.source(), "." | ".+"));
+    if accepts_any_text && request.query.pieces() == [Piece::Query] {
+        let mut without_query = request.clone();
         without_query.query = Template::default();
         cases.push(test.case(without_query, ""));
     }
     Some(cases)
 }
 
-fn text_of(test: &Test) -> &str {
+fn text_of(test: &Predicate) -> &str {
     match test {
-        Test::Equals(text) => text,
-        Test::Matches(regex) => regex.source(),
-        Test::IsSet | Test::IsIn(_) => "",
+        Predicate::Equals(text) => text,
+        Predicate::Matches(regex) => regex.source(),
+        Predicate::IsSet | Predicate::IsIn(_) => "",
     }
 }
 
-/// Whether a test names a character that the gateway encodes before it chooses a route, but not its encoded form.
-fn depends_on_encoding(test: &Test) -> bool {
+/// Returns whether a predicate mentions a character that the gateway percent-encodes before routing, without also accepting the encoded form.
+fn depends_on_encoding(test: &Predicate) -> bool {
     let mut text = text_of(test).replace('\\', "");
     for both_forms in ["(<|%3C)", "(>|%3E)", "(\"|%22)"] {
         text = text.replace(both_forms, "");
@@ -116,79 +125,88 @@ fn depends_on_encoding(test: &Test) -> bool {
     text.contains(['<', '>', '"'])
 }
 
-/// This is not exact: see [`Selection::inexact_condition`]. It serves requests whose whole query has a condition already.
+/// Splits by a decoded parameter, for requests that already have a condition on the whole query. The result is approximate; see [`Selection::inexact_condition`].
 pub(super) fn by_decoded_parameter<'a>(
-    visit: &Visit<'a>,
+    request: &SymbolicRequest<'a>,
     name: &str,
-    test: &Test,
+    test: &Predicate,
 ) -> Option<Vec<Case<'a>>> {
     if text_of(test).contains('%') {
         return None;
     }
-    by_field(visit, Field::Query(name), test)
+    by_field(request, Field::Query(name), test)
 }
 
-fn is_test_for_empty(test: &Test) -> bool {
-    matches!(test, Test::Equals(text) if text.is_empty())
+fn is_test_for_empty(test: &Predicate) -> bool {
+    matches!(test, Predicate::Equals(text) if text.is_empty())
 }
 
-fn by_field<'a>(visit: &Visit<'a>, field: Field<'_>, test: &Test) -> Option<Vec<Case<'a>>> {
+fn by_field<'a>(
+    request: &SymbolicRequest<'a>,
+    field: Field<'_>,
+    test: &Predicate,
+) -> Option<Vec<Case<'a>>> {
     let condition = match test {
-        Test::Equals(text) if text.starts_with('/') => format!("/^{}$/", escape(text)),
-        Test::Equals(text) => text.clone(),
-        Test::Matches(regex) => format!("/{}/", regex.source()),
-        Test::IsSet => "/[^0]|../".to_owned(),
-        Test::IsIn(_) => return None,
+        Predicate::Equals(text) if text.starts_with('/') => format!("/^{}$/", escape(text)),
+        Predicate::Equals(text) => text.clone(),
+        Predicate::Matches(regex) => format!("/{}/", regex.source()),
+        Predicate::IsSet => "/[^0]|../".to_owned(),
+        Predicate::IsIn(_) => return None,
     };
-    cases(visit, field, test, &condition, NOT_EMPTY)
+    cases(request, field, test, &condition, NOT_EMPTY)
 }
 
-fn by_item<'a>(visit: &Visit<'a>, list: List, name: &str, test: &Test) -> Option<Vec<Case<'a>>> {
+fn by_item<'a>(
+    request: &SymbolicRequest<'a>,
+    list: List,
+    name: &str,
+    test: &Predicate,
+) -> Option<Vec<Case<'a>>> {
     let field = match list {
         List::Cookies => Field::Header("cookie"),
         List::Query => Field::Query(WHOLE_QUERY),
     };
     let condition = list.condition(name, &list.passing_values(test)?)?;
     let not_empty = list.condition(name, &list.any_value())?;
-    cases(visit, field, test, &condition, &not_empty)
+    cases(request, field, test, &condition, &not_empty)
 }
 
-/// `condition` selects the values that pass the test, and `not_empty` all values that are not empty.
+/// Builds the cases for a field. `condition` matches the accepted values, and `not_empty` matches all non-empty values.
 fn cases<'a>(
-    visit: &Visit<'a>,
+    request: &SymbolicRequest<'a>,
     field: Field<'_>,
-    test: &Test,
+    test: &Predicate,
     condition: &str,
     not_empty: &str,
 ) -> Option<Vec<Case<'a>>> {
     let mut cases = Vec::new();
     if !is_test_for_empty(test) {
-        for selection in field.narrow(&visit.selection, condition)? {
-            cases.push(test.met(visit, selection, Vec::new()));
+        for selection in field.narrow(&request.selection, condition)? {
+            cases.push(test.matching_case(request, selection, Vec::new()));
         }
     }
     if test.accepts("") {
-        for selection in field.narrow(&visit.selection, not_empty)? {
+        for selection in field.narrow(&request.selection, not_empty)? {
             cases.push(Case {
-                visit: visit.with_selection(selection),
-                is_met: false,
+                request: request.with_selection(selection),
+                is_match: false,
             });
         }
-        cases.push(test.case(visit.clone(), ""));
+        cases.push(test.case(request.clone(), ""));
     }
     Some(cases)
 }
 
-/// Whether a route sees the value that nginx has in `$http_…`.
-fn routes_see_header(visit: &Visit<'_>, name: &str) -> bool {
-    let real_ip = &visit.http.real_ip;
+/// Returns whether routing sees the same header value as nginx's `$http_…` variable.
+fn routes_see_header(request: &SymbolicRequest<'_>, name: &str) -> bool {
+    let real_ip = &request.http.real_ip;
     // Behind trusted proxies, `X-Forwarded-Proto` is accurate enough for a redirect: see `Selection::inexact_condition`.
-    let trusts_proxies = visit.http.is_behind_tls_proxy || !real_ip.proxies.is_empty();
+    let trusts_proxies = request.http.is_behind_tls_proxy || !real_ip.proxies.is_empty();
     if name == "x-forwarded-proto" && trusts_proxies {
         return true;
     }
     // With these settings, `$http_x_a` also reads the header `X_A`.
-    let scope = &visit.server.scope;
+    let scope = &request.server.scope;
     let has_other_spellings = name.contains('-')
         && name != "user-agent"
         && (scope.is_on("underscores_in_headers") || scope.is_off("ignore_invalid_headers"));

@@ -1,35 +1,34 @@
-//! The headers of files. One route can serve the files of one location, and the fallback or the upstream of another.
+//! Translates nginx response headers for static files.
 //!
-//! The headers that both locations have stay in `response-transform`. The others go to the plugins `files`.
+//! One route can combine the files of one location with the fallback or upstream of another. Headers common to both locations stay in `response-transform`, and file-specific headers go to the `files` plugin.
 
 use super::action::Action;
 use super::responses::{self, Headers};
-use super::visit::Visit;
-use crate::draft::Remark;
+use super::symbolic_request::SymbolicRequest;
+use crate::draft::ImportWarning;
 use serde_json::{Value, json};
 
-/// Sets `default_type` of the plugin `files`.
-pub(super) fn set_default_type(lookup: &Visit<'_>, config: &mut Value) {
+/// Sets the `files` plugin's `default_type`.
+pub(super) fn set_default_type(lookup: &SymbolicRequest<'_>, config: &mut Value) {
     let media_type = lookup.scope.value("default_type");
     if let Some(media_type) = media_type.filter(|name| *name != "application/octet-stream") {
         config["default_type"] = json!(media_type);
     }
 }
 
-/// Gives the files in front of an upstream the headers that the upstream's location lacks. With `is_error`, that
-/// location only refuses.
-pub(super) fn add_in_front(
-    lookup: &Visit<'_>,
-    upstream: &Visit<'_>,
+/// Adds file-specific headers to a route that tries files before its upstream. `is_error` means that the fallback location always returns an error.
+pub(super) fn add_for_tried_files(
+    lookup: &SymbolicRequest<'_>,
+    upstream: &SymbolicRequest<'_>,
     is_error: bool,
     action: &mut Action,
 ) {
     let wanted = responses::appended_headers(lookup, false);
     let mut sent = responses::appended_headers(upstream, is_error);
-    // A further security header does a file no harm.
-    sent.retain(|name, _| !responses::is_protecting(name) || wanted.contains_key(name));
-    let further = responses::further_headers(&wanted, &sent);
-    sent.extend(further.clone());
+    // An extra security header on a file is harmless.
+    sent.retain(|name, _| !responses::is_security_header(name) || wanted.contains_key(name));
+    let additional = responses::additional_headers(&wanted, &sent);
+    sent.extend(additional.clone());
     if sent != wanted && can_separate_transforms(action) {
         separate_transforms(lookup, action);
         sent.clone_from(&wanted);
@@ -39,14 +38,14 @@ pub(super) fn add_in_front(
             .iter_mut()
             .filter(|plugin| is_tried_first(plugin))
         {
-            set_headers(&mut plugin["config"], &further);
+            set_headers(&mut plugin["config"], &additional);
         }
     }
     if sent != wanted {
         let text = "the files of this block get the `add_header` and `expires` of the location that follows";
         action
-            .remarks
-            .push(Remark::note(&lookup.block().place, text));
+            .warnings
+            .push(ImportWarning::note(&lookup.block().source_pos, text));
     }
 }
 
@@ -54,21 +53,20 @@ fn is_tried_first(plugin: &Value) -> bool {
     plugin["name"] == "files" && plugin["config"].get("accel_redirect").is_none()
 }
 
-/// Whether `from_files` selects just the files that are tried first. It also selects downloads, and misses the responses
-/// that a cache or a module has replaced.
+/// Returns whether the `from_files` condition matches exactly the `try_files` responses. It also matches `X-Accel-Redirect` downloads, and misses responses replaced by a cache or module.
 fn can_separate_transforms(action: &Action) -> bool {
-    let is_in_the_way = |plugin: &Value| {
+    let conflicts = |plugin: &Value| {
         plugin == "cache"
             || plugin["name"] == "cache"
             || plugin["config"].get("accel_redirect").is_some()
     };
     let has_module = action.cookie_module.is_some();
     let plugins = &action.plugins;
-    !has_module && plugins.iter().any(is_tried_first) && !plugins.iter().any(is_in_the_way)
+    !has_module && plugins.iter().any(is_tried_first) && !plugins.iter().any(conflicts)
 }
 
-/// Keeps the plugins `response-transform` of the route off its files, and gives the files their own.
-fn separate_transforms(lookup: &Visit<'_>, action: &mut Action) {
+/// Excludes files from the route's `response-transform` plugins and adds separate plugins for them.
+fn separate_transforms(lookup: &SymbolicRequest<'_>, action: &mut Action) {
     let is_transform = |plugin: &&mut Value| plugin["name"] == "response-transform";
     for plugin in action.plugins.iter_mut().filter(is_transform) {
         // `charset` and `sub_filter` usually belong to the whole server.
@@ -94,7 +92,7 @@ fn separate_transforms(lookup: &Visit<'_>, action: &mut Action) {
     action.uses_rest |= own.uses_rest;
     action.used_groups.extend(own.used_groups);
     action.used_host_groups.extend(own.used_host_groups);
-    action.remarks.extend(own.remarks);
+    action.warnings.extend(own.warnings);
 }
 
 pub(super) fn set_headers(config: &mut Value, headers: &Headers) {
@@ -107,8 +105,8 @@ pub(super) fn set_headers(config: &mut Value, headers: &Headers) {
     }
 }
 
-/// Sets `cache_control` of the plugin `files`, on a route that has no upstream.
-pub(super) fn set_cache_control(lookup: &Visit<'_>, config: &mut Value) {
+/// Sets the `files` plugin's `cache_control` on a route without an upstream.
+pub(super) fn set_cache_control(lookup: &SymbolicRequest<'_>, config: &mut Value) {
     let mut headers = responses::appended_headers(lookup, false);
     headers.retain(|name, value| {
         name.eq_ignore_ascii_case("cache-control") && responses::is_fixed(value)
@@ -119,11 +117,14 @@ pub(super) fn set_cache_control(lookup: &Visit<'_>, config: &mut Value) {
     set_headers(config, &headers);
 }
 
-/// The page of a single-page application must keep the security headers of its own location. The plugin `files` already
-/// keeps it out of caches.
-pub(super) fn add_those_of_fallback(lookup: &Visit<'_>, page: &Visit<'_>, config: &mut Value) {
+/// Adds the security headers of the location that serves a single-page application's fallback page. The `files` plugin already disables caching for that page.
+pub(super) fn add_fallback_headers(
+    lookup: &SymbolicRequest<'_>,
+    page: &SymbolicRequest<'_>,
+    config: &mut Value,
+) {
     let mut wanted = responses::appended_headers(page, false);
-    wanted.retain(|name, _| responses::is_protecting(name));
+    wanted.retain(|name, _| responses::is_security_header(name));
     let sent = responses::appended_headers(lookup, false);
-    set_headers(config, &responses::further_headers(&wanted, &sent));
+    set_headers(config, &responses::additional_headers(&wanted, &sent));
 }

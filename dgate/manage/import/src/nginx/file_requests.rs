@@ -1,141 +1,147 @@
-//! Sets apart the requests for files that the plugin `files` would not treat as nginx does.
+//! Creates separate routes for static file requests that the `files` plugin would handle differently from nginx.
 
-use super::answers;
 use super::expression::Expression;
+use super::handlers;
 use super::index_files::{configured_names, is_current, is_guarded};
 use super::locations::modifier_and_path;
 use super::paths::Paths;
 use super::pcre;
 use super::static_files;
 use super::steps::{self, Outcome};
+use super::symbolic_request::SymbolicRequest;
 use super::syntax::Directive;
 use super::template::{Piece, Template};
-use super::visit::Visit;
-use crate::draft::Remark;
+use crate::draft::ImportWarning;
 use crate::regex::escape;
 use std::path::PathBuf;
 
 /// Returns the outcomes for file requests that need their own routes. These routes precede the general one.
-pub(super) fn exceptions<'a>(visit: &Visit<'a>) -> Result<Vec<Outcome<'a>>, Remark> {
-    if visit.file_lookup.is_some() || visit.path != Template::path() {
+pub(super) fn exceptions<'a>(
+    request: &SymbolicRequest<'a>,
+) -> Result<Vec<Outcome<'a>>, ImportWarning> {
+    if request.file_lookup.is_some() || request.path != Template::path() {
         return Ok(Vec::new());
     }
-    let mut outcomes = Vec::from_iter(folder_of_alias(visit));
-    if let Some(mut index) = to_index_script(visit) {
-        steps::count_redirect(&mut index, visit.block())?;
+    let mut outcomes = Vec::from_iter(alias_slash_redirect(request));
+    if let Some(mut index) = to_index_script(request) {
+        steps::count_redirect(&mut index, request.block())?;
         outcomes.push(Outcome::Continues(index));
     }
     Ok(outcomes)
 }
 
-/// Narrows the visit to GET, HEAD and POST, for which nginx looks up the file. It refuses other methods.
-pub(super) fn looked_up<'a>(visit: &Visit<'a>) -> Option<Visit<'a>> {
+/// Narrows the request to GET, HEAD and POST. nginx rejects other methods before looking up the file.
+pub(super) fn with_lookup_methods<'a>(
+    request: &SymbolicRequest<'a>,
+) -> Option<SymbolicRequest<'a>> {
     let methods = ["GET", "HEAD", "POST"].map(str::to_owned).to_vec();
-    Some(visit.with_selection(visit.selection.with_methods(methods)?))
+    Some(request.with_selection(request.selection.with_methods(methods)?))
 }
 
-/// Without `try_files`, `error_page 404 = @app` does not get a DELETE, because that is refused before a file is missed.
-pub(super) fn without_other_methods<'a>(visit: &Visit<'a>) -> Option<Vec<Outcome<'a>>> {
-    static_files::handler_of_missing_files(visit)?;
-    let pages = visit.scope.all("error_page");
-    let passes_on =
+/// Splits off the methods that get 405. Without `try_files`, nginx rejects a DELETE before the file lookup, so it never reaches `error_page 404 = @app`.
+pub(super) fn without_other_methods<'a>(request: &SymbolicRequest<'a>) -> Option<Vec<Outcome<'a>>> {
+    static_files::not_found_handler(request)?;
+    let pages = request.scope.all("error_page");
+    let redirects_internally =
         |page: &&Directive| page.has_arg("405") && (page.has_arg("=") || page.has_arg("=200"));
-    let has_try_files = visit.block().child("try_files").is_some();
-    if has_try_files || visit.file_lookup.is_some() || pages.iter().any(passes_on) {
+    let has_try_files = request.block().child("try_files").is_some();
+    if has_try_files || request.file_lookup.is_some() || pages.iter().any(redirects_internally) {
         return None;
     }
-    let reading = looked_up(visit);
-    let count = |visit: &Visit<'_>| visit.selection.methods.len();
-    if reading.as_ref().map(count) == Some(count(visit)) {
+    let reading = with_lookup_methods(request);
+    let count = |request: &SymbolicRequest<'_>| request.selection.methods.len();
+    if reading.as_ref().map(count) == Some(count(request)) {
         return None;
     }
-    let mut others = visit.clone();
+    let mut others = request.clone();
     others.label.push_str(" other methods");
-    others.passed_scopes.push(visit.scope.clone());
-    let refused = answers::status(&others, 405);
+    others.passed_scopes.push(request.scope.clone());
+    let rejected = handlers::status(&others, 405);
     let mut outcomes = steps::continuing(Vec::from_iter(reading));
-    outcomes.push(Outcome::ended(others, refused));
+    outcomes.push(Outcome::ended(others, rejected));
     Some(outcomes)
 }
 
-/// Narrows the visit to one path that names a folder. Its requests have passed the checks of their location.
-fn for_folder<'a>(visit: &Visit<'a>, path: &str) -> Option<Visit<'a>> {
-    let tried = static_files::tried_files(visit);
+/// Narrows the request to one directory path and records the location's access checks as passed.
+fn for_dir<'a>(request: &SymbolicRequest<'a>, path: &str) -> Option<SymbolicRequest<'a>> {
+    let tried = static_files::tried_files(request);
     let tries_folders = tried.is_none_or(|files| files.iter().any(|file| file == "$uri/"));
     let is_plain_list = tried.is_none_or(|files| {
         let mut earlier = files.iter().take_while(|file| *file != "$uri/");
         earlier.all(|file| file == "$uri")
     });
-    if !tries_folders || !is_plain_list || !visit.selection.paths.contains(path) {
+    if !tries_folders || !is_plain_list || !request.selection.paths.contains(path) {
         return None;
     }
-    let mut folder = looked_up(visit)?;
-    folder.selection.paths = Paths::Exact(path.to_owned());
-    folder.passed_scopes.push(visit.scope.clone());
-    Some(folder)
+    let mut dir = with_lookup_methods(request)?;
+    dir.selection.paths = Paths::Exact(path.to_owned());
+    dir.passed_scopes.push(request.scope.clone());
+    Some(dir)
 }
 
-/// Handles a request for `/media` in `location /media { alias /srv/media/; }`, which names a folder without a trailing
+/// Handles a request for `/media` in `location /media { alias /srv/media/; }`, which names a directory without a trailing
 /// slash.
-fn folder_of_alias<'a>(visit: &Visit<'a>) -> Option<Outcome<'a>> {
-    let (alias, prefix) = alias_and_prefix(visit)?;
+fn alias_slash_redirect<'a>(request: &SymbolicRequest<'a>) -> Option<Outcome<'a>> {
+    let (alias, prefix) = alias_and_prefix(request)?;
     if !alias.ends_with('/') || prefix.ends_with('/') {
         return None;
     }
-    let folder = for_folder(visit, prefix)?;
-    let action = answers::slash_redirect(&folder);
-    Some(Outcome::ended(folder, action))
+    let dir = for_dir(request, prefix)?;
+    let action = handlers::slash_redirect(&dir);
+    Some(Outcome::ended(dir, action))
 }
 
-/// Sends requests for the location's top folder to the location that handles its `index.php`.
-fn to_index_script<'a>(visit: &Visit<'a>) -> Option<Visit<'a>> {
-    let (Paths::Exact(path) | Paths::Prefix(path)) = &visit.selection.paths else {
+/// Redirects requests for the location's top directory to the location that handles its `index.php`.
+fn to_index_script<'a>(request: &SymbolicRequest<'a>) -> Option<SymbolicRequest<'a>> {
+    let (Paths::Exact(path) | Paths::Prefix(path)) = &request.selection.paths else {
         return None;
     };
-    let mut index = for_folder(visit, path).filter(|_| path.ends_with('/'))?;
-    index.path = script_of(visit, path)?.as_str().into();
+    let mut index = for_dir(request, path).filter(|_| path.ends_with('/'))?;
+    index.path = script_of(request, path)?.as_str().into();
     index.needs_location = true;
     index.label.push_str(" index");
     Some(index)
 }
 
-/// Returns the path of a folder's index, if that is a script which another location handles.
-fn script_of(visit: &Visit<'_>, folder: &str) -> Option<String> {
-    let (root, below) = static_files::place_on_disk(visit, &folder.into()).ok()??;
+/// Returns the path of a directory's index file if it is a script handled by another location.
+fn script_of(request: &SymbolicRequest<'_>, dir: &str) -> Option<String> {
+    let (root, below) = static_files::resolve_file_path(request, &dir.into()).ok()??;
     let on_disk = PathBuf::from(format!("{root}{}", below.constant()?));
-    let is_here = on_disk.is_dir();
-    let mut names = configured_names(visit).into_iter();
-    let name = names.find(|name| !is_here || on_disk.join(name).is_file())?;
-    let path = format!("{folder}{name}");
-    let entry = visit
+    let exists_locally = on_disk.is_dir();
+    let mut names = configured_names(request).into_iter();
+    let name = names.find(|name| !exists_locally || on_disk.join(name).is_file())?;
+    let path = format!("{dir}{name}");
+    let entry = request
         .locations
         .iter()
         .find(|entry| entry.paths.contains(&path))?;
-    // For the configuration of another machine, a location for this very file shows that it exists.
+    // If the directory is not on this machine, assume that a file with a dedicated location exists.
     let is_named = matches!(&entry.paths, Paths::Exact(own) | Paths::Prefix(own) if *own == path);
     let is_script = name.ends_with(".php") && !name.contains(['$', '/']);
     let has_handler = is_guarded(entry) || entry.blocks.last()?.child("try_files").is_some();
-    (is_script && has_handler && (is_here || is_named) && !is_current(visit, entry)).then_some(path)
+    (is_script && has_handler && (exists_locally || is_named) && !is_current(request, entry))
+        .then_some(path)
 }
 
-/// Returns the folder of the `alias` in effect, and the part of the path that it replaces.
-fn alias_and_prefix<'a>(visit: &Visit<'a>) -> Option<(&'a str, &'a str)> {
-    let alias = static_files::root_or_alias(visit).filter(|found| found.name == "alias")?;
-    let (modifier, prefix) = modifier_and_path(static_files::owner_of(visit, alias)?);
+/// Returns the effective `alias` directory and the path prefix that it replaces.
+fn alias_and_prefix<'a>(request: &SymbolicRequest<'a>) -> Option<(&'a str, &'a str)> {
+    let alias = static_files::root_or_alias(request).filter(|found| found.name == "alias")?;
+    let (modifier, prefix) = modifier_and_path(static_files::owner_of(request, alias)?);
     (!modifier.starts_with('~')).then(|| (alias.arg(0), prefix))
 }
 
-/// Handles a regular expression inside a location with `alias`. The path after the prefix becomes a group, so that the
-/// route can name it.
-pub(super) fn with_group_below_alias<'a>(visit: &Visit<'a>) -> Option<Visit<'a>> {
-    let paths = &visit.selection.paths;
+/// Handles a regex location nested in a location with `alias`, by capturing the path after the prefix as a route parameter.
+pub(super) fn with_group_below_alias<'a>(
+    request: &SymbolicRequest<'a>,
+) -> Option<SymbolicRequest<'a>> {
+    let paths = &request.selection.paths;
     let Paths::Regex(regex) = paths else {
         return None;
     };
-    let (_, prefix) = alias_and_prefix(visit)?;
-    let tried = static_files::tried_files(visit).unwrap_or_default();
+    let (_, prefix) = alias_and_prefix(request)?;
+    let tried = static_files::tried_files(request).unwrap_or_default();
     let has_fixed_file = tried.iter().any(|file| !file.contains('$'));
-    if visit.path != Template::path() || visit.file_lookup.is_some() || has_fixed_file {
+    if request.path != Template::path() || request.file_lookup.is_some() || has_fixed_file {
         return None;
     }
     let head = format!("^{}", escape(prefix));
@@ -144,7 +150,9 @@ pub(super) fn with_group_below_alias<'a>(visit: &Visit<'a>) -> Option<Visit<'a>>
         regex.source().replacen("(?:/", "/(?:", 1),
         regex.source().replacen("(?i:/", "/(?i:", 1),
     ];
-    let rests = sources.iter().filter(|source| pcre::is_sequence(source));
+    let rests = sources
+        .iter()
+        .filter(|source| pcre::has_no_top_level_alternation(source));
     let rests = rests.filter_map(|source| Some(source.strip_prefix(&head)?.to_owned()));
     let rests = rests.chain(paths.rest_after(prefix));
     let mut candidates =
@@ -153,16 +161,19 @@ pub(super) fn with_group_below_alias<'a>(visit: &Visit<'a>) -> Option<Visit<'a>>
         let candidate = Paths::Regex(candidate.clone());
         candidate.covers(paths) && paths.covers(&candidate)
     })?;
-    let mut named = visit.clone();
+    let mut named = request.clone();
     let group = Piece::Group(grouped.origin().to_owned(), 1);
     named.path = Template::from(prefix).followed_by(&group.into());
     named.selection.paths = Paths::Regex(grouped);
     Some(named)
 }
 
-/// In a location with `alias`, nginx removes the prefix from an entry with variables, as in `/app//index.php?$args`.
-pub(super) fn without_alias_prefix(visit: &Visit<'_>, directive: &Directive) -> Option<Directive> {
-    let (_, prefix) = alias_and_prefix(visit)?;
+/// Strips the location prefix from a `try_files` fallback with variables, such as `/app//index.php?$args`, as nginx does under `alias`.
+pub(super) fn without_alias_prefix(
+    request: &SymbolicRequest<'_>,
+    directive: &Directive,
+) -> Option<Directive> {
+    let (_, prefix) = alias_and_prefix(request)?;
     let mut changed = directive.clone();
     let last = changed.args.last_mut()?;
     let target = last.strip_prefix(prefix)?.to_owned();

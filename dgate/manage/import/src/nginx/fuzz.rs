@@ -1,4 +1,4 @@
-//! The fuzz target for configurations of nginx: each gets a translation, or an error with its line.
+//! Fuzzes the nginx importer. Every input must produce a translation or an error with a line number.
 
 use super::syntax;
 use dgate_core::fuzz::FuzzTarget;
@@ -26,7 +26,11 @@ fn check(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     if let Ok(directives) = syntax::parse(FILE, &text) {
         let lines = text.split('\n').count();
-        assert!(directives.iter().all(|found| found.place.line <= lines));
+        assert!(
+            directives
+                .iter()
+                .all(|found| found.source_pos.line <= lines)
+        );
     }
     match super::translate(Path::new(FILE), input) {
         Ok(draft) => assert!(draft.to_yaml().contains("version: 1\n")),

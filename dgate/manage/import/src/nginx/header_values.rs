@@ -1,32 +1,32 @@
-//! Translates the value of a header, with its variables, into a text with placeholders.
+//! Translates header values with nginx variables into strings with DGate placeholders.
 
 use super::action::Action;
 use super::auth_variables::with_unset_variables;
 use super::forwarded;
+use super::symbolic_request::SymbolicRequest;
 use super::syntax::Directive;
 use super::template::{Piece, Template};
 use super::upstreams::Target;
-use super::visit::Visit;
 use serde_json::{Value, json};
 
-/// The value of a directive that has a name and a value. It turns placeholders on in `config` if it needs them.
+/// Renders the value of a header directive, enabling `placeholders` in `config` if needed.
 pub(super) fn render(
-    visit: &Visit<'_>,
+    request: &SymbolicRequest<'_>,
     set: &Directive,
     action: &mut Action,
     config: &mut Value,
 ) -> Option<String> {
-    let template = visit.expand(set, set.arg(1)).ok()?;
-    let template = forwarded::ignoring_proxies(visit, &template);
+    let template = request.expand(set, set.arg(1)).ok()?;
+    let template = forwarded::ignoring_forwarded_headers(request, &template);
     let template = Template::from_iter(template.pieces().iter().map(without_decoding));
-    let text = action.render(&template, &visit.selection.paths)?;
+    let text = action.render(&template, &request.selection.paths)?;
     if template.constant().is_none() {
         config["placeholders"] = json!(true);
     }
     Some(text.replace(['\r', '\n'], " "))
 }
 
-/// `$arg_name` is not decoded.
+/// Selects raw query placeholders, because nginx does not decode `$arg_name`.
 fn without_decoding(piece: &Piece) -> Piece {
     match piece {
         Piece::Placeholder(name) => {
@@ -36,9 +36,12 @@ fn without_decoding(piece: &Piece) -> Piece {
     }
 }
 
-/// Returns a copy of the visit with the variables that have their values only when nginx calls an upstream.
-pub(super) fn for_upstream<'a>(visit: &Visit<'a>, target: &Target<'_>) -> Visit<'a> {
-    let mut known = with_unset_variables(visit);
+/// Returns a copy of the request with the variables that nginx defines only while proxying.
+pub(super) fn for_upstream<'a>(
+    request: &SymbolicRequest<'a>,
+    target: &Target<'_>,
+) -> SymbolicRequest<'a> {
+    let mut known = with_unset_variables(request);
     let default_port = if target.has_tls { "443" } else { "80" };
     let address = target.address.as_str();
     let address = if address.starts_with("unix:") {

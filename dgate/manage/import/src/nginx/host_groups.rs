@@ -1,12 +1,12 @@
-//! The groups of an expression for hosts, as in `server_name ~^www\.(.*)$`. They become parameters of the route.
+//! Translates capture groups in nginx host regexes, as in `server_name ~^www\.(.*)$`, into route parameters.
 
 use super::action::Action;
-use super::expression::{Expression, some_path_matches};
+use super::expression::{Expression, any_string_matches};
 use super::hosts::Host;
 use super::pcre;
+use super::symbolic_request::{SymbolicRequest, variables_in};
 use super::syntax::Directive;
 use super::template::{Captures, Piece};
-use super::visit::{Visit, variables_in};
 use std::collections::BTreeSet;
 
 pub(super) fn captures(regex: &Expression) -> Captures {
@@ -15,31 +15,31 @@ pub(super) fn captures(regex: &Expression) -> Captures {
     [None].into_iter().chain(groups).collect()
 }
 
-/// Gives each expression of `server_name` a visit of its own, if the server reads its groups.
-pub(super) fn split(mut visit: Visit<'_>) -> Vec<Visit<'_>> {
-    let mut visits = Vec::new();
-    for host in visit.selection.hosts.clone() {
+/// Splits off the requests for each `server_name` regex whose capture groups the server uses.
+pub(super) fn split(mut request: SymbolicRequest<'_>) -> Vec<SymbolicRequest<'_>> {
+    let mut requests = Vec::new();
+    for host in request.selection.hosts.clone() {
         let Host::Regex(regex) = &host else {
             continue;
         };
-        if regex.group_count() < 2 || !reads_groups(visit.server.block, regex, true) {
+        if regex.group_count() < 2 || !reads_groups(request.server.block, regex, true) {
             continue;
         }
-        let mut own = visit.clone();
+        let mut own = request.clone();
         own.selection.hosts = vec![host.clone()];
         own.set_captures(regex, captures(regex));
-        visits.push(own);
-        let matches_all = !some_path_matches("", &[], &[regex]);
+        requests.push(own);
+        let matches_all = !any_string_matches("", &[], &[regex]);
         let is_left = |other: &Host| *other != host && !(matches_all && *other == Host::Any);
-        visit.selection.hosts.retain(is_left);
+        request.selection.hosts.retain(is_left);
     }
-    if !visit.selection.hosts.is_empty() {
-        visits.push(visit);
+    if !request.selection.hosts.is_empty() {
+        requests.push(request);
     }
-    visits
+    requests
 }
 
-/// `keeps_numbers` says whether `$1` still belongs to the host.
+/// Returns whether a directive or its children use the regex's groups. `keeps_numbers` is true while `$1` still refers to the host regex.
 fn reads_groups(directive: &Directive, regex: &Expression, keeps_numbers: bool) -> bool {
     let is_test = |arg: &String| arg.starts_with('~');
     let has_expression = directive.name == "rewrite" || directive.args.iter().any(is_test);
@@ -53,7 +53,7 @@ fn reads_groups(directive: &Directive, regex: &Expression, keeps_numbers: bool) 
     names.any(is_group) || children.any(|child| reads_groups(child, regex, keeps_numbers))
 }
 
-/// The hosts with a name for each group that the action uses. `None` if they lack one of those groups.
+/// Names the host capture groups that the action uses. Returns `None` if the hosts do not provide all of them.
 pub(super) fn named(hosts: &[Host], action: &Action) -> Option<Vec<Host>> {
     let used = &action.used_host_groups;
     if used.is_empty() {

@@ -1,6 +1,6 @@
-//! The names of `server_name`, and their precedence in nginx and in DGate.
+//! Host patterns from nginx's `server_name`, and their precedence in nginx and DGate.
 
-use super::expression::{Expression, some_path_matches};
+use super::expression::{Expression, any_string_matches};
 use crate::regex::escape;
 use dgate_pattern::host::DomainPattern;
 use std::cmp::Reverse;
@@ -13,12 +13,12 @@ pub(super) enum Host {
     /// `www.*`, without the star.
     Prefix(String),
     Regex(Expression),
-    /// What the default server of a port gets.
+    /// Any host, as matched by a port's default server.
     Any,
 }
 
 impl Host {
-    /// Empty for a name that no request has, such as `_`. `None` for an expression without a translation.
+    /// Parses a server name. Returns an empty list for names that never match, such as `_`, and `None` for an untranslatable regex.
     pub(super) fn from_server_name(name: &str) -> Option<Vec<Self>> {
         if let Some(regex) = name.strip_prefix('~') {
             return Some(vec![Self::Regex(Expression::from_pcre(regex, false)?)]);
@@ -79,8 +79,7 @@ impl Host {
         }
     }
 
-    /// Its hosts that also match `regex`, or `None` if patterns cannot express them. An expression in the result has
-    /// the origin of `regex` if it has the same groups.
+    /// Intersects this pattern with `regex`, or returns `None` if the result cannot be expressed. Resulting regexes keep the origin of `regex` if they have the same capture groups.
     pub(super) fn intersection(&self, regex: &Expression) -> Option<Vec<Self>> {
         let source = match self {
             Self::Exact(name) => format!("^{}$", escape(name)),
@@ -92,10 +91,10 @@ impl Host {
         let own = Expression::from_source(&source)?;
         let lower_case = Expression::from_source("^[^A-Z]*$")?;
         let is_within = |part: &Expression, whole: &Expression| {
-            !some_path_matches("", &[&lower_case, part], &[whole])
+            !any_string_matches("", &[&lower_case, part], &[whole])
         };
         let misses_hosts = |parts: &[Expression]| {
-            some_path_matches("", &[&lower_case, &own, regex], &Vec::from_iter(parts))
+            any_string_matches("", &[&lower_case, &own, regex], &Vec::from_iter(parts))
         };
         if is_within(regex, &own) {
             return Some(vec![Self::Regex(regex.clone())]);
@@ -136,7 +135,7 @@ impl Host {
         candidates.into_iter().flatten().collect()
     }
 
-    /// The host with the lowest rank gets a request. Among regular expressions, the first in the file does.
+    /// Returns the precedence in nginx. The lowest rank wins, and regexes are tried in source order.
     pub(super) fn rank_in_nginx(&self) -> (u8, Reverse<usize>) {
         match self {
             Self::Exact(_) => (0, Reverse(0)),
@@ -147,7 +146,7 @@ impl Host {
         }
     }
 
-    /// The host with the lowest rank gets a request.
+    /// Returns the precedence in DGate. The lowest rank wins.
     pub(super) fn rank_in_dgate(&self) -> (u8, Reverse<usize>) {
         match self {
             Self::Exact(_) => (0, Reverse(0)),

@@ -1,11 +1,11 @@
-//! Reads a configuration with the files that it includes, from the disk or from the output of `nginx -T`.
+//! Loads an nginx configuration and expands its `include` directives, from disk or from `nginx -T` output.
 //!
-//! An `include` whose file is missing stays in the tree, and closes the routes of its block.
+//! An `include` of a missing file stays in the tree, which makes the enclosing block's routes fail closed.
 
 use super::expression::Expression;
 use super::syntax::{self, Directive};
-use crate::draft::Remark;
-use crate::literals::without_marks;
+use crate::draft::ImportWarning;
+use crate::literals::without_markers;
 use dgate_model::input::text;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -14,13 +14,13 @@ use std::path::{Path, PathBuf};
 
 const MAX_INCLUDE_DEPTH: usize = 16;
 const MAX_FILES: usize = 10_000;
-/// For all files together. A file counts each time that it is included.
+/// The maximum total size. A file counts each time it is included.
 const MAX_BYTES: usize = 16 << 20;
 
 const DUMP_MARK: &str = "# configuration file ";
-const SITE_FOLDERS: [&str; 4] = ["sites-enabled", "sites-available", "conf.d", "http.d"];
+const SITE_DIRS: [&str; 4] = ["sites-enabled", "sites-available", "conf.d", "http.d"];
 
-/// The files of distributions and of Certbot, with as much of their content as matters.
+/// Substitutes for standard distribution and Certbot files, reduced to the content that affects the translation.
 const WELL_KNOWN_FILES: [(&str, &str); 8] = [
     ("proxy_params", "proxy_set_header Host $http_host;"),
     ("mime.types", ""),
@@ -32,14 +32,14 @@ const WELL_KNOWN_FILES: [(&str, &str); 8] = [
     ("scgi_params", ""),
 ];
 
-pub(super) struct Source {
+pub(super) struct LoadedConfig {
     pub(super) directives: Vec<Directive>,
-    /// Relative paths start here.
-    pub(super) folder: PathBuf,
-    pub(super) remarks: Vec<Remark>,
+    /// The base directory for relative paths.
+    pub(super) dir: PathBuf,
+    pub(super) warnings: Vec<ImportWarning>,
 }
 
-pub(super) fn load(file: &Path, bytes: &[u8]) -> Result<Source, String> {
+pub(super) fn load(file: &Path, bytes: &[u8]) -> Result<LoadedConfig, String> {
     let mut file = file.to_owned();
     let mut text = decode(bytes);
     let dumped = split_dump(&text);
@@ -48,29 +48,29 @@ pub(super) fn load(file: &Path, bytes: &[u8]) -> Result<Source, String> {
         text.clone_from(first_text);
     }
     let mut loader = Loader {
-        folder: configuration_folder(&file),
+        dir: config_dir(&file),
         dumped: dumped.into_iter().collect(),
         open_files: Vec::new(),
         files: 0,
         bytes: 0,
-        remarks: Vec::new(),
+        warnings: Vec::new(),
     };
     let directives = loader.file(&file, &text, false)?;
-    Ok(Source {
+    Ok(LoadedConfig {
         directives,
-        folder: loader.folder,
-        remarks: loader.remarks,
+        dir: loader.dir,
+        warnings: loader.warnings,
     })
 }
 
-/// nginx reads bytes, so comments may have any encoding.
+/// Decodes a file, lossily if necessary, because nginx allows any encoding in comments.
 pub(super) fn decode(bytes: &[u8]) -> String {
     let text = text::decode(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes));
     let text = text.trim_start_matches('\u{feff}');
-    without_marks(text)
+    without_markers(text)
 }
 
-/// Reads a regular file, and not more of it than exceeds the limit.
+/// Reads a regular file, stopping one byte past the size limit.
 pub(super) fn read(path: &Path) -> Option<String> {
     if !path.is_file() {
         return None;
@@ -81,16 +81,16 @@ pub(super) fn read(path: &Path) -> Option<String> {
     Some(decode(&bytes))
 }
 
-fn configuration_folder(file: &Path) -> PathBuf {
-    let mut folder = std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
-    folder.pop();
-    if SITE_FOLDERS.iter().any(|name| folder.ends_with(name)) {
-        folder.pop();
+fn config_dir(file: &Path) -> PathBuf {
+    let mut dir = std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
+    dir.pop();
+    if SITE_DIRS.iter().any(|name| dir.ends_with(name)) {
+        dir.pop();
     }
-    folder
+    dir
 }
 
-/// The files in the output of `nginx -T`, or none if this is another text.
+/// Splits `nginx -T` output into files. Returns an empty list for any other input.
 fn split_dump(text: &str) -> Vec<(PathBuf, String)> {
     let mut files: Vec<(PathBuf, String)> = Vec::new();
     for line in text.lines() {
@@ -108,12 +108,12 @@ fn split_dump(text: &str) -> Vec<(PathBuf, String)> {
 }
 
 struct Loader {
-    folder: PathBuf,
+    dir: PathBuf,
     dumped: BTreeMap<PathBuf, String>,
     open_files: Vec<PathBuf>,
     files: usize,
     bytes: usize,
-    remarks: Vec<Remark>,
+    warnings: Vec<ImportWarning>,
 }
 
 impl Loader {
@@ -150,33 +150,33 @@ impl Loader {
     }
 
     fn include(&mut self, include: Directive, in_server: bool) -> Result<Vec<Directive>, String> {
-        let place = &include.place;
+        let source_pos = &include.source_pos;
         if self.open_files.len() > MAX_INCLUDE_DEPTH {
             return Err(format!(
-                "{place}: includes are nested more than {MAX_INCLUDE_DEPTH} deep"
+                "{source_pos}: includes are nested more than {MAX_INCLUDE_DEPTH} deep"
             ));
         }
-        let pattern = self.folder.join(include.arg(0));
+        let pattern = self.dir.join(include.arg(0));
         let paths = if has_wildcard(include.arg(0)) {
             self.matching_files(&pattern)
         } else {
             vec![pattern.clone()]
         };
-        if paths.is_empty() && self.lacks_folder(&pattern) {
-            // Any other folder may have rules for all servers.
-            let mut folders = pattern.iter();
-            let has_sites = folders.any(|folder| SITE_FOLDERS.iter().any(|name| folder == *name));
-            if (in_server || !has_sites) && !is_of_this_machine(Path::new(include.arg(0))) {
+        if paths.is_empty() && self.lacks_dir(&pattern) {
+            // Unless the directory holds sites, it may contain access rules for all servers.
+            let mut dirs = pattern.iter();
+            let has_sites = dirs.any(|dir| SITE_DIRS.iter().any(|name| dir == *name));
+            if (in_server || !has_sites) && !is_local_include(Path::new(include.arg(0))) {
                 return Ok(vec![include]);
             }
             let text = "the folder of this `include` is missing, so it includes nothing, as in nginx. \
                 If the file is from another machine, copy that folder too: it may restrict access";
-            self.remarks.push(Remark::note(place, text));
+            self.warnings.push(ImportWarning::note(source_pos, text));
         }
         let mut directives = Vec::new();
         for path in paths {
             if self.open_files.contains(&path) {
-                return Err(format!("{place}: {} includes itself", path.display()));
+                return Err(format!("{source_pos}: {} includes itself", path.display()));
             }
             match self.text_of(&path) {
                 Some(text) => directives.extend(self.file(&path, &text, in_server)?),
@@ -197,17 +197,17 @@ impl Loader {
         })
     }
 
-    /// Whether the files may exist on another machine. Distributions include some folders that are empty.
-    fn lacks_folder(&self, pattern: &Path) -> bool {
-        let Some(folder) = pattern.parent() else {
+    /// Returns whether a pattern's directory is missing, ignoring the usually empty directories that distributions include.
+    fn lacks_dir(&self, pattern: &Path) -> bool {
+        let Some(dir) = pattern.parent() else {
             return false;
         };
         let usually_empty = ["default.d", "modules-enabled", "modules"];
-        let is_optional = usually_empty.iter().any(|name| folder.ends_with(name));
-        self.dumped.is_empty() && !is_optional && !folder.is_dir()
+        let is_optional = usually_empty.iter().any(|name| dir.ends_with(name));
+        self.dumped.is_empty() && !is_optional && !dir.is_dir()
     }
 
-    /// In the order of their names, as nginx reads them.
+    /// Expands a glob pattern, sorted by name as in nginx.
     fn matching_files(&self, pattern: &Path) -> Vec<PathBuf> {
         let mut paths = vec![PathBuf::new()];
         for part in pattern {
@@ -220,7 +220,7 @@ impl Loader {
                 let name = path.file_name().unwrap_or_default().to_string_lossy();
                 !name.starts_with('.') && wildcard.matches(&name)
             };
-            let entries = paths.iter().flat_map(|folder| self.entries(folder));
+            let entries = paths.iter().flat_map(|dir| self.entries(dir));
             paths = entries.filter(is_wanted).take(MAX_FILES + 1).collect();
         }
         paths.retain(|path| self.dumped.contains_key(path) || path.is_file());
@@ -229,29 +229,29 @@ impl Loader {
         paths
     }
 
-    fn entries(&self, folder: &Path) -> Vec<PathBuf> {
+    fn entries(&self, dir: &Path) -> Vec<PathBuf> {
         if self.dumped.is_empty() {
-            let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+            let entries = fs::read_dir(dir).into_iter().flatten().flatten();
             return entries.map(|entry| entry.path()).collect();
         }
         let ancestors = self.dumped.keys().flat_map(|path| path.ancestors());
-        let entries = ancestors.filter(|path| path.parent() == Some(folder));
+        let entries = ancestors.filter(|path| path.parent() == Some(dir));
         entries.map(Path::to_owned).collect()
     }
 }
 
-/// Whether nginx could run here without the folder of this pattern, as written in an `include`.
-fn is_of_this_machine(pattern: &Path) -> bool {
-    let Some(folder) = pattern.parent() else {
+/// Returns whether an `include` pattern appears to be written for this machine, so that nginx would also find no files.
+fn is_local_include(pattern: &Path) -> bool {
+    let Some(dir) = pattern.parent() else {
         return false;
     };
     if pattern.is_absolute() {
         // The parent `/` does not count: it exists everywhere, so it does not show that the config is from this machine.
-        let parent = folder.parent().filter(|parent| parent.parent().is_some());
+        let parent = dir.parent().filter(|parent| parent.parent().is_some());
         return parent.is_some_and(Path::is_dir);
     }
-    // The parent of a relative folder exists wherever the file was copied to, so only the usual names count.
-    SITE_FOLDERS.iter().any(|name| folder == Path::new(name))
+    // A relative path's parent exists wherever the file is copied, so only well-known directory names qualify.
+    SITE_DIRS.iter().any(|name| dir == Path::new(name))
 }
 
 fn has_wildcard(text: &str) -> bool {
@@ -260,12 +260,12 @@ fn has_wildcard(text: &str) -> bool {
 
 fn wildcard_expression(wildcard: &str) -> Option<Expression> {
     let mut source = String::from("^");
-    for letter in wildcard.replace("[!", "[^").chars() {
-        match letter {
+    for ch in wildcard.replace("[!", "[^").chars() {
+        match ch {
             '*' => source.push_str(".*"),
             '?' => source.push('.'),
-            '.' | '+' | '(' | ')' | '{' | '}' | '|' | '$' | '\\' => source.extend(['\\', letter]),
-            _ => source.push(letter),
+            '.' | '+' | '(' | ')' | '{' | '}' | '|' | '$' | '\\' => source.extend(['\\', ch]),
+            _ => source.push(ch),
         }
     }
     Expression::from_pcre(&format!("{source}$"), false)

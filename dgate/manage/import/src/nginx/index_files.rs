@@ -1,17 +1,18 @@
-//! nginx chooses a location for the index file of a folder. The plugin `files` would bypass that location, and could
-//! send the source of `index.php`. So an index file is left out if another location guards it.
+//! Translates nginx's `index` directive without bypassing access control.
+//!
+//! nginx redirects internally to a directory's index file, which may select another location. The `files` plugin would bypass that location and could expose the source of `index.php`. An index file is therefore omitted if it has a *guard*: another location that restricts or processes it.
 
 use super::action::Action;
 use super::directives;
 use super::expression::Expression;
-use super::locations::{Entry, Role};
+use super::locations::{LocationEntry, LocationKind};
 use super::paths::Paths;
+use super::symbolic_request::SymbolicRequest;
 use super::syntax::Directive;
 use super::template::Template;
-use super::visit::Visit;
-use crate::draft::Remark;
+use crate::draft::ImportWarning;
 
-/// A location with one of these does more than serve a file to everybody.
+/// Directives that make a location do more than serve files publicly.
 const GUARDS: [&str; 11] = [
     "empty_gif",
     "proxy_pass",
@@ -27,74 +28,83 @@ const GUARDS: [&str; 11] = [
 ];
 
 /// Returns the file names for the `index` setting of the `files` plugin.
-pub(super) fn names(visit: &Visit<'_>, action: &mut Action) -> Vec<String> {
-    let separate = visit.separate_folders.as_deref().unwrap_or_default();
-    let is_separate =
-        |guard: &&Entry| folder_of(visit, guard).is_some_and(|folder| separate.contains(&folder));
-    let mut names = configured_names(visit);
+pub(super) fn names(request: &SymbolicRequest<'_>, action: &mut Action) -> Vec<String> {
+    let separate = request.separate_dirs.as_deref().unwrap_or_default();
+    let is_separate = |guard: &&LocationEntry| {
+        guarded_dir(request, guard).is_some_and(|dir| separate.contains(&dir))
+    };
+    let mut names = configured_names(request);
     names.retain(|name| {
-        let is_served = is_static(name) && guards(visit, name).iter().all(is_separate);
+        let is_served = is_static(name) && guards(request, name).iter().all(is_separate);
         if !is_served {
-            let place = &visit.scope.get("index").unwrap_or(visit.block()).place;
+            let source_pos = &request
+                .scope
+                .get("index")
+                .unwrap_or(request.block())
+                .source_pos;
             let text = format!("the `index` {name} is left out");
-            action.remarks.push(Remark::note(place, text));
+            action.warnings.push(ImportWarning::note(source_pos, text));
         }
         is_served
     });
     names
 }
 
-/// Gives the folders with a guarded index visits of their own, so that the other folders keep their index. Returns
-/// `None` if there are no such folders.
-pub(super) fn split_by_guards<'a>(visit: &Visit<'a>) -> Option<Vec<Visit<'a>>> {
-    let Paths::Prefix(prefix) = &visit.selection.paths else {
+/// Splits off the directories with a guarded index file, so that other directories keep their index. Returns `None` if there are none.
+pub(super) fn split_by_guards<'a>(
+    request: &SymbolicRequest<'a>,
+) -> Option<Vec<SymbolicRequest<'a>>> {
+    let Paths::Prefix(prefix) = &request.selection.paths else {
         return None;
     };
-    let has_root = !visit.scope.all_of(&["root", "alias"]).is_empty();
-    let try_files = visit.block().child("try_files");
+    let has_root = !request.scope.all_of(&["root", "alias"]).is_empty();
+    let try_files = request.block().child("try_files");
     let has_index =
         try_files.is_none_or(|entries| entries.args.iter().any(|entry| entry.ends_with('/')));
-    if visit.separate_folders.is_some() || visit.path != Template::path() || !has_root || !has_index
+    if request.separate_dirs.is_some()
+        || request.path != Template::path()
+        || !has_root
+        || !has_index
     {
         return None;
     }
-    let mut folders = Vec::new();
+    let mut dirs = Vec::new();
     let mut has_wide_guard = false;
-    for name in configured_names(visit)
+    for name in configured_names(request)
         .iter()
         .filter(|name| is_static(name))
     {
-        for guard in guards(visit, name) {
-            match folder_of(visit, guard) {
-                Some(folder) if folders.contains(&folder) => {}
-                Some(folder) => folders.push(folder),
+        for guard in guards(request, name) {
+            match guarded_dir(request, guard) {
+                Some(dir) if dirs.contains(&dir) => {}
+                Some(dir) => dirs.push(dir),
                 None => has_wide_guard |= !guard.paths.contains(&format!("{prefix}{name}")),
             }
         }
     }
-    // If a guard covers an unknown set of folders, split off the top folder, which may still keep its index.
+    // If a guard covers an unknown set of directories, split off the top directory, which may still keep its index.
     if has_wide_guard && prefix.ends_with('/') {
-        folders.push(Paths::Exact(prefix.clone()));
+        dirs.push(Paths::Exact(prefix.clone()));
     }
-    if folders.is_empty() {
+    if dirs.is_empty() {
         return None;
     }
-    let mut visits = Vec::new();
-    for folder in &folders {
-        let mut part = visit.clone();
-        part.selection.paths = folder.clone();
-        part.separate_folders = Some(Vec::new());
+    let mut requests = Vec::new();
+    for dir in &dirs {
+        let mut part = request.clone();
+        part.selection.paths = dir.clone();
+        part.separate_dirs = Some(Vec::new());
         part.label.push_str(" folder");
-        visits.push(part);
+        requests.push(part);
     }
-    let mut others = visit.clone();
-    others.separate_folders = Some(folders);
-    visits.push(others);
-    Some(visits)
+    let mut others = request.clone();
+    others.separate_dirs = Some(dirs);
+    requests.push(others);
+    Some(requests)
 }
 
-pub(super) fn configured_names(visit: &Visit<'_>) -> Vec<String> {
-    let directives = visit.scope.all("index");
+pub(super) fn configured_names(request: &SymbolicRequest<'_>) -> Vec<String> {
+    let directives = request.scope.all("index");
     if directives.is_empty() {
         return vec!["index.html".to_owned()];
     }
@@ -105,9 +115,9 @@ fn is_static(name: &str) -> bool {
     !name.contains(['$', '/']) && !name.ends_with(".php")
 }
 
-/// Returns a subfolder of the visit's prefix that contains all paths of the guarding location.
-fn folder_of(visit: &Visit<'_>, guard: &Entry<'_>) -> Option<Paths> {
-    let own = &visit.selection.paths;
+/// Returns a subdirectory of the selected prefix that contains all paths of the guarding location.
+fn guarded_dir(request: &SymbolicRequest<'_>, guard: &LocationEntry<'_>) -> Option<Paths> {
+    let own = &request.selection.paths;
     let Paths::Prefix(prefix) = own else {
         return None;
     };
@@ -118,60 +128,61 @@ fn folder_of(visit: &Visit<'_>, guard: &Entry<'_>) -> Option<Paths> {
                 .source()
                 .trim_start_matches("(?i)")
                 .strip_prefix('^')?;
-            let is_special =
-                |letter: char| !letter.is_ascii_alphanumeric() && !"/-_".contains(letter);
+            let is_special = |ch: char| !ch.is_ascii_alphanumeric() && !"/-_".contains(ch);
             source.split(is_special).next()?
         }
     };
-    let (folder, _) = start.rsplit_once('/')?;
-    if folder.len() <= prefix.len() {
+    let (dir, _) = start.rsplit_once('/')?;
+    if dir.len() <= prefix.len() {
         return None;
     }
     let paths = match &guard.paths {
         Paths::Regex(regex) if regex.source().starts_with("(?i)") => {
             // `alias` needs a prefix to remove.
-            if visit.scope.get("alias").is_some() {
+            if request.scope.get("alias").is_some() {
                 return None;
             }
-            Paths::Regex(Expression::from_source(&format!("(?i)^{folder}/"))?)
+            Paths::Regex(Expression::from_source(&format!("(?i)^{dir}/"))?)
         }
-        _ => Paths::Prefix(format!("{folder}/")),
+        _ => Paths::Prefix(format!("{dir}/")),
     };
     (paths.covers(&guard.paths) && own.covers(&paths)).then_some(paths)
 }
 
-/// Finds the other locations that can get the index file of one of its folders, and do more than serve it.
-fn guards<'a>(visit: &Visit<'a>, name: &str) -> Vec<&'a Entry<'a>> {
-    let mut entries = locations_of_known_files(visit, name);
-    entries.extend(locations_in_subfolders(visit, name));
-    entries.retain(|entry| !is_current(visit, entry) && is_guarded(entry));
+/// Finds the locations that guard the index file `name` in any selected directory.
+fn guards<'a>(request: &SymbolicRequest<'a>, name: &str) -> Vec<&'a LocationEntry<'a>> {
+    let mut entries = locations_of_known_files(request, name);
+    entries.extend(locations_in_subdirs(request, name));
+    entries.retain(|entry| !is_current(request, entry) && is_guarded(entry));
     entries
 }
 
-fn locations_of_known_files<'a>(visit: &Visit<'a>, name: &str) -> Vec<&'a Entry<'a>> {
-    let own = &visit.selection.paths;
-    let folder = match own {
+fn locations_of_known_files<'a>(
+    request: &SymbolicRequest<'a>,
+    name: &str,
+) -> Vec<&'a LocationEntry<'a>> {
+    let own = &request.selection.paths;
+    let dir = match own {
         Paths::Exact(path) | Paths::Prefix(path) => path.trim_end_matches('/'),
         Paths::Regex(_) => "",
     };
-    let mut paths = vec![format!("{folder}/{name}")];
-    for entry in visit.locations {
+    let mut paths = vec![format!("{dir}/{name}")];
+    for entry in request.locations {
         if let Paths::Exact(path) | Paths::Prefix(path) = &entry.paths
-            && path
-                .strip_suffix(name)
-                .is_some_and(|folder| own.contains(folder))
+            && path.strip_suffix(name).is_some_and(|dir| own.contains(dir))
         {
             paths.push(path.clone());
         }
     }
     let chosen = |path: &String| {
-        visit
+        request
             .locations
             .iter()
             .find(|entry| entry.paths.contains(path))
     };
-    let is_relevant =
-        |entry: &&Entry| !matches!(own, Paths::Regex(_)) || matches!(entry.paths, Paths::Regex(_));
+    let is_relevant = |entry: &&LocationEntry| {
+        !matches!(own, Paths::Regex(_)) || matches!(entry.paths, Paths::Regex(_))
+    };
     paths
         .iter()
         .filter_map(chosen)
@@ -179,34 +190,37 @@ fn locations_of_known_files<'a>(visit: &Visit<'a>, name: &str) -> Vec<&'a Entry<
         .collect()
 }
 
-/// Finds locations such as `/private/index`, which have rules for the file, but not for its folder.
-fn locations_in_subfolders<'a>(visit: &Visit<'a>, name: &str) -> Vec<&'a Entry<'a>> {
-    let own = &visit.selection.paths;
-    let takes_file = |entry: &&Entry| match (&entry.paths, own) {
+/// Finds locations such as `/private/index`, which match the index file but not its directory.
+fn locations_in_subdirs<'a>(
+    request: &SymbolicRequest<'a>,
+    name: &str,
+) -> Vec<&'a LocationEntry<'a>> {
+    let own = &request.selection.paths;
+    let takes_file = |entry: &&LocationEntry| match (&entry.paths, own) {
         (Paths::Exact(_), _) | (_, Paths::Exact(_)) => false,
-        (Paths::Prefix(path), _) => path.rsplit_once('/').is_some_and(|(folder, start)| {
-            !start.is_empty() && name.starts_with(start) && own.contains(&format!("{folder}/"))
+        (Paths::Prefix(path), _) => path.rsplit_once('/').is_some_and(|(dir, start)| {
+            !start.is_empty() && name.starts_with(start) && own.contains(&format!("{dir}/"))
         }),
         (Paths::Regex(regex), Paths::Prefix(prefix)) => regex.matches_only_the_file(prefix, name),
         (Paths::Regex(regex), Paths::Regex(_)) => regex.matches_only_the_file("/", name),
     };
-    // A prefix location that covers the folders also covers their files, so nginx tries no later location.
+    // A prefix location that covers the directories also covers their files, so nginx tries no later location.
     let has_all =
-        |entry: &Entry| matches!(entry.paths, Paths::Prefix(_)) && entry.paths.covers(own);
-    let earlier = visit.locations.iter().take_while(|entry| !has_all(entry));
+        |entry: &LocationEntry| matches!(entry.paths, Paths::Prefix(_)) && entry.paths.covers(own);
+    let earlier = request.locations.iter().take_while(|entry| !has_all(entry));
     earlier.filter(takes_file).collect()
 }
 
-pub(super) fn is_current(visit: &Visit<'_>, entry: &Entry<'_>) -> bool {
+pub(super) fn is_current(request: &SymbolicRequest<'_>, entry: &LocationEntry<'_>) -> bool {
     let location = entry.blocks.last();
-    location.is_some_and(|location| std::ptr::eq(*location, visit.block()))
+    location.is_some_and(|location| std::ptr::eq(*location, request.block()))
 }
 
-/// Whether a location does more than serve a file to everybody.
-pub(super) fn is_guarded(entry: &Entry<'_>) -> bool {
+/// Returns whether a location does more than serve files publicly.
+pub(super) fn is_guarded(entry: &LocationEntry<'_>) -> bool {
     let mut children = entry.blocks.iter().flat_map(|block| block.children());
     let guards = |child: &Directive| {
         GUARDS.contains(&child.name.as_str()) || !directives::is_known(&child.name)
     };
-    !matches!(entry.role, Role::Serves) || children.any(guards)
+    !matches!(entry.role, LocationKind::Normal) || children.any(guards)
 }

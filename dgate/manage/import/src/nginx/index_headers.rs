@@ -1,120 +1,126 @@
-//! nginx chooses a location again for the index file of a folder, and the response gets the headers of that location.
+//! Applies the correct response headers to directory requests.
+//!
+//! nginx redirects internally to a directory's index file, so the headers come from the location that matches that file.
 
 use super::action::{Action, is_plain};
 use super::expression::Expression;
-use super::locations::Role;
+use super::locations::LocationKind;
 use super::paths::Paths;
 use super::steps::{self, Outcome};
+use super::symbolic_request::SymbolicRequest;
 use super::syntax::Directive;
 use super::template::Template;
-use super::visit::Visit;
 use super::{content, file_headers, file_requests, maps, responses};
-use crate::draft::Remark;
+use crate::draft::ImportWarning;
 use crate::regex::escape;
 use std::collections::BTreeSet;
 
-/// Takes a visit one step further through the configuration.
-type Step = fn(Visit<'_>) -> Result<Vec<Outcome<'_>>, Remark>;
+/// Evaluates the next step of the configuration for a request.
+type Step = fn(SymbolicRequest<'_>) -> Result<Vec<Outcome<'_>>, ImportWarning>;
 
-/// Returns separate outcomes for the folder requests of `action` whose index file is treated differently than other files.
-pub(super) fn outcomes<'a>(visit: &Visit<'a>, action: &Action, step: Step) -> Vec<Outcome<'a>> {
-    let lookup = visit.file_lookup.as_deref().unwrap_or(visit);
+/// Returns separate outcomes for the directories whose index file is handled differently from other files under `action`.
+pub(super) fn outcomes<'a>(
+    request: &SymbolicRequest<'a>,
+    action: &Action,
+    step: Step,
+) -> Vec<Outcome<'a>> {
+    let lookup = request.file_lookup.as_deref().unwrap_or(request);
     let Some(name) = index_name(action) else {
         return Vec::new();
     };
     if lookup.path != Template::path() || action.depends_on_pattern() {
         return Vec::new();
     }
-    let outcome = |paths: Paths, folder: &str| {
-        let mut folders = lookup.clone();
-        folders.selection.paths = paths;
-        folders.label.push_str(" index");
-        outcome_of_folders(visit, folders, &format!("{folder}{name}"), action, step)
+    let outcome = |paths: Paths, dir: &str| {
+        let mut dirs = lookup.clone();
+        dirs.selection.paths = paths;
+        dirs.label.push_str(" index");
+        dir_outcome(request, dirs, &format!("{dir}{name}"), action, step)
     };
     let is_like = |outcome: &Outcome<'_>, other: &Action| matches!(outcome, Outcome::Ends(_, own) if **own == *other);
-    let general = subfolders(visit).and_then(|(paths, example)| outcome(paths, &example));
+    let general = subdirs(request).and_then(|(paths, example)| outcome(paths, &example));
     let general = general.filter(|general| !is_like(general, action));
-    let usual = match &general {
+    let default_action = match &general {
         Some(Outcome::Ends(_, general)) => general.as_ref(),
         _ => action,
     };
     let mut outcomes = Vec::new();
-    for folder in named_folders(visit, name) {
-        let own = outcome(Paths::Exact(folder.clone()), &folder);
-        outcomes.extend(own.filter(|own| !is_like(own, usual)));
+    for dir in mentioned_dirs(request, name) {
+        let own = outcome(Paths::Exact(dir.clone()), &dir);
+        outcomes.extend(own.filter(|own| !is_like(own, default_action)));
     }
     outcomes.extend(general);
     outcomes
 }
 
-/// `file` is the index file of one of the `folders`.
-fn outcome_of_folders<'a>(
-    visit: &Visit<'a>,
-    folders: Visit<'a>,
+/// Returns the outcome for a set of directories, using `file` as a representative index file.
+fn dir_outcome<'a>(
+    request: &SymbolicRequest<'a>,
+    dirs: SymbolicRequest<'a>,
     file: &str,
     action: &Action,
     step: Step,
 ) -> Option<Outcome<'a>> {
-    let mut locations = visit.locations.iter();
+    let mut locations = request.locations.iter();
     let entry = locations.find(|entry| entry.paths.contains(file))?;
-    if !matches!(entry.role, Role::Serves) {
+    if !matches!(entry.role, LocationKind::Normal) {
         return None;
     }
-    let reached = match redirect(&folders, file, step)? {
+    let reached = match redirect(&dirs, file, step)? {
         Outcome::Continues(reached) => reached,
-        Outcome::Ends(_, answer) => {
-            // Another response than a refusal may contain the path, which is only an example for subfolders.
-            let is_one_folder = matches!(folders.selection.paths, Paths::Exact(_));
-            if !is_one_folder && answer.is_redirect() {
+        Outcome::Ends(_, response) => {
+            // A redirect may contain the path, which is only a sample when several directories are selected.
+            let is_one_folder = matches!(dirs.selection.paths, Paths::Exact(_));
+            if !is_one_folder && response.is_redirect() {
                 return None;
             }
-            let reading = file_requests::looked_up(&folders)?;
-            return Some(Outcome::Ends(reading, answer));
+            let reading = file_requests::with_lookup_methods(&dirs)?;
+            return Some(Outcome::Ends(reading, response));
         }
     };
-    let mut index = folders;
+    let mut index = dirs;
     index.scope = reached.scope;
     index.variables = reached.variables;
     Some(with_headers(index, action))
 }
 
 /// Follows the internal redirect to `file`, until nginx responds or would serve it.
-fn redirect<'a>(folders: &Visit<'a>, file: &str, step: Step) -> Option<Outcome<'a>> {
+fn redirect<'a>(dirs: &SymbolicRequest<'a>, file: &str, step: Step) -> Option<Outcome<'a>> {
     let directive = Directive {
         name: "index".to_owned(),
         args: vec![file.to_owned()],
         block: None,
-        place: folders.block().place.clone(),
+        source_pos: dirs.block().source_pos.clone(),
     };
-    let mut start = folders.clone();
-    start.passed_scopes.push(folders.scope.clone());
-    let mut outcomes = steps::pass_on(start, &directive).ok()?;
+    let mut start = dirs.clone();
+    start.passed_scopes.push(dirs.scope.clone());
+    let mut outcomes = steps::internal_redirect(start, &directive).ok()?;
     if let Some(Outcome::Continues(redirected)) = outcomes.first_mut() {
-        redirected.query = folders.query.clone();
+        redirected.query = dirs.query.clone();
     }
-    // The conditions on other things than the path have split the requests before.
+    // Conditions unrelated to the path were already applied by earlier splits.
     let has_all = |outcome: &Outcome<'_>| {
-        let (Outcome::Continues(visit) | Outcome::Ends(visit, _)) = outcome;
-        visit.selection.covers(&folders.selection)
+        let (Outcome::Continues(request) | Outcome::Ends(request, _)) = outcome;
+        request.selection.covers(&dirs.selection)
     };
     loop {
-        let visit = match outcomes.into_iter().find(has_all)? {
-            Outcome::Continues(visit) => visit,
+        let request = match outcomes.into_iter().find(has_all)? {
+            Outcome::Continues(request) => request,
             ended => return Some(ended),
         };
-        if !visit.script.is_empty() || visit.needs_location {
-            outcomes = step(visit).ok()?;
+        if !request.script.is_empty() || request.needs_location {
+            outcomes = step(request).ok()?;
             continue;
         }
-        let Some(visits) = maps::split(&visit, &content::texts(&visit)) else {
-            return Some(Outcome::Continues(visit));
+        let Some(requests) = maps::split(&request, &content::arguments(&request)) else {
+            return Some(Outcome::Continues(request));
         };
-        outcomes = steps::continuing(visits);
+        outcomes = steps::continuing(requests);
     }
 }
 
-/// Gives `action` the headers of `index`.
-fn with_headers<'a>(index: Visit<'a>, action: &Action) -> Outcome<'a> {
+/// Returns `action` with the response headers of the index file's location.
+fn with_headers<'a>(index: SymbolicRequest<'a>, action: &Action) -> Outcome<'a> {
     let mut changed = action.clone();
     changed.plugins.retain(|plugin| plugin == "compress");
     responses::add_headers_to_content(&index, &mut changed);
@@ -126,7 +132,7 @@ fn with_headers<'a>(index: Visit<'a>, action: &Action) -> Outcome<'a> {
     if let Some(files) = changed.plugins.last_mut() {
         file_headers::set_cache_control(&index, &mut files["config"]);
     }
-    changed.remarks.clone_from(&action.remarks);
+    changed.warnings.clone_from(&action.warnings);
     Outcome::ended(index, Ok(changed))
 }
 
@@ -139,46 +145,46 @@ fn index_name(action: &Action) -> Option<&str> {
     }
 }
 
-fn top_folder(visit: &Visit<'_>) -> Option<String> {
-    let own = &visit.selection.paths;
+fn top_dir(request: &SymbolicRequest<'_>) -> Option<String> {
+    let own = &request.selection.paths;
     let (Paths::Exact(start) | Paths::Prefix(start)) = own else {
         return None;
     };
-    let folder = format!("{}/", start.trim_end_matches('/'));
-    own.contains(&folder).then_some(folder)
+    let dir = format!("{}/", start.trim_end_matches('/'));
+    own.contains(&dir).then_some(dir)
 }
 
-/// The paths of all folders, and an example that the configuration is unlikely to name.
-fn subfolders(visit: &Visit<'_>) -> Option<(Paths, String)> {
-    let folder = top_folder(visit)?;
-    let example = format!("{folder}folder/");
-    if !visit.selection.paths.contains(&example) {
+/// Returns a pattern for all directories, and a sample path that the configuration is unlikely to mention.
+fn subdirs(request: &SymbolicRequest<'_>) -> Option<(Paths, String)> {
+    let dir = top_dir(request)?;
+    let example = format!("{dir}folder/");
+    if !request.selection.paths.contains(&example) {
         return None;
     }
-    let regex = Expression::from_source(&format!("^{}(?:.*/)?$", escape(&folder)))?;
+    let regex = Expression::from_source(&format!("^{}(?:.*/)?$", escape(&dir)))?;
     Some((Paths::Regex(regex), example))
 }
 
-/// The top folder, and those whose index file a location, an `if` or a `map` names.
-fn named_folders(visit: &Visit<'_>, name: &str) -> BTreeSet<String> {
+/// Returns the top directory and every directory whose index file appears in a `location`, `if` or `map`.
+fn mentioned_dirs(request: &SymbolicRequest<'_>, name: &str) -> BTreeSet<String> {
     let mut words = Vec::new();
-    add_tested_words(visit.server.block, &mut words);
-    let directives = visit.http.directives.iter();
+    add_tested_words(request.server.block, &mut words);
+    let directives = request.http.directives.iter();
     for map in directives.filter(|directive| directive.name == "map") {
         words.extend(map.children().iter().map(|entry| entry.name.as_str()));
     }
-    let mut folders = BTreeSet::from_iter(top_folder(visit));
+    let mut dirs = BTreeSet::from_iter(top_dir(request));
     for word in words {
         let path = word.replace(['~', '*', '^', '\\', '$', ')'], "");
-        if let Some(folder) = path.strip_suffix(name)
-            && folder.ends_with('/')
-            && is_plain(folder)
-            && visit.selection.paths.contains(folder)
+        if let Some(dir) = path.strip_suffix(name)
+            && dir.ends_with('/')
+            && is_plain(dir)
+            && request.selection.paths.contains(dir)
         {
-            folders.insert(folder.to_owned());
+            dirs.insert(dir.to_owned());
         }
     }
-    folders
+    dirs
 }
 
 fn add_tested_words<'a>(block: &'a Directive, words: &mut Vec<&'a str>) {

@@ -1,14 +1,15 @@
-//! An `internal` location that no directive leads to is there for `X-Accel-Redirect`. Each route to an upstream gets a
-//! plugin `files` for it.
+//! Translates nginx `internal` locations that serve `X-Accel-Redirect` downloads.
+//!
+//! An internal location that no directive targets is assumed to exist for this purpose. It becomes a `files` plugin on every proxying route.
 
 use super::action::{Action, is_plain};
-use super::locations::{Entry, expression_of, modifier_and_path};
+use super::locations::{LocationEntry, expression_of, modifier_and_path};
 use super::paths::Paths;
+use super::symbolic_request::SymbolicRequest;
 use super::syntax::Directive;
 use super::template::captures_in_text;
-use super::visit::Visit;
-use super::{file_folders, file_headers, index_files, responses, static_files};
-use crate::draft::Remark;
+use super::{dynamic_roots, file_headers, index_files, responses, static_files};
+use crate::draft::ImportWarning;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -20,29 +21,31 @@ const REDIRECTING: [&str; 6] = [
     "mirror",
     "index",
 ];
-/// The directives of each group are inherited together.
+/// Access control directives, in groups that are inherited together.
 const CHECKS: [&[&str]; 4] = [
     &["allow", "deny"],
     &["auth_basic"],
     &["auth_basic_user_file"],
     &["auth_request"],
 ];
-/// What may follow the folder in the expression of a location.
+/// The supported suffixes after the directory in a regex location.
 const ANY_REST: [&str; 5] = ["", "(.*)", "(.*)$", "(.+)", "(.+)$"];
-/// A dummy file name. Resolving it to a path on disk shows which folder a location serves.
+/// A dummy file name. Resolving it to a path on disk shows which directory a location serves.
 const SAMPLE: &str = "/sample";
 
-/// Adds the plugins for the downloads of a route with an upstream.
-pub(super) fn add_downloads(visit: &Visit<'_>, action: &mut Action) {
-    let ignored = visit.scope.all("proxy_ignore_headers");
+/// Adds a `files` plugin to a proxying route for each download location.
+pub(super) fn add_downloads(request: &SymbolicRequest<'_>, action: &mut Action) {
+    let ignored = request.scope.all("proxy_ignore_headers");
     let mut ignored = ignored.iter().flat_map(|directive| &directive.args);
-    let is_grpc = visit.pass().is_some_and(|pass| pass.name == "grpc_pass");
+    let is_grpc = request
+        .pass_directive()
+        .is_some_and(|pass| pass.name == "grpc_pass");
     if is_grpc || ignored.any(|name| name.eq_ignore_ascii_case("x-accel-redirect")) {
         return;
     }
-    // A response passes the later plugin first, and the longer of two prefixes comes later.
+    // Responses traverse plugins in reverse order, so sorting by prefix gives longer prefixes precedence.
     let mut by_prefix = BTreeMap::new();
-    for entry in visit.locations {
+    for entry in request.locations {
         let Some(internal) = entry
             .blocks
             .last()
@@ -50,22 +53,25 @@ pub(super) fn add_downloads(visit: &Visit<'_>, action: &mut Action) {
         else {
             continue;
         };
-        if leads_to(visit.http.directives, &entry.paths) {
+        if leads_to(request.http.directives, &entry.paths) {
             continue;
         }
-        let Some(config) = config(visit, entry) else {
+        let Some(config) = config(request, entry) else {
             if entry
                 .blocks
                 .iter()
-                .any(|block| block.children().iter().any(file_folders::names_host))
+                .any(|block| block.children().iter().any(dynamic_roots::uses_host))
             {
-                action
-                    .remarks
-                    .push(Remark::note(&internal.place, file_folders::UNKNOWN_HOSTS));
+                action.warnings.push(ImportWarning::note(
+                    &internal.source_pos,
+                    dynamic_roots::UNKNOWN_HOSTS,
+                ));
                 continue;
             }
             let text = "downloads with `X-Accel-Redirect` through this `internal` location will fail: make the application send the files itself";
-            action.remarks.push(Remark::note(&internal.place, text));
+            action
+                .warnings
+                .push(ImportWarning::note(&internal.source_pos, text));
             continue;
         };
         let prefix = config["accel_redirect"].as_str().unwrap_or_default();
@@ -81,8 +87,8 @@ pub(super) fn add_downloads(visit: &Visit<'_>, action: &mut Action) {
     action.plugins.splice(at..at, by_prefix.into_values());
 }
 
-/// Returns the `files` config for an internal location, or `None` if the location does more than serve a folder.
-fn config<'a>(upstream: &Visit<'a>, entry: &Entry<'a>) -> Option<Value> {
+/// Returns the `files` config for an internal location, or `None` if the location does more than serve a directory.
+fn config<'a>(upstream: &SymbolicRequest<'a>, entry: &LocationEntry<'a>) -> Option<Value> {
     let location = *entry.blocks.last()?;
     let mut inside = upstream.clone();
     inside.scope = upstream.server.scope.enter_all(&entry.blocks);
@@ -106,13 +112,13 @@ fn config<'a>(upstream: &Visit<'a>, entry: &Entry<'a>) -> Option<Value> {
     file_headers::set_default_type(&inside, &mut config);
     let wanted = responses::appended_headers(&inside, false);
     let sent = responses::appended_headers(upstream, false);
-    let further = responses::further_headers(&wanted, &sent);
-    file_headers::set_headers(&mut config, &further);
+    let additional = responses::additional_headers(&wanted, &sent);
+    file_headers::set_headers(&mut config, &additional);
     Some(config)
 }
 
-/// Whether nginx checks something that it has not checked for the upstream.
-fn has_other_checks(inside: &Visit<'_>, upstream: &Visit<'_>) -> bool {
+/// Returns whether the internal location has access checks that the proxying location did not apply.
+fn has_other_checks(inside: &SymbolicRequest<'_>, upstream: &SymbolicRequest<'_>) -> bool {
     let has_same_mode = inside.scope.value("satisfy") == upstream.scope.value("satisfy");
     CHECKS.iter().any(|names| {
         let own = inside.scope.all_of(names).first().copied();
@@ -124,34 +130,34 @@ fn has_other_checks(inside: &Visit<'_>, upstream: &Visit<'_>) -> bool {
     })
 }
 
-/// Returns the folder that a location matches, without its last slash.
+/// Returns the directory that a location matches, without the trailing slash.
 fn prefix_of(location: &Directive) -> Option<&str> {
     let (modifier, path) = modifier_and_path(location);
-    let folder = match modifier {
+    let dir = match modifier {
         "=" => return None,
         "~" | "~*" => {
-            let (folder, rest) = path.strip_prefix('^')?.rsplit_once('/')?;
+            let (dir, rest) = path.strip_prefix('^')?.rsplit_once('/')?;
             if !ANY_REST.contains(&rest) {
                 return None;
             }
-            folder
+            dir
         }
         _ => path.trim_end_matches('/'),
     };
-    is_plain(&format!("{folder}/")).then_some(folder)
+    is_plain(&format!("{dir}/")).then_some(dir)
 }
 
-fn root_of(inside: &Visit<'_>) -> Option<String> {
+fn root_of(inside: &SymbolicRequest<'_>) -> Option<String> {
     let mut path = inside.path.clone();
     if let Some(try_files) = inside.block().child("try_files") {
         if try_files.args.len() != 2 || try_files.arg(1) != "=404" {
             return None;
         }
-        let file = file_folders::constant(inside, try_files, try_files.arg(0)).ok()?;
+        let file = dynamic_roots::constant(inside, try_files, try_files.arg(0)).ok()?;
         path = file.as_str().into();
     }
-    let (folder, below) = static_files::place_on_disk(inside, &path).ok()??;
-    let file = format!("{folder}{}", below.constant()?);
+    let (dir, below) = static_files::resolve_file_path(inside, &path).ok()??;
+    let file = format!("{dir}{}", below.constant()?);
     let root = file.strip_suffix(SAMPLE)?.trim_end_matches('/');
     Some(if root.is_empty() { "/" } else { root }.to_owned())
 }

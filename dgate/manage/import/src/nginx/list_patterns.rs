@@ -1,13 +1,13 @@
-//! Builds the regular expression that tests one cookie in `Cookie`, or one parameter in a query.
+//! Builds a regex that tests one cookie in a `Cookie` header or one parameter in a query string.
 //!
-//! nginx takes the first item with the name, ignores the case of the name, and does not decode the value.
+//! Like nginx, the regex uses the first item with the given name, compares names case-insensitively and does not decode the value.
 
-use super::expression::{Expression, some_path_matches};
+use super::expression::{Expression, any_string_matches};
 use super::pcre;
-use super::predicate::Test;
+use super::predicate::Predicate;
 use crate::regex::escape;
 
-/// Each letter of a name nests the expression deeper.
+/// Limits regex nesting, which grows by one level per character of the name.
 const MAX_NAME_LENGTH: usize = 48;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -25,7 +25,7 @@ impl List {
         }
     }
 
-    /// nginx skips spaces before the value of a cookie.
+    /// Returns the characters that nginx skips before a value.
     fn skipped(self) -> &'static str {
         match self {
             Self::Cookies => " ",
@@ -33,70 +33,66 @@ impl List {
         }
     }
 
-    /// Returns the condition of a route for lists in which the item `name` has a value that matches `value` as a whole.
+    /// Returns a route condition that requires the entire value of the item `name` to match `value`.
     pub(super) fn condition(self, name: &str, value: &str) -> Option<String> {
         if name.len() > MAX_NAME_LENGTH {
             return None;
         }
         // `(?i)` would also match letters outside ASCII.
-        let both_cases = |letter: char| {
-            if letter.is_ascii_alphabetic() {
-                return format!(
-                    "{}{}",
-                    letter.to_ascii_lowercase(),
-                    letter.to_ascii_uppercase()
-                );
+        let both_cases = |ch: char| {
+            if ch.is_ascii_alphabetic() {
+                return format!("{}{}", ch.to_ascii_lowercase(), ch.to_ascii_uppercase());
             }
-            letter.to_string()
+            ch.to_string()
         };
-        let letters = Vec::from_iter(name.chars().map(both_cases));
-        let name = String::from_iter(letters.iter().map(|letter| format!("[{letter}]")));
-        let other = self.other_item(&letters);
+        let chars = Vec::from_iter(name.chars().map(both_cases));
+        let name = String::from_iter(chars.iter().map(|ch| format!("[{ch}]")));
+        let other = self.other_item(&chars);
         Some(match self {
             Self::Cookies => format!("/^(?:(?:{other})[;,] *)*{name} *= *(?:{value})(?:;|$)/"),
             Self::Query => format!("/^(?:(?:{other})&)*{name}=(?:{value})(?:&|$)/"),
         })
     }
 
-    /// Returns an expression for an item with another name.
-    fn other_item(self, letters: &[String]) -> String {
+    /// Returns a regex for an item with any other name.
+    fn other_item(self, chars: &[String]) -> String {
         // In a cookie, nginx also skips a separator that directly follows the name.
         let (ends, after_name) = match self {
             Self::Cookies => (";,", " *[^= ][^;,]*"),
             Self::Query => ("&", "[^=&][^&]*|"),
         };
         let mut source = after_name.to_owned();
-        for (index, letter) in letters.iter().enumerate().rev() {
+        for (index, ch) in chars.iter().enumerate().rev() {
             let skipped = if index == 0 { self.skipped() } else { "" };
-            source = format!("[^{letter}{ends}{skipped}][^{ends}]*|[{letter}](?:{source})|");
+            source = format!("[^{ch}{ends}{skipped}][^{ends}]*|[{ch}](?:{source})|");
         }
         source
     }
 
-    /// Returns an expression for all values that are not empty.
+    /// Returns a regex for any non-empty value.
     pub(super) fn any_value(self) -> String {
         let separator = self.separator();
         format!("[^{separator}{}][^{separator}]*", self.skipped())
     }
 
-    /// Returns an expression for the values that pass a test, or `None` if it could reach into the next item.
-    pub(super) fn passing_values(self, test: &Test) -> Option<String> {
+    /// Returns a regex for the values that satisfy a predicate, or `None` if a match could extend into the next item.
+    pub(super) fn passing_values(self, test: &Predicate) -> Option<String> {
         let separator = self.separator();
         let source = match test {
-            Test::Equals(text) => escape(text),
-            Test::IsSet => {
+            Predicate::Equals(text) => escape(text),
+            Predicate::IsSet => {
                 let skipped = self.skipped();
                 return Some(format!(
                     "[^0{separator}{skipped}][^{separator}]*|0[^{separator}]+"
                 ));
             }
-            Test::Matches(regex) if matches!(regex.source(), "." | ".+" | "^.+$") => {
+            Predicate::Matches(regex) if matches!(regex.source(), "." | ".+" | "^.+$") => {
                 return Some(self.any_value());
             }
-            Test::Matches(regex) => return self.matching_values(regex),
-            Test::IsIn(_) => return None,
+            Predicate::Matches(regex) => return self.matching_values(regex),
+            Predicate::IsIn(_) => return None,
         };
-        self.stays_inside(&source).then_some(source)
+        self.is_contained(&source).then_some(source)
     }
 
     fn matching_values(self, regex: &Expression) -> Option<String> {
@@ -111,22 +107,25 @@ impl List {
         let has_assertion = [r"\A", r"\z", r"\b", r"\B"]
             .iter()
             .any(|text| body.contains(text));
-        if has_inner_anchor || has_assertion || (body != source && !pcre::is_sequence(body)) {
+        if has_inner_anchor
+            || has_assertion
+            || (body != source && !pcre::has_no_top_level_alternation(body))
+        {
             return None;
         }
-        let letter = format!("[^{}]", self.separator());
-        let body = format!("(?{flag}:{})", with_dots_as(&letter, body));
-        if !self.stays_inside(&body) {
+        let value_char = format!("[^{}]", self.separator());
+        let body = format!("(?{flag}:{})", with_dots_as(&value_char, body));
+        if !self.is_contained(&body) {
             return None;
         }
-        let any_text = format!("{letter}*");
+        let any_text = format!("{value_char}*");
         let before = if after_start.is_some() { "" } else { &any_text };
         let after = if before_end.is_some() { "" } else { &any_text };
         Some(format!("{before}{body}{after}"))
     }
 
-    /// Whether no match has a separator, or begins with a space that nginx would have skipped.
-    fn stays_inside(self, source: &str) -> bool {
+    /// Checks that no match contains a separator or starts with a space that nginx would skip.
+    fn is_contained(self, source: &str) -> bool {
         let outside = match self {
             Self::Cookies => "^ |;",
             Self::Query => "&",
@@ -135,23 +134,23 @@ impl List {
             return false;
         };
         Expression::from_source(outside)
-            .is_some_and(|outside| !some_path_matches("", &[&whole, &outside], &[]))
+            .is_some_and(|outside| !any_string_matches("", &[&whole, &outside], &[]))
     }
 }
 
-/// Replaces each dot that stands for any character.
+/// Replaces each `.` metacharacter with `class`.
 fn with_dots_as(class: &str, source: &str) -> String {
     let mut result = String::new();
     let mut open_classes = 0_usize;
-    let mut letters = source.chars();
-    while let Some(letter) = letters.next() {
-        if letter == '.' && open_classes == 0 {
+    let mut chars = source.chars();
+    while let Some(ch) = chars.next() {
+        if ch == '.' && open_classes == 0 {
             result.push_str(class);
             continue;
         }
-        result.push(letter);
-        match letter {
-            '\\' => result.extend(letters.next()),
+        result.push(ch);
+        match ch {
+            '\\' => result.extend(chars.next()),
             '[' => open_classes += 1,
             ']' => open_classes = open_classes.saturating_sub(1),
             _ => {}

@@ -1,37 +1,36 @@
-//! Puts the locations of a server in one order, in which the first that matches a path is the one that nginx chooses.
+//! Flattens a server's locations into a list in which the first match is the location that nginx would choose.
 //!
-//! nginx takes an exact location, or else looks into the longest prefix for a nested exact location or regular
-//! expression. Then it tries the regular expressions in order, unless the prefix has `^~`. The prefix comes last.
+//! nginx tries exact locations first, then exact and regex locations nested in the longest matching prefix. Next it tries regex locations in order, unless that prefix uses `^~`. Finally, it falls back to the prefix.
 
 use super::expression::Expression;
 use super::paths::Paths;
 use super::pcre;
 use super::syntax::{Directive, named};
-use crate::draft::Remark;
+use crate::draft::ImportWarning;
 use std::cmp::Reverse;
 
 const MAX_ENTRIES: usize = 10_000;
 
 #[derive(Clone)]
-pub(super) struct Entry<'a> {
+pub(super) struct LocationEntry<'a> {
     pub(super) paths: Paths,
-    /// The location and those around it, from the outside in. Empty for the paths without a location.
+    /// The enclosing locations and the location itself, outermost first. Empty for paths that match no location.
     pub(super) blocks: Vec<&'a Directive>,
-    pub(super) role: Role,
-    /// Whether it wins over the regular expressions of the blocks around it.
+    pub(super) role: LocationKind,
+    /// Whether this entry takes precedence over regex locations in enclosing blocks.
     is_final: bool,
 }
 
 #[derive(Clone)]
-pub(super) enum Role {
-    Serves,
+pub(super) enum LocationKind {
+    Normal,
     /// Redirects `/app` to the proxied location `/app/`.
-    AddsSlash,
-    /// `paths` has more than the paths of the location.
-    Unclear(Remark),
+    SlashRedirect,
+    /// The location cannot be expressed exactly, so `paths` is a superset.
+    Untranslatable(ImportWarning),
 }
 
-/// The modifier and the path of a location, which need no space between them.
+/// Returns a location's modifier and path. The space between them is optional.
 pub(super) fn modifier_and_path(location: &Directive) -> (&str, &str) {
     if let [modifier, path] = location.args.as_slice() {
         return (modifier, path);
@@ -44,7 +43,7 @@ pub(super) fn modifier_and_path(location: &Directive) -> (&str, &str) {
         .unwrap_or(("", text))
 }
 
-/// The expression of a regular location.
+/// Compiles the pattern of a regex location.
 pub(super) fn expression_of(location: &Directive) -> Option<Expression> {
     let (modifier, path) = modifier_and_path(location);
     if !modifier.starts_with('~') {
@@ -53,30 +52,32 @@ pub(super) fn expression_of(location: &Directive) -> Option<Expression> {
     Expression::from_pcre(path, modifier == "~*")
 }
 
-pub(super) fn in_order(server: &Directive) -> Result<Vec<Entry<'_>>, String> {
+pub(super) fn in_order(server: &Directive) -> Result<Vec<LocationEntry<'_>>, String> {
     block_entries(server, Paths::all(), &[])
 }
 
-/// The locations inside a block, and last the block itself.
+/// Returns the entries for a block's nested locations, followed by the block itself.
 fn block_entries<'a>(
     block: &'a Directive,
     paths: Paths,
     blocks: &[&'a Directive],
-) -> Result<Vec<Entry<'a>>, String> {
+) -> Result<Vec<LocationEntry<'a>>, String> {
     let mut exact = Vec::new();
     let mut prefixes = Vec::new();
     let mut regexes = Vec::new();
     for location in named(block.children(), "location") {
         let inner = [blocks, &[location]].concat();
         let (modifier, path) = modifier_and_path(location);
-        // Inside a regular expression, nginx looks only for other ones.
+        // Inside a regex location, nginx considers only nested regex locations.
         if matches!(paths, Paths::Regex(_)) && !modifier.starts_with('~') {
             continue;
         }
         match modifier {
             "~" | "~*" => regexes.extend(regex_entries(location, &paths, &inner)?),
             "" | "=" | "^~" if !path.starts_with('/') && !path.is_empty() => {}
-            "=" => exact.push(Entry::new(Paths::Exact(path.to_owned()), &inner).into_final()),
+            "=" => {
+                exact.push(LocationEntry::new(Paths::Exact(path.to_owned()), &inner).into_final())
+            }
             "" | "^~" => {
                 let path = if path.is_empty() { "/" } else { path };
                 prefixes.push(Prefix {
@@ -88,7 +89,7 @@ fn block_entries<'a>(
             _ => {
                 return Err(format!(
                     "{}: unknown modifier of `location`",
-                    location.place
+                    location.source_pos
                 ));
             }
         }
@@ -114,7 +115,7 @@ fn block_entries<'a>(
             if entries.len() > MAX_ENTRIES {
                 return Err(format!(
                     "{}: this block has too many locations",
-                    block.place
+                    block.source_pos
                 ));
             }
         }
@@ -122,18 +123,18 @@ fn block_entries<'a>(
     }
     entries.extend(regexes);
     entries.extend(after_regexes);
-    entries.push(Entry::new(paths, blocks));
+    entries.push(LocationEntry::new(paths, blocks));
     Ok(entries)
 }
 
 struct Prefix<'a> {
     path: &'a str,
     stops_regexes: bool,
-    entries: Vec<Entry<'a>>,
+    entries: Vec<LocationEntry<'a>>,
 }
 
 impl Prefix<'_> {
-    /// How many of its entries must stand before the regular expressions.
+    /// Returns how many entries must precede the regex locations.
     fn early_entries(&self) -> usize {
         if self.stops_regexes {
             return self.entries.len();
@@ -147,27 +148,28 @@ fn regex_entries<'a>(
     location: &'a Directive,
     outer: &Paths,
     blocks: &[&'a Directive],
-) -> Result<Vec<Entry<'a>>, String> {
+) -> Result<Vec<LocationEntry<'a>>, String> {
     let entries = match expression_of(location) {
         Some(regex) => block_entries(location, Paths::Regex(regex), blocks)?,
         None => {
             let (_, text) = modifier_and_path(location);
             let wider = Expression::from_source(&pcre::widened(text));
-            let mut entry = Entry::new(wider.map_or(Paths::all(), Paths::Regex), blocks);
+            let mut entry = LocationEntry::new(wider.map_or(Paths::all(), Paths::Regex), blocks);
             let text = "the regular expression of this `location` has no translation";
-            entry.role = Role::Unclear(Remark::access(&location.place, text));
+            entry.role =
+                LocationKind::Untranslatable(ImportWarning::blocking(&location.source_pos, text));
             vec![entry]
         }
     };
     let inside = entries.iter().flat_map(|entry| entry.within(outer));
-    Ok(inside.map(Entry::into_final).collect())
+    Ok(inside.map(LocationEntry::into_final).collect())
 }
 
 fn slash_redirect<'a>(
     block: &Directive,
     location: &Directive,
     blocks: &[&'a Directive],
-) -> Option<Entry<'a>> {
+) -> Option<LocationEntry<'a>> {
     let (modifier, path) = modifier_and_path(location);
     let bare = path
         .strip_suffix('/')
@@ -183,17 +185,17 @@ fn slash_redirect<'a>(
     if modifier.starts_with('~') || !passes || has_own_location {
         return None;
     }
-    let mut entry = Entry::new(Paths::Exact(bare.to_owned()), blocks);
-    entry.role = Role::AddsSlash;
+    let mut entry = LocationEntry::new(Paths::Exact(bare.to_owned()), blocks);
+    entry.role = LocationKind::SlashRedirect;
     Some(entry.into_final())
 }
 
-impl<'a> Entry<'a> {
+impl<'a> LocationEntry<'a> {
     pub(super) fn new(paths: Paths, blocks: &[&'a Directive]) -> Self {
         Self {
             paths,
             blocks: blocks.to_vec(),
-            role: Role::Serves,
+            role: LocationKind::Normal,
             is_final: false,
         }
     }
@@ -203,7 +205,7 @@ impl<'a> Entry<'a> {
         self
     }
 
-    /// The part of it that has these paths.
+    /// Intersects this entry with `paths`.
     pub(super) fn within(&self, paths: &Paths) -> Vec<Self> {
         let with_paths = |paths: Paths| Self {
             paths,
@@ -215,7 +217,8 @@ impl<'a> Entry<'a> {
         let mut entry = with_paths(paths.clone());
         if let Some(location) = self.blocks.last() {
             let text = "no pattern has just the paths that this `location` shares with another location or a condition";
-            entry.role = Role::Unclear(Remark::access(&location.place, text));
+            entry.role =
+                LocationKind::Untranslatable(ImportWarning::blocking(&location.source_pos, text));
         }
         vec![entry]
     }

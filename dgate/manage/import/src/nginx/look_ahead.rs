@@ -1,6 +1,6 @@
-//! Spells out a negative look-ahead, which Rust's `regex` does not have.
+//! Rewrites common PCRE negative lookaheads as plain alternations, because the `regex` crate does not support lookahead.
 
-use super::pcre_letters::outer_letters;
+use super::pcre_scanner::top_level_chars;
 use regex_automata::nfa::thompson::pikevm::PikeVM;
 use regex_automata::util::syntax;
 use std::collections::BTreeSet;
@@ -9,13 +9,15 @@ const MAX_LENGTH: usize = 100;
 
 pub(super) struct Expanded {
     pub(super) source: String,
-    /// The groups around it now also have the text that it has looked at.
+    /// Whether enclosing groups now also capture the characters that the lookahead examined.
     pub(super) is_in_group: bool,
 }
 
-/// For a look-ahead of words after which nothing must match, as in `/\.(?!well-known).*` or `^(a(?!\d)|b)`, and
-/// for one before any text, as in `^/(?!api/)(.*)$` or `^/(?!api/).+\.js$`, or before a last repeated class, as in
-/// `^/(?!login$)([a-z]+)$`.
+/// Expands a negative lookahead of literal words in one of these positions:
+///
+/// - at the end of the pattern, as in `/\.(?!well-known).*` or `^(a(?!\d)|b)`
+/// - before `.*` or `.+`, as in `^/(?!api/)(.*)$` or `^/(?!api/).+\.js$`
+/// - before a final repeated class, as in `^/(?!login$)([a-z]+)$`
 pub(super) fn expand(source: &str) -> Option<Expanded> {
     before_end_or_text(source).or_else(|| before_last_class(source))
 }
@@ -44,14 +46,14 @@ fn before_last_class(source: &str) -> Option<Expanded> {
     let words = Vec::from_iter(words.iter().map(Vec::as_slice));
     let opening = if in_group.is_some() { "(" } else { "(?:" };
     let empty_text = if repetition.ends_with('*') { "|" } else { "" };
-    let choices = other_texts_of_class(&words, class);
+    let choices = complement_in_class(&words, class);
     Some(Expanded {
         source: format!("{before}{opening}{choices}{empty_text})$"),
         is_in_group: false,
     })
 }
 
-/// The letters of a word, and last its `$` if it has one. `None` unless they are all in the class.
+/// Splits a word into atoms, including any final `$`. Returns `None` unless every character is in `class`.
 fn word_in_class(word: &str, class: &str) -> Option<Vec<String>> {
     let text = word.strip_suffix('$').unwrap_or(word);
     let mut builder = PikeVM::builder();
@@ -61,20 +63,20 @@ fn word_in_class(word: &str, class: &str) -> Option<Vec<String>> {
     if plain.contains(['[', '\\']) || !matcher.is_match(&mut matcher.create_cache(), &plain) {
         return None;
     }
-    let mut letters = letters_of(text)?;
+    let mut atoms = split_atoms(text)?;
     if word.ends_with('$') {
-        letters.push("$".to_owned());
+        atoms.push("$".to_owned());
     }
-    Some(letters)
+    Some(atoms)
 }
 
-/// The alternatives for a text of this class that is not empty, and that none of the words matches.
-fn other_texts_of_class(words: &[&[String]], class: &str) -> String {
+/// Returns an alternation for the non-empty strings over `class` that match none of the words.
+fn complement_in_class(words: &[&[String]], class: &str) -> String {
     let firsts = BTreeSet::from_iter(words.iter().filter_map(|word| word.first()));
-    let letters = String::from_iter(firsts.iter().map(|first| first.as_str()));
+    let atoms = String::from_iter(firsts.iter().map(|first| first.as_str()));
     let mut source = match class {
-        "." => format!("[^{letters}].*"),
-        _ => format!("[{class}--[{letters}]]{class}*"),
+        "." => format!("[^{atoms}].*"),
+        _ => format!("[{class}--[{atoms}]]{class}*"),
     };
     for first in firsts {
         let start = std::slice::from_ref(first);
@@ -88,7 +90,7 @@ fn other_texts_of_class(words: &[&[String]], class: &str) -> String {
         if rests.is_empty() {
             source.push_str(&format!("|{first}{class}+"));
         } else {
-            let choices = other_texts_of_class(&rests, class);
+            let choices = complement_in_class(&rests, class);
             source.push_str(&format!("|{first}(?:{choices}){may_stop}"));
         }
     }
@@ -102,10 +104,10 @@ fn before_end_or_text(source: &str) -> Option<Expanded> {
         .filter(|(words, _)| words.len() <= MAX_LENGTH)?;
     let words = words
         .split('|')
-        .map(letters_of)
+        .map(split_atoms)
         .collect::<Option<Vec<_>>>()?;
     // The classes of several words could overlap.
-    let has_class = words.iter().flatten().any(|letter| letter.starts_with('['));
+    let has_class = words.iter().flatten().any(|atom| atom.starts_with('['));
     if has_class && words.len() > 1 {
         return None;
     }
@@ -120,43 +122,42 @@ fn before_end_or_text(source: &str) -> Option<Expanded> {
     }
     let tail = if ends.is_empty() { "" } else { after };
     Some(Expanded {
-        source: format!("{before}(?:{}|$){tail}", other_texts(&words, "", "$")),
+        source: format!("{before}(?:{}|$){tail}", complement(&words, "", "$")),
         is_in_group: !ends.is_empty(),
     })
 }
 
-/// Spells out the look-ahead together with the `.*` or `.+` with which `after` begins.
+/// Expands the lookahead together with the `.*` or `.+` at the start of `after`.
 fn before_any_text(words: &[&[String]], after: &str) -> Option<String> {
     let group = if after.starts_with('(') { "(" } else { "" };
     let repetition = after.strip_prefix(group)?.strip_prefix('.')?;
     let tail = repetition.strip_prefix(['*', '+'])?;
     let next = tail.trim_start_matches(')');
-    // If the text stops inside a word, what follows it must not be able to complete that word.
+    // If the repetition ends partway through a word, the rest of the pattern must not complete that word.
     let stop = if matches!(next, "" | "$") {
         "$"
     } else {
         let extension = next.strip_prefix("\\.")?;
-        let mut letters = words.iter().copied().flatten();
-        let has_dot = letters.any(|letter| letter == "\\.");
+        let mut atoms = words.iter().copied().flatten();
+        let has_dot = atoms.any(|atom| atom == "\\.");
         if has_dot || extension.starts_with(['?', '*', '{']) {
             return None;
         }
         ""
     };
-    // The text must not be one of several alternatives in its group.
+    // The repetition must be the only alternative in its group.
     if !group.is_empty() && !tail.starts_with(')') {
         return None;
     }
-    let mut choices = other_texts(words, ".*", stop);
+    let mut choices = complement(words, ".*", stop);
     if repetition.starts_with('*') {
         choices.push_str(&format!("|{stop}"));
     }
     Some(format!("{group}(?:{choices}){tail}"))
 }
 
-/// Returns the alternatives for a text that is not empty and begins with none of the words. `tail` follows the first letter
-/// that differs from all words, and `stop` follows a text that ends inside a word.
-fn other_texts(words: &[&[String]], tail: &str, stop: &str) -> String {
+/// Returns an alternation for the non-empty strings that start with none of the words. `tail` follows the first character that differs from all words, and `stop` follows a partial word.
+fn complement(words: &[&[String]], tail: &str, stop: &str) -> String {
     let firsts = BTreeSet::from_iter(words.iter().filter_map(|word| word.first()));
     let class = String::from_iter(firsts.iter().map(|first| first.trim_matches(['[', ']'])));
     let mut source = format!("[^{class}]{tail}");
@@ -166,20 +167,20 @@ fn other_texts(words: &[&[String]], tail: &str, stop: &str) -> String {
         if !rests.iter().any(|rest| rest.is_empty()) {
             source.push_str(&format!(
                 "|{first}(?:{}|{stop})",
-                other_texts(&rests, tail, stop)
+                complement(&rests, tail, stop)
             ));
         }
     }
     source
 }
 
-/// Whether the text only closes groups, with or without other alternatives before their ends.
+/// Returns whether `text` only closes groups, possibly after further alternatives.
 fn only_ends_groups(mut text: &str) -> bool {
     while !text.is_empty() {
         if text.starts_with('|') {
-            let end = outer_letters(text)
+            let end = top_level_chars(text)
                 .into_iter()
-                .find(|(_, letter)| *letter == ')');
+                .find(|(_, atom)| *atom == ')');
             text = end.map_or(text, |(index, _)| &text[index..]);
         }
         let Some(rest) = text.strip_prefix(')') else {
@@ -190,10 +191,10 @@ fn only_ends_groups(mut text: &str) -> bool {
     true
 }
 
-/// Splits a word into its classes and its letters, which keep their escapes.
-fn letters_of(word: &str) -> Option<Vec<String>> {
+/// Splits a word into character classes and single characters, preserving escapes.
+fn split_atoms(word: &str) -> Option<Vec<String>> {
     let word = word.replace("\\d", "[0-9]");
-    let mut letters = Vec::new();
+    let mut atoms = Vec::new();
     let mut rest = word.as_str();
     while let Some(first) = rest.chars().next() {
         let length = match first {
@@ -202,13 +203,13 @@ fn letters_of(word: &str) -> Option<Vec<String>> {
             _ if first.is_ascii_alphanumeric() || "-_/".contains(first) => 1,
             _ => return None,
         };
-        let (letter, after) = rest.split_at(length);
-        let is_plain = |letter: char| letter.is_ascii_alphanumeric() || letter == '-';
-        if first == '[' && !letter[1..length - 1].chars().all(is_plain) {
+        let (atom, after) = rest.split_at(length);
+        let is_plain = |ch: char| ch.is_ascii_alphanumeric() || ch == '-';
+        if first == '[' && !atom[1..length - 1].chars().all(is_plain) {
             return None;
         }
-        letters.push(if letter == "-" { "\\-" } else { letter }.to_owned());
+        atoms.push(if atom == "-" { "\\-" } else { atom }.to_owned());
         rest = after;
     }
-    (!letters.is_empty()).then_some(letters)
+    (!atoms.is_empty()).then_some(atoms)
 }

@@ -1,26 +1,26 @@
-//! Turns the key of an entry of `map` into conditions, each on one variable.
+//! Converts the key of an nginx `map` entry into conditions on individual variables.
 
 use super::expression::Expression;
 use super::pcre;
-use super::predicate::{Condition, Test};
+use super::predicate::{Condition, Predicate};
+use super::symbolic_request::{SymbolicRequest, split_at_variable, variable_name};
 use super::template::Template;
-use super::visit::{Visit, split_at_variable, variable_name};
 use crate::regex::escape;
 
 const SEPARATORS: [char; 7] = [':', '|', ',', ';', '=', '#', ' '];
-/// No value of these begins with a word and a separator.
+/// Variables whose values never start with a word followed by a separator, so their boundaries are unambiguous.
 const WORD_VARIABLES: [&str; 5] = ["request_method", "scheme", "https", "server_port", "host"];
 
-pub(super) fn test(key: &str, variable: &str) -> Option<Test> {
+pub(super) fn test(key: &str, variable: &str) -> Option<Predicate> {
     if let Some((regex, ignores_case)) = regex_of(key) {
-        return Expression::from_pcre(regex, ignores_case).map(Test::Matches);
+        return Expression::from_pcre(regex, ignores_case).map(Predicate::Matches);
     }
     let key = key.strip_prefix('\\').unwrap_or(key);
     if variable == "host" || !key.contains(char::is_alphabetic) {
-        return Some(Test::Equals(key.to_ascii_lowercase()));
+        return Some(Predicate::Equals(key.to_ascii_lowercase()));
     }
-    // A map ignores case.
-    Expression::from_pcre(&format!("^{}$", escape(key)), true).map(Test::Matches)
+    // Literal map keys are case-insensitive.
+    Expression::from_pcre(&format!("^{}$", escape(key)), true).map(Predicate::Matches)
 }
 
 fn regex_of(key: &str) -> Option<(&str, bool)> {
@@ -33,14 +33,14 @@ fn regex_of(key: &str) -> Option<(&str, bool)> {
 
 /// The source of a map with several variables, such as `$request_method:$http_accept`.
 pub(super) struct JoinedSource {
-    /// Each variable with the separator after it.
+    /// Every variable except the last, paired with the separator that follows it.
     leading: Vec<(String, char)>,
     last: String,
 }
 
 impl JoinedSource {
-    /// `None` unless it is certain where each value ends.
-    pub(super) fn new(visit: &Visit<'_>, mut text: &str) -> Option<Self> {
+    /// Parses the source. Returns `None` if the boundaries between values are ambiguous.
+    pub(super) fn new(request: &SymbolicRequest<'_>, mut text: &str) -> Option<Self> {
         let mut leading = Vec::new();
         loop {
             let (_, name, after) = split_at_variable(text).filter(|parts| parts.0.is_empty())?;
@@ -52,7 +52,7 @@ impl JoinedSource {
                 });
             };
             text = after.strip_prefix(SEPARATORS)?;
-            let value = visit.variable(&name);
+            let value = request.variable(&name);
             let fixed_value = value.as_ref().and_then(Template::constant);
             let is_fixed_word = fixed_value.is_some_and(|value| !value.contains(separator));
             if !is_fixed_word && !WORD_VARIABLES.contains(&name.as_str()) {
@@ -62,7 +62,7 @@ impl JoinedSource {
         }
     }
 
-    /// A request has the key if it meets all of them. `None` if the key cannot be split exactly.
+    /// Returns the conditions that must all hold for `key` to match, or `None` if it cannot be split exactly.
     pub(super) fn conditions(&self, key: &str) -> Option<Vec<Condition>> {
         if let Some((regex, ignores_case)) = regex_of(key) {
             return self.split_regex(regex, ignores_case);
@@ -74,11 +74,11 @@ impl JoinedSource {
     fn split_regex(&self, regex: &str, ignores_case: bool) -> Option<Vec<Condition>> {
         let condition = |variable: &str, regex: String| {
             let regex = Expression::from_pcre(&regex, ignores_case)?;
-            Some(Condition::new(variable, Test::Matches(regex)))
+            Some(Condition::new(variable, Predicate::Matches(regex)))
         };
         let mut rest = regex
             .strip_prefix('^')
-            .filter(|rest| pcre::is_sequence(rest))?;
+            .filter(|rest| pcre::has_no_top_level_alternation(rest))?;
         let mut conditions = Vec::new();
         for (variable, separator) in &self.leading {
             let separator = escape(&separator.to_string());
@@ -105,16 +105,16 @@ impl JoinedSource {
     }
 }
 
-/// `GET|HEAD` for `(?!GET|HEAD).*:`, which says nothing about the later variables.
+/// Extracts `GET|HEAD` from `(?!GET|HEAD).*:`, a pattern that does not constrain later variables.
 fn excluded_words<'a>(regex: &'a str, separator: &str) -> Option<&'a str> {
     let regex = regex.strip_suffix(separator).unwrap_or(regex);
     let words = regex.strip_prefix("(?!")?.strip_suffix(").*")?;
     are_words(words).then_some(words)
 }
 
-/// Whether it is a whole expression that only lists words, and so matches no separator.
+/// Returns whether `regex` is a valid alternation of plain words, which cannot match a separator.
 fn are_words(regex: &str) -> bool {
     let plain = regex.replace("(?:", "(").replace("\\.", "");
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_(|)".contains(letter);
+    let is_plain = |ch: char| ch.is_ascii_alphanumeric() || "-_(|)".contains(ch);
     plain.chars().all(is_plain) && Expression::from_source(regex).is_some()
 }

@@ -1,14 +1,14 @@
-//! Gives the variables of `map` and `geo` a value, by splitting the requests along their entries.
+//! Resolves nginx `map` and `geo` variables by splitting the requests into one set per entry.
 
 use super::case::Case;
 use super::conditions;
 use super::map_keys::{self, JoinedSource};
 use super::paths::Paths;
-use super::predicate::{Condition, Test};
+use super::predicate::{Condition, Predicate};
+use super::symbolic_request::{HttpContext, SymbolicRequest, single_variable, variables_in};
 use super::syntax::Directive;
-use super::visit::{Http, Visit, single_variable, variables_in};
 use super::{forwarded, methods, networks};
-use crate::draft::Remark;
+use crate::draft::ImportWarning;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ const MAX_ENTRIES: usize = 200;
 /// The limit for a redirect table, in which each entry adds only one route.
 const MAX_TABLE_ENTRIES: usize = 3_000;
 
-/// The longest chain of maps that read each other.
+/// The maximum length of a chain of dependent maps.
 const MAX_DEPTH: usize = 32;
 const NEVER_EMPTY: [&str; 5] = [
     "uri",
@@ -29,58 +29,65 @@ const NEVER_EMPTY: [&str; 5] = [
 ];
 
 /// The conditions of an entry, and its value.
-type Entry<'a> = (Vec<Condition>, &'a str);
+type MapEntry<'a> = (Vec<Condition>, &'a str);
 
-/// Splits the requests by the first variable in these texts that a map defines. `None` if all have their values.
-pub(super) fn split<'a>(visit: &Visit<'a>, texts: &[String]) -> Option<Vec<Visit<'a>>> {
-    if let Some(visits) = split_by_tls(visit, texts) {
-        return Some(visits);
+/// Splits requests by the first unresolved map variable in `texts`. Returns `None` if all variables are resolved.
+pub(super) fn split<'a>(
+    request: &SymbolicRequest<'a>,
+    texts: &[String],
+) -> Option<Vec<SymbolicRequest<'a>>> {
+    if let Some(requests) = split_by_tls(request, texts) {
+        return Some(requests);
     }
     let mut names = texts.iter().flat_map(|text| variables_in(text));
-    let first = names.find_map(|name| undecided(visit, name))?;
-    let Some((name, map)) = innermost(visit, first.clone()) else {
-        let mut unknown = visit.clone();
+    let first = names.find_map(|name| unresolved_map(request, name))?;
+    let Some((name, map)) = innermost(request, first.clone()) else {
+        let mut unknown = request.clone();
         unknown.variables.insert(first.0, None);
         return Some(vec![unknown]);
     };
     if let Some(value) = forwarded::value_of_map(map) {
-        let mut known = visit.clone();
+        let mut known = request.clone();
         known.variables.insert(name, Some(value));
         return Some(vec![known]);
     }
     if let Some(element) = forwarded::appended_element(map) {
-        let mut known = visit.clone();
+        let mut known = request.clone();
         known
             .variables
-            .insert(name, visit.expand(map, element).ok());
+            .insert(name, request.expand(map, element).ok());
         let text = "the `Forwarded` of the client is left out: the upstream gets only the element of this `map`";
-        known.remarks.push(Remark::note(&map.place, text));
+        known
+            .warnings
+            .push(ImportWarning::note(&map.source_pos, text));
         return Some(vec![known]);
     }
-    let mut unknown = visit.clone();
+    let mut unknown = request.clone();
     unknown.variables.insert(name.clone(), None);
-    if is_too_long(visit, map) {
-        let limit = max_entries(visit, map);
+    if is_too_long(request, map) {
+        let limit = max_entries(request, map);
         let text = format!(
             "this `{}` is left out, because it has more than {limit} entries: look them up in a module",
             map.name
         );
-        unknown.remarks.push(Remark::note(&map.place, text));
+        unknown
+            .warnings
+            .push(ImportWarning::note(&map.source_pos, text));
         return Some(vec![unknown]);
     }
     Some(split_by_map(&unknown, &name, map).unwrap_or_else(|| vec![unknown]))
 }
 
 /// Whether a variable comes from a redirect table that is left out because of its size.
-pub(super) fn is_omitted_table(visit: &Visit<'_>, variable: &str) -> bool {
-    let Some(map) = visit.http.map_of(variable) else {
+pub(super) fn is_omitted_table(request: &SymbolicRequest<'_>, variable: &str) -> bool {
+    let Some(map) = request.http.map_of(variable) else {
         return false;
     };
     default_value(map).is_empty()
         && max_table_entries(map).is_some_and(|limit| entry_lines(map).count() > limit)
 }
 
-/// The limit for a map of paths or hosts. `None` for other maps.
+/// Returns the entry limit for a map keyed by path or host, or `None` for other maps.
 fn max_table_entries(map: &Directive) -> Option<usize> {
     match single_variable(map.arg(0))?.as_str() {
         "uri" | "document_uri" | "host" => Some(MAX_TABLE_ENTRIES),
@@ -90,16 +97,16 @@ fn max_table_entries(map: &Directive) -> Option<usize> {
     }
 }
 
-/// A map only counts as a redirect table while a directive such as `if` or `return` reads it.
-fn max_entries(visit: &Visit<'_>, map: &Directive) -> usize {
-    if visit.script.is_empty() {
+/// Returns a map's entry limit. The higher redirect table limit applies only when a directive such as `if` or `return` reads the map.
+fn max_entries(request: &SymbolicRequest<'_>, map: &Directive) -> usize {
+    if request.script.is_empty() {
         return MAX_ENTRIES;
     }
     max_table_entries(map).unwrap_or(MAX_ENTRIES)
 }
 
-fn is_too_long(visit: &Visit<'_>, map: &Directive) -> bool {
-    entry_lines(map).count() > max_entries(visit, map)
+fn is_too_long(request: &SymbolicRequest<'_>, map: &Directive) -> bool {
+    entry_lines(map).count() > max_entries(request, map)
 }
 
 fn entry_lines(map: &Directive) -> impl Iterator<Item = &Directive> {
@@ -112,22 +119,21 @@ fn default_value(map: &Directive) -> &str {
     map.child("default").map_or("", |line| line.arg(0))
 }
 
-/// Clears the maps on `$uri` before an internal redirect. nginx computes a map once, at its first use, and headers use it
-/// only after the redirect.
-pub(super) fn forget_those_on_path(visit: &mut Visit<'_>) {
+/// Clears map variables that depend on `$uri` before an internal redirect. nginx evaluates a map once, on first use, and header directives use it only after the redirect.
+pub(super) fn clear_uri_maps(request: &mut SymbolicRequest<'_>) {
     let mut used = Vec::new();
-    add_early_variables(visit.server.block, &mut used);
-    if let Some(location) = visit.location {
+    add_early_variables(request.server.block, &mut used);
+    if let Some(location) = request.location {
         add_early_variables(location, &mut used);
     }
-    let http = visit.http;
-    let used = with_sources(http, used);
-    visit.variables.retain(|name, _| {
+    let http = request.http;
+    let used = with_dependencies(http, used);
+    request.variables.retain(|name, _| {
         let Some(map) = http.map_of(name) else {
             return true;
         };
         let is_cached = used.contains(name) && map.child("volatile").is_none();
-        let sources = with_sources(http, vec![name.clone()]);
+        let sources = with_dependencies(http, vec![name.clone()]);
         is_cached || !(sources.contains("uri") || sources.contains("document_uri"))
     });
 }
@@ -151,16 +157,16 @@ fn add_early_variables(block: &Directive, names: &mut Vec<String>) {
     }
 }
 
-/// These variables, and all that their maps read.
-fn with_sources(http: &Http<'_>, mut waiting: Vec<String>) -> BTreeSet<String> {
+/// Returns the given variables and their transitive map dependencies.
+fn with_dependencies(http: &HttpContext<'_>, mut pending: Vec<String>) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
-    while let Some(name) = waiting.pop() {
+    while let Some(name) = pending.pop() {
         let map = http.map_of(&name);
         if names.insert(name)
             && let Some(map) = map
         {
-            waiting.extend(variables_in(map.arg(0)));
-            waiting.extend(
+            pending.extend(variables_in(map.arg(0)));
+            pending.extend(
                 map.children()
                     .iter()
                     .flat_map(|entry| variables_in(entry.arg(0))),
@@ -170,24 +176,30 @@ fn with_sources(http: &Http<'_>, mut waiting: Vec<String>) -> BTreeSet<String> {
     names
 }
 
-/// `$https` has a value only after the ports with TLS are separated from the others.
-fn split_by_tls<'a>(visit: &Visit<'a>, texts: &[String]) -> Option<Vec<Visit<'a>>> {
+/// Separates TLS ports from plaintext ports to resolve `$https`.
+fn split_by_tls<'a>(
+    request: &SymbolicRequest<'a>,
+    texts: &[String],
+) -> Option<Vec<SymbolicRequest<'a>>> {
     let mut names = texts.iter().flat_map(|text| variables_in(text));
-    if visit.has_tls().is_some() || !names.any(|name| name == "https") {
+    if request.has_tls().is_some() || !names.any(|name| name == "https") {
         return None;
     }
-    let cases = conditions::split(visit, "https", &Test::IsSet)?;
-    let visits = cases.into_iter().map(|case| case.visit);
-    Some(visits.filter(|visit| visit.has_tls().is_some()).collect())
+    let cases = conditions::split(request, "https", &Predicate::IsSet)?;
+    let requests = cases.into_iter().map(|case| case.request);
+    Some(
+        requests
+            .filter(|request| request.has_tls().is_some())
+            .collect(),
+    )
 }
 
-/// Follows a map to the others that its source and its values need. Returns one that needs no further map, or
-/// `None` if the chain is too long.
+/// Follows a map's dependencies to a map with no unresolved inputs. Returns `None` if the chain is too long.
 fn innermost<'a>(
-    visit: &Visit<'a>,
+    request: &SymbolicRequest<'a>,
     mut current: (String, &'a Directive),
 ) -> Option<(String, &'a Directive)> {
-    let mut marked = visit.clone();
+    let mut marked = request.clone();
     for _ in 0..MAX_DEPTH {
         let (name, map) = &current;
         marked.variables.insert(name.clone(), None);
@@ -196,7 +208,7 @@ fn innermost<'a>(
             .into_iter()
             .chain(values)
             .flat_map(variables_in);
-        match needed.find_map(|name| undecided(&marked, name)) {
+        match needed.find_map(|name| unresolved_map(&marked, name)) {
             Some(next) => current = next,
             None => return Some(current),
         }
@@ -204,127 +216,144 @@ fn innermost<'a>(
     None
 }
 
-fn undecided<'a>(visit: &Visit<'a>, name: String) -> Option<(String, &'a Directive)> {
-    if visit.variables.contains_key(&name) {
+fn unresolved_map<'a>(
+    request: &SymbolicRequest<'a>,
+    name: String,
+) -> Option<(String, &'a Directive)> {
+    if request.variables.contains_key(&name) {
         return None;
     }
-    let map = visit.http.map_of(&name)?;
+    let map = request.http.map_of(&name)?;
     Some((name, map))
 }
 
-/// The variable `name` is unknown in `visit`, and stays so for the requests whose entry is not certain.
-fn split_by_map<'a>(visit: &Visit<'a>, name: &str, map: &Directive) -> Option<Vec<Visit<'a>>> {
+/// Assigns `name` for each map entry. The variable stays unknown for requests whose entry cannot be determined.
+fn split_by_map<'a>(
+    request: &SymbolicRequest<'a>,
+    name: &str,
+    map: &Directive,
+) -> Option<Vec<SymbolicRequest<'a>>> {
     let default = default_value(map);
-    let mut entries = entries(visit, map, default)?;
+    let mut entries = entries(request, map, default)?;
     entries.push((Vec::new(), default));
     let conditions = entries.iter().flat_map(|(conditions, _)| conditions);
-    let Some(known) = methods::known_part(visit, conditions) else {
-        return split_by_entries(visit, name, map, &entries);
+    let Some(known) = methods::restrict_to_known(request, conditions) else {
+        return split_by_entries(request, name, map, &entries);
     };
-    let mut visits = split_by_entries(&known, name, map, &entries)?;
-    visits.push(visit.clone());
-    Some(visits)
+    let mut requests = split_by_entries(&known, name, map, &entries)?;
+    requests.push(request.clone());
+    Some(requests)
 }
 
 fn split_by_entries<'a>(
-    visit: &Visit<'a>,
+    request: &SymbolicRequest<'a>,
     name: &str,
     map: &Directive,
-    entries: &[Entry<'_>],
-) -> Option<Vec<Visit<'a>>> {
+    entries: &[MapEntry<'_>],
+) -> Option<Vec<SymbolicRequest<'a>>> {
     let has_joined_source = variables_in(map.arg(0)).len() > 1;
-    let max_cases = 2 * max_entries(visit, map) + 1;
-    let mut visits = Vec::new();
-    // Each case comes with the entries that it has not been compared with yet.
-    let mut waiting = vec![(
+    let max_cases = 2 * max_entries(request, map) + 1;
+    let mut requests = Vec::new();
+    // Each case is paired with the entries that remain to be tested.
+    let mut pending = vec![(
         Case {
-            visit: visit.clone(),
-            is_met: false,
+            request: request.clone(),
+            is_match: false,
         },
         entries,
     )];
-    while let Some((earlier, remaining)) = waiting.pop() {
-        if earlier.is_met {
-            visits.push(earlier.visit);
+    while let Some((earlier, remaining)) = pending.pop() {
+        if earlier.is_match {
+            requests.push(earlier.request);
             continue;
         }
         // The last entry is the default, which has no conditions.
         let next = remaining
             .iter()
-            .position(|(conditions, _)| !names_other_uri(conditions, &earlier.visit))?;
+            .position(|(conditions, _)| !names_other_uri(conditions, &earlier.request))?;
         let (conditions, value) = &remaining[next];
-        for mut case in split_by_all(&earlier.visit, conditions)?.into_iter().rev() {
+        for mut case in split_by_all(&earlier.request, conditions)?
+            .into_iter()
+            .rev()
+        {
             if case
-                .visit
+                .request
                 .selection
-                .inexact_condition(&visit.selection)
+                .inexact_condition(&request.selection)
                 .is_some()
             {
                 return None;
             }
-            if case.is_met && has_joined_source && !conditions.is_empty() {
-                // The parts of an expression number their groups anew.
-                case.visit.captures.clear();
+            if case.is_match && has_joined_source && !conditions.is_empty() {
+                // Splitting the regex renumbered its capture groups.
+                case.request.captures.clear();
             }
-            if case.is_met {
-                let value = case.visit.expand(map, value).ok();
-                case.visit.variables.insert(name.to_owned(), value);
+            if case.is_match {
+                let value = case.request.expand(map, value).ok();
+                case.request.variables.insert(name.to_owned(), value);
             }
-            waiting.push((case, &remaining[next + 1..]));
+            pending.push((case, &remaining[next + 1..]));
         }
-        if visits.len() + waiting.len() > max_cases {
+        if requests.len() + pending.len() > max_cases {
             return None;
         }
     }
-    Some(visits)
+    Some(requests)
 }
 
 /// A cheap test that rules out most entries of a `$request_uri` table for requests whose path is already narrowed.
-fn names_other_uri(conditions: &[Condition], visit: &Visit<'_>) -> bool {
+fn names_other_uri(conditions: &[Condition], request: &SymbolicRequest<'_>) -> bool {
     let [
         Condition {
             variable,
-            test: Test::Matches(key),
+            test: Predicate::Matches(key),
             is_negated: false,
         },
     ] = conditions
     else {
         return false;
     };
-    let Paths::Regex(paths) = &visit.selection.paths else {
+    let Paths::Regex(paths) = &request.selection.paths else {
         return false;
     };
     let mut pairs = key
-        .lowercase_start()
+        .lowercase_prefix()
         .bytes()
-        .zip(paths.lowercase_start().bytes());
+        .zip(paths.lowercase_prefix().bytes());
     let difference = pairs.find(|(in_key, in_path)| in_key != in_path);
-    // An escape, a doubled slash or a dot segment can be another spelling of the same path.
+    // A percent escape, repeated slash or dot segment may normalize to the same path.
     variable == "request_uri" && difference.is_some_and(|(in_key, _)| !b"%/.".contains(&in_key))
 }
 
-/// A case is met if it meets all conditions.
-fn split_by_all<'a>(visit: &Visit<'a>, conditions: &[Condition]) -> Option<Vec<Case<'a>>> {
+/// Splits requests by the conjunction of `conditions`.
+fn split_by_all<'a>(
+    request: &SymbolicRequest<'a>,
+    conditions: &[Condition],
+) -> Option<Vec<Case<'a>>> {
     let Some((first, others)) = conditions.split_first() else {
         return Some(vec![Case {
-            visit: visit.clone(),
-            is_met: true,
+            request: request.clone(),
+            is_match: true,
         }]);
     };
     let mut cases = Vec::new();
-    for mut case in conditions::split(visit, &first.variable, &first.test)? {
-        if case.is_met == first.is_negated {
-            case.is_met = false;
+    for mut case in conditions::split(request, &first.variable, &first.test)? {
+        if case.is_match == first.is_negated {
+            case.is_match = false;
             cases.push(case);
         } else {
-            cases.extend(split_by_all(&case.visit, others)?);
+            cases.extend(split_by_all(&case.request, others)?);
         }
     }
     Some(cases)
 }
 
 /// Returns the entries of a map in the order of their precedence.
-fn entries<'a>(visit: &Visit<'_>, map: &'a Directive, default: &'a str) -> Option<Vec<Entry<'a>>> {
+fn entries<'a>(
+    request: &SymbolicRequest<'_>,
+    map: &'a Directive,
+    default: &'a str,
+) -> Option<Vec<MapEntry<'a>>> {
     let mut entries = Vec::from_iter(entry_lines(map));
     let is_plain = |entry: &&Directive| entry.args.len() == 1 && entry.name != "include";
     if !entries.iter().all(is_plain) {
@@ -341,18 +370,18 @@ fn entries<'a>(visit: &Visit<'_>, map: &'a Directive, default: &'a str) -> Optio
     if let Some(source) = source {
         return entries_for_variable(entries, &source, default);
     }
-    let source = JoinedSource::new(visit, map.arg(0))?;
+    let source = JoinedSource::new(request, map.arg(0))?;
     entries
         .into_iter()
         .map(|entry| Some((source.conditions(&entry.name)?, entry.arg(0))))
         .collect()
 }
 
-fn entries_of_geo<'a>(mut lines: Vec<&'a Directive>, source: &str) -> Option<Vec<Entry<'a>>> {
+fn entries_of_geo<'a>(mut lines: Vec<&'a Directive>, source: &str) -> Option<Vec<MapEntry<'a>>> {
     let length = |line: &Directive| Some(networks::parse(&line.name)?.prefix_len());
     lines.sort_by_key(|line| Reverse(length(line)));
     let entry = |line: &'a Directive| {
-        let test = Test::IsIn(networks::parse(&line.name)?);
+        let test = Predicate::IsIn(networks::parse(&line.name)?);
         Some((vec![Condition::new(source, test)], line.arg(0)))
     };
     lines.into_iter().map(entry).collect()
@@ -362,7 +391,7 @@ fn entries_for_variable<'a>(
     lines: Vec<&'a Directive>,
     source: &str,
     default: &'a str,
-) -> Option<Vec<Entry<'a>>> {
+) -> Option<Vec<MapEntry<'a>>> {
     let mut entries = Vec::new();
     let mut decides_empty = NEVER_EMPTY.contains(&source);
     // Methods with the same value share their routes.
@@ -372,11 +401,11 @@ fn entries_for_variable<'a>(
     for group in lines.chunk_by(is_alike) {
         let line = *group.first()?;
         let test = map_keys::test(&joined_key(group), source)?;
-        // nginx tries no regular expression on an empty value.
+        // nginx does not test regex keys against an empty value.
         if !decides_empty && test.accepts("") {
             decides_empty = true;
             if line.name.starts_with('~') {
-                let is_empty = Condition::new(source, Test::Equals(String::new()));
+                let is_empty = Condition::new(source, Predicate::Equals(String::new()));
                 entries.push((vec![is_empty], default));
             }
         }
@@ -386,10 +415,10 @@ fn entries_for_variable<'a>(
 }
 
 fn is_method(line: &Directive) -> bool {
-    line.name.chars().all(|letter| letter.is_ascii_alphabetic()) && !line.name.is_empty()
+    line.name.chars().all(|ch| ch.is_ascii_alphabetic()) && !line.name.is_empty()
 }
 
-/// A key that matches what any of these lines matches. Several lines must have plain words.
+/// Returns a key that matches any of `lines`. If there are several, their keys must be plain words.
 fn joined_key(lines: &[&Directive]) -> String {
     let keys = Vec::from_iter(lines.iter().map(|line| line.name.as_str()));
     match keys.as_slice() {

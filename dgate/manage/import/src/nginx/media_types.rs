@@ -1,13 +1,13 @@
-//! The media types of files, for `return` and for headers that a `map $sent_http_content_type` chooses.
+//! Determines nginx's media types for `return` responses and for headers selected by `map $sent_http_content_type`.
 
 use super::map_keys;
 use super::paths::Paths;
+use super::symbolic_request::{SymbolicRequest, single_variable};
 use super::syntax::Directive;
 use super::template::Template;
-use super::visit::{Visit, single_variable};
 use std::collections::BTreeMap;
 
-/// The usual types of nginx's `mime.types`, with their extensions.
+/// Common entries of nginx's `mime.types`, with their file extensions.
 const TYPES: [(&str, &str); 24] = [
     ("text/html", "html|htm"),
     ("text/css", "css"),
@@ -35,21 +35,23 @@ const TYPES: [(&str, &str); 24] = [
     ("video/webm", "webm"),
 ];
 
-/// The type that the extension of the path gives to a `return`. A prefix such as `/robots.txt` counts as that path.
-pub(super) fn by_extension<'a>(visit: &Visit<'a>) -> Option<&'a str> {
-    let path = match (visit.path.constant(), &visit.selection.paths) {
+/// Returns the media type for the path's extension. A prefix such as `/robots.txt` is treated as an exact path.
+pub(super) fn by_extension<'a>(request: &SymbolicRequest<'a>) -> Option<&'a str> {
+    let path = match (request.path.constant(), &request.selection.paths) {
         (Some(path), _) => path,
-        (None, Paths::Exact(path) | Paths::Prefix(path)) if visit.path == Template::path() => path,
+        (None, Paths::Exact(path) | Paths::Prefix(path)) if request.path == Template::path() => {
+            path
+        }
         _ => return None,
     };
     let name = path.rsplit('/').next()?.to_ascii_lowercase();
     let (_, extension) = name.rsplit_once('.')?;
-    let blocks = visit.scope.all("types");
+    let blocks = request.scope.all("types");
     let mut entries = blocks.iter().flat_map(|types| types.children());
     if let Some(entry) = entries.find(|entry| entry.has_arg(extension)) {
         return Some(&entry.name);
     }
-    // A block usually adds to `mime.types`, and an empty one turns the types off.
+    // A `types` block usually extends `mime.types`, but an empty one disables type detection.
     if blocks.iter().any(|types| types.children().is_empty()) {
         return None;
     }
@@ -78,12 +80,12 @@ fn value_for<'a>(map: &'a Directive, media_type: &str) -> Option<&'a str> {
     entry.map(|entry| entry.arg(0))
 }
 
-/// If `text` is the variable of a `map` on the type of the response, returns the usual types for each of its values.
+/// Groups common media types by their mapped value, if `text` is a variable mapped from the response's content type.
 pub(super) fn by_value<'a>(
-    visit: &Visit<'a>,
+    request: &SymbolicRequest<'a>,
     text: &str,
 ) -> Option<BTreeMap<&'a str, Vec<&'static str>>> {
-    let map = visit.http.map_of(&single_variable(text)?)?;
+    let map = request.http.map_of(&single_variable(text)?)?;
     if !matches!(
         map.arg(0),
         "$sent_http_content_type" | "$upstream_http_content_type"
@@ -95,7 +97,7 @@ pub(super) fn by_value<'a>(
         let types = groups
             .entry(value_for(map, media_type).unwrap_or_default())
             .or_default();
-        // The plugin `files` sends scripts as `text/javascript`.
+        // The `files` plugin serves scripts as `text/javascript`.
         types.push(if extensions == "js" {
             "*/javascript"
         } else {

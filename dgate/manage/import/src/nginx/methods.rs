@@ -1,45 +1,47 @@
-//! The methods that meet a condition on `$request_method`.
+//! Converts an nginx condition on `$request_method` into a list of methods.
 //!
 //! A route lists its methods, but `^(GET|HEAD)` also matches `GETX`. Such a condition is exact only for known methods.
 
-use super::expression::{Expression, some_path_matches};
-use super::predicate::{Condition, Test};
+use super::expression::{Expression, any_string_matches};
+use super::predicate::{Condition, Predicate};
+use super::symbolic_request::SymbolicRequest;
 use super::template::Template;
-use super::visit::Visit;
 
-const USUAL_METHODS: &str =
+const COMMON_METHODS: &str =
     "GET HEAD POST PUT PATCH DELETE OPTIONS TRACE PROPFIND PROPPATCH MKCOL COPY MOVE LOCK UNLOCK";
 
-/// The known methods that pass a test. `None` if the test does not name its methods.
-pub(super) fn accepted_by(visit: &Visit<'_>, test: &Test) -> Option<Vec<String>> {
+/// Returns the known methods that satisfy a predicate, or `None` if it does not list methods by name.
+pub(super) fn accepted_by(request: &SymbolicRequest<'_>, test: &Predicate) -> Option<Vec<String>> {
     let text = match test {
-        Test::Equals(method) => method.clone(),
-        Test::Matches(regex) if names_its_methods(regex) => regex.source().to_ascii_uppercase(),
+        Predicate::Equals(method) => method.clone(),
+        Predicate::Matches(regex) if names_its_methods(regex) => {
+            regex.source().to_ascii_uppercase()
+        }
         _ => return None,
     };
-    let named = text.split(|letter: char| !letter.is_ascii_uppercase() && !"-_".contains(letter));
-    let selected = visit.selection.methods.iter().map(String::as_str);
-    let candidates = named.chain(USUAL_METHODS.split(' ')).chain(selected);
+    let named = text.split(|ch: char| !ch.is_ascii_uppercase() && !"-_".contains(ch));
+    let selected = request.selection.methods.iter().map(String::as_str);
+    let candidates = named.chain(COMMON_METHODS.split(' ')).chain(selected);
     let accepted = candidates.filter(|method| !method.is_empty() && test.accepts(method));
-    Some(without_repetitions(accepted))
+    Some(deduplicate(accepted))
 }
 
-/// Narrows the visit to known methods if one of the conditions also matches unknown ones.
-pub(super) fn known_part<'a, 'c>(
-    visit: &Visit<'a>,
+/// Narrows the request to known methods if any condition also matches unknown methods.
+pub(super) fn restrict_to_known<'a, 'c>(
+    request: &SymbolicRequest<'a>,
     conditions: impl IntoIterator<Item = &'c Condition>,
-) -> Option<Visit<'a>> {
-    if !visit.selection.methods.is_empty() {
+) -> Option<SymbolicRequest<'a>> {
+    if !request.selection.methods.is_empty() {
         return None;
     }
     let method = Template::placeholder("request.method");
     let mut named = Vec::new();
     let mut has_unknown = false;
     for condition in conditions {
-        if visit.variable(&condition.variable).as_ref() != Some(&method) {
+        if request.variable(&condition.variable).as_ref() != Some(&method) {
             continue;
         }
-        let accepted = accepted_by(visit, &condition.test).unwrap_or_default();
+        let accepted = accepted_by(request, &condition.test).unwrap_or_default();
         has_unknown |= accepts_others(&condition.test, &accepted);
         named.extend(accepted);
     }
@@ -47,11 +49,11 @@ pub(super) fn known_part<'a, 'c>(
         return None;
     }
     let named = named.iter().map(String::as_str);
-    let known = without_repetitions(USUAL_METHODS.split(' ').chain(named));
-    Some(visit.with_selection(visit.selection.with_methods(known)?))
+    let known = deduplicate(COMMON_METHODS.split(' ').chain(named));
+    Some(request.with_selection(request.selection.with_methods(known)?))
 }
 
-/// Whether the expression has only whole words, unlike `^P`.
+/// Returns whether the regex consists of whole method names, unlike `^P`.
 fn names_its_methods(regex: &Expression) -> bool {
     let source = regex.source().trim_start_matches("(?i)");
     let source = source.replace("(?:", "(");
@@ -60,17 +62,17 @@ fn names_its_methods(regex: &Expression) -> bool {
     !regex.matches("OTHER") && words.all(|word| word.is_empty() || is_name(word))
 }
 
-/// Whether a method that is not listed can pass the test. In doubt, it says yes.
-fn accepts_others(test: &Test, listed: &[String]) -> bool {
-    let Test::Matches(regex) = test else {
+/// Returns whether an unlisted method can satisfy the predicate, or `true` if that cannot be decided.
+fn accepts_others(test: &Predicate, listed: &[String]) -> bool {
+    let Predicate::Matches(regex) = test else {
         return false;
     };
-    // Methods in lower case get 400 before a route is chosen.
+    // Lowercase methods are rejected with 400 before routing.
     let source = format!("^(?:{})$|[a-z]", listed.join("|"));
-    Expression::from_source(&source).is_none_or(|known| some_path_matches("", &[regex], &[&known]))
+    Expression::from_source(&source).is_none_or(|known| any_string_matches("", &[regex], &[&known]))
 }
 
-fn without_repetitions<'m>(methods: impl Iterator<Item = &'m str>) -> Vec<String> {
+fn deduplicate<'m>(methods: impl Iterator<Item = &'m str>) -> Vec<String> {
     let mut distinct = Vec::new();
     for method in methods.map(str::to_owned) {
         if !distinct.contains(&method) {

@@ -1,23 +1,21 @@
-//! Translates a configuration of nginx.
+//! Translates an nginx configuration.
 //!
-//! nginx runs a program for each request, and DGate looks up a route. So the translation runs that program for all
-//! requests at once, and splits them wherever nginx would tell them apart:
+//! nginx executes directives for each request, whereas DGate looks up a route. The translation therefore executes the configuration symbolically for all requests, and splits them wherever nginx would branch:
 //!
 //! | Step | Files |
 //! | --- | --- |
 //! | read the directives | `syntax`, `includes` |
 //! | order the servers and their locations | `servers`, `locations` |
-//! | follow a set of requests, a *visit*, to its ends | `rules`, `steps`, `script`, `conditions`, `maps` |
-//! | find the plugins and the service for each end | `answers` and the files that it uses |
-//! | keep the order with as few priorities as possible | `precedence` |
-//! | state shared settings once, and write the routes | `placement`, `resources` |
+//! | evaluate each set of requests | `rules`, `steps`, `script`, `conditions`, `maps` |
+//! | build the plugins and service for each outcome | `handlers` and the files that it uses |
+//! | preserve the order with as few priorities as possible | `precedence` |
+//! | deduplicate shared settings and write the routes | `placement`, `resources` |
 //!
-//! Where a step has no exact translation and might refuse a request, the route of that visit answers 500.
+//! If a directive has no exact translation and might reject a request, the affected route fails closed with status 500.
 
 mod access;
 mod action;
 mod address_patterns;
-mod answers;
 mod auth_request;
 mod auth_variables;
 mod cache;
@@ -27,17 +25,17 @@ mod client_address;
 mod conditions;
 mod content;
 mod directives;
-mod effort;
+mod dynamic_roots;
 mod error_pages;
 mod expression;
 mod field_conditions;
-mod file_folders;
 mod file_headers;
 mod file_requests;
 mod file_tests;
 mod forwarded;
 #[cfg(test)]
 mod fuzz;
+mod handlers;
 mod header_values;
 mod host_groups;
 mod hosts;
@@ -59,7 +57,7 @@ mod networks;
 mod page_locations;
 mod paths;
 mod pcre;
-mod pcre_letters;
+mod pcre_scanner;
 mod placement;
 mod precedence;
 mod predicate;
@@ -83,30 +81,31 @@ mod static_files;
 mod steps;
 mod stream_names;
 mod streams;
+mod symbolic_request;
 mod syntax;
 mod template;
-mod tried_upstream;
+mod try_files_proxy;
 mod units;
 mod upstreams;
 mod uri_redirect;
 mod variables;
-mod visit;
+mod work_budget;
 mod zones;
 
 use self::real_ip::RealIp;
 use self::rules::{MAX_ROUTES, Rule};
 use self::scope::Scope;
 use self::servers::Server;
+use self::symbolic_request::{HttpContext, SymbolicRequest};
 use self::syntax::{Directive, named};
-use self::visit::{Http, Visit};
-use super::draft::{Draft, Remark};
+use super::draft::{Draft, ImportWarning};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::path::Path;
 
 const TOP_BLOCKS: [&str; 6] = ["http", "server", "upstream", "location", "stream", "events"];
 
-/// Whether a file looks like a configuration of nginx, even if it is broken.
+/// Returns whether a file looks like an nginx configuration, even an invalid one.
 pub(super) fn recognizes(bytes: &[u8]) -> bool {
     let text = includes::decode(bytes);
     let lines = text.split(['\n', '\r']);
@@ -119,33 +118,33 @@ pub(super) fn recognizes(bytes: &[u8]) -> bool {
     })
 }
 
-/// The error has the form `file:line: message`.
+/// Translates a configuration file. Errors have the form `file:line: message`.
 pub(super) fn translate(file: &Path, bytes: &[u8]) -> Result<Draft, String> {
-    translate_within(file, bytes, effort::LIMIT)
+    translate_within(file, bytes, work_budget::LIMIT)
 }
 
-fn translate_within(file: &Path, bytes: &[u8], max_effort: usize) -> Result<Draft, String> {
-    effort::begin(max_effort);
+fn translate_within(file: &Path, bytes: &[u8], budget: usize) -> Result<Draft, String> {
+    work_budget::begin(budget);
     let mut source = includes::load(file, bytes)?;
-    effort::check_counts(&source.directives)?;
+    work_budget::check_counts(&source.directives)?;
     static_files::remove_queries_from_file_names(&mut source.directives);
     let mut draft = Draft::default();
-    draft.remarks = source.remarks;
+    draft.warnings = source.warnings;
     let (stream_blocks, others): (Vec<_>, Vec<_>) = source
         .directives
         .into_iter()
         .partition(|directive| directive.name == "stream");
     let directives = http_directives(others, &mut draft);
-    let mut proxy = add_servers(&directives, &source.folder, &mut draft)?;
+    let mut proxy = add_servers(&directives, &source.dir, &mut draft)?;
     let mut stream_addresses = BTreeSet::new();
     for block in &stream_blocks {
-        stream_addresses.extend(streams::add(block, &source.folder, &proxy, &mut draft)?);
+        stream_addresses.extend(streams::add(block, &source.dir, &proxy, &mut draft)?);
     }
     if named(&directives, "server").next().is_none() && stream_addresses.is_empty() {
         let reasons = draft
-            .remarks
+            .warnings
             .iter()
-            .map(|remark| format!("{}: {}\n", remark.place, remark.text));
+            .map(|warning| format!("{}: {}\n", warning.source_pos, warning.text));
         let reasons = String::from_iter(reasons);
         return Err(format!(
             "{reasons}{}:1: the configuration has no `server` to translate",
@@ -153,26 +152,26 @@ fn translate_within(file: &Path, bytes: &[u8], max_effort: usize) -> Result<Draf
         ));
     }
     if !stream_addresses.is_empty() {
-        proxy["streams"]["listen"] = json!(servers::address_texts(&stream_addresses));
+        proxy["streams"]["listen"] = json!(servers::format_addresses(&stream_addresses));
     }
     draft.settings.insert("proxy".to_owned(), proxy);
     Ok(draft)
 }
 
-/// The content of `http`, from a whole configuration, the file of a site, or a part of a server.
+/// Returns the `http`-level directives of a full configuration, a site file or a server fragment.
 fn http_directives(mut top: Vec<Directive>, draft: &mut Draft) -> Vec<Directive> {
     if let Some(index) = top.iter().position(|directive| directive.name == "http") {
         let http = top.remove(index);
-        let outside = directives::left_out(&top).into_iter();
+        let outside = directives::untranslated_warnings(&top).into_iter();
         draft
-            .remarks
-            .extend(outside.map(|remark| Remark::note(&remark.place, remark.text)));
+            .warnings
+            .extend(outside.map(|warning| ImportWarning::note(&warning.source_pos, warning.text)));
         return http.block.unwrap_or_default();
     }
     let Some(location) = named(&top, "location").next() else {
         return top;
     };
-    let place = location.place.clone();
+    let source_pos = location.source_pos.clone();
     let is_shared = |directive: &Directive| {
         matches!(
             directive.name.as_str(),
@@ -184,49 +183,45 @@ fn http_directives(mut top: Vec<Directive>, draft: &mut Draft) -> Vec<Directive>
         name: "server".to_owned(),
         args: Vec::new(),
         block: Some(own),
-        place,
+        source_pos,
     });
     shared
 }
 
-/// Returns the settings of `proxy`.
-fn add_servers(
-    directives: &[Directive],
-    folder: &Path,
-    draft: &mut Draft,
-) -> Result<Value, String> {
+/// Adds the resources for all `server` blocks and returns the `proxy` settings.
+fn add_servers(directives: &[Directive], dir: &Path, draft: &mut Draft) -> Result<Value, String> {
     let scope = Scope::new(directives);
-    let inherited_remarks = directives::left_out(directives);
+    let inherited_warnings = directives::untranslated_warnings(directives);
     let mut servers = Vec::new();
     for block in named(directives, "server") {
         if servers.len() == MAX_ROUTES {
             return Err(too_many_routes(block));
         }
         let mut server = Server::new(block, &scope)?;
-        server.remarks.extend(inherited_remarks.iter().cloned());
+        server.warnings.extend(inherited_warnings.iter().cloned());
         servers.push(server);
     }
     let tls_ports = listeners::tls_ports(&servers);
     servers::share_tls(&mut servers, &tls_ports);
-    servers::close_those_on_single_addresses(&mut servers);
-    draft.remarks.extend(listeners::check_protocols(&servers));
-    listeners::add_domains(&mut servers, folder, draft);
-    draft.remarks.extend(
+    servers::deny_address_bound_servers(&mut servers);
+    draft.warnings.extend(listeners::check_protocols(&servers));
+    listeners::add_domains(&mut servers, dir, draft);
+    draft.warnings.extend(
         servers
             .iter()
             .filter_map(|server| listeners::note_about_renewal(&server.scope)),
     );
-    let http = Http {
+    let http = HttpContext {
         directives,
         maps: variables::maps_by_name(directives),
-        folder,
+        dir,
         tls_ports,
         largest_bursts: zones::largest_bursts(directives),
-        assigned: variables::Assigned::from_directives(directives),
+        assigned: variables::AssignedVariables::from_directives(directives),
         real_ip: RealIp::from_servers(&servers),
         is_behind_tls_proxy: forwarded::is_behind_tls_proxy(directives),
     };
-    let mut proxy = listeners::settings(&servers, folder);
+    let mut proxy = listeners::settings(&servers, dir);
     if !servers.is_empty() {
         proxy["strict_requests"] = json!(true);
     }
@@ -235,28 +230,28 @@ fn add_servers(
         forwarded::trust_private_networks(&mut proxy);
     }
     draft
-        .remarks
+        .warnings
         .extend(listeners::check_proxy_protocol(&servers, &proxy));
     let rules = all_rules(&http, &servers, draft)?;
     if rules.iter().any(|rule| rule.action.service.is_some()) {
         draft
-            .remarks
+            .warnings
             .extend(listeners::note_about_outer_proxy(&servers, &proxy));
         draft
-            .remarks
+            .warnings
             .extend(proxy::note_about_buffering(directives, true));
     }
     let ports = servers.iter().flat_map(Server::ports).collect();
     let routes = precedence::arrange(rules, &ports);
     if let Some(server) = servers.last() {
-        effort::check(server.block)?;
+        work_budget::check(server.block)?;
         resources::add(routes, &mut proxy, draft);
     }
     Ok(proxy)
 }
 
 fn all_rules(
-    http: &Http<'_>,
+    http: &HttpContext<'_>,
     servers: &[Server<'_>],
     draft: &mut Draft,
 ) -> Result<Vec<Rule>, String> {
@@ -265,7 +260,7 @@ fn all_rules(
     for site in &sites {
         let server = &servers[site.server];
         let locations = locations::in_order(server.block)?;
-        rules.extend(rules::of_site(Visit::new(
+        rules.extend(rules::for_site(SymbolicRequest::new(
             http,
             server,
             &locations,
@@ -280,7 +275,9 @@ fn all_rules(
         if !served.contains(&index) {
             let text =
                 "this `server` is left out: it has no name or port of its own that DGate can serve";
-            draft.remarks.push(Remark::note(&server.block.place, text));
+            draft
+                .warnings
+                .push(ImportWarning::note(&server.block.source_pos, text));
         }
     }
     Ok(rules)
@@ -289,7 +286,7 @@ fn all_rules(
 fn too_many_routes(server: &Directive) -> String {
     format!(
         "{}: the configuration needs more than {MAX_ROUTES} routes: import one site at a time",
-        server.place
+        server.source_pos
     )
 }
 
@@ -298,7 +295,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn inputs_that_grow_too_fast_are_refused_before_much_work_is_done() {
+    fn explosive_inputs_are_rejected_early() {
         let ifs = String::from_iter((0..40).map(|n| format!("if ($http_a{n}) {{ set $a{n} 1; }}")));
         let maps =
             String::from_iter((0..1001).map(|n| format!("map $m{n} $m{} {{ a b; }}", n + 1)));
@@ -338,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limits_of_the_gateway_are_those_that_its_check_accepts() {
+    fn size_limits_are_valid_gateway_settings() {
         let site = b"server {
             large_client_header_buffers 8 64k;
             client_max_body_size 10m;
@@ -355,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn too_much_work_is_an_error_with_the_line_of_the_server() {
+    fn exhausted_budget_reports_the_server_line() {
         let site =
             b"\nserver { location ~ 'a.{9}b' { deny all; } location ~ 'c.{9}d' { return 204; } }";
         let file = Path::new("site.conf");

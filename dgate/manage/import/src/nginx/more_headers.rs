@@ -1,33 +1,35 @@
-//! Reads `more_set_headers` and `more_clear_headers`. A block gets those of the outer blocks too, before its own.
+//! Parses `more_set_headers` and `more_clear_headers` from nginx's headers-more module. Directives inherited from outer blocks apply first.
 
 use super::action::Action;
+use super::symbolic_request::SymbolicRequest;
 use super::syntax::Directive;
-use super::visit::Visit;
-use crate::draft::Remark;
+use crate::draft::ImportWarning;
 use serde_json::{Value, json};
 
-/// The headers of the directives, each with the arguments of an `add_header … always`.
+/// The parsed headers, each represented as an `add_header … always` directive.
 #[derive(Default)]
 pub(super) struct Replacements {
-    /// For all responses. Each name occurs once.
+    /// Headers for all responses, with unique names.
     pub(super) general: Vec<Directive>,
     pub(super) conditional: Vec<Conditional>,
 }
 
-/// A directive with `-s` or `-t`.
+/// A directive restricted by status (`-s`) or content type (`-t`).
 pub(super) struct Conditional {
-    /// `statuses` and `content_types` of `response-transform`.
+    /// The `statuses` and `content_types` settings for `response-transform`.
     pub(super) config: Value,
     pub(super) headers: Vec<Directive>,
 }
 
-pub(super) fn read(visit: &Visit<'_>, action: &mut Action) -> Replacements {
+pub(super) fn read(request: &SymbolicRequest<'_>, action: &mut Action) -> Replacements {
     let mut replacements = Replacements::default();
     let names = ["more_set_headers", "more_clear_headers"];
-    for directive in visit.scope.all_inherited(&names) {
+    for directive in request.scope.all_inherited(&names) {
         let Some(parsed) = parse(directive) else {
             let text = format!("`{}` is left out", directive.name);
-            action.remarks.push(Remark::note(&directive.place, text));
+            action
+                .warnings
+                .push(ImportWarning::note(&directive.source_pos, text));
             continue;
         };
         if parsed.config != json!({}) {

@@ -1,23 +1,23 @@
-//! Turns the ordered rules `allow` and `deny` into sets of networks without an order.
+//! Converts nginx's ordered `allow` and `deny` rules into unordered sets of networks.
 
 use super::syntax::Directive;
-use crate::draft::Remark;
+use crate::draft::ImportWarning;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use std::net::IpAddr;
 
-/// The work for each allowed network that a `deny` is compared with.
-const EFFORT_OF_SORTING: usize = 100;
+/// The work budget charged per allowed network when processing a `deny` rule.
+const SORT_COST: usize = 100;
 
 pub(super) struct AddressRules {
     allowed: Vec<IpNet>,
-    /// Without the addresses that an earlier rule allows.
+    /// Denied networks, excluding addresses that an earlier rule allows.
     pub(super) denied: Vec<IpNet>,
-    /// Whether the rules end with `allow all` or `deny all`.
+    /// `Some(true)` after a final `allow all`, and `Some(false)` after `deny all`.
     others_are_allowed: Option<bool>,
 }
 
 impl AddressRules {
-    pub(super) fn from_directives(directives: &[&Directive]) -> Result<Self, Remark> {
+    pub(super) fn from_directives(directives: &[&Directive]) -> Result<Self, ImportWarning> {
         let mut rules = Self {
             allowed: Vec::new(),
             denied: Vec::new(),
@@ -31,13 +31,16 @@ impl AddressRules {
             }
             let Some(network) = parse(rule.arg(0)) else {
                 let text = format!("`{}` has no address or network", rule.name);
-                return Err(Remark::access(&rule.place, text));
+                return Err(ImportWarning::blocking(&rule.source_pos, text));
             };
             if !allows {
-                super::effort::spend(rules.allowed.len() * EFFORT_OF_SORTING);
+                super::work_budget::spend(rules.allowed.len() * SORT_COST);
             }
-            if super::effort::is_spent() {
-                return Err(Remark::access(&rule.place, "there are too many rules"));
+            if super::work_budget::is_exhausted() {
+                return Err(ImportWarning::blocking(
+                    &rule.source_pos,
+                    "there are too many rules",
+                ));
             }
             if allows {
                 rules.allowed.push(network);
@@ -48,12 +51,12 @@ impl AddressRules {
         Ok(rules)
     }
 
-    /// The only networks that can pass, if the rules end with `deny all`. Those in `denied` do not.
+    /// Returns the allowlist if the rules end with `deny all`. `denied` takes precedence over it.
     pub(super) fn allow_list(&self) -> Option<&[IpNet]> {
         (self.others_are_allowed == Some(false)).then_some(&self.allowed)
     }
 
-    /// The addresses for which an `allow` is the first rule that matches.
+    /// Returns the addresses whose first matching rule is an `allow`.
     pub(super) fn explicitly_allowed(&self) -> Vec<IpNet> {
         if self.others_are_allowed == Some(true) {
             return subtract(&everything(), &self.denied);
@@ -61,20 +64,20 @@ impl AddressRules {
         subtract(&self.allowed, &self.denied)
     }
 
-    /// Whether no address passes. This is much cheaper than [`Self::passing`] for a long denylist.
+    /// Returns whether every address is denied. This is much cheaper than [`Self::passing`] for a long denylist.
     pub(super) fn denies_all(&self) -> bool {
         let all = everything();
         let mut passing = remainder(self.allow_list().unwrap_or(&all), &self.denied);
         passing.next().is_none()
     }
 
-    /// The parts of these networks that pass.
+    /// Returns the permitted parts of `networks`.
     pub(super) fn passing_within(&self, networks: &[IpNet]) -> Vec<IpNet> {
         let allowed = intersection(networks, self.allow_list().unwrap_or(&everything()));
         subtract(&allowed, &self.denied)
     }
 
-    /// The addresses that pass.
+    /// Returns all permitted networks.
     pub(super) fn passing(&self) -> Vec<IpNet> {
         subtract(self.allow_list().unwrap_or(&everything()), &self.denied)
     }
@@ -90,7 +93,7 @@ pub(super) fn parse(text: &str) -> Option<IpNet> {
     Some(network.trunc())
 }
 
-pub(super) fn texts(networks: &[IpNet]) -> Vec<String> {
+pub(super) fn to_strings(networks: &[IpNet]) -> Vec<String> {
     let text = |network: &IpNet| {
         if network.prefix_len() == network.max_prefix_len() {
             return network.addr().to_string();
@@ -104,30 +107,31 @@ pub(super) fn intersection(left: &[IpNet], right: &[IpNet]) -> Vec<IpNet> {
     subtract(left, &subtract(left, right))
 }
 
-pub(super) fn subtract(networks: &[IpNet], holes: &[IpNet]) -> Vec<IpNet> {
-    if networks.is_empty() || holes.is_empty() {
+pub(super) fn subtract(networks: &[IpNet], excluded: &[IpNet]) -> Vec<IpNet> {
+    if networks.is_empty() || excluded.is_empty() {
         return networks.to_vec();
     }
-    remainder(networks, holes).collect()
+    remainder(networks, excluded).collect()
 }
 
-/// Lazily yields the parts of `networks` outside of `holes`.
-fn remainder(networks: &[IpNet], holes: &[IpNet]) -> impl Iterator<Item = IpNet> + use<> {
-    // Lists of blocked addresses are long, so the holes are sorted for a binary search, without those inside others.
-    let mut holes = holes.to_vec();
-    holes.sort_by_cached_key(|hole| (hole.network(), hole.prefix_len()));
-    holes.dedup_by(|later, earlier| earlier.contains(&*later));
-    let mut waiting = Vec::from_iter(networks.iter().rev().copied());
+/// Lazily yields the parts of `networks` outside of `excluded`.
+fn remainder(networks: &[IpNet], excluded: &[IpNet]) -> impl Iterator<Item = IpNet> + use<> {
+    // Denylists can be long, so sort them and drop nested networks to allow binary search.
+    let mut excluded = excluded.to_vec();
+    excluded.sort_by_cached_key(|exclusion| (exclusion.network(), exclusion.prefix_len()));
+    excluded.dedup_by(|later, earlier| earlier.contains(&*later));
+    let mut pending = Vec::from_iter(networks.iter().rev().copied());
     std::iter::from_fn(move || {
-        while let Some(network) = waiting.pop() {
-            let nearest =
-                holes.get(holes.partition_point(|hole| hole.broadcast() < network.network()));
-            if nearest.is_some_and(|hole| hole.contains(&network)) {
+        while let Some(network) = pending.pop() {
+            let nearest = excluded.get(
+                excluded.partition_point(|exclusion| exclusion.broadcast() < network.network()),
+            );
+            if nearest.is_some_and(|exclusion| exclusion.contains(&network)) {
                 continue;
             }
-            if nearest.is_some_and(|hole| network.contains(hole)) {
+            if nearest.is_some_and(|exclusion| network.contains(exclusion)) {
                 let halves = network.subnets(network.prefix_len() + 1);
-                waiting.extend(halves.into_iter().flatten());
+                pending.extend(halves.into_iter().flatten());
             } else {
                 return Some(network);
             }

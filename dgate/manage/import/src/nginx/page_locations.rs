@@ -1,12 +1,11 @@
-//! The locations that `error_page` and `try_files` lead to, for translations that look at them without following the
-//! requests there.
+//! Inspects the target location of an nginx `error_page` or `try_files` without evaluating its directives.
 
 use super::directives;
-use super::locations::{Role, expression_of};
+use super::locations::{LocationKind, expression_of};
+use super::symbolic_request::SymbolicRequest;
 use super::template::captures_in_text;
-use super::visit::Visit;
 
-/// A location with one of these may not pass a request on as it is.
+/// Directives that can stop a location from proxying a request unchanged.
 const DECISIONS: [&str; 7] = [
     "break",
     "if",
@@ -17,24 +16,27 @@ const DECISIONS: [&str; 7] = [
     "try_files",
 ];
 
-/// Returns the visit in a named location, or in the location for a fixed path.
-pub(super) fn enter<'a>(visit: &Visit<'a>, target: &str) -> Option<Visit<'a>> {
+/// Returns the request state inside `target`, which is a named location or a fixed path.
+pub(super) fn enter<'a>(
+    request: &SymbolicRequest<'a>,
+    target: &str,
+) -> Option<SymbolicRequest<'a>> {
     let blocks = if target.starts_with('@') {
-        vec![visit.server.named_location(target)?]
+        vec![request.server.named_location(target)?]
     } else {
-        let mut entries = visit.locations.iter();
+        let mut entries = request.locations.iter();
         let entry = entries.find(|entry| entry.paths.contains(target))?;
-        if !target.starts_with('/') || !matches!(entry.role, Role::Serves) {
+        if !target.starts_with('/') || !matches!(entry.role, LocationKind::Normal) {
             return None;
         }
         entry.blocks.clone()
     };
-    let mut serving = visit.clone();
-    serving.scope = visit.server.scope.enter_all(&blocks);
+    let mut serving = request.clone();
+    serving.scope = request.server.scope.enter_all(&blocks);
     serving.location = blocks.last().copied();
     serving.branch = None;
     if !target.starts_with('@') {
-        serving.has_left_location = false;
+        serving.is_rewritten_in_place = false;
         serving.path = target.into();
         for regex in blocks.iter().copied().filter_map(expression_of) {
             serving.set_captures(&regex, captures_in_text(&regex, target));
@@ -43,8 +45,8 @@ pub(super) fn enter<'a>(visit: &Visit<'a>, target: &str) -> Option<Visit<'a>> {
     Some(serving)
 }
 
-/// Whether a location has no directive that might answer a request instead of its upstream, apart from its checks.
-pub(super) fn only_passes_on(serving: &Visit<'_>) -> bool {
+/// Returns whether a location proxies every request that passes its access checks.
+pub(super) fn always_proxies(serving: &SymbolicRequest<'_>) -> bool {
     let mut children = serving.block().children().iter();
     children
         .all(|child| directives::is_known(&child.name) && !DECISIONS.contains(&child.name.as_str()))

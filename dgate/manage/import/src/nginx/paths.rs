@@ -1,6 +1,6 @@
-//! Sets of paths, as locations and conditions select them.
+//! Set operations on the paths that nginx locations and conditions match.
 
-use super::expression::{Expression, some_path_matches};
+use super::expression::{Expression, any_string_matches};
 use crate::regex::escape;
 
 const MAX_PLAIN_PARTS: usize = 16;
@@ -9,7 +9,7 @@ const MAX_PLAIN_LENGTH: usize = 64;
 #[derive(Clone, PartialEq)]
 pub(super) enum Paths {
     Exact(String),
-    /// Compares text, so `/admin` contains `/admin.php`.
+    /// A string prefix, so `/admin` also matches `/admin.php`.
     Prefix(String),
     Regex(Expression),
 }
@@ -27,7 +27,7 @@ impl Paths {
         }
     }
 
-    /// In doubt, it says yes.
+    /// Returns whether the sets share a path, or `true` if that cannot be decided.
     pub(super) fn overlaps(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Exact(path), paths) | (paths, Self::Exact(path)) => paths.contains(path),
@@ -36,13 +36,13 @@ impl Paths {
             }
             (Self::Prefix(prefix), Self::Regex(regex))
             | (Self::Regex(regex), Self::Prefix(prefix)) => {
-                some_path_matches(prefix, &[regex], &[])
+                any_string_matches(prefix, &[regex], &[])
             }
-            (Self::Regex(left), Self::Regex(right)) => some_path_matches("/", &[left, right], &[]),
+            (Self::Regex(left), Self::Regex(right)) => any_string_matches("/", &[left, right], &[]),
         }
     }
 
-    /// In doubt, it says no.
+    /// Returns whether this set is a superset of `other`, or `false` if that cannot be decided.
     pub(super) fn covers(&self, other: &Self) -> bool {
         match (self, other) {
             (_, Self::Exact(path)) => self.contains(path),
@@ -50,18 +50,19 @@ impl Paths {
             (Self::Prefix(_), Self::Prefix(prefix)) => self.contains(prefix),
             (Self::Prefix(prefix), Self::Regex(regex)) => {
                 let start = || Expression::from_source(&format!("^{}", escape(prefix)));
-                let covers = |start| !some_path_matches("/", &[regex], &[&start]);
+                let covers = |start| !any_string_matches("/", &[regex], &[&start]);
                 prefix == "/" || (self.overlaps(other) && start().is_some_and(covers))
             }
-            (Self::Regex(regex), Self::Prefix(prefix)) => !some_path_matches(prefix, &[], &[regex]),
+            (Self::Regex(regex), Self::Prefix(prefix)) => {
+                !any_string_matches(prefix, &[], &[regex])
+            }
             (Self::Regex(wide), Self::Regex(narrow)) => {
-                self.overlaps(other) && !some_path_matches("/", &[narrow], &[wide])
+                self.overlaps(other) && !any_string_matches("/", &[narrow], &[wide])
             }
         }
     }
 
-    /// The paths that are in both sets, or `None` if patterns cannot express them. The groups of `other` are kept
-    /// where that is possible.
+    /// Returns the intersection, or `None` if patterns cannot express it. Capture groups in `other` are preserved where possible.
     pub(super) fn intersection(&self, other: &Self) -> Option<Vec<Self>> {
         if !self.overlaps(other) {
             return Some(Vec::new());
@@ -79,15 +80,15 @@ impl Paths {
             (Self::Prefix(prefix), Self::Regex(regex))
             | (Self::Regex(regex), Self::Prefix(prefix)) => regex_below(prefix, regex),
             _ => {
-                let parts = self.plain_parts()?;
+                let parts = self.literal_parts()?;
                 let shared = parts.iter().map(|part| part.intersection(other));
                 Some(shared.collect::<Option<Vec<_>>>()?.concat())
             }
         }
     }
 
-    /// The few prefixes and exact paths that an expression such as `^/(a|b)($|/)` stands for.
-    pub(super) fn plain_parts(&self) -> Option<Vec<Self>> {
+    /// Expands a regex such as `^/(a|b)($|/)` into a short list of prefixes and exact paths, if possible.
+    pub(super) fn literal_parts(&self) -> Option<Vec<Self>> {
         let Self::Regex(regex) = self else {
             return None;
         };
@@ -95,17 +96,17 @@ impl Paths {
             return None;
         }
         let mut parts = Vec::new();
-        let mut waiting = vec!["/".to_owned()];
-        while let Some(start) = waiting.pop() {
-            if parts.len() + waiting.len() > MAX_PLAIN_PARTS || start.len() > MAX_PLAIN_LENGTH {
+        let mut pending = vec!["/".to_owned()];
+        while let Some(start) = pending.pop() {
+            if parts.len() + pending.len() > MAX_PLAIN_PARTS || start.len() > MAX_PLAIN_LENGTH {
                 return None;
             }
-            if !some_path_matches(&start, &[], &[regex]) {
+            if !any_string_matches(&start, &[], &[regex]) {
                 parts.push(Self::Prefix(start));
                 continue;
             }
-            let longer = (' '..='~').map(|letter| format!("{start}{letter}"));
-            waiting.extend(longer.filter(|longer| some_path_matches(longer, &[regex], &[])));
+            let longer = (' '..='~').map(|ch| format!("{start}{ch}"));
+            pending.extend(longer.filter(|longer| any_string_matches(longer, &[regex], &[])));
             if regex.matches(&start) {
                 parts.push(Self::Exact(start));
             }
@@ -113,7 +114,7 @@ impl Paths {
         Some(parts)
     }
 
-    /// An expression for what must follow `start` in a path of this set. It has no `^`.
+    /// Returns a regex, without `^`, for the suffixes that follow `start` in this set's paths.
     pub(super) fn rest_after(&self, start: &str) -> Option<String> {
         let regex = match self {
             Self::Exact(path) => return Some(format!("{}$", escape(path.strip_prefix(start)?))),
@@ -130,8 +131,8 @@ impl Paths {
             Some(format!(".*(?{flag}:{body})")),
         ];
         let is_same = |whole: Expression| {
-            !some_path_matches(start, &[regex], &[&whole])
-                && !some_path_matches(start, &[&whole], &[regex])
+            !any_string_matches(start, &[regex], &[&whole])
+                && !any_string_matches(start, &[&whole], &[regex])
         };
         let mut rests = candidates
             .into_iter()
@@ -148,14 +149,14 @@ fn flag_and_body(regex: &Expression) -> (&str, &str) {
     }
 }
 
-/// Tries the usual ways to join a prefix and an expression, and accepts them only if they miss no path.
+/// Intersects a prefix with a regex by trying common combinations. Succeeds only if they cover the intersection exactly.
 fn regex_below(prefix: &str, regex: &Expression) -> Option<Vec<Paths>> {
     let (flag, body) = flag_and_body(regex);
     let start = format!("^{}", escape(prefix));
-    let folder = start.trim_end_matches('/');
+    let dir = start.trim_end_matches('/');
     let mut sources = vec![
         format!("^(?{flag}:{body})"),
-        format!("{folder}(?{flag}:{body})"),
+        format!("{dir}(?{flag}:{body})"),
         format!("{start}.*?(?{flag}:{body})"),
     ];
     if let Some(rest) = body.strip_prefix(&start) {
@@ -165,7 +166,7 @@ fn regex_below(prefix: &str, regex: &Expression) -> Option<Vec<Paths>> {
         .split_once(".*")
         .filter(|(before, _)| !before.contains('('))
     {
-        sources.push(format!("{folder}(?:/.*)?(?{flag}:{rest})"));
+        sources.push(format!("{dir}(?:/.*)?(?{flag}:{rest})"));
         sources.push(format!("{start}.*(?{flag}:{rest})"));
     }
     let below = Paths::Prefix(prefix.to_owned());
@@ -174,13 +175,13 @@ fn regex_below(prefix: &str, regex: &Expression) -> Option<Vec<Paths>> {
         .iter()
         .filter_map(|source| regex.narrowed_to(source))
     {
-        let adds_paths = some_path_matches(prefix, &[&part], &Vec::from_iter(&parts));
-        let stays_inside = !some_path_matches("/", &[&part], &[regex]);
-        if adds_paths && stays_inside && below.covers(&Paths::Regex(part.clone())) {
+        let adds_paths = any_string_matches(prefix, &[&part], &Vec::from_iter(&parts));
+        let is_contained = !any_string_matches("/", &[&part], &[regex]);
+        if adds_paths && is_contained && below.covers(&Paths::Regex(part.clone())) {
             parts.push(part);
         }
     }
-    if some_path_matches(prefix, &[regex], &Vec::from_iter(&parts)) {
+    if any_string_matches(prefix, &[regex], &Vec::from_iter(&parts)) {
         return None;
     }
     Some(parts.into_iter().map(Paths::Regex).collect())

@@ -1,17 +1,17 @@
-//! Rewrites regular expressions of PCRE in the syntax of Rust's `regex`.
+//! Converts PCRE patterns to the syntax of the `regex` crate.
 
 use super::look_ahead;
-use super::pcre_letters::{copy_class, copy_escape, outer_letters, take};
+use super::pcre_scanner::{copy_class, copy_escape, take, top_level_chars};
 use std::collections::BTreeSet;
 
 const LOOK_AROUNDS: [&str; 4] = ["(?=", "(?!", "(?<=", "(?<!"];
 
-/// An expression whose groups have no names, and whose classes have no bare parentheses.
+/// A converted pattern. Group names are removed, and parentheses in character classes are escaped.
 pub(super) struct Converted {
     pub(super) source: String,
-    /// The names that groups had, with their numbers.
+    /// The original group names and their indices.
     pub(super) names: Vec<(String, usize)>,
-    /// Rust reads the possessive `a++` as `(a+)+`, which matches more.
+    /// Whether the result matches more than the original, because the possessive `a++` is parsed as `(a+)+`.
     pub(super) is_wider: bool,
     pub(super) has_exact_groups: bool,
 }
@@ -22,9 +22,9 @@ pub(super) fn convert(pcre: &str) -> Converted {
     let mut groups = 0;
     let mut is_wider = false;
     let mut rest = pcre;
-    while let Some(letter) = take(&mut rest) {
-        is_wider |= matches!(letter, '+' | '*' | '?' | '}') && rest.starts_with('+');
-        match letter {
+    while let Some(ch) = take(&mut rest) {
+        is_wider |= matches!(ch, '+' | '*' | '?' | '}') && rest.starts_with('+');
+        match ch {
             '\\' => copy_escape(&mut rest, &mut source),
             '[' => copy_class(&mut rest, &mut source),
             '(' => {
@@ -36,7 +36,7 @@ pub(super) fn convert(pcre: &str) -> Converted {
                     groups += 1;
                 }
             }
-            _ => source.push(letter),
+            _ => source.push(ch),
         }
     }
     let expanded = look_ahead::expand(&source);
@@ -61,74 +61,68 @@ fn take_group_name<'a>(rest: &mut &'a str) -> Option<&'a str> {
     Some(name)
 }
 
-/// Whether all its alternatives are inside of groups.
-pub(super) fn is_sequence(source: &str) -> bool {
-    outer_letters(source)
-        .iter()
-        .all(|(_, letter)| *letter != '|')
+/// Returns whether the pattern has no top-level alternation.
+pub(super) fn has_no_top_level_alternation(source: &str) -> bool {
+    top_level_chars(source).iter().all(|(_, ch)| *ch != '|')
 }
 
-/// A source that matches at least what an expression without a translation matches.
+/// Returns a pattern that matches a superset of an untranslatable pattern.
 pub(super) fn widened(pcre: &str) -> String {
     format!("(?i){}", without_look_arounds(&convert(pcre).source))
 }
 
-/// Lets `$` of a converted expression match before a final line break too, as it does in PCRE.
+/// Makes `$` in a converted pattern also match before a trailing newline, as in PCRE.
 pub(super) fn with_final_line_break(source: &str) -> String {
     let mut result = String::new();
     let mut classes = 0_usize;
     let mut rest = source;
-    while let Some(letter) = take(&mut rest) {
-        match letter {
+    while let Some(ch) = take(&mut rest) {
+        match ch {
             '[' => classes += 1,
             ']' => classes = classes.saturating_sub(1),
             '$' if classes == 0 => result.push_str(r"\n?"),
             _ => {}
         }
-        result.push(letter);
-        if letter == '\\' {
+        result.push(ch);
+        if ch == '\\' {
             result.extend(take(&mut rest));
         }
     }
     result
 }
 
-/// Removes look-arounds from a converted expression. The result matches at least what it has matched.
+/// Removes lookarounds from a converted pattern. The result matches a superset of the input.
 fn without_look_arounds(source: &str) -> String {
     let mut kept = String::new();
     let mut depth = 0_usize;
     let mut rest = source;
     loop {
         let is_dropped = depth > 0 || LOOK_AROUNDS.iter().any(|start| rest.starts_with(start));
-        let Some(letter) = take(&mut rest) else {
+        let Some(ch) = take(&mut rest) else {
             return kept;
         };
-        let escaped = if letter == '\\' {
-            take(&mut rest)
-        } else {
-            None
-        };
+        let escaped = if ch == '\\' { take(&mut rest) } else { None };
         if !is_dropped {
-            kept.push(letter);
+            kept.push(ch);
             kept.extend(escaped);
-        } else if letter == '(' {
+        } else if ch == '(' {
             depth += 1;
-        } else if letter == ')' {
+        } else if ch == ')' {
             depth = depth.saturating_sub(1);
         }
     }
 }
 
-/// Names these groups of a converted expression `p1`, `p2` and so on.
+/// Names the given capture groups `p1`, `p2` and so on.
 pub(super) fn with_named_groups(source: &str, groups: &BTreeSet<usize>) -> String {
     let mut named = String::new();
     let mut number = 0;
     let mut rest = source;
-    while let Some(letter) = take(&mut rest) {
-        named.push(letter);
-        if letter == '\\' {
+    while let Some(ch) = take(&mut rest) {
+        named.push(ch);
+        if ch == '\\' {
             named.extend(take(&mut rest));
-        } else if letter == '(' && !rest.starts_with('?') {
+        } else if ch == '(' && !rest.starts_with('?') {
             number += 1;
             if groups.contains(&number) {
                 named.push_str(&format!("?<p{number}>"));

@@ -1,25 +1,23 @@
-//! States a setting once: a plugin that all routes have moves to the namespace, and one that all routes of a service have
-//! moves to that service.
+//! Deduplicates imported plugins by moving them from routes to the namespace or service that the routes share.
 //!
-//! The plugins of the namespace run first, so only the first of a kind can move without changing their order. Logins and
-//! other checks stay on their routes, which are then still protected when somebody copies them into another file.
+//! Namespace plugins run first, so only the first plugin of each name can move without changing the order. Authentication and other access checks stay on their routes, so that a route remains protected when it is copied to another file.
 
 use super::action::Action;
-use super::responses::is_protecting;
+use super::responses::is_security_header;
 use crate::literals::LITERAL_BRACE;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Their order matters only among those of the same name.
+/// Response plugins, whose order matters only among plugins of the same name.
 const FOR_RESPONSES: [&str; 3] = ["compress", "response-transform", "error-pages"];
-/// These move only to a service, and only if no check comes before them.
+/// Request plugins, which may move only to a service, and only if no access check precedes them.
 const FOR_REQUESTS: [&str; 2] = ["request-id", "request-transform"];
 
 /// Moves the shared settings out of the actions. Returns the plugins of the namespace.
 pub(super) fn share(mut actions: Vec<&mut Action>) -> Vec<Value> {
-    let mut of_namespace = Vec::new();
+    let mut namespace_plugins = Vec::new();
     if actions.len() > 1 {
-        of_namespace = take_shared_plugins(&mut actions, &FOR_RESPONSES);
+        namespace_plugins = take_shared_plugins(&mut actions, &FOR_RESPONSES);
     }
     let mut by_service = BTreeMap::<String, Vec<&mut Action>>::new();
     for action in actions {
@@ -35,7 +33,7 @@ pub(super) fn share(mut actions: Vec<&mut Action>) -> Vec<Value> {
             share_in_service(&mut actions);
         }
     }
-    of_namespace
+    namespace_plugins
 }
 
 fn share_in_service(actions: &mut [&mut Action]) {
@@ -117,27 +115,27 @@ fn first_movable<'a>(action: &'a Action, name: &str) -> Option<&'a Value> {
     (name_of(first) == name).then_some(first)
 }
 
-/// Whether a route with a fixed response can get this plugin beside `own`, its plugin of the same name. Redirects and
-/// rejections may gain compression and security headers, but successful responses must stay the same.
+/// Returns whether `plugin` can be applied to a fixed-response route in addition to `own`, the route's plugin of the same name. Redirects and rejections may gain compression and security headers, but successful responses must not change.
 fn suits_fixed_response(plugin: &Value, own: Option<&Value>, action: &Action) -> bool {
     let config = &plugin["config"];
     match name_of(plugin) {
         "compress" => !action.has_fixed_success(),
-        // With `upstream`, a page would replace the text of a `return`. A new status could hide a refusal.
+        // With `upstream`, the page would replace the `return` body. A status override could mask a rejection.
         "error-pages" => config["upstream"] != true && !config.to_string().contains("\"status\""),
         "response-transform" if own.is_none() && !action.has_fixed_success() => {
             let mut settings = config.as_object().into_iter().flatten();
             settings.all(|(name, value)| {
                 let headers = value["headers"].as_object();
                 name == "errors"
-                    || headers.is_some_and(|headers| headers.keys().all(|name| is_protecting(name)))
+                    || headers
+                        .is_some_and(|headers| headers.keys().all(|name| is_security_header(name)))
             })
         }
         _ => false,
     }
 }
 
-/// Whether a text of the plugin may name a parameter of the route's path or host.
+/// Returns whether the plugin may reference one of the route's path or host parameters.
 fn depends_on_route(plugin: &Value) -> bool {
     let json = plugin.to_string();
     ["{rest}", "{p", "{host", "{raw.params.", LITERAL_BRACE]

@@ -1,4 +1,4 @@
-//! Gives ordered rules their path patterns, and a `priority` only where DGate's own precedence would change the order.
+//! Converts ordered nginx rules into routes with path patterns. A `priority` is assigned only where DGate's default precedence would change the order.
 
 use super::action::is_plain;
 use super::hosts::Host;
@@ -13,18 +13,18 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct Route {
     pub(super) rule: Rule,
     pub(super) patterns: Vec<String>,
-    pub(super) names_ports: bool,
+    pub(super) restricts_ports: bool,
     pub(super) priority: usize,
-    /// The path `/a`, which `/a/**` matches beside the prefix `/a/`.
+    /// The path `/a`, if the route matches it in addition to the prefix `/a/`.
     bare_path: Option<Paths>,
 }
 
-/// DGate's precedence of paths. The lowest wins.
+/// DGate's path precedence. The lowest rank wins.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum PathRank {
     Fixed,
     Regex(Reverse<usize>),
-    /// By the length of the prefix. `{*rest}` wins over `**`.
+    /// Ordered by prefix length. `{*rest}` takes precedence over `**`.
     Subtree(Reverse<usize>, bool),
 }
 
@@ -33,13 +33,13 @@ pub(super) fn arrange(rules: Vec<Rule>, all_ports: &BTreeSet<u16>) -> Vec<Route>
     let mut routes = BTreeMap::<usize, Route>::new();
     let mut index = SelectionIndex::default();
     for (position, mut rule) in rules.into_iter().enumerate() {
-        // The default server gets its own names anyway.
+        // The default server matches every host, so its explicit names are redundant.
         if rule.selection.hosts.contains(&Host::Any) {
             rule.selection.hosts = vec![Host::Any];
         }
         let mut route = Route {
             patterns: patterns(&rule),
-            names_ports: rule.selection.ports != *all_ports,
+            restricts_ports: rule.selection.ports != *all_ports,
             priority: 0,
             bare_path: None,
             rule,
@@ -60,7 +60,7 @@ pub(super) fn arrange(rules: Vec<Rule>, all_ports: &BTreeSet<u16>) -> Vec<Route>
 fn with_priorities(mut routes: Vec<Route>) -> Vec<Route> {
     let mut later_routes = SelectionIndex::default();
     for index in (0..routes.len()).rev() {
-        if super::effort::is_spent() {
+        if super::work_budget::is_exhausted() {
             break;
         }
         let mut priority = 0;
@@ -107,7 +107,7 @@ fn patterns(rule: &Rule) -> Vec<String> {
         Paths::Prefix(prefix) => vec![format!("~^{}{rest}", literal(prefix))],
         Paths::Regex(regex) => {
             let mut source = pcre::with_named_groups(regex.source(), &rule.action.used_groups);
-            if rule.action.may_refuse() {
+            if rule.action.may_reject() {
                 source = pcre::with_final_line_break(&source);
             }
             vec![format!("~{source}")]
@@ -115,7 +115,7 @@ fn patterns(rule: &Rule) -> Vec<String> {
     }
 }
 
-/// `/a/**` also matches `/a`, so it can stand for the prefix `/a/` only if an earlier rule takes that path.
+/// Simplifies the prefix `/a/` to `/a/**`. That pattern also matches `/a`, so an earlier rule must handle that path.
 fn shorten_prefix(route: &mut Route, earlier: &[(usize, &Route)]) {
     let selection = &route.rule.selection;
     let Paths::Prefix(prefix) = &selection.paths else {
@@ -148,10 +148,10 @@ fn take_over_slash_redirect(route: &mut Route, earlier: &[(usize, &Route)]) -> O
     let redirect = earlier
         .iter()
         .rposition(|(_, other)| other.rule.action.adds_slash && other.rule.selection == bare)?;
-    let has_rival = earlier[redirect + 1..].iter().any(|(_, other)| {
+    let has_overlap = earlier[redirect + 1..].iter().any(|(_, other)| {
         other.bare_path.as_ref() == Some(&bare.paths) || other.rule.selection.overlaps(&bare)
     });
-    if has_rival {
+    if has_overlap {
         return None;
     }
     route
@@ -179,7 +179,7 @@ impl Route {
         redirects_their_path || shares_bare_path || own.overlaps(theirs)
     }
 
-    /// Whether DGate prefers it for all requests that both match, at the same priority.
+    /// Returns whether, at equal priority, DGate prefers this route for every request that both routes match.
     fn wins_over(&self, later: &Self) -> bool {
         let Some(own_hosts) = self.host_patterns() else {
             return later.host_patterns().is_none() && self.wins_by_path(later);
@@ -219,7 +219,7 @@ impl Route {
         self.patterns.len() > 1 && paths.contains(&self.patterns[0])
     }
 
-    /// That of its last pattern.
+    /// Returns the rank of the route's last pattern.
     fn path_rank(&self) -> PathRank {
         let pattern = self.patterns.last().map_or("", String::as_str);
         if pattern.starts_with('~') {
@@ -235,14 +235,15 @@ impl Route {
 
     fn condition_rank(&self) -> (usize, bool) {
         let selection = &self.rule.selection;
-        let audience = usize::from(self.names_ports) + usize::from(!selection.clients.is_empty());
+        let audience =
+            usize::from(self.restricts_ports) + usize::from(!selection.clients.is_empty());
         (
             selection.tested_fields() + audience,
             !selection.methods.is_empty(),
         )
     }
 
-    /// `None` for a route without `hosts`.
+    /// Returns the host patterns, or `None` if the route matches any host.
     pub(super) fn host_patterns(&self) -> Option<&[Host]> {
         let hosts = self.rule.selection.hosts.as_slice();
         (hosts != [Host::Any]).then_some(hosts)

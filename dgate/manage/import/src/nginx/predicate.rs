@@ -1,9 +1,9 @@
-//! The tests that nginx's `if`, `rewrite` and `map` make on a variable.
+//! The predicates that nginx's `if`, `rewrite` and `map` directives apply to variables.
 
 use super::expression::Expression;
 use ipnet::IpNet;
 
-pub(super) enum Test {
+pub(super) enum Predicate {
     Equals(String),
     Matches(Expression),
     /// The value is neither empty nor `0`.
@@ -11,15 +11,15 @@ pub(super) enum Test {
     IsIn(IpNet),
 }
 
-/// A test of one variable.
+/// A predicate on one variable, optionally negated.
 pub(super) struct Condition {
     pub(super) variable: String,
-    pub(super) test: Test,
+    pub(super) test: Predicate,
     pub(super) is_negated: bool,
 }
 
 impl Condition {
-    pub(super) fn new(variable: &str, test: Test) -> Self {
+    pub(super) fn new(variable: &str, test: Predicate) -> Self {
         Self {
             variable: variable.to_owned(),
             test,
@@ -28,7 +28,7 @@ impl Condition {
     }
 }
 
-impl Test {
+impl Predicate {
     pub(super) fn accepts(&self, value: &str) -> bool {
         match self {
             Self::Equals(text) => text == value,

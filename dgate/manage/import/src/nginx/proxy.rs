@@ -1,4 +1,4 @@
-//! Translates `proxy_pass` and its settings into a service and the fields of a route.
+//! Translates nginx's `proxy_pass` and related directives into a service and route fields.
 
 use super::action::{Action, Service};
 use super::captured_files::CapturedFiles;
@@ -9,12 +9,12 @@ use super::paths::Paths;
 use super::proxy_redirect;
 use super::request_headers;
 use super::scope::Scope;
+use super::symbolic_request::{SymbolicRequest, variables_in};
 use super::syntax::{Directive, named};
 use super::template::Template;
 use super::units;
 use super::upstreams::{self, Target};
-use super::visit::{Visit, variables_in};
-use crate::draft::Remark;
+use crate::draft::ImportWarning;
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -22,26 +22,36 @@ const DEFAULT_READ_TIMEOUT_MS: u64 = 60_000;
 const DEFAULT_RETRIES: usize = 2;
 const MAX_RETRIES: usize = 100;
 
-pub(super) fn add(visit: &Visit<'_>, pass: &Directive, action: &mut Action) -> Result<(), Remark> {
-    let scope = &visit.scope;
-    let target = Target::new(visit, pass)?;
-    let paths = &visit.selection.paths;
-    let captured = CapturedFiles::find(visit, &target.path);
+pub(super) fn add(
+    request: &SymbolicRequest<'_>,
+    pass: &Directive,
+    action: &mut Action,
+) -> Result<(), ImportWarning> {
+    let scope = &request.scope;
+    let target = Target::new(request, pass)?;
+    let paths = &request.selection.paths;
+    let captured = CapturedFiles::find(request, &target.path);
     let keeps_path = target.path.for_paths(paths) == Template::path().for_paths(paths);
     let base = match &captured {
         Some(files) => action
             .set_path(&files.rest, paths)
             .map(|_| files.start.clone()),
         None if keeps_path => Some(String::new()),
-        None => action.set_path(&forwarded::ignoring_proxies(visit, &target.path), paths),
+        None => action.set_path(
+            &forwarded::ignoring_forwarded_headers(request, &target.path),
+            paths,
+        ),
     };
     let base = base.ok_or_else(|| {
-        Remark::access(&pass.place, "the path for the upstream has no translation")
+        ImportWarning::blocking(
+            &pass.source_pos,
+            "the path for the upstream has no translation",
+        )
     })?;
     let new_path = action.fields.get("upstream_path").and_then(Value::as_str);
     let has_new_prefix = !base.is_empty() || new_path.is_some_and(|path| path.contains('{'));
     let rewrites_prefix = keeps_path && target.path != Template::path() && *paths != Paths::all();
-    if (has_new_prefix || rewrites_prefix) && !passes_path_as_sent(visit, pass) {
+    if (has_new_prefix || rewrites_prefix) && !passes_path_as_sent(request, pass) {
         action.normalize_path();
     }
     let urls = Vec::from_iter(
@@ -50,23 +60,23 @@ pub(super) fn add(visit: &Visit<'_>, pass: &Directive, action: &mut Action) -> R
             .iter()
             .map(|endpoint| endpoint.to_json(&base)),
     );
-    let mut fields = request_headers::add(visit, pass, &target, action)?;
+    let mut fields = request_headers::add(request, pass, &target, action)?;
     fields["urls"] = json!(urls);
     if pass.name == "grpc_pass" && target.address.starts_with("unix:") {
         fields["protocol"] = json!("h2c");
     }
     if let Some(upstream) = target.upstream {
-        fields["load_balancer"] = upstreams::load_balancer(upstream, &mut action.remarks);
+        fields["load_balancer"] = upstreams::load_balancer(upstream, &mut action.warnings);
     }
     let module = pass.name.trim_end_matches("_pass");
     fields["retry"] = retry(scope, module, urls.len());
-    fields["tls"] = tls(visit, pass, &target, action);
-    if !proxy_redirect::rewrites_location(visit, pass, &target) || captured.is_some() {
+    fields["tls"] = tls(request, pass, &target, action);
+    if !proxy_redirect::rewrites_location(request, pass, &target) || captured.is_some() {
         fields["rewrite_location"] = json!(false);
     }
-    let calling = header_values::for_upstream(visit, &target);
+    let calling = header_values::for_upstream(request, &target);
     proxy_redirect::add_rules(&calling, pass, &target, action);
-    super::response_cookies::add(visit, &mut fields, action);
+    super::response_cookies::add(request, &mut fields, action);
     if let Some(fields) = fields.as_object_mut() {
         fields.retain(|_, value| !value.is_null());
     }
@@ -74,23 +84,25 @@ pub(super) fn add(visit: &Visit<'_>, pass: &Directive, action: &mut Action) -> R
     if !timeouts.is_null() {
         action.fields.insert("timeouts".to_owned(), timeouts);
     }
-    super::cache::add(visit, action);
+    super::cache::add(request, action);
     if let Some(files) = captured {
         files.add_plugins(action);
     }
-    let label = label(visit, &target);
+    let label = label(request, &target);
     action.service = Some(Service { label, fields });
     Ok(())
 }
 
-/// A note for the first `proxy_pass` that buffers requests. The import does not enable buffering, because nginx spills
-/// large bodies to disk, while DGate would hold them in memory.
-pub(super) fn note_about_buffering(block: &[Directive], is_inherited: bool) -> Option<Remark> {
+/// Returns a warning for the first `proxy_pass` that buffers requests. The import does not enable buffering, because nginx spills large bodies to disk, while DGate would hold them in memory.
+pub(super) fn note_about_buffering(
+    block: &[Directive],
+    is_inherited: bool,
+) -> Option<ImportWarning> {
     let setting = named(block, "proxy_request_buffering").next();
     let is_buffered = setting.map_or(is_inherited, |setting| setting.arg(0) != "off");
     if is_buffered && let Some(pass) = named(block, "proxy_pass").next() {
         let text = "nginx buffers chunked requests, and DGate streams them: if an application needs `Content-Length`, as Django does, set `request_buffer` on its service";
-        return Some(Remark::note(&pass.place, text));
+        return Some(ImportWarning::note(&pass.source_pos, text));
     }
     block
         .iter()
@@ -98,25 +110,25 @@ pub(super) fn note_about_buffering(block: &[Directive], is_inherited: bool) -> O
 }
 
 /// Whether the path comes from `$request_uri`, which nginx does not normalize.
-fn passes_path_as_sent(visit: &Visit<'_>, pass: &Directive) -> bool {
-    let as_sent = visit.variable("request_uri");
+fn passes_path_as_sent(request: &SymbolicRequest<'_>, pass: &Directive) -> bool {
+    let raw_value = request.variable("request_uri");
     let reads_request_uri = variables_in(pass.arg(0))
         .iter()
-        .any(|name| visit.variable(name) == as_sent);
+        .any(|name| request.variable(name) == raw_value);
     reads_request_uri
-        || visit.path_has_query
-        || visit.needs_usual_spelling
-        || visit.scope.is_off("merge_slashes")
+        || request.path_has_query
+        || request.needs_canonical_path
+        || request.scope.is_off("merge_slashes")
 }
 
-fn label(visit: &Visit<'_>, target: &Target<'_>) -> String {
+fn label(request: &SymbolicRequest<'_>, target: &Target<'_>) -> String {
     let host = target.address.split(':').next().unwrap_or_default();
     let is_name = host.starts_with(char::is_alphabetic) && !matches!(host, "localhost" | "unix");
     if is_name || target.upstream.is_some() {
         return host.to_owned();
     }
-    if let Some(site) = visit.server.name() {
-        return format!("{site} {}", visit.label);
+    if let Some(site) = request.server.name() {
+        return format!("{site} {}", request.label);
     }
     if let Some(socket) = target.address.strip_prefix("unix:") {
         let file = Path::new(socket).file_stem().unwrap_or_default();
@@ -133,7 +145,7 @@ fn retry(scope: &Scope<'_>, module: &str, endpoints: usize) -> Value {
         None => matches!(case, "error" | "timeout"),
     };
     if has("off") {
-        // With `methods`, a request is sent again after a reused connection has closed, whatever `attempts` is.
+        // Unless `methods` is empty, a request is resent when a pooled connection closes, regardless of `attempts`.
         return json!({"attempts": 0, "methods": []});
     }
     let limit = scope.value(&format!("{module}_next_upstream_tries"));
@@ -182,14 +194,21 @@ fn timeouts(scope: &Scope<'_>, module: &str) -> Value {
     timeouts
 }
 
-fn tls(visit: &Visit<'_>, pass: &Directive, target: &Target<'_>, action: &mut Action) -> Value {
-    let scope = &visit.scope;
+fn tls(
+    request: &SymbolicRequest<'_>,
+    pass: &Directive,
+    target: &Target<'_>,
+    action: &mut Action,
+) -> Value {
+    let scope = &request.scope;
     let mut tls = Value::Null;
     if !target.has_tls {
         return tls;
     }
     let mut note = |directive: &Directive, text: &str| {
-        action.remarks.push(Remark::note(&directive.place, text))
+        action
+            .warnings
+            .push(ImportWarning::note(&directive.source_pos, text))
     };
     let verifies = scope.is_on("proxy_ssl_verify");
     if !verifies {
@@ -199,10 +218,11 @@ fn tls(visit: &Visit<'_>, pass: &Directive, target: &Target<'_>, action: &mut Ac
             "nginx does not verify the certificate of this upstream: remove `tls.skip_verify` if it is valid",
         );
     } else if let Some(file) = scope.get("proxy_ssl_trusted_certificate") {
-        let path = visit.http.folder.join(file.arg(0));
-        let is_of_system = path.ends_with("ca-certificates.crt") || path.ends_with("ca-bundle.crt");
+        let path = request.http.dir.join(file.arg(0));
+        let is_system_bundle =
+            path.ends_with("ca-certificates.crt") || path.ends_with("ca-bundle.crt");
         match certificates_in(&path) {
-            _ if is_of_system => {}
+            _ if is_system_bundle => {}
             Some(authority) => tls["ca_cert"] = json!(authority),
             None => note(
                 file,
@@ -214,7 +234,7 @@ fn tls(visit: &Visit<'_>, pass: &Directive, target: &Target<'_>, action: &mut Ac
         .get("proxy_ssl_name")
         .filter(|name| name.arg(0) != "$proxy_host")
     {
-        match visit.constant(name, name.arg(0)) {
+        match request.constant(name, name.arg(0)) {
             Ok(name) => tls["server_name"] = json!(name),
             Err(_) => note(
                 name,

@@ -1,118 +1,127 @@
-//! Translates `proxy_redirect`: into `rewrite_location` of the service where that is enough, and otherwise into
-//! `replace_urls` of `response-transform`.
+//! Translates nginx's `proxy_redirect` into the service's `rewrite_location` setting where possible, and into `replace_urls` rules for `response-transform` otherwise.
 
 use super::action::{Action, is_plain};
 use super::expression::Expression;
 use super::locations::modifier_and_path;
 use super::paths::Paths;
 use super::response_text::{MAX_REPLACEMENTS, render};
+use super::symbolic_request::SymbolicRequest;
 use super::syntax::Directive;
 use super::template::Template;
 use super::upstreams::Target;
-use super::visit::Visit;
-use crate::draft::Remark;
+use crate::draft::ImportWarning;
 use serde_json::{Value, json};
 
-/// `replace_urls` has `$0` to `$9`.
+/// `replace_urls` supports the capture groups `$0` to `$9`.
 const GROUPS: usize = 10;
 
-/// How the redirects of an upstream are changed.
+/// How upstream redirects are rewritten.
 #[derive(PartialEq)]
-enum Way {
+enum RedirectRewrite {
     Unchanged,
     ByService,
     ByRules,
 }
 
-fn way(visit: &Visit<'_>, pass: &Directive, target: &Target<'_>) -> Way {
-    let rules = visit.scope.all("proxy_redirect");
+fn rewrite_strategy(
+    request: &SymbolicRequest<'_>,
+    pass: &Directive,
+    target: &Target<'_>,
+) -> RedirectRewrite {
+    let rules = request.scope.all("proxy_redirect");
     if rules.iter().any(|rule| rule.args == ["off"]) {
-        return Way::Unchanged;
+        return RedirectRewrite::Unchanged;
     }
-    // `rewrite_location` keeps a client of HTTPS on HTTPS.
+    // `rewrite_location` already preserves HTTPS.
     let keeps_https = |rule: &Directive| {
         rule.args == ["http://", "$scheme://"]
-            || (rule.args == ["http://", "https://"] && visit.has_tls() == Some(true))
+            || (rule.args == ["http://", "https://"] && request.has_tls() == Some(true))
     };
     if rules
         .iter()
         .any(|rule| rule.args.len() > 1 && !keeps_https(rule))
     {
-        return Way::ByRules;
+        return RedirectRewrite::ByRules;
     }
-    // An application that gets the public host does not redirect to its inner address.
-    let gets_public_host = visit.scope.all("proxy_set_header").iter().any(|set| {
+    // An application that receives the public `Host` does not redirect to its internal address.
+    let gets_public_host = request.scope.all("proxy_set_header").iter().any(|set| {
         set.arg(0).eq_ignore_ascii_case("host") && matches!(set.arg(1), "$host" | "$http_host")
     });
     if gets_public_host || pass.arg(0).contains('$') {
-        return Way::ByService;
+        return RedirectRewrite::ByService;
     }
     match uri(pass, target) {
-        Some(uri) if !service_undoes(visit, uri) => Way::ByRules,
+        Some(uri) if !service_undoes(request, uri) => RedirectRewrite::ByRules,
 
-        _ => Way::ByService,
+        _ => RedirectRewrite::ByService,
     }
 }
 
-/// What follows the address in `proxy_pass`. No redirect names the path of a unix socket, so that counts as none.
+/// Returns the URI part of `proxy_pass`. Unix sockets yield `None`, because redirects never contain a socket path.
 fn uri<'a>(pass: &'a Directive, target: &Target<'_>) -> Option<&'a str> {
     let (_, rest) = pass.arg(0).split_once("://")?;
     let uri = rest.strip_prefix(target.address.as_str())?;
     (!uri.is_empty() && !target.address.starts_with("unix:")).then_some(uri)
 }
 
-fn location_path<'a>(visit: &Visit<'a>) -> &'a str {
-    visit
+fn location_path<'a>(request: &SymbolicRequest<'a>) -> &'a str {
+    request
         .location
         .map_or("/", |location| modifier_and_path(location).1)
 }
 
-/// Whether the URI becomes `strip_path` and the path in the URL of the service. `rewrite_location` undoes only these.
-fn service_undoes(visit: &Visit<'_>, uri: &str) -> bool {
-    let prefix = location_path(visit);
+/// Returns whether the URI translates to `strip_path` and a service URL path, the only rewrites that `rewrite_location` can reverse.
+fn service_undoes(request: &SymbolicRequest<'_>, uri: &str) -> bool {
+    let prefix = location_path(request);
     if prefix == uri {
         return true;
     }
-    let has_own_paths = matches!(&visit.selection.paths, Paths::Prefix(own) if own == prefix);
+    let has_own_paths = matches!(&request.selection.paths, Paths::Prefix(own) if own == prefix);
     let keeps_prefix = prefix != "/" && uri.ends_with(prefix);
     let has_slashes = prefix.ends_with('/') && uri.ends_with('/');
-    let is_unchanged = visit.path == Template::path() && visit.file_lookup.is_none();
+    let is_unchanged = request.path == Template::path() && request.file_lookup.is_none();
     has_own_paths && has_slashes && is_plain(prefix) && is_unchanged && !keeps_prefix
 }
 
-/// The value of `rewrite_location`.
-pub(super) fn rewrites_location(visit: &Visit<'_>, pass: &Directive, target: &Target<'_>) -> bool {
-    way(visit, pass, target) == Way::ByService
+/// Returns the value for the service's `rewrite_location` setting.
+pub(super) fn rewrites_location(
+    request: &SymbolicRequest<'_>,
+    pass: &Directive,
+    target: &Target<'_>,
+) -> bool {
+    rewrite_strategy(request, pass, target) == RedirectRewrite::ByService
 }
 
-/// Adds the plugin for what `rewrite_location` cannot do. `visit` knows `$proxy_host` and `$proxy_port`.
+/// Adds `replace_urls` rules if `rewrite_location` is insufficient. `request` must define `$proxy_host` and `$proxy_port`.
 pub(super) fn add_rules(
-    visit: &Visit<'_>,
+    request: &SymbolicRequest<'_>,
     pass: &Directive,
     target: &Target<'_>,
     action: &mut Action,
 ) {
-    if way(visit, pass, target) != Way::ByRules {
+    if rewrite_strategy(request, pass, target) != RedirectRewrite::ByRules {
         return;
     }
-    let rules = visit.scope.all("proxy_redirect");
+    let rules = request.scope.all("proxy_redirect");
     let mut config = json!({});
     let mut replacements = Vec::new();
     if rules.is_empty() {
-        replacements.push(default_replacement(visit, pass, target));
+        replacements.push(default_replacement(request, pass, target));
     }
     for rule in rules {
         let replacement = if rule.args.len() == 1 {
-            Some(default_replacement(visit, pass, target))
+            Some(default_replacement(request, pass, target))
         } else {
-            replacement(visit, rule, action, &mut config)
+            replacement(request, rule, action, &mut config)
         };
         match replacement.filter(|_| replacements.len() < MAX_REPLACEMENTS) {
             Some(replacement) => replacements.push(replacement),
             None => {
                 let text =
                     "`proxy_redirect` is left out: see `replace_urls` of `response-transform`";
-                action.remarks.push(Remark::note(&rule.place, text));
+                action
+                    .warnings
+                    .push(ImportWarning::note(&rule.source_pos, text));
             }
         }
     }
@@ -122,22 +131,26 @@ pub(super) fn add_rules(
     }
 }
 
-fn default_replacement(visit: &Visit<'_>, pass: &Directive, target: &Target<'_>) -> Value {
+fn default_replacement(
+    request: &SymbolicRequest<'_>,
+    pass: &Directive,
+    target: &Target<'_>,
+) -> Value {
     if uri(pass, target).is_some() {
-        return json!({"from": pass.arg(0), "to": location_path(visit)});
+        return json!({"from": pass.arg(0), "to": location_path(request)});
     }
     json!({"from": format!("{}/", pass.arg(0)), "to": "/"})
 }
 
 fn replacement(
-    visit: &Visit<'_>,
+    request: &SymbolicRequest<'_>,
     rule: &Directive,
     action: &mut Action,
     config: &mut Value,
 ) -> Option<Value> {
     let Some(pattern) = rule.arg(0).strip_prefix('~') else {
-        let from = render(visit, rule, rule.arg(0), action, config)?;
-        let to = render(visit, rule, rule.arg(1), action, config)?;
+        let from = render(request, rule, rule.arg(0), action, config)?;
+        let to = render(request, rule, rule.arg(1), action, config)?;
         return Some(json!({"from": from, "to": to}));
     };
     let source = pattern.strip_prefix('*').unwrap_or(pattern);
@@ -148,7 +161,7 @@ fn replacement(
         }
         Some(Template::from(format!("${number}").as_str()))
     };
-    let mut matched = visit.clone();
+    let mut matched = request.clone();
     matched.set_captures(&regex, (0..GROUPS).map(group).collect());
     let to = render(&matched, rule, rule.arg(1), action, config)?;
     Some(json!({"from": format!("~{}", regex.source()), "to": to}))

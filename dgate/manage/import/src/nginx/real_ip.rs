@@ -1,4 +1,4 @@
-//! Translates `set_real_ip_from` and `real_ip_header`.
+//! Translates nginx's `set_real_ip_from` and `real_ip_header` into trusted proxy settings.
 
 use super::networks;
 use super::scope::Scope;
@@ -7,12 +7,12 @@ use super::syntax::Directive;
 use ipnet::IpNet;
 use serde_json::{Value, json};
 
-/// How the client address is found behind other proxies.
+/// How nginx determines the client IP address behind other proxies.
 #[derive(Default, PartialEq)]
 pub(super) struct RealIp {
     pub(super) proxies: Vec<IpNet>,
     header: String,
-    /// Whether a proxy is given by its host name, which `trusted_proxies` cannot have.
+    /// Whether a proxy is specified by host name, which `trusted_proxies` does not support.
     pub(super) has_names: bool,
 }
 
@@ -65,7 +65,7 @@ impl RealIp {
         if self.proxies.is_empty() {
             return;
         }
-        let proxies = json!(networks::texts(&self.proxies));
+        let proxies = json!(networks::to_strings(&self.proxies));
         if self.header == "proxy_protocol" {
             proxy["proxy_protocol"] = proxies;
             return;

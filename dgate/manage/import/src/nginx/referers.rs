@@ -1,26 +1,26 @@
-//! Splits requests by `$invalid_referer`, which `valid_referers` defines.
+//! Translates conditions on nginx's `$invalid_referer`, as defined by `valid_referers`, into `Referer` header conditions.
 
 use super::case::Case;
 use super::field_conditions::Field;
 use super::hosts::Host;
 use super::pcre;
-use super::predicate::Test;
-use super::visit::Visit;
+use super::predicate::Predicate;
+use super::symbolic_request::SymbolicRequest;
 use crate::regex::escape;
 
-/// nginx takes a shorter value, or one without such a scheme, for a header that a firewall has `blocked`.
+/// Matches values that look like URLs. nginx classifies shorter values, or other schemes, as `blocked`.
 const URL: &str = "/(?i)^(?:http://.{4}|https://.{3})/";
 const ANY_VALUE: &str = "//";
 
-/// Returns `None` if an entry has no translation, such as a name with a path.
-pub(super) fn split<'a>(visit: &Visit<'a>, test: &Test) -> Option<Vec<Case<'a>>> {
-    let directives = visit.scope.all("valid_referers");
+/// Splits requests by referer. Returns `None` if an entry is untranslatable, such as a name with a path.
+pub(super) fn split<'a>(request: &SymbolicRequest<'a>, test: &Predicate) -> Option<Vec<Case<'a>>> {
+    let directives = request.scope.all("valid_referers");
     let mut sites = Vec::new();
     for entry in directives.iter().flat_map(|directive| &directive.args) {
         let hosts = match entry.as_str() {
             "none" | "blocked" => continue,
-            "server_names" if visit.server.hosts.iter().any(is_regex) => return None,
-            "server_names" => visit.server.hosts.clone(),
+            "server_names" if request.server.hosts.iter().any(is_regex) => return None,
+            "server_names" => request.server.hosts.clone(),
             name => Host::from_server_name(name).filter(|hosts| !hosts.is_empty())?,
         };
         for host in &hosts {
@@ -41,11 +41,11 @@ pub(super) fn split<'a>(visit: &Visit<'a>, test: &Test) -> Option<Vec<Case<'a>>>
         (URL, "1"),
         (ANY_VALUE, value_of("blocked")),
     ] {
-        for selection in Field::Header("referer").narrow(&visit.selection, condition)? {
-            cases.push(test.case(visit.with_selection(selection), value));
+        for selection in Field::Header("referer").narrow(&request.selection, condition)? {
+            cases.push(test.case(request.with_selection(selection), value));
         }
     }
-    cases.push(test.case(visit.clone(), value_of("none")));
+    cases.push(test.case(request.clone(), value_of("none")));
     Some(cases)
 }
 
@@ -53,7 +53,7 @@ fn is_regex(host: &Host) -> bool {
     matches!(host, Host::Regex(_))
 }
 
-/// Returns an expression for the text after the scheme of a valid referer.
+/// Returns a regex for the part of a valid referer that follows the scheme.
 fn after_scheme(host: &Host) -> Option<String> {
     let name = match host {
         Host::Exact(name) => escape(name),
@@ -63,7 +63,7 @@ fn after_scheme(host: &Host) -> Option<String> {
             let source = regex.source();
             let anchored = source
                 .strip_prefix('^')
-                .filter(|rest| pcre::is_sequence(rest));
+                .filter(|rest| pcre::has_no_top_level_alternation(rest));
             let body = anchored.unwrap_or(source);
             if body.replace("[^", "").contains('^') {
                 return None;

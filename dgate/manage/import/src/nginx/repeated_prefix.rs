@@ -1,35 +1,35 @@
 //! Translates a location that removes its own prefix, such as
 //! `location ~ ^/static/\w+/(.*) { rewrite ^/static/\w+/(.*) /$1 last; }`.
 //!
-//! nginx enters it again for as long as the rest has that prefix too. One expression removes all repetitions at once.
+//! nginx re-enters the location for as long as the rewritten path still starts with the prefix. The translation strips all repetitions with a single regex.
 
 use super::expression::Expression;
 use super::index_files::is_current;
 use super::paths::Paths;
 use super::pcre;
+use super::symbolic_request::SymbolicRequest;
 use super::syntax::Directive;
 use super::template::{Piece, Template};
-use super::visit::Visit;
 
-/// Returns the visit after all runs of `rewrite`, or `None` if the location is of another kind.
+/// Returns the request after all `rewrite` iterations, or `None` if the location does not follow this pattern.
 pub(super) fn remove<'a>(
-    visit: &Visit<'a>,
+    request: &SymbolicRequest<'a>,
     rewrite: &Directive,
     regex: &Expression,
-) -> Option<Visit<'a>> {
-    let location = visit.location?;
+) -> Option<SymbolicRequest<'a>> {
+    let location = request.location?;
     let is_alone = matches!(location.children(), [only] if std::ptr::eq(only, rewrite));
     let keeps_rest = rewrite.arg(1) == "/$1" && rewrite.arg(2) == "last";
-    if !is_alone || !keeps_rest || visit.path != Template::path() || !has_no_rival(visit) {
+    if !is_alone || !keeps_rest || request.path != Template::path() || !wins_all_paths(request) {
         return None;
     }
-    let Paths::Regex(own) = &visit.selection.paths else {
+    let Paths::Regex(own) = &request.selection.paths else {
         return None;
     };
     let prefix = prefix_of(regex).filter(|prefix| prefix_of(own) == Some(*prefix))?;
     let repeated = Expression::from_source(&format!("^(?:{prefix})+/(.*)"))?;
     let rest = Piece::Group(repeated.origin().to_owned(), 1);
-    let mut after = visit.clone();
+    let mut after = request.clone();
     after.path = Template::from("/").followed_by(&rest.into());
     after.set_captures(&repeated, vec![None, after.path.after(1)]);
     after.selection.paths = Paths::Regex(repeated);
@@ -39,22 +39,23 @@ pub(super) fn remove<'a>(
     Some(after)
 }
 
-/// What an expression has between `^` and `/(.*)`, if that cannot match in several ways.
+/// Returns the part of the regex between `^` and `/(.*)`, if it matches unambiguously.
 fn prefix_of(regex: &Expression) -> Option<&str> {
     let source = regex.source();
     let open = source.trim_end_matches('$').trim_end_matches(r"\n?");
     let prefix = open.strip_prefix('^')?.strip_suffix("/(.*)")?;
-    let is_definite = !prefix.contains(['.', '|', '(', '^']) && pcre::is_sequence(source);
+    let is_definite =
+        !prefix.contains(['.', '|', '(', '^']) && pcre::has_no_top_level_alternation(source);
     (prefix.starts_with('/') && is_definite).then_some(prefix)
 }
 
-/// Whether the location gets all of its paths, so that no other one sees a path between two runs.
-fn has_no_rival(visit: &Visit<'_>) -> bool {
-    let own = &visit.selection.paths;
-    let entries = visit.locations.iter();
+/// Returns whether this location wins for all of its paths, so that no other location can match an intermediate path.
+fn wins_all_paths(request: &SymbolicRequest<'_>) -> bool {
+    let own = &request.selection.paths;
+    let entries = request.locations.iter();
     let mut overlapping = entries.filter(|entry| entry.paths.overlaps(own));
     let is_first = overlapping
         .next()
-        .is_some_and(|entry| is_current(visit, entry));
+        .is_some_and(|entry| is_current(request, entry));
     is_first && overlapping.all(|entry| entry.paths.covers(own))
 }

@@ -1,16 +1,16 @@
-//! Translates `proxy_set_header`, `proxy_method` and a changed query into `preserve_host` and `request-transform`.
+//! Translates nginx's `proxy_set_header`, `proxy_method` and query rewrites into `preserve_host` and the `request-transform` plugin.
 
 use super::action::Action;
-use super::auth_request::is_check_location;
-use super::auth_variables::copied_on_the_way;
-use super::forwarded::{self, UsualValue};
+use super::auth_request::is_auth_location;
+use super::auth_variables::copied_header_in_any_scope;
+use super::forwarded::{self, StandardValue};
 use super::header_values::for_upstream;
+use super::symbolic_request::{SymbolicRequest, single_variable};
 use super::syntax::Directive;
 use super::template::{Piece, Template};
 use super::upstreams::Target;
-use super::visit::{Visit, single_variable};
-use crate::draft::Remark;
-use crate::headers::is_of_the_connection;
+use crate::draft::ImportWarning;
+use crate::headers::is_connection_header;
 use crate::literals::encode_braces;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::{Value, json};
@@ -19,34 +19,36 @@ pub(super) use super::header_values::render;
 
 const INVALID_IN_QUERY: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'<').add(b'>');
 
-/// Whether the translation needs the variables in the value of this header.
-pub(super) fn needs_value(visit: &Visit<'_>, set: &Directive) -> bool {
-    !is_of_the_connection(set.arg(0)) && !is_left_to_trusted_proxies(visit, set)
+/// Returns whether the variables in this header's value must be resolved.
+pub(super) fn needs_value(request: &SymbolicRequest<'_>, set: &Directive) -> bool {
+    !is_connection_header(set.arg(0)) && !is_left_to_trusted_proxies(request, set)
 }
 
 /// Whether this header can be left to the gateway, which keeps a trusted proxy's value and otherwise sets its own.
-fn is_left_to_trusted_proxies(visit: &Visit<'_>, set: &Directive) -> bool {
+fn is_left_to_trusted_proxies(request: &SymbolicRequest<'_>, set: &Directive) -> bool {
     forwarded::is_set_by_the_gateway(set.arg(0))
         && single_variable(set.arg(1)).is_some()
-        && forwarded::note_about_trust(visit, set).is_some()
+        && forwarded::note_about_trust(request, set).is_some()
 }
 
-/// Returns the fields that the service needs.
+/// Adds the request plugins to `action` and returns the required service fields.
 pub(super) fn add(
-    visit: &Visit<'_>,
+    request: &SymbolicRequest<'_>,
     pass: &Directive,
     target: &Target<'_>,
     action: &mut Action,
-) -> Result<Value, Remark> {
-    let visit = &for_upstream(visit, target);
+) -> Result<Value, ImportWarning> {
+    let request = &for_upstream(request, target);
     let mut config = json!({});
     let mut removed = Vec::new();
-    let settings = visit.scope.all(&pass.name.replace("_pass", "_set_header"));
-    let settings = without_repetitions(settings, action);
+    let settings = request
+        .scope
+        .all(&pass.name.replace("_pass", "_set_header"));
+    let settings = deduplicate(settings, action);
     for set in &settings {
         let name = set.arg(0);
-        if let Some(usual) = forwarded::usual_value(visit, set) {
-            if let UsualValue::Replaced(value) = usual {
+        if let Some(standard) = forwarded::standard_value(request, set) {
+            if let StandardValue::Replaced(value) = standard {
                 if value.contains('{') {
                     config["placeholders"] = json!(true);
                 }
@@ -55,12 +57,14 @@ pub(super) fn add(
             continue;
         }
         action
-            .remarks
-            .extend(forwarded::note_about_trust(visit, set));
-        action.remarks.extend(note_about_unchecked_user(visit, set));
+            .warnings
+            .extend(forwarded::note_about_trust(request, set));
+        action
+            .warnings
+            .extend(note_about_unchecked_user(request, set));
         let is_unchanged =
             set.arg(1) == format!("$http_{}", name.to_ascii_lowercase().replace('-', "_"));
-        if name.eq_ignore_ascii_case("host") || is_unchanged || !needs_value(visit, set) {
+        if name.eq_ignore_ascii_case("host") || is_unchanged || !needs_value(request, set) {
             continue;
         }
         if set.arg(1) == "$request_id" {
@@ -69,20 +73,22 @@ pub(super) fn add(
             }
             continue;
         }
-        if let Some(source) = copied_on_the_way(visit, set.arg(1)) {
+        if let Some(source) = copied_header_in_any_scope(request, set.arg(1)) {
             if !source.eq_ignore_ascii_case(name) {
                 removed.push(name);
                 config["rename"]["headers"][source] = json!(name);
             }
             continue;
         }
-        let value = render(visit, set, action, &mut config);
+        let value = render(request, set, action, &mut config);
         if value.is_none() && forwarded::is_set_by_the_gateway(name) {
             let text = format!(
                 "the value of `{} {name}` has no translation, so the gateway sets it: see `proxy.trusted_proxies`",
                 set.name
             );
-            action.remarks.push(Remark::note(&set.place, text));
+            action
+                .warnings
+                .push(ImportWarning::note(&set.source_pos, text));
             continue;
         }
         match value {
@@ -95,32 +101,36 @@ pub(super) fn add(
                     "the value of `{} {name}` has no translation, so the header is removed",
                     set.name
                 );
-                action.remarks.push(Remark::note(&set.place, text));
+                action
+                    .warnings
+                    .push(ImportWarning::note(&set.source_pos, text));
             }
         }
     }
     if !removed.is_empty() {
         config["remove"]["headers"] = json!(removed);
     }
-    if visit.scope.is_off("proxy_pass_request_headers") {
+    if request.scope.is_off("proxy_pass_request_headers") {
         config["keep"]["headers"] = json!([]);
     }
     let host = settings
         .iter()
         .find(|set| set.arg(0).eq_ignore_ascii_case("host"));
-    let preserves_host = set_host(visit, host.copied(), target, action, &mut config);
-    if set_query(visit, &target.query, action, &mut config).is_none() {
-        return Err(Remark::access(
-            &pass.place,
+    let preserves_host = set_host(request, host.copied(), target, action, &mut config);
+    if set_query(request, &target.query, action, &mut config).is_none() {
+        return Err(ImportWarning::blocking(
+            &pass.source_pos,
             "the query for the upstream has no translation",
         ));
     }
     if pass.name == "proxy_pass" {
-        set_method(visit, action, &mut config)?;
-        remove_body(visit, action, &mut config);
+        set_method(request, action, &mut config)?;
+        remove_body(request, action, &mut config);
         if pass.arg(0).contains('?') && !pass.arg(0).contains('$') {
             let text = "the client's query string is merged with the query in `proxy_pass`: nginx joins them with a second `?`";
-            action.remarks.push(Remark::note(&pass.place, text));
+            action
+                .warnings
+                .push(ImportWarning::note(&pass.source_pos, text));
         }
     }
     let mut service = json!({});
@@ -133,7 +143,7 @@ pub(super) fn add(
     Ok(service)
 }
 
-/// nginx always creates its own id, so the plugin must not accept one from the client.
+/// Configures `request-id` to ignore incoming IDs, because nginx always generates its own.
 fn request_id_config(header: &str) -> Value {
     let mut config = json!({"trust_incoming": false, "echo": false});
     if !header.eq_ignore_ascii_case("x-request-id") {
@@ -163,23 +173,23 @@ pub(super) fn echo_request_id(header: &str, action: &mut Action) {
     }
 }
 
-/// Returns a note if a header has `$remote_user` without `auth_basic`.
-fn note_about_unchecked_user(visit: &Visit<'_>, set: &Directive) -> Option<Remark> {
-    if !set.arg(1).contains("remote_user") || visit.scope.active("auth_basic").is_some() {
+/// Returns a warning if a header uses `$remote_user` without `auth_basic`.
+fn note_about_unchecked_user(
+    request: &SymbolicRequest<'_>,
+    set: &Directive,
+) -> Option<ImportWarning> {
+    if !set.arg(1).contains("remote_user") || request.scope.active("auth_basic").is_some() {
         return None;
     }
     let text = format!(
         "the upstream must not trust {}: without `auth_basic`, `$remote_user` is any name that the client claims",
         set.arg(0)
     );
-    Some(Remark::note(&set.place, text))
+    Some(ImportWarning::note(&set.source_pos, text))
 }
 
-/// Keeps the first directive with a value for each header. Repetitions usually come from an `include`.
-fn without_repetitions<'a>(
-    settings: Vec<&'a Directive>,
-    action: &mut Action,
-) -> Vec<&'a Directive> {
+/// Keeps the first non-empty directive for each header. Duplicates usually come from an `include`.
+fn deduplicate<'a>(settings: Vec<&'a Directive>, action: &mut Action) -> Vec<&'a Directive> {
     let mut kept: Vec<&Directive> = Vec::new();
     for set in settings {
         match kept
@@ -188,10 +198,12 @@ fn without_repetitions<'a>(
         {
             None => kept.push(set),
             Some(first) if first.arg(1).is_empty() => *first = set,
-            Some(first) if first.arg(1) == set.arg(1) || is_of_the_connection(set.arg(0)) => {}
+            Some(first) if first.arg(1) == set.arg(1) || is_connection_header(set.arg(0)) => {}
             Some(_) => {
                 let text = format!("the repeated `{} {}` is left out", set.name, set.arg(0));
-                action.remarks.push(Remark::note(&set.place, text));
+                action
+                    .warnings
+                    .push(ImportWarning::note(&set.source_pos, text));
             }
         }
     }
@@ -199,7 +211,7 @@ fn without_repetitions<'a>(
 }
 
 fn set_host(
-    visit: &Visit<'_>,
+    request: &SymbolicRequest<'_>,
     set: Option<&Directive>,
     target: &Target<'_>,
     action: &mut Action,
@@ -213,63 +225,75 @@ fn set_host(
         }
         return sends_name;
     };
-    if forwarded::usual_value(visit, set).is_some() {
+    if forwarded::standard_value(request, set).is_some() {
         return true;
     }
-    match render(visit, set, action, config) {
+    match render(request, set, action, config) {
         Some(host) => config["set"]["headers"]["Host"] = json!(host),
         None => {
             let text = format!(
                 "the value of `{} Host` has no translation, so the upstream receives the client's `Host` header",
                 set.name
             );
-            action.remarks.push(Remark::note(&set.place, text));
+            action
+                .warnings
+                .push(ImportWarning::note(&set.source_pos, text));
         }
     }
     true
 }
 
-fn set_method(visit: &Visit<'_>, action: &mut Action, config: &mut Value) -> Result<(), Remark> {
-    let directive = visit.scope.get("proxy_method");
+fn set_method(
+    request: &SymbolicRequest<'_>,
+    action: &mut Action,
+    config: &mut Value,
+) -> Result<(), ImportWarning> {
+    let directive = request.scope.get("proxy_method");
     let Some(directive) = directive.filter(|found| found.arg(0) != "$request_method") else {
         return Ok(());
     };
-    let method = visit.constant(directive, directive.arg(0))?;
+    let method = request.constant(directive, directive.arg(0))?;
     let is_supported = matches!(method.as_str(), "GET" | "POST" | "PUT" | "PATCH" | "DELETE");
-    // Files in front of the upstream would get the new method too.
-    if !is_supported || visit.file_lookup.is_some() {
+    // A `files` plugin that runs before the upstream would also see the new method.
+    if !is_supported || request.file_lookup.is_some() {
         let text = format!("`proxy_method {method}` has no translation here");
-        return Err(Remark::access(&directive.place, text));
+        return Err(ImportWarning::blocking(&directive.source_pos, text));
     }
-    if method == "GET" && !visit.scope.is_off("proxy_pass_request_body") {
+    if method == "GET" && !request.scope.is_off("proxy_pass_request_body") {
         let text = "`method: GET` also removes the body, which nginx passes on";
-        action.remarks.push(Remark::note(&directive.place, text));
+        action
+            .warnings
+            .push(ImportWarning::note(&directive.source_pos, text));
     }
     config["method"] = json!(method);
     Ok(())
 }
 
 /// Translates `proxy_pass_request_body off`. Only `method: GET` removes a body.
-fn remove_body(visit: &Visit<'_>, action: &mut Action, config: &mut Value) {
-    let Some(directive) = visit.scope.get("proxy_pass_request_body") else {
+fn remove_body(request: &SymbolicRequest<'_>, action: &mut Action, config: &mut Value) {
+    let Some(directive) = request.scope.get("proxy_pass_request_body") else {
         return;
     };
     let method = config.get("method");
     if directive.arg(0) != "off" || method.is_some_and(|method| method == "GET") {
         return;
     }
-    // The service of an `auth_request` expects GET.
-    if method.is_none() && visit.file_lookup.is_none() && is_check_location(visit) {
+    // An `auth_request` service expects GET.
+    if method.is_none() && request.file_lookup.is_none() && is_auth_location(request) {
         config["method"] = json!("GET");
         let text = "`proxy_pass_request_body off` becomes `method: GET`, which removes the body";
-        return action.remarks.push(Remark::note(&directive.place, text));
+        return action
+            .warnings
+            .push(ImportWarning::note(&directive.source_pos, text));
     }
     let text = "`proxy_pass_request_body` has no translation: only `method: GET` of `request-transform` removes a body";
-    action.remarks.push(Remark::access(&directive.place, text));
+    action
+        .warnings
+        .push(ImportWarning::blocking(&directive.source_pos, text));
 }
 
 fn set_query(
-    visit: &Visit<'_>,
+    request: &SymbolicRequest<'_>,
     wanted: &Template,
     action: &mut Action,
     config: &mut Value,
@@ -278,8 +302,8 @@ fn set_query(
         [Piece::Query] => {}
         [] => config["keep"]["query"] = json!([]),
         _ => {
-            let wanted = forwarded::ignoring_proxies(visit, wanted);
-            let text = action.render(&wanted, &visit.selection.paths)?;
+            let wanted = forwarded::ignoring_forwarded_headers(request, wanted);
+            let text = action.render(&wanted, &request.selection.paths)?;
             let text = encode_braces(&text);
             if text.starts_with('?') {
                 return None;

@@ -1,7 +1,7 @@
 //! Writes the routes of an nginx configuration, with their services and modules, and names them after their locations.
 
 use super::action::{Action, Service};
-use super::answers::DEFAULT_MAX_BODY;
+use super::handlers::DEFAULT_MAX_BODY;
 use super::hosts::Host;
 use super::paths::Paths;
 use super::precedence::Route;
@@ -36,7 +36,7 @@ pub(super) fn add(routes: Vec<Route>, proxy: &mut Value, draft: &mut Draft) {
         services: BTreeMap::new(),
         modules: BTreeMap::new(),
     };
-    // The widest route of a site comes last. It gets the plainest name, and so does its service.
+    // A site's most general route comes last. Iterate in reverse so that it and its service get names without a numeric suffix.
     let mut names = Vec::new();
     for route in routes.iter().rev() {
         names.push(
@@ -66,15 +66,14 @@ pub(super) fn add(routes: Vec<Route>, proxy: &mut Value, draft: &mut Draft) {
             last_server = rule.server_origin;
         }
         rule.origins.dedup();
-        let remarks = Vec::from_iter(BTreeSet::from_iter(rule.action.remarks));
+        let warnings = Vec::from_iter(BTreeSet::from_iter(rule.action.warnings));
         writer
             .draft
-            .add_with_origins(Kind::Route, fields, remarks, rule.origins);
+            .add_with_origins(Kind::Route, fields, warnings, rule.origins);
     }
 }
 
-/// Joins the routes that differ only in their paths, if they serve files or come from one location. Each path keeps its
-/// precedence.
+/// Merges routes that differ only in their paths, if they serve files or come from the same location. Each path keeps its precedence.
 fn join_equal_routes(routes: Vec<Route>) -> Vec<Route> {
     let mut joined: Vec<Route> = Vec::new();
     let mut positions = BTreeMap::<String, usize>::new();
@@ -104,8 +103,9 @@ fn join_equal_routes(routes: Vec<Route>) -> Vec<Route> {
 /// Adds each service and module once, however many routes use it.
 struct ResourceWriter<'d> {
     draft: &'d mut Draft,
-    /// The names of the services by their JSON, and those of the modules by their source.
+    /// Service names, keyed by the service's JSON.
     services: BTreeMap<String, String>,
+    /// Module names, keyed by source code.
     modules: BTreeMap<String, String>,
 }
 
@@ -147,7 +147,7 @@ impl ResourceWriter<'_> {
     }
 }
 
-/// The size 0 means no limit. The whole gateway gets it only if no route has a limit.
+/// Chooses the global body limit. Returns 0 (unlimited) only if no route has a limit.
 fn most_common_max_body(routes: &[Route]) -> u64 {
     let mut counts = BTreeMap::new();
     let actions = routes.iter().map(|route| &route.rule.action);
@@ -179,10 +179,8 @@ fn add_module(source: &str, label: &str, draft: &mut Draft) -> String {
 
 fn name(route: &Route, names_site: bool) -> String {
     let rule = &route.rule;
-    let words = rule
-        .label
-        .split(|letter: char| !letter.is_ascii_alphanumeric());
-    // Single letters of a regular expression are mostly classes.
+    let words = rule.label.split(|ch: char| !ch.is_ascii_alphanumeric());
+    // Single letters in a regex are usually character classes.
     let shortest_word = if rule.label.contains(['\\', '[']) {
         2
     } else {
@@ -201,7 +199,7 @@ fn name(route: &Route, names_site: bool) -> String {
     }
     if rule.action.is_redirect() {
         words.push("redirect");
-    } else if route.names_ports && rule.selection.ports == BTreeSet::from([80]) {
+    } else if route.restricts_ports && rule.selection.ports == BTreeSet::from([80]) {
         words.push("http");
     }
     if let [method] = rule.selection.methods.as_slice() {
@@ -231,7 +229,7 @@ fn matching_fields(route: &Route) -> Value {
     if route.patterns != ["/**"] || route.host_patterns().is_none() {
         fields["paths"] = json!(route.patterns);
     }
-    if route.names_ports {
+    if route.restricts_ports {
         fields["ports"] = json!(selection.ports);
     }
     if route.priority > 0 {
@@ -241,7 +239,7 @@ fn matching_fields(route: &Route) -> Value {
         fields["methods"] = json!(selection.methods);
     }
     if !selection.clients.is_empty() {
-        fields["clients"] = json!(networks::texts(&selection.clients));
+        fields["clients"] = json!(networks::to_strings(&selection.clients));
     }
     if !selection.headers.is_empty() {
         fields["headers"] = json!(selection.headers);

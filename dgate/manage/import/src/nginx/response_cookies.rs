@@ -1,11 +1,10 @@
-//! Translates `proxy_cookie_path` and `proxy_cookie_domain` into fields of the service. Attributes such as `Secure`, which
-//! protect a cookie, are added by a small module.
+//! Translates nginx's `proxy_cookie_*` directives. Path and domain rewrites become service fields, and a generated module adds security attributes such as `Secure`.
 
 use super::action::Action;
 use super::expression::Expression;
+use super::symbolic_request::SymbolicRequest;
 use super::syntax::Directive;
-use super::visit::Visit;
-use crate::draft::Remark;
+use crate::draft::ImportWarning;
 use serde_json::{Value, json};
 
 const ATTRIBUTES: [&str; 5] = [
@@ -16,15 +15,15 @@ const ATTRIBUTES: [&str; 5] = [
     "SameSite=None",
 ];
 
-/// `service` has the fields of the service.
-pub(super) fn add(visit: &Visit<'_>, service: &mut Value, action: &mut Action) {
+/// Adds cookie rewrites to the `service` fields, and a module to `action` if needed.
+pub(super) fn add(request: &SymbolicRequest<'_>, service: &mut Value, action: &mut Action) {
     let mut statements = Vec::new();
     for name in [
         "proxy_cookie_domain",
         "proxy_cookie_path",
         "proxy_cookie_flags",
     ] {
-        for rule in visit
+        for rule in request
             .scope
             .all(name)
             .into_iter()
@@ -39,7 +38,9 @@ pub(super) fn add(visit: &Visit<'_>, service: &mut Value, action: &mut Action) {
                 let text = format!(
                     "`{name}` is left out: change the cookie in the application or in a module"
                 );
-                action.remarks.push(Remark::note(&rule.place, text));
+                action
+                    .warnings
+                    .push(ImportWarning::note(&rule.source_pos, text));
             }
         }
     }
@@ -63,7 +64,7 @@ export const responseModifier: ResponseModifier = (ctx) => {{
 }
 
 fn add_domain(rule: &Directive, service: &mut Value) -> Option<()> {
-    // A cookie without a domain belongs to the host of the request.
+    // A cookie without `Domain` applies to the request's host.
     let new = match rule.arg(1) {
         "$host" | "$http_host" | "$server_name" => "",
         name => name,
@@ -71,7 +72,7 @@ fn add_domain(rule: &Directive, service: &mut Value) -> Option<()> {
     add_change(&mut service["cookie_domain"], rule.arg(0), new)
 }
 
-/// Before nginx had `proxy_cookie_flags`, people wrote `proxy_cookie_path / "/; Secure"`.
+/// Translates `proxy_cookie_path`, including the `proxy_cookie_path / "/; Secure"` idiom for adding attributes.
 fn add_path(rule: &Directive, service: &mut Value, statements: &mut Vec<String>) -> Option<()> {
     let (path, attributes) = rule.arg(1).split_once(';').unwrap_or((rule.arg(1), ""));
     let path = path.trim();
@@ -103,7 +104,7 @@ fn add_change(changes: &mut Value, old: &str, new: &str) -> Option<()> {
     if old.is_empty() || format!("{old}{new}").contains(['~', '$', ':', ' ']) {
         return None;
     }
-    // Of two rules for one text, the first one counts.
+    // The first rule for a value wins.
     if changes.get(old).is_none() {
         changes[old] = json!(new);
     }
@@ -129,14 +130,14 @@ fn add_flags(rule: &Directive, statements: &mut Vec<String>) -> Option<()> {
     statements.push(format!(
         r#"if (new RegExp({pattern}, "i").test(cookie.split("=")[0])) return cookie + {suffix};"#
     ));
-    // Flags such as `nosecure` remove nothing.
+    // Flags such as `nosecure` are not translated, so report them.
     flags
         .iter()
         .all(|flag| !flag.starts_with("no"))
         .then_some(())
 }
 
-/// Returns a text such as `; Secure; HttpOnly`. Of two equal attributes, a browser takes the last.
+/// Builds a suffix such as `; Secure; HttpOnly`. Appending is enough because browsers use the last occurrence of an attribute.
 fn suffix_for<'a>(flags: impl Iterator<Item = &'a str>) -> Option<String> {
     let mut suffix = String::new();
     for flag in flags {

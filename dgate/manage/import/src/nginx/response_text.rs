@@ -1,38 +1,40 @@
-//! Translates what changes responses with text: `sub_filter` and `charset`.
+//! Translates nginx's `sub_filter` and `charset` directives into `response-transform` plugins.
 
 use super::action::Action;
 use super::forwarded;
+use super::symbolic_request::SymbolicRequest;
 use super::syntax::Directive;
-use super::visit::Visit;
-use crate::draft::Remark;
+use crate::draft::ImportWarning;
 use serde_json::{Value, json};
 
-/// The most entries that `response-transform` takes in a list of replacements.
+/// The maximum length of a replacement list in `response-transform`.
 pub(super) const MAX_REPLACEMENTS: usize = 100;
 
-pub(super) fn add(visit: &Visit<'_>, action: &mut Action) {
-    add_charset(visit, action);
-    add_replacements(visit, action);
+pub(super) fn add(request: &SymbolicRequest<'_>, action: &mut Action) {
+    add_charset(request, action);
+    add_replacements(request, action);
 }
 
-fn charset(visit: &Visit<'_>) -> Option<String> {
-    let directive = visit.scope.active("charset")?;
-    let name = visit.constant(directive, directive.arg(0)).ok()?;
+fn charset(request: &SymbolicRequest<'_>) -> Option<String> {
+    let directive = request.scope.active("charset")?;
+    let name = request.constant(directive, directive.arg(0)).ok()?;
     let is_letter = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:".contains(&byte);
     (!name.is_empty() && name.bytes().all(is_letter)).then_some(name)
 }
 
-fn add_charset(visit: &Visit<'_>, action: &mut Action) {
-    let Some(directive) = visit.scope.active("charset") else {
+fn add_charset(request: &SymbolicRequest<'_>, action: &mut Action) {
+    let Some(directive) = request.scope.active("charset") else {
         return;
     };
-    let source = visit.scope.value("source_charset");
+    let source = request.scope.value("source_charset");
     let converts = |name: &String| source.is_some_and(|source| !source.eq_ignore_ascii_case(name));
-    let Some(name) = charset(visit).filter(|name| !converts(name)) else {
+    let Some(name) = charset(request).filter(|name| !converts(name)) else {
         let text = "`charset` is left out: declare it in the pages or in the application";
-        return action.remarks.push(Remark::note(&directive.place, text));
+        return action
+            .warnings
+            .push(ImportWarning::note(&directive.source_pos, text));
     };
-    // Pages declare UTF-8 themselves, and the plugin `files` declares it for other texts.
+    // HTML pages declare UTF-8 themselves, and the `files` plugin declares it for other text files.
     if !name.eq_ignore_ascii_case("utf-8") && !name.eq_ignore_ascii_case("utf8") {
         action.add_plugin(
             "response-transform",
@@ -41,10 +43,10 @@ fn add_charset(visit: &Visit<'_>, action: &mut Action) {
     }
 }
 
-/// The media types of `sub_filter_types`, which always include HTML.
-fn filtered_types<'a>(visit: &Visit<'a>) -> Vec<&'a str> {
+/// Returns the media types in `sub_filter_types`, which always include HTML.
+fn filtered_types<'a>(request: &SymbolicRequest<'a>) -> Vec<&'a str> {
     let mut types = vec!["text/html"];
-    for name in visit
+    for name in request
         .scope
         .all("sub_filter_types")
         .iter()
@@ -52,7 +54,7 @@ fn filtered_types<'a>(visit: &Visit<'a>) -> Vec<&'a str> {
     {
         match name.as_str() {
             "*" => return vec!["*"],
-            // The plugin `files` sends scripts as `text/javascript`.
+            // The `files` plugin serves scripts as `text/javascript`.
             "application/javascript" => types.push("*/javascript"),
             name if name.contains('/')
                 && !name.contains(['*', ';', ',', ' '])
@@ -66,48 +68,52 @@ fn filtered_types<'a>(visit: &Visit<'a>) -> Vec<&'a str> {
     types
 }
 
-fn add_replacements(visit: &Visit<'_>, action: &mut Action) {
+fn add_replacements(request: &SymbolicRequest<'_>, action: &mut Action) {
     let mut config = json!({});
     let mut replacements = Vec::new();
-    for filter in visit.scope.all("sub_filter") {
-        let from = render(visit, filter, filter.arg(0), action, &mut config);
+    for filter in request.scope.all("sub_filter") {
+        let from = render(request, filter, filter.arg(0), action, &mut config);
         let from = from.filter(|from| (1..=255).contains(&from.len()));
-        let to = render(visit, filter, filter.arg(1), action, &mut config);
+        let to = render(request, filter, filter.arg(1), action, &mut config);
         let has_room = replacements.len() < MAX_REPLACEMENTS;
         let Some((from, to)) = from.zip(to).filter(|_| has_room) else {
             let text = "`sub_filter` is left out";
-            action.remarks.push(Remark::note(&filter.place, text));
+            action
+                .warnings
+                .push(ImportWarning::note(&filter.source_pos, text));
             continue;
         };
         let mut replacement = json!({"from": from, "to": to});
-        if !visit.scope.is_off("sub_filter_once") {
+        if !request.scope.is_off("sub_filter_once") {
             replacement["once"] = json!(true);
         }
         if replacements.is_empty() {
             let text = "`sub_filter` differs: the upstream is asked not to compress, and a changed response never has `Last-Modified`";
-            action.remarks.push(Remark::note(&filter.place, text));
+            action
+                .warnings
+                .push(ImportWarning::note(&filter.source_pos, text));
         }
         replacements.push(replacement);
     }
     if replacements.is_empty() {
         return;
     }
-    config["content_types"] = json!(filtered_types(visit));
+    config["content_types"] = json!(filtered_types(request));
     config["replace_text"] = json!(replacements);
     action.add_plugin("response-transform", config);
 }
 
-/// An argument of a directive, with placeholders for its variables. It turns them on in `config` if it needs them.
+/// Renders a directive argument, enabling `placeholders` in `config` if it contains variables.
 pub(super) fn render(
-    visit: &Visit<'_>,
+    request: &SymbolicRequest<'_>,
     directive: &Directive,
     text: &str,
     action: &mut Action,
     config: &mut Value,
 ) -> Option<String> {
-    let template = visit.expand(directive, text).ok()?;
-    let template = forwarded::ignoring_proxies(visit, &template);
-    let rendered = action.render(&template, &visit.selection.paths)?;
+    let template = request.expand(directive, text).ok()?;
+    let template = forwarded::ignoring_forwarded_headers(request, &template);
+    let rendered = action.render(&template, &request.selection.paths)?;
     if template.constant().is_none() {
         config["placeholders"] = json!(true);
     }

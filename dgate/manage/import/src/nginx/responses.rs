@@ -1,18 +1,18 @@
-//! Translates what changes the headers of responses: `add_header`, `expires`, `proxy_hide_header` and `more_set_headers`.
+//! Translates nginx's response header directives: `add_header`, `expires`, `proxy_hide_header` and `more_set_headers`.
 
 use super::action::Action;
 use super::request_headers::render;
+use super::symbolic_request::{SymbolicRequest, single_variable};
 use super::syntax::Directive;
-use super::visit::{Visit, single_variable};
 use super::{media_types, more_headers, response_text, units};
-use crate::draft::Remark;
-use crate::headers::is_of_the_connection;
+use crate::draft::ImportWarning;
+use crate::headers::is_connection_header;
 use crate::literals::literal;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// `add_header` must not replace the upstream's values of these, which are lists or further restrictions.
-const LISTS: [&str; 6] = [
+/// Headers whose values accumulate, so `add_header` must not replace the upstream's value.
+const CUMULATIVE_HEADERS: [&str; 6] = [
     "cache-control",
     "content-security-policy",
     "link",
@@ -20,11 +20,11 @@ const LISTS: [&str; 6] = [
     "vary",
     "www-authenticate",
 ];
-/// Without `always`, these stay off the errors of an upstream, where they would cache the error or begin a session.
+/// Headers that are not added to upstream errors without `always`, because they could cache the error or start a session.
 const ONLY_FOR_SUCCESS: [&str; 3] = ["cache-control", "expires", "set-cookie"];
 
 /// Security headers, which restrict what a browser allows.
-const PROTECTING_HEADERS: [&str; 14] = [
+const SECURITY_HEADERS: [&str; 14] = [
     "x-download-options",
     "x-permitted-cross-domain-policies",
     "content-security-policy",
@@ -44,8 +44,8 @@ const PROTECTING_HEADERS: [&str; 14] = [
 /// Header values, keyed by header name.
 pub(super) type Headers = BTreeMap<String, String>;
 
-/// A header that responses get.
-struct Added {
+/// A header to add to responses.
+struct AddedHeader {
     name: String,
     value: String,
     /// The operation of `response-transform`: `set`, `add` or `append`.
@@ -54,13 +54,12 @@ struct Added {
     condition: Value,
 }
 
-impl Added {
-    /// Security headers get a plugin of their own, which all routes can share. So does a second cookie, because a plugin has
-    /// one value for each name.
+impl AddedHeader {
+    /// Returns whether two headers can use the same plugin. Security headers get a separate plugin so that all routes can share it. Repeated names, such as a second cookie, also need one because a plugin holds one value per name.
     fn shares_plugin_with(&self, next: &Self) -> bool {
         self.condition == next.condition
             && self.name != next.name
-            && is_protecting(&self.name) == is_protecting(&next.name)
+            && is_security_header(&self.name) == is_security_header(&next.name)
     }
 
     fn is_conditional(&self) -> bool {
@@ -71,70 +70,69 @@ impl Added {
     }
 }
 
-pub(super) fn is_protecting(name: &str) -> bool {
-    is_listed(&PROTECTING_HEADERS, name)
+pub(super) fn is_security_header(name: &str) -> bool {
+    is_listed(&SECURITY_HEADERS, name)
 }
 
 fn is_listed(names: &[&str], name: &str) -> bool {
     names.iter().any(|listed| listed.eq_ignore_ascii_case(name))
 }
 
-/// For a route with fixed responses. `is_error` says that all of them are errors, which get only the security headers and
-/// those with `always`.
-pub(super) fn add_headers(visit: &Visit<'_>, is_error: bool, action: &mut Action) {
-    let headers = added_headers(visit, is_error, action);
+/// Adds headers to a fixed-response route. If `is_error` is set, only security headers and headers marked `always` are added.
+pub(super) fn add_headers(request: &SymbolicRequest<'_>, is_error: bool, action: &mut Action) {
+    let headers = added_headers(request, is_error, action);
     add_transforms(headers, Vec::new(), action);
 }
 
-/// For a route that serves files or has an upstream.
-pub(super) fn add_headers_to_content(visit: &Visit<'_>, action: &mut Action) {
-    let mut headers = added_headers(visit, false, action);
-    if visit.pass().is_some() {
+/// Adds headers to a route that serves files or proxies.
+pub(super) fn add_headers_to_content(request: &SymbolicRequest<'_>, action: &mut Action) {
+    let mut headers = added_headers(request, false, action);
+    if request.pass_directive().is_some() {
         for header in &mut headers {
             if header.condition["errors"] != true && is_listed(&ONLY_FOR_SUCCESS, &header.name) {
                 header.condition["statuses"] = json!(["200-399"]);
             }
         }
     } else {
-        // The plugin `files` has a setting for this one.
+        // The `files` plugin has a dedicated `cache_control` setting.
         headers.retain(|header| {
             !header.name.eq_ignore_ascii_case("cache-control")
                 || header.is_conditional()
                 || !is_fixed(&header.value)
         });
-        headers.extend(forced_type(visit));
+        headers.extend(forced_type(request));
     }
-    add_transforms(headers, hidden_names(visit), action);
-    response_text::add(visit, action);
+    add_transforms(headers, hidden_names(request), action);
+    response_text::add(request, action);
 }
 
-/// An empty `types` gives all files one type, so that browsers do not run uploads.
-fn forced_type(visit: &Visit<'_>) -> Option<Added> {
-    visit
+/// Returns the `Content-Type` forced by an empty `types` block, which is used to stop browsers from executing uploads.
+fn forced_type(request: &SymbolicRequest<'_>) -> Option<AddedHeader> {
+    request
         .scope
         .get("types")
         .filter(|types| types.children().is_empty())?;
-    Some(Added {
+    Some(AddedHeader {
         name: "Content-Type".to_owned(),
-        value: literal(visit.scope.value("default_type").unwrap_or("text/plain")),
+        value: literal(request.scope.value("default_type").unwrap_or("text/plain")),
         operation: "set",
         condition: json!({}),
     })
 }
 
-/// Adds one `response-transform` for each condition. A response passes the later plugins first.
-fn add_transforms(mut headers: Vec<Added>, hidden: Vec<&str>, action: &mut Action) {
+/// Adds one `response-transform` per condition. Responses traverse plugins in reverse order.
+fn add_transforms(mut headers: Vec<AddedHeader>, hidden: Vec<&str>, action: &mut Action) {
     headers.sort_by_cached_key(|header| {
         let is_for_errors = header.condition["errors"] == true;
         (
             !is_for_errors,
             !header.is_conditional(),
             header.condition.to_string(),
-            !is_protecting(&header.name),
+            !is_security_header(&header.name),
             header.name.clone(),
         )
     });
-    for group in headers.chunk_by(Added::shares_plugin_with) {
+    for group in headers.chunk_by(AddedHeader::shares_plugin_with) {
         let mut config = group[0].condition.clone();
         let mut removed = Vec::new();
         for header in group {
@@ -157,27 +155,31 @@ fn add_transforms(mut headers: Vec<Added>, hidden: Vec<&str>, action: &mut Actio
     }
 }
 
-/// Reads `expires`, `add_header` and `more_set_headers`. An empty value stands for a header that is removed.
-fn added_headers(visit: &Visit<'_>, is_error: bool, action: &mut Action) -> Vec<Added> {
+/// Collects `expires`, `add_header` and `more_set_headers`. An empty value means that the header is removed.
+fn added_headers(
+    request: &SymbolicRequest<'_>,
+    is_error: bool,
+    action: &mut Action,
+) -> Vec<AddedHeader> {
     let mut headers = Vec::new();
-    let expires = visit.scope.active("expires");
-    for directive in expires.into_iter().chain(visit.scope.all("add_header")) {
-        let is_always = directive.arg(2) == "always" || is_protecting(directive.arg(0));
+    let expires = request.scope.active("expires");
+    for directive in expires.into_iter().chain(request.scope.all("add_header")) {
+        let is_always = directive.arg(2) == "always" || is_security_header(directive.arg(0));
         if is_error && !is_always {
             continue;
         }
-        for (variant, mut condition) in variants_by_type(visit, directive) {
+        for (variant, mut condition) in variants_by_type(request, directive) {
             if is_always {
                 condition["errors"] = json!(true);
             }
             if let Some(header) =
-                read(visit, &variant, condition, action).filter(|header| !header.value.is_empty())
+                read(request, &variant, condition, action).filter(|header| !header.value.is_empty())
             {
-                join(&mut headers, header, visit.pass().is_some());
+                join(&mut headers, header, request.pass_directive().is_some());
             }
         }
     }
-    let replacements = more_headers::read(visit, action);
+    let replacements = more_headers::read(request, action);
     let general = more_headers::Conditional {
         config: json!({}),
         headers: replacements.general,
@@ -188,17 +190,20 @@ fn added_headers(visit: &Visit<'_>, is_error: bool, action: &mut Action) -> Vec<
             group
                 .headers
                 .iter()
-                .filter_map(|header| read(visit, header, group.config.clone(), action)),
+                .filter_map(|header| read(request, header, group.config.clone(), action)),
         );
     }
     headers
 }
 
 /// Returns the directive once for each value of a `map` on the media type, with the condition for that value.
-fn variants_by_type(visit: &Visit<'_>, directive: &Directive) -> Vec<(Directive, Value)> {
+fn variants_by_type(
+    request: &SymbolicRequest<'_>,
+    directive: &Directive,
+) -> Vec<(Directive, Value)> {
     let position = usize::from(directive.name != "expires");
-    let groups = media_types::by_value(visit, directive.arg(position));
-    let Some(groups) = groups.filter(|_| safe_default(visit, directive).is_none()) else {
+    let groups = media_types::by_value(request, directive.arg(position));
+    let Some(groups) = groups.filter(|_| safe_default(request, directive).is_none()) else {
         return vec![(directive.clone(), json!({}))];
     };
     let mut variants = Vec::new();
@@ -210,15 +215,15 @@ fn variants_by_type(visit: &Visit<'_>, directive: &Directive) -> Vec<(Directive,
     variants
 }
 
-/// Adds a header to the list, or its value to an earlier one of the same name.
-fn join(headers: &mut Vec<Added>, header: Added, has_upstream: bool) {
+/// Adds a header to the list, merging it with an earlier header of the same name where possible.
+fn join(headers: &mut Vec<AddedHeader>, header: AddedHeader, has_upstream: bool) {
     let earlier = headers.iter_mut().rfind(|earlier| {
         earlier.name.eq_ignore_ascii_case(&header.name)
             && earlier.condition["content_types"] == header.condition["content_types"]
     });
     match earlier {
         Some(_) if header.name.eq_ignore_ascii_case("set-cookie") => headers.push(header),
-        // The errors of the upstream get only the value with `always`.
+        // Keep the values separate, because upstream errors get only the one marked `always`.
         Some(earlier)
             if has_upstream
                 && earlier.condition != header.condition
@@ -233,17 +238,17 @@ fn join(headers: &mut Vec<Added>, header: Added, has_upstream: bool) {
 }
 
 fn read(
-    visit: &Visit<'_>,
+    request: &SymbolicRequest<'_>,
     directive: &Directive,
     condition: Value,
     action: &mut Action,
-) -> Option<Added> {
+) -> Option<AddedHeader> {
     let name = if directive.name == "expires" {
         "Cache-Control"
     } else {
         directive.arg(0)
     };
-    if is_set_elsewhere(visit, directive) {
+    if is_set_elsewhere(request, directive) {
         return None;
     }
     if directive.arg(1) == "$request_id" {
@@ -251,26 +256,28 @@ fn read(
         return None;
     }
     let mut operation = "set";
-    // An application may forbid the frames that `SAMEORIGIN` allows.
+    // The application may send a stricter value than `SAMEORIGIN`.
     let may_be_weaker = name.eq_ignore_ascii_case("x-frame-options")
         && !directive.arg(1).eq_ignore_ascii_case("deny");
-    if directive.name == "add_header" && (is_listed(&LISTS, name) || may_be_weaker) {
+    if directive.name == "add_header" && (is_listed(&CUMULATIVE_HEADERS, name) || may_be_weaker) {
         operation = "append";
     }
     let value = if directive.name == "expires" {
-        cache_control_for(visit, directive)
-    } else if let Some(value) = value_if_missing(visit, directive) {
+        cache_control_for(request, directive)
+    } else if let Some(value) = value_if_missing(request, directive) {
         operation = "add";
         Some(literal(value))
-    } else if let Some(default) = safe_default(visit, directive) {
+    } else if let Some(default) = safe_default(request, directive) {
         let text = format!(
             "`{} {name}` always has the default of its `map`, which routes cannot follow",
             directive.name
         );
-        action.remarks.push(Remark::note(&directive.place, text));
+        action
+            .warnings
+            .push(ImportWarning::note(&directive.source_pos, text));
         Some(literal(default).replace(['\r', '\n'], " "))
     } else {
-        render(visit, directive, action, &mut json!({}))
+        render(request, directive, action, &mut json!({}))
     };
     let Some(value) = value.filter(|_| http::HeaderName::try_from(name).is_ok()) else {
         let text = format!(
@@ -278,10 +285,12 @@ fn read(
             directive.name,
             directive.arg(0)
         );
-        action.remarks.push(Remark::note(&directive.place, text));
+        action
+            .warnings
+            .push(ImportWarning::note(&directive.source_pos, text));
         return None;
     };
-    Some(Added {
+    Some(AddedHeader {
         name: name.to_owned(),
         value,
         operation,
@@ -290,21 +299,21 @@ fn read(
 }
 
 /// Whether the gateway, `mock` or `forward-auth` sets this header, or its value is always empty here.
-fn is_set_elsewhere(visit: &Visit<'_>, header: &Directive) -> bool {
+fn is_set_elsewhere(request: &SymbolicRequest<'_>, header: &Directive) -> bool {
     let name = header.arg(0).to_ascii_lowercase();
-    let is_own_type = visit.pass().is_none() && name == "content-type";
-    let copied = super::auth_variables::copied_header(&visit.scope, header.arg(1));
-    let is_cookie_of_login = name == "set-cookie" && copied.as_ref() == Some(&name);
-    let lacks_login = visit.scope.active("auth_request").is_none()
+    let is_own_type = request.pass_directive().is_none() && name == "content-type";
+    let copied = super::auth_variables::copied_header(&request.scope, header.arg(1));
+    let is_auth_cookie = name == "set-cookie" && copied.as_ref() == Some(&name);
+    let lacks_auth = request.scope.active("auth_request").is_none()
         && single_variable(header.arg(1))
-            .is_some_and(|variable| visit.awaits_auth_request(&variable));
-    is_of_the_connection(&name) || is_own_type || is_cookie_of_login || lacks_login
+            .is_some_and(|variable| request.awaits_auth_request(&variable));
+    is_connection_header(&name) || is_own_type || is_auth_cookie || lacks_auth
 }
 
-/// The `Cache-Control` for an `expires`. It is empty for `off`.
-fn cache_control_for(visit: &Visit<'_>, expires: &Directive) -> Option<String> {
+/// Converts `expires` to a `Cache-Control` value, which is empty for `off`.
+fn cache_control_for(request: &SymbolicRequest<'_>, expires: &Directive) -> Option<String> {
     Some(
-        match visit.constant(expires, expires.arg(0)).ok()?.as_str() {
+        match request.constant(expires, expires.arg(0)).ok()?.as_str() {
             "off" | "" => String::new(),
             "max" => "max-age=315360000".to_owned(),
             time if time == "epoch" || time.starts_with('-') => "no-cache".to_owned(),
@@ -316,9 +325,9 @@ fn cache_control_for(visit: &Visit<'_>, expires: &Directive) -> Option<String> {
     )
 }
 
-/// The headers that [`add_headers`] gives all responses. Values can have placeholders.
-pub(super) fn appended_headers(visit: &Visit<'_>, is_error: bool) -> Headers {
-    let mut headers = added_headers(visit, is_error, &mut Action::default());
+/// Returns the headers that [`add_headers`] adds unconditionally. Values may contain placeholders.
+pub(super) fn appended_headers(request: &SymbolicRequest<'_>, is_error: bool) -> Headers {
+    let mut headers = added_headers(request, is_error, &mut Action::default());
     headers.retain(|header| !header.is_conditional() && !header.value.is_empty());
     headers
         .into_iter()
@@ -326,12 +335,12 @@ pub(super) fn appended_headers(visit: &Visit<'_>, is_error: bool) -> Headers {
         .collect()
 }
 
-fn hidden_names<'a>(visit: &Visit<'a>) -> Vec<&'a str> {
-    let Some(pass) = visit.pass() else {
+fn hidden_names<'a>(request: &SymbolicRequest<'a>) -> Vec<&'a str> {
+    let Some(pass) = request.pass_directive() else {
         return Vec::new();
     };
     let names = |suffix: &str| {
-        let directives = visit.scope.all(&pass.name.replace("_pass", suffix));
+        let directives = request.scope.all(&pass.name.replace("_pass", suffix));
         Vec::from_iter(directives.into_iter().map(|directive| directive.arg(0)))
     };
     let passed = names("_pass_header");
@@ -341,7 +350,7 @@ fn hidden_names<'a>(visit: &Visit<'a>) -> Vec<&'a str> {
 }
 
 fn set_removed(mut names: Vec<&str>, config: &mut Value) {
-    names.retain(|name| !is_of_the_connection(name));
+    names.retain(|name| !is_connection_header(name));
     names.sort_by_key(|name| name.to_ascii_lowercase());
     names.dedup_by_key(|name| name.to_ascii_lowercase());
     if !names.is_empty() {
@@ -350,23 +359,23 @@ fn set_removed(mut names: Vec<&str>, config: &mut Value) {
 }
 
 /// Returns the default value of an untranslatable `map`, if always sending it is safer than omitting the header.
-fn safe_default<'a>(visit: &Visit<'a>, header: &Directive) -> Option<&'a str> {
+fn safe_default<'a>(request: &SymbolicRequest<'a>, header: &Directive) -> Option<&'a str> {
     let variable = single_variable(header.arg(1))?;
-    let is_unknown = visit.variables.get(&variable)?.is_none();
-    let value = visit.http.map_of(&variable)?.child("default")?.arg(0);
+    let is_unknown = request.variables.get(&variable)?.is_none();
+    let value = request.http.map_of(&variable)?.child("default")?.arg(0);
     let name = header.arg(0).to_ascii_lowercase();
     let is_safer = match name.as_str() {
         "cache-control" | "pragma" => ["no-store", "no-cache", "private"]
             .iter()
             .any(|word| value.contains(word)),
-        _ => PROTECTING_HEADERS.contains(&name.as_str()),
+        _ => SECURITY_HEADERS.contains(&name.as_str()),
     };
     (is_unknown && is_safer && !value.is_empty() && !value.contains('$')).then_some(value)
 }
 
-/// The value of a `map` that adds a header only if the upstream has not sent it.
-fn value_if_missing<'a>(visit: &Visit<'a>, header: &Directive) -> Option<&'a str> {
-    let map = visit.http.map_of(&single_variable(header.arg(1))?)?;
+/// Returns the value of a `map` that adds a header only if the upstream did not send it.
+fn value_if_missing<'a>(request: &SymbolicRequest<'a>, header: &Directive) -> Option<&'a str> {
+    let map = request.http.map_of(&single_variable(header.arg(1))?)?;
     let own_variable = format!("upstream_http_{}", header.arg(0).replace('-', "_"));
     let mut entries = Vec::from_iter(map.children());
     entries.retain(|entry| entry.name != "default" || !entry.arg(0).is_empty());
@@ -388,20 +397,20 @@ pub(super) fn is_fixed(value: &str) -> bool {
     !value.contains('{')
 }
 
-/// The headers of `own` that can be set in a plugin without placeholders, and that `others` lacks.
-pub(super) fn further_headers(own: &Headers, others: &Headers) -> Headers {
-    let mut further = own.clone();
-    further.retain(|name, value| is_fixed(value) && value_of(others, name).is_none());
-    further
+/// Returns the headers in `own` that contain no placeholders and are missing from `others`.
+pub(super) fn additional_headers(own: &Headers, others: &Headers) -> Headers {
+    let mut additional = own.clone();
+    additional.retain(|name, value| is_fixed(value) && value_of(others, name).is_none());
+    additional
 }
 
-/// The `Content-Type` for the text of a `return`.
-pub(super) fn text_type(visit: &Visit<'_>) -> String {
-    let mut headers = visit.scope.all("add_header").into_iter();
+/// Returns the `Content-Type` of a `return` body.
+pub(super) fn text_type(request: &SymbolicRequest<'_>) -> String {
+    let mut headers = request.scope.all("add_header").into_iter();
     if let Some(header) = headers.find(|header| header.arg(0).eq_ignore_ascii_case("content-type"))
     {
         return header.arg(1).to_owned();
     }
-    let media_type = media_types::by_extension(visit).or(visit.scope.value("default_type"));
+    let media_type = media_types::by_extension(request).or(request.scope.value("default_type"));
     media_type.unwrap_or("text/plain").to_owned()
 }

@@ -1,82 +1,86 @@
-//! Follows all requests of a site through its server, as nginx would, and lists what becomes of them.
+//! Executes an nginx `server` block symbolically and produces an ordered list of rules, each pairing a set of requests with an action.
 
 use super::action::Action;
-use super::effort;
 use super::file_requests;
 use super::host_groups;
 use super::selection::Selection;
 use super::selection_index::SelectionIndex;
 use super::steps::{self, Outcome};
+use super::symbolic_request::{SymbolicRequest, variable_name};
 use super::syntax::Directive;
-use super::visit::{Visit, variable_name};
-use super::{access, answers, content, file_folders, index_headers, maps, script, static_files};
-use crate::draft::{Place, Remark};
+use super::work_budget;
+use super::{access, content, dynamic_roots, handlers, index_headers, maps, script, static_files};
+use crate::draft::{ImportWarning, SourcePos};
 
 pub(super) const MAX_ROUTES: usize = 4_000;
 const MAX_STEPS: usize = 100_000;
-const EFFORT_OF_A_STEP: usize = 500;
-/// Each step copies the variables.
-const EFFORT_OF_A_VARIABLE: usize = 100;
-/// Conditions that do not end a request double its routes, so this many would need more than [`MAX_ROUTES`].
+const STEP_COST: usize = 500;
+/// Charged per variable, because each step clones all variables.
+const VARIABLE_COST: usize = 100;
+/// Each non-terminal condition doubles the number of routes, so this many would exceed [`MAX_ROUTES`].
 const MAX_COMBINED_CONDITIONS: usize = 12;
-/// The limit for the routes of a server that test more than two headers or parameters.
+/// The maximum number of routes per server that test more than two headers or parameters.
 const MAX_COMBINATIONS: usize = 500;
 
-/// A future route. In a list, a request belongs to the first rule that selects it.
+/// The precursor of a route. Rules are ordered, and the first match applies.
 pub(super) struct Rule {
     pub(super) selection: Selection,
     pub(super) action: Action,
-    /// What it is named after.
+    /// The server's part of the route name.
     pub(super) server_label: String,
     pub(super) label: String,
-    /// The comments that name the lines of its server, and of its location.
+    /// The YAML comment that identifies the `server` block. `origins` does the same for locations.
     pub(super) server_origin: String,
     pub(super) origins: Vec<String>,
-    /// The position of the block, if nginx reaches it only for the usual spelling of the paths (not `/%61pi` for `/api`).
-    spelled_at: Option<Place>,
+    /// The block's source line, if nginx reaches it only for canonical paths (`/api` but not `/%61pi`).
+    canonical_only_at: Option<SourcePos>,
 }
 
-pub(super) fn of_site(visit: Visit<'_>) -> Result<Vec<Rule>, String> {
-    let mut rules = follow(visit.clone())?;
-    if rules.iter().any(|rule| rule.spelled_at.is_some()) {
-        let mut misspelled = visit.clone();
-        misspelled.has_other_spelling = true;
-        close_for_other_spellings(&mut rules, &follow(misspelled)?);
+pub(super) fn for_site(request: SymbolicRequest<'_>) -> Result<Vec<Rule>, String> {
+    let mut rules = evaluate(request.clone())?;
+    if rules.iter().any(|rule| rule.canonical_only_at.is_some()) {
+        let mut noncanonical = request.clone();
+        noncanonical.has_noncanonical_path = true;
+        block_noncanonical_bypasses(&mut rules, &evaluate(noncanonical)?);
     }
-    let mut rules = without_repetitions(rules);
+    let mut rules = remove_redundant(rules);
     for rule in &mut rules {
         match host_groups::named(&rule.selection.hosts, &rule.action) {
             Some(hosts) => rule.selection.hosts = hosts,
             None => {
                 let text = "a group of the host has no translation after a second test of the host";
-                let remark = Remark::access(&visit.server.block.place, text);
-                rule.action.remarks.push(remark);
+                let warning = ImportWarning::blocking(&request.server.block.source_pos, text);
+                rule.action.warnings.push(warning);
             }
         }
     }
     Ok(rules)
 }
 
-/// A route matches all spellings of its paths, so it must not admit more than nginx does for any of them.
-fn close_for_other_spellings(rules: &mut [Rule], misspelled: &[Rule]) {
+/// Makes a rule fail closed if nginx is stricter for non-canonical forms of its paths, because a route matches all forms.
+fn block_noncanonical_bypasses(rules: &mut [Rule], noncanonical: &[Rule]) {
     let rule_index = SelectionIndex::new(rules.iter().map(|rule| &rule.selection));
-    let misspelled_index = SelectionIndex::new(misspelled.iter().map(|rule| &rule.selection));
+    let noncanonical_index = SelectionIndex::new(noncanonical.iter().map(|rule| &rule.selection));
     for index in 0..rules.len() {
         let rule = &rules[index];
-        let Some(place) = &rule.spelled_at else {
+        let Some(source_pos) = &rule.canonical_only_at else {
             continue;
         };
         let candidates = rule_index.candidates(&rule.selection).into_iter();
         let earlier =
             Vec::from_iter(candidates.filter_map(|position| rules[..index].get(position)));
-        let others = misspelled_index.candidates(&rule.selection).into_iter();
-        if !admits_more(rule, &earlier, others.map(|position| &misspelled[position])) {
+        let others = noncanonical_index.candidates(&rule.selection).into_iter();
+        if !admits_more(
+            rule,
+            &earlier,
+            others.map(|position| &noncanonical[position]),
+        ) {
             continue;
         }
         let text = "nginx tests `$request_uri` as it was sent, and keeps out other spellings such as `/%61pi` and `//api`. \
             A route matches them all: if they may pass, remove its first `mock`, or test `$uri` and import again";
-        let remark = Remark::access(place, text);
-        rules[index].action.remarks.push(remark);
+        let warning = ImportWarning::blocking(source_pos, text);
+        rules[index].action.warnings.push(warning);
     }
 }
 
@@ -84,7 +88,7 @@ fn admits_more<'r>(rule: &Rule, earlier: &[&Rule], others: impl Iterator<Item = 
     for other in others {
         let is_taken = earlier
             .iter()
-            .any(|one| one.selection.covers(&other.selection));
+            .any(|earlier_rule| earlier_rule.selection.covers(&other.selection));
         if is_taken || !other.selection.overlaps(&rule.selection) {
             continue;
         }
@@ -98,48 +102,48 @@ fn admits_more<'r>(rule: &Rule, earlier: &[&Rule], others: impl Iterator<Item = 
     false
 }
 
-fn follow(mut visit: Visit<'_>) -> Result<Vec<Rule>, String> {
-    let server = visit.server.block;
-    declare_variables(&mut visit, server);
-    steps::begin_block(&mut visit, server);
+fn evaluate(mut request: SymbolicRequest<'_>) -> Result<Vec<Rule>, String> {
+    let server = request.server.block;
+    declare_variables(&mut request, server);
+    steps::begin_block(&mut request, server);
     let mut rules: Vec<Rule> = Vec::new();
     let mut index = SelectionIndex::default();
     let server_origin = origin_of(server);
-    let refused = refused_handshakes(&visit);
-    let mut waiting = steps::continuing(host_groups::split(visit));
-    waiting.reverse();
-    waiting.extend(refused);
+    let rejected = rejected_handshakes(&request);
+    let mut pending = steps::continuing(host_groups::split(request));
+    pending.reverse();
+    pending.extend(rejected);
     let mut combinations = 0;
     for _ in 0..MAX_STEPS {
-        effort::check(server)?;
-        effort::spend(EFFORT_OF_A_STEP);
-        let Some(outcome) = waiting.pop() else {
+        work_budget::check(server)?;
+        work_budget::spend(STEP_COST);
+        let Some(outcome) = pending.pop() else {
             return Ok(rules);
         };
         match outcome {
-            Outcome::Continues(visit) => {
-                if visit.selection.tested_fields() >= MAX_COMBINED_CONDITIONS {
+            Outcome::Continues(request) => {
+                if request.selection.tested_fields() >= MAX_COMBINED_CONDITIONS {
                     break;
                 }
-                effort::spend(visit.variables.len() * EFFORT_OF_A_VARIABLE);
-                let outcomes = step(visit.clone())
-                    .unwrap_or_else(|reason| vec![Outcome::ended(visit, Err(reason))]);
-                waiting.extend(outcomes.into_iter().rev());
+                work_budget::spend(request.variables.len() * VARIABLE_COST);
+                let outcomes = step(request.clone())
+                    .unwrap_or_else(|reason| vec![Outcome::ended(request, Err(reason))]);
+                pending.extend(outcomes.into_iter().rev());
             }
-            Outcome::Ends(visit, action) => {
-                combinations += usize::from(visit.selection.tested_fields() > 2);
-                let mut earlier = index.candidates(&visit.selection).into_iter();
-                if !earlier.any(|position| rules[position].selection.covers(&visit.selection)) {
-                    index.insert(rules.len(), &visit.selection);
-                    let place = &visit.block().place;
+            Outcome::Ends(request, action) => {
+                combinations += usize::from(request.selection.tested_fields() > 2);
+                let mut earlier = index.candidates(&request.selection).into_iter();
+                if !earlier.any(|position| rules[position].selection.covers(&request.selection)) {
+                    index.insert(rules.len(), &request.selection);
+                    let source_pos = &request.block().source_pos;
                     rules.push(Rule {
-                        spelled_at: visit.needs_usual_spelling.then(|| place.clone()),
+                        canonical_only_at: request.needs_canonical_path.then(|| source_pos.clone()),
                         server_origin: server_origin.clone(),
-                        origins: vec![origin_of(visit.origin)],
-                        selection: visit.selection,
+                        origins: vec![origin_of(request.origin)],
+                        selection: request.selection,
                         action: *action,
-                        server_label: visit.server.label(),
-                        label: visit.label,
+                        server_label: request.server.label(),
+                        label: request.label,
                     });
                 }
             }
@@ -150,51 +154,55 @@ fn follow(mut visit: Visit<'_>) -> Result<Vec<Rule>, String> {
     }
     Err(format!(
         "{}: this server has too many locations and conditions: the limit is {MAX_ROUTES} routes, or {MAX_COMBINATIONS} with combined conditions, and each `if` or `map` can double them. Remove some, and write them as a module",
-        server.place
+        server.source_pos
     ))
 }
 
-/// Returns a text such as `site.conf:7: location /api/`.
+/// Formats a source reference such as `site.conf:7: location /api/`.
 fn origin_of(directive: &Directive) -> String {
     let args = &directive.child("server_name").unwrap_or(directive).args;
-    // The replacement of a `rewrite` is in the route itself.
+    // Omit a `rewrite` replacement, which is visible in the route itself.
     let count = if directive.name == "rewrite" {
         1
     } else {
         args.len()
     };
     let words = String::from_iter(args.iter().take(count).map(|arg| format!(" {arg}")));
-    format!("{}: {}{words}", directive.place.short(), directive.name)
+    format!(
+        "{}: {}{words}",
+        directive.source_pos.short(),
+        directive.name
+    )
 }
 
-/// With `ssl_reject_handshake`, the requests on ports with TLS get 403.
-fn refused_handshakes<'a>(visit: &Visit<'a>) -> Option<Outcome<'a>> {
-    let mut refused = visit.clone();
-    let ports = &mut refused.selection.ports;
-    ports.retain(|port| visit.http.tls_ports.contains(port));
-    if ports.is_empty() || !visit.scope.is_on("ssl_reject_handshake") {
+/// Translates `ssl_reject_handshake` into a 403 response on TLS ports.
+fn rejected_handshakes<'a>(request: &SymbolicRequest<'a>) -> Option<Outcome<'a>> {
+    let mut rejected = request.clone();
+    let ports = &mut rejected.selection.ports;
+    ports.retain(|port| request.http.tls_ports.contains(port));
+    if ports.is_empty() || !request.scope.is_on("ssl_reject_handshake") {
         return None;
     }
-    let action = answers::status(&refused, 403);
-    Some(Outcome::ended(refused, action))
+    let action = handlers::status(&rejected, 403);
+    Some(Outcome::ended(rejected, action))
 }
 
-/// A variable is empty until a `set` has run.
-fn declare_variables(visit: &mut Visit<'_>, block: &Directive) {
+/// Initializes each variable assigned by `set` to the empty string.
+fn declare_variables(request: &mut SymbolicRequest<'_>, block: &Directive) {
     for child in block.children() {
-        declare_variables(visit, child);
+        declare_variables(request, child);
         let name = variable_name(child.arg(0));
         if child.name == "set"
-            && visit.variable(&name).is_none()
-            && visit.http.map_of(&name).is_none()
+            && request.variable(&name).is_none()
+            && request.http.map_of(&name).is_none()
         {
-            visit.variables.insert(name, Some("".into()));
+            request.variables.insert(name, Some("".into()));
         }
     }
 }
 
-/// Leaves out a rule if the next one that gets its requests does the same.
-fn without_repetitions(rules: Vec<Rule>) -> Vec<Rule> {
+/// Removes a rule if the next overlapping rule covers it and has the same action.
+fn remove_redundant(rules: Vec<Rule>) -> Vec<Rule> {
     let mut last_first: Vec<Rule> = Vec::new();
     let mut index = SelectionIndex::default();
     for rule in rules.into_iter().rev() {
@@ -220,122 +228,123 @@ fn without_repetitions(rules: Vec<Rule>) -> Vec<Rule> {
     last_first
 }
 
-fn step(mut visit: Visit<'_>) -> Result<Vec<Outcome<'_>>, Remark> {
-    if let Some(directive) = visit.script.last().copied() {
-        if let Some(visits) = maps::split(&visit, &directive.args) {
-            return Ok(steps::continuing(visits));
+fn step(mut request: SymbolicRequest<'_>) -> Result<Vec<Outcome<'_>>, ImportWarning> {
+    if let Some(directive) = request.script.last().copied() {
+        if let Some(requests) = maps::split(&request, &directive.args) {
+            return Ok(steps::continuing(requests));
         }
-        visit.script.pop();
-        return script::run(visit, directive);
+        request.script.pop();
+        return script::run(request, directive);
     }
-    if visit.needs_location {
-        return steps::choose_location(&visit);
+    if request.needs_location {
+        return steps::choose_location(&request);
     }
-    let mut texts = content::texts(&visit);
-    texts.extend(super::zones::keys(&visit.scope));
-    if let Some(visits) = maps::split(&visit, &texts) {
-        return Ok(steps::continuing(visits));
+    let mut texts = content::arguments(&request);
+    texts.extend(super::zones::keys(&request.scope));
+    if let Some(requests) = maps::split(&request, &texts) {
+        return Ok(steps::continuing(requests));
     }
-    if access::denies_all(&visit.scope)? {
-        let action = answers::status(&visit, 403);
-        return Ok(vec![Outcome::ended(visit, action)]);
+    if access::denies_all(&request.scope)? {
+        let action = handlers::status(&request, 403);
+        return Ok(vec![Outcome::ended(request, action)]);
     }
-    if access::is_either_enough(&visit.scope) && visit.is_trusted.is_none() {
-        return Ok(steps::continuing(access::split_by_trust(&visit)?));
+    if access::uses_satisfy_any(&request.scope) && request.is_trusted.is_none() {
+        return Ok(steps::continuing(access::split_by_trust(&request)?));
     }
-    serve(visit)
+    serve(request)
 }
 
-fn serve(mut visit: Visit<'_>) -> Result<Vec<Outcome<'_>>, Remark> {
-    let location = visit.location.unwrap_or(visit.server.block);
+fn serve(mut request: SymbolicRequest<'_>) -> Result<Vec<Outcome<'_>>, ImportWarning> {
+    let location = request.location.unwrap_or(request.server.block);
     if let Some(directive) = location.child("stub_status") {
-        let action = answers::built_in_page(&visit, directive);
-        return Ok(vec![Outcome::ended(visit, action)]);
+        let action = handlers::built_in_page(&request, directive);
+        return Ok(vec![Outcome::ended(request, action)]);
     }
-    let try_files = visit.block().child("try_files");
+    let try_files = request.block().child("try_files");
     if let Some(directive) = location.child("empty_gif")
         && try_files.is_none()
-        && visit.pass().is_none()
+        && request.pass_directive().is_none()
     {
-        let action = answers::built_in_page(&visit, directive);
-        return Ok(vec![Outcome::ended(visit, action)]);
+        let action = handlers::built_in_page(&request, directive);
+        return Ok(vec![Outcome::ended(request, action)]);
     }
     if let Some(directive) = location.child("empty_gif") {
         let text = "`empty_gif` beside `try_files` or `proxy_pass` has no translation";
-        return Err(Remark::access(&directive.place, text));
+        return Err(ImportWarning::blocking(&directive.source_pos, text));
     }
-    if let Some(pass) = visit.pass() {
+    if let Some(pass) = request.pass_directive() {
         if let Some(try_files) = try_files {
-            return super::tried_upstream::serve(visit, pass, try_files);
+            return super::try_files_proxy::serve(request, pass, try_files);
         }
-        let action = answers::upstream(&visit, pass);
-        return Ok(vec![Outcome::ended(visit, action)]);
+        let action = handlers::upstream(&request, pass);
+        return Ok(vec![Outcome::ended(request, action)]);
     }
-    if let Some(visits) = file_folders::split_by_host(&visit) {
-        return Ok(steps::continuing(visits));
+    if let Some(requests) = dynamic_roots::split_by_host(&request) {
+        return Ok(steps::continuing(requests));
     }
     if let Some(try_files) =
-        try_files.filter(|files| file_folders::lacks_folder_of_host(&visit, files))
+        try_files.filter(|files| dynamic_roots::lacks_host_dir(&request, files))
     {
-        visit
-            .remarks
-            .push(Remark::note(&try_files.place, file_folders::UNKNOWN_HOSTS));
-        visit.passed_scopes.push(visit.scope.clone());
-        return steps::pass_on(visit, try_files);
+        request.warnings.push(ImportWarning::note(
+            &try_files.source_pos,
+            dynamic_roots::UNKNOWN_HOSTS,
+        ));
+        request.passed_scopes.push(request.scope.clone());
+        return steps::internal_redirect(request, try_files);
     }
-    if let Some(visits) = super::index_files::split_by_guards(&visit) {
-        return Ok(steps::continuing(visits));
+    if let Some(requests) = super::index_files::split_by_guards(&request) {
+        return Ok(steps::continuing(requests));
     }
-    if let Some(outcomes) = file_requests::without_other_methods(&visit) {
+    if let Some(outcomes) = file_requests::without_other_methods(&request) {
         return Ok(outcomes);
     }
-    let mut outcomes = file_requests::exceptions(&visit)?;
-    let visit = file_requests::with_group_below_alias(&visit).unwrap_or(visit);
-    outcomes.extend(serve_files(visit)?);
+    let mut outcomes = file_requests::exceptions(&request)?;
+    let request = file_requests::with_group_below_alias(&request).unwrap_or(request);
+    outcomes.extend(serve_files(request)?);
     Ok(outcomes)
 }
 
-fn serve_files(mut visit: Visit<'_>) -> Result<Vec<Outcome<'_>>, Remark> {
-    let try_files = visit.block().child("try_files");
+fn serve_files(mut request: SymbolicRequest<'_>) -> Result<Vec<Outcome<'_>>, ImportWarning> {
+    let try_files = request.block().child("try_files");
     let last_entry = try_files.and_then(|directive| directive.args.last());
     let status = last_entry.map_or(Some(404), |entry| {
         entry.strip_prefix('=')?.parse::<u16>().ok()
     });
     if let Some(status) = status.filter(|status| matches!(status, 200..300 | 400..600))
         && status != 404
-        && visit.file_lookup.is_none()
-        && static_files::looks_for_file(&visit)
+        && request.file_lookup.is_none()
+        && static_files::looks_for_file(&request)
     {
-        visit.file_lookup = Some(Box::new(visit.clone()));
-        visit.passed_scopes.push(visit.scope.clone());
+        request.file_lookup = Some(Box::new(request.clone()));
+        request.passed_scopes.push(request.scope.clone());
         // For 444, nginx closes the connection.
-        let action = answers::status(&visit, if status == 444 { 403 } else { status });
-        return Ok(vec![Outcome::ended(visit, action)]);
+        let action = handlers::status(&request, if status == 444 { 403 } else { status });
+        return Ok(vec![Outcome::ended(request, action)]);
     }
     let next = match status {
-        Some(404) => static_files::handler_of_missing_files(&visit),
+        Some(404) => static_files::not_found_handler(&request),
         Some(_) => None,
         None => try_files,
     };
-    // The page of a single-page application is taken to exist.
-    let is_fallback =
-        visit.file_lookup.is_some() || (visit.redirects > 0 && visit.path.constant().is_some());
+    // A single-page application's fallback page is assumed to exist.
+    let is_fallback = request.file_lookup.is_some()
+        || (request.redirects > 0 && request.path.constant().is_some());
     let leads_to_name =
         next.is_some_and(|next| next.args.last().is_some_and(|to| to.starts_with('@')));
     let Some(next) =
-        next.filter(|_| !is_fallback || (leads_to_name && visit.file_lookup.is_none()))
+        next.filter(|_| !is_fallback || (leads_to_name && request.file_lookup.is_none()))
     else {
-        let action = answers::files(&visit, status.unwrap_or(404));
+        let action = handlers::files(&request, status.unwrap_or(404));
         let served = action.as_ref().ok();
-        let folders = served.map(|action| index_headers::outcomes(&visit, action, step));
-        let mut outcomes = folders.unwrap_or_default();
-        outcomes.push(Outcome::ended(visit, action));
+        let dirs = served.map(|action| index_headers::outcomes(&request, action, step));
+        let mut outcomes = dirs.unwrap_or_default();
+        outcomes.push(Outcome::ended(request, action));
         return Ok(outcomes);
     };
-    if static_files::looks_for_file(&visit) || static_files::looks_for_page(&visit) {
-        visit.file_lookup = Some(Box::new(visit.clone()));
+    if static_files::looks_for_file(&request) || static_files::looks_for_page(&request) {
+        request.file_lookup = Some(Box::new(request.clone()));
     }
-    visit.passed_scopes.push(visit.scope.clone());
-    let shortened = file_requests::without_alias_prefix(&visit, next);
-    steps::pass_on(visit, shortened.as_ref().unwrap_or(next))
+    request.passed_scopes.push(request.scope.clone());
+    let shortened = file_requests::without_alias_prefix(&request, next);
+    steps::internal_redirect(request, shortened.as_ref().unwrap_or(next))
 }

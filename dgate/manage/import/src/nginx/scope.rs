@@ -1,4 +1,4 @@
-//! The blocks around a request, and what they inherit from each other.
+//! Looks up nginx directives in nested blocks, following nginx's inheritance rules.
 
 use super::syntax::Directive;
 use std::collections::BTreeMap;
@@ -38,7 +38,7 @@ impl<'a> IndexedBlock<'a> {
     }
 }
 
-/// The directives of `http`, `server`, `location` and so on, from the outside in.
+/// The stack of enclosing blocks (`http`, `server`, `location` and so on), outermost first.
 #[derive(Clone)]
 pub(super) struct Scope<'a> {
     blocks: Vec<Rc<IndexedBlock<'a>>>,
@@ -72,7 +72,7 @@ impl<'a> Scope<'a> {
         self.blocks.pop();
     }
 
-    /// A block inherits these directives only if it has none of them itself.
+    /// Returns the matching directives from the innermost block that contains any of `names`.
     pub(super) fn all_of(&self, names: &[&str]) -> Vec<&'a Directive> {
         for block in self.blocks.iter().rev() {
             let found = block.named(names);
@@ -83,7 +83,7 @@ impl<'a> Scope<'a> {
         Vec::new()
     }
 
-    /// For directives that add to those of the outer blocks. The outermost ones come first.
+    /// Returns the matching directives from all blocks, outermost first. Use this for cumulative directives.
     pub(super) fn all_inherited(&self, names: &[&str]) -> Vec<&'a Directive> {
         self.blocks
             .iter()

@@ -1,20 +1,20 @@
 //! Runs the directives of nginx's rewrite module on a set of requests: `if`, `return`, `rewrite`, `set` and `break`.
 
-use super::answers;
 use super::expression::Expression;
 use super::file_tests;
+use super::handlers;
 use super::maps;
 use super::methods;
-use super::predicate::{Condition, Test};
+use super::predicate::{Condition, Predicate};
 use super::steps::{self, Outcome};
+use super::symbolic_request::{SymbolicRequest, single_variable, variable_name};
 use super::syntax::{Directive, named};
 use super::template::Template;
 use super::uri_redirect;
-use super::visit::{Visit, single_variable, variable_name};
-use crate::draft::Remark;
+use crate::draft::ImportWarning;
 use std::path::Path;
 
-/// An `if` that has only these directives does not decide whether a request passes.
+/// Directives that do not affect access control when used inside an `if`.
 const HARMLESS_IN_IF: [&str; 8] = [
     "add_header",
     "more_set_headers",
@@ -27,32 +27,32 @@ const HARMLESS_IN_IF: [&str; 8] = [
 ];
 
 pub(super) fn run<'a>(
-    mut visit: Visit<'a>,
+    mut request: SymbolicRequest<'a>,
     directive: &'a Directive,
-) -> Result<Vec<Outcome<'a>>, Remark> {
+) -> Result<Vec<Outcome<'a>>, ImportWarning> {
     match directive.name.as_str() {
-        "if" => return run_if(visit, directive),
-        "return" => return run_return(visit, directive),
-        "rewrite" => return run_rewrite(&visit, directive),
+        "if" => return run_if(request, directive),
+        "return" => return run_return(request, directive),
+        "rewrite" => return run_rewrite(&request, directive),
         "set" if variable_name(directive.arg(0)) == "args" => {
-            visit.query = visit.expand(directive, directive.arg(1))?;
+            request.query = request.expand(directive, directive.arg(1))?;
         }
         "set" => {
-            let value = visit.expand(directive, directive.arg(1)).ok();
-            visit
+            let value = request.expand(directive, directive.arg(1)).ok();
+            request
                 .variables
                 .insert(variable_name(directive.arg(0)), value);
         }
-        _ => stay_in_location(&mut visit),
+        _ => stay_in_location(&mut request),
     }
-    Ok(vec![Outcome::Continues(visit)])
+    Ok(vec![Outcome::Continues(request)])
 }
 
-fn stay_in_location(visit: &mut Visit<'_>) {
-    visit.script.clear();
-    if visit.location.is_some() && visit.needs_location {
-        visit.needs_location = false;
-        visit.has_left_location = true;
+fn stay_in_location(request: &mut SymbolicRequest<'_>) {
+    request.script.clear();
+    if request.location.is_some() && request.needs_location {
+        request.needs_location = false;
+        request.is_rewritten_in_place = true;
     }
 }
 
@@ -79,7 +79,7 @@ fn is_harmless(directive: &Directive) -> bool {
 }
 
 /// Whether requests may safely skip this directive of an `if`. A permanent redirect does not restrict access.
-fn may_be_missed(directive: &Directive) -> bool {
+fn is_safe_to_skip(directive: &Directive) -> bool {
     match directive.name.as_str() {
         "return" => matches!(directive.arg(0), "301" | "308"),
         "rewrite" => directive.arg(2) == "permanent",
@@ -88,144 +88,156 @@ fn may_be_missed(directive: &Directive) -> bool {
     }
 }
 
-fn run_if<'a>(mut visit: Visit<'a>, directive: &'a Directive) -> Result<Vec<Outcome<'a>>, Remark> {
-    let reason = match split_by_if(&visit, directive) {
+fn run_if<'a>(
+    mut request: SymbolicRequest<'a>,
+    directive: &'a Directive,
+) -> Result<Vec<Outcome<'a>>, ImportWarning> {
+    let reason = match split_by_if(&request, directive) {
         Ok(outcomes) => return Ok(outcomes),
         Err(reason) => reason,
     };
     if !directive.children().iter().all(is_harmless)
-        && !redirects_by_omitted_table(&visit, directive)
+        && !redirects_by_omitted_table(&request, directive)
     {
         return Err(reason);
     }
     for set in named(directive.children(), "set") {
-        visit.variables.insert(variable_name(set.arg(0)), None);
+        request.variables.insert(variable_name(set.arg(0)), None);
     }
-    visit.remarks.push(Remark::note(&reason.place, reason.text));
-    // The condition may have had the first groups.
-    if visit.captures.len() == 1 {
-        visit.captures.clear();
+    request
+        .warnings
+        .push(ImportWarning::note(&reason.source_pos, reason.text));
+    // The skipped condition may have set capture groups, so they are no longer known to be empty.
+    if request.captures.len() == 1 {
+        request.captures.clear();
     }
-    Ok(vec![Outcome::Continues(visit)])
+    Ok(vec![Outcome::Continues(request)])
 }
 
 /// Whether this is an `if ($moved) { return 301 $moved; }` with a map above the size limit. The site works without it.
-fn redirects_by_omitted_table(visit: &Visit<'_>, directive: &Directive) -> bool {
+fn redirects_by_omitted_table(request: &SymbolicRequest<'_>, directive: &Directive) -> bool {
     let words = condition_words(directive);
     let variable = match words.as_slice() {
         [variable] => variable,
         [variable, operator, value] if operator == "!=" && value.is_empty() => variable,
         _ => return false,
     };
-    maps::is_omitted_table(visit, &variable_name(variable))
-        && directive.children().iter().all(may_be_missed)
+    maps::is_omitted_table(request, &variable_name(variable))
+        && directive.children().iter().all(is_safe_to_skip)
 }
 
-fn unclear_condition(directive: &Directive) -> Remark {
-    Remark::access(&directive.place, "the condition of `if` has no translation")
+fn untranslatable_condition(directive: &Directive) -> ImportWarning {
+    ImportWarning::blocking(
+        &directive.source_pos,
+        "the condition of `if` has no translation",
+    )
 }
 
 fn split_by_if<'a>(
-    visit: &Visit<'a>,
+    request: &SymbolicRequest<'a>,
     directive: &'a Directive,
-) -> Result<Vec<Outcome<'a>>, Remark> {
+) -> Result<Vec<Outcome<'a>>, ImportWarning> {
     let words = condition_words(directive);
     if let [operator, file] = words.as_slice() {
-        let visits = by_file(visit, directive, operator, file);
-        return visits
+        let requests = by_file(request, directive, operator, file);
+        return requests
             .map(steps::continuing)
-            .ok_or_else(|| unclear_condition(directive));
+            .ok_or_else(|| untranslatable_condition(directive));
     }
-    let condition = read_condition(visit, directive, &words)?;
+    let condition = read_condition(request, directive, &words)?;
     // An `if` runs before `auth_request`.
-    if visit.awaits_auth_request(&condition.variable)
+    if request.awaits_auth_request(&condition.variable)
         && !condition.is_negated
         && !condition.test.accepts("")
     {
-        return Ok(vec![Outcome::Continues(visit.clone())]);
+        return Ok(vec![Outcome::Continues(request.clone())]);
     }
-    // Unknown methods enter the block of a negated condition, and skip that of another one.
-    let is_safe_for_unknown_methods = directive.children().iter().all(may_be_missed)
-        || (condition.is_negated && only_refuses(visit, directive));
-    let known = methods::known_part(visit, [&condition]);
+    // Unknown methods enter the block only if the condition is negated.
+    let is_safe_for_unknown_methods = directive.children().iter().all(is_safe_to_skip)
+        || (condition.is_negated && only_rejects(request, directive));
+    let known = methods::restrict_to_known(request, [&condition]);
     let Some(known) = known.filter(|_| !is_safe_for_unknown_methods) else {
-        return split_by_condition(visit, directive, &condition)
-            .or_else(|reason| uri_redirect::split(visit, directive, &condition).ok_or(reason));
+        return split_by_condition(request, directive, &condition)
+            .or_else(|reason| uri_redirect::split(request, directive, &condition).ok_or(reason));
     };
     let mut outcomes = split_by_condition(&known, directive, &condition)?;
     let text =
         "this `if` also matches longer names of methods, which a route cannot list: write `^(…)$`";
-    let mut others = visit.clone();
+    let mut others = request.clone();
     others.label.push_str(" other methods");
     outcomes.push(Outcome::ended(
         others,
-        Err(Remark::access(&directive.place, text)),
+        Err(ImportWarning::blocking(&directive.source_pos, text)),
     ));
     Ok(outcomes)
 }
 
 fn read_condition(
-    visit: &Visit<'_>,
+    request: &SymbolicRequest<'_>,
     directive: &Directive,
     words: &[String],
-) -> Result<Condition, Remark> {
+) -> Result<Condition, ImportWarning> {
     if let [variable] = words {
-        return Ok(Condition::new(&variable_name(variable), Test::IsSet));
+        return Ok(Condition::new(&variable_name(variable), Predicate::IsSet));
     }
     let [variable, operator, value] = words else {
-        return Err(unclear_condition(directive));
+        return Err(untranslatable_condition(directive));
     };
-    // The test needs the constant side, which may be the left one.
+    // The predicate needs the constant operand, which may be on the left.
     let is_reversed = operator.ends_with('=')
         && single_variable(value).is_some()
-        && visit.constant(directive, value).is_err();
+        && request.constant(directive, value).is_err();
     let (variable, value) = if is_reversed {
         (value, variable)
     } else {
         (variable, value)
     };
     let test = match operator.trim_start_matches('!') {
-        "=" => Some(Test::Equals(visit.constant(directive, value)?)),
-        "~" => Expression::from_pcre(value, false).map(Test::Matches),
-        "~*" => Expression::from_pcre(value, true).map(Test::Matches),
+        "=" => Some(Predicate::Equals(request.constant(directive, value)?)),
+        "~" => Expression::from_pcre(value, false).map(Predicate::Matches),
+        "~*" => Expression::from_pcre(value, true).map(Predicate::Matches),
         _ => None,
     };
     Ok(Condition {
         variable: variable_name(variable),
-        test: test.ok_or_else(|| unclear_condition(directive))?,
+        test: test.ok_or_else(|| untranslatable_condition(directive))?,
         is_negated: operator.starts_with('!'),
     })
 }
 
 /// Whether the block of an `if` responds with an error, and does nothing else.
-fn only_refuses(visit: &Visit<'_>, block: &Directive) -> bool {
+fn only_rejects(request: &SymbolicRequest<'_>, block: &Directive) -> bool {
     let [only] = block.children() else {
         return false;
     };
     let is_error = only.arg(0).parse::<u16>().is_ok_and(|status| status >= 400);
-    only.name == "return" && is_error && handler_of_return(visit, only).is_none()
+    only.name == "return" && is_error && return_handler(request, only).is_none()
 }
 
-/// Whether an `if` chooses between two upstreams by the presence of a parameter. Every client can reach both then.
-fn only_chooses_upstream(visit: &Visit<'_>, block: &Directive, condition: &Condition) -> bool {
+/// Returns whether an `if` only selects an upstream by the presence of a query parameter. Any client can reach both upstreams, so this is not access control.
+fn only_chooses_upstream(
+    request: &SymbolicRequest<'_>,
+    block: &Directive,
+    condition: &Condition,
+) -> bool {
     let tests_presence =
-        matches!(condition.test, Test::IsSet) && condition.variable.starts_with("arg_");
+        matches!(condition.test, Predicate::IsSet) && condition.variable.starts_with("arg_");
     let is_choice = |child: &Directive| match child.name.as_str() {
         "proxy_pass" => true,
-        "break" => visit.script.is_empty(),
-        _ => may_be_missed(child),
+        "break" => request.script.is_empty(),
+        _ => is_safe_to_skip(child),
     };
-    tests_presence && visit.pass().is_some() && block.children().iter().all(is_choice)
+    tests_presence && request.pass_directive().is_some() && block.children().iter().all(is_choice)
 }
 
 fn split_by_condition<'a>(
-    visit: &Visit<'a>,
+    request: &SymbolicRequest<'a>,
     directive: &'a Directive,
     condition: &Condition,
-) -> Result<Vec<Outcome<'a>>, Remark> {
+) -> Result<Vec<Outcome<'a>>, ImportWarning> {
     let mut outcomes = Vec::new();
     let mut variable = condition.variable.clone();
-    // An `if` that only sets a cache time does not need the long expression that reads a query exactly as nginx does.
+    // An `if` that only sets `expires` does not need the long regex that reproduces nginx's query parsing.
     if variable.starts_with("arg_")
         && directive
             .children()
@@ -234,42 +246,42 @@ fn split_by_condition<'a>(
     {
         variable.insert_str(0, super::conditions::DECODED);
     }
-    for mut case in steps::cases(visit, directive, &variable, &condition.test)? {
-        if let Some(reason) = case.visit.selection.inexact_condition(&visit.selection)
-            && !directive.children().iter().all(may_be_missed)
-            && !only_chooses_upstream(visit, directive, condition)
+    for mut case in steps::cases(request, directive, &variable, &condition.test)? {
+        if let Some(reason) = case.request.selection.inexact_condition(&request.selection)
+            && !directive.children().iter().all(is_safe_to_skip)
+            && !only_chooses_upstream(request, directive, condition)
         {
             let text = format!("the condition of `if` has no translation: {reason}");
-            return Err(Remark::access(&directive.place, text));
+            return Err(ImportWarning::blocking(&directive.source_pos, text));
         }
-        if case.is_met != condition.is_negated {
-            enter_branch(&mut case.visit, directive);
+        if case.is_match != condition.is_negated {
+            enter_branch(&mut case.request, directive);
         }
-        outcomes.push(Outcome::Continues(case.visit));
+        outcomes.push(Outcome::Continues(case.request));
     }
     Ok(outcomes)
 }
 
-fn enter_branch<'a>(visit: &mut Visit<'a>, branch: &'a Directive) {
-    if visit.location.is_some() {
+fn enter_branch<'a>(request: &mut SymbolicRequest<'a>, branch: &'a Directive) {
+    if request.location.is_some() {
         // The settings of the last `if` replace those of earlier ones.
-        if visit.branch.is_some() {
-            visit.scope.leave();
+        if request.branch.is_some() {
+            request.scope.leave();
         }
-        visit.scope = visit.scope.enter(branch);
-        visit.branch = Some(branch);
+        request.scope = request.scope.enter(branch);
+        request.branch = Some(branch);
     }
-    steps::begin_block(visit, branch);
+    steps::begin_block(request, branch);
 }
 
 /// Translates a test for the requested file, or for a fixed file such as a maintenance page.
 fn by_file<'a>(
-    visit: &Visit<'a>,
+    request: &SymbolicRequest<'a>,
     directive: &'a Directive,
     operator: &str,
     file: &str,
-) -> Option<Vec<Visit<'a>>> {
-    let mut after = visit.clone();
+) -> Option<Vec<SymbolicRequest<'a>>> {
+    let mut after = request.clone();
     if let Some(suffix) = file.strip_prefix("$request_filename") {
         let has_only = |names: &[&str]| {
             directive
@@ -277,22 +289,22 @@ fn by_file<'a>(
                 .iter()
                 .all(|child| names.contains(&child.name.as_str()))
         };
-        if visit.location.is_none() || visit.pass().is_some() {
+        if request.location.is_none() || request.pass_directive().is_some() {
             return None;
         }
-        // After `rewrite ^ /index.html last`, the page is taken to exist.
-        let first_location = visit
+        // After `rewrite ^ /index.html last`, the page is assumed to exist.
+        let first_location = request
             .file_lookup
             .as_ref()
             .and_then(|lookup| lookup.location);
-        let is_back = first_location.is_some_and(|first| std::ptr::eq(first, visit.block()));
-        if is_back && visit.path.constant().is_some() && has_only(&["break", "rewrite"]) {
+        let is_back = first_location.is_some_and(|first| std::ptr::eq(first, request.block()));
+        if is_back && request.path.constant().is_some() && has_only(&["break", "rewrite"]) {
             return Some(vec![after]);
         }
         match (operator, suffix) {
-            ("!-f" | "!-e", "") if visit.script.is_empty() => enter_branch(&mut after, directive),
+            ("!-f" | "!-e", "") if request.script.is_empty() => enter_branch(&mut after, directive),
             ("-f" | "-e", "") if has_only(&["break", "expires", "add_header"]) => {}
-            ("-f", _) if file_tests::serves_tested_file(visit, directive, suffix) => {
+            ("-f", _) if file_tests::serves_tested_file(request, directive, suffix) => {
                 after.tested_files.push(format!("$uri{suffix}"));
                 if let Some(lookup) = &mut after.file_lookup {
                     lookup.tested_files.clone_from(&after.tested_files);
@@ -300,8 +312,8 @@ fn by_file<'a>(
                 return Some(vec![after]);
             }
             ("-f", ".html" | "/index.html") if has_only(&["break", "rewrite"]) => {
-                after.remarks.push(Remark::note(
-                    &directive.place,
+                after.warnings.push(ImportWarning::note(
+                    &directive.source_pos,
                     "this `if` is left out: use `try_files` of `files`",
                 ));
                 return Some(vec![after]);
@@ -309,46 +321,58 @@ fn by_file<'a>(
             _ => return None,
         }
         after.tested_files.push("$uri".to_owned());
-        let mut lookup = visit.clone();
+        let mut lookup = request.clone();
         lookup.tested_files.clone_from(&after.tested_files);
-        lookup.misses_folders = operator == "!-f";
+        lookup.dirs_count_as_missing = operator == "!-f";
         after.file_lookup = Some(Box::new(lookup));
-        after.passed_scopes.push(visit.scope.clone());
+        after.passed_scopes.push(request.scope.clone());
         return Some(vec![after]);
     }
-    let file = visit.constant(directive, file).ok()?;
+    let file = request.constant(directive, file).ok()?;
     if !matches!(operator, "-f" | "-e") || Path::new(&file).exists() {
         return None;
     }
     let text = "this `if` is left out: its file does not exist now, and DGate will not look for it";
-    after.remarks.push(Remark::note(&directive.place, text));
+    after
+        .warnings
+        .push(ImportWarning::note(&directive.source_pos, text));
     Some(vec![after])
 }
 
-/// The `error_page` that passes the requests of a `return` on to a named location.
-fn handler_of_return<'a>(visit: &Visit<'a>, directive: &Directive) -> Option<&'a Directive> {
+/// Returns the `error_page` that redirects this `return` to a named location.
+fn return_handler<'a>(
+    request: &SymbolicRequest<'a>,
+    directive: &Directive,
+) -> Option<&'a Directive> {
     let is_handler = |page: &&Directive| {
         page.has_arg(directive.arg(0)) && page.args.last().is_some_and(|to| to.starts_with('@'))
     };
-    let page = visit.scope.all("error_page").into_iter().find(is_handler)?;
-    // Without `=`, the client gets the status of the error.
-    let passes_on = page.has_arg("=") || page.has_arg("=200");
-    (passes_on && directive.args.len() == 1).then_some(page)
+    let page = request
+        .scope
+        .all("error_page")
+        .into_iter()
+        .find(is_handler)?;
+    // Without `=`, the client receives the original error status.
+    let redirects_internally = page.has_arg("=") || page.has_arg("=200");
+    (redirects_internally && directive.args.len() == 1).then_some(page)
 }
 
-fn run_return<'a>(visit: Visit<'a>, directive: &Directive) -> Result<Vec<Outcome<'a>>, Remark> {
+fn run_return<'a>(
+    request: SymbolicRequest<'a>,
+    directive: &Directive,
+) -> Result<Vec<Outcome<'a>>, ImportWarning> {
     let status = directive.arg(0).parse::<u16>().ok();
-    if let Some(page) = handler_of_return(&visit, directive) {
-        let mut passed = visit;
+    if let Some(page) = return_handler(&request, directive) {
+        let mut passed = request;
         passed.needs_location = false;
-        return steps::pass_on(passed, page);
+        return steps::internal_redirect(passed, page);
     }
     let redirect = |status, url| {
-        answers::redirect(
-            &visit,
+        handlers::redirect(
+            &request,
             directive,
             status,
-            &visit.expand(directive, str::trim(url))?,
+            &request.expand(directive, str::trim(url))?,
         )
     };
     let action = match status {
@@ -357,63 +381,71 @@ fn run_return<'a>(visit: Visit<'a>, directive: &Directive) -> Result<Vec<Outcome
             redirect(status, directive.arg(1))
         }
         // nginx closes the connection.
-        Some(444) => answers::status(&visit, 403),
-        Some(status @ 200..600) => answers::text(&visit, directive, status),
-        Some(_) => Err(Remark::access(
-            &directive.place,
+        Some(444) => handlers::status(&request, 403),
+        Some(status @ 200..600) => handlers::text(&request, directive, status),
+        Some(_) => Err(ImportWarning::blocking(
+            &directive.source_pos,
             "the status of `return` has no translation",
         )),
     };
-    Ok(vec![Outcome::ended(visit, action)])
+    Ok(vec![Outcome::ended(request, action)])
 }
 
 fn run_rewrite<'a>(
-    visit: &Visit<'a>,
+    request: &SymbolicRequest<'a>,
     directive: &'a Directive,
-) -> Result<Vec<Outcome<'a>>, Remark> {
+) -> Result<Vec<Outcome<'a>>, ImportWarning> {
     let Some(regex) = Expression::from_pcre(directive.arg(0), false) else {
         let text = "the regular expression of `rewrite` has no translation";
-        return Err(Remark::access(&directive.place, text));
+        return Err(ImportWarning::blocking(&directive.source_pos, text));
     };
-    if let Some(after) = super::repeated_prefix::remove(visit, directive, &regex) {
+    if let Some(after) = super::repeated_prefix::remove(request, directive, &regex) {
         return Ok(vec![Outcome::Continues(after)]);
     }
     let mut outcomes = Vec::new();
-    for mut case in steps::cases(visit, directive, "uri", &Test::Matches(regex.clone()))? {
-        if !case.is_met {
-            outcomes.push(Outcome::Continues(case.visit));
+    for mut case in steps::cases(
+        request,
+        directive,
+        "uri",
+        &Predicate::Matches(regex.clone()),
+    )? {
+        if !case.is_match {
+            outcomes.push(Outcome::Continues(case.request));
             continue;
         }
-        if case.visit.label.is_empty() && case.visit.selection != visit.selection {
-            case.visit.origin = directive;
-            case.visit.label = directive.arg(0).to_owned();
+        if case.request.label.is_empty() && case.request.selection != request.selection {
+            case.request.origin = directive;
+            case.request.label = directive.arg(0).to_owned();
         }
         if matches!(directive.arg(2), "permanent" | "redirect") {
-            case.visit.origin = directive;
-            if case.visit.label == "/" {
-                case.visit.label = directive.arg(0).to_owned();
+            case.request.origin = directive;
+            if case.request.label == "/" {
+                case.request.label = directive.arg(0).to_owned();
             }
         }
-        let outcome = rewrite(case.visit.clone(), directive);
-        outcomes.push(outcome.unwrap_or_else(|reason| Outcome::ended(case.visit, Err(reason))));
+        let outcome = rewrite(case.request.clone(), directive);
+        outcomes.push(outcome.unwrap_or_else(|reason| Outcome::ended(case.request, Err(reason))));
     }
     Ok(outcomes)
 }
 
-fn rewrite<'a>(mut visit: Visit<'a>, directive: &Directive) -> Result<Outcome<'a>, Remark> {
+fn rewrite<'a>(
+    mut request: SymbolicRequest<'a>,
+    directive: &Directive,
+) -> Result<Outcome<'a>, ImportWarning> {
     let replacement = directive.arg(1);
     let keeps_query = !replacement.ends_with('?');
-    let uri = visit.expand(
+    let uri = request.expand(
         directive,
         replacement.strip_suffix('?').unwrap_or(replacement),
     )?;
     let (path, mut query) = uri.split_once('?').unwrap_or((uri, Template::default()));
     // After `$request_uri`, nginx would repeat the query.
-    if keeps_query && query != visit.query {
+    if keeps_query && query != request.query {
         let separator = if query.pieces().is_empty() { "" } else { "&" };
         query = query
             .followed_by(&separator.into())
-            .followed_by(&visit.query);
+            .followed_by(&request.query);
     }
     let flag = directive.arg(2);
     let is_url = ["http://", "https://", "$scheme"]
@@ -423,18 +455,18 @@ fn rewrite<'a>(mut visit: Visit<'a>, directive: &Directive) -> Result<Outcome<'a
         let mark = if query.pieces().is_empty() { "" } else { "?" };
         let url = path.followed_by(&mark.into()).followed_by(&query);
         let status = if flag == "permanent" { 301 } else { 302 };
-        let action = answers::redirect(&visit, directive, status, &url);
-        return Ok(Outcome::ended(visit, action));
+        let action = handlers::redirect(&request, directive, status, &url);
+        return Ok(Outcome::ended(request, action));
     }
-    steps::count_redirect(&mut visit, directive)?;
-    visit.path_has_query |= replacement == "$request_uri";
-    visit.path = path;
-    visit.query = query;
-    visit.needs_location = true;
+    steps::count_redirect(&mut request, directive)?;
+    request.path_has_query |= replacement == "$request_uri";
+    request.path = path;
+    request.query = query;
+    request.needs_location = true;
     match flag {
-        "break" => stay_in_location(&mut visit),
-        "last" => visit.script.clear(),
+        "break" => stay_in_location(&mut request),
+        "last" => request.script.clear(),
         _ => {}
     }
-    Ok(Outcome::Continues(visit))
+    Ok(Outcome::Continues(request))
 }

@@ -1,23 +1,24 @@
-//! A set of requests that one route can match.
+//! The match conditions of an imported route, with set operations for comparing and narrowing them.
 
-use super::effort;
 use super::hosts::Host;
 use super::networks;
 use super::paths::Paths;
+use super::work_budget;
 use ipnet::IpNet;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// In `query` of a route, this name stands for the whole query as it was sent.
+/// The key in `query` that refers to the entire raw query string.
 pub(super) const WHOLE_QUERY: &str = "?";
 
+/// A set of requests that one route can match.
 #[derive(Clone, PartialEq)]
 pub(super) struct Selection {
     pub(super) hosts: Vec<Host>,
     pub(super) ports: BTreeSet<u16>,
     pub(super) paths: Paths,
-    /// Empty for all.
+    /// An empty list matches all methods.
     pub(super) methods: Vec<String>,
-    /// Empty for all.
+    /// An empty list matches all clients.
     pub(super) clients: Vec<IpNet>,
     /// A value or `/regex/` for each name.
     pub(super) headers: BTreeMap<String, String>,
@@ -37,9 +38,9 @@ impl Selection {
         }
     }
 
-    /// Whether a request may be in both, whatever its path is.
+    /// Returns whether the selections may overlap, ignoring paths.
     pub(super) fn shares_conditions(&self, other: &Self) -> bool {
-        effort::spend(1);
+        work_budget::spend(1);
         let shares_host = |host: &Host| other.hosts.iter().any(|theirs| theirs.overlaps(host));
         let shares_method = self.methods.is_empty()
             || other.methods.is_empty()
@@ -47,7 +48,7 @@ impl Selection {
         shares_method && !self.ports.is_disjoint(&other.ports) && self.hosts.iter().any(shares_host)
     }
 
-    /// The number of headers and parameters that it has a condition for.
+    /// Returns the number of header and query conditions.
     pub(super) fn tested_fields(&self) -> usize {
         self.headers.len() + self.query.len()
     }
@@ -56,13 +57,13 @@ impl Selection {
         self.shares_conditions(other) && self.paths.overlaps(&other.paths)
     }
 
-    /// Whether it has all requests of `other`.
+    /// Returns whether this selection is a superset of `other`.
     pub(super) fn covers(&self, other: &Self) -> bool {
         self.covers_conditions(other) && self.paths.covers(&other.paths)
     }
 
     fn covers_conditions(&self, other: &Self) -> bool {
-        effort::spend(1);
+        work_budget::spend(1);
         let covers_host = |host: &Host| self.hosts.iter().any(|ours| ours.covers(host));
         self.ports.is_superset(&other.ports)
             && other.hosts.iter().all(covers_host)
@@ -100,7 +101,7 @@ impl Selection {
             || (!clients.is_empty() && networks::subtract(clients, &self.clients).is_empty())
     }
 
-    /// `None` if no request is left.
+    /// Restricts the selection to `methods`. Returns `None` if the result is empty.
     pub(super) fn with_methods(&self, mut methods: Vec<String>) -> Option<Self> {
         methods.retain(|name| self.methods.is_empty() || self.methods.contains(name));
         if methods.is_empty() {
@@ -111,7 +112,7 @@ impl Selection {
         Some(narrowed)
     }
 
-    /// `None` if no request is left.
+    /// Restricts the selection to `clients`. Returns `None` if the result is empty.
     pub(super) fn with_clients(&self, mut clients: Vec<IpNet>) -> Option<Self> {
         if !self.clients.is_empty() {
             clients = networks::intersection(&clients, &self.clients);

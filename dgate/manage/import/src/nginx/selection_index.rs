@@ -1,7 +1,6 @@
-//! Finds the selections that may overlap a given one, so that long lists of sites and redirects are not compared pairwise.
+//! An index that finds potentially overlapping selections (route match conditions) without comparing all pairs.
 //!
-//! Two selections can only overlap if the fixed end of one host ends the other's, and the fixed start of one path starts
-//! the other's.
+//! Two selections can overlap only if their literal host suffixes are compatible and their literal path prefixes are compatible, meaning that one extends the other.
 
 use super::hosts::Host;
 use super::paths::Paths;
@@ -33,7 +32,7 @@ impl SelectionIndex {
         }
     }
 
-    /// The positions of all selections that overlap this one, and possibly of others, in ascending order.
+    /// Returns the positions of all overlapping selections in ascending order. May include false positives.
     pub(super) fn candidates(&self, selection: &Selection) -> Vec<usize> {
         let path = path_key(&selection.paths);
         let mut positions: Vec<usize> = Vec::new();
@@ -48,7 +47,7 @@ impl SelectionIndex {
     }
 }
 
-/// The values whose key is a prefix or an extension of `key`.
+/// Returns the values whose key is a prefix or an extension of `key`.
 fn related<'m, T>(map: &'m PrefixMap<T>, key: &'m [u8]) -> impl Iterator<Item = &'m T> {
     let prefixes = (0..key.len()).filter_map(move |length| map.get(&key[..length]));
     let extensions = map
@@ -57,7 +56,7 @@ fn related<'m, T>(map: &'m PrefixMap<T>, key: &'m [u8]) -> impl Iterator<Item = 
     prefixes.chain(extensions.map(|(_, value)| value))
 }
 
-/// The fixed end of each host, reversed. The empty key is related to all others.
+/// Returns each host's literal suffix, reversed. The empty key matches every other key.
 fn host_keys(selection: &Selection) -> Vec<Vec<u8>> {
     let keys = selection.hosts.iter().map(|host| match host {
         Host::Exact(name) | Host::Suffix(name) => Some(name.bytes().rev().collect::<Vec<u8>>()),
@@ -67,11 +66,11 @@ fn host_keys(selection: &Selection) -> Vec<Vec<u8>> {
     keys.unwrap_or_else(|| vec![Vec::new()])
 }
 
-/// The key omits a trailing slash, because the route for `/a/` can also match `/a`.
+/// Returns the literal path prefix without a trailing slash, because the route for `/a/` can also match `/a`.
 fn path_key(paths: &Paths) -> Vec<u8> {
     let start = match paths {
         Paths::Exact(path) | Paths::Prefix(path) => path.as_str(),
-        Paths::Regex(regex) => regex.lowercase_start(),
+        Paths::Regex(regex) => regex.lowercase_prefix(),
     };
     start
         .trim_end_matches('/')

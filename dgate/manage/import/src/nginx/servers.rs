@@ -1,4 +1,4 @@
-//! The `server` blocks: where they listen, and which of them gets a request.
+//! Parses the listeners and names of nginx `server` blocks, and orders them by nginx's host precedence.
 
 use super::expression::Expression;
 use super::hosts::Host;
@@ -7,7 +7,7 @@ use super::scope::Scope;
 use super::selection::Selection;
 use super::selection_index::SelectionIndex;
 use super::syntax::{Directive, named};
-use crate::draft::Remark;
+use crate::draft::ImportWarning;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -22,8 +22,8 @@ pub(super) struct Server<'a> {
     pub(super) scope: Scope<'a>,
     pub(super) listeners: Vec<Listener>,
     pub(super) hosts: Vec<Host>,
-    /// These remarks apply to all routes of the server.
-    pub(super) remarks: Vec<Remark>,
+    /// Warnings that apply to all of the server's routes.
+    pub(super) warnings: Vec<ImportWarning>,
 }
 
 impl<'a> Server<'a> {
@@ -33,7 +33,7 @@ impl<'a> Server<'a> {
             scope: http.enter(block),
             listeners: Vec::new(),
             hosts: Vec::new(),
-            remarks: Vec::new(),
+            warnings: Vec::new(),
         };
         server.read_listeners()?;
         for directive in named(block.children(), "server_name") {
@@ -56,7 +56,8 @@ impl<'a> Server<'a> {
         for listen in named(self.block.children(), "listen") {
             if listen.arg(0).starts_with("unix:") {
                 let text = "`listen` on a unix socket is left out";
-                self.remarks.push(Remark::note(&listen.place, text));
+                self.warnings
+                    .push(ImportWarning::note(&listen.source_pos, text));
                 continue;
             }
             self.listeners.push(Listener {
@@ -71,26 +72,29 @@ impl<'a> Server<'a> {
     fn add_name(&mut self, directive: &Directive, name: &str) {
         if name.eq_ignore_ascii_case("$hostname") {
             let text = "`$hostname` in `server_name` becomes the name of this machine: change `hosts` for another one";
-            self.remarks.push(Remark::note(&directive.place, text));
+            self.warnings
+                .push(ImportWarning::note(&directive.source_pos, text));
             let system = rustix::system::uname();
             let machine = system.nodename().to_string_lossy();
             self.add_hosts(Host::from_server_name(&machine).unwrap_or_default());
             return;
         }
-        // Templates use this for "any host", which the default server gets anyway.
+        // Templates use `$host` to mean "any host", which the default server already matches.
         if name == "$host" {
             return;
         }
         if name.contains('$') && !name.starts_with('~') {
             let text = "a name with a variable in `server_name` is left out, because nginx takes it literally";
-            self.remarks.push(Remark::note(&directive.place, text));
+            self.warnings
+                .push(ImportWarning::note(&directive.source_pos, text));
             return;
         }
         let hosts = Host::from_server_name(name);
-        // The requests for a name that is not known must not reach another server.
+        // Requests for an untranslatable name must not fall through to another server.
         let hosts = hosts.unwrap_or_else(|| {
             let text = "a name of `server_name` has no translation";
-            self.remarks.push(Remark::access(&directive.place, text));
+            self.warnings
+                .push(ImportWarning::blocking(&directive.source_pos, text));
             let wider = name.strip_prefix('~').and_then(|regex| {
                 Expression::from_source(&pcre::widened(regex))
                     .or_else(|| Expression::from_source("."))
@@ -122,12 +126,12 @@ impl<'a> Server<'a> {
         name.trim_start_matches('.')
     }
 
-    /// Returns the text after which its resources are named.
+    /// Returns the string from which resource names are derived.
     pub(super) fn label(&self) -> String {
         self.name().unwrap_or_else(|| "default".to_owned())
     }
 
-    /// Its first host, without those that are regular expressions.
+    /// Returns the first host pattern that is not a regex.
     pub(super) fn name(&self) -> Option<String> {
         let mut names = self.hosts.iter().filter_map(|host| match host {
             Host::Exact(name) | Host::Suffix(name) | Host::Prefix(name) => Some(name.clone()),
@@ -141,17 +145,17 @@ impl<'a> Server<'a> {
         listeners.map(|listener| listener.address.port()).collect()
     }
 
-    pub(super) fn asks_for_certificates(&self) -> bool {
+    pub(super) fn requests_client_certificates(&self) -> bool {
         let has_tls = self.listeners.iter().any(|listener| listener.has_tls);
         has_tls && self.scope.active("ssl_verify_client").is_some()
     }
 
-    /// Whether it gets the connections to this address, or to its counterpart in the other version of IP.
+    /// Returns whether this server accepts connections to `address` or its IPv4/IPv6 counterpart.
     fn listens_on(&self, address: SocketAddr) -> bool {
         let mut own = self.listeners.iter().map(|listener| listener.address);
         own.any(|own| {
             let both_are_local = own.ip().is_loopback() && address.ip().is_loopback();
-            // An address that another server names is lost to one on all interfaces. Loopback opens it to nobody new.
+            // A wildcard listener does not receive addresses that another server binds explicitly. Loopback is allowed anyway because it exposes the server to no new clients.
             let is_included = own.ip().is_unspecified()
                 && (address.ip().is_unspecified() || address.ip().is_loopback());
             let has_ip = is_included || own.ip() == address.ip() || both_are_local;
@@ -166,13 +170,13 @@ pub(super) fn address_of(listen: &Directive) -> Result<SocketAddr, String> {
     let spellings = [format!("0.0.0.0:{text}"), format!("{text}:80"), text];
     let address = spellings.iter().find_map(|text| text.parse().ok());
     address.ok_or_else(|| {
-        let place = &listen.place;
-        format!("{place}: `listen` needs a port, or an IP address with a port")
+        let source_pos = &listen.source_pos;
+        format!("{source_pos}: `listen` needs a port, or an IP address with a port")
     })
 }
 
-/// The addresses as DGate writes them, without those that a listener on all interfaces includes.
-pub(super) fn address_texts(addresses: &BTreeSet<SocketAddr>) -> Vec<String> {
+/// Formats listen addresses for DGate, omitting addresses covered by a wildcard listener.
+pub(super) fn format_addresses(addresses: &BTreeSet<SocketAddr>) -> Vec<String> {
     let is_included = |address: &SocketAddr| {
         addresses.iter().any(|wide| {
             let is_alike = wide.port() == address.port() && wide.is_ipv4() == address.is_ipv4();
@@ -187,15 +191,15 @@ pub(super) fn address_texts(addresses: &BTreeSet<SocketAddr>) -> Vec<String> {
     needed.map(text).collect()
 }
 
-/// If one server has `ssl` on a port, all servers there have it.
+/// Enables TLS for every server on a port where any server uses `ssl`, as nginx does.
 pub(super) fn share_tls(servers: &mut [Server<'_>], tls_ports: &BTreeSet<u16>) {
     for listener in servers.iter_mut().flat_map(|server| &mut server.listeners) {
         listener.has_tls = tls_ports.contains(&listener.address.port());
     }
 }
 
-/// A route can name a port, but no address. It must not open a server to the other addresses of its port.
-pub(super) fn close_those_on_single_addresses(servers: &mut [Server<'_>]) {
+/// Makes a server fail closed if it listens on only some of its port's addresses. Routes match ports but not local addresses, so the server would otherwise be exposed on all of them.
+pub(super) fn deny_address_bound_servers(servers: &mut [Server<'_>]) {
     let listeners = servers.iter().flat_map(|server| &server.listeners);
     let addresses = BTreeSet::from_iter(listeners.map(|listener| listener.address));
     for server in servers {
@@ -206,12 +210,14 @@ pub(super) fn close_those_on_single_addresses(servers: &mut [Server<'_>]) {
         if neighbours.any(|address| !server.listens_on(*address)) {
             let listen = server.block.child("listen").unwrap_or(server.block);
             let text = "`listen` gives this server only some of the addresses of its port: use `clients` or another port";
-            server.remarks.push(Remark::access(&listen.place, text));
+            server
+                .warnings
+                .push(ImportWarning::blocking(&listen.source_pos, text));
         }
     }
 }
 
-/// The index of the server that gets the unknown hosts of a port.
+/// Returns the index of the server that handles unknown hosts on a port.
 pub(super) fn default_server(servers: &[Server<'_>], port: u16) -> Option<usize> {
     let first = |must_be_marked: bool| {
         servers.iter().position(|server| {
@@ -222,13 +228,13 @@ pub(super) fn default_server(servers: &[Server<'_>], port: u16) -> Option<usize>
     first(true).or_else(|| first(false))
 }
 
-/// Requests that one server gets, unless an earlier site has them.
+/// The hosts and ports that a server handles, unless an earlier site matches them.
 pub(super) struct Site {
     pub(super) server: usize,
     pub(super) selection: Selection,
 }
 
-/// The sites in the order of nginx's precedence. A server has several only if its names need different places there.
+/// Returns the sites in nginx's precedence order. A server is split into several sites only if that order requires it.
 pub(super) fn sites(servers: &[Server<'_>]) -> Vec<Site> {
     let mut names = single_names(servers);
     names.sort_by_key(|site| site.selection.hosts.first().map(Host::rank_in_nginx));
@@ -237,7 +243,7 @@ pub(super) fn sites(servers: &[Server<'_>]) -> Vec<Site> {
     let mut strongest_of_server = BTreeMap::<_, usize>::new();
     for name in names.into_iter().rev() {
         let server = (name.server, name.selection.ports.clone());
-        // A name joins a site of its server, unless a stronger site would then get its requests.
+        // Merge the name into the server's existing site, unless a higher-precedence site would then shadow it.
         let joined = strongest_of_server.get(&server).copied().filter(|own| {
             let mut others = index.candidates(&name.selection).into_iter();
             !others.any(|other| {
@@ -273,8 +279,8 @@ fn single_names(servers: &[Server<'_>]) -> Vec<Site> {
     }
     let mut defaults = BTreeMap::new();
     for (index, server) in servers.iter().enumerate() {
-        // Client certificates belong to the names of a domain, so other hosts would pass without one.
-        if server.asks_for_certificates() && !server.hosts.is_empty() {
+        // mTLS is configured per domain, so unknown hosts would reach this server without a client certificate.
+        if server.requests_client_certificates() && !server.hosts.is_empty() {
             continue;
         }
         let mut ports = server.ports();

@@ -1,22 +1,25 @@
-//! Translates `root`, `alias`, `index` and `try_files` into the plugin `files`.
+//! Translates nginx's `root`, `alias`, `index` and `try_files` directives into the `files` plugin.
 
 use super::action::Action;
-use super::file_folders::{self, TriedFiles};
+use super::dynamic_roots::{self, TriedFiles};
 use super::locations::modifier_and_path;
 use super::paths::Paths;
+use super::symbolic_request::{SymbolicRequest, split_at_variable};
 use super::syntax::Directive;
 use super::template::Template;
-use super::visit::{Visit, split_at_variable};
-use crate::draft::Remark;
+use crate::draft::ImportWarning;
 use serde_json::{Value, json};
 
-pub(super) fn root_or_alias<'a>(visit: &Visit<'a>) -> Option<&'a Directive> {
-    visit.scope.all_of(&["root", "alias"]).first().copied()
+pub(super) fn root_or_alias<'a>(request: &SymbolicRequest<'a>) -> Option<&'a Directive> {
+    request.scope.all_of(&["root", "alias"]).first().copied()
 }
 
-/// Finds the location that has this `alias`.
-pub(super) fn owner_of<'a>(visit: &Visit<'a>, alias: &Directive) -> Option<&'a Directive> {
-    let blocks = visit.locations.iter().flat_map(|entry| &entry.blocks);
+/// Finds the location that declares this `alias`.
+pub(super) fn owner_of<'a>(
+    request: &SymbolicRequest<'a>,
+    alias: &Directive,
+) -> Option<&'a Directive> {
+    let blocks = request.locations.iter().flat_map(|entry| &entry.blocks);
     let has_it = |block: &&Directive| {
         block
             .child("alias")
@@ -25,78 +28,84 @@ pub(super) fn owner_of<'a>(visit: &Visit<'a>, alias: &Directive) -> Option<&'a D
     blocks.copied().find(has_it)
 }
 
-/// Returns the entries of `try_files` before its last one.
-pub(super) fn tried_files<'a>(visit: &Visit<'a>) -> Option<&'a [String]> {
-    let (_, files) = visit.block().child("try_files")?.args.split_last()?;
+/// Returns the `try_files` entries except the final fallback.
+pub(super) fn tried_files<'a>(request: &SymbolicRequest<'a>) -> Option<&'a [String]> {
+    let (_, files) = request.block().child("try_files")?.args.split_last()?;
     Some(files)
 }
 
 /// Whether the block looks for a file whose name comes from the request.
-pub(super) fn looks_for_file(visit: &Visit<'_>) -> bool {
+pub(super) fn looks_for_file(request: &SymbolicRequest<'_>) -> bool {
     let has_variables = |files: &[String]| files.iter().any(|file| file.contains('$'));
-    root_or_alias(visit).is_some() && tried_files(visit).is_none_or(has_variables)
+    root_or_alias(request).is_some() && tried_files(request).is_none_or(has_variables)
 }
 
-/// Returns the folder and the path below it, or `None` if the block has neither `root` nor `alias`.
-pub(super) fn place_on_disk(
-    visit: &Visit<'_>,
+/// Resolves a request path to a base directory and a path within it. Returns `None` if neither `root` nor `alias` is set.
+pub(super) fn resolve_file_path(
+    request: &SymbolicRequest<'_>,
     path: &Template,
-) -> Result<Option<(String, Template)>, Remark> {
-    let Some(directive) = root_or_alias(visit) else {
+) -> Result<Option<(String, Template)>, ImportWarning> {
+    let Some(directive) = root_or_alias(request) else {
         return Ok(None);
     };
-    let absolute = |folder: &str| visit.http.folder.join(folder).display().to_string();
+    let absolute = |dir: &str| request.http.dir.join(dir).display().to_string();
     if directive.name == "root" {
-        let root = absolute(&file_folders::constant(visit, directive, directive.arg(0))?);
+        let root = absolute(&dynamic_roots::constant(
+            request,
+            directive,
+            directive.arg(0),
+        )?);
         return Ok(Some((root.trim_end_matches('/').to_owned(), path.clone())));
     }
-    let unclear = || Remark::access(&directive.place, "`alias` has no translation here");
-    let owner = owner_of(visit, directive).ok_or_else(unclear)?;
+    let untranslatable =
+        || ImportWarning::blocking(&directive.source_pos, "`alias` has no translation here");
+    let owner = owner_of(request, directive).ok_or_else(untranslatable)?;
     let (modifier, matched) = modifier_and_path(owner);
-    let alias = visit.expand(directive, directive.arg(0))?;
-    let (folder, _) = alias.start().rsplit_once('/').ok_or_else(unclear)?;
-    let mut below = alias.after(folder.len()).ok_or_else(unclear)?;
+    let alias = request.expand(directive, directive.arg(0))?;
+    let (dir, _) = alias.start().rsplit_once('/').ok_or_else(untranslatable)?;
+    let mut below = alias.after(dir.len()).ok_or_else(untranslatable)?;
     if !modifier.starts_with('~') {
-        below = below.followed_by(&path.after(matched.len()).ok_or_else(unclear)?);
+        below = below.followed_by(&path.after(matched.len()).ok_or_else(untranslatable)?);
     }
     Ok(Some((
-        absolute(&format!("{folder}/"))
+        absolute(&format!("{dir}/"))
             .trim_end_matches('/')
             .to_owned(),
         below,
     )))
 }
 
-/// Returns the configuration of `files` for a route with these paths, or `None` if nginx has no folder to look in.
+/// Returns the `files` configuration for a route with `paths`, or `None` if neither `root` nor `alias` is set.
 pub(super) fn config(
-    visit: &Visit<'_>,
+    request: &SymbolicRequest<'_>,
     paths: &Paths,
     action: &mut Action,
-) -> Result<Option<Value>, Remark> {
-    let place = &visit.block().place;
-    let captured = file_folders::captured_path(visit);
+) -> Result<Option<Value>, ImportWarning> {
+    let source_pos = &request.block().source_pos;
+    let captured = dynamic_roots::captured_path(request);
     let tried = match &captured {
         Some(captured) => &captured.files,
-        None => tried_files(visit).unwrap_or_default(),
+        None => tried_files(request).unwrap_or_default(),
     };
-    let tries_in_order = looks_for_file(visit) || looks_for_page(visit);
+    let tries_in_order = looks_for_file(request) || looks_for_page(request);
     let fixed_file = tried.iter().find(|file| !file.contains('$'));
     let path = match (&captured, fixed_file) {
         (Some(captured), _) => captured.path.clone(),
         (None, Some(file)) if !tries_in_order => file.as_str().into(),
-        _ => visit.path.clone(),
+        _ => request.path.clone(),
     };
-    let Some((folder, path)) = place_on_disk(visit, &path)? else {
+    let Some((dir, path)) = resolve_file_path(request, &path)? else {
         return Ok(None);
     };
     let base = action.set_path(&path, paths);
-    let base =
-        base.ok_or_else(|| Remark::access(place, "the path of the file has no translation"))?;
-    if continues_name(visit) {
+    let base = base.ok_or_else(|| {
+        ImportWarning::blocking(source_pos, "the path of the file has no translation")
+    })?;
+    if alias_lacks_separator(request) {
         action.normalize_path();
     }
-    let resolved = TriedFiles::new(visit, tried);
-    let root = format!("{folder}{}{base}", resolved.folder);
+    let resolved = TriedFiles::new(request, tried);
+    let root = format!("{dir}{}{base}", resolved.dir);
     let mut config = json!({"root": if root.is_empty() { "/" } else { &root }, "strict": true});
     let names_file = |path: &str| path.contains('.') && !path.ends_with('/');
     let is_one_file = matches!(paths, Paths::Exact(path) if names_file(path))
@@ -104,8 +113,8 @@ pub(super) fn config(
     let skips_folders =
         tries_in_order && !tried.is_empty() && !tried.iter().any(|file| file.ends_with('/'));
     if !is_one_file && !skips_folders {
-        let index = super::index_files::names(visit, action);
-        if !visit.misses_folders && has_listing(visit, &index, action) {
+        let index = super::index_files::names(request, action);
+        if !request.dirs_count_as_missing && has_listing(request, &index, action) {
             config["listing"] = json!(true);
         }
         if index != ["index.html"] {
@@ -113,79 +122,87 @@ pub(super) fn config(
         }
     }
     if !tried.is_empty() && tries_in_order {
-        add_tried_files(visit, &resolved, &mut config, action)?;
+        add_tried_files(request, &resolved, &mut config, action)?;
     }
     if tried.is_empty() {
-        super::file_tests::add_to(visit, &mut config);
+        super::file_tests::add_to(request, &mut config);
     }
-    // A folder without an index gets 403, so the handler of 404 must not get it.
-    let passes_on = handler_of_missing_files(visit).is_some();
+    // A directory without an index file gets 403, so it must not reach the 404 handler.
+    let redirects_internally = not_found_handler(request).is_some();
     if tried.is_empty()
-        && visit.tested_files.is_empty()
-        && passes_on
+        && request.tested_files.is_empty()
+        && redirects_internally
         && config["index"] == json!([])
     {
         config["try_files"] = json!(["$uri", "$uri/"]);
     }
-    super::file_headers::set_default_type(visit, &mut config);
+    super::file_headers::set_default_type(request, &mut config);
     Ok(Some(config))
 }
 
-/// Whether the rest of the path continues the last name of an `alias`. In `location /u/ { alias /w; }`, `/u/a` is `/wa`.
-fn continues_name(visit: &Visit<'_>) -> bool {
-    let Some(alias) = root_or_alias(visit).filter(|found| found.name == "alias") else {
+/// Returns whether the path is appended to an `alias` without a separator. In `location /u/ { alias /w; }`, `/u/a` resolves to `/wa`.
+fn alias_lacks_separator(request: &SymbolicRequest<'_>) -> bool {
+    let Some(alias) = root_or_alias(request).filter(|found| found.name == "alias") else {
         return false;
     };
-    let Some(owner) = owner_of(visit, alias) else {
+    let Some(owner) = owner_of(request, alias) else {
         return false;
     };
     let (modifier, prefix) = modifier_and_path(owner);
     matches!(modifier, "" | "^~") && prefix.ends_with('/') && !alias.arg(0).ends_with('/')
 }
 
-/// Whether `autoindex` applies to the folders of the route. `index` has the names that the plugin gets.
-fn has_listing(visit: &Visit<'_>, index: &[String], action: &mut Action) -> bool {
-    let Some(directive) = visit.scope.active("autoindex") else {
+/// Returns whether to enable directory listings for `autoindex`. `index` lists the translated index files.
+fn has_listing(request: &SymbolicRequest<'_>, index: &[String], action: &mut Action) -> bool {
+    let Some(directive) = request.scope.active("autoindex") else {
         return false;
     };
     let lacks = |entry: &str| {
-        tried_files(visit).is_some_and(|files| !files.iter().any(|file| file == entry))
+        tried_files(request).is_some_and(|files| !files.iter().any(|file| file == entry))
     };
     if lacks("$uri/") || lacks("$uri") {
         return false;
     }
-    if index != super::index_files::configured_names(visit) {
+    if index != super::index_files::configured_names(request) {
         let text = "`autoindex` is left out, because it would also list the folders whose `index` is left out";
-        action.remarks.push(Remark::note(&directive.place, text));
+        action
+            .warnings
+            .push(ImportWarning::note(&directive.source_pos, text));
         return false;
     }
     true
 }
 
 fn add_tried_files(
-    visit: &Visit<'_>,
+    request: &SymbolicRequest<'_>,
     tried: &TriedFiles,
     config: &mut Value,
     action: &mut Action,
-) -> Result<(), Remark> {
-    let directive = visit.block().child("try_files").unwrap_or(visit.block());
+) -> Result<(), ImportWarning> {
+    let directive = request
+        .block()
+        .child("try_files")
+        .unwrap_or(request.block());
     let root = config["root"].as_str().unwrap_or_default().to_owned();
     let mut files: Vec<String> = Vec::new();
     for file in &tried.files {
-        let translated = tried_file(visit, file, &root);
-        let translated = translated.map_err(|text| Remark::access(&directive.place, text))?;
+        let translated = tried_file(request, file, &root);
+        let translated =
+            translated.map_err(|text| ImportWarning::blocking(&directive.source_pos, text))?;
         files.extend(translated.filter(|file| !files.contains(file)));
     }
     let has = |entry: &str| files.iter().any(|file| file == entry);
     if files.is_empty() {
         let text = "`try_files` names no file below the root";
-        return Err(Remark::access(&directive.place, text));
+        return Err(ImportWarning::blocking(&directive.source_pos, text));
     }
-    // nginx looks for the index file with the same list, and would not find it.
+    // nginx applies the same `try_files` to the index file, so it is not found without `$uri`.
     if has("$uri/") && !has("$uri") {
         let text =
             "all folders get 403, because `try_files` lacks `$uri`, which their index files need";
-        action.remarks.push(Remark::note(&directive.place, text));
+        action
+            .warnings
+            .push(ImportWarning::note(&directive.source_pos, text));
         config["index"] = json!([]);
     }
     let has_lost_index = has("$uri/") && config["index"] == json!([]);
@@ -207,32 +224,38 @@ fn add_tried_files(
     Ok(())
 }
 
-/// Rewrites an entry of `try_files` for the plugin with this root. Returns `None` if the entry names no file.
-fn tried_file(visit: &Visit<'_>, file: &str, root: &str) -> Result<Option<String>, String> {
+/// Rewrites a `try_files` entry relative to `root`. Returns `None` if the entry cannot refer to a file.
+fn tried_file(
+    request: &SymbolicRequest<'_>,
+    file: &str,
+    root: &str,
+) -> Result<Option<String>, String> {
     if file.contains("$host") {
         let text = "`$host` in `try_files` is translated only for the exact names in `server_name`";
         return Err(text.to_owned());
     }
-    let unclear = || format!("`{file}` in `try_files` has no translation");
+    let untranslatable = || format!("`{file}` in `try_files` has no translation");
     if file.contains('$') {
         let has_only_uri = file.contains("$uri") && file.matches('$').count() == 1;
         if !has_only_uri {
-            return Err(unclear());
+            return Err(untranslatable());
         }
         return Ok(Some(file.to_owned()));
     }
-    let path = match visit.scope.get("alias") {
-        Some(_) => format!("{}{file}", modifier_and_path(visit.block()).1),
+    let path = match request.scope.get("alias") {
+        Some(_) => format!("{}{file}", modifier_and_path(request.block()).1),
         // nginx joins the root and such a name without a slash.
         None if !file.starts_with('/') => return Ok(None),
         None => file.to_owned(),
     };
-    let place = place_on_disk(visit, &path.as_str().into()).ok().flatten();
-    let (folder, path) = place.ok_or_else(unclear)?;
-    let path = format!("{folder}{}", path.constant().ok_or_else(unclear)?);
+    let on_disk = resolve_file_path(request, &path.as_str().into())
+        .ok()
+        .flatten();
+    let (dir, path) = on_disk.ok_or_else(untranslatable)?;
+    let path = format!("{dir}{}", path.constant().ok_or_else(untranslatable)?);
     let below = path.strip_prefix(root.trim_end_matches('/'));
     let below = below.filter(|below| below.starts_with('/') && !below.contains("/."));
-    let below = below.ok_or_else(unclear)?.replace("//", "/");
+    let below = below.ok_or_else(untranslatable)?.replace("//", "/");
     let index = if below.ends_with('/') {
         "index.html"
     } else {
@@ -243,33 +266,33 @@ fn tried_file(visit: &Visit<'_>, file: &str, root: &str) -> Result<Option<String
 
 /// Whether `try_files` looks for a fixed page, as in `try_files /maintenance.html @app`. A name without an extension is
 /// assumed never to exist.
-pub(super) fn looks_for_page(visit: &Visit<'_>) -> bool {
-    let Some(directive) = visit.block().child("try_files") else {
+pub(super) fn looks_for_page(request: &SymbolicRequest<'_>) -> bool {
+    let Some(directive) = request.block().child("try_files") else {
         return false;
     };
-    let passes_on = directive
+    let redirects_internally = directive
         .args
         .last()
         .is_some_and(|last| !last.starts_with('='));
     let is_page = |file: &String| file.starts_with('/') && file.contains('.');
-    let has_page = tried_files(visit).is_some_and(|files| files.iter().any(is_page));
-    root_or_alias(visit).is_some() && passes_on && has_page
+    let has_page = tried_files(request).is_some_and(|files| files.iter().any(is_page));
+    root_or_alias(request).is_some() && redirects_internally && has_page
 }
 
 /// Finds the directive that passes requests for missing files to another location, as in `error_page 404 = @app`.
-pub(super) fn handler_of_missing_files<'a>(visit: &Visit<'a>) -> Option<&'a Directive> {
-    let mut pages = visit.scope.all("error_page").into_iter();
+pub(super) fn not_found_handler<'a>(request: &SymbolicRequest<'a>) -> Option<&'a Directive> {
+    let mut pages = request.scope.all("error_page").into_iter();
     let page = pages.find(|page| page.has_arg("404"))?;
     let is_local = page.args.last()?.starts_with(['@', '/']);
     let has_new_status = page.has_arg("=") || page.has_arg("=200");
-    let passes_on = (is_local && has_new_status) || leads_to_upstream(visit, page);
-    passes_on.then_some(page)
+    let redirects_internally = (is_local && has_new_status) || leads_to_upstream(request, page);
+    redirects_internally.then_some(page)
 }
 
 /// Whether the location of `error_page 404 @app` passes the request itself to an upstream.
-fn leads_to_upstream(visit: &Visit<'_>, page: &Directive) -> bool {
+fn leads_to_upstream(request: &SymbolicRequest<'_>, page: &Directive) -> bool {
     let name = page.args.last().filter(|name| name.starts_with('@'));
-    let Some(location) = name.and_then(|name| visit.server.named_location(name)) else {
+    let Some(location) = name.and_then(|name| request.server.named_location(name)) else {
         return false;
     };
     location.child("proxy_pass").is_some()
@@ -286,7 +309,7 @@ pub(super) fn remove_needless_settings(config: &mut Value) {
     let is_default = matches!(tried[..], [] | ["$uri"] | ["$uri", "$uri/"]);
     let has_plain_entries =
         tried.contains(&"$uri") && tried.iter().all(|file| file.contains("$uri"));
-    // Without `strict`, a fallback does not answer for a missing picture.
+    // Without `strict`, the fallback is not served for missing assets such as images.
     let falls_back_to_page = config["fallback"]
         .as_str()
         .is_none_or(|file| file.ends_with(".html"));

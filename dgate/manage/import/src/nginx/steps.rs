@@ -1,72 +1,81 @@
-//! Moves a set of requests into the location or the named location that nginx chooses for it.
+//! Simulates nginx's location selection and internal redirects for a set of requests.
 
 use super::action::Action;
 use super::case::Case;
 use super::conditions;
 use super::expression::Expression;
-use super::locations::{self, Entry, Role};
+use super::locations::{self, LocationEntry, LocationKind};
 use super::paths::Paths;
-use super::predicate::Test;
+use super::predicate::Predicate;
+use super::symbolic_request::{SymbolicRequest, variables_in};
 use super::syntax::Directive;
 use super::template::{Piece, Template, captures_in_new_path, captures_in_paths, captures_in_text};
-use super::visit::{Visit, variables_in};
-use super::{answers, directives};
-use crate::draft::Remark;
+use super::{directives, handlers};
+use crate::draft::ImportWarning;
 use crate::regex::escape;
 
 /// nginx stops after this number of internal redirects.
 const MAX_REDIRECTS: usize = 10;
 const SCRIPT_DIRECTIVES: [&str; 5] = ["if", "return", "rewrite", "set", "break"];
 
-/// What has become of some requests. In a list, a request belongs to the first outcome that has it.
+/// The result of one evaluation step. Outcomes are ordered, and the first one that matches a request applies.
 pub(super) enum Outcome<'a> {
-    Continues(Visit<'a>),
-    Ends(Visit<'a>, Box<Action>),
+    Continues(SymbolicRequest<'a>),
+    Ends(SymbolicRequest<'a>, Box<Action>),
 }
 
 impl<'a> Outcome<'a> {
-    pub(super) fn ended(visit: Visit<'a>, action: Result<Action, Remark>) -> Self {
-        let action = action.unwrap_or_else(|reason| answers::closed(&visit, reason));
-        Self::Ends(visit, Box::new(action))
+    pub(super) fn ended(
+        request: SymbolicRequest<'a>,
+        action: Result<Action, ImportWarning>,
+    ) -> Self {
+        let action = action.unwrap_or_else(|reason| handlers::fail_closed(&request, reason));
+        Self::Ends(request, Box::new(action))
     }
 }
 
-pub(super) fn continuing(visits: Vec<Visit<'_>>) -> Vec<Outcome<'_>> {
-    visits.into_iter().map(Outcome::Continues).collect()
+pub(super) fn continuing(requests: Vec<SymbolicRequest<'_>>) -> Vec<Outcome<'_>> {
+    requests.into_iter().map(Outcome::Continues).collect()
 }
 
-/// Makes the directives of a block the next to run, and notes those that are left out.
-pub(super) fn begin_block<'a>(visit: &mut Visit<'a>, block: &'a Directive) {
-    visit.script.extend(
+/// Schedules a block's rewrite directives and records warnings for its untranslated directives.
+pub(super) fn begin_block<'a>(request: &mut SymbolicRequest<'a>, block: &'a Directive) {
+    request.script.extend(
         block
             .children()
             .iter()
             .rev()
             .filter(|child| SCRIPT_DIRECTIVES.contains(&child.name.as_str())),
     );
-    visit.remarks.extend(directives::left_out(block.children()));
+    request
+        .warnings
+        .extend(directives::untranslated_warnings(block.children()));
 }
 
-pub(super) fn choose_location<'a>(visit: &Visit<'a>) -> Result<Vec<Outcome<'a>>, Remark> {
-    if visit.path != Template::path() {
-        return choose_for_new_path(visit);
+pub(super) fn choose_location<'a>(
+    request: &SymbolicRequest<'a>,
+) -> Result<Vec<Outcome<'a>>, ImportWarning> {
+    if request.path != Template::path() {
+        return choose_for_new_path(request);
     }
     let mut outcomes = Vec::new();
-    for entry in visit.locations {
-        for part in entry.within(&visit.selection.paths) {
-            let mut inside = visit.clone();
+    for entry in request.locations {
+        for part in entry.within(&request.selection.paths) {
+            let mut inside = request.clone();
             inside.selection.paths = part.paths.clone();
             outcomes.extend(enter(inside, &part));
         }
-        if entry.paths.covers(&visit.selection.paths) {
+        if entry.paths.covers(&request.selection.paths) {
             break;
         }
     }
     Ok(outcomes)
 }
 
-fn choose_for_new_path<'a>(visit: &Visit<'a>) -> Result<Vec<Outcome<'a>>, Remark> {
-    let path = visit.path.for_paths(&visit.selection.paths);
+fn choose_for_new_path<'a>(
+    request: &SymbolicRequest<'a>,
+) -> Result<Vec<Outcome<'a>>, ImportWarning> {
+    let path = request.path.for_paths(&request.selection.paths);
     let possible = match path.constant() {
         Some(path) => Paths::Exact(path.to_owned()),
         None if path.start().is_empty() => Paths::all(),
@@ -74,37 +83,37 @@ fn choose_for_new_path<'a>(visit: &Visit<'a>) -> Result<Vec<Outcome<'a>>, Remark
     };
     let text =
         "`rewrite` or `try_files` makes a path here for which several locations are possible";
-    let unclear = Remark::access(&visit.block().place, text);
+    let untranslatable = ImportWarning::blocking(&request.block().source_pos, text);
     let mut outcomes = Vec::new();
-    for entry in visit
+    for entry in request
         .locations
         .iter()
         .filter(|entry| entry.paths.overlaps(&possible))
     {
         let mut blocks = entry.blocks.iter();
         if blocks.any(|block| {
-            visit
+            request
                 .finished_location
                 .is_some_and(|finished| std::ptr::eq(finished, *block))
         }) {
             continue;
         }
         if entry.paths.covers(&possible) {
-            outcomes.extend(enter(visit.clone(), entry));
+            outcomes.extend(enter(request.clone(), entry));
             return Ok(outcomes);
         }
-        let Some(paths) = paths_that_lead_to(&entry.paths, &path, &visit.selection.paths) else {
+        let Some(paths) = paths_that_lead_to(&entry.paths, &path, &request.selection.paths) else {
             break;
         };
-        let mut part = visit.clone();
+        let mut part = request.clone();
         part.selection.paths = paths;
         outcomes.extend(enter(part, entry));
     }
-    outcomes.push(Outcome::ended(visit.clone(), Err(unclear)));
+    outcomes.push(Outcome::ended(request.clone(), Err(untranslatable)));
     Ok(outcomes)
 }
 
-/// The part of `current` whose new path is in `target`. The new path must be a text and then the rest of the old one.
+/// Returns the subset of `current` that is rewritten into `target`. `new_path` must be a literal followed by the rest of the original path.
 fn paths_that_lead_to(target: &Paths, new_path: &Template, current: &Paths) -> Option<Paths> {
     let [Piece::Text(start), rest] = new_path.pieces() else {
         return None;
@@ -123,7 +132,7 @@ fn paths_that_lead_to(target: &Paths, new_path: &Template, current: &Paths) -> O
         (Piece::Group(origin, number), Paths::Regex(regex), _) => {
             let head = regex.source().trim_end_matches('$').strip_suffix("(.*)")?;
             let is_last_group = origin == regex.origin() && number + 1 == regex.group_count();
-            // Otherwise, the group could begin at another place in the narrower expression.
+            // Without a fixed boundary, the group could start at a different offset in the narrowed regex.
             let has_fixed_end = head.starts_with('^')
                 && head.ends_with('/')
                 && !head.replace("\\.", "").contains(['.', '|']);
@@ -137,30 +146,32 @@ fn paths_that_lead_to(target: &Paths, new_path: &Template, current: &Paths) -> O
     }
 }
 
-fn enter<'a>(mut visit: Visit<'a>, entry: &Entry<'a>) -> Vec<Outcome<'a>> {
-    visit.needs_location = false;
-    visit.has_left_location = false;
-    visit.finished_location = None;
-    set_location(&mut visit, &entry.blocks);
-    visit.entered_scopes.push(visit.scope.clone());
-    let is_unclear = matches!(entry.role, Role::Unclear(_));
-    if visit.scope.get("internal").is_some() && visit.redirects == 0 && !is_unclear {
-        visit
-            .remarks
-            .retain(|remark| visit.server.remarks.contains(remark));
-        let action = answers::status(&visit, 404);
-        return vec![Outcome::ended(visit, action)];
+fn enter<'a>(mut request: SymbolicRequest<'a>, entry: &LocationEntry<'a>) -> Vec<Outcome<'a>> {
+    request.needs_location = false;
+    request.is_rewritten_in_place = false;
+    request.finished_location = None;
+    set_location(&mut request, &entry.blocks);
+    request.entered_scopes.push(request.scope.clone());
+    let is_untranslatable = matches!(entry.role, LocationKind::Untranslatable(_));
+    if request.scope.get("internal").is_some() && request.redirects == 0 && !is_untranslatable {
+        request
+            .warnings
+            .retain(|warning| request.server.warnings.contains(warning));
+        let action = handlers::status(&request, 404);
+        return vec![Outcome::ended(request, action)];
     }
     match &entry.role {
-        Role::Serves => {}
-        Role::Unclear(remark) => return vec![Outcome::ended(visit, Err(remark.clone()))],
-        Role::AddsSlash => {
-            let is_for_sent_path = visit.redirects == 0;
-            let action = answers::slash_redirect(&visit).map(|action| Action {
+        LocationKind::Normal => {}
+        LocationKind::Untranslatable(warning) => {
+            return vec![Outcome::ended(request, Err(warning.clone()))];
+        }
+        LocationKind::SlashRedirect => {
+            let is_for_sent_path = request.redirects == 0;
+            let action = handlers::slash_redirect(&request).map(|action| Action {
                 adds_slash: is_for_sent_path,
                 ..action
             });
-            return vec![Outcome::ended(visit, action)];
+            return vec![Outcome::ended(request, action)];
         }
     }
     for regex in entry
@@ -169,106 +180,109 @@ fn enter<'a>(mut visit: Visit<'a>, entry: &Entry<'a>) -> Vec<Outcome<'a>> {
         .copied()
         .filter_map(locations::expression_of)
     {
-        let captures = match visit.path.constant() {
+        let captures = match request.path.constant() {
             Some(path) => captures_in_text(&regex, path),
-            None if visit.path == Template::path() => {
-                captures_in_paths(&regex, &visit.selection.paths)
+            None if request.path == Template::path() => {
+                captures_in_paths(&regex, &request.selection.paths)
             }
-            None => captures_in_new_path(&regex, &visit.path).unwrap_or_default(),
+            None => captures_in_new_path(&regex, &request.path).unwrap_or_default(),
         };
-        visit.set_captures(&regex, captures);
+        request.set_captures(&regex, captures);
     }
-    continuing(split_by_limit_except(visit))
+    continuing(split_by_limit_except(request))
 }
 
-fn set_location<'a>(visit: &mut Visit<'a>, blocks: &[&'a Directive]) {
-    visit.scope = visit.server.scope.clone();
-    visit.location = blocks.last().copied();
-    visit.branch = None;
-    visit.is_trusted = None;
-    visit.tested_files.clear();
-    visit.misses_folders = false;
+fn set_location<'a>(request: &mut SymbolicRequest<'a>, blocks: &[&'a Directive]) {
+    request.scope = request.server.scope.clone();
+    request.location = blocks.last().copied();
+    request.branch = None;
+    request.is_trusted = None;
+    request.tested_files.clear();
+    request.dirs_count_as_missing = false;
     for block in blocks {
-        visit.scope = visit.scope.enter(block);
-        visit.script.clear();
-        begin_block(visit, block);
+        request.scope = request.scope.enter(block);
+        request.script.clear();
+        begin_block(request, block);
     }
-    if let Some(location) = visit
+    if let Some(location) = request
         .location
-        .filter(|_| visit.label.is_empty() && visit.redirects == 0)
+        .filter(|_| request.label.is_empty() && request.redirects == 0)
     {
-        visit.origin = location;
-        visit.label = locations::modifier_and_path(location).1.to_owned();
+        request.origin = location;
+        request.label = locations::modifier_and_path(location).1.to_owned();
     }
 }
 
-/// The other methods get the settings of the block, and skip the `return` and `rewrite` of the location.
-fn split_by_limit_except(visit: Visit<'_>) -> Vec<Visit<'_>> {
-    let Some(block) = visit
+/// Splits requests by `limit_except`. Unlisted methods use the block's settings and skip the location's `return` and `rewrite`.
+fn split_by_limit_except(request: SymbolicRequest<'_>) -> Vec<SymbolicRequest<'_>> {
+    let Some(block) = request
         .location
         .and_then(|location| location.child("limit_except"))
     else {
-        return vec![visit];
+        return vec![request];
     };
     let mut methods = Vec::from_iter(block.args.iter().map(|name| name.to_ascii_uppercase()));
     if methods.iter().any(|name| name == "GET") && !methods.iter().any(|name| name == "HEAD") {
         methods.push("HEAD".to_owned());
     }
-    let listed = visit.selection.with_methods(methods);
-    let mut visits = Vec::from_iter(listed.map(|selection| visit.with_selection(selection)));
-    let mut others = visit;
+    let listed = request.selection.with_methods(methods);
+    let mut requests = Vec::from_iter(listed.map(|selection| request.with_selection(selection)));
+    let mut others = request;
     others.scope = others.scope.enter(block);
     others.branch = Some(block);
     others.script.clear();
     others.label.push_str(" other methods");
     begin_block(&mut others, block);
-    visits.push(others);
-    visits
+    requests.push(others);
+    requests
 }
 
-pub(super) fn count_redirect(visit: &mut Visit<'_>, directive: &Directive) -> Result<(), Remark> {
-    visit.redirects += 1;
-    if visit.redirects > MAX_REDIRECTS {
+pub(super) fn count_redirect(
+    request: &mut SymbolicRequest<'_>,
+    directive: &Directive,
+) -> Result<(), ImportWarning> {
+    request.redirects += 1;
+    if request.redirects > MAX_REDIRECTS {
         let text = format!("`{}` leads in a circle", directive.name);
-        return Err(Remark::access(&directive.place, text));
+        return Err(ImportWarning::blocking(&directive.source_pos, text));
     }
     Ok(())
 }
 
-/// Passes requests on to the last argument of `try_files` or `error_page`: a named location or a path.
-pub(super) fn pass_on<'a>(
-    mut visit: Visit<'a>,
+/// Redirects internally to the last argument of `try_files` or `error_page`, which is a named location or a path.
+pub(super) fn internal_redirect<'a>(
+    mut request: SymbolicRequest<'a>,
     directive: &Directive,
-) -> Result<Vec<Outcome<'a>>, Remark> {
-    count_redirect(&mut visit, directive)?;
-    let target = visit.expand(directive, directive.args.last().map_or("", String::as_str))?;
-    super::maps::forget_those_on_path(&mut visit);
+) -> Result<Vec<Outcome<'a>>, ImportWarning> {
+    count_redirect(&mut request, directive)?;
+    let target = request.expand(directive, directive.args.last().map_or("", String::as_str))?;
+    super::maps::clear_uri_maps(&mut request);
     if let Some(name) = target.constant().filter(|name| name.starts_with('@')) {
-        let location = visit.server.named_location(name);
+        let location = request.server.named_location(name);
         let text = format!("the location of `{}` is missing", directive.name);
         set_location(
-            &mut visit,
-            &[location.ok_or_else(|| Remark::access(&directive.place, text))?],
+            &mut request,
+            &[location.ok_or_else(|| ImportWarning::blocking(&directive.source_pos, text))?],
         );
-        return Ok(continuing(split_by_limit_except(visit)));
+        return Ok(continuing(split_by_limit_except(request)));
     }
     let (path, query) = target
         .split_once('?')
         .unwrap_or((target, Template::default()));
-    visit.path = path;
-    visit.query = query;
-    visit.script.clear();
-    visit.needs_location = true;
-    // nginx runs the directives of the server again, now with the new path.
-    let server = visit.server.block;
+    request.path = path;
+    request.query = query;
+    request.script.clear();
+    request.needs_location = true;
+    // nginx reruns the server-level directives with the new path.
+    let server = request.server.block;
     if server.children().iter().any(reads_path) {
-        set_location(&mut visit, &[]);
-        begin_block(&mut visit, server);
+        set_location(&mut request, &[]);
+        begin_block(&mut request, server);
     }
-    Ok(vec![Outcome::Continues(visit)])
+    Ok(vec![Outcome::Continues(request)])
 }
 
-/// Whether it is a directive of the rewrite module that can act differently after an internal redirect.
+/// Returns whether a rewrite module directive can behave differently after an internal redirect.
 fn reads_path(directive: &Directive) -> bool {
     if !SCRIPT_DIRECTIVES.contains(&directive.name.as_str()) {
         return false;
@@ -279,18 +293,18 @@ fn reads_path(directive: &Directive) -> bool {
         || directive.children().iter().any(reads_path)
 }
 
-/// Splits by a condition, or says that routes cannot.
+/// Splits requests by a condition, or returns a blocking warning if routes cannot express it.
 pub(super) fn cases<'a>(
-    visit: &Visit<'a>,
+    request: &SymbolicRequest<'a>,
     directive: &Directive,
     variable: &str,
-    test: &Test,
-) -> Result<Vec<Case<'a>>, Remark> {
-    conditions::split(visit, variable, test).ok_or_else(|| {
+    test: &Predicate,
+) -> Result<Vec<Case<'a>>, ImportWarning> {
+    conditions::split(request, variable, test).ok_or_else(|| {
         let text = format!(
             "the condition of `{}` on `${variable}` has no translation here",
             directive.name
         );
-        Remark::access(&directive.place, text)
+        ImportWarning::blocking(&directive.source_pos, text)
     })
 }

@@ -1,25 +1,25 @@
-//! The server names of TCP streams: those that `ssl_preread` and a `map` route by, and those of a stream that ends TLS.
+//! Translates the server names of nginx TCP streams, for SNI routing with `ssl_preread` and for TLS termination.
 
 use super::hosts::Host;
 use super::listeners;
 use super::scope::Scope;
 use super::syntax::Directive;
 use super::variables::{maps_by_name, single_variable};
-use crate::draft::{Draft, Kind, Remark};
+use crate::draft::{Draft, ImportWarning, Kind};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// Each wildcard or regular expression of a `map` is compared with the others.
+/// Limits the wildcards and regexes in a `map`, because they are compared pairwise.
 const MAX_PATTERNS: usize = 200;
 
-/// An upstream or address, and the server names that lead to it. Without names, it gets all other connections.
+/// An upstream or address, and the server names routed to it. An empty `hosts` list marks the default.
 pub(super) struct Destination<'a> {
     pub(super) target: &'a str,
     pub(super) hosts: Vec<String>,
 }
 
-/// Returns where `proxy_pass` leads, or `None` if streams cannot choose in the same way.
+/// Returns the destinations of `proxy_pass`, or `None` if DGate cannot reproduce the selection.
 pub(super) fn destinations<'a>(
     block: &'a Directive,
     scope: &Scope<'a>,
@@ -81,11 +81,11 @@ pub(super) fn destinations<'a>(
     Some(found)
 }
 
-/// Whether a name may match both, and DGate may prefer another one than nginx.
+/// Returns whether two patterns overlap and DGate ranks them differently from nginx.
 fn changes_order(earlier: &Host, later: &Host) -> bool {
     let share_name = match (earlier, later) {
         (Host::Regex(left), Host::Regex(right)) => {
-            super::expression::some_path_matches("", &[left, right], &[])
+            super::expression::any_string_matches("", &[left, right], &[])
         }
         _ => earlier.overlaps(later),
     };
@@ -101,28 +101,28 @@ fn fixed_target(directive: &Directive) -> Option<&str> {
     (!target.is_empty() && !target.contains('$') && !target.starts_with("unix:")).then_some(target)
 }
 
-/// Adds the domain for a stream with `listen … ssl`, and returns the hosts of that stream. `proxy` has the settings for HTTP.
+/// Adds the domain for a stream with `listen … ssl` and returns the stream's hosts. `proxy` contains the HTTP settings.
 pub(super) fn add_domain(
     server: &Directive,
     scope: &Scope<'_>,
-    folder: &Path,
+    dir: &Path,
     proxy: &Value,
     draft: &mut Draft,
-) -> Result<Vec<String>, Remark> {
-    let left_out = |reason: &str| {
-        Remark::note(
-            &server.place,
+) -> Result<Vec<String>, ImportWarning> {
+    let omission_warning = |reason: &str| {
+        ImportWarning::note(
+            &server.source_pos,
             format!("this stream with TLS is left out: {reason}"),
         )
     };
-    let mut domain = listeners::certificate(scope, folder)
-        .ok_or_else(|| left_out("it has no certificate file"))?;
+    let mut domain = listeners::certificate(scope, dir)
+        .ok_or_else(|| omission_warning("it has no certificate file"))?;
     if scope
         .get("ssl_protocols")
         .is_some_and(|versions| !versions.has_arg("TLSv1.2"))
         && proxy["tls"]["min_version"].is_null()
     {
-        return Err(left_out(
+        return Err(omission_warning(
             "it would accept TLS 1.2. Add it by hand, with `proxy.tls.min_version`",
         ));
     }
@@ -130,11 +130,11 @@ pub(super) fn add_domain(
         .all(Kind::Domain)
         .any(|other| other.get("mtls").is_some())
     {
-        return Err(left_out(
+        return Err(omission_warning(
             "its domain could take hosts from one that requires client certificates",
         ));
     }
-    // Streams and HTTPS share their domains, so only one certificate can be that of all names.
+    // Streams and HTTPS share domains, so there can be only one catch-all certificate.
     let domains = draft
         .all(Kind::Domain)
         .filter(|other| other["patterns"] == json!(["*"]));
@@ -153,7 +153,7 @@ pub(super) fn add_domain(
         None => Vec::new(),
     };
     if hosts.is_empty() {
-        return Err(left_out(
+        return Err(omission_warning(
             "add the host of its certificate as `server_name`, and import again",
         ));
     }

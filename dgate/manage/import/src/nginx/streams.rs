@@ -1,27 +1,27 @@
-//! Translates the block `stream`. A server with something that has no translation is left out, so its port stays closed.
+//! Translates nginx's `stream` block. A server with an untranslatable directive is omitted, so its port stays closed.
 
 use super::networks::{self, AddressRules};
 use super::scope::Scope;
 use super::stream_names::{self, Destination};
 use super::syntax::{Directive, named};
 use super::{servers, units, upstreams};
-use crate::draft::{Draft, Kind, Remark};
+use crate::draft::{Draft, ImportWarning, Kind};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::Path;
 
-/// A `*` at the end of a name stands for any rest.
+/// The supported directives. A trailing `*` matches any suffix.
 const KNOWN_DIRECTIVES: &str = "access_log allow deny error_log listen log_format map map_hash_* open_log_file_cache preread_* \
     proxy_buffer_size proxy_connect_timeout proxy_half_close proxy_next_upstream* proxy_pass proxy_protocol \
     proxy_socket_keepalive proxy_timeout resolver* server server_name ssl_certificate ssl_certificate_key ssl_ciphers ssl_dhparam \
     ssl_ecdh_curve ssl_handshake_timeout ssl_prefer_server_ciphers ssl_preread ssl_protocols ssl_session_* tcp_nodelay upstream \
     variables_hash_*";
 
-/// Returns the addresses of the streams.
+/// Adds the streams to `draft` and returns their listen addresses.
 pub(super) fn add(
     block: &Directive,
-    folder: &Path,
+    dir: &Path,
     proxy: &Value,
     draft: &mut Draft,
 ) -> Result<BTreeSet<SocketAddr>, String> {
@@ -30,20 +30,22 @@ pub(super) fn add(
     for server in named(block.children(), "server") {
         if !tcp_ports(server).is_disjoint(&shared_ports) {
             let text = "this stream is left out: another one has its port, and DGate cannot tell them apart by address";
-            draft.remarks.push(Remark::note(&server.place, text));
+            draft
+                .warnings
+                .push(ImportWarning::note(&server.source_pos, text));
             continue;
         }
-        if let Err(remark) = check(block, server) {
-            draft.remarks.push(remark);
+        if let Err(warning) = check(block, server) {
+            draft.warnings.push(warning);
             continue;
         }
         let listens = named(server.children(), "listen");
         let addresses = listens
             .map(servers::address_of)
             .collect::<Result<Vec<_>, _>>()?;
-        match add_stream(block, server, &addresses, folder, proxy, draft) {
+        match add_stream(block, server, &addresses, dir, proxy, draft) {
             Ok(()) => all_addresses.extend(addresses),
-            Err(remark) => draft.remarks.push(remark),
+            Err(warning) => draft.warnings.push(warning),
         }
     }
     Ok(all_addresses)
@@ -61,15 +63,15 @@ fn shared_ports(block: &Directive) -> BTreeSet<u16> {
     ports.filter(|port| !seen.insert(*port)).collect()
 }
 
-fn left_out(directive: &Directive) -> Remark {
+fn omission_warning(directive: &Directive) -> ImportWarning {
     let text = format!(
         "`{}` has no translation here, so its stream is left out",
         directive.name
     );
-    Remark::note(&directive.place, text)
+    ImportWarning::note(&directive.source_pos, text)
 }
 
-fn check(block: &Directive, server: &Directive) -> Result<(), Remark> {
+fn check(block: &Directive, server: &Directive) -> Result<(), ImportWarning> {
     for directive in block.children().iter().chain(server.children()) {
         let is_translated = match directive.name.as_str() {
             "listen" => {
@@ -82,7 +84,7 @@ fn check(block: &Directive, server: &Directive) -> Result<(), Remark> {
             name => dgate_cli::translate::nginx::is_listed(KNOWN_DIRECTIVES, name),
         };
         if !is_translated {
-            return Err(left_out(directive));
+            return Err(omission_warning(directive));
         }
     }
     Ok(())
@@ -92,29 +94,31 @@ fn add_stream(
     block: &Directive,
     server: &Directive,
     addresses: &[SocketAddr],
-    folder: &Path,
+    dir: &Path,
     proxy: &Value,
     draft: &mut Draft,
-) -> Result<(), Remark> {
+) -> Result<(), ImportWarning> {
     let scope = Scope::new(block.children()).enter(server);
-    let pass = scope.get("proxy_pass").ok_or_else(|| left_out(server))?;
+    let pass = scope
+        .get("proxy_pass")
+        .ok_or_else(|| omission_warning(server))?;
     let mut destinations =
-        stream_names::destinations(block, &scope, pass).ok_or_else(|| left_out(pass))?;
+        stream_names::destinations(block, &scope, pass).ok_or_else(|| omission_warning(pass))?;
     let ports = BTreeSet::from_iter(addresses.iter().map(SocketAddr::port));
     if ports.is_empty() {
-        return Err(left_out(server));
+        return Err(omission_warning(server));
     }
     let mut stream = json!({"ports": ports});
     let rules = AddressRules::from_directives(&scope.all_of(&["allow", "deny"]))?;
     if rules.allow_list().is_some() || !rules.denied.is_empty() {
         let clients = rules.passing();
         if clients.is_empty() {
-            return Err(Remark::note(
-                &server.place,
+            return Err(ImportWarning::note(
+                &server.source_pos,
                 "this stream denies all clients, so it is left out",
             ));
         }
-        stream["clients"] = json!(networks::texts(&clients));
+        stream["clients"] = json!(networks::to_strings(&clients));
     }
     if let Some(time) = scope.value("proxy_timeout").and_then(units::milliseconds) {
         stream["idle_timeout"] = json!(units::duration(time));
@@ -127,9 +131,9 @@ fn add_stream(
     );
     if !tls_ports.is_empty() {
         if pass.arg(0).contains('$') {
-            return Err(left_out(pass));
+            return Err(omission_warning(pass));
         }
-        let hosts = stream_names::add_domain(server, &scope, folder, proxy, draft)?;
+        let hosts = stream_names::add_domain(server, &scope, dir, proxy, draft)?;
         let mut with_tls = stream.clone();
         with_tls["ports"] = json!(tls_ports);
         with_tls["tls"] = json!("terminate");
@@ -169,20 +173,20 @@ fn add_resources(
         || format!("port {}", stream["ports"][0]),
         |_| (*target).to_owned(),
     );
-    let mut remarks = Vec::new();
-    let mut service = service(&scope, upstream, target, &mut remarks);
+    let mut warnings = Vec::new();
+    let mut service = service(&scope, upstream, target, &mut warnings);
     service["name"] = json!(draft.reserve_name(Kind::Service, &label));
     stream["name"] = json!(draft.reserve_name(Kind::Stream, &label));
     stream["service"] = service["name"].clone();
     if !hosts.is_empty() {
         stream["hosts"] = json!(hosts);
     }
-    draft.add(Kind::Service, service, remarks);
+    draft.add(Kind::Service, service, warnings);
     draft.add_with_origins(
         Kind::Stream,
         stream,
         Vec::new(),
-        vec![format!("{}: server", server.place.short())],
+        vec![format!("{}: server", server.source_pos.short())],
     );
 }
 
@@ -190,16 +194,16 @@ fn service(
     scope: &Scope<'_>,
     upstream: Option<&Directive>,
     target: &str,
-    remarks: &mut Vec<Remark>,
+    warnings: &mut Vec<ImportWarning>,
 ) -> Value {
     let endpoints = upstreams::endpoints(upstream, "tcp", target);
     let mut service =
         json!({"urls": Vec::from_iter(endpoints.iter().map(|endpoint| endpoint.to_json("")))});
-    let balancer = upstream.map(|upstream| upstreams::load_balancer(upstream, remarks));
+    let balancer = upstream.map(|upstream| upstreams::load_balancer(upstream, warnings));
     if let Some(balancer) = balancer.filter(|balancer| !balancer.is_null()) {
         service["load_balancer"] = balancer;
     }
-    // Otherwise, the gateway tries each endpoint until one accepts the connection.
+    // By default, the gateway tries each endpoint until one accepts the connection.
     if scope.is_off("proxy_next_upstream") || scope.value("proxy_next_upstream_tries") == Some("1")
     {
         service["retry"] = json!({"attempts": 0});

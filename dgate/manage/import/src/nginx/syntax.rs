@@ -1,9 +1,9 @@
-//! Reads the text of one file into directives, as `ngx_conf_read_token` of nginx does.
+//! Parses an nginx configuration file into directives, following nginx's `ngx_conf_read_token`.
 
-use crate::draft::Place;
+use crate::draft::SourcePos;
 
 const MAX_BLOCK_DEPTH: usize = 32;
-/// Twice what nginx reads.
+/// Twice nginx's own token limit.
 const MAX_WORD_BYTES: usize = 8 << 10;
 
 /// `name args;` or `name args { block }`.
@@ -12,11 +12,11 @@ pub(super) struct Directive {
     pub(super) name: String,
     pub(super) args: Vec<String>,
     pub(super) block: Option<Vec<Directive>>,
-    pub(super) place: Place,
+    pub(super) source_pos: SourcePos,
 }
 
 impl Directive {
-    /// Returns an empty text for a missing argument.
+    /// Returns the argument at `index`, or an empty string if it is missing.
     pub(super) fn arg(&self, index: usize) -> &str {
         self.args.get(index).map_or("", String::as_str)
     }
@@ -25,7 +25,7 @@ impl Directive {
         self.args.iter().any(|arg| arg == word)
     }
 
-    /// The value of the argument `name=value`.
+    /// Returns the value of a `name=value` argument.
     pub(super) fn option(&self, name: &str) -> Option<&str> {
         let mut values = self.args.iter().filter_map(|arg| arg.strip_prefix(name));
         values.find_map(|rest| rest.strip_prefix('='))
@@ -47,7 +47,7 @@ pub(super) fn named<'a>(
     directives.iter().filter(move |found| found.name == name)
 }
 
-/// The error has the form `file:line: message`.
+/// Parses one file. Errors have the form `file:line: message`.
 pub(super) fn parse(file: &str, text: &str) -> Result<Vec<Directive>, String> {
     let mut parser = Parser {
         file,
@@ -73,10 +73,10 @@ impl Parser<'_> {
     }
 
     fn advance(&mut self) -> Option<char> {
-        let letter = self.peek()?;
-        self.rest = &self.rest[letter.len_utf8()..];
-        self.line += usize::from(letter == '\n');
-        Some(letter)
+        let ch = self.peek()?;
+        self.rest = &self.rest[ch.len_utf8()..];
+        self.line += usize::from(ch == '\n');
+        Some(ch)
     }
 
     fn skip_past(&mut self, end: &str) {
@@ -89,13 +89,13 @@ impl Parser<'_> {
         loop {
             match self.peek() {
                 Some('#') => self.skip_past("\n"),
-                Some(letter) if is_blank(letter) => _ = self.advance(),
+                Some(ch) if is_blank(ch) => _ = self.advance(),
                 _ => return,
             }
         }
     }
 
-    /// `opened_at` is the line of the `{`, which the file itself does not have.
+    /// Parses a block. `opened_at` is the line of its `{`, or `None` at the top level.
     fn block(&mut self, opened_at: Option<usize>, depth: usize) -> Result<Vec<Directive>, String> {
         if depth > MAX_BLOCK_DEPTH {
             let message = format!("blocks are nested more than {MAX_BLOCK_DEPTH} deep");
@@ -112,8 +112,8 @@ impl Parser<'_> {
                     self.advance();
                     return Ok(directives);
                 }
-                (Some(letter @ (';' | '{')), _) => {
-                    let message = format!("expected a directive before `{letter}`");
+                (Some(ch @ (';' | '{')), _) => {
+                    let message = format!("expected a directive before `{ch}`");
                     return Err(self.error(self.line, &message));
                 }
                 (Some(_), _) => directives.push(self.directive(depth)?),
@@ -159,7 +159,7 @@ impl Parser<'_> {
             name,
             args,
             block,
-            place: Place { file, line },
+            source_pos: SourcePos { file, line },
         })
     }
 
@@ -168,12 +168,12 @@ impl Parser<'_> {
             return self.quoted_word(quote);
         }
         let mut word = String::new();
-        while let Some(letter) = self.peek() {
-            let starts_block = letter == '{' && !word.ends_with('$');
-            if is_blank(letter) || letter == ';' || starts_block {
+        while let Some(ch) = self.peek() {
+            let starts_block = ch == '{' && !word.ends_with('$');
+            if is_blank(ch) || ch == ';' || starts_block {
                 break;
             }
-            self.take_letter(&mut word);
+            self.take_char(&mut word);
         }
         Ok(word)
     }
@@ -186,21 +186,21 @@ impl Parser<'_> {
             if self.rest.is_empty() {
                 return Err(self.error(line, "this quote is never closed"));
             }
-            self.take_letter(&mut word);
+            self.take_char(&mut word);
         }
         self.advance();
         match self.peek() {
-            Some(letter) if !is_blank(letter) && !matches!(letter, ';' | '{' | ')') => {
+            Some(ch) if !is_blank(ch) && !matches!(ch, ';' | '{' | ')') => {
                 Err(self.error(self.line, "expected a space or `;` after the quote"))
             }
             _ => Ok(word),
         }
     }
 
-    fn take_letter(&mut self, word: &mut String) {
-        let letter = self.advance();
-        if letter != Some('\\') {
-            return word.extend(letter);
+    fn take_char(&mut self, word: &mut String) {
+        let ch = self.advance();
+        if ch != Some('\\') {
+            return word.extend(ch);
         }
         match self.advance() {
             Some('t') => word.push('\t'),
@@ -214,7 +214,7 @@ impl Parser<'_> {
         }
     }
 
-    /// Braces in the strings and comments of Lua do not count.
+    /// Skips a Lua block, ignoring braces in strings and comments.
     fn skip_lua(&mut self) -> Result<(), String> {
         let line = self.line;
         let mut depth = 0_usize;
@@ -239,22 +239,22 @@ impl Parser<'_> {
     }
 
     fn skip_lua_string(&mut self, quote: char) {
-        while let Some(letter) = self.advance() {
-            if letter == quote || letter == '\n' {
+        while let Some(ch) = self.advance() {
+            if ch == quote || ch == '\n' {
                 return;
             }
-            if letter == '\\' {
+            if ch == '\\' {
                 self.advance();
             }
         }
     }
 }
 
-fn is_blank(letter: char) -> bool {
-    matches!(letter, ' ' | '\t' | '\r' | '\n')
+fn is_blank(ch: char) -> bool {
+    matches!(ch, ' ' | '\t' | '\r' | '\n')
 }
 
-/// Returns `]==]` for a text that begins with `[==[`.
+/// Returns the closing delimiter of a Lua long bracket, such as `]==]` for `[==[`.
 fn long_bracket_end(text: &str) -> Option<String> {
     let inner = text.strip_prefix('[')?;
     let after = inner.trim_start_matches('=');

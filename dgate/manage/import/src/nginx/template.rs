@@ -1,4 +1,4 @@
-//! A text with variables, as far as it is known without a request.
+//! Symbolic strings for the nginx import: sequences of literals and request-dependent values.
 
 use super::expression::Expression;
 use super::paths::Paths;
@@ -6,19 +6,19 @@ use super::paths::Paths;
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Piece {
     Text(String),
-    /// The path that the client has sent, without this number of bytes at its start.
+    /// The original request path, starting at this byte offset.
     PathAfter(usize),
-    /// The query that the client has sent.
+    /// The original query string.
     Query,
-    /// A capture group in the path that the client has sent. The text identifies its regular expression.
+    /// A capture group in the original path, identified by regex source and group number.
     Group(String, usize),
-    /// A capture group in the host. The text identifies its regular expression.
+    /// A capture group in the host, identified by regex source and group number.
     HostGroup(String, usize),
-    /// The name of a placeholder of DGate.
+    /// The name of a DGate placeholder.
     Placeholder(String),
 }
 
-/// No text in it is empty, or follows another text.
+/// A symbolic string. Literal pieces are never empty or adjacent.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Template(Vec<Piece>);
 
@@ -73,7 +73,7 @@ impl Template {
         }
     }
 
-    /// The text before the first variable.
+    /// Returns the literal prefix before the first variable.
     pub(super) fn start(&self) -> &str {
         match self.0.first() {
             Some(Piece::Text(text)) => text,
@@ -81,7 +81,7 @@ impl Template {
         }
     }
 
-    /// Returns its length, with each variable as one byte.
+    /// Returns the length in bytes, counting each variable as one byte.
     pub(super) fn size(&self) -> usize {
         let size = |piece: &Piece| match piece {
             Piece::Text(text) => text.len(),
@@ -90,7 +90,7 @@ impl Template {
         self.0.iter().map(size).sum()
     }
 
-    /// Removes this number of bytes from its start.
+    /// Returns the template without its first `length` bytes.
     pub(super) fn after(&self, length: usize) -> Option<Self> {
         if length == 0 {
             return Some(self.clone());
@@ -104,7 +104,7 @@ impl Template {
         Some([first].into_iter().chain(rest.iter().cloned()).collect())
     }
 
-    /// Splits it at the first `separator` in its texts.
+    /// Splits the template at the first `separator` in a literal piece.
     pub(super) fn split_once(&self, separator: char) -> Option<(Self, Self)> {
         self.0.iter().enumerate().find_map(|(index, piece)| {
             let Piece::Text(text) = piece else {
@@ -117,16 +117,16 @@ impl Template {
         })
     }
 
-    /// Puts in what `paths` says about the path. For a prefix, all that remains variable is the rest after it.
+    /// Substitutes the part of the path that `paths` determines. For a prefix, only the remainder stays symbolic.
     pub(super) fn for_paths(&self, paths: &Paths) -> Self {
-        let known_part =
+        let restrict_to_known =
             |text: &str, skipped: usize| Some(Piece::Text(text.get(skipped..)?.to_owned()));
         let resolve = |piece: &Piece| match (piece, paths) {
             (Piece::PathAfter(skipped), Paths::Exact(path)) => {
-                Some(vec![known_part(path, *skipped)?])
+                Some(vec![restrict_to_known(path, *skipped)?])
             }
             (Piece::PathAfter(skipped), Paths::Prefix(prefix)) => Some(vec![
-                known_part(prefix, *skipped)?,
+                restrict_to_known(prefix, *skipped)?,
                 Piece::PathAfter(prefix.len()),
             ]),
             _ => None,
@@ -138,7 +138,7 @@ impl Template {
     }
 }
 
-/// The values of `$0`, `$1` and so on. A value is missing if it is not known.
+/// The values of `$0`, `$1` and so on. Unknown values are `None`.
 pub(super) type Captures = Vec<Option<Template>>;
 
 pub(super) fn captures_in_text(regex: &Expression, text: &str) -> Captures {
@@ -148,7 +148,7 @@ pub(super) fn captures_in_text(regex: &Expression, text: &str) -> Captures {
         .collect()
 }
 
-/// The groups of an expression that matches all of `paths`.
+/// Returns the captures of a regex that matches all of `paths`.
 pub(super) fn captures_in_paths(regex: &Expression, paths: &Paths) -> Captures {
     match paths {
         Paths::Exact(path) => captures_in_text(regex, path),
@@ -164,16 +164,14 @@ pub(super) fn captures_in_paths(regex: &Expression, paths: &Paths) -> Captures {
     }
 }
 
-/// Finds the groups that are a fixed part of the prefix, or all of the path from a fixed position on.
+/// Uses sample paths to find groups that capture a fixed part of the prefix, or the rest of the path from a fixed offset.
 fn captures_below(regex: &Expression, prefix: &str) -> Captures {
     let mut rests = vec!["a/B-1.c/", "", "7", "a.b"];
     if !prefix.ends_with('/') {
         rests.extend(["/", "/a/b"]);
     }
-    // An optional part of the expression shows only in a path that has it.
-    let words = regex
-        .source()
-        .split(|letter| "^$()|?*+[]{}\\".contains(letter));
+    // Include the regex's literals in the samples to exercise its optional parts.
+    let words = regex.source().split(|ch| "^$()|?*+[]{}\\".contains(ch));
     let words = words.filter(|word| word.contains(char::is_alphanumeric));
     let mut samples = Vec::from_iter(rests.iter().map(|rest| format!("{prefix}{rest}")));
     for word in words.map(|word| word.trim_matches('/')) {
@@ -203,7 +201,7 @@ fn captures_below(regex: &Expression, prefix: &str) -> Captures {
     (0..regex.group_count()).map(capture).collect()
 }
 
-/// The groups of an expression in a path that a `rewrite` has made. `None` unless its fixed start ensures a match.
+/// Returns the captures for a rewritten path, or `None` unless its literal prefix guarantees a match.
 pub(super) fn captures_in_new_path(regex: &Expression, path: &Template) -> Option<Captures> {
     let start = path.start();
     let possible = Paths::Prefix(start.to_owned());

@@ -1,4 +1,4 @@
-//! The sizes and times of nginx.
+//! Parses nginx sizes and durations, and formats them for a DGate configuration.
 
 pub(super) use dgate_cli::translate::nginx::{bytes, milliseconds};
 
@@ -10,7 +10,7 @@ const TIME_UNITS: [(u64, &str); 4] = [
     (1000, "s"),
 ];
 
-/// To nginx, 0 means no limit.
+/// Formats a size limit. In nginx, 0 means unlimited.
 pub(super) fn size_limit(bytes: u64) -> serde_json::Value {
     if bytes == 0 {
         return "none".into();

@@ -1,10 +1,10 @@
-//! Where `proxy_pass` leads: the endpoints of an `upstream`, and the path that they get.
+//! Resolves the target of nginx's `proxy_pass`: the upstream endpoints, path and query.
 
 use super::locations::modifier_and_path;
+use super::symbolic_request::SymbolicRequest;
 use super::syntax::{Directive, named};
 use super::template::{Piece, Template};
-use super::visit::Visit;
-use crate::draft::Remark;
+use crate::draft::ImportWarning;
 use serde_json::{Value, json};
 
 pub(super) struct Endpoint {
@@ -14,7 +14,7 @@ pub(super) struct Endpoint {
 }
 
 impl Endpoint {
-    /// An entry of `urls`. `base` comes before each path.
+    /// Builds an entry for a service's `urls`, with `base` as the path prefix.
     pub(super) fn to_json(&self, base: &str) -> Value {
         let needs_colon = self.url.starts_with("unix:") && !base.is_empty();
         let url = format!("{}{}{base}", self.url, if needs_colon { ":" } else { "" });
@@ -36,7 +36,7 @@ pub(super) fn find<'a>(directives: &'a [Directive], name: &str) -> Option<&'a Di
     named(directives, "upstream").find(|upstream| upstream.arg(0).eq_ignore_ascii_case(name))
 }
 
-/// The servers of the `upstream`, or else the address itself.
+/// Returns the servers of `upstream`, or `address` if there is no `upstream` block.
 pub(super) fn endpoints(
     upstream: Option<&Directive>,
     scheme: &str,
@@ -80,8 +80,8 @@ pub(super) fn endpoints(
         .collect()
 }
 
-/// The field `load_balancer` of a service, or null.
-pub(super) fn load_balancer(upstream: &Directive, remarks: &mut Vec<Remark>) -> Value {
+/// Returns the service's `load_balancer` setting, or null for the default.
+pub(super) fn load_balancer(upstream: &Directive, warnings: &mut Vec<ImportWarning>) -> Value {
     let mut balancer = Value::Null;
     for directive in upstream.children() {
         match (directive.name.as_str(), hash_key(directive.arg(0))) {
@@ -91,8 +91,8 @@ pub(super) fn load_balancer(upstream: &Directive, remarks: &mut Vec<Remark>) -> 
             ("random", _) => balancer = json!({"policy": "random"}),
             ("ip_hash", _) => balancer = json!({"policy": "hash"}),
             ("hash", Some(key)) => balancer = json!({"policy": "hash", "on": key}),
-            (name, _) => remarks.push(Remark::note(
-                &directive.place,
+            (name, _) => warnings.push(ImportWarning::note(
+                &directive.source_pos,
                 format!("`{name}` is left out"),
             )),
         }
@@ -126,20 +126,24 @@ pub(super) struct Target<'a> {
 }
 
 impl<'a> Target<'a> {
-    pub(super) fn new(visit: &Visit<'a>, pass: &Directive) -> Result<Self, Remark> {
-        let unclear =
-            |reason: &str| Remark::access(&pass.place, format!("`{}` {reason}", pass.name));
-        let url = visit.expand(pass, pass.arg(0))?;
+    pub(super) fn new(
+        request: &SymbolicRequest<'a>,
+        pass: &Directive,
+    ) -> Result<Self, ImportWarning> {
+        let untranslatable = |reason: &str| {
+            ImportWarning::blocking(&pass.source_pos, format!("`{}` {reason}", pass.name))
+        };
+        let url = request.expand(pass, pass.arg(0))?;
         let (scheme, rest) = match url.start().split_once("://") {
             Some((scheme, rest)) => (scheme.to_ascii_lowercase(), rest),
             None if pass.name == "grpc_pass" => ("grpc".to_owned(), url.start()),
-            None => return Err(unclear("needs a fixed scheme")),
+            None => return Err(untranslatable("needs a fixed scheme")),
         };
         let scheme = match scheme.as_str() {
             "http" => "http",
             "https" | "grpcs" => "https",
             "grpc" => "h2c",
-            _ => return Err(unclear("has an unknown scheme")),
+            _ => return Err(untranslatable("has an unknown scheme")),
         };
         let (address, path_start) = split_address(rest);
         let uri = url
@@ -153,11 +157,11 @@ impl<'a> Target<'a> {
             || has_variable_host
             || (address.contains('@') && !address.starts_with("unix:"))
         {
-            return Err(unclear("needs a fixed address"));
+            return Err(untranslatable("needs a fixed address"));
         }
-        let (path, query) = path_and_query(visit, pass, uri)
-            .ok_or_else(|| unclear("replaces a part of the path that is not known"))?;
-        let upstream = find(visit.http.directives, address);
+        let (path, query) = path_and_query(request, pass, uri)
+            .ok_or_else(|| untranslatable("replaces a part of the path that is not known"))?;
+        let upstream = find(request.http.directives, address);
         Ok(Self {
             upstream,
             address: address.to_owned(),
@@ -169,7 +173,7 @@ impl<'a> Target<'a> {
     }
 }
 
-/// The path of a unix socket ends at a colon.
+/// Splits an address from the URI that follows it. A Unix socket path ends at a colon.
 fn split_address(text: &str) -> (&str, &str) {
     let Some(socket) = text.strip_prefix("unix:") else {
         return text.split_at(text.find(['/', '?']).unwrap_or(text.len()));
@@ -180,30 +184,30 @@ fn split_address(text: &str) -> (&str, &str) {
     }
 }
 
-/// A URI with variables replaces the path and the query. One without replaces the part that the location has matched.
+/// Computes the upstream path and query. A URI with variables replaces both, whereas a literal URI replaces only the location's prefix.
 fn path_and_query(
-    visit: &Visit<'_>,
+    request: &SymbolicRequest<'_>,
     pass: &Directive,
     uri: Template,
 ) -> Option<(Template, Template)> {
     let has_variables = pass.arg(0).contains('$');
-    if uri.pieces().is_empty() || (visit.has_left_location && !has_variables) {
-        return Some((visit.path.clone(), visit.query.clone()));
+    if uri.pieces().is_empty() || (request.is_rewritten_in_place && !has_variables) {
+        return Some((request.path.clone(), request.query.clone()));
     }
     if has_variables {
         let mut query = Template::default();
-        if visit.path_has_query && pass.arg(0).ends_with("$uri") {
-            query = visit.query.clone();
+        if request.path_has_query && pass.arg(0).ends_with("$uri") {
+            query = request.query.clone();
         }
         return Some(uri.split_once('?').unwrap_or((uri, query)));
     }
-    let (_, matched) = modifier_and_path(visit.location?);
-    let path = uri.followed_by(&visit.path.after(matched.len())?);
+    let (_, matched) = modifier_and_path(request.location?);
+    let path = uri.followed_by(&request.path.after(matched.len())?);
     let Some((path, mut query)) = path.split_once('?') else {
-        return Some((path, visit.query.clone()));
+        return Some((path, request.query.clone()));
     };
-    if !visit.query.pieces().is_empty() {
-        query = query.followed_by(&"&".into()).followed_by(&visit.query);
+    if !request.query.pieces().is_empty() {
+        query = query.followed_by(&"&".into()).followed_by(&request.query);
     }
     Some((path, query))
 }

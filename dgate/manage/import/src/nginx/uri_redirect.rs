@@ -1,19 +1,18 @@
-//! Translates an `if` that only corrects the URL, as in `if ($request_uri ~ ^/(.*)\.html$) { return 302 /$1; }`.
+//! Translates an nginx `if` that only redirects to a canonical URL, as in `if ($request_uri ~ ^/(.*)\.html$) { return 302 /$1; }`.
 //!
-//! `$request_uri` ends with the query, and a route cannot test for that. Such a redirect keeps nobody out, so it is
-//! enough to test the path.
+//! `$request_uri` includes the query, which a route cannot match together with the path. Such a redirect does not restrict access, so matching only the path is safe.
 
-use super::predicate::{Condition, Test};
+use super::predicate::{Condition, Predicate};
 use super::steps::{self, Outcome};
+use super::symbolic_request::{SymbolicRequest, variables_in};
 use super::syntax::Directive;
 use super::template::Piece;
-use super::visit::{Visit, variables_in};
-use super::{answers, conditions};
-use crate::draft::Remark;
+use super::{conditions, handlers};
+use crate::draft::ImportWarning;
 
 /// Splits the requests by an `if` that only redirects to a corrected URL. Returns `None` for any other `if`.
 pub(super) fn split<'a>(
-    visit: &Visit<'a>,
+    request: &SymbolicRequest<'a>,
     block: &Directive,
     condition: &Condition,
 ) -> Option<Vec<Outcome<'a>>> {
@@ -26,25 +25,27 @@ pub(super) fn split<'a>(
         return None;
     }
     let mut outcomes = Vec::new();
-    for case in steps::cases(visit, block, conditions::SENT_PATH, &condition.test).ok()? {
-        let mut visit = case.visit;
-        if !case.is_met {
-            outcomes.push(Outcome::Continues(visit));
+    for case in steps::cases(request, block, conditions::RAW_PATH, &condition.test).ok()? {
+        let mut request = case.request;
+        if !case.is_match {
+            outcomes.push(Outcome::Continues(request));
             continue;
         }
         let text = "this `if` tests only the path now: a request with a query is redirected too, and keeps it";
-        visit.remarks.push(Remark::note(&block.place, text));
-        let path = visit.expand(redirect, redirect.arg(1)).ok()?;
+        request
+            .warnings
+            .push(ImportWarning::note(&block.source_pos, text));
+        let path = request.expand(redirect, redirect.arg(1)).ok()?;
         let url = path.followed_by(&"?".into());
         let url = url.followed_by(&Piece::Query.into());
-        let action = answers::redirect(&visit, redirect, status, &url);
-        outcomes.push(Outcome::ended(visit, action));
+        let action = handlers::redirect(&request, redirect, status, &url);
+        outcomes.push(Outcome::ended(request, action));
     }
     Some(outcomes)
 }
 
 fn tests_whole_path(condition: &Condition) -> bool {
-    let Test::Matches(regex) = &condition.test else {
+    let Predicate::Matches(regex) = &condition.test else {
         return false;
     };
     let source = regex.source().trim_start_matches("(?i)");
@@ -58,7 +59,7 @@ fn tests_whole_path(condition: &Condition) -> bool {
 fn ends_path_with_group(url: &str) -> bool {
     let ends_with_number = url
         .trim_end_matches('/')
-        .ends_with(|letter: char| letter.is_ascii_digit());
+        .ends_with(|ch: char| ch.is_ascii_digit());
     !url.contains('?')
         && ends_with_number
         && variables_in(url)

@@ -1,10 +1,10 @@
-//! Finds nginx's variables in a text, and the placeholders for those that depend only on the request.
+//! Parses nginx variable references and maps request variables to DGate placeholders.
 
 use super::syntax::Directive;
 use super::template::Template;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The variables that have the value of one placeholder.
+/// nginx variables and their equivalent placeholders.
 const PLACEHOLDERS: [(&str, &str); 26] = [
     ("binary_remote_addr", "client.ip"),
     ("content_length", "request.header.content-length"),
@@ -34,7 +34,7 @@ const PLACEHOLDERS: [(&str, &str); 26] = [
     ("time_iso8601", "request.time.iso"),
 ];
 
-/// The placeholder for a variable of the request.
+/// Returns the placeholder for a request variable.
 pub(super) fn placeholder(variable: &str) -> Option<Template> {
     if let Some((_, name)) = PLACEHOLDERS.iter().find(|(known, _)| *known == variable) {
         return Some(Template::placeholder(name));
@@ -49,14 +49,14 @@ pub(super) fn placeholder(variable: &str) -> Option<Template> {
     Some(Template::placeholder(&placeholder))
 }
 
-/// The names that directives assign. All servers know them, and they are empty until such a directive has run.
+/// Variables assigned by directives. They are visible in every server and are empty until assigned.
 #[derive(Default)]
-pub(super) struct Assigned {
+pub(super) struct AssignedVariables {
     pub(super) by_set: BTreeSet<String>,
     pub(super) by_auth_request: BTreeSet<String>,
 }
 
-impl Assigned {
+impl AssignedVariables {
     pub(super) fn from_directives(directives: &[Directive]) -> Self {
         let mut assigned = Self::default();
         let mut pending = Vec::from_iter(directives);
@@ -73,7 +73,7 @@ impl Assigned {
     }
 }
 
-/// Returns `name` for `$Name` and `${name}`. Parameters and cookies keep their case, because DGate compares it.
+/// Normalizes `$Name` and `${name}` to `name`. Parameter and cookie names keep their case, because they are case-sensitive in DGate.
 pub(super) fn variable_name(text: &str) -> String {
     let name = text.trim_matches(['$', '{', '}']);
     if name.starts_with("arg_") || name.starts_with("cookie_") {
@@ -99,14 +99,14 @@ pub(super) fn variables_in(mut text: &str) -> Vec<String> {
     names
 }
 
-/// The text before the first variable, its name, and the text after it.
+/// Splits at the first variable, returning the prefix, variable name and suffix.
 pub(super) fn split_at_variable(text: &str) -> Option<(&str, &str, &str)> {
     let (before, rest) = text.split_once('$')?;
     if let Some((name, after)) = rest.strip_prefix('{').and_then(|rest| rest.split_once('}')) {
         return Some((before, name, after));
     }
-    let is_end = |letter: char| !letter.is_ascii_alphanumeric() && letter != '_';
-    let length = if rest.starts_with(|letter: char| letter.is_ascii_digit()) {
+    let is_end = |ch: char| !ch.is_ascii_alphanumeric() && ch != '_';
+    let length = if rest.starts_with(|ch: char| ch.is_ascii_digit()) {
         1
     } else {
         rest.find(is_end).unwrap_or(rest.len())
@@ -115,7 +115,7 @@ pub(super) fn split_at_variable(text: &str) -> Option<(&str, &str, &str)> {
     Some((before, name, after))
 }
 
-/// The `map` and `geo` blocks, by the variable that each defines. Of two for one variable, nginx uses the last.
+/// Indexes `map` and `geo` blocks by the variable that they define. As in nginx, the last definition wins.
 pub(super) fn maps_by_name(http: &[Directive]) -> BTreeMap<String, &Directive> {
     let maps = http
         .iter()

@@ -1,4 +1,4 @@
-//! Reads the zones of `limit_req`. All limits of a zone share one count.
+//! Reads nginx `limit_req` zones. All limits that use a zone share its counters.
 
 use super::scope::Scope;
 use super::syntax::Directive;
@@ -11,8 +11,7 @@ pub(super) fn burst_of(limit: &Directive) -> u32 {
         .unwrap_or(0)
 }
 
-/// Returns the largest burst of each zone. nginx has one count for a zone, and `rate-limit` shares one only between
-/// entries with equal settings. A smaller burst becomes a `reserve`.
+/// Returns the largest burst of each zone. `rate-limit` plugins share counters only if their settings are equal, so all use the largest burst and express smaller ones with `reserve`.
 pub(super) fn largest_bursts(http: &[Directive]) -> BTreeMap<&str, u32> {
     let mut by_zone = BTreeMap::new();
     let mut pending = Vec::from_iter(http);
@@ -28,7 +27,7 @@ pub(super) fn largest_bursts(http: &[Directive]) -> BTreeMap<&str, u32> {
     by_zone
 }
 
-/// Returns the keys of the zones that limit the requests of a block. A `map` can exempt requests by an empty key.
+/// Returns the keys of the zones that apply to a block. A `map` can exempt requests by producing an empty key.
 pub(super) fn keys(scope: &Scope<'_>) -> Vec<String> {
     let limits = enforced_limits(scope);
     let is_used = |zone: &&Directive| {

@@ -1,10 +1,10 @@
-//! The values of `proxy.global_headers`, which were text also without quotation marks.
+//! Preserves `proxy.global_headers` values from DGate 1 and 2, which treated unquoted values as strings.
 
 use dgate_cli::translate::table::text;
 use dgate_model::config::{Format, Node, parse};
 use serde_json::Value;
 
-/// The file as JSON, with these values as they are spelt in `source`: `007` is not 7.
+/// Converts the file to JSON, keeping header values as written in `source`, so that `007` does not become 7.
 pub(crate) fn with_text_headers(tree: &Node, source: &str) -> Value {
     const HEADERS: &str = "/proxy/global_headers";
     let mut old = tree.to_json();
@@ -18,7 +18,7 @@ pub(crate) fn with_text_headers(tree: &Node, source: &str) -> Value {
                 .nth(span.line.checked_sub(1)?)?;
             let rest = line.chars().skip(span.col.checked_sub(1)?);
             let word: String = rest.take_while(|next| !" \t,}".contains(*next)).collect();
-            // An alias has another text at its position.
+            // For a YAML alias, the source text at this position is not the value.
             (parse(&word, Format::Yaml).ok()?.to_json() == *value).then_some(word)
         };
         if value.is_number() || value.is_boolean() {

@@ -1,4 +1,4 @@
-//! The formats of DGate 1 and 2: their configuration file and their Admin API. `translate` has their resources.
+//! Imports from DGate 1 and 2, using either a configuration file or the Admin API. Resources are converted by `dgate_cli::translate`.
 
 mod headers;
 mod running;

@@ -1,4 +1,4 @@
-//! Reads the resources of a running DGate 1 or 2 from its Admin API. It sends only `GET`, and follows no redirect.
+//! Reads the resources of a running DGate 1 or 2 from its Admin API. Only `GET` requests are sent, and redirects are not followed.
 
 use data_encoding::BASE64;
 use dgate_cli::commands::{Failure, sanitize, tls};
@@ -15,18 +15,18 @@ use std::time::Duration;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Time limit for one request with its response body.
+/// The timeout for one request, including its response body.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Limit for all responses together, in bytes.
+/// The maximum total size of all responses, in bytes.
 const MAX_BYTES: u64 = 512 * 1024 * 1024;
 
-/// Number of documents that one request asks for.
+/// The number of documents requested per page.
 const PAGE_SIZE: usize = 1000;
 
 const HINT: &str = "use the address of the Admin API of DGate 1 or 2, such as http://127.0.0.1:9080; credentials go into --auth or --key";
 
-/// The Admin API of an old gateway.
+/// An Admin API client for DGate 1 or 2.
 pub(crate) struct OldGateway {
     agent: ureq::Agent,
     base: String,
@@ -146,7 +146,7 @@ impl OldGateway {
             }
             let (page, _) = self.parse_list(&path, status, body)?;
             let count_before = all.len();
-            // It also omits the last document of a page, so pages overlap.
+            // Version 1 also omits the last document of a page, so pages must overlap.
             start += page.len().min(PAGE_SIZE - 1);
             all.extend(
                 page.into_iter()
@@ -163,7 +163,7 @@ impl OldGateway {
         self.parse_list(path, status, body)
     }
 
-    /// The list in a response. Its envelope tells the version.
+    /// Parses a list response and detects the gateway version from its envelope.
     fn parse_list(
         &self,
         path: &str,
@@ -196,7 +196,7 @@ impl OldGateway {
         }
     }
 
-    /// The status, and the body as JSON or null.
+    /// Sends a request and returns the status and JSON body, which is null if it cannot be parsed.
     fn get(&self, path: &str) -> Result<(u16, Value), Failure> {
         let failed = |error| match error {
             ureq::Error::BodyExceedsLimit(_) => {

@@ -1,4 +1,4 @@
-//! The configuration file of DGate 1 and 2.
+//! Translates a DGate 1 or 2 configuration file.
 
 use dgate_cli::translate::Notes;
 use dgate_cli::translate::OldVersion;
@@ -45,7 +45,7 @@ const SETTINGS: &Table = &[
     ("admin.jwt_auth", With("_admin.jwt", |_| true.into())),
 ];
 
-/// Fields that only version 2 spells like this.
+/// Substrings that occur only in version 2 configurations.
 const VERSION_2_SPELLINGS: [&str; 8] = [
     "/:",
     "payloadFile\"",
@@ -57,7 +57,7 @@ const VERSION_2_SPELLINGS: [&str; 8] = [
     "/**\"",
 ];
 
-/// Translates a file. Without `origin`, its fields tell the version.
+/// Translates a file. If `origin` is `None`, the version is detected from the contents.
 pub(crate) fn file(
     old: &Value,
     origin: Option<OldVersion>,
@@ -68,17 +68,17 @@ pub(crate) fn file(
     }
     let origin = origin.unwrap_or_else(|| guess_origin(old, notes));
     let mut new = translate(old, &[SETTINGS], "", notes);
-    // The table parks the fields that need more than a new name under names that start with `_`.
-    let mut parked = |name| take(&mut new, name).unwrap_or_default();
-    let json = parked("_json");
-    let storage = parked("_storage");
-    let proxy = parked("_proxy");
-    let allow = parked("_allow");
-    let hosts = parked("_hosts");
-    let redirect = parked("_redirect");
-    let mut resources = parked("_resources");
-    let transport = parked("_transport");
-    let mut old_admin = parked("_admin");
+    // Fields that need more than a rename are stored under temporary names that start with `_`.
+    let mut take_temporary = |name| take(&mut new, name).unwrap_or_default();
+    let json = take_temporary("_json");
+    let storage = take_temporary("_storage");
+    let proxy = take_temporary("_proxy");
+    let allow = take_temporary("_allow");
+    let hosts = take_temporary("_hosts");
+    let redirect = take_temporary("_redirect");
+    let mut resources = take_temporary("_resources");
+    let transport = take_temporary("_transport");
+    let mut old_admin = take_temporary("_admin");
     new["version"] = 1.into();
     match json {
         Value::Null => {}
@@ -124,7 +124,7 @@ pub(crate) fn file(
         return Err("proxy.init_resources must be a map of lists".into());
     }
     note_unknown_kinds(&resources, notes);
-    // Version 2 tried the routes in the order of its database. In memory, that order was random.
+    // Version 2 tried routes in database order, which was random with in-memory storage.
     if origin == OldVersion::Two
         && storage == "file"
         && let Some(routes) = resources.get_mut("routes").and_then(Value::as_array_mut)
@@ -140,7 +140,7 @@ pub(crate) fn file(
     Ok(new)
 }
 
-/// Notes the fields of `client_transport`, none of which carries over.
+/// Reports the `client_transport` fields, none of which are translated.
 fn note_transport(transport: &Value, notes: &mut Notes) {
     for (field, value) in transport
         .as_object()
@@ -176,7 +176,7 @@ fn note_unknown_kinds(resources: &Value, notes: &mut Notes) {
 }
 
 fn guess_origin(old: &Value, notes: &mut Notes) -> OldVersion {
-    // Sources and data may contain anything.
+    // Ignore module source code and documents, which may contain arbitrary strings.
     let lists = &old["proxy"]["init_resources"];
     let modules = one_or_many(&lists["modules"])
         .iter()
@@ -198,7 +198,7 @@ fn guess_origin(old: &Value, notes: &mut Notes) -> OldVersion {
     OldVersion::One
 }
 
-/// Sets the address and the authentication. The Admin API is off if it was off, or if its authentication is lost.
+/// Configures the Admin API's address and authentication. The API is disabled if it was disabled before or its authentication cannot be translated.
 fn admin(new: &mut Value, old: &Value, exists: bool, notes: &mut Notes) -> Result<(), String> {
     let configured = ["basic", "key", "jwt"]
         .into_iter()
@@ -307,7 +307,7 @@ fn redirects(resources: &mut Value, hosts: &[Value], notes: &mut Notes) {
     }
 }
 
-/// Notes each `$(command)`, which the old versions ran in a shell.
+/// Reports each `$(command)`, which versions 1 and 2 ran in a shell.
 fn note_commands(new: &Value, at: &str, notes: &mut Notes) {
     match new {
         Value::String(text) if text.contains("$(") => notes.access(

@@ -1,18 +1,18 @@
-//! An OpenAPI document: its version, the places of its errors, and the targets of its `$ref`.
+//! Wraps a parsed OpenAPI document to check its version, resolve `$ref` values and report errors with line numbers.
 
-use crate::draft::Place;
+use crate::draft::SourcePos;
 use dgate_model::config::{Key, Node, Span, Value};
 use dgate_pattern::path::decode;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// The longest chain of `$ref`.
+/// The maximum length of a `$ref` chain.
 const MAX_REFERENCES: usize = 32;
 
 pub(super) struct Document<'a> {
     file: String,
     pub(super) root: &'a Node,
-    /// The entries below `components` by their pointers, because a search in a map takes as long as the map is.
+    /// An index of `components` by JSON pointer, because `Node` map lookups take linear time.
     components: BTreeMap<String, &'a Node>,
 }
 
@@ -35,18 +35,18 @@ impl<'a> Document<'a> {
         Ok(document)
     }
 
-    pub(super) fn place(&self, span: Span) -> Place {
-        Place {
+    pub(super) fn source_pos(&self, span: Span) -> SourcePos {
+        SourcePos {
             file: self.file.clone(),
             line: span.line.max(1),
         }
     }
 
     pub(super) fn error(&self, span: Span, problem: &str) -> String {
-        format!("{}: {problem}", self.place(span))
+        format!("{}: {problem}", self.source_pos(span))
     }
 
-    /// The target of the value of a `$ref`. It is missing if it is outside of the file.
+    /// Resolves one `$ref` value. Returns `None` for an external reference.
     fn target(&self, reference: &Node) -> Result<Option<&'a Node>, String> {
         let text = reference.as_str().ok_or_else(|| {
             self.error(reference.span, "`$ref` must be a string: put it in quotes")
@@ -68,7 +68,7 @@ impl<'a> Document<'a> {
         }
     }
 
-    /// Follows `$ref` to its end. The result is missing if that is outside of the file.
+    /// Follows a `$ref` chain. Returns `None` if it reaches an external reference.
     pub(super) fn resolve<'b>(&self, start: &'b Node) -> Result<Option<&'b Node>, String>
     where
         'a: 'b,
@@ -87,7 +87,7 @@ impl<'a> Document<'a> {
     }
 }
 
-/// The entries of a map. Other values have none.
+/// Returns a map's entries, or an empty slice for other values.
 pub(super) fn entries(node: &Node) -> &[(Key, Node)] {
     match &node.value {
         Value::Map(entries) => entries,
@@ -95,7 +95,7 @@ pub(super) fn entries(node: &Node) -> &[(Key, Node)] {
     }
 }
 
-/// The items of a list. Other values have none.
+/// Returns a list's items, or an empty slice for other values.
 pub(super) fn items(node: &Node) -> &[Node] {
     match &node.value {
         Value::List(items) => items,

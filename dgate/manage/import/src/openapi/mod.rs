@@ -1,4 +1,4 @@
-//! Translates a description in OpenAPI 3: each operation becomes a route to its first server.
+//! Translates an OpenAPI 3 document. Each operation becomes a route to its first server.
 
 mod document;
 mod names;
@@ -8,7 +8,7 @@ mod servers;
 #[cfg(test)]
 mod tests;
 
-use super::draft::{Draft, Kind, Place, Remark, closes_route};
+use super::draft::{Draft, ImportWarning, Kind, SourcePos, has_blocking_warning};
 use dgate_model::config::{Key, Node, openapi};
 use document::{Document, entries};
 use names::UnnamedRoute;
@@ -21,7 +21,7 @@ const METHODS: [&str; 9] = [
     "get", "put", "post", "delete", "options", "head", "patch", "trace", "query",
 ];
 
-/// The operation of AWS for all methods.
+/// The AWS API Gateway extension for an operation that matches all methods.
 const ANY_METHOD: &str = "x-amazon-apigateway-any-method";
 
 const MAX_OPERATIONS: usize = 20_000;
@@ -54,12 +54,12 @@ impl Options<'_> {
     }
 }
 
-/// Swagger 2 counts too, so that it gets its own error.
+/// Detects OpenAPI documents. Swagger 2 is included so that it gets a specific error.
 pub(super) fn recognizes(tree: &Node) -> bool {
     tree.get("openapi").is_some() || tree.get("swagger").is_some()
 }
 
-/// The error has the form `file:line: message`.
+/// Translates a document. Errors have the form `file:line: message`.
 pub(super) fn translate(file: &Path, mut tree: Node, options: &Options) -> Result<Draft, String> {
     let embedded = openapi::embed_references(file, &mut tree)
         .map_err(|cause| format!("{}: {cause}", file.display()))?;
@@ -69,9 +69,9 @@ pub(super) fn translate(file: &Path, mut tree: Node, options: &Options) -> Resul
         routes: Vec::new(),
         servers: Servers::new(&document, options.upstream, options.plugin(&document)?)?,
         draft: Draft::default(),
-        lines_of_routes: BTreeMap::new(),
+        route_lines: BTreeMap::new(),
         security_note: None,
-        open_paths: BTreeMap::new(),
+        preflight_targets: BTreeMap::new(),
         first_closed: None,
     };
     for (path, item) in tree.get("paths").map_or(&[][..], entries) {
@@ -79,7 +79,7 @@ pub(super) fn translate(file: &Path, mut tree: Node, options: &Options) -> Resul
             translation.add_path(path, item)?;
         }
     }
-    if translation.lines_of_routes.is_empty() {
+    if translation.route_lines.is_empty() {
         let span = tree.entry("paths").map_or(tree.span, |(key, _)| key.span);
         let problem = "`paths` has no operation that can become a route; if it refers to other files, check that they exist";
         return Err(document.error(span, problem));
@@ -87,15 +87,15 @@ pub(super) fn translate(file: &Path, mut tree: Node, options: &Options) -> Resul
     for (span, text) in embedded.unresolved {
         translation
             .draft
-            .remarks
-            .push(Remark::note(&document.place(span), text));
+            .warnings
+            .push(ImportWarning::note(&document.source_pos(span), text));
     }
     names::add_routes(
         &mut translation.draft,
         std::mem::take(&mut translation.routes),
     );
     translation.add_preflights();
-    translation.draft.remarks.extend(translation.security_note);
+    translation.draft.warnings.extend(translation.security_note);
     Ok(translation.draft)
 }
 
@@ -104,32 +104,35 @@ struct Translation<'a> {
     routes: Vec<UnnamedRoute>,
     servers: Servers<'a>,
     draft: Draft,
-    /// By method and shape of the path.
-    lines_of_routes: BTreeMap<(String, String), usize>,
-    security_note: Option<Remark>,
-    /// The first operation of each path, by the shape of the path.
-    open_paths: BTreeMap<String, OpenPath>,
-    /// The place of the first operation whose route answers 500.
-    first_closed: Option<Place>,
+    /// The source line of each operation, keyed by method and path shape (the pattern without parameter names).
+    route_lines: BTreeMap<(String, String), usize>,
+    security_note: Option<ImportWarning>,
+    /// The first operation for each path shape.
+    preflight_targets: BTreeMap<String, PreflightTarget>,
+    /// The position of the first operation whose route fails closed.
+    first_closed: Option<SourcePos>,
 }
 
-struct OpenPath {
+struct PreflightTarget {
     pattern: String,
     service: String,
 }
 
 impl Translation<'_> {
-    /// Documents rarely list `OPTIONS`, but browsers need the upstream's answer to their CORS preflights.
+    /// Adds routes that forward CORS preflights, because documents rarely list `OPTIONS` operations.
     fn add_preflights(&mut self) {
-        // The pattern of an open path could match a closed one too.
-        if let Some(place) = &self.first_closed {
+        // A preflight pattern could also match a path that must fail closed.
+        if let Some(source_pos) = &self.first_closed {
             let text = "preflights get no route: add the plugin `cors` if browsers call this API from other origins";
-            return self.draft.remarks.push(Remark::note(place, text));
+            return self
+                .draft
+                .warnings
+                .push(ImportWarning::note(source_pos, text));
         }
         let mut by_service = BTreeMap::<&str, Vec<&str>>::new();
-        for (shape, path) in &self.open_paths {
+        for (shape, path) in &self.preflight_targets {
             let has_route = ["OPTIONS", "ANY"].into_iter().any(|method| {
-                self.lines_of_routes
+                self.route_lines
                     .contains_key(&(method.to_owned(), shape.clone()))
             });
             if !has_route {
@@ -155,21 +158,25 @@ impl Translation<'_> {
     }
 
     fn add_path(&mut self, path: &Key, item: &Node) -> Result<(), String> {
-        let place = self.document.place(path.span);
+        let source_pos = self.document.source_pos(path.span);
         if !path.text.starts_with('/') {
             return Err(self.document.error(path.span, "a path must begin with `/`"));
         }
         let Some(referred) = self.document.resolve(item)? else {
             let text = format!("`{}` is left out: its `$ref` cannot be followed", path.text);
-            self.draft.remarks.push(Remark::note(&place, text));
+            self.draft
+                .warnings
+                .push(ImportWarning::note(&source_pos, text));
             return Ok(());
         };
         let Some(template) = paths::Template::parse(&path.text) else {
             let text = format!("`{}` is left out: the path is invalid", path.text);
-            self.draft.remarks.push(Remark::note(&place, text));
+            self.draft
+                .warnings
+                .push(ImportWarning::note(&source_pos, text));
             return Ok(());
         };
-        // Operations can stand beside a `$ref`.
+        // A path item may define operations in addition to its `$ref`.
         let own = entries(item).iter();
         let inherited = entries(referred)
             .iter()
@@ -189,7 +196,7 @@ impl Translation<'_> {
         Ok(())
     }
 
-    /// `owners` are the operation, and what it inherits servers from.
+    /// Adds the route for an operation. `owners` contains the operation, its path item and the path item's `$ref` target.
     fn add_operation(
         &mut self,
         template: &paths::Template,
@@ -197,38 +204,41 @@ impl Translation<'_> {
         owners: [&Node; 3],
     ) -> Result<(), String> {
         let operation = owners[0];
-        let place = self.document.place(key.span);
+        let source_pos = self.document.source_pos(key.span);
         let method = match key.text.as_str() {
             ANY_METHOD => "ANY".to_owned(),
             name => name.to_ascii_uppercase(),
         };
         let identity = (method.clone(), template.shape.clone());
-        if let Some(line) = self.lines_of_routes.get(&identity) {
+        if let Some(line) = self.route_lines.get(&identity) {
             let text = format!(
                 "`{method} {}` is left out: the operation in line {line} gets the same requests",
                 template.pattern
             );
-            self.draft.remarks.push(Remark::note(&place, text));
+            self.draft
+                .warnings
+                .push(ImportWarning::note(&source_pos, text));
             return Ok(());
         }
-        self.lines_of_routes.insert(identity, place.line);
-        if self.lines_of_routes.len() > MAX_OPERATIONS {
+        self.route_lines.insert(identity, source_pos.line);
+        if self.route_lines.len() > MAX_OPERATIONS {
             return Err(format!(
-                "{place}: the file has more than {MAX_OPERATIONS} operations: split it"
+                "{source_pos}: the file has more than {MAX_OPERATIONS} operations: split it"
             ));
         }
-        let mut remarks = Vec::new();
+        let mut warnings = Vec::new();
         if template.had_query {
-            remarks.push(Remark::note(&place, "the path ends before its `?` or `#`"));
+            warnings.push(ImportWarning::note(
+                &source_pos,
+                "the path ends before its `?` or `#`",
+            ));
         }
-        remarks.extend(security::of_other_gateways(self.document, &owners)?);
-        if self.security_note.is_none() && !closes_route(&remarks) {
+        warnings.extend(security::other_gateway_warnings(self.document, &owners)?);
+        if self.security_note.is_none() && !has_blocking_warning(&warnings) {
             self.security_note = security::note(self.document, operation);
         }
-        let wish = match operation.get("operationId").and_then(Node::as_str) {
-            Some(id) if id.contains(|letter: char| letter.is_ascii_alphanumeric()) => {
-                separate_words(id)
-            }
+        let preferred_name = match operation.get("operationId").and_then(Node::as_str) {
+            Some(id) if id.contains(|ch: char| ch.is_ascii_alphanumeric()) => separate_words(id),
             _ => separate_words(&format!("{method} {}", template.pattern)),
         };
         let mut route = json!({
@@ -238,34 +248,34 @@ impl Translation<'_> {
         if key.text != ANY_METHOD {
             route["methods"] = json!([method]);
         }
-        if closes_route(&remarks) {
-            self.first_closed.get_or_insert(place.clone());
+        if has_blocking_warning(&warnings) {
+            self.first_closed.get_or_insert(source_pos.clone());
         }
-        self.open_paths
+        self.preflight_targets
             .entry(template.shape.clone())
-            .or_insert_with(|| OpenPath {
+            .or_insert_with(|| PreflightTarget {
                 pattern: template.pattern.clone(),
                 service: route["service"].as_str().unwrap_or_default().to_owned(),
             });
         self.routes.push(UnnamedRoute {
             fields: route,
-            remarks,
-            place,
-            wish,
+            warnings,
+            source_pos,
+            preferred_name,
             identity: format!("{method} {}", template.shape),
         });
         Ok(())
     }
 }
 
-/// Makes `list Pets` of `listPets`.
+/// Splits camel case into words: `listPets` becomes `list Pets`.
 fn separate_words(name: &str) -> String {
     let mut out = String::new();
-    for letter in name.chars() {
-        if letter.is_ascii_uppercase() && out.ends_with(|last: char| last.is_ascii_lowercase()) {
+    for ch in name.chars() {
+        if ch.is_ascii_uppercase() && out.ends_with(|last: char| last.is_ascii_lowercase()) {
             out.push(' ');
         }
-        out.push(letter);
+        out.push(ch);
     }
     out
 }

@@ -1,13 +1,13 @@
-//! Turns the template of a path into a pattern.
+//! Converts an OpenAPI path template into a route pattern.
 
 use dgate_pattern::path::normalize;
 use dgate_pattern::route::Pattern;
 
 pub(super) struct Template {
     pub(super) pattern: String,
-    /// The pattern without the names of its parameters. Routes with the same one conflict.
+    /// The pattern without parameter names. Routes with the same shape conflict.
     pub(super) shape: String,
-    /// Some files tell operations apart by a `?` or `#`, which no path can have.
+    /// Whether a `?` or `#` suffix was removed. Some documents use one to distinguish operations.
     pub(super) had_query: bool,
 }
 
@@ -20,17 +20,17 @@ impl Template {
             had_query: written.contains(['?', '#']),
         };
         let mut names = Vec::new();
-        // `{?page}` is a query in the templates of RFC 6570.
+        // `{?page}` is an RFC 6570 query expansion.
         let mut rest = path.trim_end_matches('{');
         while let Some((text, after)) = rest.split_once('{') {
             let (name, after) = after.split_once('}')?;
             rest = after;
             template.push_text(text);
-            // Two parameters without a text between them match what one does.
+            // Adjacent parameters match the same paths as a single parameter.
             if template.pattern.ends_with('}') {
                 continue;
             }
-            // `{proxy+}` of AWS and `{*path}` take the rest of the path.
+            // AWS's `{proxy+}` and `{*path}` capture the rest of the path.
             let takes_rest = (name.ends_with('+') || name.starts_with('*'))
                 && rest.is_empty()
                 && template.pattern.ends_with('/');
@@ -53,7 +53,7 @@ impl Template {
 }
 
 fn unused_name(written: &str, used: &[String]) -> String {
-    let is_other = |letter: char| !letter.is_ascii_alphanumeric() && !matches!(letter, '_' | '-');
+    let is_other = |ch: char| !ch.is_ascii_alphanumeric() && !matches!(ch, '_' | '-');
     let stem = match written.trim_matches(is_other) {
         "" => "value".to_owned(),
         name => name.replace(is_other, "_"),

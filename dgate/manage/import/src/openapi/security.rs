@@ -1,11 +1,12 @@
-//! Says what becomes of `security`. Usually the upstream checks it. If the file is written for another gateway, that one
-//! may have done so, and the routes are closed.
+//! Produces warnings about OpenAPI `security` requirements.
+//!
+//! The upstream usually enforces them. If the document targets another gateway, that gateway may have enforced them instead, so the routes fail closed.
 
 use super::document::{Document, entries, items};
-use crate::draft::Remark;
+use crate::draft::ImportWarning;
 use dgate_model::config::{Key, Node};
 
-/// The beginnings of the extensions with which other gateways restrict access.
+/// Prefixes of the extensions that other gateways use for access control.
 const EXTENSIONS: [&str; 18] = [
     "x-kong-plugin-",
     "x-kong-security-",
@@ -27,7 +28,7 @@ const EXTENSIONS: [&str; 18] = [
     "x-zuplo-route",
 ];
 
-/// The beginnings of all extensions of gateways that may check `security` without one of [`EXTENSIONS`].
+/// Extension prefixes that identify gateways which may enforce `security` without any of [`EXTENSIONS`].
 const GATEWAYS: [&str; 8] = [
     "x-amazon-apigateway-",
     "x-apisix-",
@@ -39,7 +40,7 @@ const GATEWAYS: [&str; 8] = [
     "x-yc-apigateway",
 ];
 
-/// With these fields, the defaults for Kong's routes and services may restrict access.
+/// Fields in Kong's route and service defaults that may restrict access.
 const KONG_RESTRICTIONS: [&str; 7] = [
     "plugins",
     "hosts",
@@ -50,20 +51,20 @@ const KONG_RESTRICTIONS: [&str; 7] = [
     "$ref",
 ];
 
-pub(super) fn note(document: &Document, operation: &Node) -> Option<Remark> {
+pub(super) fn note(document: &Document, operation: &Node) -> Option<ImportWarning> {
     let (key, requirements) = operation
         .entry("security")
         .or(document.root.entry("security"))?;
     scheme_names(requirements).next()?;
     let text = "`security` is left to the upstream, which gets the credentials. To check them here, add a plugin such as `key-auth` or `jwt`";
-    Some(Remark::note(&document.place(key.span), text))
+    Some(ImportWarning::note(&document.source_pos(key.span), text))
 }
 
-/// `owners` are the operation and its path.
-pub(super) fn of_other_gateways(
+/// Returns blocking warnings for access control that another gateway enforced. `owners` contains the operation and its path items.
+pub(super) fn other_gateway_warnings(
     document: &Document,
     owners: &[&Node],
-) -> Result<Vec<Remark>, String> {
+) -> Result<Vec<ImportWarning>, String> {
     let root = document.root;
     let mut nodes = [owners, &[root]].concat();
     let security = nodes.iter().find_map(|node| node.entry("security"));
@@ -74,7 +75,7 @@ pub(super) fn of_other_gateways(
             nodes.extend(document.resolve(scheme)?);
         }
     }
-    let mut remarks = Vec::new();
+    let mut warnings = Vec::new();
     let mut is_for_gateway = false;
     for (key, value) in nodes.into_iter().flat_map(entries) {
         is_for_gateway |= GATEWAYS.iter().any(|start| key.text.starts_with(start));
@@ -85,20 +86,23 @@ pub(super) fn of_other_gateways(
             "`{}` is for another gateway, and has no translation",
             key.text
         );
-        let remark = Remark::access(&document.place(key.span), text);
-        if !remarks.contains(&remark) {
-            remarks.push(remark);
+        let warning = ImportWarning::blocking(&document.source_pos(key.span), text);
+        if !warnings.contains(&warning) {
+            warnings.push(warning);
         }
     }
     if let Some((key, requirements)) = security
         && is_for_gateway
-        && remarks.is_empty()
+        && warnings.is_empty()
         && needs_credentials(requirements)
     {
         let text = "this file is for another gateway, which may have checked `security`: add a plugin such as `key-auth` or `jwt`";
-        remarks.push(Remark::access(&document.place(key.span), text));
+        warnings.push(ImportWarning::blocking(
+            &document.source_pos(key.span),
+            text,
+        ));
     }
-    Ok(remarks)
+    Ok(warnings)
 }
 
 fn may_restrict_access(extension: &str, value: &Node) -> bool {
@@ -113,7 +117,7 @@ fn may_restrict_access(extension: &str, value: &Node) -> bool {
     EXTENSIONS.iter().any(|start| extension.starts_with(start))
 }
 
-/// An empty alternative makes them optional.
+/// Returns whether credentials are required. An empty alternative makes them optional.
 fn needs_credentials(requirements: &Node) -> bool {
     let alternatives = items(requirements);
     !alternatives.is_empty()

@@ -1,4 +1,4 @@
-//! Creates a service for each server that an operation uses. The upstream gets the server's path, then the operation's.
+//! Creates a service for each OpenAPI server in use. The upstream path is the server's path followed by the operation's path.
 
 use super::document::{Document, entries, items};
 use crate::draft::{Draft, Kind};
@@ -6,15 +6,15 @@ use dgate_model::config::Node;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-const NAME_THE_UPSTREAM: &str = "name the upstream, as in --upstream http://127.0.0.1:3000";
+const UPSTREAM_HINT: &str = "name the upstream, as in --upstream http://127.0.0.1:3000";
 
-/// Each service has its own copy of the document.
+/// Limits the total size of embedded documents, because each service contains a copy.
 const MAX_EMBEDDED_BYTES: usize = 32 << 20;
 
 struct Url {
-    /// The scheme and the host. A relative URL has none.
+    /// The scheme and host, or `None` for a relative URL.
     origin: Option<String>,
-    /// Without a final slash.
+    /// The path without a trailing slash.
     path: String,
 }
 
@@ -46,7 +46,7 @@ impl<'a> Servers<'a> {
         })
     }
 
-    /// The name of the service for an operation. The first of `owners` that has servers decides, or else the file.
+    /// Returns the service name for an operation, using the first of `owners` that defines `servers`, or the document's default.
     pub(super) fn service(
         &mut self,
         owners: &[&Node],
@@ -60,8 +60,8 @@ impl<'a> Servers<'a> {
         let title = self.document.root.at("/info/title").and_then(Node::as_str);
         let address = url.split_once("://").map_or("", |(_, address)| address);
         let title = title.filter(|title| own_server.is_none() && title.is_ascii());
-        let wish = title.unwrap_or(address);
-        let name = draft.reserve_name(Kind::Service, wish);
+        let preferred_name = title.unwrap_or(address);
+        let name = draft.reserve_name(Kind::Service, preferred_name);
         let mut service = json!({"name": name, "urls": [url]});
         if let Some(plugin) = &self.plugin {
             let size = plugin["config"]["document"].as_str().map_or(0, str::len);
@@ -101,7 +101,7 @@ impl<'a> Servers<'a> {
             let span = own_server
                 .or(main_server)
                 .map_or(root.span, |server| server.span);
-            return Err(self.document.error(span, &format!("the first server is missing, or its URL has no `http://` or `https://`: {NAME_THE_UPSTREAM}")));
+            return Err(self.document.error(span, &format!("the first server is missing, or its URL has no `http://` or `https://`: {UPSTREAM_HINT}")));
         };
         let with_path = own.as_ref().or(upstream.filter(|url| !url.path.is_empty()));
         Ok(format!("{origin}{}", with_path.unwrap_or(&main).path))
@@ -130,7 +130,7 @@ impl<'a> Servers<'a> {
         if url.path.contains('{') {
             return Err(self.document.error(
                 server.span,
-                &format!("a variable of the server has no `default`: {NAME_THE_UPSTREAM}/v1"),
+                &format!("a variable of the server has no `default`: {UPSTREAM_HINT}/v1"),
             ));
         }
         url.origin = url.origin.filter(|origin| !origin.contains('{'));

@@ -1,4 +1,4 @@
-//! Tests of the translation. `tests/it/client/import_openapi.rs` sends requests to its output.
+//! Unit tests for the OpenAPI import. `tests/it/client/import_openapi.rs` tests the output with real requests.
 
 use super::Options;
 use dgate_model::config::{Format, parse};
@@ -22,7 +22,7 @@ fn resources(output: &str) -> Value {
 }
 
 #[test]
-fn any_name_of_a_parameter_becomes_a_valid_one() {
+fn parameter_names_are_sanitized() {
     let long = "/{organization_subscription_identifier_of_the_tenant}";
     let cases = [
         ("/a/{user-id}", "/a/{user-id}"),
@@ -43,7 +43,7 @@ fn any_name_of_a_parameter_becomes_a_valid_one() {
 }
 
 #[test]
-fn of_two_paths_with_the_same_shape_the_first_stays() {
+fn the_first_of_two_equivalent_paths_wins() {
     let paths = "paths:\n  /a/{id}: {get: {operationId: showPet}}\n  /a/{name}: {get: {}, put: {}}";
     let output = translate(&format!("{HEAD}{paths}"), None).unwrap();
     let routes = resources(&output)["routes"].take();
@@ -125,7 +125,7 @@ components: {securitySchemes: {key: {type: apiKey}, lambda: {x-amazon-apigateway
 }
 
 #[test]
-fn a_file_for_another_gateway_closes_what_that_one_guards() {
+fn operations_protected_by_another_gateway_fail_closed() {
     let cases = [
         (
             "security: [{key: []}], x-amazon-apigateway-integration: {}",
@@ -137,10 +137,10 @@ fn a_file_for_another_gateway_closes_what_that_one_guards() {
         ("x-kong-route-defaults: {plugins: [{name: acl}]}", true),
         ("x-kong-route-defaults: {preserve_host: true}", false),
     ];
-    for (fields, is_closed) in cases {
+    for (fields, fails_closed) in cases {
         let rest = format!("paths: {{/a: {{get: {{{fields}}}}}}}");
         let output = translate(&format!("{HEAD}{rest}"), None).unwrap();
-        assert_eq!(output.contains("returns 500"), is_closed, "{fields}");
+        assert_eq!(output.contains("returns 500"), fails_closed, "{fields}");
     }
 }
 
@@ -166,7 +166,7 @@ fn a_bound_beyond_64_bits_is_rounded() {
 }
 
 #[test]
-fn a_broken_file_gets_its_line() {
+fn errors_include_the_line_number() {
     let cases = [
         (
             "\nswagger: '2.0'".to_owned(),

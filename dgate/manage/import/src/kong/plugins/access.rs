@@ -1,41 +1,45 @@
-//! The plugins that refuse requests by group, address or body.
+//! Translates Kong's `acl`, `ip-restriction` and `request-validator` plugins.
 
-use super::Reader;
+use super::PluginTranslator;
 use crate::kong::consumers::group_name;
 use crate::kong::set_list;
 use serde_json::{Value, json};
 
-pub(super) fn acl(reader: &mut Reader) -> Result<(), String> {
-    reader.knows("allow deny whitelist blacklist hide_groups_header include_consumer_groups always_use_authenticated_groups");
+pub(super) fn acl(translator: &mut PluginTranslator) -> Result<(), String> {
+    translator.check_fields("allow deny whitelist blacklist hide_groups_header include_consumer_groups always_use_authenticated_groups");
     for field in ["include_consumer_groups", "always_use_authenticated_groups"] {
-        if reader.config.flag(field, false)? {
-            reader.close(field, &format!("`{field}` has no translation"));
+        if translator.config.flag(field, false)? {
+            translator.fail_closed(field, &format!("`{field}` has no translation"));
         }
     }
-    let config = lists(reader, group_name)?;
-    reader.add("acl", config);
+    let config = lists(translator, group_name)?;
+    translator.add("acl", config);
     Ok(())
 }
 
-pub(super) fn ip_restriction(reader: &mut Reader) -> Result<(), String> {
-    reader.knows("allow deny whitelist blacklist status message");
-    let mut config = lists(reader, str::to_owned)?;
-    if let Some(status) = reader
+pub(super) fn ip_restriction(translator: &mut PluginTranslator) -> Result<(), String> {
+    translator.check_fields("allow deny whitelist blacklist status message");
+    let mut config = lists(translator, str::to_owned)?;
+    if let Some(status) = translator
         .config
         .number("status")?
         .filter(|status| *status != 403)
     {
         config["status"] = json!(status);
     }
-    reader.add("ip-restriction", config);
+    translator.add("ip-restriction", config);
     Ok(())
 }
 
-/// Before Kong 2.1, the lists had other names.
-fn lists(reader: &Reader, convert: fn(&str) -> String) -> Result<Value, String> {
+/// Reads `allow` and `deny`, which were named `whitelist` and `blacklist` before Kong 2.1.
+fn lists(translator: &PluginTranslator, convert: fn(&str) -> String) -> Result<Value, String> {
     let mut config = json!({});
     for (field, old_field) in [("allow", "whitelist"), ("deny", "blacklist")] {
-        let items = [reader.config.texts(field)?, reader.config.texts(old_field)?].concat();
+        let items = [
+            translator.config.strings(field)?,
+            translator.config.strings(old_field)?,
+        ]
+        .concat();
         set_list(
             &mut config,
             field,
@@ -43,42 +47,44 @@ fn lists(reader: &Reader, convert: fn(&str) -> String) -> Result<Value, String> 
         );
     }
     if config == json!({}) {
-        return Err(reader.config.error(
+        return Err(translator.config.error(
             "allow",
-            &format!("is missing: `{}` needs `allow` or `deny`", reader.name),
+            &format!("is missing: `{}` needs `allow` or `deny`", translator.name),
         ));
     }
     Ok(config)
 }
 
-pub(super) fn request_validator(reader: &mut Reader) -> Result<(), String> {
-    reader.knows("body_schema version allowed_content_types verbose_response content_type_parameter_validation");
-    let Some(text) = reader.config.text("body_schema")? else {
-        reader.close("body_schema", "only a `body_schema` has a translation");
+pub(super) fn request_validator(translator: &mut PluginTranslator) -> Result<(), String> {
+    translator.check_fields("body_schema version allowed_content_types verbose_response content_type_parameter_validation");
+    let Some(text) = translator.config.string("body_schema")? else {
+        translator.fail_closed("body_schema", "only a `body_schema` has a translation");
         return Ok(());
     };
-    if reader.config.text("version")? != Some("draft4") {
-        reader.close(
+    if translator.config.string("version")? != Some("draft4") {
+        translator.fail_closed(
             "version",
             "only a schema with `version: draft4` has a translation",
         );
         return Ok(());
     }
     let Ok(Value::Object(mut schema)) = serde_json::from_str(text) else {
-        return Err(reader.config.error("body_schema", "must be a JSON object"));
+        return Err(translator
+            .config
+            .error("body_schema", "must be a JSON object"));
     };
     schema.insert(
         "$schema".into(),
         json!("http://json-schema.org/draft-04/schema#"),
     );
-    let mut types = reader.config.texts("allowed_content_types")?;
+    let mut types = translator.config.strings("allowed_content_types")?;
     for name in &mut types {
         name.truncate(name.find(';').unwrap_or(name.len()));
     }
     if types.is_empty() {
         types.push("application/json".into());
     }
-    reader.add(
+    translator.add(
         "body-validation",
         json!({"body_schema": schema, "content_types": types}),
     );

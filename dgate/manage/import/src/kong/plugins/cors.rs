@@ -1,6 +1,6 @@
-//! `cors`. By default, Kong allows all origins, methods and headers.
+//! Translates Kong's `cors` plugin, which allows all origins, methods and headers by default.
 
-use super::Reader;
+use super::PluginTranslator;
 use crate::kong::set_list;
 use crate::kong::variables::has_variable;
 use crate::regex;
@@ -14,15 +14,15 @@ const ALL_METHODS: [&str; 9] = [
 /// An origin that no browser sends.
 const NO_ORIGIN: &str = "https://none.invalid";
 
-pub(super) fn translate(reader: &mut Reader) -> Result<(), String> {
-    reader.knows("origins methods headers exposed_headers credentials max_age preflight_continue private_network allow_origin_absent");
-    let source = reader.config;
+pub(super) fn translate(translator: &mut PluginTranslator) -> Result<(), String> {
+    translator.check_fields("origins methods headers exposed_headers credentials max_age preflight_continue private_network allow_origin_absent");
+    let source = translator.config;
     let has_credentials = source.flag("credentials", false)?;
-    let mut config = json!({"allow_origins": origins(reader, has_credentials)?});
+    let mut config = json!({"allow_origins": origins(translator, has_credentials)?});
     if has_credentials {
         config["allow_credentials"] = json!(true);
     }
-    let methods = source.texts("methods")?;
+    let methods = source.strings("methods")?;
     // With credentials, browsers do not read `*` as a wildcard.
     let needs_default = methods.is_empty() || methods == ["*"] && has_credentials;
     config["allow_methods"] = if needs_default {
@@ -30,13 +30,13 @@ pub(super) fn translate(reader: &mut Reader) -> Result<(), String> {
     } else {
         json!(methods)
     };
-    let headers = names(&source.texts("headers")?);
+    let headers = names(&source.strings("headers")?);
     if headers.is_empty() || headers.iter().any(|name| name == "*") {
         config["allow_any_header"] = json!(true);
     } else {
         config["allow_headers"] = json!(headers);
     }
-    let mut exposed = names(&source.texts("exposed_headers")?);
+    let mut exposed = names(&source.strings("exposed_headers")?);
     if exposed.iter().any(|name| name == "*") {
         // With credentials, browsers do not read `*` as a wildcard.
         exposed.retain(|name| (name == "*") != has_credentials);
@@ -49,7 +49,7 @@ pub(super) fn translate(reader: &mut Reader) -> Result<(), String> {
         config["max_age"] = json!(age);
     }
     if source.flag("preflight_continue", false)? {
-        reader.note(
+        translator.note(
             "preflight_continue",
             "the gateway responds to preflight requests itself",
         );
@@ -57,11 +57,11 @@ pub(super) fn translate(reader: &mut Reader) -> Result<(), String> {
     if source.flag("private_network", false)? {
         config["allow_private_network"] = json!(true);
     }
-    reader.add("cors", config);
+    translator.add("cors", config);
     Ok(())
 }
 
-/// Kong joins the items with commas, so one item can have several names.
+/// Splits header names at commas. Kong joins the items with commas, so one item may contain several names.
 fn names(items: &[String]) -> Vec<String> {
     let names = items.iter().flat_map(|item| item.split(',')).map(str::trim);
     names
@@ -70,10 +70,13 @@ fn names(items: &[String]) -> Vec<String> {
         .collect()
 }
 
-fn origins(reader: &mut Reader, has_credentials: bool) -> Result<Vec<String>, String> {
-    let written = reader.config.texts("origins")?;
+fn origins(
+    translator: &mut PluginTranslator,
+    has_credentials: bool,
+) -> Result<Vec<String>, String> {
+    let written = translator.config.strings("origins")?;
     if written.is_empty() || written.iter().any(|origin| origin == "*") {
-        // With credentials, Kong repeats the origin of the request.
+        // With credentials, Kong echoes the request's origin.
         let all = if has_credentials { "/.*/" } else { "*" };
         return Ok(vec![all.to_owned()]);
     }
@@ -82,7 +85,7 @@ fn origins(reader: &mut Reader, has_credentials: bool) -> Result<Vec<String>, St
         match origin(text) {
             Some(origin) if origins.contains(&origin) => {}
             Some(origin) => origins.push(origin),
-            None => reader.note(
+            None => translator.note(
                 "origins",
                 &format!(
                     "`{text}` is left out: it is neither an origin nor a valid regular expression"
@@ -103,7 +106,7 @@ fn origin(text: &str) -> Option<String> {
     if text == "null" {
         return Some("/null/".to_owned());
     }
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || ".:/-".contains(letter);
+    let is_plain = |ch: char| ch.is_ascii_alphanumeric() || ".:/-".contains(ch);
     if text.chars().all(is_plain) {
         return plain_origin(text);
     }

@@ -1,6 +1,6 @@
-//! The limits for the rate of requests and for their size.
+//! Translates Kong's rate limiting and request size limiting plugins.
 
-use super::Reader;
+use super::PluginTranslator;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -15,10 +15,10 @@ const WINDOWS: [(&str, i64); 6] = [
     ("year", 365 * DAY),
 ];
 
-/// A rate limit. Its entries depend on the route, and on the limits of consumers.
+/// A parsed rate limit. Its plugin entries are built later, because they depend on the route and on consumer overrides.
 #[derive(Clone)]
 pub(crate) struct Limit {
-    /// The number of requests for each window, in seconds.
+    /// The request limit for each window, keyed by window length in seconds.
     pub(crate) windows: BTreeMap<i64, Value>,
     pub(crate) is_by_service: bool,
     pub(crate) hides_headers: bool,
@@ -27,7 +27,7 @@ pub(crate) struct Limit {
 }
 
 impl Limit {
-    /// Stands for no limit.
+    /// Returns a limit that is effectively unlimited for this window.
     pub(crate) fn unlimited(seconds: i64) -> Value {
         json!(seconds.min(1000) * 1_000_000)
     }
@@ -36,7 +36,7 @@ impl Limit {
         self.settings["by"] == "consumer"
     }
 
-    pub(crate) fn config(&self, seconds: i64, amount: &Value, has_login: bool) -> Value {
+    pub(crate) fn config(&self, seconds: i64, amount: &Value, has_auth: bool) -> Value {
         let mut config = self.settings.clone();
         config["limit"] = amount.as_i64().map_or(amount.clone(), |number| {
             json!(number.min(seconds.saturating_mul(1_000_000)))
@@ -50,9 +50,9 @@ impl Limit {
         if config.get("period").is_some() && config.get("scope").is_none() {
             config["scope"] = json!("node");
         }
-        // Without a consumer, Kong counts by address.
+        // Without a consumer, Kong limits by IP address.
         if self.is_by_consumer()
-            && !has_login
+            && !has_auth
             && let Some(fields) = config.as_object_mut()
         {
             fields.remove("by");
@@ -69,63 +69,68 @@ pub(crate) fn duration(seconds: i64) -> String {
     }
 }
 
-pub(super) fn rate(reader: &mut Reader) -> Result<(), String> {
-    reader.knows(
+pub(super) fn rate(translator: &mut PluginTranslator) -> Result<(), String> {
+    translator.check_fields(
         "second minute hour day month year limit_by header_name path policy fault_tolerant hide_client_headers error_code \
         error_message sync_rate redis redis_host redis_port redis_password redis_username redis_ssl redis_ssl_verify \
         redis_server_name redis_timeout redis_database",
     );
     let mut windows = BTreeMap::new();
     for (field, seconds) in WINDOWS {
-        windows.extend(reader.config.amount(field)?.map(|amount| (seconds, amount)));
+        windows.extend(
+            translator
+                .config
+                .amount(field)?
+                .map(|amount| (seconds, amount)),
+        );
     }
-    set_limit(reader, windows, "limit_by", "policy")
+    set_limit(translator, windows, "limit_by", "policy")
 }
 
-pub(super) fn advanced_rate(reader: &mut Reader) -> Result<(), String> {
-    reader.knows(
+pub(super) fn advanced_rate(translator: &mut PluginTranslator) -> Result<(), String> {
+    translator.check_fields(
         "limit window_size window_type identifier header_name path strategy namespace sync_rate redis dictionary_name \
         lock_dictionary_name hide_client_headers retry_after_jitter_max disable_penalty error_code error_message \
         enforce_consumer_groups",
     );
-    if reader.config.flag("enforce_consumer_groups", false)? {
-        reader.close(
+    if translator.config.flag("enforce_consumer_groups", false)? {
+        translator.fail_closed(
             "enforce_consumer_groups",
             "`enforce_consumer_groups` has no translation",
         );
     }
-    let sizes = reader.config.numbers("window_size")?;
-    let amounts = reader.config.numbers("limit")?;
+    let sizes = translator.config.numbers("window_size")?;
+    let amounts = translator.config.numbers("limit")?;
     if sizes.len() != amounts.len() || sizes.iter().any(|seconds| *seconds <= 0) {
-        return Err(reader.config.error(
+        return Err(translator.config.error(
             "window_size",
             "must have a positive number for each `limit`",
         ));
     }
     if sizes.contains(&MONTH) {
-        reader.note(
+        translator.note(
             "window_size",
             "the window of 30 days becomes a calendar month",
         );
     }
     let windows = sizes.into_iter().zip(amounts.into_iter().map(Value::from));
-    set_limit(reader, windows.collect(), "identifier", "strategy")
+    set_limit(translator, windows.collect(), "identifier", "strategy")
 }
 
 fn set_limit(
-    reader: &mut Reader,
+    translator: &mut PluginTranslator,
     windows: BTreeMap<i64, Value>,
     key_field: &str,
     store_field: &str,
 ) -> Result<(), String> {
-    let config = reader.config;
+    let config = translator.config;
     let is_positive = |amount: &Value| amount.as_i64().is_none_or(|number| number > 0);
     if windows.is_empty() || !windows.values().all(is_positive) {
         return Err(config.error(
             "config",
             &format!(
                 "of `{}` needs limits above 0, such as `minute: 60`",
-                reader.name
+                translator.name
             ),
         ));
     }
@@ -137,27 +142,27 @@ fn set_limit(
             "the limit for {} refills continuously, so it can admit twice as many requests: for a quota, use `period: month`",
             duration(*seconds)
         );
-        reader.note("config", &detail);
+        translator.note("config", &detail);
     }
     let mut settings = json!({});
-    let key = config.text(key_field)?.unwrap_or("consumer");
+    let key = config.string(key_field)?.unwrap_or("consumer");
     match key {
         "ip" => {}
         "consumer" => settings["by"] = json!("consumer"),
         "credential" => {
             settings["by"] = json!("consumer");
-            reader.note(key_field, "the credentials of a consumer share one count");
+            translator.note(key_field, "the credentials of a consumer share one count");
         }
         "service" => settings["by"] = json!("global"),
         "header" => {
-            settings["by"] = json!(format!("header:{}", config.required_text("header_name")?))
+            settings["by"] = json!(format!("header:{}", config.required_string("header_name")?))
         }
-        _ => reader.close(
+        _ => translator.fail_closed(
             key_field,
             &format!("`{key_field}: {key}` has no translation"),
         ),
     }
-    if matches!(config.text(store_field)?, Some("cluster" | "redis")) {
+    if matches!(config.string(store_field)?, Some("cluster" | "redis")) {
         settings["scope"] = json!("cluster");
     }
     if let Some(status) = config.number("error_code")?.filter(|status| *status != 429) {
@@ -168,7 +173,7 @@ fn set_limit(
         settings["legacy_headers"] = json!(true);
     }
     let is_by_service = key == "service";
-    reader.out.limit = Some(Limit {
+    translator.out.limit = Some(Limit {
         windows,
         is_by_service,
         hides_headers,
@@ -177,23 +182,27 @@ fn set_limit(
     Ok(())
 }
 
-pub(super) fn request_size(reader: &mut Reader) -> Result<(), String> {
-    reader.knows("allowed_payload_size size_unit require_content_length");
-    let unit = match reader.config.text("size_unit")?.unwrap_or("megabytes") {
+pub(super) fn request_size(translator: &mut PluginTranslator) -> Result<(), String> {
+    translator.check_fields("allowed_payload_size size_unit require_content_length");
+    let unit = match translator
+        .config
+        .string("size_unit")?
+        .unwrap_or("megabytes")
+    {
         "megabytes" => "MiB",
         "kilobytes" => "KiB",
         "bytes" => "B",
         _ => {
-            return Err(reader
+            return Err(translator
                 .config
                 .error("size_unit", "must be `megabytes`, `kilobytes` or `bytes`"));
         }
     };
-    let size = reader.config.with_unit("allowed_payload_size", unit)?;
+    let size = translator.config.with_unit("allowed_payload_size", unit)?;
     let mut config = json!({"max_body_bytes": size.unwrap_or(format!("128{unit}"))});
-    if reader.config.flag("require_content_length", false)? {
+    if translator.config.flag("require_content_length", false)? {
         config["require_content_length"] = json!(true);
     }
-    reader.add("request-size-limit", config);
+    translator.add("request-size-limit", config);
     Ok(())
 }

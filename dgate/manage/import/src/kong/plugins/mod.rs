@@ -1,66 +1,65 @@
-//! Translates one instance of a plugin, whatever route it runs on. A plugin or field that is not known here may restrict
-//! access.
+//! Translates a Kong plugin instance independently of its routes. Unknown plugins and fields may restrict access, so they make their routes fail closed.
 
 mod access;
+mod auth;
 mod cors;
 mod limits;
-mod logins;
 mod responses;
 mod transforms;
 
 use super::consumers::Consumers;
-use super::declared::{Declared, Plugin};
+use super::declared::{KongConfig, Plugin};
 use super::entity::{Entity, has_word};
-use crate::draft::Remark;
+use crate::draft::ImportWarning;
 pub(super) use limits::{Limit, duration};
 use serde_json::{Value, json};
 
 const FIELDS: &str = "name instance_name config _config enabled protocols run_on service route consumer consumer_group partials";
 
-/// These refuse no request, and hide nothing.
+/// Plugins that are safe to omit because they neither reject requests nor hide data.
 const HARMLESS: &str = "file-log http-log tcp-log udp-log syslog loggly kafka-log statsd statsd-advanced datadog prometheus \
     zipkin opentelemetry app-dynamics moesif acme grpc-web grpc-gateway session proxy-cache-advanced";
 
-/// Kong's `jwt` cannot forward claims, so custom code beside it often does only that.
+/// A hint for untranslated plugins used with `jwt`. Kong's `jwt` cannot forward claims, so custom code often does only that.
 const CLAIMS_ADVICE: &str = ". If it copies JWT claims into headers, use `{consumer.metadata.CLAIM}` in `request-transform` \
     when `jwt` has a `jwks_uri`, or else the module in docs/plugins/jwt.md";
 
 #[derive(Default)]
 pub(super) struct Translation {
-    /// Kong runs the highest first.
+    /// The plugin's priority in Kong, where higher values run first.
     pub(super) priority: u32,
-    /// The entries for a list of plugins.
+    /// The resulting DGate plugin entries.
     pub(super) entries: Vec<Value>,
-    pub(super) remarks: Vec<Remark>,
-    pub(super) is_login: bool,
-    /// The position of the consumer for requests without credentials.
+    pub(super) warnings: Vec<ImportWarning>,
+    pub(super) is_auth: bool,
+    /// The index of the consumer used for unauthenticated requests.
     pub(super) anonymous: Option<usize>,
     pub(super) limit: Option<Limit>,
-    /// The whole path for the upstream.
+    /// A replacement for the entire upstream path.
     pub(super) upstream_path: Option<String>,
     pub(super) sets_host: bool,
 }
 
-/// An instance during its translation.
-struct Reader<'a> {
+/// The input and output of one plugin's translation.
+struct PluginTranslator<'a> {
     name: &'a str,
     config: &'a Entity,
-    declared: &'a Declared,
+    declared: &'a KongConfig,
     consumers: &'a Consumers,
     out: Translation,
 }
 
-type Translate = fn(&mut Reader) -> Result<(), String>;
+type Translate = fn(&mut PluginTranslator) -> Result<(), String>;
 
-/// The priority in Kong 3, and the translation.
-fn counterpart(name: &str) -> Option<(u32, Translate)> {
+/// Returns a plugin's priority in Kong 3 and its translation function.
+fn find_translation(name: &str) -> Option<(u32, Translate)> {
     Some(match name {
         "correlation-id" => (100_001, transforms::correlation_id),
         "cors" => (2000, cors::translate),
-        "jwt" => (1450, logins::jwt),
-        "key-auth" => (1250, logins::key_auth),
-        "basic-auth" => (1100, logins::basic_auth),
-        "hmac-auth" => (1030, logins::hmac_auth),
+        "jwt" => (1450, auth::jwt),
+        "key-auth" => (1250, auth::key_auth),
+        "basic-auth" => (1100, auth::basic_auth),
+        "hmac-auth" => (1030, auth::hmac_auth),
         "request-validator" => (999, access::request_validator),
         "ip-restriction" => (990, access::ip_restriction),
         "request-size-limiting" => (951, limits::request_size),
@@ -79,46 +78,46 @@ fn counterpart(name: &str) -> Option<(u32, Translate)> {
 
 pub(super) fn translate(
     plugin: &Plugin,
-    declared: &Declared,
+    declared: &KongConfig,
     consumers: &Consumers,
 ) -> Result<Translation, String> {
     let name = plugin.name.as_str();
-    let Some((priority, translate)) = counterpart(name) else {
-        let remarks = vec![without_counterpart(plugin, declared)];
+    let Some((priority, translate)) = find_translation(name) else {
+        let warnings = vec![unsupported_plugin_warning(plugin, declared)];
         return Ok(Translation {
-            remarks,
+            warnings,
             ..Translation::default()
         });
     };
-    let remarks = plugin
+    let warnings = plugin
         .entity
         .unknown_fields(&format!("the plugin `{name}`"), FIELDS);
     let out = Translation {
         priority,
-        remarks,
+        warnings,
         ..Translation::default()
     };
-    let mut reader = Reader {
+    let mut translator = PluginTranslator {
         name,
         config: &plugin.config,
         declared,
         consumers,
         out,
     };
-    translate(&mut reader)?;
-    let mut translation = reader.out;
-    let protocols = plugin.entity.texts("protocols")?;
+    translate(&mut translator)?;
+    let mut translation = translator.out;
+    let protocols = plugin.entity.strings("protocols")?;
     let has = |wanted: &str| protocols.iter().any(|protocol| protocol == wanted);
     let runs_for_all = protocols.is_empty() || has("http") && has("https");
     if !runs_for_all {
-        translation.remarks.push(
+        translation.warnings.push(
             plugin
                 .entity
                 .note("protocols", format!("`{name}` runs for all `protocols`")),
         );
     }
     if plugin.scope.is_for_consumers() {
-        translation.remarks.push(on_consumer(plugin));
+        translation.warnings.push(consumer_scope_warning(plugin));
     }
     Ok(translation)
 }
@@ -128,7 +127,7 @@ pub(super) fn is_harmless(plugin: &Plugin) -> bool {
     has_word(HARMLESS, &plugin.name) || is_lua && plugin.config.fields().all(|phase| phase == "log")
 }
 
-fn without_counterpart(plugin: &Plugin, declared: &Declared) -> Remark {
+fn unsupported_plugin_warning(plugin: &Plugin, declared: &KongConfig) -> ImportWarning {
     let advice = match plugin.name.as_str() {
         "prometheus" => ": the Admin API has `/metrics`",
         "zipkin" | "opentelemetry" => ": see `telemetry`",
@@ -147,10 +146,10 @@ fn without_counterpart(plugin: &Plugin, declared: &Declared) -> Remark {
     if declared.plugins.iter().any(|other| other.name == "jwt") {
         text.push_str(CLAIMS_ADVICE);
     }
-    plugin.entity.access("name", text)
+    plugin.entity.blocking_warning("name", text)
 }
 
-fn on_consumer(plugin: &Plugin) -> Remark {
+fn consumer_scope_warning(plugin: &Plugin) -> ImportWarning {
     let name = plugin.name.as_str();
     let is_for_one = !plugin.scope.is_for_group;
     let note = |text: &str| {
@@ -165,38 +164,38 @@ fn on_consumer(plugin: &Plugin) -> Remark {
         "request-termination" if is_for_one => {
             note("has become a group that `acl` denies with 403")
         }
-        "ip-restriction" => plugin.entity.access(
+        "ip-restriction" => plugin.entity.blocking_warning(
             "name",
             "`ip-restriction` on a consumer has no translation: add a route with `clients`, and let `acl` deny the consumer on the others",
         ),
         "correlation-id" | "cors" | "proxy-cache" => note("is left out"),
-        _ => plugin.entity.access(
+        _ => plugin.entity.blocking_warning(
             "name",
             format!("`{name}` on a consumer or group has no translation"),
         ),
     }
 }
 
-impl Reader<'_> {
-    /// Reports all other fields.
-    fn knows(&mut self, fields: &str) {
+impl PluginTranslator<'_> {
+    /// Adds a blocking warning for each field that is not in the space-separated list `fields`.
+    fn check_fields(&mut self, fields: &str) {
         let owner = format!("`{}`", self.name);
         self.out
-            .remarks
+            .warnings
             .extend(self.config.unknown_fields(&owner, fields));
     }
 
     fn note(&mut self, field: &str, text: &str) {
         self.out
-            .remarks
+            .warnings
             .push(self.config.note(field, format!("`{}`: {text}", self.name)));
     }
 
-    /// Closes the routes of the instance.
-    fn close(&mut self, field: &str, text: &str) {
-        self.out.remarks.push(
+    /// Adds a warning that makes the plugin's routes fail closed.
+    fn fail_closed(&mut self, field: &str, text: &str) {
+        self.out.warnings.push(
             self.config
-                .access(field, format!("`{}`: {text}", self.name)),
+                .blocking_warning(field, format!("`{}`: {text}", self.name)),
         );
     }
 
@@ -205,7 +204,7 @@ impl Reader<'_> {
     }
 }
 
-/// An entry for a list of plugins.
+/// Builds an entry for a `plugins` list.
 pub(super) fn entry(name: &str, config: Value) -> Value {
     if config == json!({}) {
         return json!({"name": name});
@@ -213,7 +212,7 @@ pub(super) fn entry(name: &str, config: Value) -> Value {
     json!({"name": name, "config": config})
 }
 
-/// Responds as Kong does for its own errors.
+/// Builds a `mock` plugin that responds in Kong's error format.
 pub(super) fn message(status: i64, text: &str) -> Value {
     entry("mock", json!({"status": status, "body": {"message": text}}))
 }

@@ -1,35 +1,35 @@
-//! The plugins that respond in place of the upstream.
+//! Translates the Kong plugins that respond instead of the upstream: `request-termination`, `redirect` and `proxy-cache`.
 
-use super::{Reader, message};
+use super::{PluginTranslator, message};
 use crate::kong::set_list;
 use crate::literals::literal;
 use serde_json::json;
 
-pub(super) fn termination(reader: &mut Reader) -> Result<(), String> {
-    reader.knows("status_code message body content_type echo");
-    let config = reader.config;
+pub(super) fn termination(translator: &mut PluginTranslator) -> Result<(), String> {
+    translator.check_fields("status_code message body content_type echo");
+    let config = translator.config;
     let status = config.number("status_code")?.unwrap_or(503);
     if !(200..600).contains(&status) {
-        reader.close("status_code", "`status_code` must be from 200 to 599");
+        translator.fail_closed("status_code", "`status_code` must be from 200 to 599");
         return Ok(());
     }
     if config.flag("echo", false)? {
-        reader.note("echo", "the response does not repeat the request");
+        translator.note("echo", "the response does not repeat the request");
     }
-    let text = config.text("message")?.or(default_message(status));
-    match (config.text("body")?, text) {
-        _ if matches!(status, 204 | 205 | 304) => reader.add("mock", json!({"status": status})),
+    let text = config.string("message")?.or(default_message(status));
+    match (config.string("body")?, text) {
+        _ if matches!(status, 204 | 205 | 304) => translator.add("mock", json!({"status": status})),
         (Some(body), _) => {
             let content_type = config
-                .text("content_type")?
+                .string("content_type")?
                 .unwrap_or("application/json; charset=utf-8");
-            reader.add(
+            translator.add(
                 "mock",
                 json!({"status": status, "body": body, "headers": {"Content-Type": content_type}}),
             );
         }
-        (None, Some(text)) => reader.out.entries.push(message(status, text)),
-        (None, None) => reader.add("mock", json!({"status": status})),
+        (None, Some(text)) => translator.out.entries.push(message(status, text)),
+        (None, None) => translator.add("mock", json!({"status": status})),
     }
     Ok(())
 }
@@ -46,21 +46,21 @@ fn default_message(status: i64) -> Option<&'static str> {
     }
 }
 
-pub(super) fn redirect(reader: &mut Reader) -> Result<(), String> {
-    reader.knows("location status_code keep_incoming_path");
-    let status = reader.config.number("status_code")?.unwrap_or(301);
+pub(super) fn redirect(translator: &mut PluginTranslator) -> Result<(), String> {
+    translator.check_fields("location status_code keep_incoming_path");
+    let status = translator.config.number("status_code")?.unwrap_or(301);
     if !matches!(status, 301..=303 | 307 | 308) {
-        reader.close("status_code", "`status_code` must be a redirect status");
+        translator.fail_closed("status_code", "`status_code` must be a redirect status");
         return Ok(());
     }
-    let location = reader.config.required_text("location")?;
+    let location = translator.config.required_string("location")?;
     let mut config = json!({"location": location, "status": status});
-    if reader.config.flag("keep_incoming_path", false)? {
+    if translator.config.flag("keep_incoming_path", false)? {
         let origin = Vec::from_iter(location.split(['/', '?']).take(3)).join("/");
         config["location"] = json!(literal(&origin) + "{request.uri}");
         config["placeholders"] = json!(true);
     }
-    reader.add("redirect", config);
+    translator.add("redirect", config);
     Ok(())
 }
 
@@ -72,7 +72,7 @@ fn cached_types(listed: Vec<String>) -> Vec<String> {
     let mut types = Vec::new();
     for text in listed {
         let name = text.split(';').next().unwrap_or_default().trim().to_owned();
-        // Without a list, all types are stored.
+        // An empty list caches all types.
         if name == "*/*" {
             return Vec::new();
         }
@@ -83,15 +83,15 @@ fn cached_types(listed: Vec<String>) -> Vec<String> {
     types
 }
 
-pub(super) fn cache(reader: &mut Reader) -> Result<(), String> {
-    reader.knows(
+pub(super) fn cache(translator: &mut PluginTranslator) -> Result<(), String> {
+    translator.check_fields(
         "response_code request_method content_type cache_ttl cache_control strategy memory storage_ttl ignore_uri_case \
         vary_headers vary_query_params response_headers",
     );
-    let source = reader.config;
-    let methods = source.texts("request_method")?;
+    let source = translator.config;
+    let methods = source.strings("request_method")?;
     if !methods.is_empty() && !methods.iter().any(|method| method == "GET") {
-        reader.note(
+        translator.note(
             "request_method",
             "it is left out, because only responses to GET can be stored",
         );
@@ -106,8 +106,12 @@ pub(super) fn cache(reader: &mut Reader) -> Result<(), String> {
     if !source.flag("cache_control", false)? {
         config["force_ttl"] = json!(true);
     }
-    set_list(&mut config, "vary_headers", &source.texts("vary_headers")?);
-    config["content_types"] = json!(cached_types(source.texts("content_type")?));
-    reader.add("cache", config);
+    set_list(
+        &mut config,
+        "vary_headers",
+        &source.strings("vary_headers")?,
+    );
+    config["content_types"] = json!(cached_types(source.strings("content_type")?));
+    translator.add("cache", config);
     Ok(())
 }

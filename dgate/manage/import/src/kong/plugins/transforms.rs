@@ -1,18 +1,18 @@
-//! The plugins that change requests and responses. Both gateways have the same operations, in the same order.
+//! Translates Kong's request and response transformers and `correlation-id`. Kong and DGate apply the same operations in the same order.
 
-use super::Reader;
-use crate::headers::is_of_the_connection;
+use super::PluginTranslator;
+use crate::headers::is_connection_header;
 use crate::kong::entity::{Entity, has_word};
 use crate::literals::literal;
 use serde_json::{Value, json};
 
 const OPERATIONS: [&str; 5] = ["remove", "rename", "replace", "add", "append"];
 
-/// A login of Kong sets these too. Here, they may be missing or come from the client.
-const OTHER_LOGIN_HEADERS: &str =
+/// Other headers set by Kong's authentication plugins. In DGate, they may be missing or client-supplied.
+const OTHER_AUTH_HEADERS: &str =
     "x-consumer-id x-credential-identifier x-credential-username x-anonymous-consumer";
 
-/// A list of an operation in Kong, and its name in DGate.
+/// The name of a message part in Kong and in DGate.
 type Part = (&'static str, &'static str);
 
 const REQUEST_PARTS: [Part; 3] = [
@@ -22,50 +22,49 @@ const REQUEST_PARTS: [Part; 3] = [
 ];
 const RESPONSE_PARTS: [Part; 2] = [("headers", "headers"), ("json", "json")];
 
-pub(super) fn correlation_id(reader: &mut Reader) -> Result<(), String> {
-    reader.knows("header_name generator echo_downstream");
-    let mut config =
-        json!({"header_name": reader.config.text("header_name")?.unwrap_or("Kong-Request-ID")});
-    if !reader.config.flag("echo_downstream", false)? {
+pub(super) fn correlation_id(translator: &mut PluginTranslator) -> Result<(), String> {
+    translator.check_fields("header_name generator echo_downstream");
+    let mut config = json!({"header_name": translator.config.string("header_name")?.unwrap_or("Kong-Request-ID")});
+    if !translator.config.flag("echo_downstream", false)? {
         config["echo"] = json!(false);
     }
-    reader.add("request-id", config);
+    translator.add("request-id", config);
     Ok(())
 }
 
-pub(super) fn request(reader: &mut Reader) -> Result<(), String> {
-    reader.knows("remove rename replace add append dots_in_keys");
-    let config = operations(reader, &REQUEST_PARTS, "headers querystring body uri")?;
-    if let Some(uri) = reader.config.child("replace")?.text("uri")? {
+pub(super) fn request(translator: &mut PluginTranslator) -> Result<(), String> {
+    translator.check_fields("remove rename replace add append dots_in_keys");
+    let config = operations(translator, &REQUEST_PARTS, "headers querystring body uri")?;
+    if let Some(uri) = translator.config.child("replace")?.string("uri")? {
         let is_path =
             |path: &String| path.starts_with(['/', '{']) && !path.contains(['?', '#', '*', ' ']);
-        reader.out.upstream_path = with_placeholders(uri).filter(is_path);
-        if reader.out.upstream_path.is_none() {
-            reader.close("replace", "this `uri` has no translation");
+        translator.out.upstream_path = with_placeholders(uri).filter(is_path);
+        if translator.out.upstream_path.is_none() {
+            translator.fail_closed("replace", "this `uri` has no translation");
         }
     }
     let changes_body = |operation: &str| !config[operation]["json"].is_null();
     if changes_body("remove") || changes_body("replace") {
-        reader.close(
+        translator.fail_closed(
             "",
             "`body` changes only JSON, so a form would keep the values of the client",
         );
     } else if OPERATIONS.into_iter().any(changes_body) {
-        reader.note("", "`body` changes only JSON, and no forms");
+        translator.note("", "`body` changes only JSON, and no forms");
     }
     if config != json!({}) {
-        reader.add("request-transform", config);
+        translator.add("request-transform", config);
     }
     Ok(())
 }
 
-pub(super) fn response(reader: &mut Reader) -> Result<(), String> {
-    reader.knows("remove rename replace add append dots_in_keys");
-    let mut config = operations(reader, &RESPONSE_PARTS, "headers json json_types")?;
+pub(super) fn response(translator: &mut PluginTranslator) -> Result<(), String> {
+    translator.check_fields("remove rename replace add append dots_in_keys");
+    let mut config = operations(translator, &RESPONSE_PARTS, "headers json json_types")?;
     if config != json!({}) {
-        // Kong also changes its own errors.
+        // Kong also transforms its own error responses.
         config["errors"] = json!(true);
-        reader.add("response-transform", config);
+        translator.add("response-transform", config);
     }
     Ok(())
 }
@@ -79,17 +78,21 @@ struct Item<'a> {
     json_type: Option<&'a str>,
 }
 
-fn operations(reader: &mut Reader, parts: &[Part], known: &str) -> Result<Value, String> {
+fn operations(
+    translator: &mut PluginTranslator,
+    parts: &[Part],
+    known: &str,
+) -> Result<Value, String> {
     let mut config = json!({});
     for operation in OPERATIONS {
-        let lists = reader.config.child(operation)?;
-        reader
+        let lists = translator.config.child(operation)?;
+        translator
             .out
-            .remarks
-            .extend(lists.unknown_fields(&format!("`{}`", reader.name), known));
-        let json_types = lists.texts("json_types")?;
+            .warnings
+            .extend(lists.unknown_fields(&format!("`{}`", translator.name), known));
+        let json_types = lists.strings("json_types")?;
         for (field, part) in parts {
-            for (index, text) in lists.texts(field)?.iter().enumerate() {
+            for (index, text) in lists.strings(field)?.iter().enumerate() {
                 let (name, value) = text.split_once(':').unwrap_or((text, ""));
                 let json_type = json_types.get(index).map(String::as_str);
                 let item = Item {
@@ -99,44 +102,47 @@ fn operations(reader: &mut Reader, parts: &[Part], known: &str) -> Result<Value,
                     value,
                     json_type,
                 };
-                add_item(reader, &lists, &item, &mut config);
+                add_item(translator, &lists, &item, &mut config);
             }
         }
     }
     Ok(config)
 }
 
-fn add_item(reader: &mut Reader, lists: &Entity, item: &Item, config: &mut Value) {
+fn add_item(translator: &mut PluginTranslator, lists: &Entity, item: &Item, config: &mut Value) {
     let Item {
         operation,
         part,
         name,
         ..
     } = *item;
-    let is_request = reader.name.starts_with("request");
+    let is_request = translator.name.starts_with("request");
     let lower = name.to_ascii_lowercase();
-    if part == "headers" && is_of_the_connection(name) {
-        return reader.note(
+    if part == "headers" && is_connection_header(name) {
+        return translator.note(
             operation,
             &format!("`{name}` is left out: it belongs to the connection"),
         );
     }
     if part == "headers" && is_request && lower == "host" {
-        // Kong can only replace it.
+        // Kong supports only `replace` for the `Host` header.
         if operation != "replace" {
             return;
         }
-        reader.out.sets_host = true;
+        translator.out.sets_host = true;
     }
     let has_nested_fields =
-        part == "json" && reader.name.ends_with("-advanced") && name.contains(['.', '[']);
+        part == "json" && translator.name.ends_with("-advanced") && name.contains(['.', '[']);
     let value = value_of(item, is_request).filter(|_| !has_nested_fields);
     let Some(value) = value else {
         let text = format!(
             "`{}`: what `{operation}` does with `{name}` has no translation",
-            reader.name
+            translator.name
         );
-        return reader.out.remarks.push(lists.access(part, text));
+        return translator
+            .out
+            .warnings
+            .push(lists.blocking_warning(part, text));
     };
     let key = if part == "json" {
         pointer(name)
@@ -151,7 +157,7 @@ fn add_item(reader: &mut Reader, lists: &Entity, item: &Item, config: &mut Value
         return;
     }
     if !config[operation][part][&key].is_null() {
-        return reader.note(
+        return translator.note(
             operation,
             &format!("`{operation}` has only the first value for `{name}`"),
         );
@@ -173,7 +179,7 @@ fn value_of(item: &Item, is_request: bool) -> Option<Value> {
         ("remove", _) if item.part == "headers" && !text.is_empty() => None,
         ("remove", _) => Some(Value::Null),
         ("rename", _) | (_, "json") if is_template => None,
-        // Kong generates the ids that the file lacks. Without one, the client's header of the new name would stay.
+        // Kong generates missing consumer IDs, but the import does not. With nothing to rename, a client-supplied header with the new name would pass through.
         ("rename", "headers") if item.name.eq_ignore_ascii_case("x-consumer-id") => None,
         _ if text.contains("{vault://") => None,
         ("rename", "json") => Some(json!(pointer(text))),
@@ -213,7 +219,7 @@ fn placeholder(lua: &str) -> Option<String> {
         None => lua.split_once('.')?,
     };
     let name = key.trim_matches(['"', '\'']);
-    let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "_-".contains(letter);
+    let is_allowed = |ch: char| ch.is_ascii_alphanumeric() || "_-".contains(ch);
     if name.is_empty() || !name.chars().all(is_allowed) {
         return None;
     }
@@ -227,13 +233,13 @@ fn placeholder(lua: &str) -> Option<String> {
     }
 }
 
-/// In Kong, a template also sees the headers that a login has set. `{request.header.…}` has only those of the client.
+/// Returns the placeholder for a header. Kong templates also see headers set by authentication plugins, whereas `{request.header.…}` sees only client headers.
 fn header_placeholder(name: &str) -> Option<String> {
     let placeholder = match name.to_ascii_lowercase().as_str() {
         "x-consumer-username" => "consumer.name".to_owned(),
         "x-consumer-groups" => "consumer.groups".to_owned(),
         "x-consumer-custom-id" => "consumer.metadata.custom_id".to_owned(),
-        lower if has_word(OTHER_LOGIN_HEADERS, lower) => return None,
+        lower if has_word(OTHER_AUTH_HEADERS, lower) => return None,
         _ => format!("request.header.{name}"),
     };
     Some(format!("{{{placeholder}}}"))

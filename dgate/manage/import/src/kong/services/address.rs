@@ -1,4 +1,4 @@
-//! The address of a service, from its `url` or from the fields for the parts.
+//! Parses a Kong service's address from `url`, or from `protocol`, `host`, `port` and `path`.
 
 use crate::kong::entity::{Entity, has_word};
 use crate::literals::VARIABLE_START;
@@ -6,7 +6,7 @@ use crate::literals::VARIABLE_START;
 const PROTOCOLS: &str = "http https grpc grpcs ws wss tcp tls tls_passthrough udp";
 
 pub(super) struct Address {
-    /// It is empty if a variable has the whole URL, which is then `host`.
+    /// Empty if the whole URL is a variable, which is then stored in `host`.
     pub(super) protocol: String,
     pub(super) host: String,
     port: Option<String>,
@@ -15,16 +15,16 @@ pub(super) struct Address {
 
 impl Address {
     pub(super) fn read(service: &Entity) -> Result<Self, String> {
-        let address = match service.text("url")? {
+        let address = match service.string("url")? {
             Some(url) if url.starts_with(VARIABLE_START) => return Ok(Self::from_variable(url)),
             Some(url) => Self::from_url(url)
                 .ok_or_else(|| service.error("url", "must be a URL such as `http://app:3000`"))?,
             None => Self {
-                protocol: service.text("protocol")?.unwrap_or("http").to_owned(),
-                host: service.required_text("host")?.to_owned(),
-                // Kong has this default for all protocols.
+                protocol: service.string("protocol")?.unwrap_or("http").to_owned(),
+                host: service.required_string("host")?.to_owned(),
+                // Kong defaults to port 80 for all protocols.
                 port: service.with_unit("port", "")?.or(Some("80".into())),
-                path: service.text("path")?.unwrap_or("/").to_owned(),
+                path: service.string("path")?.unwrap_or("/").to_owned(),
             },
         };
         if !has_word(PROTOCOLS, &address.protocol) {
@@ -77,7 +77,7 @@ impl Address {
         }
     }
 
-    /// Kong ignores the user, the query and the fragment.
+    /// Parses a URL, ignoring user info, query and fragment as Kong does.
     fn from_url(url: &str) -> Option<Self> {
         let (protocol, rest) = url.trim().split(['?', '#']).next()?.split_once("://")?;
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
@@ -91,7 +91,7 @@ impl Address {
     }
 }
 
-/// Neither the colons of an IPv6 address nor the `:-` of a variable begin a port.
+/// Splits off the port, ignoring colons in IPv6 addresses and in a variable's `:-` default.
 pub(super) fn split_port(authority: &str) -> (&str, Option<&str>) {
     match authority.rsplit_once(':') {
         Some((host, port)) if !port.ends_with(']') && !port.starts_with('-') => (host, Some(port)),

@@ -1,13 +1,13 @@
-//! Translates services. One whose host is the name of an upstream gets the targets of that.
+//! Translates Kong services. If a service's host names an upstream, the upstream's targets become its endpoints.
 
 mod address;
 mod upstream;
 
-use super::declared::{Declared, Owner};
+use super::declared::{KongConfig, ParentEntity};
 use super::entity::{Entity, has_word};
 use super::set_list;
 use super::variables::has_variable;
-use crate::draft::{Draft, Kind, Remark};
+use crate::draft::{Draft, ImportWarning, Kind};
 use address::{Address, split_port};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -19,11 +19,11 @@ pub(super) struct Service {
     pub(super) name: String,
     pub(super) is_enabled: bool,
     pub(super) is_for_streams: bool,
-    /// The path as it is written, or `/`.
+    /// The configured path, or `/`.
     pub(super) path: String,
     pub(super) host_header: Option<String>,
-    pub(super) remarks: Vec<Remark>,
-    /// The name of a copy without the path, for routes that set the whole path.
+    pub(super) warnings: Vec<ImportWarning>,
+    /// The name of a copy of the service without its path, for routes that replace the entire path.
     root_name: Option<String>,
     endpoints: Vec<Endpoint>,
     settings: Value,
@@ -36,14 +36,14 @@ struct Endpoint {
 }
 
 pub(super) struct Services {
-    /// In the order of [`Declared::services`].
+    /// In the order of [`KongConfig::services`].
     pub(super) all: Vec<Service>,
     /// The plugins of each service, by its new name.
     pub(super) plugins: BTreeMap<String, Vec<Value>>,
 }
 
 impl Services {
-    pub(super) fn read(declared: &Declared, draft: &mut Draft) -> Result<Self, String> {
+    pub(super) fn read(declared: &KongConfig, draft: &mut Draft) -> Result<Self, String> {
         let mut all = Vec::new();
         for entity in &declared.services {
             let service = Service::read(entity, declared, draft)?;
@@ -52,7 +52,7 @@ impl Services {
                     "the service `{}` is left out with its routes: it is not enabled",
                     service.name
                 );
-                draft.remarks.push(entity.note("enabled", text));
+                draft.warnings.push(entity.note("enabled", text));
             }
             all.push(service);
         }
@@ -74,7 +74,7 @@ impl Services {
                 fields
             };
             let fields = fields_of(&service.name, service.path.trim_end_matches('/'));
-            draft.add(Kind::Service, fields, service.remarks.clone());
+            draft.add(Kind::Service, fields, service.warnings.clone());
             if let Some(name) = &service.root_name {
                 draft.add(Kind::Service, fields_of(name, ""), Vec::new());
             }
@@ -83,33 +83,35 @@ impl Services {
 }
 
 impl Service {
-    /// The remarks on this service that may restrict access, and so make its routes answer 500.
-    pub(super) fn restrictions(&self) -> impl Iterator<Item = Remark> {
-        let remarks = self.remarks.iter();
-        remarks.filter(|remark| remark.may_restrict_access).cloned()
+    /// Returns the service's blocking warnings, which make its routes fail closed.
+    pub(super) fn restrictions(&self) -> impl Iterator<Item = ImportWarning> {
+        let warnings = self.warnings.iter();
+        warnings
+            .filter(|warning| warning.may_restrict_access)
+            .cloned()
     }
 
-    /// The name of this service without its path.
+    /// Returns the name of the service variant without a path, reserving it if needed.
     pub(super) fn root_name(&mut self, draft: &mut Draft) -> String {
         if self.path == "/" {
             return self.name.clone();
         }
-        let wish = format!("{}-root", self.name);
+        let preferred_name = format!("{}-root", self.name);
         self.root_name
-            .get_or_insert_with(|| draft.keep_name(Kind::Service, &wish))
+            .get_or_insert_with(|| draft.keep_name(Kind::Service, &preferred_name))
             .clone()
     }
 
-    fn read(entity: &Entity, declared: &Declared, draft: &mut Draft) -> Result<Self, String> {
+    fn read(entity: &Entity, declared: &KongConfig, draft: &mut Draft) -> Result<Self, String> {
         let address = Address::read(entity)?;
-        let wish = entity.text("name")?.unwrap_or(&address.host);
+        let preferred_name = entity.string("name")?.unwrap_or(&address.host);
         let mut service = Self {
-            name: draft.keep_name(Kind::Service, wish),
+            name: draft.keep_name(Kind::Service, preferred_name),
             is_enabled: entity.flag("enabled", true)?,
             is_for_streams: address.is_for_streams(),
             path: address.path.clone(),
             host_header: None,
-            remarks: entity.unknown_fields("the service", FIELDS),
+            warnings: entity.unknown_fields("the service", FIELDS),
             root_name: None,
             endpoints: Vec::new(),
             settings: json!({}),
@@ -132,7 +134,9 @@ impl Service {
                 "a service cannot have the protocol `{}`: write `tcp://` if that fits",
                 address.protocol
             );
-            service.remarks.push(entity.access("protocol", text));
+            service
+                .warnings
+                .push(entity.blocking_warning("protocol", text));
         }
         if address.scheme() == "https" {
             service.read_tls(entity, upstream, declared)?;
@@ -141,7 +145,7 @@ impl Service {
         Ok(service)
     }
 
-    /// Leaves out what has the default of Kong.
+    /// Translates retries and timeouts, omitting Kong's default values.
     fn read_timeouts(&mut self, entity: &Entity) -> Result<(), String> {
         if let Some(retries) = entity.amount("retries")?.filter(|retries| *retries != 5) {
             let attempts = retries
@@ -162,17 +166,19 @@ impl Service {
     fn read_tls(
         &mut self,
         entity: &Entity,
-        upstream: Option<&Owner>,
-        declared: &Declared,
+        upstream: Option<&ParentEntity>,
+        declared: &KongConfig,
     ) -> Result<(), String> {
         let owner = match upstream {
             Some(upstream) if !entity.has("client_certificate") => &upstream.entity,
             _ => entity,
         };
-        if let Some(position) = declared.referred(owner, "client_certificate", "certificate")? {
+        if let Some(position) =
+            declared.resolve_reference(owner, "client_certificate", "certificate")?
+        {
             let certificate = &declared.certificates[position].entity;
-            self.settings["tls"]["client_cert"] = json!(certificate.required_text("cert")?);
-            self.settings["tls"]["client_key"] = json!(certificate.required_text("key")?);
+            self.settings["tls"]["client_cert"] = json!(certificate.required_string("cert")?);
+            self.settings["tls"]["client_key"] = json!(certificate.required_string("key")?);
         }
         if let Some(host) = &self.host_header {
             self.settings["tls"]["server_name"] = json!(host.split(':').next());
@@ -186,13 +192,13 @@ impl Service {
                 self.settings["tls"]["skip_verify"] = json!(true);
             } else {
                 let text = "unlike Kong, DGate verifies the certificate of the upstream: see `tls` of a service";
-                self.remarks.push(entity.note("url", text));
+                self.warnings.push(entity.note("url", text));
             }
             return Ok(());
         }
         let mut trusted = Vec::new();
-        for id in entity.texts("ca_certificates")? {
-            let has_id = |authority: &&Entity| authority.text("id") == Ok(Some(&id));
+        for id in entity.strings("ca_certificates")? {
+            let has_id = |authority: &&Entity| authority.string("id") == Ok(Some(&id));
             let missing = || {
                 entity.error(
                     "ca_certificates",
@@ -204,7 +210,7 @@ impl Service {
                 .iter()
                 .find(has_id)
                 .ok_or_else(missing)?;
-            trusted.push(authority.required_text("cert")?);
+            trusted.push(authority.required_string("cert")?);
         }
         if !trusted.is_empty() {
             self.settings["tls"]["ca_cert"] = json!(trusted.join("\n"));
@@ -233,7 +239,7 @@ impl Service {
     }
 }
 
-/// By default, Kong accepts any certificate. That stays so only for addresses and internal names.
+/// Returns whether the host looks public. Kong skips certificate verification by default, and the import preserves that only for IP addresses and internal names.
 fn may_have_public_certificate(origin: &str) -> bool {
     let (host, _) = split_port(origin.trim_start_matches("https://"));
     let Some((_, last_label)) = host.rsplit_once('.') else {

@@ -1,21 +1,21 @@
-//! Adds the targets, the balancing and the health checks of an upstream to a service.
+//! Applies a Kong upstream's targets, load balancing and health checks to a service.
 
 use super::address::{Address, split_port};
 use super::{Endpoint, Service};
-use crate::kong::declared::Owner;
+use crate::kong::declared::ParentEntity;
 use crate::kong::entity::Entity;
 use crate::kong::set_list;
 use crate::kong::variables::has_variable;
 use serde_json::{Value, json};
 
 pub(super) fn apply(
-    upstream: &Owner,
+    upstream: &ParentEntity,
     address: &Address,
     service: &mut Service,
 ) -> Result<(), String> {
     let entity = &upstream.entity;
     for (_, target) in &upstream.parts {
-        let text = target.required_text("target")?;
+        let text = target.required_string("target")?;
         let has_port = split_port(text).1.is_some() || has_variable(text);
         let default_port = if has_port { "" } else { ":8000" };
         service.endpoints.push(Endpoint {
@@ -24,21 +24,21 @@ pub(super) fn apply(
             is_backup: target.flag("failover", false)?,
         });
     }
-    service.host_header = entity.text("host_header")?.map(str::to_owned);
+    service.host_header = entity.string("host_header")?.map(str::to_owned);
     if let Some(balancer) = load_balancer(entity)? {
         service.settings["load_balancer"] = balancer;
     }
     if entity
-        .text("hash_fallback")?
+        .string("hash_fallback")?
         .is_some_and(|key| key != "none")
     {
-        service.remarks.push(entity.note(
+        service.warnings.push(entity.note(
             "hash_fallback",
             "`hash_fallback` is left out: a request without the key goes to any endpoint",
         ));
     }
-    if entity.text("hash_on")? == Some("uri_capture") {
-        service.remarks.push(entity.note(
+    if entity.string("hash_on")? == Some("uri_capture") {
+        service.warnings.push(entity.note(
             "hash_on",
             "`hash_on: uri_capture` has become the whole path",
         ));
@@ -55,12 +55,12 @@ pub(super) fn apply(
 }
 
 fn load_balancer(upstream: &Entity) -> Result<Option<Value>, String> {
-    let key = match upstream.text("hash_on")?.unwrap_or("none") {
+    let key = match upstream.string("hash_on")?.unwrap_or("none") {
         "none" => None,
         // Kong sets the cookie if a request lacks it.
         "cookie" => {
             return Ok(Some(
-                json!({"sticky": upstream.required_text("hash_on_cookie")?}),
+                json!({"sticky": upstream.required_string("hash_on_cookie")?}),
             ));
         }
         "ip" => Some("client_ip".to_owned()),
@@ -68,19 +68,19 @@ fn load_balancer(upstream: &Entity) -> Result<Option<Value>, String> {
         "path" | "uri_capture" => Some("path".to_owned()),
         "header" => Some(format!(
             "header:{}",
-            upstream.required_text("hash_on_header")?
+            upstream.required_string("hash_on_header")?
         )),
         "query_arg" => Some(format!(
             "query:{}",
-            upstream.required_text("hash_on_query_arg")?
+            upstream.required_string("hash_on_query_arg")?
         )),
         _ => return Err(upstream.error("hash_on", "has an unknown value")),
     };
-    Ok(match (upstream.text("algorithm")?, key) {
+    Ok(match (upstream.string("algorithm")?, key) {
         (Some("least-connections"), _) => Some(json!({"policy": "least_request"})),
         (Some("latency"), _) => Some(json!({"policy": "peak_ewma"})),
         (Some("sticky-sessions"), _) => {
-            Some(json!({"sticky": upstream.required_text("sticky_sessions_cookie")?}))
+            Some(json!({"sticky": upstream.required_string("sticky_sessions_cookie")?}))
         }
         (_, Some(key)) => Some(json!({"policy": "hash", "on": key})),
         (_, None) => None,
@@ -94,7 +94,7 @@ fn active_check(active: &Entity, service: &mut Service) -> Result<Option<Value>,
     else {
         return Ok(None);
     };
-    // Without a number of failures, Kong sends checks but removes no target.
+    // Without a failure threshold, Kong probes targets but never marks them unhealthy.
     let Some(failures) = failures(&unhealthy)? else {
         return Ok(None);
     };
@@ -108,16 +108,16 @@ fn active_check(active: &Entity, service: &mut Service) -> Result<Option<Value>,
     if service.is_for_streams {
         return Ok(Some(check));
     }
-    if active.text("type")? == Some("tcp") {
-        service.remarks.push(active.note("type", "the active check of type `tcp` is left out: DGate skips an endpoint that refuses connections anyway"));
+    if active.string("type")? == Some("tcp") {
+        service.warnings.push(active.note("type", "the active check of type `tcp` is left out: DGate skips an endpoint that refuses connections anyway"));
         return Ok(None);
     }
     if active.has("headers") {
         service
-            .remarks
+            .warnings
             .push(active.note("headers", "the active check sends no `headers`"));
     }
-    if let Some(path) = active.text("http_path")?.filter(|path| *path != "/") {
+    if let Some(path) = active.string("http_path")?.filter(|path| *path != "/") {
         check["path"] = json!(path);
     }
     if let Some(host) = &service.host_header {
@@ -130,7 +130,7 @@ fn active_check(active: &Entity, service: &mut Service) -> Result<Option<Value>,
     Ok(Some(check))
 }
 
-/// Kong counts each kind of failure by itself, and DGate counts them together.
+/// Returns the lowest failure threshold. Kong counts each kind of failure separately, whereas DGate has one counter.
 fn failures(unhealthy: &Entity) -> Result<Option<i64>, String> {
     let mut limits = Vec::new();
     for field in ["http_failures", "tcp_failures", "timeouts"] {

@@ -1,7 +1,6 @@
-//! Limits the work of a translation, which can grow much faster than its input.
+//! Bounds the work of an nginx translation, which can grow much faster than its input.
 //!
-//! A unit is about one step of an automaton, or one comparison of two sets of requests. Once the units are spent,
-//! comparisons give up at once, and the translation must not be used.
+//! One unit is roughly one automaton step or one comparison of two request sets. Once the budget is exhausted, comparisons return early and the result must be discarded.
 
 use super::syntax::{Directive, named};
 use std::cell::Cell;
@@ -9,7 +8,7 @@ use std::cell::Cell;
 /// The work budget of one translation, which amounts to a few seconds.
 pub(super) const LIMIT: usize = 200_000_000;
 
-/// How often these directives may occur in one block. Each is compared with the others of its kind.
+/// The maximum count of each directive per block, because directives of one kind are compared pairwise.
 const MAX_COUNTS: [(&str, usize); 10] = [
     ("server_name", 4_000),
     ("map", 1_000),
@@ -25,38 +24,38 @@ const MAX_COUNTS: [(&str, usize); 10] = [
 const MAX_ARGUMENTS: usize = 2_000;
 
 thread_local! {
-    static LEFT: Cell<usize> = const { Cell::new(LIMIT) };
+    static REMAINING: Cell<usize> = const { Cell::new(LIMIT) };
 }
 
 pub(super) fn begin(limit: usize) {
-    LEFT.set(limit);
+    REMAINING.set(limit);
 }
 
 pub(super) fn spend(units: usize) {
-    LEFT.set(LEFT.get().saturating_sub(units));
+    REMAINING.set(REMAINING.get().saturating_sub(units));
 }
 
-pub(super) fn is_spent() -> bool {
-    LEFT.get() == 0
+pub(super) fn is_exhausted() -> bool {
+    REMAINING.get() == 0
 }
 
 /// Fails if the work budget is spent. The error names the block that was being translated.
 pub(super) fn check(block: &Directive) -> Result<(), String> {
-    if !is_spent() {
+    if !is_exhausted() {
         return Ok(());
     }
     Err(format!(
         "{}: comparing the locations and conditions takes too long: import one site at a time, or simplify its regular expressions",
-        block.place
+        block.source_pos
     ))
 }
 
-/// Refuses a configuration that is too large before any work is spent on it.
+/// Rejects an oversized configuration before translation starts.
 pub(super) fn check_counts(block: &[Directive]) -> Result<(), String> {
     for (name, limit) in MAX_COUNTS {
-        if let Some(Directive { place, .. }) = named(block, name).nth(limit) {
+        if let Some(Directive { source_pos, .. }) = named(block, name).nth(limit) {
             return Err(format!(
-                "{place}: a block can have at most {limit} `{name}` directives: import one part at a time"
+                "{source_pos}: a block can have at most {limit} `{name}` directives: import one part at a time"
             ));
         }
     }
@@ -64,7 +63,7 @@ pub(super) fn check_counts(block: &[Directive]) -> Result<(), String> {
         if directive.args.len() > MAX_ARGUMENTS {
             return Err(format!(
                 "{}: a directive can have at most {MAX_ARGUMENTS} arguments: is a `;` missing?",
-                directive.place
+                directive.source_pos
             ));
         }
         if let Some(children) = &directive.block {

@@ -1,9 +1,9 @@
-//! Reads the letters, escapes and classes of a regular expression of PCRE.
+//! Scans the characters, escapes and character classes of a PCRE pattern.
 
 pub(super) fn take(rest: &mut &str) -> Option<char> {
-    let letter = rest.chars().next()?;
-    *rest = &rest[letter.len_utf8()..];
-    Some(letter)
+    let ch = rest.chars().next()?;
+    *rest = &rest[ch.len_utf8()..];
+    Some(ch)
 }
 
 pub(super) fn copy_escape(rest: &mut &str, source: &mut String) {
@@ -18,18 +18,18 @@ pub(super) fn copy_escape(rest: &mut &str, source: &mut String) {
     }
 }
 
-/// Rust has nested classes and operators in them, and does not read `[\w-.]` as three items.
+/// Copies a character class, escaping syntax that the `regex` crate interprets differently: nested classes, set operators and the hyphen in `[\w-.]`.
 pub(super) fn copy_class(rest: &mut &str, source: &mut String) {
     source.push('[');
     if rest.starts_with('^') {
         source.extend(take(rest));
     }
     let start = source.len();
-    while let Some(letter) = take(rest) {
+    while let Some(ch) = take(rest) {
         let follows_class = ["\\w", "\\d", "\\s", "-"]
             .iter()
             .any(|end| source.ends_with(end));
-        match letter {
+        match ch {
             ']' if source.len() > start => return source.push(']'),
             '\\' => copy_escape(rest, source),
             '[' if rest.starts_with(':') && rest.contains(":]") => {
@@ -37,29 +37,27 @@ pub(super) fn copy_class(rest: &mut &str, source: &mut String) {
                 source.push_str(&format!("[{name}:]"));
                 *rest = after;
             }
-            '[' | ']' | '(' | ')' | '&' | '~' => source.extend(['\\', letter]),
+            '[' | ']' | '(' | ')' | '&' | '~' => source.extend(['\\', ch]),
             '-' if follows_class => source.push_str("\\-"),
-            _ => source.push(letter),
+            _ => source.push(ch),
         }
     }
 }
 
-/// The letters outside of groups, classes and escapes, with their positions. They include a `)` without its `(`.
-pub(super) fn outer_letters(source: &str) -> Vec<(usize, char)> {
-    let mut letters = Vec::new();
+/// Returns the characters outside groups, classes and escapes, with their byte offsets. An unmatched `)` is included.
+pub(super) fn top_level_chars(source: &str) -> Vec<(usize, char)> {
+    let mut chars = Vec::new();
     let mut depth = 0_usize;
     let mut rest = source;
-    while let Some(letter) = take(&mut rest) {
-        match letter {
+    while let Some(ch) = take(&mut rest) {
+        match ch {
             '\\' => _ = take(&mut rest),
             '[' => copy_class(&mut rest, &mut String::new()),
             '(' => depth += 1,
             ')' if depth > 0 => depth -= 1,
-            _ if depth == 0 => {
-                letters.push((source.len() - rest.len() - letter.len_utf8(), letter))
-            }
+            _ if depth == 0 => chars.push((source.len() - rest.len() - ch.len_utf8(), ch)),
             _ => {}
         }
     }
-    letters
+    chars
 }

@@ -1,44 +1,44 @@
-//! Folders that a variable names, as in `root /srv/$host` and `try_files /$host/public/$uri @app`.
+//! Resolves nginx file paths whose directory contains a variable, as in `root /srv/$host` and `try_files /$host/public/$uri @app`.
 
 use super::hosts::Host;
+use super::symbolic_request::{SymbolicRequest, variables_in};
 use super::syntax::{Directive, named};
 use super::template::{Piece, Template};
-use super::visit::{Visit, variables_in};
-use crate::draft::Remark;
+use crate::draft::ImportWarning;
 
-/// Each host with a folder gets routes of its own.
+/// Limits the hosts discovered on disk, because each one needs separate routes.
 const MAX_HOSTS_ON_DISK: usize = 100;
 
 pub(super) const UNKNOWN_HOSTS: &str = "files below `$host` are served only for the names in `server_name`, and for hosts whose folder exists now: add further sites to `server_name`, and import again";
 
-/// Whether `$host` is a part of the file names in this directive.
-pub(super) fn names_host(directive: &Directive) -> bool {
+/// Returns whether a `root` or `try_files` directive uses `$host`.
+pub(super) fn uses_host(directive: &Directive) -> bool {
     let mut variables = directive.args.iter().flat_map(|arg| variables_in(arg));
     matches!(directive.name.as_str(), "root" | "try_files") && variables.any(|name| name == "host")
 }
 
-/// Whether all files of `try_files /$host/$uri @app` are in the folder of a host that has none.
-pub(super) fn lacks_folder_of_host(visit: &Visit<'_>, try_files: &Directive) -> bool {
+/// Returns whether `try_files /$host/$uri @app` always falls through because no directory is known for the host.
+pub(super) fn lacks_host_dir(request: &SymbolicRequest<'_>, try_files: &Directive) -> bool {
     let Some((last, files)) = try_files.args.split_last() else {
         return false;
     };
-    only_host(visit).is_none()
+    only_host(request).is_none()
         && last.starts_with('@')
         && files
             .iter()
             .all(|file| variables_in(file) == ["host", "uri"])
 }
 
-/// The hosts that have a folder on this machine, such as `a.test` for `/srv/$host/public$uri`.
-fn hosts_on_disk(visit: &Visit<'_>) -> Option<Vec<Host>> {
-    let first_file = visit
+/// Returns the hosts that have a directory on this machine, such as `a.test` for `/srv/$host/public$uri`.
+fn hosts_on_disk(request: &SymbolicRequest<'_>) -> Option<Vec<Host>> {
+    let first_file = request
         .block()
         .child("try_files")
         .map_or("", |files| files.arg(0));
-    let path = format!("{}{first_file}", visit.scope.value("root")?).replace("${host}", "$host");
+    let path = format!("{}{first_file}", request.scope.value("root")?).replace("${host}", "$host");
     let (parent, below) = path.split_once("/$host")?;
     let below = below.split('$').next()?.trim_matches('/');
-    let entries = std::fs::read_dir(visit.http.folder.join(parent))
+    let entries = std::fs::read_dir(request.http.dir.join(parent))
         .ok()?
         .flatten();
     let sites = entries.filter(|entry| entry.path().join(below).is_dir());
@@ -54,16 +54,15 @@ fn hosts_on_disk(visit: &Visit<'_>) -> Option<Vec<Host>> {
     )
 }
 
-/// Returns one visit for each exact name of the server, and one for its other hosts. Returns `None` if the files do not
-/// depend on the host.
-pub(super) fn split_by_host<'a>(visit: &Visit<'a>) -> Option<Vec<Visit<'a>>> {
-    let mut directives = visit.scope.all("root");
-    directives.extend(visit.block().child("try_files"));
-    if visit.is_split_by_host || !directives.into_iter().any(names_host) {
+/// Splits requests into one set per exact host name and one for all other hosts. Returns `None` if file paths do not depend on the host.
+pub(super) fn split_by_host<'a>(request: &SymbolicRequest<'a>) -> Option<Vec<SymbolicRequest<'a>>> {
+    let mut directives = request.scope.all("root");
+    directives.extend(request.block().child("try_files"));
+    if request.is_split_by_host || !directives.into_iter().any(uses_host) {
         return None;
     }
-    let selected = &visit.selection.hosts;
-    let names = named(visit.server.block.children(), "server_name").flat_map(|names| &names.args);
+    let selected = &request.selection.hosts;
+    let names = named(request.server.block.children(), "server_name").flat_map(|names| &names.args);
     let own_hosts = names
         .filter_map(|name| Host::from_server_name(name))
         .flatten();
@@ -71,7 +70,7 @@ pub(super) fn split_by_host<'a>(visit: &Visit<'a>) -> Option<Vec<Visit<'a>>> {
     let mut groups = Vec::new();
     for host in own_hosts
         .chain(selected.clone())
-        .chain(hosts_on_disk(visit).unwrap_or_default())
+        .chain(hosts_on_disk(request).unwrap_or_default())
         .filter(is_exact)
     {
         let is_selected = selected.iter().any(|hosts| hosts.covers(&host));
@@ -89,65 +88,65 @@ pub(super) fn split_by_host<'a>(visit: &Visit<'a>) -> Option<Vec<Visit<'a>>> {
         groups.push(others);
     }
     let with_hosts = |hosts| {
-        let mut part = visit.clone();
+        let mut part = request.clone();
         part.selection.hosts = hosts;
         part.is_split_by_host = true;
         if let Some(host) = only_host(&part) {
-            part.label = format!("{} {host}", visit.label);
+            part.label = format!("{} {host}", request.label);
         }
         part
     };
     Some(groups.into_iter().map(with_hosts).collect())
 }
 
-fn only_host<'v>(visit: &'v Visit<'_>) -> Option<&'v str> {
-    match visit.selection.hosts.as_slice() {
+fn only_host<'v>(request: &'v SymbolicRequest<'_>) -> Option<&'v str> {
+    match request.selection.hosts.as_slice() {
         [Host::Exact(name)] => Some(name),
         _ => None,
     }
 }
 
-/// Like [`Visit::constant`], but `$host` is known for a visit with one host.
+/// Like [`SymbolicRequest::constant`], but also resolves `$host` if only one host is selected.
 pub(super) fn constant(
-    visit: &Visit<'_>,
+    request: &SymbolicRequest<'_>,
     directive: &Directive,
     text: &str,
-) -> Result<String, Remark> {
-    with_known_host(visit).constant(directive, text)
+) -> Result<String, ImportWarning> {
+    with_known_host(request).constant(directive, text)
 }
 
-fn with_known_host<'a>(visit: &Visit<'a>) -> Visit<'a> {
-    let mut known = visit.clone();
-    if let Some(host) = only_host(visit) {
+fn with_known_host<'a>(request: &SymbolicRequest<'a>) -> SymbolicRequest<'a> {
+    let mut known = request.clone();
+    if let Some(host) = only_host(request) {
         known.variables.insert("host".to_owned(), Some(host.into()));
     }
     known
 }
 
-/// A `try_files` whose entries begin with one path that has groups, as in `try_files /zip/$1 /zip/$1.zip =404`.
+/// A `try_files` whose entries share a prefix with capture groups, as in `try_files /zip/$1 /zip/$1.zip =404`.
 pub(super) struct CapturedPath {
     pub(super) path: Template,
-    /// The entries, with `$uri` in place of that path.
+    /// The entries, with `path` replaced by `$uri`.
     pub(super) files: Vec<String>,
 }
 
-pub(super) fn captured_path(visit: &Visit<'_>) -> Option<CapturedPath> {
-    let directive = visit.block().child("try_files")?;
+pub(super) fn captured_path(request: &SymbolicRequest<'_>) -> Option<CapturedPath> {
+    let directive = request.block().child("try_files")?;
     let (_, tried) = directive.args.split_last()?;
     let variable_entries = tried.iter().filter(|file| file.contains('$'));
     let shared = variable_entries.min_by_key(|file| file.len())?;
     let reads_uri = variables_in(shared).iter().any(|name| name == "uri");
-    if reads_uri || shared.ends_with('/') || visit.scope.get("alias").is_some() {
+    if reads_uri || shared.ends_with('/') || request.scope.get("alias").is_some() {
         return None;
     }
-    let path = with_known_host(visit).expand(directive, shared).ok()?;
-    let is_of_path = |piece: &Piece| {
+    let path = with_known_host(request).expand(directive, shared).ok()?;
+    let is_path_piece = |piece: &Piece| {
         matches!(
             piece,
             Piece::Text(_) | Piece::PathAfter(_) | Piece::Group(..)
         )
     };
-    if path.constant().is_some() || !path.pieces().iter().all(is_of_path) {
+    if path.constant().is_some() || !path.pieces().iter().all(is_path_piece) {
         return None;
     }
     let mut files = Vec::new();
@@ -163,40 +162,40 @@ pub(super) fn captured_path(visit: &Visit<'_>) -> Option<CapturedPath> {
     Some(CapturedPath { path, files })
 }
 
-/// The entries of `try_files` before its last one, with the values of their constant variables.
+/// The `try_files` entries except the final fallback, with constant variables substituted.
 pub(super) struct TriedFiles {
-    /// The folder below the root that all entries with `$uri` start with. It is removed from `files`.
-    pub(super) folder: String,
+    /// The directory prefix shared by all entries that contain `$uri`. It is stripped from `files`.
+    pub(super) dir: String,
     pub(super) files: Vec<String>,
 }
 
 impl TriedFiles {
-    pub(super) fn new(visit: &Visit<'_>, tried: &[String]) -> Self {
-        let resolve = |file: &String| resolved(visit, file).unwrap_or_else(|| file.clone());
+    pub(super) fn new(request: &SymbolicRequest<'_>, tried: &[String]) -> Self {
+        let resolve = |file: &String| resolved(request, file).unwrap_or_else(|| file.clone());
         let mut files = Vec::from_iter(tried.iter().map(resolve));
-        let folder = shared_folder(visit, &files).unwrap_or_default();
+        let dir = shared_dir(request, &files).unwrap_or_default();
         for file in files.iter_mut().filter(|file| file.contains("$uri")) {
-            file.replace_range(..folder.len(), "");
+            file.replace_range(..dir.len(), "");
         }
-        Self { folder, files }
+        Self { dir, files }
     }
 }
 
-fn resolved(visit: &Visit<'_>, file: &str) -> Option<String> {
-    let directive = visit.block().child("try_files")?;
+fn resolved(request: &SymbolicRequest<'_>, file: &str) -> Option<String> {
+    let directive = request.block().child("try_files")?;
     let file = file.replace("${uri}", "$uri");
     let (before, after) = file.split_once("$uri")?;
-    let before = constant(visit, directive, before).ok()?;
-    let after = constant(visit, directive, after).ok()?;
+    let before = constant(request, directive, before).ok()?;
+    let after = constant(request, directive, after).ok()?;
     Some(format!("{}$uri{after}", before.trim_end_matches('/')))
 }
 
-fn shared_folder(visit: &Visit<'_>, files: &[String]) -> Option<String> {
-    let mut folders = files
+fn shared_dir(request: &SymbolicRequest<'_>, files: &[String]) -> Option<String> {
+    let mut dirs = files
         .iter()
         .filter_map(|file| Some(file.split_once("$uri")?.0));
-    let first = folders.next()?;
+    let first = dirs.next()?;
     let is_folder = first.starts_with('/') && !first.contains('$');
-    let has_alias = visit.scope.get("alias").is_some();
-    (is_folder && !has_alias && folders.all(|folder| folder == first)).then(|| first.to_owned())
+    let has_alias = request.scope.get("alias").is_some();
+    (is_folder && !has_alias && dirs.all(|dir| dir == first)).then(|| first.to_owned())
 }

@@ -1,16 +1,16 @@
-//! A set of requests on its way through a server, with the variables that nginx has for them.
+//! The state of the symbolic execution of an nginx `server` block.
 
 use super::expression::Expression;
 use super::hosts::Host;
-use super::locations::Entry;
+use super::locations::LocationEntry;
 use super::real_ip::RealIp;
 use super::scope::Scope;
 use super::selection::Selection;
 use super::servers::Server;
 use super::syntax::Directive;
 use super::template::{Captures, Piece, Template};
-use super::variables::{self, Assigned};
-use crate::draft::Remark;
+use super::variables::{self, AssignedVariables};
+use crate::draft::ImportWarning;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -20,91 +20,92 @@ pub(super) use super::variables::{
 
 const MAX_VALUE_SIZE: usize = 64 << 10;
 
-/// What all servers have in common.
-pub(super) struct Http<'a> {
+/// The `http`-level configuration shared by all servers.
+pub(super) struct HttpContext<'a> {
     pub(super) directives: &'a [Directive],
     pub(super) maps: BTreeMap<String, &'a Directive>,
-    /// Relative paths start here.
-    pub(super) folder: &'a Path,
+    /// The base directory for relative paths.
+    pub(super) dir: &'a Path,
     pub(super) tls_ports: BTreeSet<u16>,
     pub(super) real_ip: RealIp,
-    /// The largest `burst` of each zone of `limit_req`.
+    /// The largest `burst` for each `limit_req` zone.
     pub(super) largest_bursts: BTreeMap<&'a str, u32>,
-    pub(super) assigned: Assigned,
+    pub(super) assigned: AssignedVariables,
     /// Whether the output trusts private networks, so that a proxy there can send `X-Forwarded-Proto`.
     pub(super) is_behind_tls_proxy: bool,
 }
 
-impl<'a> Http<'a> {
-    /// The `map` or `geo` that defines a variable.
+impl<'a> HttpContext<'a> {
+    /// Returns the `map` or `geo` block that defines a variable.
     pub(super) fn map_of(&self, variable: &str) -> Option<&'a Directive> {
         self.maps.get(variable).copied()
     }
 }
 
+/// Represents all requests that have taken the same branches so far, with their current location and variables.
 #[derive(Clone)]
-pub(super) struct Visit<'a> {
-    pub(super) http: &'a Http<'a>,
+pub(super) struct SymbolicRequest<'a> {
+    pub(super) http: &'a HttpContext<'a>,
     pub(super) server: &'a Server<'a>,
-    pub(super) locations: &'a [Entry<'a>],
+    pub(super) locations: &'a [LocationEntry<'a>],
     pub(super) selection: Selection,
     pub(super) scope: Scope<'a>,
-    /// The location is missing until nginx has chosen one.
+    /// The current location, or `None` before one is selected.
     pub(super) location: Option<&'a Directive>,
     /// The `if` or `limit_except` whose settings apply.
     pub(super) branch: Option<&'a Directive>,
-    /// The directives that are still to run, the next one last.
+    /// The stack of pending rewrite directives, with the next one at the end.
     pub(super) script: Vec<&'a Directive>,
-    /// A value is missing if it is not known.
+    /// Assigned variables. Unknown values are `None`.
     pub(super) variables: BTreeMap<String, Option<Template>>,
     pub(super) captures: Captures,
     pub(super) path: Template,
     pub(super) query: Template,
-    /// After `rewrite ^ $request_uri`, `$uri` has the query too.
+    /// Whether `$uri` includes the query, as it does after `rewrite ^ $request_uri`.
     pub(super) path_has_query: bool,
 
-    /// Whether the requests spell their paths so that no test of `$request_uri` matches.
-    pub(super) has_other_spelling: bool,
-    /// Whether the requests matched a test of `$request_uri` that other spellings of the same paths would fail.
-    pub(super) needs_usual_spelling: bool,
+    /// Whether to assume a non-canonical path, such as `/%61pi`, that fails `$request_uri` conditions.
+    pub(super) has_noncanonical_path: bool,
+    /// Whether the request matched a `$request_uri` condition that non-canonical forms of the path would fail.
+    pub(super) needs_canonical_path: bool,
     pub(super) needs_location: bool,
     /// Whether `rewrite … break` has changed the path.
-    pub(super) has_left_location: bool,
-    /// A location that the new path cannot match, although its known start could.
+    pub(super) is_rewritten_in_place: bool,
+    /// A location that the rewritten path cannot match, even though its literal prefix could.
     pub(super) finished_location: Option<&'a Directive>,
-    /// Whether each exact name of the server already has a visit of its own.
+    /// Whether the requests were already split by exact server name.
     pub(super) is_split_by_host: bool,
-    /// The folders that have visits of their own because of their index file. `None` until that is decided.
-    pub(super) separate_folders: Option<Vec<super::paths::Paths>>,
+    /// The directories split off because of their index file, or `None` before that step.
+    pub(super) separate_dirs: Option<Vec<super::paths::Paths>>,
     pub(super) redirects: usize,
-    /// The scopes that have passed the requests on, after checking their access.
+    /// The scopes that checked access and then redirected the request internally.
     pub(super) passed_scopes: Vec<Scope<'a>>,
-    /// The scopes of the locations that nginx has chosen by the path. Each has checked the size of the body.
+    /// The scopes of the locations selected by path. Each enforces its body size limit.
     pub(super) entered_scopes: Vec<Scope<'a>>,
-    /// The visit that has looked for a file first.
-    pub(super) file_lookup: Option<Box<Visit<'a>>>,
-    /// The files that the `if`s of this location have looked for, written as in `try_files`.
+    /// The request state at the file lookup that fell back to the current location.
+    pub(super) file_lookup: Option<Box<SymbolicRequest<'a>>>,
+    /// The files tested by this location's `if` blocks, in `try_files` syntax.
     pub(super) tested_files: Vec<String>,
-    /// Whether `if (!-f …)` takes a folder for a missing file.
-    pub(super) misses_folders: bool,
+    /// Whether directories count as missing files, as with `if (!-f …)`.
+    pub(super) dirs_count_as_missing: bool,
 
-    /// Whether `satisfy any` has let them in for their address. `None` until that is decided.
+    /// Whether `satisfy any` granted access by IP address, or `None` before that check.
     pub(super) is_trusted: Option<bool>,
-    /// The route of these requests is named after this text.
+    /// The string from which the route name is derived.
     pub(super) label: String,
-    /// The first location of these requests, or the directive that has set them apart before it.
+    /// The first matched location, or an earlier directive that split off these requests.
     pub(super) origin: &'a Directive,
-    pub(super) remarks: Vec<Remark>,
+    pub(super) warnings: Vec<ImportWarning>,
 }
 
-impl<'a> Visit<'a> {
+impl<'a> SymbolicRequest<'a> {
     pub(super) fn new(
-        http: &'a Http<'a>,
+        http: &'a HttpContext<'a>,
         server: &'a Server<'a>,
-        locations: &'a [Entry<'a>],
+        locations: &'a [LocationEntry<'a>],
         selection: Selection,
     ) -> Self {
-        // Without a regular expression, `$1` is empty. One in `server_name` may have set it.
+        // `$1` starts empty, unless a `server_name` regex may have set it.
         let captures = if has_host_groups(server) {
             Vec::new()
         } else {
@@ -125,24 +126,24 @@ impl<'a> Visit<'a> {
             query: Piece::Query.into(),
             path_has_query: false,
 
-            has_other_spelling: false,
-            needs_usual_spelling: false,
+            has_noncanonical_path: false,
+            needs_canonical_path: false,
             needs_location: true,
-            has_left_location: false,
+            is_rewritten_in_place: false,
             finished_location: None,
             is_split_by_host: false,
-            separate_folders: None,
+            separate_dirs: None,
             redirects: 0,
             passed_scopes: Vec::new(),
             entered_scopes: Vec::new(),
             file_lookup: None,
             tested_files: Vec::new(),
-            misses_folders: false,
+            dirs_count_as_missing: false,
 
             is_trusted: None,
             label: String::new(),
             origin: server.block,
-            remarks: server.remarks.clone(),
+            warnings: server.warnings.clone(),
         }
     }
 
@@ -158,8 +159,8 @@ impl<'a> Visit<'a> {
         self.branch.or(self.location).unwrap_or(self.server.block)
     }
 
-    /// The directive that passes requests to an upstream. Nested locations do not inherit it.
-    pub(super) fn pass(&self) -> Option<&'a Directive> {
+    /// Returns the effective `proxy_pass` or `grpc_pass`, which nested locations do not inherit.
+    pub(super) fn pass_directive(&self) -> Option<&'a Directive> {
         let pass = |block: &'a Directive| block.child("proxy_pass").or(block.child("grpc_pass"));
         self.branch.and_then(pass).or(self.location.and_then(pass))
     }
@@ -178,14 +179,18 @@ impl<'a> Visit<'a> {
     }
 
     /// Replaces the variables in an argument of a directive.
-    pub(super) fn expand(&self, directive: &Directive, text: &str) -> Result<Template, Remark> {
+    pub(super) fn expand(
+        &self,
+        directive: &Directive,
+        text: &str,
+    ) -> Result<Template, ImportWarning> {
         let mut template = Template::default();
         let mut rest = text;
         while let Some((before, name, after)) = split_at_variable(rest) {
             let value = self.variable(&variable_name(name));
             let Some(value) = value.filter(|_| template.size() < MAX_VALUE_SIZE) else {
                 let text = format!("`${name}` in `{}` has no translation", directive.name);
-                return Err(Remark::access(&directive.place, text));
+                return Err(ImportWarning::blocking(&directive.source_pos, text));
             };
             template = template.followed_by(&before.into()).followed_by(&value);
             rest = after;
@@ -194,11 +199,15 @@ impl<'a> Visit<'a> {
     }
 
     /// Like [`Self::expand`], for an argument that must be the same for all requests.
-    pub(super) fn constant(&self, directive: &Directive, text: &str) -> Result<String, Remark> {
+    pub(super) fn constant(
+        &self,
+        directive: &Directive,
+        text: &str,
+    ) -> Result<String, ImportWarning> {
         let template = self.expand(directive, text)?;
         template.constant().map(str::to_owned).ok_or_else(|| {
             let text = format!("`{}` depends on the request", directive.name);
-            Remark::access(&directive.place, text)
+            ImportWarning::blocking(&directive.source_pos, text)
         })
     }
 
@@ -210,7 +219,7 @@ impl<'a> Visit<'a> {
             if self.captures.is_empty() {
                 return None;
             }
-            // A group that the last expression lacks is empty.
+            // Groups that the last regex does not define are empty.
             return self
                 .captures
                 .get(number)
@@ -220,7 +229,7 @@ impl<'a> Visit<'a> {
             "uri" | "document_uri" => return Some(self.path.clone()),
             "args" | "query_string" => return Some(self.query.clone()),
             "is_args" if self.query.pieces().is_empty() => return Some(Template::default()),
-            // DGate leaves out the `?` of an empty query.
+            // DGate omits the `?` if the query is empty.
             "is_args" => return Some("?".into()),
             "request_uri" => {
                 let mark = Piece::Text("?".to_owned());
@@ -238,7 +247,7 @@ impl<'a> Visit<'a> {
                 [port] => return Some(port.to_string().as_str().into()),
                 _ => "request.direct.port",
             },
-            // DGate accepts no early data.
+            // DGate does not accept TLS early data.
             "ssl_early_data" => return Some(Template::default()),
             "ssl_client_verify" if self.requires_certificate() => return Some("SUCCESS".into()),
             "proxy_add_x_forwarded_for" if self.http.real_ip.reads_forwarded_for() => {
@@ -253,7 +262,7 @@ impl<'a> Visit<'a> {
         Some(Template::placeholder(placeholder))
     }
 
-    /// Whether only `auth_request_set` gives a variable a value, and no `auth_request` can have run before this block.
+    /// Returns whether a variable is assigned only by `auth_request_set` and no `auth_request` can have run yet.
     pub(super) fn awaits_auth_request(&self, name: &str) -> bool {
         let assigned = &self.http.assigned;
         let is_named = self
@@ -271,7 +280,7 @@ impl<'a> Visit<'a> {
         self.has_tls() == Some(true) && self.server.scope.is_on("ssl_verify_client")
     }
 
-    /// Whether a `set` that these requests have not passed is the only source of a variable.
+    /// Returns whether a variable is assigned only by `set` directives that did not run for this request.
     fn is_only_set_elsewhere(&self, name: &str) -> bool {
         let assigned = &self.http.assigned;
         if !assigned.by_set.contains(name) || assigned.by_auth_request.contains(name) {
@@ -283,7 +292,7 @@ impl<'a> Visit<'a> {
             && variables::placeholder(name).is_none()
     }
 
-    /// Returns whether the requests arrive with TLS, or `None` if only some of their ports have it.
+    /// Returns whether the request uses TLS, or `None` if that depends on the port.
     pub(super) fn has_tls(&self) -> Option<bool> {
         let ports = &self.selection.ports;
         let has_tls = ports.is_subset(&self.http.tls_ports);
