@@ -152,3 +152,29 @@ async fn a_deep_error_in_a_recursive_schema_is_not_explained() {
         document.text()
     );
 }
+
+#[tokio::test]
+async fn long_reference_chains_do_not_overflow_the_stack() {
+    // Anchors cannot be followed in advance, so the length of their chain is estimated.
+    for prefix in ["#/$defs/", "#"] {
+        let reference = |index: usize| format!("{prefix}link{index}");
+        let mut schema = json!({"$ref": reference(0)});
+        for index in 0..=2000 {
+            let name = format!("link{index}");
+            schema["$defs"][&name] = match index {
+                2000 => json!({"$anchor": name, "type": "array", "items": {"$ref": "#"}}),
+                _ => json!({"$anchor": name, "$ref": reference(index + 1)}),
+            };
+        }
+        let site =
+            Site::with(json!([{"name": "body-validation", "config": {"body_schema": schema}}]));
+        let nested =
+            |depth, item| format!("{POST}\n\n{}{item}{}", "[".repeat(depth), "]".repeat(depth));
+        site.responds(json!([
+            [nested(20, ""), 200],
+            [nested(20, "1"), 422],
+            [nested(100, ""), 422],
+        ]))
+        .await;
+    }
+}

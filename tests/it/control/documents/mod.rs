@@ -260,3 +260,25 @@ async fn logs_store_errors_of_modules_with_positions() {
     let line = process.wait_for_line("m.ts:4:");
     assert!(line.contains("ghost"), "{line}");
 }
+
+#[tokio::test]
+async fn a_long_reference_chain_does_not_overflow_the_stack() {
+    let mut schema = json!({"$ref": "#/$defs/0"});
+    for index in 0..1000 {
+        let next = json!({"$ref": format!("#/$defs/{}", index + 1)});
+        schema["$defs"][index.to_string()] = json!({"allOf": [next]});
+    }
+    schema["$defs"]["1000"] = json!({"type": "array", "items": {"$ref": "#"}});
+    let gateway = gateway(json!({"schema": schema}));
+    for (innermost, status) in [(json!([]), 201), (json!(1), 422)] {
+        let data = (0..20).fold(innermost, |inner, _| json!([inner]));
+        ask(
+            gateway.admin_addr(),
+            "PUT",
+            DOC,
+            Some(json!({"data": data})),
+            status,
+        )
+        .await;
+    }
+}
