@@ -31,10 +31,10 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-const UNKNOWN_FORMAT: &str = "unknown format: a file of Kong has `_format_version`, one of OpenAPI has `openapi`, and one of DGate 1 or 2 has `version: v1`; --from sets the format";
+const UNKNOWN_FORMAT: &str = "unknown format: Kong files contain `_format_version`, OpenAPI documents `openapi`, and DGate 1 or 2 files `version: v1`; --from sets the format";
 
 const ONLY_FOR_OPENAPI: &str =
-    "--upstream, --validate and --validate-bodies apply only to a file of OpenAPI";
+    "--upstream, --validate and --validate-bodies apply only to an OpenAPI document";
 
 const ONLY_FOR_A_URL: &str = "--auth, --key and --ca-cert apply only to a URL";
 

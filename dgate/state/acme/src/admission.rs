@@ -107,7 +107,7 @@ impl Admissions {
         let calls_module = wanted.owner.kind == Kind::Module;
         if calls_module && !self.may_call() {
             let reason =
-                format!("the module is asked at most {MAX_CALLS_PER_SECOND} times a second");
+                format!("the module is called at most {MAX_CALLS_PER_SECOND} times a second");
             return self.report(&name, &Rejection::Limited(reason));
         }
         let decision = decide(
@@ -210,7 +210,7 @@ fn check_limits(acme: &Acme, new: &Demand) -> Result<(), Rejection> {
     let demands = &acme.records.demands;
     if demands.count(|_| true) >= MAX_NAMES {
         return Err(Rejection::Limited(format!(
-            "the gateway has its maximum of {MAX_NAMES} names on demand"
+            "the limit of {MAX_NAMES} on-demand names is reached"
         )));
     }
     let limit = acme

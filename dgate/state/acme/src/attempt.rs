@@ -116,7 +116,7 @@ async fn withdraw(acme: &Acme, name: &str) -> Result<(), BoxError> {
     acme.records.renewals.delete(name).await?;
     acme.records.demands.delete(name).await?;
     acme.records.demands.sweep();
-    tracing::info!(target: LOG_TARGET, name, "a name on demand has ended: it is neither served nor renewed");
+    tracing::info!(target: LOG_TARGET, name, "an on-demand name is no longer allowed: it is neither served nor renewed");
     Ok(())
 }
 

@@ -128,7 +128,7 @@ impl ActiveRecord {
         {
             tracing::info!(
                 target: LOG_TARGET, name = self.name, seconds = wait.as_secs(),
-                "waiting until the previous value of the DNS record has left the cache of the authority"
+                "waiting until the previous value of the DNS record expires from the authority's cache"
             );
             sleep_until(previous.cached_until()).await;
         }

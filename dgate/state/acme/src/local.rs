@@ -65,7 +65,7 @@ impl Acme {
 }
 
 fn failure(error: rcgen::Error) -> Failure {
-    Failure::rejected(format!("cannot make a local certificate: {error}"))
+    Failure::rejected(format!("cannot issue a local certificate: {error}"))
 }
 
 fn make_root() -> Result<Certificate, rcgen::Error> {

@@ -428,7 +428,7 @@ async fn finalize(
     name: &str,
 ) -> Result<Certificate, Failure> {
     let (key, request) = signing_request(name)
-        .map_err(|error| Failure::rejected(format!("cannot make a key: {error}")))?;
+        .map_err(|error| Failure::rejected(format!("cannot generate a key: {error}")))?;
     // The certificate may exist and count against the limits, so an outage must not lead to a new order soon.
     let chain = fetch_chain(&mut order, &request)
         .await
@@ -445,7 +445,7 @@ async fn finalize(
             Ok(certificate)
         }
         _ => Err(Failure::rejected(
-            "the authority has sent a certificate that does not fit the name or the key",
+            "the authority has sent a certificate that does not match the name or the key",
         )),
     }
 }

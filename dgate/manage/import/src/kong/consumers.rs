@@ -199,12 +199,13 @@ fn credential(
     match list {
         "keyauth_credentials" => key(entity),
         "basicauth_credentials" if declared.has_hashed_passwords => Ok(Err(
-            "with `_transform: false`, it has a hash of Kong: set the password again".into(),
+            "with `_transform: false`, it contains a Kong password hash: set the password again"
+                .into(),
         )),
         "basicauth_credentials" => password(entity),
         "jwt_secrets" => token_key(entity, is_base64),
         "hmacauth_credentials" => signature_key(entity),
-        _ => Ok(Err("DGate has no such credentials".into())),
+        _ => Ok(Err("DGate does not support this credential type".into())),
     }
 }
 

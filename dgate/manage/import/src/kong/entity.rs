@@ -22,7 +22,7 @@ impl Entity {
         let file = file.into();
         let root = Self { file, node };
         if root.get("_format_version").is_none() {
-            return Err(root.error("_format_version", "is missing: every file of Kong has it"));
+            return Err(root.error("_format_version", "is missing: every Kong file requires it"));
         }
         Ok(root)
     }
@@ -103,7 +103,7 @@ impl Entity {
             .map(|item| {
                 item.as_str()
                     .map(str::to_owned)
-                    .ok_or_else(|| self.error(field, "must be a list of texts"))
+                    .ok_or_else(|| self.error(field, "must be a list of strings"))
             })
             .collect()
     }

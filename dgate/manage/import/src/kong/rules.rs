@@ -274,7 +274,7 @@ fn read_hosts(
         warnings.push(route.note("snis", "`snis` have become `hosts`"));
         hosts = route.strings("snis")?;
     } else if route.has("snis") {
-        warnings.push(route.note("snis", "`snis` are left out: `hosts` alone decide"));
+        warnings.push(route.note("snis", "`snis` are left out: only `hosts` is matched"));
     }
     let mut hosts_by_port = BTreeMap::<_, Vec<String>>::new();
     for text in &hosts {

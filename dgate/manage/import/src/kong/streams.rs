@@ -61,7 +61,7 @@ pub(super) fn translate(
             lost.is_empty() || lost.iter().any(|port| stream.ports.contains(port))
         };
         if !stream.blockers.is_empty() || omitted_ports.iter().any(shares_port) {
-            let text = "this route for streams is left out: it, or another one for its port, has no full translation";
+            let text = "this stream route is left out: it, or another route on its port, has no full translation";
             draft
                 .warnings
                 .push(stream.route.blocking_warning("protocols", text));
@@ -113,7 +113,10 @@ impl<'a> Stream<'a> {
         let protocols = entity.strings("protocols")?;
         let has = |protocol: &str| protocols.iter().any(|listed| listed == protocol);
         if has("udp") || entity.has("expression") {
-            stream.omit("protocols", "a stream has neither UDP nor an `expression`");
+            stream.omit(
+                "protocols",
+                "streams support neither UDP nor an `expression`",
+            );
         } else if has("tls") && (!has("tcp") || !names.is_empty()) {
             stream.fields["tls"] = json!("terminate");
             if names.is_empty() || !names.iter().all(|name| certified_names.contains(name)) {

@@ -185,7 +185,7 @@ fn add_rate_limits(
             config["by"] = json!(key);
         }
         if own > 0 && !limit.has_arg("nodelay") {
-            let text = "`limit_req` delays a burst, and `rate-limit` passes it at once";
+            let text = "`limit_req` delays a burst, and `rate-limit` forwards it immediately";
             action
                 .warnings
                 .push(ImportWarning::note(&limit.source_pos, text));
@@ -258,7 +258,7 @@ fn key(
     }
     if request.expand(zone, key).ok() != Some(Template::placeholder("client.ip")) {
         let text = format!(
-            "the key of `{}` has no translation, so it counts by address",
+            "the key of `{}` has no translation, so the limit applies per IP address",
             zone.name
         );
         action

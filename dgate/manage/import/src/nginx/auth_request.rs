@@ -166,7 +166,7 @@ fn add_service(
     };
     let uri = request.constant(directive, directive.arg(0))?;
     if uri.contains('?') {
-        return Err(untranslatable("nginx does not read a query in it"));
+        return Err(untranslatable("nginx does not support a query in its URI"));
     }
     let entry =
         entry_for(request, &uri).ok_or_else(|| untranslatable("its location is not known"))?;

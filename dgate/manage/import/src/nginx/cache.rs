@@ -151,7 +151,7 @@ fn differences(scope: &Scope<'_>) -> Vec<ImportWarning> {
     note(
         "proxy_cache_key",
         lacks_part_of_uri,
-        "the key of `cache` always has the host, the path and the query",
+        "the `cache` key always includes the host, the path and the query",
     );
     note(
         "proxy_cache_methods",

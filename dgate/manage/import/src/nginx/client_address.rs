@@ -21,7 +21,7 @@ pub(super) fn check_rule(
     admitted: &[IpNet],
 ) -> Result<(), ImportWarning> {
     let problem = |cause: &str| {
-        let text = format!("this block has rules for addresses, and {cause}");
+        let text = format!("this block has IP address rules, and {cause}");
         Err(ImportWarning::blocking(&request.block().source_pos, text))
     };
     let real_ip = RealIp::from_scope(scope);
@@ -31,7 +31,7 @@ pub(super) fn check_rule(
         );
     }
     if real_ip != request.http.real_ip {
-        return problem("another `set_real_ip_from` than the one that `proxy` has for all routes");
+        return problem("its `set_real_ip_from` differs from the global `proxy` setting");
     }
     // DGate and nginx see different client addresses only if the address that nginx picks is a trusted proxy.
     let rejects_a_proxy = !networks::subtract(&real_ip.proxies, admitted).is_empty();
@@ -68,6 +68,6 @@ pub(super) fn check_limit(
     if override_warning(request, scope).is_none() {
         return Ok(());
     }
-    let text = "this block has a limit by address, and another `set_real_ip_from` or `real_ip_header` than `proxy` has for all routes";
+    let text = "this block has a per-IP limit, and its `set_real_ip_from` or `real_ip_header` differs from the global `proxy` setting";
     Err(ImportWarning::blocking(&request.block().source_pos, text))
 }

@@ -85,7 +85,7 @@ fn config(
             {
                 "`error_page` is left out, because its page comes from an upstream that needs the request or has checks: add a second upstream to `urls` with `backup: true`, or a saved page to `error-pages`"
             } else {
-                "`error_page` is left out: it leads to no file or fixed text"
+                "`error_page` is left out: its target is not a file or a fixed response"
             };
             action
                 .warnings

@@ -183,7 +183,7 @@ pub(super) fn note_about_trust(
 ) -> Option<ImportWarning> {
     let header = find_proxy_header(request, set.arg(1))?;
     let advice = if request.http.is_behind_tls_proxy {
-        ", which has all private networks now: list only your proxy, and then remove `proxy.client_ip_headers`"
+        ", which now includes all private networks: list only your proxy, and then remove `proxy.client_ip_headers`"
     } else {
         ": list the proxy in front there"
     };

@@ -172,7 +172,7 @@ fn render(
     };
     text.ok_or_else(|| {
         let text = format!(
-            "`{}` uses a part of the path that its route cannot name",
+            "`{}` uses a part of the path that its route cannot capture",
             directive.name
         );
         ImportWarning::blocking(&directive.source_pos, text)
@@ -249,7 +249,7 @@ fn add_files_before_upstream(
             action.warnings.extend(own.warnings);
         }
         Ok(Some(_)) => {
-            let text = "the files of this block have no translation: they need another path than the upstream";
+            let text = "the files of this block have no translation: they need a different path from the upstream";
             action
                 .warnings
                 .push(ImportWarning::blocking(&lookup.block().source_pos, text));
@@ -276,7 +276,7 @@ pub(super) fn files(request: &SymbolicRequest<'_>, missing: u16) -> Result<Actio
         match fallback(request, config["root"].as_str().unwrap_or_default()) {
             Some(file) => config["fallback"] = json!(file),
             None => {
-                let text = "the last entry of `try_files` is left out: it leads to no file below the same root";
+                let text = "the last entry of `try_files` is left out: it does not refer to a file under the same root";
                 action
                     .warnings
                     .push(ImportWarning::note(&lookup.block().source_pos, text));

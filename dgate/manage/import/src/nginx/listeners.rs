@@ -170,7 +170,8 @@ fn client_certificates(
     }
     let file = server.scope.value("ssl_client_certificate");
     let Some(authority) = file.and_then(|file| certificates_in(&dir.join(file))) else {
-        let text = "the authority for `ssl_verify_client` cannot be read: set `mtls` of a domain";
+        let text =
+            "the CA certificate for `ssl_verify_client` cannot be read: set `mtls` of a domain";
         return Err(ImportWarning::blocking(&verify.source_pos, text));
     };
     let mut mtls = json!({"ca_cert": authority});

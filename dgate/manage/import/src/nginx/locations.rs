@@ -216,7 +216,7 @@ impl<'a> LocationEntry<'a> {
         }
         let mut entry = with_paths(paths.clone());
         if let Some(location) = self.blocks.last() {
-            let text = "no pattern has just the paths that this `location` shares with another location or a condition";
+            let text = "no pattern matches exactly the paths that this `location` shares with another location or a condition";
             entry.role =
                 LocationKind::Untranslatable(ImportWarning::blocking(&location.source_pos, text));
         }

@@ -269,7 +269,7 @@ fn read(
         Some(literal(value))
     } else if let Some(default) = safe_default(request, directive) {
         let text = format!(
-            "`{} {name}` always has the default of its `map`, which routes cannot follow",
+            "`{} {name}` always uses the default value, because its `map` cannot be translated",
             directive.name
         );
         action

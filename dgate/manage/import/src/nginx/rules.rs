@@ -48,7 +48,7 @@ pub(super) fn for_site(request: SymbolicRequest<'_>) -> Result<Vec<Rule>, String
         match host_groups::named(&rule.selection.hosts, &rule.action) {
             Some(hosts) => rule.selection.hosts = hosts,
             None => {
-                let text = "a group of the host has no translation after a second test of the host";
+                let text = "a host capture group has no translation after a second host condition";
                 let warning = ImportWarning::blocking(&request.server.block.source_pos, text);
                 rule.action.warnings.push(warning);
             }
@@ -77,7 +77,7 @@ fn block_noncanonical_bypasses(rules: &mut [Rule], noncanonical: &[Rule]) {
         ) {
             continue;
         }
-        let text = "nginx tests `$request_uri` as it was sent, and keeps out other spellings such as `/%61pi` and `//api`. \
+        let text = "nginx tests `$request_uri` as it was sent, and rejects other spellings such as `/%61pi` and `//api`. \
             A route matches them all: if they may pass, remove its first `mock`, or test `$uri` and import again";
         let warning = ImportWarning::blocking(source_pos, text);
         rules[index].action.warnings.push(warning);

@@ -162,7 +162,7 @@ fn split_by_if<'a>(
     };
     let mut outcomes = split_by_condition(&known, directive, &condition)?;
     let text =
-        "this `if` also matches longer names of methods, which a route cannot list: write `^(…)$`";
+        "this `if` also matches longer method names, which a route cannot list: write `^(…)$`";
     let mut others = request.clone();
     others.label.push_str(" other methods");
     outcomes.push(Outcome::ended(

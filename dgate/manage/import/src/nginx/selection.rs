@@ -80,7 +80,7 @@ impl Selection {
         };
         if self.query.iter().any(is_new) {
             return Some(
-                "`query` of a route compares names with their case, and takes any of several values",
+                "a route's `query` condition is case-sensitive and matches any repeated value",
             );
         }
         if self.headers.get("x-forwarded-proto") != wider.headers.get("x-forwarded-proto") {

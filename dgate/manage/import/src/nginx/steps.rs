@@ -81,8 +81,7 @@ fn choose_for_new_path<'a>(
         None if path.start().is_empty() => Paths::all(),
         None => Paths::Prefix(path.start().to_owned()),
     };
-    let text =
-        "`rewrite` or `try_files` makes a path here for which several locations are possible";
+    let text = "`rewrite` or `try_files` produces a path that could match several locations";
     let untranslatable = ImportWarning::blocking(&request.block().source_pos, text);
     let mut outcomes = Vec::new();
     for entry in request
@@ -243,7 +242,7 @@ pub(super) fn count_redirect(
 ) -> Result<(), ImportWarning> {
     request.redirects += 1;
     if request.redirects > MAX_REDIRECTS {
-        let text = format!("`{}` leads in a circle", directive.name);
+        let text = format!("`{}` forms a cycle", directive.name);
         return Err(ImportWarning::blocking(&directive.source_pos, text));
     }
     Ok(())

@@ -29,7 +29,7 @@ pub(super) fn add(
     let shared_ports = shared_ports(block);
     for server in named(block.children(), "server") {
         if !tcp_ports(server).is_disjoint(&shared_ports) {
-            let text = "this stream is left out: another one has its port, and DGate cannot tell them apart by address";
+            let text = "this stream is left out: another stream uses its port, and DGate cannot distinguish them by address";
             draft
                 .warnings
                 .push(ImportWarning::note(&server.source_pos, text));

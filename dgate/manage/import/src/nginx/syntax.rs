@@ -151,7 +151,7 @@ impl Parser<'_> {
         {
             let size = MAX_WORD_BYTES >> 10;
             let message =
-                format!("a word of this directive has more than {size} KiB: is a quote missing?");
+                format!("a token in this directive exceeds {size} KiB: is a quote missing?");
             return Err(self.error(line, &message));
         }
         let file = self.file.to_owned();
@@ -228,7 +228,7 @@ impl Parser<'_> {
                 continue;
             }
             match self.advance() {
-                None => return Err(self.error(line, "this block of Lua has no `}`")),
+                None => return Err(self.error(line, "this Lua block has no `}`")),
                 Some('{') => depth += 1,
                 Some('}') if depth <= 1 => return Ok(()),
                 Some('}') => depth -= 1,

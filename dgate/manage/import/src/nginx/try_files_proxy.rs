@@ -21,8 +21,8 @@ pub(super) fn serve<'a>(
     }
     let mut action = handlers::upstream(&request, pass)?;
     if !fallback_is_equivalent(&request, last, &action) {
-        let text = "`try_files` beside `proxy_pass` has no translation: nginx passes on only the requests whose file exists. \
-            If the upstream should get all, remove `try_files` and import again";
+        let text = "`try_files` beside `proxy_pass` has no translation: nginx proxies only the requests whose file exists. \
+            To proxy all requests, remove `try_files` and import again";
         action
             .warnings
             .push(ImportWarning::blocking(&try_files.source_pos, text));

@@ -105,12 +105,15 @@ impl OldGateway {
         }
         old["documents"] = documents.into();
         for secret in one_or_many(&take(&mut old, "secrets").unwrap_or_default()) {
-            notes.access(&label("secret", secret), "left out: the old gateway does not give out secrets; set it with `dgate put secret`");
+            notes.access(
+                &label("secret", secret),
+                "left out: the old gateway does not expose secrets; set it with `dgate put secret`",
+            );
         }
         if origin == OldVersion::One && one_or_many(&old["domains"]).len() > 1 {
             notes.access(
                 "domains",
-                "version 1 does not give out `priority`: set it where patterns overlap",
+                "version 1 does not expose `priority`: set it where patterns overlap",
             );
         }
         notes.access("settings", "the Admin API does not show allow lists and authentication: `dgate import FILE` translates them");
@@ -199,9 +202,7 @@ impl OldGateway {
     /// Sends a request and returns the status and JSON body, which is null if it cannot be parsed.
     fn get(&self, path: &str) -> Result<(u16, Value), Failure> {
         let failed = |error| match error {
-            ureq::Error::BodyExceedsLimit(_) => {
-                self.failure(path, "the responses have more than 512MiB")
-            }
+            ureq::Error::BodyExceedsLimit(_) => self.failure(path, "the responses exceed 512MiB"),
             error => self.failure(path, &error.to_string()),
         };
         let mut request = self.agent.get(format!("{}/api/v1/{path}", self.base));

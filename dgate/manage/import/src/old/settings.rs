@@ -8,7 +8,7 @@ use dgate_cli::translate::table::{Table, one_or_many, set_at_path, take, text, t
 use serde_json::{Value, json};
 
 const RAFT: &str = "Raft settings do not carry over: see `cluster`";
-const DEPTH: &str = "X-Forwarded-For counts only from `proxy.trusted_proxies`; until then, allow lists see the address of the load balancer";
+const DEPTH: &str = "X-Forwarded-For is accepted only from `proxy.trusted_proxies`; until then, allow lists see the address of the load balancer";
 
 #[rustfmt::skip]
 const SETTINGS: &Table = &[

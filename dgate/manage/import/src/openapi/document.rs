@@ -83,7 +83,7 @@ impl<'a> Document<'a> {
                 None => return Ok(None),
             }
         }
-        Err(self.error(start.span, "this `$ref` leads in a circle"))
+        Err(self.error(start.span, "this `$ref` forms a cycle"))
     }
 }
 

@@ -151,7 +151,7 @@ impl Translation<'_> {
                 "headers": {"Access-Control-Request-Method": "//", "Origin": "//"},
                 "service": service,
             });
-            let purpose = "The upstream answers the CORS preflights of browsers.".to_owned();
+            let purpose = "Forwards CORS preflight requests to the upstream.".to_owned();
             self.draft
                 .add_with_origins(Kind::Route, route, Vec::new(), vec![purpose]);
         }

@@ -183,7 +183,7 @@ fn errors_include_the_line_number() {
         ),
         (
             format!("{HEAD}paths: {{/a: {{$ref: '#/paths/~1a'}}}}"),
-            "api.yaml:3: this `$ref` leads in a circle",
+            "api.yaml:3: this `$ref` forms a cycle",
         ),
     ];
     for (file, start) in cases {

@@ -141,7 +141,7 @@ impl Provider {
         let Ok(ttl) = tokio::time::timeout(self.wait, dns.wait_for(name, value)).await else {
             tracing::warn!(
                 target: LOG_TARGET, name, wait = ?self.wait,
-                "the name servers do not show the record, and the authority is asked anyway: check that the provider \
+                "the name servers do not show the record, but validation is requested anyway: check that the provider \
                  serves the zone, or set `resolvers` or `wait` of `dns_hook`"
             );
             return DEFAULT_TTL;

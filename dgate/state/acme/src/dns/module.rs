@@ -100,5 +100,5 @@ fn compile_modules(modules: &[Module], name: &str) -> Result<Arc<JsModule>, Stri
         })?;
     compiled
         .get(name)
-        .ok_or_else(|| "it has no module".to_owned())
+        .ok_or_else(|| "the provider's module is missing".to_owned())
 }

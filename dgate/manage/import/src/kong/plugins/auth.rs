@@ -132,7 +132,7 @@ fn token_sources(translator: &mut PluginTranslator, translated: &mut Value) -> R
     } else if !headers.iter().all(is_authorization) {
         translator.note(
             "header_names",
-            "a token in another header than `Authorization` gets 401",
+            "a token in a header other than `Authorization` gets 401",
         );
     }
     if config.get("uri_param_names").is_none() {

@@ -151,7 +151,7 @@ fn set_limit(
         "consumer" => settings["by"] = json!("consumer"),
         "credential" => {
             settings["by"] = json!("consumer");
-            translator.note(key_field, "the credentials of a consumer share one count");
+            translator.note(key_field, "a consumer's credentials share one counter");
         }
         "service" => settings["by"] = json!("global"),
         "header" => {

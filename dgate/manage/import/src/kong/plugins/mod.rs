@@ -159,7 +159,7 @@ fn consumer_scope_warning(plugin: &Plugin) -> ImportWarning {
     };
     match name {
         "rate-limiting" | "rate-limiting-advanced" if is_for_one => note(
-            "has become a number in its `metadata`. It replaces a limit by consumer and has the count of that; other limits still apply",
+            "has become a number in its `metadata`. It overrides a per-consumer limit and shares its counter; other limits still apply",
         ),
         "request-termination" if is_for_one => {
             note("has become a group that `acl` denies with 403")

@@ -14,7 +14,7 @@ pub(super) fn termination(translator: &mut PluginTranslator) -> Result<(), Strin
         return Ok(());
     }
     if config.flag("echo", false)? {
-        translator.note("echo", "the response does not repeat the request");
+        translator.note("echo", "the response does not echo the request");
     }
     let text = config.string("message")?.or(default_message(status));
     match (config.string("body")?, text) {

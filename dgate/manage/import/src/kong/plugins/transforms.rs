@@ -47,10 +47,10 @@ pub(super) fn request(translator: &mut PluginTranslator) -> Result<(), String> {
     if changes_body("remove") || changes_body("replace") {
         translator.fail_closed(
             "",
-            "`body` changes only JSON, so a form would keep the values of the client",
+            "`body` changes only JSON, so a form would keep the client's values",
         );
     } else if OPERATIONS.into_iter().any(changes_body) {
-        translator.note("", "`body` changes only JSON, and no forms");
+        translator.note("", "`body` changes only JSON, not forms");
     }
     if config != json!({}) {
         translator.add("request-transform", config);

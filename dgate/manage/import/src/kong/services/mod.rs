@@ -131,7 +131,7 @@ impl Service {
         }
         if matches!(address.protocol.as_str(), "tls" | "udp") {
             let text = format!(
-                "a service cannot have the protocol `{}`: write `tcp://` if that fits",
+                "a service cannot have the protocol `{}`: use `tcp://` if appropriate",
                 address.protocol
             );
             service
