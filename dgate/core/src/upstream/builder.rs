@@ -1,10 +1,10 @@
-//! Builds an upstream from a service or in a program.
+//! `UpstreamBuilder`, which validates settings and builds an `Upstream` for a configured service or for your application.
 
 use super::Upstream;
 use super::client::{Client, HttpsProxy, Resolve, Tls};
 use super::config::{
-    ConnectionsConfig, HeaderCase, Limits, Protocol, ProxyProtocol, Timeouts, TimeoutsConfig,
-    TlsConfig, TlsFields,
+    ConnectionLimits, ConnectionsConfig, HeaderCase, Protocol, ProxyProtocol, Timeouts,
+    TimeoutsConfig, TlsConfig, TlsFields,
 };
 use super::custom::CustomLayers;
 use super::discovery::{self, DiscoveryRules, EndpointLists};
@@ -34,7 +34,7 @@ use std::sync::Arc;
 use tower_layer::Layer;
 
 /// An endpoint whose URL is not parsed yet.
-struct AddedUrl {
+struct UnparsedEndpoint {
     text: String,
     weight: u32,
     is_backup: bool,
@@ -44,7 +44,7 @@ struct AddedUrl {
 #[must_use = "a builder does nothing until `.build()`"]
 #[derive(Default)]
 pub struct UpstreamBuilder {
-    urls: Vec<AddedUrl>,
+    urls: Vec<UnparsedEndpoint>,
     /// The mutex only makes the builder `Sync`.
     discovery: Option<Mutex<EndpointLists>>,
     custom_policy: Option<Arc<CustomPolicy>>,
@@ -90,7 +90,7 @@ impl UpstreamBuilder {
     }
     /// Adds an endpoint with a weight. Weight 2 gets twice as many requests as weight 1.
     pub fn weighted(mut self, url: impl Into<String>, weight: u32) -> Self {
-        self.urls.push(AddedUrl {
+        self.urls.push(UnparsedEndpoint {
             text: url.into(),
             weight,
             is_backup: false,
@@ -101,7 +101,7 @@ impl UpstreamBuilder {
     /// [retries](Self::retry) after all primary endpoints have failed. The weight is relative to
     /// the other backups.
     pub fn backup(mut self, url: impl Into<String>, weight: u32) -> Self {
-        self.urls.push(AddedUrl {
+        self.urls.push(UnparsedEndpoint {
             text: url.into(),
             weight,
             is_backup: true,
@@ -400,15 +400,15 @@ impl UpstreamBuilder {
         Ok(rules)
     }
 
-    /// Connections with other protocol or TLS settings cannot be reused. Health checks keep their header case.
+    /// Returns whether an older client's connections and health checks can be reused. The header case must match too, because running health checks keep using the older client.
     fn can_reuse(&self, client: &Client) -> bool {
         client.header_case == self.header_case
             && client.protocol == self.protocol
             && client.proxy_protocol == self.proxy_protocol
-            && client.tls.same(&self.tls)
+            && client.tls.has_settings(&self.tls)
     }
 
-    /// Connects through the proxy of `HTTPS_PROXY`, if that is set.
+    /// Connects through the proxy in `HTTPS_PROXY`, if set.
     pub(super) fn follow_https_proxy(mut self) -> Self {
         self.follows_https_proxy = true;
         self
@@ -472,7 +472,7 @@ impl UpstreamBuilder {
             protocol: self.protocol,
             proxy_protocol: self.proxy_protocol,
             header_case: self.header_case,
-            limits: Limits::from_config(&self.connections),
+            limits: ConnectionLimits::from_config(&self.connections),
             tls: match older {
                 Some(older) => older.endpoints.client().tls.clone(),
                 None => Arc::new(Tls::new(self.tls, self.tls_fields)?),
@@ -487,7 +487,7 @@ impl UpstreamBuilder {
                 ..config
             })
         };
-        // Services with the same text, cookie and endpoints must not move each other's clients.
+        // Scope the key to the service, so that services with the same `sticky_key`, cookie name and endpoints do not overwrite each other's sessions.
         let configured_key = self.balancing.sticky_key.as_ref().map(|text| {
             let (namespace, name) = self.name.clone().unwrap_or_default();
             format!("{namespace}/{name}/{text}").into_bytes()
@@ -578,10 +578,10 @@ impl UpstreamBuilder {
         self
     }
 
-    /// Checks that all URLs can speak the HTTP/2 that [`Self::grpc_web`] needs.
+    /// Checks that all URLs support HTTP/2, which [`Self::grpc_web`] requires.
     ///
     /// # Errors
-    /// The message for the field `grpc_web`.
+    /// Returns the validation message for `grpc_web`.
     pub fn check_grpc_web<'a>(
         protocol: Protocol,
         urls: impl Iterator<Item = &'a str>,
@@ -597,7 +597,7 @@ impl UpstreamBuilder {
     /// Checks that the other settings allow a gRPC health check, if there is one.
     ///
     /// # Errors
-    /// The message for the field `health_check.active.grpc`.
+    /// Returns the validation message for `health_check.active.grpc`.
     pub fn check_grpc_health<'a>(
         health: Option<&HealthConfig>,
         protocol: Protocol,
@@ -627,7 +627,7 @@ impl UpstreamBuilder {
     /// Checks that the other settings allow [`Self::hide_client`].
     ///
     /// # Errors
-    /// The message for the field `hide_client`.
+    /// Returns the validation message for `hide_client`.
     pub fn check_hide_client(proxy_protocol: ProxyProtocol) -> Result<(), &'static str> {
         if proxy_protocol != ProxyProtocol::default() {
             return Err(
@@ -637,7 +637,7 @@ impl UpstreamBuilder {
         Ok(())
     }
 
-    /// Accepts `tcp://` URLs too. An upstream with them serves [`Upstream::connect_tcp`], and no requests.
+    /// Allows `tcp://` URLs. An upstream with such URLs supports only [`Upstream::connect_tcp`] and rejects HTTP requests.
     pub fn allow_tcp(mut self) -> Self {
         self.allows_tcp = true;
         self
@@ -646,7 +646,7 @@ impl UpstreamBuilder {
     /// Checks that either all URLs or none have the scheme `tcp`.
     ///
     /// # Errors
-    /// The message for the field.
+    /// Returns the validation message for the URL list.
     pub fn check_one_kind<'a>(urls: impl Iterator<Item = &'a str>) -> Result<(), &'static str> {
         let mut kinds = urls.map(Target::is_tcp_url);
         let first = kinds.next();
@@ -669,7 +669,7 @@ fn can_speak_http2<'a>(protocol: Protocol, urls: impl Iterator<Item = &'a str>) 
     }
 }
 
-/// The policy of `older` if it is unchanged. A new one shares its budget with that of `live`.
+/// Reuses the retry policy of `older` if it is unchanged. Otherwise creates a policy that shares `live`'s retry budget.
 fn retry_policy(
     config: RetryConfig,
     older: Option<&UpstreamParts>,

@@ -1,7 +1,7 @@
 //! Upstream connection settings, used by services, routes and applications.
 
 use crate::target::Target;
-use crate::units::{Duration as Text, Limit, Size};
+use crate::units::{Duration as ConfigDuration, Limit, Size};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -22,7 +22,7 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    /// The protocol for one target, whose URL may name it.
+    /// Returns the protocol for `target`. An `h2c://` URL overrides the setting.
     pub(crate) fn for_target(self, target: &Target) -> Self {
         if target.h2c() { Self::H2c } else { self }
     }
@@ -61,23 +61,23 @@ pub enum HeaderCase {
 pub struct TimeoutsConfig {
     /// Maximum time to connect, including the TLS handshake but not the DNS lookup. Default 5s.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub connect: Option<Limit<Text>>,
+    pub connect: Option<Limit<ConfigDuration>>,
     /// Maximum time to wait for the response headers, across all attempts. The timer restarts whenever a chunk of the
     /// request body arrives. Default 60s.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub request: Option<Limit<Text>>,
+    pub request: Option<Limit<ConfigDuration>>,
     /// Maximum time that one attempt waits for the response headers. The timer restarts whenever a chunk of the request
     /// body arrives. Default none.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub attempt: Option<Limit<Text>>,
+    pub attempt: Option<Limit<ConfigDuration>>,
     /// Maximum time between chunks of a response body while the client is also idle. The total transfer time is
     /// unlimited. Default 60s.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub idle: Option<Limit<Text>>,
+    pub idle: Option<Limit<ConfigDuration>>,
     /// Idle time after which the gateway sends a keep-alive comment on an event stream (SSE), so that load balancers
     /// keep it open. Default none.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub ping: Option<Limit<Text>>,
+    pub ping: Option<Limit<ConfigDuration>>,
 }
 
 /// Each method takes a `std::time::Duration`, or `None` to disable the timeout.
@@ -91,28 +91,28 @@ impl TimeoutsConfig {
     /// Sets the maximum time to connect.
     #[must_use]
     pub fn connect(mut self, limit: impl Into<Option<Duration>>) -> Self {
-        self.connect = Some(limit.into().map(Text::from).into());
+        self.connect = Some(limit.into().map(ConfigDuration::from).into());
         self
     }
 
     /// Sets the maximum time until the response headers, across all attempts.
     #[must_use]
     pub fn request(mut self, limit: impl Into<Option<Duration>>) -> Self {
-        self.request = Some(limit.into().map(Text::from).into());
+        self.request = Some(limit.into().map(ConfigDuration::from).into());
         self
     }
 
     /// Sets the maximum time until the response headers of one attempt.
     #[must_use]
     pub fn attempt(mut self, limit: impl Into<Option<Duration>>) -> Self {
-        self.attempt = Some(limit.into().map(Text::from).into());
+        self.attempt = Some(limit.into().map(ConfigDuration::from).into());
         self
     }
 
     /// Sets the maximum time between chunks of a response body.
     #[must_use]
     pub fn idle(mut self, limit: impl Into<Option<Duration>>) -> Self {
-        self.idle = Some(limit.into().map(Text::from).into());
+        self.idle = Some(limit.into().map(ConfigDuration::from).into());
         self
     }
 }
@@ -125,7 +125,7 @@ pub struct ConnectionsConfig {
     /// How long an idle keep-alive connection stays in the pool; it may close up to 20% later. Keep this shorter than
     /// the upstream's idle timeout. Default 55s.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub idle_timeout: Option<Text>,
+    pub idle_timeout: Option<ConfigDuration>,
     /// Maximum number of idle HTTP/1.1 connections per endpoint and worker. With 0, each request gets a new connection.
     /// Default 16384.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -153,7 +153,7 @@ impl ConnectionsConfig {
         self
     }
 
-    /// Checks `max_response_header_bytes`, whose range the schema cannot express.
+    /// Validates `max_response_header_bytes`, whose range the schema cannot express. Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn check_header_limit(&self) -> Result<(), &'static str> {
         match self.max_response_header_bytes {
@@ -168,23 +168,23 @@ impl ConnectionsConfig {
 /// The default for the maximum size of response headers, in bytes.
 pub(crate) const MAX_HEAD: usize = 256 * 1024;
 
-/// A [`ConnectionsConfig`] with its defaults.
+/// A [`ConnectionsConfig`] with defaults applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Limits {
+pub(crate) struct ConnectionLimits {
     pub(crate) idle_timeout: Duration,
     pub(crate) max_idle: usize,
     pub(crate) max_head_bytes: usize,
 }
 
-impl Limits {
+impl ConnectionLimits {
     pub(crate) fn from_config(config: &ConnectionsConfig) -> Self {
         let head = config.max_response_header_bytes;
         Self {
-            // Shorter than the usual idle timeout of upstreams, which is 60 s or more.
+            // Shorter than the typical upstream idle timeout of 60 s or more.
             idle_timeout: config
                 .idle_timeout
-                .map_or(Duration::from_secs(55), Text::get),
-            // The most recently used connection is taken first, so a pool shrinks to the number in use at once.
+                .map_or(Duration::from_secs(55), ConfigDuration::get),
+            // A high limit is safe because pools are LIFO, so they shrink to the number of connections in concurrent use.
             max_idle: config.max_idle.map_or(16_384, |count| count as usize),
             max_head_bytes: head.map_or(MAX_HEAD, Size::as_usize),
         }
@@ -298,7 +298,7 @@ impl TlsFields {
         }
     }
 
-    /// The names of the PEM texts in errors about their content.
+    /// Returns the setting names to use in errors about invalid PEM data.
     pub(crate) fn pem_names(self) -> PemNames {
         match self {
             Self::Socket => PemNames {
@@ -344,7 +344,7 @@ impl std::fmt::Debug for TlsConfig {
 }
 
 impl TimeoutsConfig {
-    /// The default of `connect`. It allows for two lost packets, which are sent again after 1 s and after 3 s (RFC 6298).
+    /// The default `connect` timeout. It allows for two lost packets, which are retransmitted after 1 s and 3 s (RFC 6298). Used only within `dgate-core`.
     #[doc(hidden)]
     pub const CONNECT: Duration = Duration::from_secs(5);
 }
@@ -374,15 +374,15 @@ impl Default for Timeouts {
 
 impl Timeouts {
     pub(crate) fn overridden_by(self, config: &TimeoutsConfig) -> Self {
-        let over = |field: &Option<Limit<Text>>, base| {
+        let override_with = |field: &Option<Limit<ConfigDuration>>, base| {
             field.as_ref().map_or(base, |l| l.get().map(Into::into))
         };
         Self {
-            connect: over(&config.connect, self.connect),
-            request: over(&config.request, self.request),
-            attempt: over(&config.attempt, self.attempt),
-            idle: over(&config.idle, self.idle),
-            ping: over(&config.ping, self.ping),
+            connect: override_with(&config.connect, self.connect),
+            request: override_with(&config.request, self.request),
+            attempt: override_with(&config.attempt, self.attempt),
+            idle: override_with(&config.idle, self.idle),
+            ping: override_with(&config.ping, self.ping),
         }
     }
 }

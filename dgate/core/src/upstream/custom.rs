@@ -1,11 +1,12 @@
 //! Runs the application's layers on each attempt, after the endpoint is selected and the forwarding
 //! rules are applied.
 //!
-//! All routes of an upstream share one stack of these layers, so that they keep their state. The endpoint and the settings
-//! of the route reach the end of that stack in the extensions of the request.
+//! All routes of an upstream share one stack of these layers, and thus the layers' state. The endpoint and the route's settings are passed to the innermost service through the request extensions.
 
-use super::client::{Outgoing, ReportStage, StageCell, Stream, UpstreamReply, is_endpoint_fault};
-use super::dispatch::{AttemptParts, Dispatch, prepared};
+use super::client::{
+    OutgoingRequest, ReportStage, StageCell, Stream, UpstreamReply, is_endpoint_fault,
+};
+use super::dispatch::{AttemptParts, Dispatch, prepared_request};
 use super::endpoint::{Attempt, Endpoint};
 use crate::body::{BoxError, BoxFuture, Request, RequestBody, Response, Upload};
 use crate::error::{Error, ErrorKind};
@@ -54,7 +55,7 @@ pub(super) struct Custom {
     inner: Arc<Dispatch>,
 }
 
-/// What both ends of the stack know about an attempt.
+/// The attempt state shared between `Custom`, outside the application's layers, and `SendRequest`, inside them.
 struct SharedAttempt {
     inner: Arc<Dispatch>,
     ctx: Exchange,
@@ -65,7 +66,7 @@ struct SharedAttempt {
     was_sent: AtomicBool,
     stage: StageCell,
     step: Option<live::Step>,
-    /// A copy of the last error if the endpoint accepted no connection. A layer may discard the original.
+    /// A copy of the last connection error, because a layer may discard the original.
     connect_error: Mutex<Option<Error>>,
     /// The connection of a 101 response.
     switched: Mutex<Option<(Stream, Bytes)>>,
@@ -86,11 +87,11 @@ impl Step<Attempt> for Custom {
             connect_error: Mutex::new(None),
         });
         if let Some(retry) = &self.inner.retry {
-            // A layer that signs the body reads it before the connection can fail.
+            // Buffer the body for retries, because a signing layer consumes it even if connecting then fails.
             call.body.keep_lent(retry.max_body());
         }
-        let answer = {
-            let request = prepared(&mut attempt.request)?;
+        let future = {
+            let request = prepared_request(&mut attempt.request)?;
             request.join_cookies();
             let mut req = request.to_request(&attempt.endpoint.peer.target, call.body.take())?;
             *req.extensions_mut() = call.head.extensions.clone();
@@ -101,7 +102,7 @@ impl Step<Attempt> for Custom {
             from: || shared.stage.get(),
             to: &attempt.stage,
         };
-        let result = answer.await;
+        let result = future.await;
         if let Some(retry) = &self.inner.retry
             && !retry.retries_method(&call.head.method)
             && shared.was_sent.load(Relaxed)
@@ -126,7 +127,7 @@ impl Step<Attempt> for Custom {
     }
 }
 
-/// The end of the stack. It sends a request as the layers have left it.
+/// The innermost service, which sends the request as modified by the application's layers.
 struct SendRequest;
 
 impl Answer for SendRequest {
@@ -139,12 +140,12 @@ async fn send(req: Request) -> Result<Response, Error> {
     let (mut head, body) = req.into_parts();
     let Some(shared) = head.extensions.remove::<Arc<SharedAttempt>>() else {
         let cause =
-            "a layer of the upstream has dropped the extensions of the request: pass them on";
+            "an upstream layer dropped the request's extensions: pass them on to the inner service";
         return Err(Error::new(ErrorKind::Internal).with_cause(cause));
     };
-    let mut request = Outgoing::from_head(head, &shared.endpoint.host);
+    let mut request = OutgoingRequest::from_head(head, &shared.endpoint.host);
     if let Some(step) = &shared.step {
-        request.show_in(step);
+        request.record_in_trace(step);
     }
     let sender = shared.inner.sender(
         &request.method,
@@ -157,7 +158,7 @@ async fn send(req: Request) -> Result<Response, Error> {
             stage: &shared.stage,
         },
     );
-    // A layer may have replaced the body, so a second connection needs a copy of this one.
+    // A layer may have replaced the body, so resending needs a separate replay buffer.
     let sent = sender.send(&mut request, &mut RequestBody::new(body)).await;
     if !sent.as_ref().is_err_and(Error::unsent) {
         shared.was_sent.store(true, Relaxed);
@@ -169,7 +170,7 @@ async fn send(req: Request) -> Result<Response, Error> {
         _ => None,
     };
     match sent? {
-        UpstreamReply::Answer(response, _) => Ok(response),
+        UpstreamReply::Response(response, _) => Ok(response),
         UpstreamReply::Switched(response, connection) => {
             *shared.switched.lock() = Some(connection);
             Ok(response)

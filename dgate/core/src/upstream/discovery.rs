@@ -13,9 +13,9 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-/// The maximum length of a list, which is also the length of the round robin's order.
+/// The maximum number of URLs in a list, equal to the number of round robin slots.
 const MAX_URLS: usize = 4096;
-/// How often a lasting failure is logged. The first record may precede the gateway's log setup.
+/// How often a persistent failure is logged again. The first record may be emitted before logging is set up.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// Failing discovery is reported as an unresolved host with this name.
 const STATUS_LABEL: &str = "(discovery)";
@@ -25,7 +25,7 @@ pub(super) type EndpointList = Vec<(String, u32)>;
 
 pub(super) type EndpointLists = BoxStream<'static, Result<EndpointList, BoxError>>;
 
-/// Collects a list, but no more of it than shows that it is too long.
+/// Collects at most `MAX_URLS + 1` entries, which is enough to detect an oversized list.
 pub(super) fn collect<U: Into<String>>(list: impl IntoIterator<Item = (U, u32)>) -> EndpointList {
     let bounded = list.into_iter().take(MAX_URLS + 1);
     bounded.map(|(url, weight)| (url.into(), weight)).collect()
@@ -152,7 +152,7 @@ pub(super) async fn follow(
             upstream,
             "service discovery ended, so the last endpoints stay"
         );
-        endpoints.end_waiting();
+        endpoints.release_waiters();
     }
     if outage.is_some() {
         // The stream cannot recover, so its failure is reported until the upstream is dropped.

@@ -1,6 +1,6 @@
-//! The innermost step of an upstream. It hands an attempt to the client, with the settings of the route.
+//! The innermost step of an upstream's stack, which passes an attempt to the HTTP client with the route's timeouts.
 
-use super::client::{Client, Outgoing, Sender, StageCell, Transfer};
+use super::client::{Client, OutgoingRequest, Sender, StageCell, TransferContext};
 use super::config::Timeouts;
 use super::endpoint::{Attempt, Endpoint};
 use super::hop::Via;
@@ -19,12 +19,12 @@ use tokio::time::Instant;
 pub(super) struct Dispatch {
     pub(super) client: Arc<Client>,
     pub(super) timeouts: Timeouts,
-    /// Its methods are also those that the client may send twice.
+    /// The retry policy, which also determines the methods that may be resent after a stale connection.
     pub(super) retry: Option<Arc<RetryPolicy>>,
     pub(super) via: Option<Via>,
 }
 
-/// What the client needs to know about an attempt.
+/// The attempt state that the HTTP client borrows.
 pub(super) struct AttemptParts<'a> {
     pub(super) ctx: &'a Exchange,
     pub(super) upload: &'a Upload,
@@ -48,7 +48,7 @@ impl Dispatch {
         Sender {
             client: &self.client,
             peer: &endpoint.peer,
-            transfer: Transfer {
+            transfer: TransferContext {
                 ctx: Some(ctx),
                 client: ctx.waiting_client(),
                 via: self.via.as_ref(),
@@ -70,14 +70,16 @@ impl Dispatch {
 #[inline]
 pub(super) fn connect_timeout(timeouts: &Timeouts, has_alternatives: bool) -> Option<Duration> {
     match (timeouts.connect, timeouts.request) {
-        // There must be time left for another endpoint.
+        // Leave enough of the request timeout to try another endpoint.
         (Some(connect), Some(request)) if has_alternatives => Some(connect.min(request / 2)),
         (connect, _) => connect,
     }
 }
 
-/// The request that the forwarding rules have prepared.
-pub(super) fn prepared(request: &mut Option<Outgoing>) -> Result<&mut Outgoing, Error> {
+/// Returns the request built by the forwarding layer.
+pub(super) fn prepared_request(
+    request: &mut Option<OutgoingRequest>,
+) -> Result<&mut OutgoingRequest, Error> {
     request
         .as_mut()
         .ok_or_else(|| Error::new(ErrorKind::Internal).with_cause("an attempt has no request"))
@@ -85,9 +87,9 @@ pub(super) fn prepared(request: &mut Option<Outgoing>) -> Result<&mut Outgoing, 
 
 impl Step<Attempt> for Dispatch {
     async fn run(&self, call: &mut Call, attempt: &mut Attempt) -> Result<Response, BoxError> {
-        let request = prepared(&mut attempt.request)?;
+        let request = prepared_request(&mut attempt.request)?;
         if let Some(step) = attempt.timing.as_ref().and_then(Timing::step) {
-            request.show_in(step);
+            request.record_in_trace(step);
         }
         let sender = self.sender(
             &request.method,

@@ -43,7 +43,7 @@ impl Fetcher {
         Self::with_tls_from(tls, TlsFields::None, timeout, max_body)
     }
 
-    /// Like [`Self::new`], with errors that name the fields from which `tls` comes.
+    /// Like [`Self::new`], but TLS errors refer to the settings given by `fields`. Used by `dgate-acme`.
     #[doc(hidden)]
     pub fn with_tls_from(
         tls: TlsConfig,
@@ -51,7 +51,7 @@ impl Fetcher {
         timeout: Duration,
         max_body: usize,
     ) -> Result<Self, BoxError> {
-        // The server may be behind this gateway, which would take its own name in `Via` for a loop.
+        // Use a unique name, because the server may be behind this gateway, which would detect its own name as a loop.
         let name = format!("dgate-client-{}", random_id().to_str()?);
         let client = Upstream::builder()
             .tls_from(tls, fields)
@@ -92,20 +92,20 @@ impl Fetcher {
             .client
             .send_to(url.target().clone(), request)
             .await
-            .map_err(explained)?;
+            .map_err(underlying_cause)?;
         let (head, body) = response.into_parts();
         match Limited::new(body, self.max_body).collect().await {
             Ok(body) => Ok(Response::from_parts(head, body.to_bytes())),
             Err(error) if error.is::<LengthLimitError>() => {
                 Err(format!("the response is larger than {} bytes", self.max_body).into())
             }
-            Err(error) => Err(explained(error)),
+            Err(error) => Err(underlying_cause(error)),
         }
     }
 }
 
-/// The message of an [`Error`] is for clients, and leaves out the cause.
-fn explained(error: BoxError) -> BoxError {
+/// Extracts the underlying cause, which the client-facing message of an [`Error`] omits.
+fn underlying_cause(error: BoxError) -> BoxError {
     let error = Error::classify(error);
     error
         .cause_text()

@@ -14,10 +14,10 @@ use http_body_util::BodyExt;
 use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 
-/// The stack of a service. Requests that are no calls pass without a box.
-pub(super) struct Calls<S>(pub(super) S);
+/// Wraps a service's stack to attribute gRPC errors. Other requests pass through without an allocation.
+pub(super) struct GrpcErrorAttribution<S>(pub(super) S);
 
-impl<S: Answer> Answer for Calls<S> {
+impl<S: Answer> Answer for GrpcErrorAttribution<S> {
     fn answer(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
         self.answer_in(Exchange::ensure(&mut req), req)
     }
@@ -26,16 +26,16 @@ impl<S: Answer> Answer for Calls<S> {
         if Variant::of_call(&req).is_none() {
             return self.0.answer_in(ctx, req);
         }
-        let failure = watch(req.body_mut());
-        Box::pin(respond(self.0.answer_in(ctx, req), failure))
+        let failure = watch_upload(req.body_mut());
+        Box::pin(attribute_errors(self.0.answer_in(ctx, req), failure))
     }
 }
 
-/// The kind and the detail of the error of a request body.
-type Failure = Arc<OnceLock<(ErrorKind, String)>>;
+/// Receives the kind and message of a request body error.
+type UploadErrorSlot = Arc<OnceLock<(ErrorKind, String)>>;
 
-fn watch(body: &mut Body) -> Failure {
-    let failure = Failure::default();
+fn watch_upload(body: &mut Body) -> UploadErrorSlot {
+    let failure = UploadErrorSlot::default();
     if !body.is_end_stream() {
         let failure = failure.clone();
         observe(body, move |polled, _| {
@@ -49,11 +49,11 @@ fn watch(body: &mut Body) -> Failure {
     failure
 }
 
-async fn respond(
-    answer: BoxFuture<Result<Response, BoxError>>,
-    failure: Failure,
+async fn attribute_errors(
+    future: BoxFuture<Result<Response, BoxError>>,
+    failure: UploadErrorSlot,
 ) -> Result<Response, BoxError> {
-    let mut response = answer.await?;
+    let mut response = future.await?;
     let is_error = response.status().as_u16() >= 400;
     if is_error && response.extensions().get::<Substitute>().is_none() {
         response.extensions_mut().insert(FromService);

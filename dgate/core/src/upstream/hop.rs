@@ -1,5 +1,4 @@
-//! The headers that belong to one connection ([RFC 9110 §7.6](https://www.rfc-editor.org/rfc/rfc9110#section-7.6)), and
-//! `Via`, which each hop adds.
+//! Handles hop-by-hop headers ([RFC 9110 §7.6](https://www.rfc-editor.org/rfc/rfc9110#section-7.6)) and the `Via` header that each proxy adds.
 
 use crate::authenticate::is_of_family;
 use crate::body::{Body, Response};
@@ -15,10 +14,9 @@ pub(super) const PROXY_CONNECTION: HeaderName = HeaderName::from_static("proxy-c
 
 static DROPS_ALT_SVC: AtomicBool = AtomicBool::new(false);
 
-/// Removes `Alt-Svc` from the responses of upstreams from now on, because this process announces its own ports.
+/// Enables the removal of `Alt-Svc` from upstream responses, for a gateway that advertises its own ports.
 ///
-/// It applies to the whole process, because clients also get responses from a cache, from the calls of modules, and
-/// from upstreams that a program has built itself.
+/// The setting is process-wide because responses also reach clients through caches, module subrequests and upstreams built by the application.
 pub fn drop_alt_svc() {
     DROPS_ALT_SVC.store(true, Relaxed);
 }
@@ -79,7 +77,7 @@ impl Via {
     }
 
     /// Whether a `Via` header lists this gateway.
-    pub(super) fn names_us(&self, value: &HeaderValue) -> bool {
+    pub(super) fn is_in_via(&self, value: &HeaderValue) -> bool {
         let text = value.as_bytes();
         text.split(|b| *b == b',')
             .any(|hop| hop.trim_ascii().split(|b| *b == b' ').nth(1) == Some(self.name.as_bytes()))
@@ -89,7 +87,7 @@ impl Via {
 /// Merges multiple HTTP/2 `Cookie` headers into one, as HTTP/1.1 requires (RFC 9113 §8.2.3). This
 /// is also useful before reading the cookies.
 pub fn join_cookies(headers: &mut HeaderMap) {
-    // No name is repeated.
+    // Fast path: no header is repeated.
     if headers.len() == headers.keys_len() {
         return;
     }
@@ -141,12 +139,11 @@ fn identifies_client(name: &HeaderName) -> bool {
     NAMES.contains(&name.as_str()) || is_of_family(name, &["forwarded", "consumer", "credential"])
 }
 
-/// Removes the headers of the upstream's connection from a response, and adds `Via`. Returns whether it has headers with
-/// URLs, so that other responses need no second pass.
+/// Removes hop-by-hop headers from a response and adds `Via`. Returns whether any header contains a URL that may need rewriting, so that callers can skip a second pass.
 ///
 /// # Errors
-/// A transfer coding other than `chunked`. Clients would mistake the encoded data for the content.
-pub(super) fn response(res: &mut Response, via: Option<&Via>) -> Result<bool, Error> {
+/// Fails on a transfer coding other than `chunked`, because clients would mistake the encoded data for the content.
+pub(super) fn process_response(res: &mut Response, via: Option<&Via>) -> Result<bool, Error> {
     let switching = res.status() == StatusCode::SWITCHING_PROTOCOLS;
     let bodiless = res.status() == StatusCode::NO_CONTENT;
     let version = res.version();
@@ -180,7 +177,7 @@ pub(super) fn response(res: &mut Response, via: Option<&Via>) -> Result<bool, Er
                 // the client.
                 hop_headers.push(header::CONTENT_LENGTH);
             }
-            // HTTP/2 clients treat it as an error (RFC 9110 §8.6).
+            // HTTP/2 clients reject `Content-Length` in a 204 response (RFC 9110 §8.6).
             header::CONTENT_LENGTH if bodiless => hop_headers.push(name.clone()),
             header::CONTENT_LENGTH => lengths += 1 + usize::from(value.as_bytes().contains(&b',')),
             header::TE => hop_headers.push(name.clone()),
@@ -199,7 +196,7 @@ pub(super) fn response(res: &mut Response, via: Option<&Via>) -> Result<bool, Er
     if let Some(via) = via {
         headers.append(header::VIA, via.value(version).clone());
     }
-    // The listener removes the usual fields of a connection from trailers, but does not see this list.
+    // The listener removes the standard hop-by-hop fields from trailers, but never sees the names listed in `Connection`.
     if is_chunked && !listed.is_empty() {
         let body = std::mem::take(res.body_mut());
         *res.body_mut() = Body::new(CleanTrailers::new(body, listed));

@@ -80,17 +80,17 @@ pub const FUZZ_TARGETS: [crate::fuzz::FuzzTarget; 3] = [
 /// stack. Cloning only increments two reference counts.
 #[derive(Clone)]
 pub struct Upstream {
-    /// The parts, and the stack that they make.
+    /// The settings and state, and the stack assembled from them.
     assembled: Arc<(UpstreamParts, Pipeline)>,
-    /// The stack behind the request handlers of modules.
-    end: Pipeline,
+    /// The stack, wrapped so that module request handlers run first.
+    with_handlers: Pipeline,
 }
 
 impl Upstream {
     fn new(parts: UpstreamParts) -> Self {
         let stack = stack::assemble(&parts);
         Self {
-            end: stack.clone().with_handlers(),
+            with_handlers: stack.clone().with_handlers(),
             assembled: Arc::new((parts, stack)),
         }
     }
@@ -99,7 +99,7 @@ impl Upstream {
         &self.assembled.0
     }
 
-    /// This upstream with other settings. Both share connections and state.
+    /// Returns a copy with modified settings that shares this upstream's connections and state.
     fn with(&self, change: impl FnOnce(&mut UpstreamParts)) -> Self {
         let mut parts = self.parts().clone();
         change(&mut parts);
@@ -204,7 +204,7 @@ impl Upstream {
         self.send_in(Exchange::new(Client::default()), target, req)
     }
 
-    /// Like [`Self::send_to`], but uses a new exchange that the caller provides.
+    /// Like [`Self::send_to`], but uses a new exchange that the caller provides. Used by `dgate-js`.
     #[doc(hidden)]
     pub fn send_in(
         &self,
@@ -227,7 +227,7 @@ impl Upstream {
         self.upgrade_in(Exchange::new(Client::default()), target, req, client)
     }
 
-    /// Like [`Self::upgrade_to`], but uses a new exchange that the caller provides.
+    /// Like [`Self::upgrade_to`], but uses a new exchange that the caller provides. Used by `dgate-js`.
     #[doc(hidden)]
     pub fn upgrade_in(
         &self,
@@ -242,23 +242,22 @@ impl Upstream {
         if let Some(guard) = client.vars().get::<TunnelGuard>() {
             ctx.vars().insert(guard.clone());
         }
-        let answer = self.answer_in(ctx.clone(), req);
+        let future = self.answer_in(ctx.clone(), req);
         Box::pin(async move {
-            let result = answer.await;
-            // If the target has not switched, another upstream still can.
+            let result = future.await;
+            // Hand the client's upgrade back if it was not used, so that another upstream can accept it.
             ctx.pass_upgrade(&client);
             result
         })
     }
 
-    /// Opens plain connections with the resolver of this upstream.
+    /// Returns a dialer that opens raw connections with this upstream's resolver. Used by `dgate-counters` and `dgate-js`.
     #[doc(hidden)]
     pub fn dialer(&self) -> Dialer {
         Dialer::new(self.parts().endpoints.client().clone())
     }
 
-    /// Declares that this upstream and its clones only finish their open requests. Their health checks and lookups end,
-    /// and the statistics no longer show their state.
+    /// Stops health checks, DNS refreshes and status reporting for this upstream and its clones. Requests in flight finish normally. Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn retire(&self) {
         self.parts().endpoints.retire();
@@ -267,17 +266,17 @@ impl Upstream {
 
     /// Returns a pipeline with this upstream as the innermost service.
     pub fn pipeline(self) -> Pipeline {
-        self.end
+        self.with_handlers
     }
 }
 
 impl Answer for Upstream {
     fn answer(&self, req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        self.end.answer(req)
+        self.with_handlers.answer(req)
     }
 
     fn answer_in(&self, ctx: Exchange, req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        self.end.answer_in(ctx, req)
+        self.with_handlers.answer_in(ctx, req)
     }
 }
 

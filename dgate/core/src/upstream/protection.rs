@@ -1,5 +1,4 @@
-//! The state that protects a service as a whole: its circuit breaker and its limit of concurrent requests. It outlives
-//! changes of the other settings, and the statistics read it.
+//! Service-wide overload protection: the circuit breaker and the concurrency limit. Their state survives changes to other settings and is reported in the statistics.
 
 use super::endpoint;
 use crate::layer::breaker::{Breaker, BreakerConfig};
@@ -12,11 +11,11 @@ use std::sync::Arc;
 pub(super) struct Protection {
     pub(super) breaker: Option<Arc<Breaker>>,
     pub(super) inflight: Option<Arc<Inflight>>,
-    report: Mutex<Option<Arc<Report>>>,
+    report: Mutex<Option<Arc<StatusReporter>>>,
 }
 
 impl Protection {
-    /// Unchanged parts take over the state of `older`, and a new limit shares its places with that of `live`.
+    /// Reuses the breaker and limit from `older` if their settings are unchanged. For a rollout candidate, a new limit shares its concurrency slots with the `live` version.
     pub(super) fn new(
         breaker: Option<BreakerConfig>,
         inflight: Option<MaxInflightConfig>,
@@ -50,11 +49,11 @@ impl Protection {
         });
         let names = names.filter(|_| breaker.is_some() || inflight.is_some());
         let report = names.map(|names| {
-            let report = Arc::new(Report {
+            let report = Arc::new(StatusReporter {
                 breaker: breaker.clone(),
                 inflight: inflight.clone(),
             });
-            metrics::watch(names, Arc::<Report>::downgrade(&report));
+            metrics::watch(names, Arc::<StatusReporter>::downgrade(&report));
             report
         });
         Arc::new(Self {
@@ -64,20 +63,20 @@ impl Protection {
         })
     }
 
-    /// Removes it from the statistics.
+    /// Stops reporting this service version in the statistics.
     pub(super) fn retire(&self) {
         *self.report.lock() = None;
     }
 }
 
-/// What the statistics read, for as long as it exists.
+/// Exposes the breaker and limit to the statistics until it is dropped.
 #[derive(Debug)]
-struct Report {
+struct StatusReporter {
     breaker: Option<Arc<Breaker>>,
     inflight: Option<Arc<Inflight>>,
 }
 
-impl Watched for Report {
+impl Watched for StatusReporter {
     fn seen(&self) -> Seen {
         Seen {
             breaker: self.breaker.as_ref().map(|b| b.state_label()),

@@ -1,5 +1,6 @@
-//! Finds the upstream of a service that a plugin has declared. The route of the request has it, so a plugin outlives
-//! changes of the service, and the candidate of a rollout gets its own version.
+//! Resolves a plugin's `ServiceRef` to an upstream at request time.
+//!
+//! The upstream is stored in the matched route rather than in the plugin. A plugin therefore survives changes to the service, and a rollout candidate uses its own version of the service.
 
 use super::Upstream;
 use crate::exchange::Exchange;
@@ -7,8 +8,8 @@ use crate::pipeline::Pipeline;
 use crate::plugin::ServiceRef;
 use std::collections::BTreeMap;
 
-/// Each service as it is, and with the settings of the route.
-fn both<'a>(service: &ServiceRef, ctx: &'a Exchange) -> Option<&'a [Upstream; 2]> {
+/// Returns the service's upstream without (index 0) and with (index 1) the route's settings applied.
+fn upstream_variants<'a>(service: &ServiceRef, ctx: &'a Exchange) -> Option<&'a [Upstream; 2]> {
     let all = ctx.route()?.internals.referenced_services.as_ref()?;
     all.downcast_ref::<BTreeMap<String, [Upstream; 2]>>()?
         .get(&*service.name)
@@ -19,7 +20,7 @@ impl ServiceRef {
     /// request. The service's plugins and fallback service are not included. Returns `None` outside
     /// a gateway, or if no route matched.
     pub fn upstream<'a>(&self, ctx: &'a Exchange) -> Option<&'a Upstream> {
-        Some(&both(self, ctx)?[0])
+        Some(&upstream_variants(self, ctx)?[0])
     }
 
     /// Like [`Self::upstream`], but applies the route's `strip_path`, `preserve_host` and
@@ -28,7 +29,7 @@ impl ServiceRef {
     pub fn for_route(&self, ctx: &Exchange) -> Option<Pipeline> {
         self.given
             .clone()
-            .or_else(|| Some(both(self, ctx)?[1].clone().pipeline()))
+            .or_else(|| Some(upstream_variants(self, ctx)?[1].clone().pipeline()))
     }
 
     /// The name of the service.

@@ -1,7 +1,7 @@
 //! Implements a service's `request_buffer`: reads a request body of unknown length into memory, and sends it with
 //! `Content-Length`. WSGI and CGI applications would otherwise treat a chunked body as empty.
 
-use super::client::{BodyError, from_body};
+use super::client::{BodyError, request_body_error};
 use crate::body::{Body, BoxError, BoxFuture, Request, Response, patient};
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
@@ -37,16 +37,17 @@ impl RequestBuffer {
     async fn fill(
         self: Arc<Self>,
         req: &mut Request,
-        max_pause: Option<Duration>,
+        idle_timeout: Option<Duration>,
     ) -> Result<(), Error> {
         body_limit::apply_named(req, self.max_body, "the service's `request_buffer`")?;
-        let mut body = patient(std::mem::take(req.body_mut()), max_pause);
+        let mut body = patient(std::mem::take(req.body_mut()), idle_timeout);
         let mut buffered = BufferedData {
             bytes: Vec::new(),
             owner: self,
         };
         while let Some(frame) = body.frame().await {
-            let frame = frame.map_err(|error| from_body(BodyError::classify(&error), error))?;
+            let frame =
+                frame.map_err(|error| request_body_error(BodyError::classify(&error), error))?;
             if let Some(data) = frame.data_ref() {
                 buffered.append(data)?;
             }
@@ -97,11 +98,11 @@ impl Drop for BufferedData {
     }
 }
 
-/// The stack of a service behind its [`RequestBuffer`].
+/// Buffers request bodies with a [`RequestBuffer`] before calling the service's stack.
 pub(super) struct BufferedStack {
     pub(super) buffer: Arc<RequestBuffer>,
-    /// The longest pause in an upload: `timeouts.request`.
-    pub(super) max_pause: Option<Duration>,
+    /// The maximum time between request body frames, from `timeouts.request`.
+    pub(super) idle_timeout: Option<Duration>,
     pub(super) inner: Pipeline,
 }
 
@@ -117,10 +118,10 @@ impl Answer for BufferedStack {
             return self.inner.answer_in(ctx, req);
         }
         let buffer = self.buffer.clone();
-        let max_pause = self.max_pause;
+        let idle_timeout = self.idle_timeout;
         let inner = self.inner.clone();
         Box::pin(async move {
-            buffer.fill(&mut req, max_pause).await?;
+            buffer.fill(&mut req, idle_timeout).await?;
             inner.answer_in(ctx, req).await
         })
     }

@@ -1,4 +1,4 @@
-//! Enforces `require_auth` in the stack of a service, on the path that an endpoint would receive.
+//! Enforces a service's `require_auth` setting against the path that an endpoint would receive.
 
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::Error;
@@ -60,7 +60,7 @@ impl AuthRequirement {
     }
 }
 
-/// The stack of a service behind its [`AuthRequirement`].
+/// Checks an [`AuthRequirement`] before calling the service's stack.
 pub(super) struct GuardedStack {
     pub(super) requirement: Arc<AuthRequirement>,
     pub(super) strip_rule: StripRule,

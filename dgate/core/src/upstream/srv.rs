@@ -1,4 +1,4 @@
-//! The SRV records that a resolver returns, and from which a service gets its endpoints.
+//! The DNS SRV record type, which resolvers return for endpoint discovery.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -9,9 +9,9 @@ pub struct SrvRecord {
     pub(crate) priority: u16,
     pub(crate) weight: u16,
     pub(crate) port: u16,
-    /// A full name in lower case, with its last dot.
+    /// The target's fully qualified name, in lowercase and with a trailing dot.
     pub(crate) host: String,
-    /// The addresses of the host that came with the record.
+    /// The target's IP addresses from the response's additional section.
     pub(crate) addresses: Vec<IpAddr>,
     pub(crate) ttl: Duration,
 }

@@ -6,9 +6,9 @@ use super::config::Timeouts;
 use super::custom::CustomLayers;
 use super::discovery::DiscoveryRules;
 use super::dispatch::Dispatch;
-use super::endpoint::{BalanceLayer, CustomPolicy, Endpoints, Progress};
+use super::endpoint::{BalanceLayer, BalanceState, CustomPolicy, Endpoints};
 use super::forward::ForwardLayer;
-use super::grpc::Calls;
+use super::grpc::GrpcErrorAttribution;
 use super::protection::Protection;
 use super::request_buffer::{BufferedStack, RequestBuffer};
 use super::require_auth::{AuthRequirement, GuardedStack};
@@ -50,7 +50,7 @@ pub(super) struct UpstreamParts {
 }
 
 impl UpstreamParts {
-    /// The shorter one of `timeouts.attempt` and `retry.per_try_timeout`.
+    /// Returns the shorter of `timeouts.attempt` and `retry.per_try_timeout`.
     fn attempt_timeout(&self) -> Option<Duration> {
         let per_try = self.retry.as_deref().and_then(RetryPolicy::per_try_timeout);
         [self.timeouts.attempt, per_try].into_iter().flatten().min()
@@ -76,7 +76,7 @@ impl Upstream {
         self.parts().forward.preserve_host
     }
 
-    /// `None` if the stack has no retries.
+    /// Returns the retry policy, or `None` if retries are disabled.
     pub fn retry_policy(&self) -> Option<&RetryPolicy> {
         self.parts().retry.as_deref()
     }
@@ -91,7 +91,7 @@ impl Upstream {
 /// Assembles the stack. The innermost layer comes first, because each line wraps those above it.
 pub(super) fn assemble(parts: &UpstreamParts) -> Pipeline {
     if parts.endpoints.is_tcp() {
-        return Pipeline::of(RefuseRequests);
+        return Pipeline::of(RejectRequests);
     }
     let timeouts = parts.timeouts;
     let retry = parts.retry.clone();
@@ -156,12 +156,12 @@ pub(super) fn assemble(parts: &UpstreamParts) -> Pipeline {
     });
     // The gRPC layers are not steps, so that they do not enlarge other requests' futures.
     // `grpc-timeout` includes the queue time.
-    let mut stack = Pipeline::of(Calls(stack).inside(GrpcTimeoutLayer));
+    let mut stack = Pipeline::of(GrpcErrorAttribution(stack).inside(GrpcTimeoutLayer));
     if let Some(buffer) = &parts.request_buffer {
-        // A slow upload takes no place in the queue, and an unauthenticated one takes no memory.
+        // Outside the concurrency limit, so that a slow upload holds no slot, and inside `require_auth`, so that an unauthenticated upload is not buffered.
         stack = Pipeline::of(BufferedStack {
             buffer: buffer.clone(),
-            max_pause: timeouts.request,
+            idle_timeout: timeouts.request,
             inner: stack,
         });
     }
@@ -186,10 +186,10 @@ pub(super) fn assemble(parts: &UpstreamParts) -> Pipeline {
     }
 }
 
-/// The stack of an upstream with `tcp://` URLs.
-struct RefuseRequests;
+/// Rejects HTTP requests to an upstream with `tcp://` URLs.
+struct RejectRequests;
 
-impl Answer for RefuseRequests {
+impl Answer for RejectRequests {
     fn answer(&self, _: Request) -> BoxFuture<Result<Response, BoxError>> {
         let cause = "the service has tcp:// URLs, which only a stream can use";
         let error = Error::new(ErrorKind::NoEndpoint).with_cause(cause);
@@ -202,7 +202,7 @@ struct Stack<S> {
     parts: UpstreamParts,
 }
 
-impl<S: Step<Progress> + 'static> Answer for Arc<Stack<S>> {
+impl<S: Step<BalanceState> + 'static> Answer for Arc<Stack<S>> {
     fn answer(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
         self.answer_in(Exchange::ensure(&mut req), req)
     }
@@ -212,7 +212,7 @@ impl<S: Step<Progress> + 'static> Answer for Arc<Stack<S>> {
         let mut call = Call::new(ctx, req);
         call.track_upload();
         pin_in_place(|| async move {
-            let mut progress = Progress::default();
+            let mut progress = BalanceState::default();
             let running = RunningRequest {
                 call: &mut call,
                 progress: &mut progress,
@@ -228,7 +228,7 @@ impl<S: Step<Progress> + 'static> Answer for Arc<Stack<S>> {
 /// is dropped.
 pub(super) struct RunningRequest<'a> {
     pub(super) call: &'a mut Call,
-    pub(super) progress: &'a mut Progress,
+    pub(super) progress: &'a mut BalanceState,
     pub(super) endpoints: &'a Endpoints,
 }
 

@@ -1,10 +1,11 @@
-//! The upstream side of a TCP stream. A connect is an attempt like that of a request, and passes the same layers: they see
-//! an empty request, and an empty response once the endpoint has accepted the connection.
+//! The upstream side of a TCP stream.
+//!
+//! Connecting reuses the HTTP load balancing, retry, timeout and circuit breaker layers. They see an empty request, and an empty response once the endpoint accepts the connection.
 
 use super::Upstream;
 use super::client::{self, Relayed};
 use super::dispatch::connect_timeout;
-use super::endpoint::{Attempt, BalanceLayer, Endpoint, Progress};
+use super::endpoint::{Attempt, BalanceLayer, BalanceState, Endpoint};
 use super::stack::{RunningRequest, UpstreamParts};
 use crate::body::{Body, BoxError, Request, Response};
 use crate::error::{Error, ErrorKind};
@@ -17,22 +18,22 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// A connection to a `tcp://` endpoint. It counts as load of the endpoint for as long as it exists.
+/// A connection to a `tcp://` endpoint. It counts toward the endpoint's load until dropped.
 pub struct TcpUpstream {
     stream: BatchedStream,
     endpoint: Arc<Endpoint>,
-    /// The load, and the place within `max_inflight`.
+    /// The load guards and the `max_inflight` permit.
     guards: Vec<Box<dyn Send + Sync>>,
 }
 
 impl Upstream {
-    /// Whether the endpoints have `tcp://` URLs.
+    /// Returns whether the endpoints have `tcp://` URLs. Used by `dgate-controller` and `dgate-snapshot`.
     #[doc(hidden)]
     pub fn is_tcp(&self) -> bool {
         self.parts().endpoints.is_tcp()
     }
 
-    /// Connects to a `tcp://` endpoint for the client of `ctx`.
+    /// Connects to a `tcp://` endpoint on behalf of the client in `ctx`. Used by `dgate-gateway`.
     ///
     /// # Errors
     /// No endpoint accepts the connection, a circuit is open, or the service is at its limit.
@@ -43,17 +44,17 @@ impl Upstream {
                 Error::new(ErrorKind::NoEndpoint).with_cause("the service has no tcp:// URLs")
             );
         }
-        // Boxed, so that the task of an open connection needs no room for it.
+        // Boxed so that this large future is freed once the connection is open.
         Box::pin(connect(self.parts(), ctx)).await
     }
 }
 
 async fn connect(parts: &UpstreamParts, ctx: &Exchange) -> Result<TcpUpstream, Error> {
-    let place = match &parts.protection.inflight {
+    let permit = match &parts.protection.inflight {
         Some(limit) => limit.enter_for(ctx).await?,
         None => None,
     };
-    parts.endpoints.first_checks().await;
+    parts.endpoints.wait_for_first_checks().await;
     let connected = Mutex::new(None);
     let request_timeout = parts.timeouts.request;
     let balance = BalanceLayer::new(
@@ -64,7 +65,7 @@ async fn connect(parts: &UpstreamParts, ctx: &Exchange) -> Result<TcpUpstream, E
         None,
     );
     let breaker = parts.protection.breaker.clone();
-    // The order is that of the stack for requests.
+    // The layer order matches the HTTP stack.
     let steps = Connect {
         parts,
         connected: &connected,
@@ -74,7 +75,7 @@ async fn connect(parts: &UpstreamParts, ctx: &Exchange) -> Result<TcpUpstream, E
     .inside_if(request_timeout.map(TimeoutLayer::after_upload))
     .inside_if(breaker.map(CircuitBreakerLayer::shared));
     let mut call = Call::new(ctx.clone(), Request::new(Body::empty()));
-    let mut progress = Progress::default();
+    let mut progress = BalanceState::default();
     let running = RunningRequest {
         call: &mut call,
         progress: &mut progress,
@@ -86,11 +87,11 @@ async fn connect(parts: &UpstreamParts, ctx: &Exchange) -> Result<TcpUpstream, E
     let Some(mut upstream) = connected.lock().take() else {
         return Err(Error::new(ErrorKind::Internal).with_cause("an attempt has no connection"));
     };
-    upstream.hold(place);
+    upstream.hold(permit);
     Ok(upstream)
 }
 
-/// The innermost step.
+/// The innermost step, which opens the connection and stores it in `connected`.
 struct Connect<'a> {
     parts: &'a UpstreamParts,
     connected: &'a Mutex<Option<TcpUpstream>>,
@@ -126,30 +127,29 @@ impl TcpUpstream {
         self.stream.as_ref()
     }
 
-    /// The name of the endpoint, as in the access records of requests.
+    /// Returns the endpoint's label, in the same format as in HTTP access logs.
     pub fn endpoint(&self) -> String {
         self.endpoint.peer.target.label()
     }
 
-    /// Returns a function that tells whether the endpoint is healthy in a later version of its service, or `None` if that
-    /// version does not have it.
+    /// Returns a function that looks up this endpoint's health in a later version of its service. The function returns `None` if the endpoint has been removed.
     pub fn health_lookup(&self) -> impl Fn(&Upstream) -> Option<bool> + Send + Sync + use<> {
         let target = self.endpoint.peer.target.clone();
         move |service| service.parts().endpoints.health_at(&target)
     }
 
-    /// Copies bytes in both directions until both have ended, one side resets, both are silent for `idle_timeout`, or
-    /// `cut` completes.
+    /// Copies bytes in both directions until both have ended, one side resets, the connection is idle for `idle_timeout`, or
+    /// `abort` completes.
     ///
-    /// The caller resets the client's socket if the result says so. After `UpstreamReset`, it first waits for
+    /// The caller must reset the client's socket if `needs_reset` is set. After `UpstreamReset`, it must first wait for
     /// [`delivered`](crate::wire::alive::delivered).
     pub async fn relay<C: AsyncRead + AsyncWrite + Unpin>(
         mut self,
         client: &mut C,
         idle_timeout: Option<Duration>,
-        cut: impl Future<Output = ()>,
+        abort: impl Future<Output = ()>,
     ) -> Relayed {
-        client::relay(client, &mut self.stream, idle_timeout, cut).await
+        client::relay(client, &mut self.stream, idle_timeout, abort).await
     }
 }
 

@@ -1,7 +1,7 @@
 //! Opens connections to endpoints: resolves the address, connects, and sets the TCP options that detect dead peers.
 
-use super::public::is_allowed_address;
-use super::race::{interleaved, race};
+use super::happy_eyeballs::{interleaved, race};
+use super::ip_policy::is_allowed_address;
 use super::resolve::{LOOKUP_TIMEOUT, Resolve};
 use super::stage::{Stage, StageCell};
 use super::tls::Tls;
@@ -34,7 +34,7 @@ pub(crate) struct Stream {
     /// Whether the kernel closes the connection if sent data is not acknowledged.
     #[cfg(target_os = "linux")]
     has_ack_timeout: bool,
-    /// Set for connections that several requests share.
+    /// Detects a dead peer on HTTP/2 connections and tunnels.
     watch: Option<Watch>,
 }
 
@@ -44,18 +44,15 @@ enum Io {
     Tls(Box<super::tls::SecureStream>),
 }
 
-/// If sent data is not acknowledged for this time, the other side has gone, because a firewall forgot the connection or
-/// a machine disappeared. TCP itself would retry for a quarter of an hour. An interruption of 5 s is survived, because
-/// the kernel sends again after 0.2, 0.6, 1.4, 3 and 6.2 s.
+/// How long sent data may stay unacknowledged before the peer is considered dead, for example because a firewall dropped the connection or the host went down. TCP alone would retry for 15 minutes. A 5 s outage is tolerated, because the kernel retransmits after 0.2, 0.6, 1.4, 3 and 6.2 s.
 pub(super) const ACK_TIMEOUT: Duration = Duration::from_secs(8);
-/// The amount of data that an upstream accepts without reading. The kernel counts the time in which the upstream reads
-/// nothing as time without an acknowledgement, so larger uploads have no such timeout.
+/// How much data an upstream's receive buffer is assumed to hold. `ACK_TIMEOUT` is disabled for larger uploads, because the kernel also applies it while a live upstream is merely not reading.
 #[cfg(target_os = "linux")]
 const MAX_UNREAD: usize = 32 * 1024;
 /// The interval of keepalive probes on an idle shared connection.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
-/// The pause after a unix socket had no room for a connection. `timeouts.connect` limits all attempts.
-const QUEUE_PAUSE: Duration = Duration::from_millis(10);
+/// The delay before retrying a Unix socket whose backlog is full. `timeouts.connect` limits the total time.
+const BACKLOG_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 impl Stream {
     fn new(io: Io, is_tcp: bool) -> io::Result<Self> {
@@ -74,8 +71,7 @@ impl Stream {
         Ok(stream)
     }
 
-    /// Prepares a connection that several requests share, because all of them would hang if it were dead. It also ends
-    /// if the other side disappears while nothing is sent, and regardless of the amount of data sent.
+    /// Configures the connection for multiplexing, where a dead connection would hang many requests. A dead peer is then detected even while the connection is idle, and regardless of how much data was sent.
     pub(super) fn prepare_for_sharing(mut self) -> io::Result<Self> {
         match &mut self.io {
             Io::Plain(stream) => coalesce_frames(stream),
@@ -105,7 +101,7 @@ impl Stream {
         }
     }
 
-    /// Must be called before this number of bytes is sent.
+    /// Updates the acknowledgement timeout. Must be called before `bytes` bytes are written.
     fn before_send(&mut self, bytes: usize) {
         self.sent_since_read = self.sent_since_read.saturating_add(bytes);
         #[cfg(target_os = "linux")]
@@ -117,8 +113,7 @@ impl Stream {
         }
     }
 
-    /// Whether the other side of a shared connection has gone. Called after reads and before writes, because the last
-    /// one before a pause has to start the timer.
+    /// Resolves with an error when the peer of a shared connection is dead. Called after reads and before writes, because whichever comes last must start the timer.
     fn poll_gone(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
         if self.sent_since_read == 0 {
             return Poll::Pending;
@@ -131,15 +126,15 @@ impl Stream {
         gone
     }
 
-    /// Whether nothing can be read, not even the end of the stream, as far as the runtime knows.
-    pub(super) fn is_silent(&mut self) -> bool {
+    /// Returns whether neither data nor EOF is ready to read, according to the runtime's readiness state.
+    pub(super) fn has_nothing_to_read(&mut self) -> bool {
         // TLS may have bytes in its own buffer.
         let is_plain = matches!(self.io, Io::Plain(_));
         if is_plain && self.tcp().try_io(Interest::READABLE, || Ok(())).is_err() {
             return true;
         }
         let read = poll_fn(|cx| Pin::new(&mut *self).poll_read(cx, &mut ReadBuf::new(&mut [0])));
-        // A task that has used up its budget would take every connection for silent.
+        // With an exhausted cooperative budget, every read would be pending and every connection would appear idle.
         tokio::task::unconstrained(read).now_or_never().is_none()
     }
 
@@ -175,10 +170,10 @@ pub(crate) fn is_endpoint_fault(error: &Error) -> bool {
         && causes.all(|e| !matches!(e.kind(), AddrNotAvailable | PermissionDenied))
 }
 
-/// The addresses of a target, best first. Names that are not resolved in the background are resolved here.
+/// Returns the target's permitted IP addresses in order of preference, resolving its host name if necessary.
 ///
 /// # Errors
-/// The name has no address, or none that is allowed.
+/// Fails if the name cannot be resolved or none of its addresses is allowed.
 pub(super) async fn addresses(
     target: &Target,
     resolver: &dyn Resolve,
@@ -249,7 +244,7 @@ pub(super) async fn connect(
     establish(tcp, target, protocol, tls, header, stage).await
 }
 
-/// Like [`connect`], on a connection that leads to the target already.
+/// Like [`connect`], but uses an existing TCP connection to the target.
 pub(super) async fn establish(
     tcp: TcpStream,
     target: &Target,
@@ -271,7 +266,7 @@ pub(super) async fn establish(
     #[cfg(feature = "tls")]
     {
         stage.set(Stage::Tls);
-        // Boxed, because the enclosing futures would reserve room for the handshake several times.
+        // Boxed because each enclosing future would otherwise reserve space for the handshake.
         let (stream, http2) = Box::pin(tls.connect(target, protocol, tcp)).await?;
         stage.set(Stage::Established);
         Ok((Stream::new(Io::Tls(Box::new(stream)), true)?, http2))
@@ -279,12 +274,12 @@ pub(super) async fn establish(
     #[cfg(not(feature = "tls"))]
     {
         let _ = tls;
-        let reason = "needs the feature `tls` of dgate-core, which this build leaves out";
+        let reason = "requires the `tls` feature of dgate-core, which is disabled in this build";
         Err(format!("{target} {reason}").into())
     }
 }
 
-/// Connects to a unix socket. If its queue is full, the kernel rejects a connection that TCP would try again.
+/// Connects to a Unix socket, retrying while its backlog is full. Unlike with TCP, the kernel does not retry.
 async fn connect_unix(target: &Target) -> io::Result<TcpStream> {
     if target.is_public_only() || target.is_elsewhere_only() {
         return Err(io::ErrorKind::PermissionDenied.into());
@@ -292,7 +287,7 @@ async fn connect_unix(target: &Target) -> io::Result<TcpStream> {
     loop {
         match UnixStream::connect(target.host()).await {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                tokio::time::sleep(QUEUE_PAUSE).await
+                tokio::time::sleep(BACKLOG_RETRY_DELAY).await
             }
             connected => return as_tcp(connected?.into_std()?),
         }

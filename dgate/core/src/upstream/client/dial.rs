@@ -1,11 +1,10 @@
-//! Plain connections for code that speaks its own protocol, such as a module with a database driver. They follow the
-//! rules of the client's requests: its resolver, the addresses that a [`Target`] may use, and its checks of certificates.
+//! Opens raw TCP and TLS connections for code that implements its own protocol, such as a database driver in a module. They use the same resolver, [`Target`] address restrictions and certificate verification as HTTP requests.
 
 use super::Client;
 use super::connect::addresses;
-use super::dialed::{DialError, Secured, SocketTls};
-use super::race::race;
-use super::tls::SocketHandshakes;
+use super::dial_types::{DialError, Secured, SocketTls};
+use super::happy_eyeballs::race;
+use super::tls::SocketTlsConnector;
 use super::tunnel::KEEP_ALIVE;
 use crate::body::BoxError;
 use crate::error::{Error, chain};
@@ -19,10 +18,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use tokio::time::timeout;
 
-/// Opens connections, and starts TLS on them.
+/// Resolves host names and opens raw TCP and TLS connections.
 pub struct Dialer {
     client: Arc<Client>,
-    handshakes: SocketHandshakes,
+    handshakes: SocketTlsConnector,
     fields: TlsFields,
 }
 
@@ -30,7 +29,7 @@ impl Dialer {
     pub(crate) fn new(client: Arc<Client>) -> Self {
         Self {
             client,
-            handshakes: SocketHandshakes::default(),
+            handshakes: SocketTlsConnector::default(),
             fields: TlsFields::Socket,
         }
     }
@@ -41,10 +40,10 @@ impl Dialer {
         Self { fields, ..self }
     }
 
-    /// The addresses of a target's host that it may use, best first.
+    /// Returns the target's permitted IP addresses in order of preference.
     ///
     /// # Errors
-    /// The host has no address, or none that is allowed.
+    /// Fails if the host cannot be resolved or none of its addresses is allowed.
     pub async fn resolve(&self, target: &Target) -> Result<Vec<IpAddr>, DialError> {
         match addresses(target, &*self.client.resolver).await {
             Ok(found) => Ok(found.into_vec()),
@@ -52,7 +51,7 @@ impl Dialer {
         }
     }
 
-    /// The SRV records of a full name, as objects with `name`, `port`, `priority` and `weight`.
+    /// Returns a fully qualified name's SRV records as objects with `name`, `port`, `priority` and `weight`.
     ///
     /// # Errors
     /// The lookup fails or takes too long.
@@ -65,7 +64,7 @@ impl Dialer {
         Ok(objects.collect())
     }
 
-    /// The TXT records of a full name, as arrays of strings.
+    /// Returns a fully qualified name's TXT records as arrays of strings.
     ///
     /// # Errors
     /// The lookup fails or takes too long.
@@ -90,7 +89,7 @@ impl Dialer {
         Ok(BatchedStream::new(tcp))
     }
 
-    /// Makes a TLS handshake on a connection.
+    /// Performs a TLS handshake on an open connection.
     ///
     /// # Errors
     /// A setting is invalid, or the handshake fails or takes too long.

@@ -1,5 +1,4 @@
-//! Copies the bytes of one direction, for [tunnels](mod@super::tunnel) and [streams](mod@super::relay). They decide what
-//! an end or an error means.
+//! One-way byte copying for [tunnels](mod@super::tunnel) and [TCP streams](mod@super::relay). The callers decide how to handle EOF and errors.
 
 use bytes::{Buf, Bytes};
 use std::io;
@@ -8,14 +7,14 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// One direction of a connection. Bytes pass through memory of the thread, so a silent connection has no buffer.
+/// The copy state for one direction of a connection. The caller supplies the read buffer, so an idle connection owns none.
 #[derive(Default)]
 pub(super) struct Direction {
-    /// What the receiver had no room for. Nothing is read until it is sent.
+    /// Bytes that the receiver has not accepted yet. Reading is suspended until they are written.
     pub(super) unsent: Bytes,
     pub(super) unflushed: bool,
     /// Set when bytes are read or written.
-    pub(super) moved: bool,
+    pub(super) made_progress: bool,
     pub(super) stage: Stage,
 }
 
@@ -27,20 +26,20 @@ pub(super) enum Stage {
     Closed,
 }
 
-/// The result of [`Direction::pass`]. The last three begin to close the direction.
+/// The result of [`Direction::copy_once`]. EOF and failures start closing the direction.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Passed {
-    /// The sender is silent.
-    Nothing,
+pub(super) enum CopyOutcome {
+    /// No data is ready to read.
+    Pending,
     Bytes,
-    /// The sender has finished.
-    End,
+    /// The sender closed its write side.
+    Eof,
     SenderFailed,
     ReceiverFailed,
 }
 
 impl Direction {
-    /// Sends what waits, and then the end if it is due. Returns whether the next bytes can be read.
+    /// Flushes pending bytes and, if closing, shuts down the writer. Returns whether more bytes can be read.
     pub(super) fn send(
         &mut self,
         to: &mut (impl AsyncWrite + Unpin),
@@ -65,7 +64,7 @@ impl Direction {
         self.stage == Stage::Open
     }
 
-    /// Sends what waits.
+    /// Writes and flushes the pending bytes.
     pub(super) fn poll_flush(
         &mut self,
         to: &mut (impl AsyncWrite + Unpin),
@@ -77,9 +76,9 @@ impl Direction {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 written => self.unsent.advance(written),
             }
-            self.moved = true;
+            self.made_progress = true;
         }
-        // An empty slice would keep its buffer.
+        // Release the allocation, which an empty slice would keep alive.
         self.unsent = Bytes::new();
         if self.unflushed {
             ready!(Pin::new(to).poll_flush(cx))?;
@@ -88,39 +87,41 @@ impl Direction {
         Poll::Ready(Ok(()))
     }
 
-    /// Reads once into `room`, shows the bytes to `inspect`, and writes them.
-    pub(super) fn pass(
+    /// Reads once into `scratch`, passes the bytes to `inspect`, and writes them.
+    pub(super) fn copy_once(
         &mut self,
         from: &mut (impl AsyncRead + Unpin),
         to: &mut (impl AsyncWrite + Unpin),
-        room: &mut [MaybeUninit<u8>],
+        scratch: &mut [MaybeUninit<u8>],
         cx: &mut Context<'_>,
         inspect: impl FnOnce(&[u8]),
-    ) -> Passed {
-        let mut buffer = ReadBuf::uninit(room);
+    ) -> CopyOutcome {
+        let mut buffer = ReadBuf::uninit(scratch);
         let Poll::Ready(result) = Pin::new(from).poll_read(cx, &mut buffer) else {
-            return Passed::Nothing;
+            return CopyOutcome::Pending;
         };
         let read = buffer.filled();
         if result.is_err() || read.is_empty() {
             self.stage = Stage::Closing;
             return match result {
                 // Many TLS clients finish without `close_notify`.
-                Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => Passed::SenderFailed,
-                _ => Passed::End,
+                Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => {
+                    CopyOutcome::SenderFailed
+                }
+                _ => CopyOutcome::Eof,
             };
         }
         inspect(read);
         self.unflushed = true;
-        self.moved = true;
+        self.made_progress = true;
         match Pin::new(to).poll_write(cx, read) {
             Poll::Ready(Ok(written)) => self.unsent = Bytes::copy_from_slice(&read[written..]),
             Poll::Pending => self.unsent = Bytes::copy_from_slice(read),
             Poll::Ready(Err(_)) => {
                 self.stage = Stage::Closing;
-                return Passed::ReceiverFailed;
+                return CopyOutcome::ReceiverFailed;
             }
         }
-        Passed::Bytes
+        CopyOutcome::Bytes
     }
 }

@@ -1,10 +1,10 @@
-//! The proxy of `HTTPS_PROXY`, through which a [`Fetcher`](crate::upstream::Fetcher) reaches other networks.
+//! `HTTPS_PROXY` support for the [`Fetcher`](crate::upstream::Fetcher).
 //!
 //! The proxy opens a tunnel (RFC 9110 §9.3.6) and resolves the name. TLS runs inside the tunnel as on any connection.
-//! hyper-util reads the variables. Its own tunnel is not used, because its errors leave out the status.
+//! hyper-util parses the environment variables. Its tunnel connector is not used because its errors omit the response status.
 
 use super::connect;
-use super::race::race;
+use super::happy_eyeballs::race;
 use super::resolve::Resolve;
 use crate::body::BoxError;
 use crate::error::Error;
@@ -17,61 +17,65 @@ use tokio::net::TcpStream;
 
 /// The largest response to `CONNECT`, in bytes.
 const MAX_HEAD: usize = 16 * 1024;
-/// It does not quote the value, which may contain a password.
-const INVALID: &str = "HTTPS_PROXY is invalid: expected http://HOST:PORT or http://USER:PASSWORD@HOST:PORT, with \
+/// The message omits the variable's value, which may contain a password.
+const INVALID_URL_MESSAGE: &str = "HTTPS_PROXY is invalid: expected http://HOST:PORT or http://USER:PASSWORD@HOST:PORT, with \
                        special characters of the password percent-encoded";
 
 /// The values of `HTTPS_PROXY` and `NO_PROXY`.
 pub(crate) struct HttpsProxy {
     url: String,
-    exceptions: String,
+    no_proxy: String,
 }
 
-/// The way through the proxy to one target.
+/// The proxy address and credentials to use for one target.
 pub(super) struct ProxyRoute {
     proxy: Target,
     authorization: Option<HeaderValue>,
 }
 
 impl HttpsProxy {
-    /// `None` if no target has a proxy.
+    /// Returns `None` if `HTTPS_PROXY` is unset or `NO_PROXY` excludes every host.
     pub(crate) fn from_environment() -> Option<Self> {
-        let url = variable("HTTPS_PROXY")?;
-        let exceptions = variable("NO_PROXY").unwrap_or_default();
-        // hyper-util applies `*` to names only, and does not know `*.example.com`.
-        if exceptions.split(',').any(|entry| entry.trim() == "*") {
+        let url = env_var("HTTPS_PROXY")?;
+        let no_proxy = env_var("NO_PROXY").unwrap_or_default();
+        // hyper-util applies `*` only to host names, and does not support `*.example.com`.
+        if no_proxy.split(',').any(|entry| entry.trim() == "*") {
             return None;
         }
-        let exceptions = exceptions.replace("*.", ".");
-        Some(Self { url, exceptions })
+        let no_proxy = no_proxy.replace("*.", ".");
+        Some(Self { url, no_proxy })
     }
 
-    /// `None` if the target is reached directly.
+    /// Returns the proxy for `target`, or `None` for a direct connection.
     ///
     /// # Errors
-    /// The target needs the proxy, and its URL is invalid.
+    /// Fails if the target needs the proxy and the proxy URL is invalid.
     pub(super) fn route_to(&self, target: &Target) -> Result<Option<ProxyRoute>, BoxError> {
         if !target.https() || is_loopback(target.host()) {
             return Ok(None);
         }
         let uri: Uri = target.origin().parse()?;
-        // A matcher gives the same answer for an exception and for an invalid URL, which must not bypass the proxy.
+        // A matcher returns `None` both for a `NO_PROXY` match and for an invalid proxy URL. Check `NO_PROXY` separately so that an invalid URL cannot bypass the proxy.
         let with_valid_url = Matcher::builder().https("http://proxy");
-        let exceptions = with_valid_url.no(&self.exceptions).build();
-        if exceptions.intercept(&uri).is_none() {
+        let no_proxy = with_valid_url.no(&self.no_proxy).build();
+        if no_proxy.intercept(&uri).is_none() {
             return Ok(None);
         }
         let matcher = Matcher::builder().https(&self.url).build();
-        let proxy = matcher.intercept(&uri).ok_or(INVALID)?;
+        let proxy = matcher.intercept(&uri).ok_or(INVALID_URL_MESSAGE)?;
         if proxy.uri().scheme_str() != Some("http") || self.url.matches('@').count() > 1 {
-            return Err(INVALID.into());
+            return Err(INVALID_URL_MESSAGE.into());
         }
-        // After a `/` in the password, the start of the credentials would count as the address.
+        // With an unescaped `/` in the password, part of the credentials would be parsed as the proxy address.
         if self.url.contains('@') && proxy.basic_auth().is_none() {
-            return Err(INVALID.into());
+            return Err(INVALID_URL_MESSAGE.into());
         }
         Ok(Some(ProxyRoute {
-            proxy: proxy.uri().to_string().parse().map_err(|_| INVALID)?,
+            proxy: proxy
+                .uri()
+                .to_string()
+                .parse()
+                .map_err(|_| INVALID_URL_MESSAGE)?,
             authorization: proxy.basic_auth().cloned(),
         }))
     }
@@ -132,12 +136,12 @@ impl ProxyRoute {
     }
 }
 
-/// Reads the head of the response. Nothing follows it in a tunnel, because the client starts the TLS handshake.
+/// Reads the `CONNECT` response head. This cannot consume tunnel data, because the client sends first in TLS.
 async fn read_status(stream: &mut TcpStream) -> Result<StatusCode, BoxError> {
     let mut head = Vec::with_capacity(1024);
     while head.len() < MAX_HEAD {
         if stream.read_buf(&mut head).await? == 0 {
-            return Err("it has closed the connection without a response".into());
+            return Err("it closed the connection without a response".into());
         }
         let mut headers = [httparse::EMPTY_HEADER; 100];
         let mut response = httparse::Response::new(&mut headers);
@@ -151,8 +155,8 @@ async fn read_status(stream: &mut TcpStream) -> Result<StatusCode, BoxError> {
     Err(format!("its response is larger than {MAX_HEAD} bytes").into())
 }
 
-/// The value of a variable, or else that of its lower-case form. An empty one counts as not set.
-fn variable(name: &str) -> Option<String> {
+/// Reads an environment variable, falling back to its lowercase name. An empty value counts as unset.
+fn env_var(name: &str) -> Option<String> {
     let read = |name: &str| {
         let value = std::env::var(name).ok()?.trim().to_owned();
         (!value.is_empty()).then_some(value)

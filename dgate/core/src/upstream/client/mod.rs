@@ -1,21 +1,20 @@
-//! The HTTP/1.1 and HTTP/2 client. It sends one request to one [`Peer`], on a kept connection or a new one. It knows
-//! neither layers nor load balancing.
+//! The low-level HTTP/1.1 and HTTP/2 client. It sends one request to one [`Peer`] over a pooled or new connection. Middleware and load balancing are handled by its callers.
 
-mod announce;
 mod connect;
+mod connection_auth;
 mod dial;
-mod dialed;
+mod dial_types;
 mod direction;
-mod early;
+mod early_response;
+mod happy_eyeballs;
 mod http1;
 mod http2;
 mod https_proxy;
+mod ip_policy;
 mod open;
 mod outgoing;
-mod owned;
 mod pool;
-mod public;
-mod race;
+mod proxy_header;
 mod relay;
 mod resolve;
 mod send;
@@ -27,7 +26,7 @@ mod tunnel;
 mod websocket_log;
 
 pub use dial::Dialer;
-pub use dialed::{CertificateFault, DialError, Duplex, Secured, SocketTls};
+pub use dial_types::{CertificateFault, DialError, Duplex, Secured, SocketTls};
 pub use pool::{SIDE_THREADS, enter_worker, set_workers, worker, workers};
 pub use relay::{RelayEnd, Relayed};
 pub use resolve::{Resolve, Resolved};
@@ -35,44 +34,46 @@ pub use switched::SwitchedConnection;
 pub use tunnel::TunnelGuard;
 
 pub(super) use connect::{Stream, is_endpoint_fault};
+pub(super) use connection_auth::is_connection_auth;
 #[cfg(dgate_fuzz)]
 pub(super) use http1::fuzz;
 pub(super) use https_proxy::HttpsProxy;
-pub(super) use outgoing::Outgoing;
-pub(super) use owned::is_login;
+pub(super) use outgoing::OutgoingRequest;
 pub(super) use relay::relay;
 pub(super) use resolve::LOOKUP_TIMEOUT;
 pub(super) use send::Sender;
 pub(super) use stage::{ReportStage, StageCell};
 pub(super) use tls::Tls;
-pub(super) use transfer::{BodyError, HeadReceived, Transfer, UpstreamReply, from_body};
+pub(super) use transfer::{
+    BodyError, HeadReceived, TransferContext, UpstreamReply, request_body_error,
+};
 pub(super) use tunnel::tunnel;
 pub(super) use websocket_log::WebSocketLog;
 
-use super::config::{HeaderCase, Limits, Protocol, ProxyProtocol};
+use super::config::{ConnectionLimits, HeaderCase, Protocol, ProxyProtocol};
 use crate::exchange::{self, Connection};
 use crate::proxy_protocol::Addresses;
 use crate::target::Target;
 use std::sync::Arc;
 
-/// How the endpoints of a service are reached.
+/// The connection settings shared by all of a service's endpoints.
 pub(crate) struct Client {
     pub(super) protocol: Protocol,
     pub(super) proxy_protocol: ProxyProtocol,
     pub(super) header_case: HeaderCase,
-    pub(super) limits: Limits,
+    pub(super) limits: ConnectionLimits,
     pub(super) tls: Arc<Tls>,
     pub(super) resolver: Arc<dyn Resolve>,
-    /// Only the gateway's own requests have one, and no service.
+    /// Used only for the gateway's own requests, never for services.
     pub(super) https_proxy: Option<Box<HttpsProxy>>,
 }
 
-/// An address with its idle connections.
+/// A target address and its connection pools.
 #[derive(Clone)]
 pub(super) struct Peer {
     pub(super) target: Target,
-    pools: Arc<pool::Pools<http1::H1>>,
-    /// The client that new connections name, if the service has the PROXY protocol.
+    pools: Arc<pool::Pools<http1::Http1Connection>>,
+    /// The client addresses to send in the PROXY protocol header, if that is enabled.
     addresses: Option<Addresses>,
     /// Called for each new connection.
     on_connect: Arc<dyn Fn() + Send + Sync>,
@@ -81,7 +82,7 @@ pub(super) struct Peer {
 impl Peer {
     pub(super) fn new(
         target: Target,
-        limits: Limits,
+        limits: ConnectionLimits,
         on_connect: impl Fn() + Send + Sync + 'static,
     ) -> Self {
         Self {
@@ -92,8 +93,8 @@ impl Peer {
         }
     }
 
-    /// This peer with other settings. It keeps its connections if the limits are the same.
-    pub(super) fn with_settings(&self, target: Target, limits: Limits) -> Self {
+    /// Returns a copy with a new target and limits. The pools are reused if the limits are unchanged.
+    pub(super) fn with_settings(&self, target: Target, limits: ConnectionLimits) -> Self {
         let pools = if self.pools.limits == limits {
             self.pools.clone()
         } else {
@@ -107,19 +108,19 @@ impl Peer {
         }
     }
 
-    /// This peer for one client of a service with the PROXY protocol. It has only the connections that name this client.
+    /// Returns a copy whose pools contain only connections with this client's PROXY protocol header.
     pub(super) fn for_client(&self, client: &exchange::Client) -> Self {
-        let addresses = announce::addresses_of(client);
+        let addresses = proxy_header::client_addresses(client);
         Self {
             target: self.target.clone(),
-            pools: self.pools.of_client(addresses.map(announce::sharing_key)),
+            pools: self.pools.for_client(addresses.map(proxy_header::pool_key)),
             addresses,
             on_connect: self.on_connect.clone(),
         }
     }
 
-    /// Whether a client has its own idle connection to this peer.
-    pub(super) fn has_connection_of(&self, client: &Connection) -> bool {
-        owned::owns::<http1::H1>(client, self.pools.id.endpoint)
+    /// Returns whether an idle connection to this peer is dedicated to `client`.
+    pub(super) fn has_dedicated_connection(&self, client: &Connection) -> bool {
+        connection_auth::owns::<http1::Http1Connection>(client, self.pools.id.endpoint)
     }
 }

@@ -1,14 +1,14 @@
-//! Opens connections to an endpoint.
+//! Opens a connection to an endpoint when no pooled one is available: HTTP/1.1, HTTP/2, raw TCP, or a tunnel through `HTTPS_PROXY`.
 
 use super::connect::{self, with_connect_timeout};
-use super::http1::H1;
-use super::http2::{self, Needs};
+use super::happy_eyeballs::race;
+use super::http1::Http1Connection;
+use super::http2::{self, ConnectionRequirements};
 use super::https_proxy::ProxyRoute;
 use super::pool::Reusable;
-use super::race::race;
 use super::stage::{OpeningStage, Stage, StageCell};
 use super::tunnel::KEEP_ALIVE;
-use super::{Client, Peer, announce};
+use super::{Client, Peer, proxy_header};
 use crate::body::BoxError;
 use crate::error::{Error, ErrorKind};
 use crate::exchange;
@@ -26,18 +26,18 @@ const SPARE_WAIT: Duration = Duration::from_millis(100);
 
 /// A connection for one request.
 pub(super) enum Opened {
-    H1(Box<H1>),
+    H1(Box<Http1Connection>),
     H2(http2::Slot),
 }
 
 impl Client {
     /// Like [`Self::open`], but takes an HTTP/1.1 connection that becomes free in the meantime. The new connection then
-    /// goes to the pool, within `timeouts.connect`.
+    /// is pooled if it is established within `timeouts.connect`.
     pub(super) async fn open_or_wait(
         self: &Arc<Self>,
         peer: &Peer,
         limit: Option<Duration>,
-        http2: Option<Needs>,
+        http2: Option<ConnectionRequirements>,
         stage: Arc<OpeningStage>,
     ) -> Result<(Opened, bool), Error> {
         let this = self.clone();
@@ -81,14 +81,14 @@ impl Client {
         &self,
         peer: &Peer,
         limit: Option<Duration>,
-        http2: Option<Needs>,
+        http2: Option<ConnectionRequirements>,
         stage: &OpeningStage,
     ) -> Result<(Opened, bool), Error> {
         let failed = |e: BoxError| Error::new(ErrorKind::UpstreamConnect).with_cause(e);
         if let Some(proxy) = &self.https_proxy
             && let Some(route) = proxy.route_to(&peer.target).map_err(failed)?
         {
-            // Boxed, so that the requests of services need no room for it.
+            // Boxed so that this rare path does not enlarge the future for all requests.
             return Box::pin(self.open_through(route, peer, limit, &stage.own)).await;
         }
         stage.own.set(Stage::Dns);
@@ -99,7 +99,7 @@ impl Client {
             let target = peer.target.clone();
             let tls = self.tls.clone();
             let addresses = addresses.clone();
-            let header = announce::header(self.proxy_protocol, peer.addresses);
+            let header = proxy_header::header(self.proxy_protocol, peer.addresses);
             *stage.joined.lock() = None;
             let stage = stage.own.clone();
             async move { connect::connect(&target, addresses, protocol, &tls, &header, &stage).await }
@@ -107,10 +107,10 @@ impl Client {
         let opening = async {
             let pools = &peer.pools;
             let negotiated = match http2 {
-                Some(needs) => Some(
+                Some(requirements) => Some(
                     pools
                         .http2()
-                        .open(limit, needs, stage, || {
+                        .open(limit, requirements, stage, || {
                             connect(self.protocol.for_target(&peer.target))
                         })
                         .await?,
@@ -130,7 +130,7 @@ impl Client {
                     connect(Protocol::Http1).await.map_err(failed)?.0
                 }
             };
-            Ok(Opened::H1(H1::new(stream)))
+            Ok(Opened::H1(Http1Connection::new(stream)))
         };
         let opened = with_connect_timeout(limit, opening).await?;
         (peer.on_connect)();
@@ -145,7 +145,10 @@ impl Client {
         limit: Option<Duration>,
     ) -> Result<TcpStream, Error> {
         let addresses = connect::addresses(target, &*self.resolver).await?;
-        let header = announce::header(self.proxy_protocol, client.and_then(announce::addresses_of));
+        let header = proxy_header::header(
+            self.proxy_protocol,
+            client.and_then(proxy_header::client_addresses),
+        );
         let opening = async {
             let mut tcp = race(addresses, target.port()).await?;
             tcp.set_nodelay(true)?;
@@ -161,7 +164,7 @@ impl Client {
         .await
     }
 
-    /// Opens an HTTP/1.1 connection through the proxy of `HTTPS_PROXY`.
+    /// Opens an HTTP/1.1 connection tunneled through `HTTPS_PROXY`.
     async fn open_through(
         &self,
         route: ProxyRoute,
@@ -181,7 +184,7 @@ impl Client {
         };
         let (stream, _) = with_connect_timeout(limit, opening).await?;
         (peer.on_connect)();
-        Ok((Opened::H1(H1::new(stream)), true))
+        Ok((Opened::H1(Http1Connection::new(stream)), true))
     }
 }
 

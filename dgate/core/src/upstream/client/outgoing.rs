@@ -1,6 +1,6 @@
-//! A request as an endpoint gets it. It has the form of HTTP/1.1, because the version is not known before the connection.
+//! The request head to send to an endpoint. It is stored in HTTP/1.1 form and converted on demand, because the HTTP version is unknown until a connection is chosen.
 
-use super::owned::has_login;
+use super::connection_auth::has_connection_auth;
 use crate::body::{Body, Request};
 use crate::error::{Error, ErrorKind};
 use crate::target::Target;
@@ -12,22 +12,22 @@ use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderMap, HeaderValue, Method, Uri, Version};
 use http_body::Body as _;
 
-/// The head of a request.
-pub(crate) struct Outgoing {
+/// A request head after the forwarding rules have been applied.
+pub(crate) struct OutgoingRequest {
     pub(crate) method: Method,
     pub(crate) path: PathAndQuery,
-    /// With `Host`.
+    /// Includes `Host`.
     pub(crate) headers: HeaderMap,
     /// Whether `Host` is the same for all endpoints.
     pub(crate) keeps_host: bool,
-    /// Whether it has credentials for the connection.
-    pub(crate) has_login: bool,
-    /// Whether it has several `Cookie` fields, which only HTTP/2 allows.
+    /// Whether the request carries connection-based credentials, such as NTLM.
+    pub(crate) has_connection_auth: bool,
+    /// Whether the request contains several `Cookie` fields, which HTTP/1.1 does not allow.
     pub(crate) has_split_cookies: bool,
 }
 
-impl Outgoing {
-    /// A head to which the forwarding rules were applied already. `host` is the default for `Host`.
+impl OutgoingRequest {
+    /// Wraps a head to which the forwarding rules have already been applied. `host` is the default for `Host`.
     pub(crate) fn from_head(mut head: Parts, host: &HeaderValue) -> Self {
         let host = head.headers.get(HOST).unwrap_or(host).clone();
         head.headers.insert(HOST, host);
@@ -39,15 +39,15 @@ impl Outgoing {
                 .path_and_query
                 .unwrap_or_else(|| PathAndQuery::from_static("/")),
             keeps_host: true,
-            has_login: has_login(&head.headers),
+            has_connection_auth: has_connection_auth(&head.headers),
             has_split_cookies: false,
             headers: head.headers,
         }
     }
 
-    /// Shows a live trace what an attempt sends.
+    /// Records the request head in a live trace step.
     #[cold]
-    pub(crate) fn show_in(&self, step: &Step) {
+    pub(crate) fn record_in_trace(&self, step: &Step) {
         let head = RequestHead {
             method: self.method.clone(),
             target: self.path.to_string(),
@@ -56,7 +56,6 @@ impl Outgoing {
         step.update(|step| step.request_out = Some(head));
     }
 
-    /// gRPC needs HTTP/2.
     pub(super) fn is_grpc(&self) -> bool {
         crate::grpc::is_grpc(&self.headers)
     }
@@ -67,14 +66,14 @@ impl Outgoing {
         }
     }
 
-    /// A copy with the whole URL of `target`, and with the length of `body`.
+    /// Builds a request with an absolute URL for `target` and a `Content-Length` that matches `body`.
     pub(crate) fn to_request(&self, target: &Target, body: Body) -> Result<Request, Error> {
         let authority = Authority::try_from(target.authority());
         let authority = authority.map_err(|e| Error::new(ErrorKind::Internal).with_cause(e))?;
         self.copy(target, authority, body)
     }
 
-    /// A copy in the form of HTTP/2.
+    /// Builds an HTTP/2 request, moving `Host` to the URI and removing connection-specific headers.
     pub(super) fn to_http2(&self, target: &Target, body: Body) -> Result<Request, Error> {
         let host = self
             .headers
@@ -98,7 +97,7 @@ impl Outgoing {
         match body.size_hint().exact() {
             Some(0) if !headers.contains_key(CONTENT_LENGTH) => {}
             Some(length) => drop(headers.insert(CONTENT_LENGTH, length.into())),
-            // A body of unknown length is framed by the new connection alone.
+            // The upstream connection chooses the framing for a body of unknown length.
             None => drop(headers.remove(CONTENT_LENGTH)),
         }
         let mut uri = http::uri::Parts::default();

@@ -1,17 +1,16 @@
 //! Idle connections to an endpoint, with one pool per worker.
 //!
-//! An HTTP/1.1 connection has no task of its own. The task of the request polls it, so a response needs no wake-up
+//! An HTTP/1.1 connection has no task of its own. The request's task polls it, so a response needs no wake-up
 //! between tasks. Nothing polls an idle connection. If the upstream closes it, the next request or the sweep notices.
-//! HTTP/2 connections are tasks, because several requests share them.
+//! HTTP/2 connections run in their own tasks because several requests share them.
 //!
-//! With the PROXY protocol, a connection serves only the client that it has named. A worker then has separate pools for
-//! each of its latest clients.
+//! With the PROXY protocol, a connection can serve only the client named in its header, so each worker keeps separate pools for its most recent clients.
 
+use super::connection_auth::{self, Owner, PoolId};
 use super::http2;
-use super::owned::{self, Owner, PoolId};
 use crate::exchange::Connection;
 use crate::proxy_protocol::Addresses;
-use crate::upstream::config::Limits;
+use crate::upstream::config::ConnectionLimits;
 use indexmap::IndexMap;
 use parking_lot::Mutex;
 use std::cell::Cell;
@@ -28,14 +27,14 @@ use tokio::time::Instant;
 /// Maximum number of connections per endpoint and worker that are being opened without a request.
 const MAX_SPARE: usize = 1024;
 /// With the PROXY protocol, the maximum number of clients per endpoint and worker whose connections are kept. Most
-/// clients do not return, and their idle connections would fill the upstream.
+/// clients do not return, and their idle connections would exhaust the upstream's connection limit.
 const MAX_CLIENTS: usize = 256;
-/// The number of idle connections that each of these clients may have at least, if `max_idle` allows it.
+/// The minimum pool size per PROXY protocol client, if `max_idle` allows it.
 const MIN_PER_CLIENT: usize = 8;
 /// Upstreams close idle connections only after some time, so a connection that was used more recently needs no system
 /// call to check whether it is still open.
 const MAX_UNCHECKED_IDLE: Duration = Duration::from_millis(100);
-/// The range for the time between two sweeps. Within it, that is a tenth of the idle time.
+/// The bounds for the sweep interval, which is a tenth of the idle timeout.
 const MIN_SWEEP_INTERVAL: Duration = Duration::from_millis(10);
 const MAX_SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// How long DGate remembers which HTTP/2 features an endpoint does not support.
@@ -70,21 +69,21 @@ pub fn worker() -> usize {
     WORKER.get()
 }
 
-/// An HTTP/1.1 connection, as a pool sees it.
+/// An HTTP/1.1 connection that can be pooled.
 pub(super) trait Reusable: Send + 'static {
-    /// Whether an idle connection is open and silent, as far as the runtime knows. `checks_socket` makes a system call too,
+    /// Returns whether an idle connection is open and has no unexpected data, according to the runtime's readiness state. `checks_socket` also makes a system call,
     /// because a busy worker polls for I/O only every few dozen tasks.
     fn is_usable(&mut self, checks_socket: bool) -> bool;
     fn owner(&self) -> &Owner;
-    /// Since when it is idle.
+    /// The time at which the connection became idle.
     fn idle_since(&mut self) -> &mut Instant;
 }
 
 /// The pools of one endpoint.
 pub(super) struct Pools<C> {
     pub(super) id: PoolId,
-    pub(super) limits: Limits,
-    /// Each is created at its first use. Most of the endpoints of a large configuration get no requests on most threads.
+    pub(super) limits: ConnectionLimits,
+    /// Created lazily, because in a large configuration most threads never use most endpoints.
     workers: Box<[OnceLock<Box<Pool<C>>>]>,
     sweeping: AtomicBool,
     quirks: Arc<Quirks>,
@@ -93,25 +92,25 @@ pub(super) struct Pools<C> {
 /// The HTTP/2 features that an endpoint does not support. The pools of all its clients share this.
 struct Quirks {
     created: Instant,
-    /// Until then, the endpoint gets only HTTP/1.1 requests. In milliseconds since `created`.
+    /// The deadline until which only HTTP/1.1 is used, in milliseconds since `created`.
     http1_until: AtomicU64,
-    /// Until then, HTTP/2 uploads get their own connections. In the same unit.
-    alone_until: AtomicU64,
+    /// The deadline until which HTTP/2 uploads use dedicated connections, in milliseconds since `created`.
+    dedicated_until: AtomicU64,
 }
 
 struct Pool<C> {
-    h1: Mutex<Http1<C>>,
+    h1: Mutex<Http1Pool<C>>,
     /// Each connection that is being opened without a request holds a clone.
     spare: Arc<()>,
     http2: Arc<http2::Connections>,
-    /// The pools of clients, the least recently used first.
+    /// Per-client pools for the PROXY protocol, least recently used first.
     clients: Mutex<IndexMap<Option<Addresses>, Arc<Pools<C>>>>,
 }
 
 impl<C> Pool<C> {
-    fn new(limits: &Limits) -> Self {
+    fn new(limits: &ConnectionLimits) -> Self {
         Self {
-            h1: Mutex::new(Http1 {
+            h1: Mutex::new(Http1Pool {
                 idle: Vec::new(),
                 waiting: VecDeque::new(),
             }),
@@ -122,7 +121,7 @@ impl<C> Pool<C> {
     }
 }
 
-struct Http1<C> {
+struct Http1Pool<C> {
     /// Boxed, because connections move into and out of bodies, and a shrinking `Vec` would move them again.
     #[allow(clippy::vec_box)]
     idle: Vec<Box<C>>,
@@ -131,7 +130,7 @@ struct Http1<C> {
 }
 
 impl<C: Reusable> Pools<C> {
-    pub(super) fn new(limits: Limits) -> Arc<Self> {
+    pub(super) fn new(limits: ConnectionLimits) -> Arc<Self> {
         static IDS: AtomicU64 = AtomicU64::new(0);
         let id = PoolId {
             endpoint: IDS.fetch_add(1, Relaxed),
@@ -140,12 +139,17 @@ impl<C: Reusable> Pools<C> {
         let quirks = Arc::new(Quirks {
             created: Instant::now(),
             http1_until: AtomicU64::new(0),
-            alone_until: AtomicU64::new(0),
+            dedicated_until: AtomicU64::new(0),
         });
         Self::with(id, limits, WORKERS.load(Relaxed) + SIDE_THREADS, quirks)
     }
 
-    fn with(id: PoolId, limits: Limits, workers: usize, quirks: Arc<Quirks>) -> Arc<Self> {
+    fn with(
+        id: PoolId,
+        limits: ConnectionLimits,
+        workers: usize,
+        quirks: Arc<Quirks>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             id,
             limits,
@@ -155,9 +159,8 @@ impl<C: Reusable> Pools<C> {
         })
     }
 
-    /// The pools of one client on this worker. The clients share `max_idle` in equal parts. A new one displaces the
-    /// least recently used one, whose connections close when its requests have ended.
-    pub(super) fn of_client(&self, client: Option<Addresses>) -> Arc<Self> {
+    /// Returns this worker's pools for one PROXY protocol client. `max_idle` is divided equally among clients. At capacity, a new client evicts the least recently used one, whose connections close once their requests finish.
+    pub(super) fn for_client(&self, client: Option<Addresses>) -> Arc<Self> {
         let mut clients = self.worker_pool().clients.lock();
         if let Some((at, _, known)) = clients.get_full(&client) {
             let known = known.clone();
@@ -166,11 +169,11 @@ impl<C: Reusable> Pools<C> {
             return known;
         }
         let max_clients = match self.limits.max_idle {
-            // HTTP/2 connections are still kept.
+            // HTTP/2 connections are pooled even if `max_idle` is 0.
             0 => MAX_CLIENTS,
             idle => (idle / MIN_PER_CLIENT).clamp(1, MAX_CLIENTS),
         };
-        let limits = Limits {
+        let limits = ConnectionLimits {
             max_idle: self.limits.max_idle / max_clients,
             ..self.limits
         };
@@ -182,7 +185,7 @@ impl<C: Reusable> Pools<C> {
         new
     }
 
-    /// Uses only HTTP/1.1 for a while. Not forever, because an upstream may require it only for some paths.
+    /// Disables HTTP/2 for `QUIRK_TTL`. The downgrade expires because an upstream may require HTTP/1.1 only for some paths.
     pub(super) fn prefer_http1(&self) {
         self.quirks.http1_until.store(self.quirk_expiry(), Relaxed);
     }
@@ -190,12 +193,14 @@ impl<C: Reusable> Pools<C> {
     /// Records that the endpoint closes HTTP/2 connections after one request. An upload on a shared connection could
     /// then not be repeated.
     pub(super) fn prefer_dedicated_connections(&self) {
-        self.quirks.alone_until.store(self.quirk_expiry(), Relaxed);
+        self.quirks
+            .dedicated_until
+            .store(self.quirk_expiry(), Relaxed);
     }
 
     /// Whether HTTP/2 uploads get their own connections.
     pub(super) fn prefers_dedicated_connections(&self, now: Instant) -> bool {
-        self.is_before(&self.quirks.alone_until, now)
+        self.is_before(&self.quirks.dedicated_until, now)
     }
 
     fn quirk_expiry(&self) -> u64 {
@@ -235,7 +240,7 @@ impl<C: Reusable> Pools<C> {
         check_at: Option<Instant>,
     ) -> Option<Box<C>> {
         loop {
-            let owned = owner.and_then(|owner| owned::take(owner, &self.id));
+            let owned = owner.and_then(|owner| connection_auth::take(owner, &self.id));
             let mut h1: Box<C> = match owned {
                 Some(h1) => h1,
                 None => self.worker_pool().h1.lock().idle.pop()?,
@@ -249,7 +254,7 @@ impl<C: Reusable> Pools<C> {
         }
     }
 
-    /// The next HTTP/1.1 connection that becomes free on this worker, and whether a spare one is being opened for it.
+    /// Queues for the next HTTP/1.1 connection released on this worker. Also returns whether enough spare connections are being opened to serve this waiter.
     pub(super) fn next_free(&self) -> (oneshot::Receiver<Box<C>>, bool) {
         let (sender, receiver) = oneshot::channel();
         let waiting = &mut self.worker_pool().h1.lock().waiting;
@@ -267,13 +272,13 @@ impl<C: Reusable> Pools<C> {
         (Arc::strong_count(spare) <= MAX_SPARE).then(|| spare.clone())
     }
 
-    /// Keeps a connection for another request. It is idle from `now` on.
+    /// Hands a connection to a waiting request, or pools it as idle since `now`.
     pub(super) fn put(self: &Arc<Self>, mut h1: Box<C>, now: Instant) {
         *h1.idle_since() = now;
         match h1.owner() {
             Owner::Anyone if self.limits.max_idle == 0 => return,
             Owner::Anyone => {}
-            Owner::Client(owner) => return owned::keep(&owner.clone(), &self.id, h1),
+            Owner::Client(owner) => return connection_auth::keep(&owner.clone(), &self.id, h1),
             Owner::Nobody => return,
         }
         let mut http1 = self.worker_pool().h1.lock();
@@ -307,7 +312,7 @@ impl<C: Reusable> Pools<C> {
     }
 
     /// Starts the task that closes connections that were idle for too long or were closed by the upstream. It ends when
-    /// no connections are left, or with the pools.
+    /// no connections are left or the pools are dropped.
     fn sweep(self: &Arc<Self>) {
         let pools = Arc::downgrade(self);
         let idle_timeout = self.limits.idle_timeout;
@@ -328,8 +333,7 @@ impl<C: Reusable> Pools<C> {
                 }
                 if remaining == 0 {
                     pools.sweeping.store(false, SeqCst);
-                    // A connection that was added after the count has seen a running sweep, and did not start another
-                    // one.
+                    // A connection added since the count did not start a sweep, because this one was still running.
                     let has_connections =
                         |pool: &Pool<C>| !pool.h1.lock().idle.is_empty() || !pool.http2.is_empty();
                     if pools.pools().any(has_connections) {

@@ -1,7 +1,6 @@
-//! Joins a client with a `tcp://` endpoint. Unlike a [tunnel](mod@super::tunnel), it tells a reset from an end in order,
-//! and passes on each as what it is, after the bytes before it.
+//! Relays bytes between a client and a `tcp://` endpoint. Unlike a [tunnel](mod@super::tunnel), a relay distinguishes a reset from an orderly close, and propagates either one after delivering the preceding bytes.
 
-use super::direction::{Direction, Passed, Stage};
+use super::direction::{CopyOutcome, Direction, Stage};
 use crate::wire::alive::{DELIVERY_TIMEOUT, delivered};
 use crate::wire::batch::{self, BatchedStream};
 use socket2::SockRef;
@@ -14,10 +13,9 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::sleep;
 
-/// Maximum size of a read. A connection whose receiver is slow keeps at most as much.
+/// Maximum size of a read, and thus of the data buffered for a slow receiver.
 const BUFFER_SIZE: usize = 128 * 1024;
-/// How often the timer looks for silence within its limit. Messages thus need neither a timer nor the clock, and a
-/// connection ends up to an eighth later.
+/// The number of idle checks per timeout period. Periodic checks avoid a timer reset or clock read per message, but the timeout may fire up to an eighth late.
 const CHECKS_PER_LIMIT: u32 = 8;
 
 thread_local! {
@@ -45,11 +43,11 @@ pub enum RelayEnd {
     ClientClosed,
     /// Both sides closed cleanly, the upstream first.
     UpstreamClosed,
-    /// The client has reset the connection, or has gone.
+    /// The client reset the connection or became unreachable.
     ClientReset,
-    /// The upstream has reset the connection, or has gone.
+    /// The upstream reset the connection or became unreachable.
     UpstreamReset,
-    /// Both sides were silent for too long.
+    /// The idle timeout expired.
     Idle,
     /// The gateway closed the connection.
     Cut,
@@ -60,7 +58,7 @@ pub(crate) async fn relay<C: AsyncRead + AsyncWrite + Unpin>(
     client: &mut C,
     upstream: &mut BatchedStream,
     idle_timeout: Option<Duration>,
-    cut: impl Future<Output = ()>,
+    abort: impl Future<Output = ()>,
 ) -> Relayed {
     let mut relay = Relay {
         client: Side::new(client),
@@ -69,10 +67,10 @@ pub(crate) async fn relay<C: AsyncRead + AsyncWrite + Unpin>(
     };
     let end = tokio::select! {
         biased;
-        () = cut => RelayEnd::Cut,
+        () = abort => RelayEnd::Cut,
         end = relay.run(idle_timeout) => end,
     };
-    // After an end in order, the upstream would take a part of the bytes for all of them.
+    // Send a reset, because after an orderly close the upstream would mistake truncated data for a complete stream.
     if matches!(end, RelayEnd::ClientReset | RelayEnd::Cut) || relay.client.unsent() > 0 {
         let socket = SockRef::from(relay.upstream.io.as_ref());
         // This only fails if the connection has ended already.
@@ -95,17 +93,17 @@ struct Relay<'a, C> {
 
 impl<C: AsyncRead + AsyncWrite + Unpin> Relay<'_, C> {
     async fn run(&mut self, idle_timeout: Option<Duration>) -> RelayEnd {
-        self.copy_until(Self::has_end, idle_timeout).await;
+        self.copy_until(Self::has_ended, idle_timeout).await;
         let end = if self.client.is_broken {
             RelayEnd::ClientReset
         } else if self.upstream.is_broken {
             RelayEnd::UpstreamReset
-        } else if self.has_end() {
+        } else if self.has_ended() {
             return self.first_to_close.unwrap_or(RelayEnd::ClientClosed);
         } else {
             return RelayEnd::Idle;
         };
-        self.copy_until(Self::has_passed_last_bytes, Some(DELIVERY_TIMEOUT))
+        self.copy_until(Self::is_drained, Some(DELIVERY_TIMEOUT))
             .await;
         if !self.upstream.is_broken && self.client.is_closed() {
             delivered(self.upstream.io.as_ref()).await;
@@ -113,13 +111,13 @@ impl<C: AsyncRead + AsyncWrite + Unpin> Relay<'_, C> {
         end
     }
 
-    fn has_end(&self) -> bool {
+    fn has_ended(&self) -> bool {
         let is_broken = self.client.is_broken || self.upstream.is_broken;
         is_broken || (self.client.is_closed() && self.upstream.is_closed())
     }
 
-    /// Whether the bytes that a side has sent before its reset have left, or nobody waits for them.
-    fn has_passed_last_bytes(&self) -> bool {
+    /// Returns whether the bytes received before a reset have been forwarded or can no longer be delivered.
+    fn is_drained(&self) -> bool {
         match (self.client.is_broken, self.upstream.is_broken) {
             (true, false) => self.client.is_closed(),
             (false, true) => self.upstream.is_closed(),
@@ -127,27 +125,27 @@ impl<C: AsyncRead + AsyncWrite + Unpin> Relay<'_, C> {
         }
     }
 
-    /// Also returns if no byte has moved for `limit`.
+    /// Copies in both directions until `is_done` returns true or the connection has been idle for `limit`.
     async fn copy_until(&mut self, is_done: impl Fn(&Self) -> bool, limit: Option<Duration>) {
-        let pause = limit.map(|limit| limit / CHECKS_PER_LIMIT);
-        let mut timer = pin!(pause.map(sleep));
-        let mut silent_checks = 0;
+        let check_interval = limit.map(|limit| limit / CHECKS_PER_LIMIT);
+        let mut timer = pin!(check_interval.map(sleep));
+        let mut idle_checks = 0;
         poll_fn(|cx| {
-            // The timer comes first, because a busy direction uses up the budget of the task.
+            // Poll the timer first, because a busy direction exhausts the task's cooperative budget.
             while let Some(check) = timer.as_mut().as_pin_mut()
                 && check.poll(cx).is_ready()
             {
-                let moved =
-                    take(&mut self.client.output.moved) | take(&mut self.upstream.output.moved);
-                silent_checks = if moved { 0 } else { silent_checks + 1 };
-                if silent_checks == CHECKS_PER_LIMIT {
+                let made_progress = take(&mut self.client.output.made_progress)
+                    | take(&mut self.upstream.output.made_progress);
+                idle_checks = if made_progress { 0 } else { idle_checks + 1 };
+                if idle_checks == CHECKS_PER_LIMIT {
                     return Poll::Ready(());
                 }
-                timer.set(pause.map(sleep));
+                timer.set(check_interval.map(sleep));
             }
             let mut buffer = BUFFER.take();
             buffer.reserve_exact(BUFFER_SIZE);
-            while !is_done(self) && self.take_turns(buffer.spare_capacity_mut(), cx) {}
+            while !is_done(self) && self.copy_both_ways(buffer.spare_capacity_mut(), cx) {}
             BUFFER.set(buffer);
             if is_done(self) {
                 Poll::Ready(())
@@ -158,17 +156,17 @@ impl<C: AsyncRead + AsyncWrite + Unpin> Relay<'_, C> {
         .await
     }
 
-    /// Gives each direction one turn, so that a busy one does not hold up the other. Returns whether anything has happened.
-    fn take_turns(&mut self, room: &mut [MaybeUninit<u8>], cx: &mut Context<'_>) -> bool {
-        let went_up = self.client.pass_to(&mut self.upstream, room, cx);
+    /// Advances each direction by one step so that neither starves the other. Returns whether either made progress.
+    fn copy_both_ways(&mut self, scratch: &mut [MaybeUninit<u8>], cx: &mut Context<'_>) -> bool {
+        let client_progressed = self.client.copy_to(&mut self.upstream, scratch, cx);
         if self.client.output.stage != Stage::Open {
             self.first_to_close.get_or_insert(RelayEnd::ClientClosed);
         }
-        let went_down = self.upstream.pass_to(&mut self.client, room, cx);
+        let upstream_progressed = self.upstream.copy_to(&mut self.client, scratch, cx);
         if self.upstream.output.stage != Stage::Open {
             self.first_to_close.get_or_insert(RelayEnd::UpstreamClosed);
         }
-        went_up || went_down
+        client_progressed || upstream_progressed
     }
 }
 
@@ -177,9 +175,9 @@ struct Side<'a, T> {
     io: &'a mut T,
     /// The direction from this side to the other one.
     output: Direction,
-    /// The number of bytes from this side.
+    /// The number of bytes read from this side.
     read: u64,
-    /// Whether a read or a write has failed. The kernel reports a reset once: after a write, a read sees an ordinary end.
+    /// Whether a read or write has failed. The kernel reports a reset only once, so a read after a failed write sees a normal EOF.
     is_broken: bool,
 }
 
@@ -201,20 +199,20 @@ impl<'a, T: AsyncRead + Unpin> Side<'a, T> {
         self.output.unsent.len() as u64
     }
 
-    /// Takes one step with the bytes of this side. Returns whether anything has happened.
-    fn pass_to(
+    /// Performs one step of copying from this side to `other`. Returns whether it made progress.
+    fn copy_to(
         &mut self,
         other: &mut Side<'_, impl AsyncWrite + Unpin>,
-        room: &mut [MaybeUninit<u8>],
+        scratch: &mut [MaybeUninit<u8>],
         cx: &mut Context<'_>,
     ) -> bool {
         if self.is_closed() {
             return false;
         }
         if other.is_broken {
-            return self.discard(room, cx);
+            return self.discard(scratch, cx);
         }
-        // A write that has waited for its batch can fail or get stuck later, and only a flush tells.
+        // A batched write can fail or block after it was accepted, which only a flush reveals.
         self.output.unflushed = true;
         let flushed = match self.output.stage {
             Stage::Open => self.output.poll_flush(other.io, cx),
@@ -236,20 +234,20 @@ impl<'a, T: AsyncRead + Unpin> Side<'a, T> {
             return true;
         }
         let count = |bytes: &[u8]| self.read += bytes.len() as u64;
-        match self.output.pass(self.io, other.io, room, cx, count) {
-            Passed::Nothing => return false,
-            Passed::Bytes | Passed::End => {}
-            Passed::SenderFailed => self.is_broken = true,
-            Passed::ReceiverFailed => other.is_broken = true,
+        match self.output.copy_once(self.io, other.io, scratch, cx, count) {
+            CopyOutcome::Pending => return false,
+            CopyOutcome::Bytes | CopyOutcome::Eof => {}
+            CopyOutcome::SenderFailed => self.is_broken = true,
+            CopyOutcome::ReceiverFailed => other.is_broken = true,
         }
         true
     }
 
-    /// Reads bytes that have no receiver any more. This side may not read its own last bytes before it is rid of them.
-    fn discard(&mut self, room: &mut [MaybeUninit<u8>], cx: &mut Context<'_>) -> bool {
-        let mut nowhere = tokio::io::sink();
-        let passed = Direction::default().pass(self.io, &mut nowhere, room, cx, |_| ());
-        self.is_broken |= passed == Passed::SenderFailed;
-        passed == Passed::Bytes
+    /// Reads and discards bytes after the other side has failed. This peer might not read the data sent to it until its own writes complete.
+    fn discard(&mut self, scratch: &mut [MaybeUninit<u8>], cx: &mut Context<'_>) -> bool {
+        let mut sink = tokio::io::sink();
+        let outcome = Direction::default().copy_once(self.io, &mut sink, scratch, cx, |_| ());
+        self.is_broken |= outcome == CopyOutcome::SenderFailed;
+        outcome == CopyOutcome::Bytes
     }
 }

@@ -18,25 +18,25 @@ pub trait Resolve: Send + Sync + 'static {
     /// does nothing.
     fn outdated(&self, _host: &str) {}
 
-    /// The reason why the last result for a host has old addresses. The default is `None`: results are current.
+    /// Returns the lookup error if the host's last result contained stale addresses. Defaults to `None`. Used only within `dgate-core`.
     #[doc(hidden)]
     fn lookup_failure(&self, _host: &str) -> Option<String> {
         None
     }
 
-    /// Returns the SRV records of a name. The default is none.
+    /// Returns a name's SRV records. Defaults to an empty list. Used by DGate's own resolvers.
     #[doc(hidden)]
     fn srv(&self, _name: &str) -> BoxFuture<Result<Vec<SrvRecord>, BoxError>> {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
 
-    /// Returns the TXT records of a full name, each as its strings. The default is none.
+    /// Returns the strings of each TXT record for a fully qualified name. Defaults to an empty list. Used by DGate's own resolvers.
     #[doc(hidden)]
     fn txt(&self, _name: &str) -> BoxFuture<Result<Vec<Vec<String>>, BoxError>> {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
 
-    /// Completes when all earlier results become stale. The default future never completes.
+    /// Completes when all earlier results become stale. The default future never completes. Used only within `dgate-core`.
     #[doc(hidden)]
     fn servers_changed(&self) -> BoxFuture<()> {
         Box::pin(std::future::pending())

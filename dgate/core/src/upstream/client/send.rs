@@ -5,12 +5,12 @@
 //! connection. A request that may be repeated is then sent again on a new connection (RFC 9112 §9.3.1). The same
 //! applies to every request that the upstream reports as not processed. None of this counts as a retry.
 
-use super::http2::{self, Needs, Reuse, Sharing};
+use super::connection_auth::{self, Owner};
+use super::http2::{self, ConnectionRequirements, Reuse, Sharing};
 use super::open::Opened;
-use super::outgoing::Outgoing;
-use super::owned::{self, Owner};
+use super::outgoing::OutgoingRequest;
 use super::stage::{OpeningStage, ReportStage, Stage, StageCell};
-use super::transfer::{Failure, Refusal, Transfer, UpstreamReply};
+use super::transfer::{Failure, Refusal, TransferContext, UpstreamReply};
 use super::{Client, Peer, http1};
 use crate::body::{Body, RequestBody};
 use crate::error::{Error, ErrorKind, chain};
@@ -23,8 +23,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// If an idle connection is closed, the request on it fails within this time.
-const IDLE_CLOSE: Duration = Duration::from_secs(1);
+/// A failure within this time of sending is attributed to a pooled connection that was already closed.
+const STALE_CONNECTION_WINDOW: Duration = Duration::from_secs(1);
 
 /// The number of body bytes buffered for resending on another connection, unless the retry layer
 /// already buffers them.
@@ -34,17 +34,17 @@ const MAX_REPLAY_BYTES: u64 = 64 * 1024;
 pub(crate) struct Sender<'a> {
     pub(crate) client: &'a Arc<Client>,
     pub(crate) peer: &'a Peer,
-    pub(crate) transfer: Transfer<'a>,
+    pub(crate) transfer: TransferContext<'a>,
     pub(crate) connect_timeout: Option<Duration>,
     /// Whether the method allows sending the request twice.
     pub(crate) is_repeatable: bool,
     pub(crate) begun: Instant,
-    /// How far the request has come, for a caller that gives up.
+    /// The request's progress, which the caller reads after a timeout or cancellation.
     pub(crate) stage: &'a StageCell,
 }
 
-/// Which connection a request may take. A failure narrows the choice for the next try.
-struct Choice {
+/// Which connections a request may use. Each failure tightens the constraints for the next send.
+struct ConnectionConstraints {
     http2: bool,
     is_grpc: bool,
     reuse: Reuse,
@@ -54,13 +54,13 @@ struct Choice {
     was_refused: bool,
 }
 
-impl Choice {
+impl ConnectionConstraints {
     /// Returns whether a reused HTTP/1.1 connection is acceptable.
-    fn takes_http1(&self) -> bool {
+    fn accepts_pooled_http1(&self) -> bool {
         self.reuse == Reuse::Any && !(self.http2 && self.is_grpc)
     }
 
-    /// Prepares a try on a newer connection, and returns the body for it. `None` if the request must not be repeated.
+    /// Requires a fresh connection for the next send and returns the body to resend, or `None` if the request must not be repeated.
     fn resend(&mut self, source: &mut RequestBody) -> Option<Body> {
         if !self.can_resend {
             return None;
@@ -87,20 +87,20 @@ impl Sender<'_> {
     /// Sends the request over an idle connection or a new one.
     pub(crate) async fn send(
         &self,
-        request: &mut Outgoing,
+        request: &mut OutgoingRequest,
         source: &mut RequestBody,
     ) -> Result<UpstreamReply, Error> {
         if self.is_repeatable {
             source.keep(MAX_REPLAY_BYTES);
         }
         let mut body = source.take();
-        let mut choice = self.first_choice(request, source, &body);
+        let mut constraints = self.initial_constraints(request, source, &body);
         loop {
-            let (connection, is_new) = match self.idle_connection(&choice) {
+            let (connection, is_new) = match self.idle_connection(&constraints) {
                 Some(connection) => (connection, false),
                 // Opening a connection is rare and its future is large. It is boxed, so that the futures of all other
                 // requests stay small.
-                None => Box::pin(self.open(&choice)).await?,
+                None => Box::pin(self.open(&constraints)).await?,
             };
             self.stage.set(if is_new {
                 Stage::SentOnNew
@@ -114,7 +114,7 @@ impl Sender<'_> {
                     let sending = Box::pin(http2::send(
                         slot,
                         request.to_http2(&self.peer.target, body)?,
-                        choice.is_grpc,
+                        constraints.is_grpc,
                         self.transfer,
                     ));
                     sending.await
@@ -123,7 +123,7 @@ impl Sender<'_> {
             let used = UsedConnection { is_http2, is_new };
             self.update_pools(&result, used);
             if self.was_connection_stale(&result, used)
-                && let Some(replay) = choice.resend(source)
+                && let Some(replay) = constraints.resend(source)
             {
                 body = replay;
                 continue;
@@ -132,7 +132,7 @@ impl Sender<'_> {
                 Ok(reply) => return Ok(reply),
                 Err(Failure::Failed(error) | Failure::Ended(error)) => return Err(error),
                 Err(Failure::Refused(refusal, unsent_body, error)) => {
-                    let may_try_again = self.adapt_to_refusal(&mut choice, refusal);
+                    let may_try_again = self.adapt_to_refusal(&mut constraints, refusal);
                     body = unsent_body.filter(|_| may_try_again).ok_or(error)?;
                 }
             }
@@ -140,20 +140,29 @@ impl Sender<'_> {
     }
 
     #[inline]
-    fn first_choice(&self, request: &Outgoing, source: &RequestBody, body: &Body) -> Choice {
+    fn initial_constraints(
+        &self,
+        request: &OutgoingRequest,
+        source: &RequestBody,
+        body: &Body,
+    ) -> ConnectionConstraints {
         let http2 = self.speaks_http2(request);
         let is_grpc = http2 && request.is_grpc();
-        let goes_alone =
+        let needs_dedicated =
             http2 && !source.is_kept() && self.peer.pools.prefers_dedicated_connections(self.begun);
         let sharing = if http2 {
             Sharing::for_request(request, body, is_grpc)
         } else {
             Sharing::Exclusive
         };
-        Choice {
+        ConnectionConstraints {
             http2,
             is_grpc,
-            reuse: if goes_alone { Reuse::Alone } else { Reuse::Any },
+            reuse: if needs_dedicated {
+                Reuse::Dedicated
+            } else {
+                Reuse::Any
+            },
             sharing,
             can_resend: self.is_repeatable && source.is_kept(),
             was_refused: false,
@@ -161,31 +170,31 @@ impl Sender<'_> {
     }
 
     #[inline]
-    fn idle_connection(&self, choice: &Choice) -> Option<Opened> {
+    fn idle_connection(&self, constraints: &ConnectionConstraints) -> Option<Opened> {
         let pools = &self.peer.pools;
-        if choice.reuse == Reuse::Any
-            && choice.http2
-            && let Some(slot) = pools.http2().slot(choice.sharing)
+        if constraints.reuse == Reuse::Any
+            && constraints.http2
+            && let Some(slot) = pools.http2().slot(constraints.sharing)
         {
             return Some(Opened::H2(slot));
         }
-        if !choice.takes_http1() {
+        if !constraints.accepts_pooled_http1() {
             return None;
         }
         let owner = self.transfer.client.filter(|client| client.had_state());
-        let h1 = pools.take(owner, (!choice.can_resend).then_some(self.begun))?;
+        let h1 = pools.take(owner, (!constraints.can_resend).then_some(self.begun))?;
         Some(Opened::H1(h1))
     }
 
     #[inline]
     fn send_http1<'s>(
         &'s self,
-        mut h1: Box<http1::H1>,
-        request: &mut Outgoing,
+        mut h1: Box<http1::Http1Connection>,
+        request: &mut OutgoingRequest,
         source: &RequestBody,
         body: Body,
     ) -> impl Future<Output = Result<UpstreamReply, Failure>> + Send + use<'s> {
-        if request.has_login {
+        if request.has_connection_auth {
             h1.owner = Owner::client(self.transfer.client);
         }
         request.join_cookies();
@@ -193,7 +202,7 @@ impl Sender<'_> {
         let case = self.client.header_case;
         let response = http1::send(h1, request, body, case, &self.peer.pools, self.transfer);
         if is_last {
-            // A long upload need not keep its headers for an attempt that cannot happen.
+            // The request cannot be resent, so free its headers during a potentially long upload.
             request.headers = HeaderMap::new();
         }
         response
@@ -208,7 +217,7 @@ impl Sender<'_> {
             Ok(reply)
                 if used.is_http2
                     && self.client.protocol.for_target(&self.peer.target) == Protocol::Auto
-                    && asks_for_login(reply) =>
+                    && is_connection_auth_challenge(reply) =>
             {
                 pools.prefer_http1();
             }
@@ -222,7 +231,7 @@ impl Sender<'_> {
         }
     }
 
-    /// Whether a result comes from a connection that had ended before the request, and not from the upstream's work.
+    /// Returns whether the result indicates that the connection was already closed when the request was sent.
     #[inline]
     fn was_connection_stale(
         &self,
@@ -230,7 +239,7 @@ impl Sender<'_> {
         used: UsedConnection,
     ) -> bool {
         if is_leftover(result) {
-            return used.was_idle_http1() && self.begun.elapsed() <= IDLE_CLOSE;
+            return used.was_idle_http1() && self.begun.elapsed() <= STALE_CONNECTION_WINDOW;
         }
         let error = match result {
             Err(Failure::Ended(error)) => error,
@@ -241,38 +250,40 @@ impl Sender<'_> {
             }
             _ => return false,
         };
-        self.begun.elapsed() <= IDLE_CLOSE || has_timed_out(error)
+        self.begun.elapsed() <= STALE_CONNECTION_WINDOW || has_timed_out(error)
     }
 
-    /// Changes the choice after the upstream has not processed a request. Returns whether another try is left.
-    fn adapt_to_refusal(&self, choice: &mut Choice, refusal: Refusal) -> bool {
+    /// Adjusts the constraints after the upstream declined to process the request. Returns whether to send it again.
+    fn adapt_to_refusal(&self, constraints: &mut ConnectionConstraints, refusal: Refusal) -> bool {
         let pools = &self.peer.pools;
         match refusal {
-            Refusal::Http2 => {
+            Refusal::Http1Required => {
                 pools.prefer_http1();
-                choice.http2 = false;
-                choice.reuse = Reuse::Any;
+                constraints.http2 = false;
+                constraints.reuse = Reuse::Any;
             }
-            Refusal::Request if choice.was_refused => return false,
-            Refusal::Request => choice.was_refused = true,
-            Refusal::Leaving => {
-                if choice.reuse != Reuse::Any {
+            Refusal::StreamRefused if constraints.was_refused => return false,
+            Refusal::StreamRefused => constraints.was_refused = true,
+            Refusal::GoAway => {
+                if constraints.reuse != Reuse::Any {
                     pools.prefer_dedicated_connections();
                 }
-                let Some(next) = choice.reuse.next() else {
+                let Some(next) = constraints.reuse.next() else {
                     return false;
                 };
-                choice.reuse = next;
+                constraints.reuse = next;
             }
         }
         true
     }
 
-    /// Opens a connection. An HTTP/1.1 connection that becomes free in the meantime will do, if the choice allows it.
+    /// Opens a connection or, if the constraints allow, takes an HTTP/1.1 connection that is released in the meantime.
     /// Also returns whether the connection is new.
-    async fn open(&self, choice: &Choice) -> Result<(Opened, bool), Error> {
-        let Choice { reuse, sharing, .. } = *choice;
-        let http2 = choice.http2.then_some(Needs { reuse, sharing });
+    async fn open(&self, constraints: &ConnectionConstraints) -> Result<(Opened, bool), Error> {
+        let ConnectionConstraints { reuse, sharing, .. } = *constraints;
+        let http2 = constraints
+            .http2
+            .then_some(ConnectionRequirements { reuse, sharing });
         let peer = self.peer;
         let limit = self.connect_timeout;
         let stage = Arc::<OpeningStage>::default();
@@ -281,8 +292,8 @@ impl Sender<'_> {
             from: || stage.get(),
             to: self.stage,
         };
-        // A TLS handshake often takes longer than the requests on other connections.
-        if choice.takes_http1() && peer.target.https() && limit.is_some() {
+        // A busy connection is often released before a new TLS handshake completes.
+        if constraints.accepts_pooled_http1() && peer.target.https() && limit.is_some() {
             self.client
                 .open_or_wait(peer, limit, http2, stage.clone())
                 .await
@@ -293,12 +304,14 @@ impl Sender<'_> {
 
     /// Returns whether to use HTTP/2. Upgrades (RFC 9113 §8.6) and connection-based authentication
     /// require HTTP/1.1.
-    fn speaks_http2(&self, request: &Outgoing) -> bool {
+    fn speaks_http2(&self, request: &OutgoingRequest) -> bool {
         let peer = self.peer;
         let is_allowed = match self.client.protocol.for_target(&peer.target) {
             Protocol::Http1 => false,
             Protocol::Auto => {
-                peer.target.https() && !request.has_login && !request.headers.contains_key(UPGRADE)
+                peer.target.https()
+                    && !request.has_connection_auth
+                    && !request.headers.contains_key(UPGRADE)
             }
             Protocol::Http2 => peer.target.https(),
             Protocol::H2c => true,
@@ -309,7 +322,7 @@ impl Sender<'_> {
         let has_own_connection = || {
             self.transfer
                 .client
-                .is_some_and(|client| client.had_state() && peer.has_connection_of(client))
+                .is_some_and(|client| client.had_state() && peer.has_dedicated_connection(client))
         };
         let needs_http1 = peer.pools.prefers_http1(self.begun) || has_own_connection();
         !needs_http1 || request.is_grpc()
@@ -320,16 +333,18 @@ impl Sender<'_> {
 /// the connection, or extra bytes after the previous response.
 fn is_leftover(result: &Result<UpstreamReply, Failure>) -> bool {
     match result {
-        Ok(UpstreamReply::Answer(response, _)) => response.status() == StatusCode::REQUEST_TIMEOUT,
+        Ok(UpstreamReply::Response(response, _)) => {
+            response.status() == StatusCode::REQUEST_TIMEOUT
+        }
         Err(Failure::Failed(error)) => error.kind() == ErrorKind::UpstreamProtocol,
         _ => false,
     }
 }
 
-fn asks_for_login(sent: &UpstreamReply) -> bool {
+fn is_connection_auth_challenge(sent: &UpstreamReply) -> bool {
     match sent {
-        UpstreamReply::Answer(answer, _) => {
-            owned::asks_for_login(answer.status(), answer.headers())
+        UpstreamReply::Response(response, _) => {
+            connection_auth::is_connection_auth_challenge(response.status(), response.headers())
         }
         UpstreamReply::Switched(..) => false,
     }

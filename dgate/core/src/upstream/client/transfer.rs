@@ -1,4 +1,4 @@
-//! What the HTTP/1.1 and HTTP/2 clients have in common: the results of a request, and the idle timeout of a body.
+//! Types shared by the HTTP/1.1 and HTTP/2 clients: request context, results and the response body's idle timer.
 
 use super::connect::Stream;
 use crate::body::{Body, BoxError, Response, Upload};
@@ -16,13 +16,13 @@ use tokio::time::{Instant, Sleep};
 
 /// A response to a request.
 pub(crate) enum UpstreamReply {
-    /// A response.
-    Answer(Response, HeadReceived),
+    /// A final response that does not switch protocols.
+    Response(Response, HeadReceived),
     /// A 101 response, and the connection with the bytes that were read after the head.
     Switched(Response, (Stream, Bytes)),
 }
 
-/// How a response head has arrived.
+/// When a response head arrived, and whether the whole body came with it.
 #[derive(Clone, Copy)]
 pub(crate) struct HeadReceived {
     pub(crate) time: Instant,
@@ -48,10 +48,9 @@ impl HeadReceived {
 
 /// Why a request failed.
 pub(crate) enum Failure {
-    /// The request was sent, but the upstream did not process it. Includes the body from its start, if that is still
-    /// available.
+    /// The upstream did not process the request. Includes the full request body if it can still be resent.
     Refused(Refusal, Option<Body>, Error),
-    /// The HTTP/2 connection ended, after responses to other requests.
+    /// The HTTP/2 connection closed after it had served other requests.
     Ended(Error),
     Failed(Error),
 }
@@ -59,35 +58,35 @@ pub(crate) enum Failure {
 /// Why a request was not processed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// The upstream refused this request.
-    Request,
-    /// The upstream closes the connection.
-    Leaving,
+    /// The upstream sent `REFUSED_STREAM`.
+    StreamRefused,
+    /// The upstream is closing the connection.
+    GoAway,
     /// The upstream requires HTTP/1.1.
-    Http2,
+    Http1Required,
 }
 
-/// The context of a request, for its connection.
+/// The per-request context passed to a connection.
 #[derive(Clone, Copy)]
-pub(crate) struct Transfer<'a> {
+pub(crate) struct TransferContext<'a> {
     /// `None` for a health check.
     pub(crate) ctx: Option<&'a Exchange>,
     pub(crate) client: Option<&'a Connection>,
     /// The name for `Via` in interim responses.
     pub(crate) via: Option<&'a Via>,
-    /// The longest pause in a response body.
+    /// The maximum time between response body frames.
     pub(crate) idle_timeout: Option<Duration>,
     /// The progress of the request body.
     pub(crate) upload: Option<&'a Upload>,
 }
 
-impl Transfer<'_> {
+impl TransferContext<'_> {
     /// The namespace of the request, for the log.
     pub(super) fn namespace(&self) -> Option<Arc<str>> {
         self.ctx?.namespace()
     }
 
-    /// The timer for the pauses of the response body.
+    /// Creates the idle timer for the response body.
     pub(crate) fn idle_timer(&self) -> IdleTimer {
         IdleTimer {
             limit: self.idle_timeout,
@@ -97,8 +96,7 @@ impl Transfer<'_> {
         }
     }
 
-    /// Called whenever a sent request has no response yet. The listener then knows that a client which leaves has
-    /// delivered its request. A usual request gets here only once, and pays nothing for that.
+    /// Marks the request as forwarded, so that the listener knows that it was delivered if the client disconnects. Call this on every poll while a fully sent request awaits its response. The first call does nothing, which keeps the fast path free of this cost.
     pub(crate) fn note_awaiting_response(&self, has_waited: &mut bool) {
         if std::mem::replace(has_waited, true)
             && let Some(client) = self.client
@@ -117,23 +115,23 @@ impl Transfer<'_> {
                 status,
                 StatusCode::CONTINUE | StatusCode::SWITCHING_PROTOCOLS
             )
-            && hop::response(&mut response, self.via).is_ok()
+            && hop::process_response(&mut response, self.via).is_ok()
         {
-            // HTTP/2 clients treat it as an error (RFC 9110 §8.6).
+            // HTTP/2 clients reject `Content-Length` in an interim response (RFC 9110 §8.6).
             response.headers_mut().remove(CONTENT_LENGTH);
             client.send_interim(status, response.headers());
         }
     }
 }
 
-/// The error of a request body: its kind and the sentence for clients.
+/// The kind and client-facing message of a request body error.
 pub(crate) struct BodyError {
     kind: ErrorKind,
     detail: String,
 }
 
 impl BodyError {
-    /// Uses an [`Error`] in the chain, such as a limit. Otherwise the client has disconnected.
+    /// Uses an [`Error`] from the source chain, such as an exceeded limit, and otherwise assumes a client disconnect.
     pub(crate) fn classify(error: &(dyn std::error::Error + 'static)) -> Self {
         for link in chain(Some(error)) {
             if let Some(own) = link.downcast_ref::<Error>() {
@@ -156,14 +154,13 @@ impl BodyError {
     }
 }
 
-pub(crate) fn from_body(error: BodyError, cause: impl Into<BoxError>) -> Error {
+pub(crate) fn request_body_error(error: BodyError, cause: impl Into<BoxError>) -> Error {
     Error::new(error.kind)
         .with_detail(error.detail)
         .with_cause(cause)
 }
 
-/// The maximum time without a frame in either direction. The timer is created when a frame is first waited for, and reset
-/// only when it fires, so a body that is available at once costs nothing.
+/// Enforces a maximum time without a frame in either direction. The timer is created on the first wait and reset only when it fires, so a body that is immediately available incurs no cost.
 pub(crate) struct IdleTimer {
     limit: Option<Duration>,
     upload: Upload,

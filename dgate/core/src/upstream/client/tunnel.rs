@@ -5,7 +5,7 @@
 //! inserts its own close frame, 1001 "going away", there.
 
 use super::connect::Stream;
-use super::direction::{Direction, Passed, Stage};
+use super::direction::{CopyOutcome, Direction, Stage};
 use super::websocket_log::{ABNORMAL_CLOSURE, Closure, GOING_AWAY_CODE, NO_STATUS, WebSocketLog};
 use crate::log_limit::LogRateLimit;
 use crate::wire::batch;
@@ -28,12 +28,11 @@ const GOING_AWAY: [u8; 4] = [0x88, 0x02, 0x03, 0xe9];
 const CLOSE_OPCODE: u8 = 0x8;
 /// How long the other side may take to respond to a close frame.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long one direction may be silent after the other has ended. A peer that has closed the whole connection looks the
-/// same until something is sent to it, and must not hold two sockets.
+/// The idle timeout for a half-closed tunnel. A full close is indistinguishable from a half-close until data is sent, and must not tie up two sockets indefinitely.
 const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(60);
-/// Maximum size of a read, which is that of a TLS record.
+/// Maximum size of a read, equal to the maximum TLS record size.
 const BUFFER_SIZE: usize = 16 * 1024;
-/// An upstream that does not respond for a minute and a half has gone. The listener sets the same options for the
+/// Considers an upstream dead after 90 s without a response. The listener sets the same options for the
 /// client's side.
 pub(super) const KEEP_ALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(60))
@@ -45,7 +44,7 @@ pub(super) const KEEP_ALIVE: TcpKeepalive = TcpKeepalive::new()
 #[derive(Clone)]
 pub struct TunnelGuard(Arc<dyn Fn() -> Registration + Send + Sync>);
 
-/// Connects one tunnel with the shutdown of its server.
+/// Ties one tunnel to its server's graceful shutdown. Used by `dgate-js`.
 #[doc(hidden)]
 pub struct Registration {
     /// A token that the tunnel holds until it closes.
@@ -71,7 +70,7 @@ impl TunnelGuard {
         }))
     }
 
-    /// Registers a tunnel. Without a guard, it never has to end.
+    /// Registers a tunnel. Without a guard, the shutdown future never completes. Used by `dgate-js`.
     #[doc(hidden)]
     pub fn register(guard: Option<Self>) -> Registration {
         match guard {
@@ -84,21 +83,20 @@ impl TunnelGuard {
     }
 }
 
-/// Connects the client's side with the upstream after the 101 response was written. The task ends with either
-/// connection or through the guard. Until then, it keeps `load`.
+/// Spawns a task that tunnels between client and upstream once the 101 response is written. The task holds `load` until either connection ends or `guard` signals a shutdown.
 pub(crate) fn tunnel(
     client: OnUpgrade,
-    (upstream_io, early): (Stream, Bytes),
+    (upstream_io, prefetched): (Stream, Bytes),
     websocket: Option<WebSocketLog>,
     guard: Option<TunnelGuard>,
     load: impl Send + 'static,
 ) {
-    // An upstream that reads slowly is still there. Only an upstream that acknowledges nothing has gone.
+    // Detect a dead upstream by missing acknowledgements, so that a slow reader is not disconnected.
     let upstream_io = match upstream_io.prepare_for_sharing() {
         Ok(io) => io,
         Err(error) => return tracing::debug!(%error, "cannot set up the tunnel to the upstream"),
     };
-    // If both sides are silent, only keep-alive probes detect a peer that disappeared.
+    // On an idle tunnel, only keep-alive probes can detect a dead peer.
     if let Err(error) = SockRef::from(upstream_io.tcp()).set_tcp_keepalive(&KEEP_ALIVE) {
         tracing::debug!(%error, "cannot set TCP keep-alive for a tunnel");
     }
@@ -107,10 +105,10 @@ pub(crate) fn tunnel(
         let _held = (token, load);
         match client.await {
             Ok(client) => {
-                let mut tunnel = pin!(join(
+                let mut tunnel = pin!(copy_bidirectional(
                     TokioIo::new(client),
                     upstream_io,
-                    early,
+                    prefetched,
                     websocket.is_some(),
                     shutdown,
                 ));
@@ -128,10 +126,10 @@ pub(crate) fn tunnel(
     });
 }
 
-fn join<C, U>(
+fn copy_bidirectional<C, U>(
     mut client: C,
     mut upstream: U,
-    early: Bytes,
+    prefetched: Bytes,
     websocket: bool,
     shutdown: Pin<Box<dyn Future<Output = ()> + Send>>,
 ) -> impl Future<Output = Option<Closure>>
@@ -141,12 +139,12 @@ where
 {
     let mut up = Direction::default();
     let mut down = Direction::default();
-    let mut frames = Frames::default();
-    frames.follow(&early);
-    let mut client_frames = Frames::default();
-    let mut closure = frames.closure(Passed::Bytes, "upstream", "client");
-    down.unsent = early;
-    // `None` after the guard has asked for the end.
+    let mut frames = FrameTracker::default();
+    frames.scan(&prefetched);
+    let mut client_frames = FrameTracker::default();
+    let mut closure = frames.closure(CopyOutcome::Bytes, "upstream", "client");
+    down.unsent = prefetched;
+    // Becomes `None` once a shutdown has been requested.
     let mut shutdown = Some(shutdown);
     let mut client_close_timeout = HALF_CLOSED_TIMEOUT;
     let mut deadline = None;
@@ -157,19 +155,20 @@ where
         {
             shutdown = None;
         }
-        let room = &mut [const { MaybeUninit::<u8>::uninit() }; BUFFER_SIZE];
-        // The directions take turns, so that a busy one does not hold up the other.
-        let mut moved = true;
-        while moved {
-            moved = false;
+        let scratch = &mut [const { MaybeUninit::<u8>::uninit() }; BUFFER_SIZE];
+        // Alternate between the directions so that neither starves the other.
+        let mut made_progress = true;
+        while made_progress {
+            made_progress = false;
             if up.send(&mut upstream, cx) {
-                let passed = up.pass(&mut client, &mut upstream, room, cx, |read: &[u8]| {
-                    if websocket {
-                        client_frames.follow(read);
-                    }
-                });
-                closure = closure.or_else(|| client_frames.closure(passed, "client", "upstream"));
-                moved = passed != Passed::Nothing;
+                let outcome =
+                    up.copy_once(&mut client, &mut upstream, scratch, cx, |read: &[u8]| {
+                        if websocket {
+                            client_frames.scan(read);
+                        }
+                    });
+                closure = closure.or_else(|| client_frames.closure(outcome, "client", "upstream"));
+                made_progress = outcome != CopyOutcome::Pending;
             } else if up.stage != Stage::Open {
                 closure = closure.or(Some(connection_lost("upstream")));
             }
@@ -190,13 +189,14 @@ where
                 }));
                 down.stage = Stage::Closing;
                 client_close_timeout = CLOSE_TIMEOUT;
-                moved = true;
+                made_progress = true;
             } else {
-                let passed = down.pass(&mut upstream, &mut client, room, cx, |read: &[u8]| {
-                    frames.follow(read)
-                });
-                closure = closure.or_else(|| frames.closure(passed, "upstream", "client"));
-                moved |= passed != Passed::Nothing;
+                let outcome =
+                    down.copy_once(&mut upstream, &mut client, scratch, cx, |read: &[u8]| {
+                        frames.scan(read)
+                    });
+                closure = closure.or_else(|| frames.closure(outcome, "upstream", "client"));
+                made_progress |= outcome != CopyOutcome::Pending;
             }
         }
         let limit = match (up.stage, down.stage) {
@@ -206,15 +206,17 @@ where
             _ => return Poll::Pending,
         };
         let deadline = deadline.get_or_insert_with(|| Box::pin(tokio::time::sleep(limit)));
-        if (take(&mut up.moved) | take(&mut down.moved)) && limit == HALF_CLOSED_TIMEOUT {
+        if (take(&mut up.made_progress) | take(&mut down.made_progress))
+            && limit == HALF_CLOSED_TIMEOUT
+        {
             deadline.as_mut().reset(Instant::now() + limit);
         }
-        // A busy direction uses up the budget of the task, and the timer would then never be ready.
-        let passed = pin!(tokio::task::unconstrained(deadline)).poll(cx);
-        if passed.is_ready() && limit == HALF_CLOSED_TIMEOUT {
+        // A busy direction exhausts the task's cooperative budget, which would keep the timer from firing.
+        let expired = pin!(tokio::task::unconstrained(deadline)).poll(cx);
+        if expired.is_ready() && limit == HALF_CLOSED_TIMEOUT {
             report_half_closed();
         }
-        passed.map(|()| closure)
+        expired.map(|()| closure)
     })
 }
 
@@ -241,26 +243,26 @@ fn report_half_closed() {
     }
 }
 
-/// The position within the frames of a WebSocket stream.
+/// Tracks frame boundaries and the close code in one direction of a WebSocket.
 #[derive(Default)]
-struct Frames {
+struct FrameTracker {
     head: [u8; 14],
     head_length: usize,
-    /// The bytes of the current payload that are still to come.
+    /// The number of bytes remaining in the current payload.
     payload: u64,
     /// The status code of the first close frame. It is XORed in, so it starts as the frame's mask.
     close_code: Option<[u8; 2]>,
-    /// The bytes of that code that are still to come.
+    /// The number of `close_code` bytes not yet received.
     missing_code_bytes: u8,
 }
 
-impl Frames {
+impl FrameTracker {
     /// Whether the next byte starts a frame.
     fn is_at_boundary(&self) -> bool {
         self.head_length == 0 && self.payload == 0
     }
 
-    fn follow(&mut self, mut bytes: &[u8]) {
+    fn scan(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             if self.missing_code_bytes > 0
                 && let Some(code) = &mut self.close_code
@@ -305,7 +307,7 @@ impl Frames {
     /// Returns how the tunnel is ending, if the last read in this direction shows it.
     fn closure(
         &self,
-        passed: Passed,
+        outcome: CopyOutcome,
         sender: &'static str,
         receiver: &'static str,
     ) -> Option<Closure> {
@@ -318,15 +320,15 @@ impl Frames {
                 reason: "close frame",
             });
         }
-        match passed {
-            Passed::Nothing | Passed::Bytes => None,
-            Passed::End => Some(Closure {
+        match outcome {
+            CopyOutcome::Pending | CopyOutcome::Bytes => None,
+            CopyOutcome::Eof => Some(Closure {
                 by: sender,
                 code: ABNORMAL_CLOSURE,
                 reason: "connection closed without a close frame",
             }),
-            Passed::SenderFailed => Some(connection_lost(sender)),
-            Passed::ReceiverFailed => Some(connection_lost(receiver)),
+            CopyOutcome::SenderFailed => Some(connection_lost(sender)),
+            CopyOutcome::ReceiverFailed => Some(connection_lost(receiver)),
         }
     }
 
@@ -372,10 +374,10 @@ mod tests {
         stream.extend([0x89, 0x80, 1, 2, 3, 4]);
         let ends = [7, 7 + 260, 7 + 260 + 65546, 7 + 260 + 65546 + 6];
         for piece in [1, 2, 3, 1000, stream.len()] {
-            let mut frames = Frames::default();
+            let mut frames = FrameTracker::default();
             let mut at = 0;
             for chunk in stream.chunks(piece) {
-                frames.follow(chunk);
+                frames.scan(chunk);
                 at += chunk.len();
                 assert_eq!(
                     frames.is_at_boundary(),
@@ -390,11 +392,11 @@ mod tests {
     async fn a_slow_receiver_gets_all_bytes_and_can_respond_after_their_end() {
         let (mut client, gateway_client) = tokio::io::duplex(4 * BUFFER_SIZE);
         let (gateway_upstream, mut upstream) = tokio::io::duplex(100);
-        let early = Bytes::from_static(b"early ");
-        let joined = tokio::spawn(join(
+        let prefetched = Bytes::from_static(b"early ");
+        let joined = tokio::spawn(copy_bidirectional(
             gateway_client,
             gateway_upstream,
-            early,
+            prefetched,
             false,
             Box::pin(pending()),
         ));
@@ -417,7 +419,13 @@ mod tests {
         for mirrored in [false, true] {
             let (client, near) = tokio::io::duplex(1024);
             let (far, upstream) = tokio::io::duplex(1024);
-            tokio::spawn(join(near, far, Bytes::new(), false, Box::pin(pending())));
+            tokio::spawn(copy_bidirectional(
+                near,
+                far,
+                Bytes::new(),
+                false,
+                Box::pin(pending()),
+            ));
             let (mut reader, mut writer) = if mirrored {
                 (upstream, client)
             } else {
@@ -441,7 +449,7 @@ mod tests {
         let (gateway_upstream, mut upstream) = tokio::io::duplex(1024);
         let (end, ended) = tokio::sync::oneshot::channel::<()>();
         let ended = Box::pin(async move { drop(ended.await) });
-        let joined = tokio::spawn(join(
+        let joined = tokio::spawn(copy_bidirectional(
             gateway_client,
             gateway_upstream,
             Bytes::new(),

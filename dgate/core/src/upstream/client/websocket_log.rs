@@ -10,12 +10,12 @@ const LOG_TARGET: &str = "dgate::websocket";
 
 const NORMAL_CLOSURE: u16 = 1000;
 pub(super) const GOING_AWAY_CODE: u16 = 1001;
-/// Stands for a close frame without a code (RFC 6455 §7.4.1).
+/// Reported for a close frame without a code (RFC 6455 §7.4.1).
 pub(super) const NO_STATUS: u16 = 1005;
-/// Stands for a connection that ended without a close frame.
+/// Reported for a connection that ended without a close frame.
 pub(super) const ABNORMAL_CLOSURE: u16 = 1006;
 
-/// The first sign that a tunnel is ending.
+/// Which side initiated the close of a tunnel, and why.
 #[derive(Clone, Copy)]
 pub(super) struct Closure {
     /// `client`, `upstream` or `gateway`.

@@ -1,4 +1,4 @@
-//! One attempt at an endpoint, as the layers between the load balancer and the client see it.
+//! The state of one attempt to send a request to an endpoint, shared by the layers between the load balancer and the HTTP client.
 
 use super::Endpoint;
 use super::record::Recorder;
@@ -9,7 +9,7 @@ use crate::exchange::AttemptFailure;
 use crate::metrics::{StreamingGuard, WaitingGuard};
 use crate::pipeline::outcome::{Ending, Judge, Outcome};
 use crate::timeline::Timing;
-use crate::upstream::client::{HeadReceived, Outgoing, StageCell, Stream, UpstreamReply};
+use crate::upstream::client::{HeadReceived, OutgoingRequest, StageCell, Stream, UpstreamReply};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,34 +19,34 @@ pub(crate) struct Attempt {
     /// Whether the service has other endpoints.
     pub(crate) has_alternatives: bool,
     pub(crate) judge: Judge,
-    /// Set by the forwarding rules. At first, it is that of the attempt before.
-    pub(crate) request: Option<Outgoing>,
+    /// The request to send, built by the forwarding layer. A retry starts with the previous attempt's request.
+    pub(crate) request: Option<OutgoingRequest>,
     pub(crate) stage: StageCell,
-    /// Set if the response comes straight from the client, and not from a layer of the program.
+    /// Set if the response comes directly from the HTTP client rather than from an application's layer.
     pub(super) head: Option<HeadReceived>,
     /// The connection of a 101 response, with the bytes that were read after the head.
     pub(super) switched: Option<Box<(Stream, Bytes)>>,
-    /// The response that an application's layer has made of the attempt's error.
+    /// The response into which an application's layer converted the attempt's error.
     pub(crate) error_response: Option<Box<Response>>,
-    /// Whether the load balancer has chosen the endpoint, and not a hook.
+    /// Whether the load balancer, rather than a hook, chose the endpoint.
     pub(super) is_balanced: bool,
-    /// Present if the endpoint has state. It is boxed because most do not.
+    /// Present if the endpoint has an `EndpointState`. Boxed because most endpoints do not.
     pub(super) admission: Option<Box<Admission>>,
     /// Counts the attempt as in flight until it has a response head or fails.
     pub(super) waiting: Option<WaitingGuard>,
-    /// Whether its outcome is still to be recorded. That of a copy never is.
+    /// Whether the outcome has yet to be recorded. Always false for shadow requests.
     pub(super) is_pending: bool,
     /// An attempt that is abandoned after this many microseconds counts as unanswered.
-    pub(super) long_wait: u32,
-    /// Present if the exchange is recorded, until the attempt has its result.
+    pub(super) unanswered_threshold: u32,
+    /// The attempt's open span, if the exchange is traced.
     pub(crate) timing: Option<Timing>,
 }
 
 impl Attempt {
-    /// Takes the result of the client.
+    /// Stores the metadata of the HTTP client's reply and returns the response.
     pub(crate) fn receive(&mut self, sent: UpstreamReply) -> Response {
         match sent {
-            UpstreamReply::Answer(response, head) => {
+            UpstreamReply::Response(response, head) => {
                 self.head = Some(head);
                 response
             }
@@ -67,7 +67,7 @@ impl Attempt {
         self.endpoint.metrics.as_ref().map(StreamingGuard::new)
     }
 
-    /// Keeps the cause of an error that the endpoint is responsible for, for `dgate status`.
+    /// Stores the error's cause for `dgate status` if the endpoint is at fault.
     pub(super) fn note_failure_cause(&self, outcome: &Outcome, error: &Error) {
         if let Some(metrics) = &self.endpoint.metrics
             && self.is_pending
@@ -77,7 +77,7 @@ impl Attempt {
         }
     }
 
-    /// Describes where the attempt has stopped.
+    /// Describes the phase and connection in which the attempt failed.
     pub(super) fn failure(&self) -> AttemptFailure {
         let stage = self.stage.get();
         AttemptFailure {
@@ -86,11 +86,11 @@ impl Attempt {
         }
     }
 
-    pub(super) fn has_waited_long(&self, outcome: &Outcome) -> bool {
-        outcome.waited >= Duration::from_micros(self.long_wait.into())
+    pub(super) fn exceeds_unanswered_threshold(&self, outcome: &Outcome) -> bool {
+        outcome.waited >= Duration::from_micros(self.unanswered_threshold.into())
     }
 
-    /// Records an outcome without a response head, unless the attempt has one already.
+    /// Records an attempt that ended without a response head, unless its outcome is already recorded.
     #[cold]
     pub(super) fn end_without_response(&mut self, outcome: &Outcome, siblings: &[Arc<Endpoint>]) {
         self.waiting = None;
@@ -98,12 +98,14 @@ impl Attempt {
             return;
         }
         let is_unanswered = match outcome.ending {
-            Ending::Abandoned => self.has_waited_long(outcome),
+            Ending::Abandoned => self.exceeds_unanswered_threshold(outcome),
             Ending::NoResponse(kind) => outcome.is_failure() && kind.is_unanswered(),
             Ending::Response(_) | Ending::BrokenResponse(_) => false,
         };
         if is_unanswered && self.has_alternatives {
-            self.endpoint.reach.note_unanswered(self.judge.begun());
+            self.endpoint
+                .reachability
+                .note_unanswered(self.judge.begun());
         }
         let recorder = Recorder {
             metrics: self.endpoint.metrics.as_deref(),

@@ -1,9 +1,9 @@
-//! Chooses the endpoint of an attempt.
+//! Selects the endpoint for each attempt of a request.
 //!
 //! An endpoint qualifies if this request has not tried it, it accepts connections, it is healthy, and its circuit is
-//! not open. If none qualifies, the next best one is tried anyway. Only an open circuit, and the HTTP check of a `tcp://` endpoint, are never ignored.
+//! not open. If none qualifies, the next best endpoint is tried anyway, unless its circuit is open or it is a `tcp://` endpoint that has not passed its HTTP health check.
 //!
-//! A sticky cookie comes before the policy. Backups, the priorities of SRV records and slow start narrow down its choice.
+//! A sticky session cookie takes precedence over the load balancing policy. Backups, SRV priorities and slow start restrict the policy's candidates.
 
 use super::Endpoint;
 use super::health::Health;
@@ -20,49 +20,49 @@ use std::sync::Arc;
 /// The ids of the endpoints that a request has tried.
 pub(super) type TriedEndpoints = SmallVec<[usize; 4]>;
 
-/// How often slow start rejects a choice at most. Each has a chance of at least a tenth.
-const MAX_DRAWS: usize = 64;
+/// The maximum number of picks that slow start may reject. Each pick is accepted with a probability of at least 0.1.
+const MAX_SLOW_START_PICKS: usize = 64;
 
-/// The endpoint of an attempt.
-pub(super) struct Choice {
+/// The endpoint selected for an attempt.
+pub(super) struct SelectedEndpoint {
     pub(super) endpoint: Arc<Endpoint>,
     /// `None` if the endpoint has no state that records the attempt.
     pub(super) admission: Option<Box<Admission>>,
 }
 
-/// What speaks against an endpoint, in ascending order.
+/// How suitable an endpoint is for an attempt, from best to worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
-    Good,
-    /// It accepts connections, but this request has already tried it.
+    Preferred,
+    /// The endpoint is reachable, but this request has already tried it.
     Tried,
-    /// Connections to it failed recently. It may be back.
-    SetAside,
-    /// Health checks reject it, and the endpoints that they prefer accept no connections.
+    /// The endpoint was recently unreachable or busy, but may have recovered.
+    Deprioritized,
+    /// The endpoint fails its health checks.
     Unhealthy,
-    /// This request has tried it, and it is set aside or unhealthy too.
-    Last,
+    /// The endpoint was already tried, and is also deprioritized or unhealthy.
+    LastResort,
 }
 
 impl Rank {
-    fn new(healthy: bool, aside: bool, tried: bool) -> Self {
-        match (healthy, aside, tried) {
-            (true, false, false) => Self::Good,
+    fn new(healthy: bool, deprioritized: bool, tried: bool) -> Self {
+        match (healthy, deprioritized, tried) {
+            (true, false, false) => Self::Preferred,
             (true, false, true) => Self::Tried,
-            (true, true, false) => Self::SetAside,
+            (true, true, false) => Self::Deprioritized,
             (false, _, false) => Self::Unhealthy,
-            _ => Self::Last,
+            _ => Self::LastResort,
         }
     }
 }
 
 /// Starts an attempt at an endpoint, unless its circuit is open.
-pub(super) fn admit(endpoint: &Arc<Endpoint>, ctx: &Exchange) -> Result<Choice, Error> {
+pub(super) fn admit(endpoint: &Arc<Endpoint>, ctx: &Exchange) -> Result<SelectedEndpoint, Error> {
     let admission = match &endpoint.state {
         Some(state) => Admission::begin(state, ctx).map_err(circuit_open)?,
         None => None,
     };
-    Ok(Choice {
+    Ok(SelectedEndpoint {
         endpoint: endpoint.clone(),
         admission,
     })
@@ -75,15 +75,15 @@ impl EndpointSet {
         ctx: &Exchange,
         parts: &Parts,
         tried: &mut TriedEndpoints,
-    ) -> Result<Choice, Error> {
+    ) -> Result<SelectedEndpoint, Error> {
         let choice = match &*self.list {
             [] => return Err(ErrorKind::NoEndpoint.into()),
-            [only] if only.state.is_none() => Choice {
+            [only] if only.state.is_none() => SelectedEndpoint {
                 endpoint: only.clone(),
                 admission: None,
             },
             _ => {
-                if let Some(endpoint) = self.bound_endpoint(ctx, tried)
+                if let Some(endpoint) = self.affinity_endpoint(ctx, tried)
                     && let Ok(choice) = admit(endpoint, ctx)
                 {
                     choice
@@ -111,49 +111,49 @@ impl EndpointSet {
         }
         let primaries = (0..self.list.len())
             .filter(|index| !self.is_backup(*index))
-            .map(|index| (&*self.list[index], self.why_skipped(index, ctx)));
+            .map(|index| (&*self.list[index], self.skip_reason(index, ctx)));
         self.failovers.note_backup(chosen, primaries);
     }
 
-    fn why_skipped(&self, index: usize, ctx: &Exchange) -> &'static str {
-        let reach = &self.list[index].reach;
-        if !self.balancer.serves(index) {
+    fn skip_reason(&self, index: usize, ctx: &Exchange) -> &'static str {
+        let reachability = &self.list[index].reachability;
+        if !self.balancer.has_weight(index) {
             "has weight 0"
-        } else if reach.is_down() {
+        } else if reachability.is_down() {
             "is unreachable"
-        } else if !self.is_healthy(index) || self.is_barred(index) {
+        } else if !self.is_healthy(index) || self.is_excluded(index) {
             "is unhealthy"
         } else if !self.admits(index, ctx) {
             "has an open circuit"
-        } else if reach.is_set_aside() {
+        } else if reachability.is_deprioritized() {
             "is paused by Retry-After"
         } else {
             "failed this request"
         }
     }
 
-    /// The endpoint to which the client is bound. A retry goes there only if that is a backup.
-    pub(super) fn bound_endpoint(
+    /// Returns the endpoint that session or connection affinity selects. For retries, affinity applies only to backups.
+    pub(super) fn affinity_endpoint(
         &self,
         ctx: &Exchange,
         tried: &TriedEndpoints,
     ) -> Option<&Arc<Endpoint>> {
         if !tried.is_empty() {
-            return self.bound_backup(ctx, tried);
+            return self.sticky_backup(ctx, tried);
         }
         if let Some(endpoint) = self.connected_endpoint(ctx) {
             return Some(endpoint);
         }
         let endpoint = self.cookie_endpoint(ctx, &[])?;
         if !ctx.is_shadow() {
-            endpoint.reach.note_attempt();
+            endpoint.reachability.note_attempt();
         }
         Some(endpoint)
     }
 
-    /// The backup in the client's cookie, after its request has tried the primaries in vain.
+    /// Returns the backup named by the client's cookie once the request has exhausted the primaries.
     #[cold]
-    fn bound_backup(&self, ctx: &Exchange, tried: &[usize]) -> Option<&Arc<Endpoint>> {
+    fn sticky_backup(&self, ctx: &Exchange, tried: &[usize]) -> Option<&Arc<Endpoint>> {
         if !self.is_backup_next(ctx, tried) {
             return None;
         }
@@ -161,19 +161,18 @@ impl EndpointSet {
         endpoint.state.as_ref()?.role.is_backup.then_some(endpoint)
     }
 
-    /// The endpoint that has the client's session, if it can take a request now.
+    /// Returns the endpoint of the client's sticky session, unless it is currently deprioritized.
     fn cookie_endpoint(&self, ctx: &Exchange, tried: &[usize]) -> Option<&Arc<Endpoint>> {
         self.session_endpoint(ctx, tried)
-            .filter(|endpoint| !endpoint.reach.is_set_aside())
+            .filter(|endpoint| !endpoint.reachability.is_deprioritized())
     }
 
-    /// The endpoint in the client's cookie, while it is healthy. Its weight and its priority concern new clients only. A
-    /// backup loses its clients as soon as a primary is available.
+    /// Returns the endpoint named by the client's cookie if it is healthy. Weight and priority are ignored because they apply only to new sessions. Sessions on a backup end as soon as a primary is available.
     fn session_endpoint(&self, ctx: &Exchange, tried: &[usize]) -> Option<&Arc<Endpoint>> {
         let index = self.sticky.as_ref()?.endpoint(ctx)?;
         let endpoint = &self.list[index];
         // An endpoint that is only paused by `Retry-After` keeps its sessions.
-        if endpoint.reach.is_set_aside() && endpoint.reach.is_down() {
+        if endpoint.reachability.is_deprioritized() && endpoint.reachability.is_down() {
             return None;
         }
         let Some(state) = &endpoint.state else {
@@ -182,15 +181,19 @@ impl EndpointSet {
         if !state.is_healthy() && self.has_healthy_endpoint() {
             return None;
         }
-        if state.role.is_backup && self.has_another_primary(ctx, tried) {
+        if state.role.is_backup && self.has_untried_primary(ctx, tried) {
             return None;
         }
         state.admits(ctx.is_shadow()).then_some(endpoint)
     }
 
-    /// Binds the client to the endpoint that has responded. A client keeps a healthy endpoint, even if a retry went
-    /// elsewhere, and an error binds nobody.
-    pub(super) fn bind(&self, ctx: &Exchange, endpoint: &Endpoint, response: &mut Response) {
+    /// Sets the sticky cookie to the endpoint that responded. Does nothing for a 5xx response, or if the session's endpoint is still healthy, even if a retry went elsewhere.
+    pub(super) fn set_sticky_cookie(
+        &self,
+        ctx: &Exchange,
+        endpoint: &Endpoint,
+        response: &mut Response,
+    ) {
         if let Some(sticky) = &self.sticky
             && !response.status().is_server_error()
             && self.session_endpoint(ctx, &[]).is_none()
@@ -200,22 +203,22 @@ impl EndpointSet {
         }
     }
 
-    /// The endpoint to which the client has its own connection. The others do not know its login.
+    /// Returns the endpoint to which the client has a dedicated connection, because connection-based authentication is valid only there.
     fn connected_endpoint(&self, ctx: &Exchange) -> Option<&Arc<Endpoint>> {
         let client = ctx.client().connection.as_ref().filter(|c| c.had_state())?;
         self.list
             .iter()
-            .find(|endpoint| endpoint.peer.has_connection_of(client))
+            .find(|endpoint| endpoint.peer.has_dedicated_connection(client))
     }
 
-    /// Whether there is a good endpoint that this request has not tried.
-    pub(super) fn has_another(&self, ctx: &Exchange, tried: &[usize]) -> bool {
-        self.serving()
+    /// Returns whether an available endpoint remains that this request has not tried.
+    pub(super) fn has_untried_endpoint(&self, ctx: &Exchange, tried: &[usize]) -> bool {
+        self.weighted_indexes()
             .any(|index| self.is_available(index, ctx, tried))
     }
 
-    /// Whether pausing an endpoint leaves half of its tier unpaused. One pause is always allowed.
-    pub(super) fn has_room_for_pause(&self, endpoint: &Endpoint) -> bool {
+    /// Returns whether at least half of the endpoint's tier would stay in rotation if its `Retry-After` were honored. One paused endpoint is always allowed.
+    pub(super) fn is_below_pause_limit(&self, endpoint: &Endpoint) -> bool {
         let Some(own) = self
             .list
             .iter()
@@ -224,19 +227,19 @@ impl EndpointSet {
             return true;
         };
         let tier = || {
-            self.serving()
+            self.weighted_indexes()
                 .filter(move |index| self.tiers[*index] == self.tiers[own])
         };
         let already_paused = tier()
             .filter(|index| *index != own)
-            .map(|index| &self.list[index].reach)
-            .filter(|reach| reach.is_set_aside() && !reach.is_down())
+            .map(|index| &self.list[index].reachability)
+            .filter(|reachability| reachability.is_deprioritized() && !reachability.is_down())
             .count();
         already_paused < (tier().count() / 2).max(1)
     }
 
-    fn has_another_primary(&self, ctx: &Exchange, tried: &[usize]) -> bool {
-        self.serving()
+    fn has_untried_primary(&self, ctx: &Exchange, tried: &[usize]) -> bool {
+        self.weighted_indexes()
             .any(|index| !self.is_backup(index) && self.is_available(index, ctx, tried))
     }
 
@@ -247,13 +250,15 @@ impl EndpointSet {
         }
         let mut backups = (0..self.list.len()).filter(|index| self.is_backup(*index));
         let has_tried_backup = backups.any(|index| tried.contains(&self.list[index].id()));
-        !has_tried_backup && !self.has_another_primary(ctx, tried) && self.has_another(ctx, tried)
+        !has_tried_backup
+            && !self.has_untried_primary(ctx, tried)
+            && self.has_untried_endpoint(ctx, tried)
     }
 
-    /// Whether an endpoint is good, and this request has not tried it.
+    /// Returns whether the endpoint is reachable, healthy, admitted by its breaker and not in `tried`.
     pub(super) fn is_available(&self, index: usize, ctx: &Exchange, tried: &[usize]) -> bool {
         let endpoint = &self.list[index];
-        !endpoint.reach.is_set_aside()
+        !endpoint.reachability.is_deprioritized()
             && !tried.contains(&endpoint.id())
             && self.is_healthy(index)
             && self.admits(index, ctx)
@@ -264,105 +269,108 @@ impl EndpointSet {
         ctx: &Exchange,
         parts: &Parts,
         tried: &TriedEndpoints,
-    ) -> Result<Choice, Error> {
+    ) -> Result<SelectedEndpoint, Error> {
         let endpoints = &self.list;
         let ignores_health = self.has_state && !self.has_healthy_endpoint();
-        // A copy must not change which endpoints the other requests get.
+        // Shadow requests must not affect the load balancing of real requests.
         let is_shadow = ctx.is_shadow();
-        // Endpoints whose breaker rejected this attempt after all, because other requests became its probes first.
-        let mut refused: SmallVec<[usize; 4]> = SmallVec::new();
+        // Endpoints whose half-open breaker rejected this attempt because concurrent requests took the probe permits first.
+        let mut rejected: SmallVec<[usize; 4]> = SmallVec::new();
         loop {
             let rank = |index: usize| {
-                if !self.admits(index, ctx) || refused.contains(&index) {
+                if !self.admits(index, ctx) || rejected.contains(&index) {
                     return None;
                 }
                 let endpoint = &endpoints[index];
-                let aside = endpoint.reach.is_set_aside();
+                let deprioritized = endpoint.reachability.is_deprioritized();
                 let healthy = ignores_health || self.is_healthy(index);
-                Some(Rank::new(healthy, aside, tried.contains(&endpoint.id())))
+                Some(Rank::new(
+                    healthy,
+                    deprioritized,
+                    tried.contains(&endpoint.id()),
+                ))
             };
-            let is_good = |index| rank(index) == Some(Rank::Good);
-            let is_extra = is_shadow || !tried.is_empty();
-            let mut choice = self.pick(ctx, parts, is_extra, is_good);
+            let is_good = |index| rank(index) == Some(Rank::Preferred);
+            let is_out_of_turn = is_shadow || !tried.is_empty();
+            let mut choice = self.pick(ctx, parts, is_out_of_turn, is_good);
             if choice.is_none()
-                && let Some(best) = self.serving().filter_map(rank).min()
+                && let Some(best) = self.weighted_indexes().filter_map(rank).min()
             {
                 choice = self.pick(ctx, parts, true, |index| rank(index) == Some(best));
-                if best == Rank::SetAside && !is_extra {
-                    // Otherwise the first endpoint that is back would get all requests for a while.
+                if best == Rank::Deprioritized && !is_out_of_turn {
+                    // Otherwise the first endpoint to recover would receive all requests for a while.
                     for endpoint in endpoints.iter() {
-                        endpoint.reach.end_set_aside();
+                        endpoint.reachability.end_cooldown();
                     }
                 }
             }
             let Some(index) = choice else {
                 ctx.discard_shadow();
-                return Err(self.refusal());
+                return Err(self.no_endpoint_error());
             };
             let Ok(choice) = admit(&endpoints[index], ctx) else {
-                refused.push(index);
+                rejected.push(index);
                 continue;
             };
             if !is_shadow {
-                choice.endpoint.reach.note_attempt();
+                choice.endpoint.reachability.note_attempt();
             }
             return Ok(choice);
         }
     }
 
     /// Lets the policy choose among the endpoints for which `is_eligible` returns true.
-    /// `is_extra` marks a retry, a shadow request or a second choice.
+    /// `is_out_of_turn` marks a retry, a shadow request or a second choice.
     #[inline]
     fn pick(
         &self,
         ctx: &Exchange,
         parts: &Parts,
-        is_extra: bool,
+        is_out_of_turn: bool,
         is_eligible: impl Fn(usize) -> bool,
     ) -> Option<usize> {
-        if self.is_plain {
+        if self.is_unfiltered {
             self.balancer
-                .pick(ctx, parts, &self.list, is_extra, is_eligible)
+                .pick(ctx, parts, &self.list, is_out_of_turn, is_eligible)
         } else {
-            self.pick_in_tier(ctx, parts, is_extra, &is_eligible)
+            self.pick_in_tier(ctx, parts, is_out_of_turn, &is_eligible)
         }
     }
 
-    /// Chooses in the lowest tier that has an endpoint. An endpoint in its slow start passes on a part of its turns, which
-    /// works with every policy.
+    /// Chooses within the lowest tier that has an eligible endpoint. Slow start randomly rejects some picks of a warming endpoint, which works with every policy.
     #[inline(never)]
     fn pick_in_tier(
         &self,
         ctx: &Exchange,
         parts: &Parts,
-        is_extra: bool,
+        is_out_of_turn: bool,
         is_eligible: &dyn Fn(usize) -> bool,
     ) -> Option<usize> {
-        let shares: SmallVec<[Option<f32>; 16]> = if self.starts_slowly {
+        let shares: SmallVec<[Option<f32>; 16]> = if self.has_slow_start {
             self.list.iter().map(|e| e.share()).collect()
         } else {
             SmallVec::new()
         };
-        let tiers = self.serving().filter(|index| is_eligible(*index));
+        let tiers = self.weighted_indexes().filter(|index| is_eligible(*index));
         let tier = tiers.map(|index| self.tiers[index]).min()?;
         let is_eligible = |index: usize| self.tiers[index] == tier && is_eligible(index);
         let pick_except = |skipped: &[usize]| {
             let is_eligible = |index: usize| is_eligible(index) && !skipped.contains(&index);
             self.balancer
-                .pick(ctx, parts, &self.list, is_extra, is_eligible)
+                .pick(ctx, parts, &self.list, is_out_of_turn, is_eligible)
         };
-        if !self.starts_slowly {
+        if !self.has_slow_start {
             return pick_except(&[]);
         }
-        // Shares are relative: if all endpoints are new, none has another to leave its requests to.
-        let eligible = self.serving().filter(|index| is_eligible(*index));
+        // Normalize by the largest share, because all eligible endpoints may be warming up.
+        let eligible = self.weighted_indexes().filter(|index| is_eligible(*index));
         let largest = eligible
             .filter_map(|index| shares[index])
             .fold(0.0, f32::max);
         let mut skipped: SmallVec<[usize; 4]> = SmallVec::new();
-        for _ in 0..MAX_DRAWS {
+        for _ in 0..MAX_SLOW_START_PICKS {
             let index = pick_except(&skipped)?;
-            // An endpoint that is down has no share. It gets the few requests that try it.
+            // An endpoint that is down has no share and receives only occasional probe requests, which are never rejected.
             if shares[index].is_none_or(|share| fastrand::f32() * largest <= share) {
                 return Some(index);
             }
@@ -378,13 +386,13 @@ impl EndpointSet {
         pick_except(&skipped)
     }
 
-    /// The endpoints whose weights give them requests.
-    pub(super) fn serving(&self) -> impl Iterator<Item = usize> {
-        (0..self.list.len()).filter(|index| self.balancer.serves(*index))
+    /// Returns the indexes of the endpoints with a nonzero effective weight.
+    pub(super) fn weighted_indexes(&self) -> impl Iterator<Item = usize> {
+        (0..self.list.len()).filter(|index| self.balancer.has_weight(*index))
     }
 
     fn has_healthy_endpoint(&self) -> bool {
-        self.serving().any(|index| self.is_healthy(index))
+        self.weighted_indexes().any(|index| self.is_healthy(index))
     }
 
     fn is_healthy(&self, index: usize) -> bool {
@@ -394,25 +402,25 @@ impl EndpointSet {
 
     fn admits(&self, index: usize, ctx: &Exchange) -> bool {
         let state = self.list[index].state.as_ref();
-        state.is_none_or(|state| state.admits(ctx.is_shadow())) && !self.is_barred(index)
+        state.is_none_or(|state| state.admits(ctx.is_shadow())) && !self.is_excluded(index)
     }
 
-    fn is_barred(&self, index: usize) -> bool {
-        self.list[index].health().is_some_and(Health::is_barred)
+    fn is_excluded(&self, index: usize) -> bool {
+        self.list[index].health().is_some_and(Health::is_excluded)
     }
 
-    /// Whether no primary may be chosen, and a first health check can still change that.
+    /// Returns whether all primaries are excluded while an initial health check is still pending.
     pub(super) fn awaits_first_checks(&self) -> bool {
         let mut healths = self.list.iter().filter_map(|endpoint| endpoint.health());
         healths.any(Health::awaits_first_check)
             && self
-                .serving()
-                .all(|index| self.is_backup(index) || self.is_barred(index))
+                .weighted_indexes()
+                .all(|index| self.is_backup(index) || self.is_excluded(index))
     }
 
-    /// The error if no endpoint admits an attempt. `Retry-After` comes from the circuit that will accept a call first.
-    fn refusal(&self) -> Error {
-        if self.serving().all(|index| self.is_barred(index)) {
+    /// Builds the error for when no endpoint admits an attempt. `Retry-After` comes from the circuit breaker that will accept a call soonest.
+    fn no_endpoint_error(&self) -> Error {
+        if self.weighted_indexes().all(|index| self.is_excluded(index)) {
             return Error::new(ErrorKind::NoEndpoint)
                 .with_cause("no endpoint passes its health check");
         }

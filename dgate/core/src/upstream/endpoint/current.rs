@@ -1,15 +1,14 @@
-//! The current endpoints of a service. Its host names are resolved in the background, and every address is an endpoint.
+//! Keeps a service's endpoints up to date. Host names are resolved in the background, and each IP address becomes an endpoint.
 //!
 //! A task resolves the names again when their records expire (within bounds), or when an endpoint accepts no
 //! connections. If the addresses change, it replaces the endpoints; unchanged ones keep their connections and state. If
-//! a refresh fails, the last addresses stay. Before the first result, each new connection resolves the name itself.
-//! That is not enough for SRV names and sticky cookies, whose requests wait for the task.
+//! a refresh fails, the previous addresses stay in use. Until the first lookup completes, each new connection resolves the name itself. SRV names and sticky cookies need the endpoint list, so their requests wait for that lookup.
 
 use super::Endpoint;
 use super::dns::{MAX_TTL, MIN_TTL, RETRY_DELAY};
-use super::found::{LookupResults, Outcome};
+use super::lookup_results::{LookupOutcome, LookupResults};
 use super::set::{EndpointSet, EndpointsConfig, urls_to_resolve};
-use super::shares::EndpointUrl;
+use super::weights::EndpointUrl;
 use crate::body::BoxError;
 use crate::error::{Error, ErrorKind};
 use crate::metrics::{EndpointMetrics, NameMetrics, Names};
@@ -26,13 +25,14 @@ use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-/// How long requests wait for the first lookup if they could do without it.
+/// How long requests wait for the first lookup if there already is an endpoint to fall back on.
 const SHORT_WAIT: Duration = Duration::from_secs(1);
-/// How often a waiting connection looks for the results of the first health checks.
+/// How often a waiting connection polls for the results of the initial health checks.
 const FIRST_CHECK_POLL: Duration = Duration::from_millis(10);
-/// The number of targets from hooks whose connections are kept.
+/// The maximum number of hook-selected targets that keep a connection pool.
 const MAX_HOOK_TARGETS: usize = 256;
 
+/// A service's current `EndpointSet` and the background tasks that replace it.
 pub(crate) struct Endpoints {
     config: Arc<EndpointsConfig>,
     set: ArcSwap<EndpointSet>,
@@ -40,7 +40,7 @@ pub(crate) struct Endpoints {
     replacing: Mutex<()>,
     /// The endpoints for targets from hooks.
     hook_endpoints: Arc<Mutex<HashMap<Target, Arc<Endpoint>>>>,
-    /// Their metrics. All versions of the service share them, so that a change does not reset the counters.
+    /// The metrics for `hook_endpoints`. All versions of the service share them so that a reload does not reset the counters.
     hook_metrics: Arc<OnceLock<Option<Arc<EndpointMetrics>>>>,
     /// The task that resolves the names.
     task: OnceLock<AbortHandle>,
@@ -62,29 +62,29 @@ impl Drop for Endpoints {
 }
 
 impl Endpoints {
-    /// Takes over the unchanged parts of `older`. Outside a tokio runtime, each new connection resolves its name.
+    /// Creates the endpoints, reusing the unchanged parts of `older`. Outside a tokio runtime, each new connection resolves its host name itself.
     ///
     /// # Errors
-    /// A host that is not valid in a header.
+    /// Fails if a host is not a valid header value.
     pub(crate) fn new(
         config: EndpointsConfig,
         urls: Vec<EndpointUrl>,
         older: Option<&Self>,
     ) -> Result<Arc<Self>, BoxError> {
         let older_set = older.map(|older| older.set.load_full());
-        let mut found = older_set
+        let mut lookup_results = older_set
             .as_ref()
             .map_or_else(LookupResults::default, |set| set.lookups.clone());
-        found.keep_only(urls.iter().map(|url| &url.target));
+        lookup_results.retain_hosts(urls.iter().map(|url| &url.target));
         let older_with_same_limits =
             older.filter(|older| older.client().limits == config.client.limits);
-        let set = config.build_set(urls.into(), found, older_set.as_deref())?;
-        // After a restart, a cookie can only be understood with the addresses.
+        let set = config.build_set(urls.into(), lookup_results, older_set.as_deref())?;
+        // After a restart, sticky cookies cannot be mapped to endpoints until the IP addresses are known.
         let needs_addresses = set.sticky.is_some() && older.is_none_or(Self::is_pending);
         let has_no_primary = (0..set.list.len()).all(|index| set.is_backup(index));
         let is_pending = urls_to_resolve(&set.urls).any(|url| {
-            let may_add_first_endpoint = has_no_primary && set.lookups.is_undecided(url);
-            may_add_first_endpoint || (needs_addresses && !set.lookups.has(url))
+            let may_add_first_endpoint = has_no_primary && set.lookups.awaits_srv_lookup(url);
+            may_add_first_endpoint || (needs_addresses && !set.lookups.is_resolved(url))
         });
         let this = Arc::new(Self {
             set: ArcSwap::from_pointee(set),
@@ -111,7 +111,7 @@ impl Endpoints {
         Ok(this)
     }
 
-    /// Starts the task, unless it runs already, has nothing to do, or there is no runtime.
+    /// Starts the DNS refresh task if there are names to resolve and a runtime is available. Idempotent.
     fn start(self: &Arc<Self>) {
         if urls_to_resolve(&self.current().urls).next().is_some()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
@@ -125,7 +125,7 @@ impl Endpoints {
         }
     }
 
-    /// Ends the lookups, the reports, and the health checks that no other version of the service shares.
+    /// Stops DNS refreshes, status reporting, and any health checks that no other version of the service shares.
     pub(crate) fn retire(&self) {
         self.is_retired.store(true, Ordering::SeqCst);
         self.current().retire();
@@ -143,7 +143,7 @@ impl Endpoints {
     }
 
     /// Waits until the names have been looked up once, with or without success.
-    pub(super) async fn first_lookup(self: &Arc<Self>) {
+    pub(super) async fn wait_for_first_lookup(self: &Arc<Self>) {
         self.start();
         let done = self.looked_up.notified();
         let limit = if self.current().list.is_empty() {
@@ -153,12 +153,12 @@ impl Endpoints {
             SHORT_WAIT
         };
         if self.is_pending() && tokio::time::timeout(limit, done).await.is_err() {
-            self.end_waiting();
+            self.release_waiters();
         }
     }
 
     /// Waits until the first health checks have found a `tcp://` endpoint that may be chosen, or have all failed.
-    pub(crate) async fn first_checks(self: &Arc<Self>) {
+    pub(crate) async fn wait_for_first_checks(self: &Arc<Self>) {
         let Some(active) = self
             .config
             .health
@@ -168,12 +168,12 @@ impl Endpoints {
             return;
         };
         if self.is_pending() {
-            self.first_lookup().await;
+            self.wait_for_first_lookup().await;
         }
         let begun = Instant::now();
         let limit = active.timeout.get().saturating_add(SHORT_WAIT);
         while self.current().awaits_first_checks() && begun.elapsed() < limit {
-            // They have not started yet if the service was built outside a runtime.
+            // The checks have not started yet if the service was built outside a runtime.
             for state in self
                 .current()
                 .list
@@ -186,13 +186,13 @@ impl Endpoints {
         }
     }
 
-    /// Whether the endpoint at `target` is healthy. `None` if the service does not have it.
+    /// Returns whether the endpoint at `target` is healthy, or `None` if there is no such endpoint.
     pub(crate) fn health_at(&self, target: &Target) -> Option<bool> {
         if self.is_pending() {
             return Some(true);
         }
         let set = self.current();
-        // Before its first lookup, a name stands for all of its addresses.
+        // An unresolved host name matches all of its IP addresses.
         set.list
             .iter()
             .filter(|known| known.peer.target.is_at(target) || target.is_at(&known.peer.target))
@@ -200,7 +200,7 @@ impl Endpoints {
             .max()
     }
 
-    pub(crate) fn end_waiting(&self) {
+    pub(crate) fn release_waiters(&self) {
         if self.is_pending() {
             self.is_pending.store(false, Ordering::Release);
             self.looked_up.notify_waiters();
@@ -212,7 +212,7 @@ impl Endpoints {
     }
 
     pub(super) fn service_name(&self) -> Option<&str> {
-        self.config.name_of().1
+        self.config.log_names().1
     }
 
     pub(crate) fn client(&self) -> &Arc<Client> {
@@ -235,12 +235,12 @@ impl Endpoints {
             .collect()
     }
 
-    /// Whether the choice reads the request headers for each attempt.
+    /// Returns whether endpoint selection reads the request headers on each attempt.
     pub(crate) fn reads_headers(&self) -> bool {
         self.config.has_custom_policy || self.current().balancer.reads_headers()
     }
 
-    /// The endpoint for a target from a hook. If the target is in `set` too, it is that endpoint.
+    /// Returns the endpoint for a hook-selected target, preferring a matching endpoint in `set`.
     pub(super) fn for_hook_target(
         &self,
         set: &EndpointSet,
@@ -259,7 +259,7 @@ impl Endpoints {
             return Ok(known.clone());
         }
         if hook_endpoints.len() >= MAX_HOOK_TARGETS {
-            // Any of them can go, since only idle connections are lost.
+            // Evicting an arbitrary entry is safe because only idle connections are lost.
             if let Some(evicted) = hook_endpoints.keys().next().cloned() {
                 hook_endpoints.remove(&evicted);
             }
@@ -278,9 +278,9 @@ impl Endpoints {
         Ok(endpoint)
     }
 
-    /// Records that an endpoint accepts no connections. Others are then preferred, and its name is resolved again.
-    pub(super) fn note_refused(&self, endpoint: &Endpoint, error: &Error) {
-        endpoint.reach.note_refused(error);
+    /// Records a connection failure, which deprioritizes the endpoint and triggers a new DNS lookup.
+    pub(super) fn record_connect_failure(&self, endpoint: &Endpoint, error: &Error) {
+        endpoint.reachability.record_connect_failure(error);
         if !endpoint.peer.target.is_address() {
             self.client().resolver.outdated(endpoint.peer.target.host());
             self.resolve_again.notify_one();
@@ -289,7 +289,7 @@ impl Endpoints {
 
     /// The namespace and name for logs.
     pub(crate) fn name(&self) -> (Option<&str>, Option<&str>) {
-        self.config.name_of()
+        self.config.log_names()
     }
 
     /// The metric labels for one part of the upstream, unless the upstream is unmonitored.
@@ -328,27 +328,30 @@ impl Endpoints {
         let older = self.set.load_full();
         let known: HashSet<_> = older.urls.iter().collect();
         if urls.len() != older.urls.len() || urls.iter().any(|url| !known.contains(url)) {
-            let mut found = older.lookups.clone();
-            found.keep_only(urls.iter().map(|url| &url.target));
-            self.activate(self.config.build_set(urls.into(), found, Some(&older))?);
+            let mut lookup_results = older.lookups.clone();
+            lookup_results.retain_hosts(urls.iter().map(|url| &url.target));
+            self.activate(
+                self.config
+                    .build_set(urls.into(), lookup_results, Some(&older))?,
+            );
             self.start();
             self.resolve_again.notify_one();
         }
-        self.end_waiting();
+        self.release_waiters();
         Ok(())
     }
 
-    fn set_addresses(&self, mut found: LookupResults) {
+    fn set_addresses(&self, mut lookup_results: LookupResults) {
         let _replacing = self.replacing.lock();
         let older = self.set.load_full();
         // The URLs may have changed during the lookups.
-        found.keep_only(older.urls.iter().map(|url| &url.target));
-        if found == older.lookups {
+        lookup_results.retain_hosts(older.urls.iter().map(|url| &url.target));
+        if lookup_results == older.lookups {
             return;
         }
         match self
             .config
-            .build_set(older.urls.clone(), found, Some(&older))
+            .build_set(older.urls.clone(), lookup_results, Some(&older))
         {
             Ok(next) => self.activate(next),
             Err(error) => {
@@ -381,7 +384,7 @@ async fn refresh_addresses(
 ) {
     let mut states: BTreeMap<String, Arc<NameMetrics>> = BTreeMap::new();
     let resolver = &*config.client.resolver;
-    while let Some((listed, mut found)) = addresses_to_refresh(&weak) {
+    while let Some((listed, mut lookup_results)) = addresses_to_refresh(&weak) {
         let mut older_states = std::mem::take(&mut states);
         let mut urls = BTreeMap::new();
         for url in urls_to_resolve(&listed) {
@@ -398,9 +401,9 @@ async fn refresh_addresses(
         let mut changed = resolver.servers_changed();
         let lookups: Vec<_> = urls
             .values()
-            .map(|url| found.look_up(url, resolver))
+            .map(|url| lookup_results.look_up(url, resolver))
             .collect();
-        let outcomes: Vec<Outcome> = tokio::select! {
+        let outcomes: Vec<LookupOutcome> = tokio::select! {
             outcomes = futures_util::future::join_all(lookups) => outcomes,
             () = &mut changed => continue,
         };
@@ -410,13 +413,13 @@ async fn refresh_addresses(
         let mut next = MAX_TTL;
         let mut failures = BTreeMap::new();
         for (url, mut outcome) in urls.values().zip(outcomes) {
-            found.update(url, &mut outcome);
+            lookup_results.update(url, &mut outcome);
             next = next.min(outcome.ttl);
             if let Some(reason) = outcome.failure {
                 next = next.min(RETRY_DELAY);
-                let keeps_addresses = match found.instances(url) {
+                let keeps_addresses = match lookup_results.instances(url) {
                     Some(instances) => !instances.is_empty(),
-                    None => found.has(url),
+                    None => lookup_results.is_resolved(url),
                 };
                 failures.insert(
                     url.host(),
@@ -433,8 +436,8 @@ async fn refresh_addresses(
                 log_lookup_change(&config, host, failure);
             }
         }
-        endpoints.set_addresses(found);
-        endpoints.end_waiting();
+        endpoints.set_addresses(lookup_results);
+        endpoints.release_waiters();
         let next = Instant::now() + next.clamp(MIN_TTL, MAX_TTL);
         drop(endpoints);
         tokio::select! {
@@ -445,7 +448,7 @@ async fn refresh_addresses(
     }
 }
 
-/// The current URLs and their addresses. `None` if nobody needs another lookup.
+/// Returns the current URLs and lookup results, or `None` if the refresh task should stop.
 fn addresses_to_refresh(
     endpoints: &Weak<Endpoints>,
 ) -> Option<(Arc<[EndpointUrl]>, LookupResults)> {
@@ -464,9 +467,9 @@ struct LookupFailure {
     keeps_addresses: bool,
 }
 
-/// Logs that lookups begin or cease to fail.
+/// Logs that lookups for a host have started or stopped failing.
 fn log_lookup_change(config: &EndpointsConfig, host: &str, failure: Option<LookupFailure>) {
-    let (namespace, upstream) = config.name_of();
+    let (namespace, upstream) = config.log_names();
     match failure {
         None => tracing::info!(namespace, upstream, host, "host name can be resolved again"),
         Some(failure) => tracing::warn!(

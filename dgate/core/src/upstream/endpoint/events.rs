@@ -1,7 +1,6 @@
 //! Reports the state of an upstream's endpoints, and changes of their health, to the application.
 //!
-//! The stream samples the state. Requests therefore notify nobody, no queue can grow, and the end
-//! of an ejection is noticed even though nothing runs at that moment.
+//! The event stream polls the state. Requests therefore send no notifications, no queue can grow, and an expired ejection is noticed without a timer of its own.
 
 use super::current::Endpoints;
 use super::status::{EndpointStatus, failure};

@@ -28,7 +28,7 @@ impl FailoverLog {
         }
     }
 
-    /// `primaries` pairs each primary with the reason why it was not chosen.
+    /// Logs a failover to `backup`. `primaries` pairs each primary with the reason it was skipped.
     pub(super) fn note_backup<'a>(
         &self,
         backup: &Endpoint,
@@ -37,7 +37,7 @@ impl FailoverLog {
         if self.is_logged.load(Relaxed) {
             return;
         }
-        let Some([namespace, upstream, endpoint]) = backup.reach.names() else {
+        let Some([namespace, upstream, endpoint]) = backup.reachability.names() else {
             return;
         };
         let Some(suppressed) = self.limit.admit() else {

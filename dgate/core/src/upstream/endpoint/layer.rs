@@ -1,10 +1,10 @@
-//! The layer that gives each attempt its endpoint, and records its outcome for that endpoint.
+//! The load balancing layer, which selects an endpoint for each attempt and records the outcome in that endpoint's metrics and health state.
 
 use super::Endpoint;
 use super::attempt::Attempt;
-use super::choose::{Choice, TriedEndpoints, admit};
+use super::choose::{SelectedEndpoint, TriedEndpoints, admit};
 use super::current::Endpoints;
-use super::reach;
+use super::reachability;
 use super::record::Recorder;
 use super::selection::{CustomPolicy, EndpointOffer};
 use super::span;
@@ -34,25 +34,25 @@ pub(crate) struct BalanceLayer {
     endpoints: Arc<Endpoints>,
     /// The outer retry layer's policy.
     retry: Option<Arc<RetryPolicy>>,
-    /// The result of [`reach::long_wait`]. It is in microseconds, which keeps the future of a request small.
-    long_wait: u32,
+    /// How long a dropped attempt must have waited to count as unanswered. A `u32` keeps the request future small.
+    unanswered_threshold: u32,
     has_sticky_cookie: bool,
     custom_policy: Option<Arc<CustomPolicy>>,
     require_auth: Option<Arc<AuthRequirement>>,
 }
 
-/// The services in which a client request has paused an endpoint, by memory address.
+/// The services in which this client request has paused an endpoint through `Retry-After`, identified by memory address.
 #[derive(Clone, Default)]
 struct PausedServices(Vec<usize>);
 
 /// The state carried from one attempt to the next.
 #[derive(Default)]
-pub(crate) struct Progress {
+pub(crate) struct BalanceState {
     tried: TriedEndpoints,
     attempt: Option<Attempt>,
 }
 
-impl Progress {
+impl BalanceState {
     /// Attributes the request's error to its last attempt, if the request timeout interrupted that
     /// attempt.
     #[cold]
@@ -66,8 +66,8 @@ impl Progress {
         }
         record_failure(call, attempt, error);
         let mut outcome = attempt.judge.error(call, error);
-        // Earlier attempts have used up the time, so this endpoint has had no chance.
-        if call.attempts() > 1 && !attempt.has_waited_long(&outcome) {
+        // Do not blame this endpoint if earlier attempts consumed most of the timeout.
+        if call.attempts() > 1 && !attempt.exceeds_unanswered_threshold(&outcome) {
             outcome = attempt.judge.abandoned();
         }
         attempt.note_failure_cause(&outcome, error);
@@ -102,8 +102,8 @@ pub(crate) struct Balance<S> {
     layer: BalanceLayer,
 }
 
-impl<S> OfferEndpoints<Progress> for Balance<S> {
-    fn offer_endpoints(&self, ctx: &Exchange, progress: &Progress) {
+impl<S> OfferEndpoints<BalanceState> for Balance<S> {
+    fn offer_endpoints(&self, ctx: &Exchange, progress: &BalanceState) {
         ctx.set_call_var(EndpointOffer {
             set: Arc::clone(&self.layer.endpoints.current()),
             tried: progress.tried.clone(),
@@ -115,10 +115,14 @@ impl<S> OfferEndpoints<Progress> for Balance<S> {
     }
 }
 
-impl<S: Step<Attempt>> Step<Progress> for Balance<S> {
-    async fn run(&self, call: &mut Call, progress: &mut Progress) -> Result<Response, BoxError> {
+impl<S: Step<Attempt>> Step<BalanceState> for Balance<S> {
+    async fn run(
+        &self,
+        call: &mut Call,
+        progress: &mut BalanceState,
+    ) -> Result<Response, BoxError> {
         if self.layer.endpoints.is_pending() && call.target.is_none() {
-            Box::pin(self.layer.endpoints.first_lookup()).await;
+            Box::pin(self.layer.endpoints.wait_for_first_lookup()).await;
         }
         let attempt = self
             .layer
@@ -154,14 +158,18 @@ impl BalanceLayer {
     ) -> Self {
         let has_sticky_cookie = endpoints.current().sticky.is_some();
         let is_sticky = has_sticky_cookie || endpoints.current().balancer.is_sticky();
-        let long_wait = reach::long_wait(request_timeout, slow_call, is_sticky);
+        let unanswered_threshold =
+            reachability::unanswered_threshold(request_timeout, slow_call, is_sticky);
         Self {
             has_sticky_cookie,
             custom_policy: None,
             require_auth,
             endpoints,
             retry,
-            long_wait: long_wait.as_micros().try_into().unwrap_or(u32::MAX),
+            unanswered_threshold: unanswered_threshold
+                .as_micros()
+                .try_into()
+                .unwrap_or(u32::MAX),
         }
     }
 
@@ -191,7 +199,7 @@ impl BalanceLayer {
         let call = &*call;
         let ctx = &call.ctx;
         let is_balanced = hook_target.is_none();
-        let Choice {
+        let SelectedEndpoint {
             endpoint,
             admission,
         } = match hook_target {
@@ -215,7 +223,7 @@ impl BalanceLayer {
             ProxyProtocol::None => endpoint,
             _ => endpoint.for_client(ctx.client()),
         };
-        // Before the attempt starts, so that neither a quota nor the endpoint counts the request.
+        // Check the path before the attempt starts, so that a rejected request counts against neither a quota nor the endpoint.
         if ctx.is_path_checked() {
             let base_path = endpoint.peer.target.base_path();
             let forwarded =
@@ -255,7 +263,7 @@ impl BalanceLayer {
             is_balanced,
             admission,
             is_pending: !ctx.is_shadow(),
-            long_wait: self.long_wait,
+            unanswered_threshold: self.unanswered_threshold,
             timing,
         };
         match last {
@@ -267,8 +275,7 @@ impl BalanceLayer {
         }
     }
 
-    /// Whether a status says that the endpoint cannot serve the request now. A 429 concerns the client, not the endpoint,
-    /// unless the service retries this status.
+    /// Returns whether the status means that the endpoint is temporarily unavailable. A 429 is attributed to the client unless the service retries that status.
     fn is_busy(&self, status: StatusCode) -> bool {
         status == StatusCode::SERVICE_UNAVAILABLE
             || self
@@ -283,25 +290,25 @@ impl BalanceLayer {
         &self,
         ctx: &Exchange,
         tried: &TriedEndpoints,
-        asks_for_pause: bool,
+        has_retry_after: bool,
         response: &mut Response,
     ) {
         let set = self.endpoints.current();
         if set.is_backup_next(ctx, tried) {
             response.extensions_mut().insert(AnotherEndpoint::Backup);
-        } else if asks_for_pause && set.has_another(ctx, tried) {
+        } else if has_retry_after && set.has_untried_endpoint(ctx, tried) {
             response.extensions_mut().insert(AnotherEndpoint::Available);
         }
     }
 
     /// Returns whether this is a backup and no other endpoint is available. Such an endpoint is
-    /// never paused, because a maintenance page always requests a pause, which would send traffic
+    /// never paused, because a maintenance page always sends `Retry-After`, which would send traffic
     /// to the failed primaries.
     #[cold]
     fn is_last_resort(&self, ctx: &Exchange, tried: &TriedEndpoints, endpoint: &Endpoint) -> bool {
         let state = endpoint.state.as_ref();
         let is_backup = state.is_some_and(|state| state.role.is_backup);
-        is_backup && !self.endpoints.current().has_another(ctx, tried)
+        is_backup && !self.endpoints.current().has_untried_endpoint(ctx, tried)
     }
 
     /// Lets a client request pause one endpoint of this service. Otherwise, the retries for a
@@ -321,7 +328,8 @@ impl BalanceLayer {
     /// Keeps repeated requests for one unavailable path from pausing most endpoints.
     #[cold]
     fn may_pause(&self, endpoint: &Endpoint) -> bool {
-        endpoint.reach.extend_busy_streak() || self.endpoints.current().has_room_for_pause(endpoint)
+        endpoint.reachability.extend_busy_streak()
+            || self.endpoints.current().is_below_pause_limit(endpoint)
     }
 
     /// Records a response, which counts as load until its body or tunnel ends. Shadow requests are
@@ -341,7 +349,7 @@ impl BalanceLayer {
         record_end(ctx, &attempt.judge, time, None);
         ctx.response_source().begin(response.status());
         if let Some(timing) = attempt.timing.take() {
-            span::answered(timing, attempt, response);
+            span::end_with_response(timing, attempt, response);
         }
         let mut pause = None;
         if self.is_busy(status) {
@@ -356,14 +364,14 @@ impl BalanceLayer {
         let mut load = None;
         if std::mem::take(&mut attempt.is_pending) {
             if pause.is_none() {
-                attempt.endpoint.reach.end_busy_streak();
+                attempt.endpoint.reachability.end_busy_streak();
             }
             let pause = pause.filter(|time| {
                 !time.is_zero() && self.claim_pause(ctx) && self.may_pause(&attempt.endpoint)
             });
             attempt.endpoint.note_head(pause);
             if attempt.has_alternatives {
-                attempt.endpoint.reach.note_response_time(time);
+                attempt.endpoint.reachability.note_response_time(time);
             }
             let outcome = attempt.judge.response(call, response, time);
             if let Some(admission) = &mut attempt.admission {
@@ -374,7 +382,7 @@ impl BalanceLayer {
         if self.has_sticky_cookie && attempt.is_balanced && !status.is_server_error() {
             self.endpoints
                 .current()
-                .bind(ctx, &attempt.endpoint, response);
+                .set_sticky_cookie(ctx, &attempt.endpoint, response);
         }
         let Some(connection) = attempt.switched.take() else {
             if let Some(load) = load {
@@ -409,7 +417,7 @@ impl BalanceLayer {
         Ok(())
     }
 
-    /// Records the outcome of a response when it is final: at once, or at the end of the body.
+    /// Records a response's outcome once it is final, either immediately or when the body ends.
     #[inline]
     fn record_at_end(
         &self,
@@ -496,9 +504,10 @@ impl BalanceLayer {
         record_failure(call, attempt, &error);
         if error.unsent() {
             if attempt.is_pending && client::is_endpoint_fault(&error) {
-                self.endpoints.note_refused(&attempt.endpoint, &error);
+                self.endpoints
+                    .record_connect_failure(&attempt.endpoint, &error);
             }
-            error.set_another_endpoint(attempt.is_balanced && set.has_another(ctx, tried));
+            error.set_another_endpoint(attempt.is_balanced && set.has_untried_endpoint(ctx, tried));
         }
         if self.retry.is_some() && attempt.is_balanced {
             error.set_backup_next(set.is_backup_next(ctx, tried));
@@ -536,7 +545,7 @@ fn record_end(ctx: &Exchange, judge: &Judge, time: Instant, failure: Option<Atte
     }
 }
 
-/// Tells the access log and the attempt's span where the attempt failed.
+/// Records the failed phase in the access log and the attempt's span.
 #[cold]
 fn record_failure(call: &Call, attempt: &mut Attempt, error: &Error) {
     record_end(
@@ -546,7 +555,7 @@ fn record_failure(call: &Call, attempt: &mut Attempt, error: &Error) {
         Some(attempt.failure()),
     );
     if let Some(timing) = attempt.timing.take() {
-        span::failed(timing, attempt, error);
+        span::end_with_error(timing, attempt, error);
     }
 }
 
@@ -567,12 +576,12 @@ fn record_cancellation(ctx: &Exchange, attempt: &Attempt) {
 }
 
 impl Endpoint {
-    /// Records that the endpoint responds. `pause` is the time for which it is busy.
+    /// Records that a response head arrived. `pause` is the `Retry-After` delay to honor, if any.
     #[inline]
     fn note_head(&self, pause: Option<Duration>) {
         match pause {
-            Some(pause) => self.reach.note_busy(pause),
-            None => self.reach.note_response(),
+            Some(pause) => self.reachability.note_busy(pause),
+            None => self.reachability.note_response(),
         }
         if let Some(metrics) = &self.metrics {
             metrics.note_response();

@@ -1,12 +1,13 @@
-//! Whether an endpoint still belongs to its service. Open requests keep a removed endpoint in memory, for as long as a
-//! stream lasts. Only an endpoint with a [`Listing`] gets health checks and reports its state.
+//! Tracks whether an endpoint is still listed in its service's configuration.
+//!
+//! Requests in flight keep a removed endpoint in memory until their streams end. Health checks and status reporting must stop sooner, so they run only while a [`Listing`] exists.
 
 use super::Endpoint;
 use crate::metrics::{self, Names, Seen, Watched};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// The place of an endpoint in a current version of its service.
+/// A guard that registers an endpoint as part of a current service version until dropped.
 pub(super) struct Listing(Arc<Endpoint>);
 
 impl Listing {
@@ -26,7 +27,7 @@ impl Listing {
         listing
     }
 
-    /// The versions of a service share these parts of an endpoint, so each counts its listings.
+    /// Returns the reference counts in the endpoint's health state and metrics, which service versions share.
     fn counts(&self) -> impl Iterator<Item = &AtomicUsize> {
         let health = self.0.state.iter().flat_map(|state| &state.health);
         let metrics = self.0.metrics.iter().map(|metrics| &metrics.listings);

@@ -1,4 +1,4 @@
-//! The endpoints of a service: their addresses, their health, and the choice of one for each attempt.
+//! A service's endpoints: DNS resolution, health checks and load balancing.
 
 mod attempt;
 mod balance;
@@ -7,20 +7,20 @@ mod current;
 mod dns;
 mod events;
 mod failover;
-mod found;
 mod health;
 mod layer;
 mod listing;
-mod reach;
+mod lookup_results;
+mod reachability;
 mod record;
 mod selection;
 mod set;
-mod shares;
 mod span;
 mod state;
 mod status;
 mod sticky;
 mod warmup;
+mod weights;
 
 pub use balance::{Balancing, HashKey, LoadBalancerConfig, StickyCookieConfig, StickySameSite};
 pub use dns::Resolvers;
@@ -35,19 +35,19 @@ pub(super) use current::Endpoints;
 pub(super) use dns::SystemResolver;
 #[cfg(dgate_fuzz)]
 pub(super) use health::fuzz as health_fuzz;
-pub(super) use layer::{BalanceLayer, Progress};
+pub(super) use layer::{BalanceLayer, BalanceState};
 pub(super) use selection::CustomPolicy;
 pub(super) use set::EndpointsConfig;
-pub(super) use shares::EndpointUrl;
 pub(super) use state::breaker;
+pub(super) use weights::EndpointUrl;
 
 use super::client::Peer;
-use super::config::Limits;
+use super::config::ConnectionLimits;
 use crate::body::BoxError;
 use crate::metrics::{EndpointMetrics, Names};
 use crate::target::Target;
 use http::HeaderValue;
-use reach::Reachability;
+use reachability::Reachability;
 use state::EndpointState;
 use std::sync::Arc;
 
@@ -59,7 +59,7 @@ pub(super) struct Endpoint {
     /// Present if the upstream has a name.
     metrics: Option<Arc<EndpointMetrics>>,
     state: Option<Arc<EndpointState>>,
-    reach: Arc<Reachability>,
+    reachability: Arc<Reachability>,
 }
 
 impl Endpoint {
@@ -67,16 +67,16 @@ impl Endpoint {
         target: Target,
         metrics: Option<Arc<EndpointMetrics>>,
         names: Option<Names>,
-        limits: Limits,
+        limits: ConnectionLimits,
     ) -> Result<Self, BoxError> {
-        let reach = Arc::new(Reachability::new(names));
-        let reached = reach.clone();
+        let reachability = Arc::new(Reachability::new(names));
+        let for_callback = reachability.clone();
         Ok(Self {
             host: HeaderValue::from_str(target.authority())?,
-            peer: Peer::new(target, limits, move || reached.note_connected()),
+            peer: Peer::new(target, limits, move || for_callback.note_connected()),
             metrics,
             state: None,
-            reach,
+            reachability,
         })
     }
 
@@ -84,10 +84,10 @@ impl Endpoint {
         self.state.as_ref()?.health.as_deref()
     }
 
-    /// The part of its weight that slow start gives it now. `None` while it is down.
+    /// Returns the fraction of its weight that the endpoint currently gets under slow start, or `None` while it is down.
     fn share(&self) -> Option<f32> {
         let state = self.state.as_ref()?;
-        let is_down = self.reach.is_down() || !state.is_healthy() || !state.admits(true);
+        let is_down = self.reachability.is_down() || !state.is_healthy() || !state.admits(true);
         let warmup = state.warmup.as_ref()?;
         if state
             .health
@@ -99,10 +99,10 @@ impl Endpoint {
         warmup.observe(is_down)
     }
 
-    /// This endpoint with only the connections of one client, for the PROXY protocol.
+    /// Returns a copy of the endpoint with a per-client connection pool, as the PROXY protocol requires.
     #[cold]
     fn for_client(self: Arc<Self>, client: &crate::exchange::Client) -> Arc<Self> {
-        // Streams share no connections.
+        // TCP streams never share connections.
         if self.peer.target.is_tcp() {
             return self;
         }
@@ -112,8 +112,8 @@ impl Endpoint {
         })
     }
 
-    /// Identifies the endpoint, also after the addresses of its service have changed.
+    /// Returns an identifier that stays stable when the service's endpoint list is rebuilt.
     fn id(&self) -> usize {
-        Arc::as_ptr(&self.reach).addr()
+        Arc::as_ptr(&self.reachability).addr()
     }
 }

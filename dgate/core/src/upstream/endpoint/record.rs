@@ -1,4 +1,4 @@
-//! Hands the outcome of an attempt to the metrics and the state of its endpoint.
+//! Records an attempt's outcome in the endpoint's metrics, circuit breaker and health state.
 
 use super::Endpoint;
 use super::state::Admission;
@@ -7,14 +7,14 @@ use crate::metrics::EndpointMetrics;
 use crate::pipeline::outcome::{Blame, Ending, Outcome};
 use std::sync::Arc;
 
-/// The readers of one outcome.
+/// The metrics and endpoint state to update when an attempt ends.
 pub(super) struct Recorder<'a> {
     pub(super) metrics: Option<&'a EndpointMetrics>,
     pub(super) admission: Option<Box<Admission>>,
 }
 
 impl Recorder<'_> {
-    /// Records an attempt that has got a response head. `siblings` are all endpoints of the service.
+    /// Records an attempt that received a response head. `siblings` lists all of the service's endpoints.
     #[inline]
     pub(super) fn after_response(self, outcome: &Outcome, siblings: &[Arc<Endpoint>]) {
         if let Some(metrics) = self.metrics {
@@ -33,7 +33,7 @@ impl Recorder<'_> {
         }
     }
 
-    /// Records an attempt that has got none. `is_unanswered`: the endpoint has got the request, and has had its time.
+    /// Records an attempt that received no response head. `is_unanswered` means that the endpoint received the request and had enough time to respond.
     pub(super) fn without_response(
         self,
         outcome: &Outcome,
@@ -41,7 +41,7 @@ impl Recorder<'_> {
         siblings: &[Arc<Endpoint>],
     ) {
         if let Some(metrics) = self.metrics {
-            // Clients often leave early, and an alert would take that for an endpoint without responses.
+            // Early client disconnects are common and are not counted, because an alert would mistake them for an unresponsive endpoint.
             let has_left_early = outcome.ending == Ending::Abandoned && !is_unanswered;
             if outcome.is_failure() {
                 metrics.failed(outcome.waited);

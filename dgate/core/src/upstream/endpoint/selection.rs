@@ -2,7 +2,7 @@
 //! available endpoints.
 
 use super::Endpoint;
-use super::choose::{Choice, TriedEndpoints, admit};
+use super::choose::{SelectedEndpoint, TriedEndpoints, admit};
 use super::set::EndpointSet;
 use super::status::EndpointStatus;
 use crate::exchange::Exchange;
@@ -10,7 +10,7 @@ use crate::pipeline::step::Call;
 use http::request::Parts;
 use std::sync::Arc;
 
-/// The function of `UpstreamBuilder::balance_with`.
+/// The callback passed to `UpstreamBuilder::balance_with`.
 pub(crate) type CustomPolicy = dyn for<'a> Fn(&Exchange, &Parts, &'a [EndpointStatus]) -> Option<&'a EndpointStatus>
     + Send
     + Sync;
@@ -47,10 +47,10 @@ impl Exchange {
 }
 
 impl EndpointSet {
-    /// The available endpoints of the first tier that has an untried one, or else of the first tier.
+    /// Returns the available endpoints in the best tier, preferring tiers that contain an untried endpoint.
     fn offered(&self, ctx: &Exchange, tried: &[usize]) -> Vec<EndpointStatus> {
         let available = || {
-            self.serving()
+            self.weighted_indexes()
                 .filter(|index| self.is_available(*index, ctx, &[]))
         };
         let ranks =
@@ -72,7 +72,7 @@ impl EndpointSet {
         policy: Option<&CustomPolicy>,
         call: &mut Call,
         tried: &mut TriedEndpoints,
-    ) -> Option<Choice> {
+    ) -> Option<SelectedEndpoint> {
         let endpoint = self.selected_endpoint(policy, call, tried)?;
         if tried.contains(&endpoint.id()) {
             // A balanced attempt is exempt from the retry limit while untried endpoints remain, so
@@ -82,7 +82,7 @@ impl EndpointSet {
         }
         let choice = admit(&endpoint, &call.ctx).ok()?;
         if !call.ctx.is_shadow() {
-            endpoint.reach.note_attempt();
+            endpoint.reachability.note_attempt();
             if self.has_backups {
                 self.log_failover(&call.ctx, &endpoint);
             }
@@ -100,14 +100,14 @@ impl EndpointSet {
         if call.target.is_some() {
             let target = call.target.take_if(|target| target.is_selection())?;
             let index = self
-                .serving()
+                .weighted_indexes()
                 .find(|index| self.list[*index].peer.target == *target)?;
             return self
                 .is_available(index, &call.ctx, &[])
                 .then(|| self.list[index].clone());
         }
         let policy = policy?;
-        if let Some(bound) = self.bound_endpoint(&call.ctx, tried) {
+        if let Some(bound) = self.affinity_endpoint(&call.ctx, tried) {
             return Some(bound.clone());
         }
         let offered = self.offered(&call.ctx, tried);

@@ -4,12 +4,12 @@
 use super::Endpoint;
 use super::balance::{Balancer, LoadBalancerConfig};
 use super::failover::FailoverLog;
-use super::found::LookupResults;
 use super::health::{HealthConfig, Probe};
 use super::listing::Listing;
-use super::shares::{self, BACKUP_TIER, EndpointUrl};
-use super::state::{EndpointState, Role, StateConfig};
-use super::sticky::Sticky;
+use super::lookup_results::LookupResults;
+use super::state::{EndpointRole, EndpointState, StateConfig};
+use super::sticky::StickySessions;
+use super::weights::{self, BACKUP_TIER, EndpointUrl};
 use crate::body::BoxError;
 use crate::layer::breaker::BreakerConfig;
 use crate::metrics::{EndpointMetrics, Names};
@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-/// The endpoints of a service at one time.
+/// A snapshot of a service's endpoints and their load balancer.
 pub(super) struct EndpointSet {
     /// The URLs from which the endpoints were created.
     pub(super) urls: Arc<[EndpointUrl]>,
@@ -29,17 +29,17 @@ pub(super) struct EndpointSet {
     pub(super) declared_weights: Box<[u32]>,
     /// Whether attempts are recorded, for load balancing, health or circuit breakers.
     pub(super) has_state: bool,
-    /// What the host names were resolved to.
+    /// The DNS results from which the endpoints were created.
     pub(super) lookups: LookupResults,
-    /// The tier of each endpoint. A higher one serves only if the lower ones cannot.
+    /// Each endpoint's priority tier. A higher tier is used only if all lower tiers are unavailable.
     pub(super) tiers: Box<[usize]>,
-    /// Whether the policy decides alone, because there is only one tier and no slow start.
-    pub(super) is_plain: bool,
+    /// Whether there is only one tier and no slow start, so the policy's candidates need no filtering.
+    pub(super) is_unfiltered: bool,
     pub(super) has_backups: bool,
     pub(super) failovers: FailoverLog,
-    pub(super) starts_slowly: bool,
-    pub(super) sticky: Option<Sticky>,
-    /// The URLs of the first version that have not been resolved yet. Their first addresses are not new endpoints.
+    pub(super) has_slow_start: bool,
+    pub(super) sticky: Option<StickySessions>,
+    /// The initial URLs that have not been resolved yet. Their first IP addresses skip slow start.
     unresolved: HashSet<Target>,
     listings: Mutex<Vec<Arc<Listing>>>,
 }
@@ -49,7 +49,7 @@ impl EndpointSet {
         self.tiers[index] >= BACKUP_TIER
     }
 
-    /// Ends the [listings](Listing) of its endpoints. Open requests can still use them.
+    /// Drops the endpoints' [listings](Listing), which keep health checks and status reporting active. Requests in flight can still use the endpoints.
     pub(super) fn retire(&self) {
         self.listings.lock().clear();
     }
@@ -61,30 +61,30 @@ pub(super) fn urls_to_resolve(urls: &[EndpointUrl]) -> impl Iterator<Item = &Tar
     urls.filter(|url| !url.is_address())
 }
 
-/// The settings of a service for its endpoints.
+/// The service settings needed to build its endpoints.
 pub(crate) struct EndpointsConfig {
     pub(crate) balancing: LoadBalancerConfig,
     pub(crate) sticky_key: Option<Vec<u8>>,
-    /// Only with scope `endpoint`.
+    /// Set only if the breaker's scope is `endpoint`.
     pub(crate) breaker: Option<BreakerConfig>,
     pub(crate) health: Option<HealthConfig>,
     pub(crate) name: Option<(String, String)>,
-    /// Whether attempts at other URLs than the endpoints' are recorded under the name.
+    /// Whether attempts at hook-selected URLs are included in the service's metrics.
     pub(crate) records_hook_targets: bool,
-    /// Whether endpoints count their load even if `balancing` does not need it.
+    /// Whether the application supplies a policy, in which case endpoints always track their load.
     pub(crate) has_custom_policy: bool,
     pub(crate) client: Arc<Client>,
 }
 
 impl EndpointsConfig {
-    /// The names for statistics. `None` for a service without a name.
+    /// Returns an endpoint's metric labels, or `None` if the service is unnamed.
     pub(crate) fn names(&self, endpoint: &str) -> Option<Names> {
         let (namespace, name) = self.name.as_ref()?;
         Some([(&**namespace).into(), (&**name).into(), endpoint.into()])
     }
 
     /// Namespace and name for logs.
-    pub(super) fn name_of(&self) -> (Option<&str>, Option<&str>) {
+    pub(super) fn log_names(&self) -> (Option<&str>, Option<&str>) {
         match &self.name {
             Some((namespace, name)) => (Some(namespace), Some(name)),
             None => (None, None),
@@ -94,19 +94,19 @@ impl EndpointsConfig {
     /// Creates the endpoints, and reuses unchanged parts of `older`.
     ///
     /// # Errors
-    /// A host that is not valid in a header.
+    /// Fails if a host is not a valid header value.
     pub(super) fn build_set(
         &self,
         urls: Arc<[EndpointUrl]>,
-        found: LookupResults,
+        lookup_results: LookupResults,
         older: Option<&EndpointSet>,
     ) -> Result<EndpointSet, BoxError> {
-        let shares = shares::distribute(&urls, &found);
+        let shares = weights::distribute(&urls, &lookup_results);
         let declared_weights = shares.iter().map(|share| share.declared_weight).collect();
         let labels: Vec<String> = shares.iter().map(|share| share.target.label()).collect();
         let weights: Vec<u32> = shares.iter().map(|share| share.weight).collect();
         let tiers: Box<[usize]> = shares.iter().map(|share| share.tier).collect();
-        let has_backups = shares.iter().any(shares::Share::is_backup);
+        let has_backups = shares.iter().any(weights::WeightedTarget::is_backup);
         let config = StateConfig {
             breaker: self.breaker.clone(),
             health: self.health.clone(),
@@ -118,7 +118,7 @@ impl EndpointsConfig {
         let known = older.map_or(&[][..], |older| &older.list);
         let mut older_indexes = HashMap::with_capacity(known.len());
         for (index, endpoint) in known.iter().enumerate() {
-            // The first of equal targets counts.
+            // If a target is listed twice, the first entry wins.
             older_indexes.entry(&endpoint.peer.target).or_insert(index);
         }
         for (share, label) in shares.into_iter().zip(&labels) {
@@ -126,10 +126,10 @@ impl EndpointsConfig {
             let target = share.target;
             let older_index = older_indexes.get(&target).copied();
             let is_new = older.is_some_and(|older| match older_index {
-                // A backup has been idle until it became a primary.
+                // A promoted backup has been idle, so it needs a slow start.
                 Some(index) if older.is_backup(index) && !is_backup => true,
-                // It returns from maintenance.
-                Some(index) => share.weight > 0 && !older.balancer.serves(index),
+                // So does an endpoint whose weight was 0, for example during maintenance.
+                Some(index) => share.weight > 0 && !older.balancer.has_weight(index),
                 None => !older.unresolved.contains(share.url),
             });
             let mut endpoint = match older_index.map(|index| &known[index]) {
@@ -151,7 +151,7 @@ impl EndpointsConfig {
             };
             let state = endpoint.state.as_deref();
             let names = self.names(label);
-            let role = Role {
+            let role = EndpointRole {
                 record: share.record,
                 is_backup,
             };
@@ -165,8 +165,8 @@ impl EndpointsConfig {
         }
         let was_never_resolved =
             |url: &Target| older.is_none_or(|older| older.unresolved.contains(url));
-        let unresolved =
-            urls_to_resolve(&urls).filter(|url| was_never_resolved(url) && !found.has(url));
+        let unresolved = urls_to_resolve(&urls)
+            .filter(|url| was_never_resolved(url) && !lookup_results.is_resolved(url));
         let unresolved = unresolved.cloned().collect();
         let listings = list
             .iter()
@@ -176,15 +176,15 @@ impl EndpointsConfig {
             listings: Mutex::new(listings.collect()),
             has_state: list.iter().any(|e| e.state.is_some()),
             balancer: Balancer::new(&self.balancing, &weights, &labels),
-            is_plain: config.slow_start.is_none() && tiers.iter().all(|tier| *tier == 0),
+            is_unfiltered: config.slow_start.is_none() && tiers.iter().all(|tier| *tier == 0),
             has_backups,
             failovers: FailoverLog::new(),
-            starts_slowly: config.slow_start.is_some(),
-            sticky: Sticky::new(&self.balancing, self.sticky_key.as_deref(), &labels),
+            has_slow_start: config.slow_start.is_some(),
+            sticky: StickySessions::new(&self.balancing, self.sticky_key.as_deref(), &labels),
             list,
             urls,
             declared_weights,
-            lookups: found,
+            lookups: lookup_results,
             tiers,
             unresolved,
         })

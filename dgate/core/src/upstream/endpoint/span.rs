@@ -1,4 +1,4 @@
-//! The span of an attempt or a `fetch`. It lasts until the response head or the error.
+//! Records the trace span for an upstream attempt or a `fetch`. The span ends when the response head arrives or an error occurs.
 
 use super::attempt::Attempt;
 use crate::body::Response;
@@ -9,7 +9,7 @@ use crate::target::Target;
 use crate::timeline::live::{Phase, Reply};
 use crate::timeline::{Kind, Timeline, Timing};
 
-/// `is_configured` is false for the target of a hook.
+/// Starts the span. `is_configured` is false if a hook selected the target.
 #[cold]
 pub(super) fn begin(
     timeline: &Timeline,
@@ -44,7 +44,7 @@ pub(super) fn begin(
     let span = timing.span();
     span.kind = Kind::Client;
     span.set_method(method);
-    // The path may be the secret of a webhook, or have a value from the query. The log shows the same part.
+    // As in the log, record only the configured base path. Other paths may contain a webhook secret or a query value.
     let base = is_configured.then(|| target.base_path());
     span.add_text("url.full", &(origin + base.unwrap_or_default()));
     span.add_text("server.address", target.host());
@@ -61,7 +61,7 @@ pub(super) fn begin(
 }
 
 #[cold]
-pub(super) fn answered(mut timing: Timing, attempt: &Attempt, response: &Response) {
+pub(super) fn end_with_response(mut timing: Timing, attempt: &Attempt, response: &Response) {
     describe_transfer(&timing, attempt, None);
     if let Some(step) = timing.step() {
         step.pass_reply(Reply::from_response(response));
@@ -72,7 +72,7 @@ pub(super) fn answered(mut timing: Timing, attempt: &Attempt, response: &Respons
 }
 
 #[cold]
-pub(super) fn failed(mut timing: Timing, attempt: &Attempt, error: &Error) {
+pub(super) fn end_with_error(mut timing: Timing, attempt: &Attempt, error: &Error) {
     describe_transfer(&timing, attempt, attempt.failure().phase);
     timing.fail(error.kind(), error);
     timing.end();

@@ -1,6 +1,6 @@
-//! The optional state of an endpoint besides its connections: circuit breaker, health, load and slow start.
+//! Optional per-endpoint state: circuit breaker, health, load and slow start.
 //!
-//! An attempt at such an endpoint has an [`Admission`]. It begins with a permit of the breaker, and ends with its outcome.
+//! Each attempt at an endpoint with such state holds an [`Admission`], which acquires a circuit breaker permit and later records the outcome.
 
 use super::Endpoint;
 use super::balance::{Load, LoadGuard};
@@ -13,20 +13,20 @@ use crate::pipeline::outcome::{Blame, Outcome};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The settings for which endpoints need state.
+/// The service settings that require per-endpoint state.
 #[derive(Debug)]
 pub(super) struct StateConfig {
-    /// Only with scope `endpoint`.
+    /// Set only if the breaker's scope is `endpoint`.
     pub(super) breaker: Option<BreakerConfig>,
     pub(super) health: Option<HealthConfig>,
     pub(super) load: bool,
     pub(super) slow_start: Option<Duration>,
 }
 
-/// What sets an endpoint apart from the others of its service.
+/// Whether an endpoint is a backup or comes from an SRV record.
 #[derive(Debug)]
-pub(super) struct Role {
-    /// For statistics.
+pub(super) struct EndpointRole {
+    /// The endpoint's SRV record, reported in statistics.
     pub(super) record: Option<SrvSeen>,
     pub(super) is_backup: bool,
 }
@@ -38,17 +38,16 @@ pub(super) struct EndpointState {
     pub(super) health: Option<Arc<Health>>,
     pub(super) load: Option<Arc<Load>>,
     pub(super) warmup: Option<Arc<Warmup>>,
-    pub(super) role: Role,
+    pub(super) role: EndpointRole,
 }
 
 impl EndpointState {
-    /// Creates the state, and takes over unchanged parts of an older one. `None` if no setting needs it. An endpoint that
-    /// `is_new` starts slowly.
+    /// Creates the state, reusing the unchanged parts of `older`. Returns `None` if no setting requires state. `is_new` begins a slow start.
     pub(super) fn new(
         config: &StateConfig,
         older: Option<&Self>,
         is_new: bool,
-        role: Role,
+        role: EndpointRole,
         names: Option<Names>,
         probe: impl FnOnce() -> Probe,
     ) -> Option<Arc<Self>> {
@@ -96,7 +95,7 @@ impl EndpointState {
             .is_none_or(|health| health.is_healthy())
     }
 
-    /// Whether the circuit breaker would let a request through now. A copy is never a probe.
+    /// Returns whether the circuit breaker would admit a request now. Shadow requests are never used as half-open probes.
     pub(super) fn admits(&self, is_shadow: bool) -> bool {
         self.breaker.as_ref().is_none_or(|breaker| {
             if is_shadow {
@@ -108,7 +107,7 @@ impl EndpointState {
     }
 }
 
-/// A breaker, with names for logs and statistics if there are any.
+/// Creates a circuit breaker, labeled for logs and metrics if `names` is given.
 pub(crate) fn breaker(config: BreakerConfig, names: Option<Names>) -> Breaker {
     match names {
         Some(names) => Breaker::named(config, names),
@@ -130,16 +129,15 @@ impl Watched for EndpointState {
     }
 }
 
-/// The permission for an attempt at an endpoint with state.
+/// The circuit breaker permit and load guard held by one attempt.
 pub(super) struct Admission {
     state: Arc<EndpointState>,
     permit: Option<Permit>,
-    loaded: Option<LoadGuard>,
+    load_guard: Option<LoadGuard>,
 }
 
 impl Admission {
-    /// Starts an attempt, or returns the time until the endpoint's breaker may let it through. `None` for a copy, which
-    /// is not recorded.
+    /// Starts an attempt, or fails with the time until the circuit breaker may admit one. Returns `None` for shadow requests, which are not recorded.
     pub(super) fn begin(
         state: &Arc<EndpointState>,
         ctx: &Exchange,
@@ -156,7 +154,7 @@ impl Admission {
         }
         Ok(Some(Box::new(Self {
             permit,
-            loaded: state.load.as_ref().map(Load::begin),
+            load_guard: state.load.as_ref().map(Load::begin),
             state: state.clone(),
         })))
     }
@@ -174,9 +172,9 @@ impl Admission {
         self.take_load()
     }
 
-    /// Returns the guard that counts the attempt as load, the first time.
+    /// Takes the guard that counts the attempt as load.
     pub(super) fn take_load(&mut self) -> Option<LoadGuard> {
-        self.loaded.take()
+        self.load_guard.take()
     }
 
     /// Ends the attempt. `siblings` are all endpoints of the service.

@@ -1,4 +1,4 @@
-//! The view of an endpoint that applications, load balancing policies and hooks get.
+//! A read-only view of an endpoint for applications, load balancing policies and hooks.
 
 use super::Endpoint;
 use super::set::EndpointSet;
@@ -27,7 +27,7 @@ impl EndpointStatus {
         Self {
             endpoint: endpoint.clone(),
             // If all weights are 0, the endpoints share the requests equally.
-            weight: set.declared_weights[index].max(set.balancer.serves(index).into()),
+            weight: set.declared_weights[index].max(set.balancer.has_weight(index).into()),
             in_flight: requests_in_flight(endpoint),
             was_tried: tried.contains(&endpoint.id()),
             failure: failure(endpoint),
@@ -79,7 +79,7 @@ impl EndpointStatus {
         self.failure.is_none()
     }
 
-    /// Returns why the endpoint is unhealthy, as a message for people.
+    /// Returns a human-readable reason if the endpoint is unhealthy.
     pub fn reason(&self) -> Option<&str> {
         self.failure.as_deref()
     }
@@ -130,9 +130,11 @@ pub(super) fn failure(endpoint: &Endpoint) -> Option<String> {
         let reason = health.unhealthy_reason();
         return Some(reason.unwrap_or_else(|| "ejected after failed requests".to_owned()));
     }
-    // Only a request clears `is_down`, so passing checks overrule an old finding.
+    // Only a request clears `is_down`, so passing active checks override it once the cooldown has expired.
     let has_active_checks = health.is_some_and(|health| health.config().active.is_some());
-    if endpoint.reach.is_down() && (endpoint.reach.is_set_aside() || !has_active_checks) {
+    if endpoint.reachability.is_down()
+        && (endpoint.reachability.is_deprioritized() || !has_active_checks)
+    {
         return Some("does not accept connections or does not respond".to_owned());
     }
     let breaker = endpoint.state.as_ref()?.breaker.as_ref()?;

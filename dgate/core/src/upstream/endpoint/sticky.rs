@@ -1,8 +1,6 @@
-//! The cookie that leads a client back to its endpoint.
+//! Cookie-based sticky sessions (session affinity).
 //!
-//! Its value lists keyed digests of endpoints, the newest first: `index=5f0c…e1.9a41…07`. A service uses the first one that it
-//! knows, and keeps those that it does not know. So the services of one host can share a name, and so can the two
-//! versions of a rollout. The digests are computed with the endpoints, and a request only compares them.
+//! The cookie value lists keyed digests of endpoints, newest first: `index=5f0c…e1.9a41…07`. A service uses the first digest that it recognizes and preserves unknown ones, so services on the same host, and both versions of a rollout, can share a cookie name. Digests are computed when the endpoints are built, so requests only compare them.
 
 use super::balance::{LoadBalancerConfig, StickyCookieConfig};
 use crate::cookie::{self, Cookie};
@@ -22,15 +20,15 @@ const DIGITS: usize = 16;
 
 type Digests = SmallVec<[u64; MAX_DIGESTS]>;
 
-/// The cookie of a service.
-pub(super) struct Sticky {
+/// Reads and writes a service's sticky session cookie.
+pub(super) struct StickySessions {
     name: Arc<str>,
     config: Box<StickyCookieConfig>,
-    /// In the order of the endpoints.
+    /// One digest per endpoint, in endpoint order.
     digests: Box<[u64]>,
 }
 
-/// The digests that the client has sent, by the name of the cookie. A retry no longer finds them in the headers.
+/// The digests that the client sent, by cookie name. They are stored for retries because the first attempt removes the cookie from the headers.
 #[derive(Clone, Default)]
 struct SentDigests(SmallVec<[(Arc<str>, Digests); 1]>);
 
@@ -38,7 +36,7 @@ struct SentDigests(SmallVec<[(Arc<str>, Digests); 1]>);
 #[derive(Clone, Copy)]
 pub struct HoldCookies;
 
-/// The cookies that wait for [`HoldCookies::release`], by name.
+/// The cookies withheld until [`HoldCookies::release`], by name.
 #[derive(Clone, Default)]
 struct HeldCookies(Vec<(Arc<str>, HeaderValue)>);
 
@@ -58,7 +56,7 @@ impl HoldCookies {
     }
 }
 
-impl Sticky {
+impl StickySessions {
     /// `labels` identify the endpoints on all nodes. Without a `key`, the digests are valid in this process only.
     /// Returns `None` for a service without `sticky`.
     pub(super) fn new(
@@ -66,7 +64,7 @@ impl Sticky {
         key: Option<&[u8]>,
         labels: &[String],
     ) -> Option<Self> {
-        // The standard library takes the keys of its hashers from the operating system.
+        // `RandomState` is seeded by the operating system.
         static PROCESS_KEY: LazyLock<[u8; 8]> =
             LazyLock::new(|| RandomState::new().hash_one(0u8).to_be_bytes());
         let name = balancing.sticky.as_deref()?;
@@ -86,7 +84,7 @@ impl Sticky {
         })
     }
 
-    /// Moves the cookie from the headers of a request to its exchange. A browser may send the name more than once.
+    /// Removes the cookie from the request headers and stores its digests in the exchange. A browser may send several cookies with the same name.
     pub(super) fn take(&self, ctx: &Exchange, headers: &mut HeaderMap) {
         let mut digests = Digests::new();
         let mut other_cookies: SmallVec<[Cookie<'_>; 16]> = SmallVec::new();
@@ -119,7 +117,7 @@ impl Sticky {
         sent.push((self.name.clone(), digests));
     }
 
-    /// The index of the client's endpoint, if the service still has it.
+    /// Returns the index of the endpoint named by the client's cookie, if it still exists.
     pub(super) fn endpoint(&self, ctx: &Exchange) -> Option<usize> {
         let position = |digest: u64| self.digests.iter().position(|own| *own == digest);
         self.sent(ctx).into_iter().find_map(position)
@@ -160,7 +158,7 @@ impl Sticky {
     }
 }
 
-/// A CDN that stored the cookie would lead all its clients to one endpoint.
+/// Adds the cookie and marks the response private, because a CDN that cached the cookie would pin all its clients to one endpoint.
 fn add_cookie(headers: &mut HeaderMap, cookie: HeaderValue) {
     crate::content::make_private(headers);
     headers.append(SET_COOKIE, cookie);

@@ -1,21 +1,20 @@
-//! The slow start of an endpoint: when it is new or has recovered, its share grows from a tenth to its full weight.
+//! Slow start: a new or recovered endpoint ramps up from a tenth of its weight to its full weight.
 //!
-//! The load balancer reports with each choice whether the endpoint is down. So one rule covers health checks, circuit
-//! breakers and failed connections, and the time of a recovery starts when there are requests.
+//! The load balancer reports whether the endpoint is down on every selection. One mechanism therefore covers health checks, circuit breakers and connection failures, and the ramp after a recovery begins only when there is traffic.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The share at the start.
+/// The fraction of its weight with which an endpoint starts.
 const INITIAL_SHARE: f32 = 0.1;
-/// In place of a start time: the slow start is over.
+/// Sentinel start time: the slow start has finished.
 const WARM: u64 = u64::MAX;
-/// In place of a start time: the slow start begins when the endpoint is back.
+/// Sentinel start time: the slow start will begin when the endpoint recovers.
 const DOWN: u64 = u64::MAX - 1;
 
-/// The progress of one endpoint.
+/// One endpoint's slow start progress.
 #[derive(Debug)]
 pub(super) struct Warmup {
     time: Duration,
@@ -30,7 +29,7 @@ impl Warmup {
         let (epoch, since) = match older {
             _ if is_new => (Instant::now(), 0),
             Some(older) if older.time == time => return older.clone(),
-            // Without requests, it has not noticed its end.
+            // Check `percent`, because a slow start that finished without traffic has not been set to `WARM`.
             Some(older) if older.percent().is_some() => (older.epoch, older.since.load(Relaxed)),
             _ => (Instant::now(), WARM),
         };
@@ -41,7 +40,7 @@ impl Warmup {
         })
     }
 
-    /// Records the state of the endpoint, and returns the part of its weight that it has now. `None` while it is down.
+    /// Records whether the endpoint is down and returns the current fraction of its weight, or `None` while it is down.
     /// Reads the clock only during a slow start.
     pub(super) fn observe(&self, is_down: bool) -> Option<f32> {
         let since = self.since.load(Relaxed);
@@ -54,13 +53,13 @@ impl Warmup {
             },
         };
         if next != since {
-            // If another thread was faster, it has seen the same.
+            // Losing the race is harmless because the other thread observed the same state.
             let _ = self.since.compare_exchange(since, next, Relaxed, Relaxed);
         }
         share
     }
 
-    /// The share for statistics. `None` outside a slow start.
+    /// Returns the current percentage of the weight for statistics, or `None` outside a slow start.
     pub(super) fn percent(&self) -> Option<u8> {
         let share = self.current_share(self.since.load(Relaxed))?;
         Some((share * 100.0).round() as u8)
@@ -105,7 +104,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn another_time_does_not_start_again() {
+    async fn changing_the_duration_does_not_restart_the_ramp() {
         let first = Warmup::new(TIME, None, true);
         advance(TIME / 2).await;
         assert_eq!(

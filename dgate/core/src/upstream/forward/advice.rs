@@ -1,4 +1,4 @@
-//! Recognises failures that a setting of the service would prevent, and names that setting.
+//! Logs a hint to enable `preserve_host` when an upstream's responses suggest that it needs the client's `Host` header.
 
 use http::StatusCode;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 pub(crate) struct HostAdvice {
     /// Namespace and name of the service.
     name: Option<(String, String)>,
-    given: AtomicBool,
+    has_reported_origin_mismatch: AtomicBool,
     has_reported_loop: AtomicBool,
 }
 
@@ -16,7 +16,7 @@ impl HostAdvice {
     pub(crate) fn new(name: Option<(String, String)>) -> Self {
         Self {
             name,
-            given: AtomicBool::new(false),
+            has_reported_origin_mismatch: AtomicBool::new(false),
             has_reported_loop: AtomicBool::new(false),
         }
     }
@@ -35,10 +35,10 @@ impl HostAdvice {
         );
     }
 
-    /// Takes the status for a request whose `Origin` matched its `Host` until that was replaced.
+    /// Warns if the upstream responded with 400 or 403 to a same-origin request whose `Host` was rewritten.
     pub(crate) fn observe(&self, status: StatusCode) {
-        let refused = matches!(status, StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN);
-        if !refused || self.given.swap(true, Relaxed) {
+        let rejected = matches!(status, StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN);
+        if !rejected || self.has_reported_origin_mismatch.swap(true, Relaxed) {
             return;
         }
         let (namespace, service) = self.name.as_ref().map(|(a, b)| (&**a, &**b)).unzip();

@@ -1,4 +1,4 @@
-//! Tells a module that a request header which it has set does not reach the upstream.
+//! Warns a module when the gateway drops a request header that the module set.
 //!
 //! The check runs on the outgoing request, because the service is not known while the hook runs.
 
@@ -10,10 +10,10 @@ use crate::exchange::Exchange;
 use http::{Extensions, HeaderMap, HeaderName, HeaderValue, header};
 use std::sync::Arc;
 
-/// Maximum number of headers that wait for the check.
+/// Maximum number of watched headers per call.
 const MAX_HEADERS: usize = 32;
 
-/// The code that has set a header.
+/// The module or hook that set a header.
 pub trait HeaderAuthor: Send + Sync {
     /// Receives a warning, which never contains the header's value.
     fn warn(&self, ctx: &Exchange, message: &str);
@@ -74,7 +74,7 @@ impl AssignedHeader {
     }
 }
 
-/// The headers that wait for the check, in a call's locals or a request's extensions.
+/// The headers to check, stored in a call's locals or a request's extensions.
 #[derive(Clone, Default)]
 struct WatchedHeaders(Vec<AssignedHeader>);
 

@@ -1,4 +1,4 @@
-//! Rewrites the attributes `Path` and `Domain` in `Set-Cookie`, for applications that do not know their public address.
+//! Rewrites the `Path` and `Domain` attributes in `Set-Cookie`, for applications that do not know their public URL.
 
 use http::header::{Entry, SET_COOKIE};
 use http::{HeaderMap, HeaderValue};
@@ -11,7 +11,7 @@ pub struct CookieRules {
 }
 
 impl CookieRules {
-    /// Adds a rule for a path and those below it.
+    /// Adds a rule that replaces the path prefix `from` with `to`.
     ///
     /// # Errors
     /// `from` or `to` is not a valid path.
@@ -19,9 +19,9 @@ impl CookieRules {
         let is_path = |path: &&str| {
             path.starts_with('/') && path.bytes().all(|b| b.is_ascii_graphic() && b != b';')
         };
-        if let Some(wrong) = [from, to].into_iter().find(|path| !is_path(path)) {
+        if let Some(value) = [from, to].into_iter().find(|path| !is_path(path)) {
             return Err(format!(
-                "invalid cookie path `{wrong}`: it begins with `/`, and has no spaces and no `;`"
+                "invalid cookie path `{value}`: it begins with `/`, and has no spaces and no `;`"
             ));
         }
         self.paths
@@ -41,9 +41,9 @@ impl CookieRules {
                 .all(|b| b.is_ascii_alphanumeric() || b"-._".contains(&b))
         };
         let invalid = [from, to].into_iter().find(|name| !is_domain(name));
-        if let Some(wrong) = invalid.or(from.is_empty().then_some(from)) {
+        if let Some(value) = invalid.or(from.is_empty().then_some(from)) {
             return Err(format!(
-                "invalid cookie domain `{wrong}`: write a host name such as `example.com`, without a port"
+                "invalid cookie domain `{value}`: write a host name such as `example.com`, without a port"
             ));
         }
         self.domains
@@ -81,7 +81,7 @@ impl CookieRules {
         }
     }
 
-    /// The replacement of an attribute, with its semicolon. `None` if no rule applies.
+    /// Returns the rewritten attribute with its leading semicolon, or `None` if no rule applies.
     fn attribute(&self, attribute: &str) -> Option<String> {
         let (name, value) = attribute.split_once('=')?;
         let value = value.trim();

@@ -1,11 +1,11 @@
-//! `hide_client`: removes the headers that tell an endpoint who the client is, or where the request has been.
+//! Implements `hide_client`, which removes request headers that identify the client or reveal intermediate proxies.
 
 use crate::authenticate::{claims_identity, drop_all, retain_values};
 use crate::exchange::{Exchange, carries_trace, is_origin_header, is_spelling_of};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-/// Beside the headers for the client's address, its consumer and its trace.
-const NAMES: [&str; 14] = [
+/// Headers to remove in addition to the client IP, consumer and trace headers.
+const HIDDEN_NAMES: [&str; 14] = [
     "cf-ray",
     "client-cert",
     "client-cert-chain",
@@ -22,8 +22,8 @@ const NAMES: [&str; 14] = [
     "x-request-id",
 ];
 
-/// The starts of further names.
-const FAMILIES: [&str; 6] = [
+/// Headers that start with one of these prefixes are removed too.
+const HIDDEN_PREFIXES: [&str; 6] = [
     "cf-access-",
     "cf-ip",
     "cf-region",
@@ -32,17 +32,17 @@ const FAMILIES: [&str; 6] = [
     "x-auth-request-",
 ];
 
-/// The exceptions to the lists above, in the variables of an exchange.
+/// Per-request additions and exceptions to the headers that `hide_client` removes.
 #[derive(Clone, Default)]
 pub struct ClientHeaders {
-    /// The client's credentials that a login leaves in the request.
+    /// Client credentials that an authentication plugin left in the request.
     credentials: Vec<(HeaderName, HeaderValue)>,
-    intended: Vec<IntendedHeader>,
+    exempt: Vec<ExemptHeader>,
 }
 
-/// A value that a plugin of a service has set, and that only this service gets.
+/// A header value set by a service's own plugin, which is exempt from removal for that service only.
 #[derive(Clone)]
-struct IntendedHeader {
+struct ExemptHeader {
     service: Box<str>,
     name: HeaderName,
     value: HeaderValue,
@@ -59,12 +59,12 @@ impl ClientHeaders {
             .extend(values.map(|value| (name.clone(), value.clone())));
     }
 
-    /// Lets the present values of a header reach a service.
+    /// Exempts the header's current values from removal in requests to `service`.
     pub fn note_intended(ctx: &Exchange, service: &str, headers: &HeaderMap, name: &HeaderName) {
         let mut locals = ctx.request_locals();
         let known = locals.get_or_insert_default::<Self>();
         for value in headers.get_all(name) {
-            known.intended.push(IntendedHeader {
+            known.exempt.push(ExemptHeader {
                 service: service.into(),
                 name: name.clone(),
                 value: value.clone(),
@@ -72,7 +72,7 @@ impl ClientHeaders {
         }
     }
 
-    /// Removes all that is about the client from the headers whose names are `affected`.
+    /// Removes client-identifying headers, considering only names for which `affected` returns true.
     pub fn remove(
         ctx: &Exchange,
         service: &str,
@@ -80,7 +80,7 @@ impl ClientHeaders {
         affected: impl Fn(&HeaderName) -> bool,
     ) {
         let known: Self = ctx.request_locals().get().cloned().unwrap_or_default();
-        // What no login has accepted may be meant for the upstream.
+        // Credentials that no authentication plugin accepted may be intended for the upstream.
         if ctx.is_personal() {
             for (name, credential) in known.credentials.iter().filter(|(name, _)| affected(name)) {
                 retain_values(headers, name, |value| value != credential);
@@ -92,18 +92,17 @@ impl ClientHeaders {
             affected(name) && (describes_client(name) || configured.contains(name))
         };
         let mut kept = HeaderMap::new();
-        for intended in known.intended {
+        for exempt in known.exempt {
             let is_present = headers
-                .get_all(&intended.name)
+                .get_all(&exempt.name)
                 .iter()
-                .any(|value| *value == intended.value);
+                .any(|value| *value == exempt.value);
             let is_kept = kept
-                .get_all(&intended.name)
+                .get_all(&exempt.name)
                 .iter()
-                .any(|value| *value == intended.value);
-            if *intended.service == *service && is_hidden(&intended.name) && is_present && !is_kept
-            {
-                kept.append(intended.name, intended.value);
+                .any(|value| *value == exempt.value);
+            if *exempt.service == *service && is_hidden(&exempt.name) && is_present && !is_kept {
+                kept.append(exempt.name, exempt.value);
             }
         }
         drop_all(headers, is_hidden);
@@ -115,8 +114,8 @@ pub(super) fn describes_client(name: &HeaderName) -> bool {
     is_origin_header(name)
         || claims_identity(name)
         || carries_trace(name)
-        || NAMES.iter().any(|known| is_spelling_of(name, known))
-        || FAMILIES
+        || HIDDEN_NAMES.iter().any(|known| is_spelling_of(name, known))
+        || HIDDEN_PREFIXES
             .iter()
             .any(|start| name.as_str().starts_with(start))
 }

@@ -1,9 +1,9 @@
-//! Rewrites URLs in response headers that name the endpoint, which clients usually cannot reach.
+//! Rewrites response header URLs that point to the endpoint's internal address, which clients usually cannot reach.
 //!
 //! With the route `/app/**`, `strip_path` and the endpoint `http://10.0.0.7/base`, a redirect to
 //! `http://10.0.0.7/base/login` becomes one to `https://example.com/app/login`.
 //!
-//! An application that ignores `X-Forwarded-Proto` names the public host with `http://`. A client of HTTPS gets `https://`.
+//! An application that ignores `X-Forwarded-Proto` redirects to the public host with `http://`. For HTTPS clients, such URLs are upgraded to `https://`.
 
 use crate::exchange::PublicAddress;
 use crate::target::Target;
@@ -61,7 +61,7 @@ pub(super) fn is_requested_url(headers: &HeaderMap, public: &PublicAddress, targ
         && url.rest.strip_prefix(prefix.as_bytes()) == Some(target.as_bytes())
 }
 
-/// The position of the URL in a value such as `3; url='…'`. The name and the quotes are optional.
+/// Returns the URL's offset in a `Refresh` value such as `3; url='…'`. `url=` and the quotes are optional.
 fn start_in_refresh(value: &[u8]) -> usize {
     let skip = |from: usize, bytes: &[u8]| {
         from + value[from..]
@@ -76,9 +76,9 @@ fn start_in_refresh(value: &[u8]) -> usize {
     skip(if has_name { at + 3 } else { at }, b"= \t'\"")
 }
 
-/// A URL that has a host.
+/// An absolute or scheme-relative URL.
 struct UrlParts<'a> {
-    /// With its colon. Empty if the URL starts with `//`.
+    /// Includes the colon. Empty if the URL starts with `//`.
     scheme: &'a [u8],
     authority: &'a [u8],
     /// The path, the query and the fragment.
@@ -103,7 +103,7 @@ fn ends_part(byte: &u8) -> bool {
     b"/?#".contains(byte)
 }
 
-/// The URL with `https://`. `None` unless it would lead a client of HTTPS to the same host without TLS.
+/// Upgrades an `http://` URL for the public host to `https://` if the client uses HTTPS. Otherwise returns `None`.
 fn https_url(url: &UrlParts<'_>, public: &PublicAddress) -> Option<Vec<u8>> {
     if !public.https || !url.scheme.eq_ignore_ascii_case(b"http:") {
         return None;
@@ -115,7 +115,7 @@ fn https_url(url: &UrlParts<'_>, public: &PublicAddress) -> Option<Vec<u8>> {
     Some([b"https://", host, url.rest].concat())
 }
 
-/// Applications add the port of their own scheme, or that of `X-Forwarded-Port`. Any other port may be another server.
+/// Strips `:80` and `:443`, which applications derive from their own scheme or from `X-Forwarded-Port`. Other ports are kept because they may identify a different server.
 fn without_default_port(authority: &[u8]) -> &[u8] {
     authority
         .strip_suffix(b":80")
@@ -123,7 +123,7 @@ fn without_default_port(authority: &[u8]) -> &[u8] {
         .unwrap_or(authority)
 }
 
-/// The client's URL of the same page. `None` if `url` is not below the URL of the endpoint.
+/// Maps a URL under the endpoint's base URL to its public equivalent. Returns `None` for other URLs.
 fn public_url(
     url: &UrlParts<'_>,
     endpoint: &Target,
@@ -135,7 +135,7 @@ fn public_url(
         authority,
         rest,
     } = *url;
-    // If the endpoint has the same name as the gateway, the URL is already the client's.
+    // If the endpoint has the same authority as the gateway, the URL is already public.
     if authority.eq_ignore_ascii_case(public.host.as_bytes()) {
         return None;
     }

@@ -1,5 +1,4 @@
-//! The layer for the forwarding rules of [RFC 9110 §7.6](https://www.rfc-editor.org/rfc/rfc9110#section-7.6): the path
-//! and the headers that an endpoint gets, and the headers of its response.
+//! The forwarding layer, which applies the proxy rules of [RFC 9110 §7.6](https://www.rfc-editor.org/rfc/rfc9110#section-7.6) to the request path, request headers and response headers.
 
 mod advice;
 mod assigned;
@@ -32,11 +31,11 @@ pub(super) struct ForwardLayer {
     pub(super) preserve_host: bool,
     /// Whether to leave out `Via`.
     pub(super) hide_via: bool,
-    /// With `hide_client`, the name of the service. It is empty if the upstream has none.
+    /// The service name if `hide_client` is enabled. Empty for an unnamed upstream.
     pub(super) hide_client_from: Option<Arc<str>>,
     pub(super) rewrite_location: bool,
     pub(super) cookies: Option<Arc<CookieRules>>,
-    /// Whether a retry needs the original headers. Otherwise, the first attempt gets them without a copy.
+    /// Whether a retry needs the original headers. If not, they are moved into the first attempt rather than copied.
     pub(super) keeps_headers: bool,
     pub(super) host_advice: Arc<HostAdvice>,
 }
@@ -85,7 +84,7 @@ impl ForwardLayer {
     }
 
     fn finish(&self, call: &Call, attempt: &Attempt, response: &mut Response) -> Result<(), Error> {
-        let has_urls = hop::response(response, self.response_via())?;
+        let has_urls = hop::process_response(response, self.response_via())?;
         if let Some(cookies) = &self.cookies {
             cookies.rewrite(response.headers_mut());
         }

@@ -7,7 +7,7 @@ use crate::exchange::Exchange;
 use crate::layer::rewrite::{join_target, stripped_prefix};
 use crate::pipeline::step::Call;
 use crate::target::Target;
-use crate::upstream::client::{Outgoing, SwitchedConnection, is_login};
+use crate::upstream::client::{OutgoingRequest, SwitchedConnection, is_connection_auth};
 use crate::upstream::hop::{KEEP_ALIVE, PROXY_CONNECTION, connection_options, options};
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
@@ -26,7 +26,7 @@ pub struct UnaskedUpgrade;
 #[derive(Clone, Copy, Debug)]
 pub struct PassProxyAuthorization;
 
-/// The path and query for a target.
+/// Builds the path and query to send to `target`.
 pub(super) fn path(
     call: &Call,
     target: &Target,
@@ -41,16 +41,15 @@ pub(super) fn path(
         .map_err(|error| Error::new(ErrorKind::Internal).with_cause(error.to_string()))
 }
 
-/// The request with the end-to-end headers among `headers`, and with those that this hop adds.
+/// Builds the outgoing request by removing hop-by-hop headers and adding this hop's own.
 ///
-/// The few headers that are not forwarded are removed from the whole map. That takes a quarter of the time of building a
-/// new one.
+/// The header map is edited in place, which takes a quarter of the time of building a new one.
 pub(super) fn outgoing(
     call: &Call,
     path: PathAndQuery,
     mut headers: HeaderMap,
     rules: &ForwardLayer,
-) -> Result<Outgoing, Error> {
+) -> Result<OutgoingRequest, Error> {
     let ctx = &call.ctx;
     let head = &call.head;
     let mut host = None;
@@ -58,20 +57,20 @@ pub(super) fn outgoing(
     let mut upgrading = false;
     let mut cookie_lines = 0;
     let mut accepts_trailers = false;
-    let mut has_login = false;
+    let mut has_connection_auth = false;
     let mut hop_headers: SmallVec<[HeaderName; 6]> = SmallVec::new();
     for (name, value) in &headers {
         match *name {
             header::HOST if rules.preserve_host => host = Some(value.clone()),
-            header::VIA if rules.via.names_us(value) => return Err(ErrorKind::LoopDetected.into()),
+            header::VIA if rules.via.is_in_via(value) => return Err(ErrorKind::LoopDetected.into()),
             header::UPGRADE => {
                 hop_headers.push(name.clone());
                 upgrade = Some(value.clone());
             }
-            header::AUTHORIZATION => has_login |= is_login(value),
-            // This gateway never asks clients for these credentials, so an upstream did.
-            header::PROXY_AUTHORIZATION if is_login(value) => has_login = true,
-            header::PROXY_AUTHORIZATION if has_mark::<PassProxyAuthorization>(ctx) => {}
+            header::AUTHORIZATION => has_connection_auth |= is_connection_auth(value),
+            // Forward these credentials: the gateway never sends this challenge, so it came from an upstream.
+            header::PROXY_AUTHORIZATION if is_connection_auth(value) => has_connection_auth = true,
+            header::PROXY_AUTHORIZATION if has_marker::<PassProxyAuthorization>(ctx) => {}
             header::EXPECT if crate::content::signs_expect(&headers) => {}
             // The listener has already handled `Expect`.
             header::EXPECT | header::TRANSFER_ENCODING | header::PROXY_AUTHORIZATION => {
@@ -97,7 +96,8 @@ pub(super) fn outgoing(
     for name in &hop_headers {
         headers.remove(name);
     }
-    let upgrade = upgrade.filter(|protocol| upgrading && may_upgrade(ctx) && !hides_http(protocol));
+    let upgrade =
+        upgrade.filter(|protocol| upgrading && may_upgrade(ctx) && !tunnels_http(protocol));
     if let Some(protocol) = &upgrade {
         headers.insert(header::UPGRADE, protocol.clone());
         headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
@@ -113,7 +113,7 @@ pub(super) fn outgoing(
     } else {
         headers.append(header::VIA, rules.via.value(head.version).clone());
     }
-    // Again, because a hook may have replaced the headers.
+    // Reapply the shadow marker, because a hook may have replaced the headers.
     ctx.mark_shadow(&mut headers);
     match &*stripped_prefix(call) {
         "" => {}
@@ -127,15 +127,15 @@ pub(super) fn outgoing(
     }
     let keeps_host = host.is_some();
     if let Some(host) = host {
-        // A hook may have added a second one.
+        // `insert` also removes any duplicate `Host` that a hook added.
         headers.insert(header::HOST, host);
     }
-    Ok(Outgoing {
+    Ok(OutgoingRequest {
         method: head.method.clone(),
         path,
         headers,
         keeps_host,
-        has_login,
+        has_connection_auth,
         has_split_cookies: cookie_lines > 1,
     })
 }
@@ -144,11 +144,11 @@ fn may_upgrade(ctx: &Exchange) -> bool {
     if ctx.wants_upgrade() {
         return true;
     }
-    has_mark::<SwitchedConnection>(ctx) || has_mark::<UnaskedUpgrade>(ctx)
+    has_marker::<SwitchedConnection>(ctx) || has_marker::<UnaskedUpgrade>(ctx)
 }
 
-/// Whether a plugin has set the mark for this call, or for the whole client request.
-fn has_mark<T: Send + Sync + 'static>(ctx: &Exchange) -> bool {
+/// Returns whether a plugin has set the marker `T` for this call or for the whole client request.
+fn has_marker<T: Send + Sync + 'static>(ctx: &Exchange) -> bool {
     ctx.call_var::<T>().is_some() || ctx.vars().get::<T>().is_some()
 }
 
@@ -172,9 +172,9 @@ fn add_prefix(headers: &mut HeaderMap, stripped: &str, ctx: &Exchange) {
     }
 }
 
-/// Whether an upgrade leads to HTTP again (`h2c`, `HTTP/2.0`, `TLS/1.0`). Its requests would bypass routes, hooks and
+/// Returns whether the upgraded protocol carries HTTP (`h2c`, `HTTP/2.0`, `TLS/1.0`). Tunneled requests would bypass routes, hooks and
 /// limits. Clients must accept that an upgrade is ignored (RFC 9110 §7.8).
-fn hides_http(protocol: &HeaderValue) -> bool {
+fn tunnels_http(protocol: &HeaderValue) -> bool {
     options(protocol).any(|p| {
         let name = p.split(|b| *b == b'/').next().unwrap_or(p);
         [&b"h2c"[..], b"h2", b"h3", b"http", b"tls"]

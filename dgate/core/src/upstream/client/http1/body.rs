@@ -1,10 +1,10 @@
-//! The body of a response. It drives its connection, and returns it to the pool at the end.
+//! The HTTP/1.1 response body. Polling it drives the connection, which returns to the pool when the body ends.
 
-use super::super::early::HeldResponseEnd;
-use super::super::transfer::{HeadReceived, IdleTimer, Transfer};
-use super::chunks::Chunks;
+use super::super::early_response::HeldResponseEnd;
+use super::super::transfer::{HeadReceived, IdleTimer, TransferContext};
+use super::chunks::ChunkedDecoder;
 use super::head::Framing;
-use super::{H1, Pools};
+use super::{Http1Connection, Pools};
 use crate::body::{Body, BoxError};
 use crate::error::{Error, ErrorKind};
 use bytes::Bytes;
@@ -16,13 +16,13 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::time::Instant;
 
-/// The body that follows a head which arrived at `now`. `upload_refused`: the upstream has refused an upload.
+/// Creates the body for a response whose head arrived at `now`. `upload_rejected` means that a request with a body received a non-2xx response.
 pub(super) fn new(
-    mut h1: Box<H1>,
+    mut h1: Box<Http1Connection>,
     framing: Framing,
-    upload_refused: bool,
+    upload_rejected: bool,
     pools: &Arc<Pools>,
-    transfer: &Transfer<'_>,
+    transfer: &TransferContext<'_>,
     now: Instant,
 ) -> (Body, HeadReceived) {
     // Most bodies arrive together with the head.
@@ -42,8 +42,8 @@ pub(super) fn new(
         h1: Some(h1),
         pools: pools.clone(),
         framing,
-        upload_refused,
-        chunks: Chunks::default(),
+        upload_rejected,
+        chunks: ChunkedDecoder::default(),
         held: None,
         last: None,
         idle: transfer.idle_timer(),
@@ -52,14 +52,14 @@ pub(super) fn new(
 }
 
 struct StreamedBody {
-    /// `None` after the last data.
-    h1: Option<Box<H1>>,
+    /// `None` once all body data has been read.
+    h1: Option<Box<Http1Connection>>,
     pools: Arc<Pools>,
-    /// A length counts down.
+    /// For `Framing::Length`, holds the number of bytes remaining.
     framing: Framing,
-    upload_refused: bool,
-    chunks: Chunks,
-    /// The last data, while it waits for the rest of an accepted upload.
+    upload_rejected: bool,
+    chunks: ChunkedDecoder,
+    /// The last data frame, held back until an accepted upload finishes.
     held: Option<Box<HeldResponseEnd>>,
     /// The trailers or the error that follow the data.
     last: Option<Box<Result<HeaderMap, Error>>>,
@@ -70,22 +70,21 @@ fn reset_error(cause: impl Into<BoxError>) -> Error {
     Error::new(ErrorKind::UpstreamReset).with_cause(cause)
 }
 
-/// Whether an error is a usual end of a body without a length. Many TLS servers close without an alert, and closing
-/// with an unread upload resets the connection.
-fn is_close(error: &Error, upload_refused: bool) -> bool {
+/// Returns whether the error is a normal end of a close-delimited body. Many TLS servers omit `close_notify`, and closing a socket with an unread upload resets the connection.
+fn is_close(error: &Error, upload_rejected: bool) -> bool {
     let cause = std::error::Error::source(error).and_then(|e| e.downcast_ref::<io::Error>());
     match cause.map(io::Error::kind) {
         Some(io::ErrorKind::UnexpectedEof) => true,
-        Some(io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe) => upload_refused,
+        Some(io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe) => upload_rejected,
         _ => false,
     }
 }
 
 impl StreamedBody {
-    /// Takes the data of one read, which may be empty. `more` is the result of that read.
-    fn take(&mut self, mut h1: Box<H1>, more: Result<bool, Error>) -> Bytes {
+    /// Decodes the result of one read into body data, which may be empty. `more` is `Ok(false)` at EOF.
+    fn decode_read(&mut self, mut h1: Box<Http1Connection>, more: Result<bool, Error>) -> Bytes {
         let (mut data, ended) = match (more, &mut self.framing) {
-            (Err(error), Framing::Close) if is_close(&error, self.upload_refused) => {
+            (Err(error), Framing::Close) if is_close(&error, self.upload_rejected) => {
                 (Bytes::new(), Ok(true))
             }
             (Err(error), _) => (Bytes::new(), Err(error)),
@@ -101,7 +100,7 @@ impl StreamedBody {
                 *remaining -= length;
                 (h1.unread.split_to(length as usize), Ok(*remaining == 0))
             }
-            (Ok(true), Framing::Chunks) => (
+            (Ok(true), Framing::Chunked) => (
                 self.chunks.decode(&mut h1.unread),
                 self.chunks.has_ended().map_err(reset_error),
             ),
@@ -110,7 +109,7 @@ impl StreamedBody {
             Ok(false) => self.h1 = Some(h1),
             Ok(true) => {
                 let trailers = self.chunks.trailers().map_err(reset_error);
-                if trailers.is_ok() && h1.is_sending() && !self.upload_refused {
+                if trailers.is_ok() && h1.is_sending() && !self.upload_rejected {
                     let last = (!data.is_empty()).then(|| Frame::data(std::mem::take(&mut data)));
                     self.held = Some(h1.finish(self.pools.clone(), self.idle.limit(), last));
                 } else if trailers.is_ok() {
@@ -140,7 +139,7 @@ impl http_body::Body for StreamedBody {
                     .poll_waiting(cx)
                     .map(|error| Some(Err(error.into())));
             };
-            let data = self.take(h1, more);
+            let data = self.decode_read(h1, more);
             if !data.is_empty() {
                 self.idle.note_progress();
                 return Poll::Ready(Some(Ok(Frame::data(data))));

@@ -1,5 +1,4 @@
-//! Decodes a chunked body (RFC 9112 §7.1). All chunks of one read become one frame, because each frame passes every
-//! wrapper of the body.
+//! Decodes a chunked body (RFC 9112 §7.1). All chunks from one read are merged into one frame, which reduces the per-frame overhead of body wrappers.
 
 use super::head;
 use crate::body::BoxError;
@@ -9,11 +8,11 @@ use http::HeaderMap;
 use httparse::Status;
 
 /// Maximum size in bytes of a chunk's size line, and of the trailers.
-const MAX_TEXT: usize = 64 * 1024;
+const MAX_FRAMING_BYTES: usize = 64 * 1024;
 
-/// The position in a chunked body.
+/// An incremental decoder for the chunked transfer coding.
 #[derive(Default)]
-pub(super) struct Chunks {
+pub(super) struct ChunkedDecoder {
     expected: Expected,
     /// An incomplete line, or the trailers so far.
     text: Vec<u8>,
@@ -25,15 +24,15 @@ enum Expected {
     #[default]
     Size,
     Data(u64),
-    /// The line break behind the data.
+    /// The CRLF after a chunk's data.
     LineBreak,
     Trailers,
     End,
     Invalid(&'static str),
 }
 
-impl Chunks {
-    /// Whether the body has ended. The data in front of an error was returned before.
+impl ChunkedDecoder {
+    /// Returns whether the body is complete, or why it is invalid. `decode` still returns the data that precedes an error.
     pub(super) fn has_ended(&self) -> Result<bool, &'static str> {
         match self.expected {
             Expected::Invalid(reason) => Err(reason),
@@ -41,7 +40,7 @@ impl Chunks {
         }
     }
 
-    /// Returns the data in `input`, and leaves only the bytes behind the body there.
+    /// Consumes `input` and returns the decoded data. Any bytes after the end of the body remain in `input`.
     pub(super) fn decode(&mut self, input: &mut Bytes) -> Bytes {
         // The data of a single chunk is not copied.
         let mut first = Bytes::new();
@@ -81,10 +80,10 @@ impl Chunks {
         }
     }
 
-    /// Takes a line, or a part of one.
+    /// Processes a complete or partial line of framing or trailers.
     fn push_line(&mut self, piece: &[u8], complete: bool) {
         let mut text = piece;
-        if self.text.len() + text.len() > MAX_TEXT {
+        if self.text.len() + text.len() > MAX_FRAMING_BYTES {
             self.expected = Expected::Invalid("a chunk extension or the trailers are too large");
             return;
         }
@@ -119,7 +118,7 @@ impl Chunks {
         self.text.clear();
     }
 
-    /// The trailers of a body that has ended, if it has some.
+    /// Parses the trailers, if any. Call this after the body has ended.
     pub(super) fn trailers(&mut self) -> Result<Option<HeaderMap>, BoxError> {
         if self.text.is_empty() {
             return Ok(None);
@@ -141,8 +140,8 @@ impl Chunks {
 mod tests {
     use super::*;
 
-    /// Returns the frames and the bytes behind the body.
-    fn decode(chunks: &mut Chunks, stream: &[u8], size: usize) -> (Vec<Bytes>, Vec<u8>) {
+    /// Returns the frames and the bytes that follow the body.
+    fn decode(chunks: &mut ChunkedDecoder, stream: &[u8], size: usize) -> (Vec<Bytes>, Vec<u8>) {
         let mut frames = Vec::new();
         let mut rest = Vec::new();
         for mut input in stream.chunks(size).map(Bytes::copy_from_slice) {
@@ -156,7 +155,7 @@ mod tests {
     fn decodes_pieces_of_any_size() {
         let stream = b"3\r\none\r\n0A ;a=\"b\"\r\n\r\n0\r\n\r\ntwo\r\n1\r\n!\r\n000\r\nA: 1\r\nB: 2\r\n\r\nmore";
         for size in 1..=stream.len() {
-            let mut chunks = Chunks::default();
+            let mut chunks = ChunkedDecoder::default();
             let (frames, rest) = decode(&mut chunks, stream, size);
             assert_eq!(frames.concat(), b"one\r\n0\r\n\r\ntwo!");
             assert_eq!((chunks.has_ended(), &*rest), (Ok(true), &b"more"[..]));
@@ -166,7 +165,7 @@ mod tests {
 
     #[test]
     fn rejects_invalid_chunks() {
-        let endless = format!("1;{}", "x".repeat(MAX_TEXT));
+        let endless = format!("1;{}", "x".repeat(MAX_FRAMING_BYTES));
         for stream in [
             "\r\n\r\n",
             ";a\r\n",
@@ -181,7 +180,7 @@ mod tests {
             &endless,
         ] {
             for size in [1, stream.len()] {
-                let mut chunks = Chunks::default();
+                let mut chunks = ChunkedDecoder::default();
                 decode(&mut chunks, stream.as_bytes(), size);
                 assert!(chunks.has_ended().is_err(), "{stream:?}");
             }

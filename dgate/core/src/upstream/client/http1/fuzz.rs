@@ -1,6 +1,6 @@
-//! The fuzz target for the responses of upstreams: heads, framing and chunks.
+//! Fuzz target for HTTP/1.1 response parsing: heads, body framing and chunked decoding.
 
-use super::chunks::Chunks;
+use super::chunks::ChunkedDecoder;
 use super::head::{Framing, HeadReader, framing};
 use crate::fuzz::{FuzzTarget, cuts, find};
 use bytes::Bytes;
@@ -47,7 +47,7 @@ fn check(input: &[u8]) {
     check_round_trip(&others[1]);
 }
 
-/// The heads up to the final one, and the bytes behind that.
+/// Parses heads up to and including the final response, and returns them with the remaining bytes.
 fn heads(reads: &[&[u8]]) -> (Vec<Response<()>>, Option<Vec<u8>>) {
     let mut reader = HeadReader::default();
     let mut found = Vec::new();
@@ -85,7 +85,7 @@ fn parts(heads: &[Response<()>]) -> Vec<(StatusCode, Version, Option<&ReasonPhra
     .collect()
 }
 
-/// The framing follows RFC 9112 §6.3, and a connection is reused only if the end of the body is certain.
+/// Checks that the framing follows RFC 9112 §6.3 and that a connection is reused only if the body length is unambiguous.
 fn check_framing(head: &Response<()>) {
     let list = |name| -> Vec<String> {
         let values = head.headers().get_all(name).iter();
@@ -112,7 +112,7 @@ fn check_framing(head: &Response<()>) {
             let is_same = |text: &String| !text.starts_with('+') && text.parse() == Ok(length);
             assert!(!coded && !lengths.is_empty() && lengths.iter().all(is_same));
         }
-        Framing::Chunks => {
+        Framing::Chunked => {
             assert!(coded && head.version() == Version::HTTP_11);
             assert!(!reused || lengths.is_empty());
         }
@@ -127,12 +127,12 @@ type Trailers = Result<Option<HeaderMap>, String>;
 struct Decoded {
     data: Vec<u8>,
     ended: Result<bool, &'static str>,
-    /// The trailers and the bytes behind them, if the body has ended.
+    /// The trailers and the bytes that follow them, if the body has ended.
     end: Option<(Trailers, Vec<u8>)>,
 }
 
 fn decode(reads: &[&[u8]]) -> Decoded {
-    let mut chunks = Chunks::default();
+    let mut chunks = ChunkedDecoder::default();
     let mut data = Vec::new();
     let mut rest = Vec::new();
     for read in reads {
@@ -152,13 +152,13 @@ fn check_chunks(body: &[u8]) {
         assert_eq!(other, whole);
     }
     let mut data = Vec::new();
-    let rest = model(body, &mut data);
+    let rest = reference_decode(body, &mut data);
     assert_eq!(whole.data, data);
     assert_eq!(whole.end.as_ref().map(|(_, rest)| &rest[..]), rest);
 }
 
-/// Decodes a body as in RFC 9112 §7.1. Returns the bytes behind it if it is valid and complete.
-fn model<'a>(mut body: &'a [u8], data: &mut Vec<u8>) -> Option<&'a [u8]> {
+/// A reference decoder for RFC 9112 §7.1. Returns the bytes that follow a valid, complete body.
+fn reference_decode<'a>(mut body: &'a [u8], data: &mut Vec<u8>) -> Option<&'a [u8]> {
     let line = |body: &mut &'a [u8]| {
         let (line, rest) = body.split_at(find(body, b"\n")? + 1);
         *body = rest;
@@ -182,7 +182,7 @@ fn model<'a>(mut body: &'a [u8], data: &mut Vec<u8>) -> Option<&'a [u8]> {
     }
 }
 
-/// Any data can be sent as chunks.
+/// Checks that arbitrary data survives chunked encoding and decoding.
 fn check_round_trip(chunks: &[&[u8]]) {
     let mut body = Vec::new();
     for chunk in chunks.iter().chain([&&b""[..]]) {

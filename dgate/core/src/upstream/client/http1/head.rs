@@ -1,4 +1,4 @@
-//! Parses the head of a response, and finds out how its body ends (RFC 9112 §6.3).
+//! Parses HTTP/1.1 response heads and determines the body framing (RFC 9112 §6.3).
 
 use crate::body::BoxError;
 use crate::buffer::parse_length;
@@ -12,19 +12,19 @@ use hyper::ext::ReasonPhrase;
 use std::mem::MaybeUninit;
 
 /// Number of header lines that are parsed without an allocation.
-const USUAL_HEADERS: usize = 100;
+const INLINE_HEADERS: usize = 100;
 /// Maximum number of header lines.
 pub(super) const MAX_HEADERS: usize = 4096;
 
-/// How a body ends.
+/// How the end of a body is delimited.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Framing {
     Length(u64),
-    Chunks,
+    Chunked,
     Close,
 }
 
-/// Collects a head from the bytes of a connection.
+/// An incremental parser for response heads.
 pub(super) struct HeadReader {
     /// Maximum size of the head.
     max_size: usize,
@@ -44,7 +44,7 @@ impl HeadReader {
         Self { max_size, partial }
     }
 
-    /// Takes the next head from `input`, and leaves the bytes behind it there. `None` if it needs more input.
+    /// Parses the next head, leaving any following bytes in `input`. Returns `None` if more input is needed.
     pub(super) fn read(
         &mut self,
         input: &mut Bytes,
@@ -61,7 +61,7 @@ impl HeadReader {
             }
             *input = std::mem::take(&mut self.partial).into();
         }
-        let mut lines = [const { MaybeUninit::uninit() }; USUAL_HEADERS];
+        let mut lines = [const { MaybeUninit::uninit() }; INLINE_HEADERS];
         let parsed = parse(input, &mut lines, false)?;
         match parsed {
             Some((head, length)) if length <= self.max_size => {
@@ -95,7 +95,7 @@ fn invalid_value(input: &[u8]) -> BoxError {
     httparse::Error::HeaderValue.into()
 }
 
-/// The head with its length in bytes, if it is complete. Folded lines are rare, so only a second attempt accepts them.
+/// Returns the head and its length in bytes, or `None` if it is incomplete. Obsolete line folding is rare, so it is enabled only after a first parse fails.
 fn parse<'a>(
     input: &'a Bytes,
     lines: &mut [MaybeUninit<Header<'a>>],
@@ -145,7 +145,7 @@ pub(super) fn header_map(
     lines: &[Header<'_>],
     version: Version,
 ) -> Result<HeaderMap, BoxError> {
-    // With room for `Via`.
+    // Reserve an extra entry for `Via`.
     let mut map = HeaderMap::try_with_capacity(lines.len() + 1)?;
     for line in lines {
         let name = headers::name(line.name)?;
@@ -169,7 +169,7 @@ fn unfolded(value: &[u8]) -> Vec<u8> {
     lines.collect::<Vec<_>>().join(&b' ')
 }
 
-/// The framing of a final response, and whether the connection may be used again after it.
+/// Returns a final response's framing and whether the connection can be reused.
 pub(super) fn framing(
     head: &http::Response<()>,
     method: &Method,
@@ -195,7 +195,7 @@ pub(super) fn framing(
                     length = declared;
                 }
             }
-            // `forward::response` rejects all codings but `chunked`.
+            // `hop::process_response` rejects all codings except `chunked`.
             header::TRANSFER_ENCODING => codings += 1,
             _ => {}
         }
@@ -203,7 +203,7 @@ pub(super) fn framing(
     let status = head.status();
     let max_codings = if is_http_10 { 0 } else { 1 };
     let (framing, has_clear_end) = match length {
-        // Some upstreams announce a body with 204, and send it.
+        // Some upstreams send a body with a 204, so the connection is reusable only if none is declared.
         _ if status == StatusCode::NO_CONTENT => (
             Framing::Length(0),
             codings == 0 && !has_invalid_length && length <= Some(0),
@@ -213,7 +213,7 @@ pub(super) fn framing(
         }
         _ if method == Method::CONNECT && status.is_success() => (Framing::Length(0), false),
         _ if codings > max_codings => return Err("invalid Transfer-Encoding header".into()),
-        _ if codings == 1 => (Framing::Chunks, length.is_none() && !has_invalid_length),
+        _ if codings == 1 => (Framing::Chunked, length.is_none() && !has_invalid_length),
         _ if has_invalid_length => return Err("invalid Content-Length header".into()),
         Some(length) => (Framing::Length(length), true),
         None => (Framing::Close, false),
@@ -243,7 +243,7 @@ mod tests {
 
     #[test]
     fn finds_the_end_of_a_body() {
-        use Framing::{Chunks, Close, Length};
+        use Framing::{Chunked, Close, Length};
         for (head, expected) in [
             ("1.1 200 OK\nContent-Length: 007", Some((Length(7), true))),
             (
@@ -259,7 +259,7 @@ mod tests {
             ("1.1 304 No\nContent-Length: 9", Some((Length(0), true))),
             (
                 "1.1 200 OK\nContent-Length: 1\nTransfer-Encoding: chunked",
-                Some((Chunks, false)),
+                Some((Chunked, false)),
             ),
             ("1.0 200 OK\nTransfer-Encoding: chunked", None),
             ("1.1 200 OK\nContent-Length: +1", None),

@@ -1,7 +1,6 @@
 //! The HTTP/1.1 client. `httparse` parses the heads, and this module frames the messages.
 //!
-//! A connection has no task and no buffers. The task of the request polls it: first [`send`] until the response head
-//! has arrived, then the response body. The rest of the request body is written meanwhile.
+//! A connection has no task or permanent buffers of its own. The request's task drives it, first through [`send`] until the response head arrives, and then through the response body. Both also write any remaining request body.
 
 mod body;
 mod chunks;
@@ -11,11 +10,11 @@ mod head;
 mod request;
 
 use super::connect::Stream;
-use super::early::{self, HeldResponseEnd, Unsent};
-use super::outgoing::Outgoing;
-use super::owned::{Owner, asks_for_login};
+use super::connection_auth::{Owner, is_connection_auth_challenge};
+use super::early_response::{self, HeldResponseEnd, PendingUpload};
+use super::outgoing::OutgoingRequest;
 use super::pool::{self, Reusable};
-use super::transfer::{Failure, HeadReceived, Transfer, UpstreamReply};
+use super::transfer::{Failure, HeadReceived, TransferContext, UpstreamReply};
 use crate::body::{Body, BoxError};
 use crate::buffer::{self, ReadSize};
 use crate::error::{Error, ErrorKind};
@@ -25,7 +24,7 @@ use bytes::Bytes;
 use head::HeadReader;
 use http::StatusCode;
 use http_body::Frame;
-use request::{SendError, Sending};
+use request::{RequestWriter, SendError};
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
@@ -35,29 +34,28 @@ use std::time::Duration;
 use tokio::io::AsyncWrite;
 use tokio::time::Instant;
 
-type Pools = pool::Pools<H1>;
+type Pools = pool::Pools<Http1Connection>;
 
 /// An HTTP/1.1 connection.
-pub(super) struct H1 {
+pub(super) struct Http1Connection {
     stream: Stream,
     /// Set until the whole request is written.
-    sending: Option<Sending>,
-    /// The error of a write. An upstream may have responded before it closed the connection, so reading goes on.
+    writer: Option<RequestWriter>,
+    /// A deferred write error. Reading continues because the upstream may have responded before closing the connection.
     write_error: Option<io::Error>,
     /// Bytes that were read, but not used yet.
     unread: Bytes,
     pub(super) owner: Owner,
-    /// Since when it is idle.
     idle_since: Instant,
-    /// Set while an accepted upload waits for the upstream.
+    /// Tracks TCP acknowledgements while an accepted upload is blocked on the upstream.
     acknowledged: Option<Box<Watch>>,
 }
 
-impl H1 {
+impl Http1Connection {
     pub(super) fn new(stream: Stream) -> Box<Self> {
         Box::new(Self {
             stream,
-            sending: None,
+            writer: None,
             write_error: None,
             unread: Bytes::new(),
             owner: Owner::Anyone,
@@ -72,11 +70,11 @@ impl H1 {
         let reset = |error| Error::new(ErrorKind::UpstreamReset).with_cause(error);
         if self.unread.is_empty()
             && self.write_error.is_none()
-            && let Some(sending) = &mut self.sending
+            && let Some(writer) = &mut self.writer
         {
-            match sending.poll(&mut self.stream, cx) {
+            match writer.poll(&mut self.stream, cx) {
                 Poll::Pending => {}
-                Poll::Ready(Ok(())) => self.sending = None,
+                Poll::Ready(Ok(())) => self.writer = None,
                 Poll::Ready(Err(SendError::Body(error))) => return Poll::Ready(Err(error)),
                 Poll::Ready(Err(SendError::Connection(error))) if is_disconnect(&error) => {
                     self.write_error = Some(error)
@@ -105,10 +103,10 @@ impl H1 {
 
     /// Whether more of the request can be written.
     fn is_sending(&self) -> bool {
-        self.sending.is_some() && self.write_error.is_none()
+        self.writer.is_some() && self.write_error.is_none()
     }
 
-    /// [Finishes an upload](early) after its response, whose `last` frame waits for it.
+    /// [Finishes the upload](early_response) in the background and holds back the `last` response frame in the meantime.
     #[cold]
     fn finish(
         mut self: Box<Self>,
@@ -118,24 +116,24 @@ impl H1 {
     ) -> Box<HeldResponseEnd> {
         let (hold, held) = HeldResponseEnd::new(last);
         tokio::spawn(async move {
-            // Kept until the connection is in the pool, where the client's next request finds it.
+            // Release the frame only after pooling the connection, so that the client's next request can reuse it.
             let mut hold = Some(hold);
-            early::finish(&mut *self, &mut hold, idle).await;
+            early_response::finish(&mut *self, &mut hold, idle).await;
             self.release(&pools, Instant::now());
         });
         held
     }
 
-    /// Returns the connection to the pool after a response, if both messages are complete and nothing has followed.
+    /// Returns the connection to the pool if the request was fully written and no extra bytes followed the response.
     fn release(mut self: Box<Self>, pools: &Arc<Pools>, now: Instant) {
-        if self.sending.is_some() || !std::mem::take(&mut self.unread).is_empty() {
+        if self.writer.is_some() || !std::mem::take(&mut self.unread).is_empty() {
             return;
         }
         if pools.limits.max_idle == 0 && matches!(self.owner, Owner::Anyone) {
             self.owner = Owner::Nobody;
         }
         match self.owner {
-            // TLS servers log an error if a connection ends without an alert.
+            // TLS servers log an error if a connection ends without `close_notify`.
             Owner::Nobody => drop(
                 Pin::new(&mut self.stream).poll_shutdown(&mut Context::from_waker(Waker::noop())),
             ),
@@ -144,9 +142,9 @@ impl H1 {
     }
 }
 
-impl Reusable for H1 {
+impl Reusable for Http1Connection {
     fn is_usable(&mut self, checks_socket: bool) -> bool {
-        self.stream.is_silent() && !(checks_socket && self.stream.is_closed())
+        self.stream.has_nothing_to_read() && !(checks_socket && self.stream.is_closed())
     }
 
     fn owner(&self) -> &Owner {
@@ -158,18 +156,22 @@ impl Reusable for H1 {
     }
 }
 
-impl Unsent for H1 {
+impl PendingUpload for Http1Connection {
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if let Some(sending) = &mut self.sending
-            && ready!(sending.poll(&mut self.stream, cx)).is_ok()
+        if let Some(writer) = &mut self.writer
+            && ready!(writer.poll(&mut self.stream, cx)).is_ok()
         {
-            self.sending = None;
+            self.writer = None;
         }
         Poll::Ready(())
     }
 
-    fn has_moved(&mut self) -> bool {
-        if self.sending.as_mut().is_some_and(Sending::has_moved) {
+    fn take_progress(&mut self) -> bool {
+        if self
+            .writer
+            .as_mut()
+            .is_some_and(RequestWriter::take_progress)
+        {
             return true;
         }
         // A socket accepts writes only after a third of its buffer is free, which can take a slow reader a minute.
@@ -183,11 +185,11 @@ impl Unsent for H1 {
     }
 
     fn is_blocked(&self) -> bool {
-        self.sending.as_ref().is_some_and(Sending::is_blocked)
+        self.writer.as_ref().is_some_and(RequestWriter::is_blocked)
     }
 
     fn namespace(&self) -> Option<&str> {
-        self.sending.as_ref()?.namespace.as_deref()
+        self.writer.as_ref()?.namespace.as_deref()
     }
 }
 
@@ -208,16 +210,16 @@ fn is_disconnect(error: &io::Error) -> bool {
 
 /// Sends a request, and waits for the head of the final response.
 pub(super) fn send<'a>(
-    mut h1: Box<H1>,
-    head: &Outgoing,
+    mut h1: Box<Http1Connection>,
+    head: &OutgoingRequest,
     body: Body,
     case: HeaderCase,
     pools: &'a Arc<Pools>,
-    transfer: Transfer<'a>,
+    transfer: TransferContext<'a>,
 ) -> impl Future<Output = Result<UpstreamReply, Failure>> + Send + use<'a> {
     let title_case = case == HeaderCase::Title;
     let has_body = !http_body::Body::is_end_stream(&body);
-    h1.sending = Some(Sending::new(head, body, title_case));
+    h1.writer = Some(RequestWriter::new(head, body, title_case));
     let method = head.method.clone();
     let invalid = |cause: BoxError| Error::new(ErrorKind::UpstreamProtocol).with_cause(cause);
     async move {
@@ -229,7 +231,7 @@ pub(super) fn send<'a>(
                     Poll::Ready(true) => {}
                     Poll::Ready(false) => break,
                     Poll::Pending => {
-                        if h1.sending.is_none() {
+                        if h1.writer.is_none() {
                             transfer.note_awaiting_response(&mut has_waited);
                         }
                         return Poll::Pending;
@@ -247,7 +249,7 @@ pub(super) fn send<'a>(
         });
         let head = head.await.map_err(Failure::Failed)?;
         if head.status() == StatusCode::SWITCHING_PROTOCOLS {
-            if h1.sending.is_some() {
+            if h1.writer.is_some() {
                 return Err(Failure::Failed(invalid(
                     "101 before the end of the request".into(),
                 )));
@@ -262,14 +264,14 @@ pub(super) fn send<'a>(
             head::framing(&head, &method).map_err(|e| Failure::Failed(invalid(e)))?;
         if !reusable {
             h1.owner = Owner::Nobody;
-        } else if asks_for_login(head.status(), head.headers()) {
+        } else if is_connection_auth_challenge(head.status(), head.headers()) {
             h1.owner = Owner::client(transfer.client);
         }
         let now = Instant::now();
         let accepted = head.status().is_success();
-        if accepted && let Some(sending) = &mut h1.sending {
-            sending.awaited = transfer.client.and_then(|client| client.shutdown_guard());
-            sending.namespace = transfer.namespace();
+        if accepted && let Some(writer) = &mut h1.writer {
+            writer.shutdown_guard = transfer.client.and_then(|client| client.shutdown_guard());
+            writer.namespace = transfer.namespace();
         }
         if accepted
             && h1.is_sending()
@@ -281,14 +283,14 @@ pub(super) fn send<'a>(
             let last = poll_fn(|cx| held.poll(cx)).await;
             let data = last.and_then(|last| last.into_data().ok());
             let body = data.map_or_else(Body::empty, Body::from);
-            return Ok(UpstreamReply::Answer(
+            return Ok(UpstreamReply::Response(
                 head.map(|()| body),
                 HeadReceived::with_whole_body(now),
             ));
         }
         let refused = has_body && !accepted;
         let (body, received) = body::new(h1, framing, refused, pools, &transfer, now);
-        Ok(UpstreamReply::Answer(head.map(|()| body), received))
+        Ok(UpstreamReply::Response(head.map(|()| body), received))
     }
 }
 

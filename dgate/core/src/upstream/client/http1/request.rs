@@ -1,8 +1,8 @@
-//! Writes a request. Only this file decides how the body is framed, so the head and the body cannot disagree.
+//! Serializes and writes HTTP/1.1 requests. Body framing is decided only here, so the framing headers always match the body.
 
 use super::super::connect::Stream;
-use super::super::outgoing::Outgoing;
-use super::super::transfer::{BodyError, from_body};
+use super::super::outgoing::OutgoingRequest;
+use super::super::transfer::{BodyError, request_body_error};
 use crate::body::Body;
 use crate::buffer::put_header;
 use crate::error::{Error, ErrorKind};
@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::io::AsyncWrite;
 
-/// Number of writes after which other tasks get their turn.
+/// The number of writes after which the task yields.
 const MAX_WRITES_PER_POLL: usize = 64;
 
 /// Fields that must not be trailers (RFC 9110 §6.5.1).
@@ -35,22 +35,22 @@ const FORBIDDEN_TRAILERS: [&str; 12] = [
     "transfer-encoding",
 ];
 
-/// The part of a request that is not written yet.
-pub(super) struct Sending {
+/// Writes one request and tracks the part that remains unsent.
+pub(super) struct RequestWriter {
     /// The head or the size of a chunk. It is written first, then `data`, then `suffix`.
     prefix: Vec<u8>,
     data: Bytes,
     suffix: &'static [u8],
-    /// `None` after its last frame.
+    /// `None` once the last frame has been read.
     body: Option<Body>,
-    /// The rest of the announced length. `None` for chunks.
+    /// The bytes remaining of the declared `Content-Length`, or `None` for a chunked body.
     remaining: Option<u64>,
-    /// The trailers that the head has announced. Others are dropped.
+    /// The names declared in the `Trailer` header. Other trailers are dropped.
     trailers: Vec<HeaderName>,
     has_written: bool,
-    /// Set if the upstream has accepted the request early. A shutdown waits for it.
-    pub(super) awaited: Option<Box<dyn Send>>,
-    /// Set with `awaited`, for the log.
+    /// Delays a graceful shutdown while the upload continues after a 2xx response.
+    pub(super) shutdown_guard: Option<Box<dyn Send>>,
+    /// The namespace for logging a stalled upload. Set together with `shutdown_guard`.
     pub(super) namespace: Option<Arc<str>>,
 }
 
@@ -60,9 +60,9 @@ pub(super) enum SendError {
     Connection(io::Error),
 }
 
-impl Sending {
+impl RequestWriter {
     /// With `title_case`, header names are written like `Content-Type`.
-    pub(super) fn new(head: &Outgoing, body: Body, title_case: bool) -> Self {
+    pub(super) fn new(head: &OutgoingRequest, body: Body, title_case: bool) -> Self {
         let remaining = if body.is_end_stream() {
             Some(0)
         } else {
@@ -109,17 +109,17 @@ impl Sending {
             remaining,
             trailers,
             has_written: false,
-            awaited: None,
+            shutdown_guard: None,
             namespace: None,
         }
     }
 
     /// Whether bytes were written since the last call.
-    pub(super) fn has_moved(&mut self) -> bool {
+    pub(super) fn take_progress(&mut self) -> bool {
         std::mem::take(&mut self.has_written)
     }
 
-    /// Whether bytes wait for the connection.
+    /// Returns whether buffered bytes are waiting to be written.
     pub(super) fn is_blocked(&self) -> bool {
         !(self.prefix.is_empty() && self.data.is_empty() && self.suffix.is_empty())
     }
@@ -138,7 +138,7 @@ impl Sending {
                 && let Some(body) = &mut self.body
             {
                 match Pin::new(body).poll_frame(cx) {
-                    Poll::Ready(frame) => self.take(frame).map_err(SendError::Body)?,
+                    Poll::Ready(frame) => self.queue_frame(frame).map_err(SendError::Body)?,
                     Poll::Pending => is_body_pending = true,
                 }
             }
@@ -184,11 +184,14 @@ impl Sending {
         self.suffix = &self.suffix[written..];
     }
 
-    /// Prepares the next frame of the body, or its end.
-    fn take(&mut self, frame: Option<Result<Frame<Bytes>, axum_core::Error>>) -> Result<(), Error> {
+    /// Encodes the next body frame, or the end of the body if `frame` is `None`.
+    fn queue_frame(
+        &mut self,
+        frame: Option<Result<Frame<Bytes>, axum_core::Error>>,
+    ) -> Result<(), Error> {
         let frame = frame
             .transpose()
-            .map_err(|error| from_body(BodyError::classify(&error), error))?;
+            .map_err(|error| request_body_error(BodyError::classify(&error), error))?;
         match (frame.map(Frame::into_data), self.remaining) {
             (Some(Ok(data)), _) if data.is_empty() => {}
             (Some(Ok(data)), Some(remaining)) if data.len() as u64 <= remaining => {

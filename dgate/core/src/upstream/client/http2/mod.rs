@@ -1,13 +1,11 @@
-//! HTTP/2 connections to an endpoint. The requests of one worker share them.
+//! A per-worker pool of multiplexed HTTP/2 connections to one endpoint.
 //!
-//! A request takes a [`Slot`] on the first connection that has room for another stream. The upstream sets the number
-//! of streams. If no connection has room, a new one is opened. Requests that arrive in the meantime wait for the same
-//! one, as many as will fit on it, and fail with it. A connection is ready when the upstream's `SETTINGS` have arrived,
+//! A request takes a [`Slot`] on the first connection that is below the upstream's concurrent stream limit. If all are full, a new connection is opened. Requests that arrive in the meantime wait for that connection, up to its expected stream limit, and fail if it fails. A connection is ready when the upstream's `SETTINGS` have arrived,
 //! as in gRPC. Before that, it is unknown whether the upstream speaks HTTP/2 and how many streams it accepts.
 //!
-//! A request that could harm the others [takes a whole connection](sharing) while it lasts.
+//! A request that could disrupt other streams [uses a connection exclusively](sharing).
 //!
-//! Each connection is a task. It ends when the upstream closes it, or when neither the [`Connections`] nor a request
+//! Each connection runs in its own task. It ends when the upstream closes it, or when neither the [`Connections`] nor a request
 //! uses it.
 
 mod replay;
@@ -36,7 +34,7 @@ use tokio::time::Instant;
 pub(super) use sharing::Sharing;
 pub(super) use stream::send;
 
-/// Buffer for a response whose client does not read. Enough for 20 MB/s at a round-trip time of 50 ms.
+/// The receive window per stream, which bounds buffering for a slow client. Enough for 20 MB/s at a round-trip time of 50 ms.
 const STREAM_WINDOW: u32 = 1024 * 1024;
 /// Total buffer for all responses of a connection. It is so large that only the limit per stream applies. Otherwise, a
 /// few clients that do not read could block the responses of all others. Go uses the same value.
@@ -46,17 +44,17 @@ const SEND_BUFFER: usize = 128 * 1024;
 /// Number of streams with a protocol error after which a connection ends. The limit stops a flood (RUSTSEC-2024-0003).
 /// It counts for the life of a connection that all clients share, so it is above h2's own 1,024.
 const MAX_BROKEN_STREAMS: usize = 16 * 1024;
-/// Number of cancelled or failed streams after which a connection gets no further requests. Servers take many resets for a
+/// Number of cancelled or failed streams after which a connection is retired. Servers treat many resets as a
 /// flood and close the connection: Netty at 200 in 30 s, and nghttp2 at 1,000.
 const MAX_UNFINISHED_STREAMS: usize = 100;
-/// h2 closes the connection for a response head a little above its limit. Its limit is therefore this multiple of ours.
+/// h2 closes the whole connection when a response head slightly exceeds its limit, so that limit is set to this multiple of the configured one.
 const HEAD_TOLERANCE: usize = 4;
-/// The value of [`Usage::streams`] while one request has the whole connection.
+/// The value of [`ConnectionUsage::streams`] while one request uses the connection exclusively.
 const ALL_STREAMS: usize = usize::MAX;
-/// The assumed number of streams before an upstream has set one (RFC 9113 §6.5.2 recommends at least 100).
+/// The stream limit assumed until the upstream announces one (RFC 9113 §6.5.2 recommends at least 100).
 const DEFAULT_MAX_STREAMS: usize = 100;
 
-/// The HTTP/2 connections of a worker to an endpoint.
+/// One worker's HTTP/2 connections to an endpoint.
 pub(super) struct Connections(Mutex<ConnectionList>);
 
 #[derive(Default)]
@@ -66,9 +64,9 @@ struct ConnectionList {
     /// Oldest first. The oldest connection is filled first, so that additional connections become idle after a burst.
     open: Vec<PooledConnection>,
     opening: Option<Opening>,
-    /// The number of streams that the last connection accepted.
+    /// The concurrent stream limit of the most recent connection.
     streams: Option<usize>,
-    /// Whether the last connection used HTTP/1.1, so that requests do not wait for each other's connections.
+    /// Whether the most recent connection negotiated HTTP/1.1, in which case each request opens its own.
     http1: bool,
 }
 
@@ -92,45 +90,45 @@ enum Opened {
     Http2(Connection),
     /// ALPN has chosen HTTP/1.1. The first request that takes the connection gets it.
     Http1(Arc<Mutex<Option<Stream>>>),
-    Declined,
+    Http1Required,
 }
 
-/// What a request needs of its connection.
+/// A request's constraints on the connection that it uses.
 #[derive(Clone, Copy)]
-pub(super) struct Needs {
+pub(super) struct ConnectionRequirements {
     pub(super) reuse: Reuse,
     pub(super) sharing: Sharing,
 }
 
-/// Which connection a request accepts.
+/// Whether a request may reuse an existing connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reuse {
     Any,
     /// A new connection, which other requests may share.
     New,
     /// A new connection on which this is the first request.
-    Alone,
+    Dedicated,
 }
 
 impl Reuse {
-    /// What to try if the connection has ended before the response. `None` if there is nothing left to try.
+    /// Returns the next stricter mode to try after a connection closed without a response, if any.
     pub(super) fn next(self) -> Option<Self> {
         match self {
             Self::Any => Some(Self::New),
             // Some upstreams close each connection after one request, and all other requests on it fail.
-            Self::New => Some(Self::Alone),
-            Self::Alone => None,
+            Self::New => Some(Self::Dedicated),
+            Self::Dedicated => None,
         }
     }
 }
 
-/// The result if no open connection has room.
+/// The result of protocol negotiation on a new connection.
 pub(super) enum Negotiated {
     Http2(Slot),
     /// A new HTTP/1.1 connection.
     Http1(Stream),
     /// The upstream requires HTTP/1.1, although it negotiated HTTP/2.
-    Declined,
+    Http1Required,
 }
 
 impl Connections {
@@ -163,11 +161,11 @@ impl Connections {
     /// connect ends after `limit`, so that new requests do not keep a hanging attempt alive.
     ///
     /// # Errors
-    /// The error of the connection for which this request has waited.
+    /// Fails if the awaited connection cannot be established.
     pub(super) async fn open<F>(
         self: &Arc<Self>,
         limit: Option<Duration>,
-        Needs { reuse, sharing }: Needs,
+        ConnectionRequirements { reuse, sharing }: ConnectionRequirements,
         stage: &OpeningStage,
         connect: impl Fn() -> F,
     ) -> Result<Negotiated, Error>
@@ -175,16 +173,16 @@ impl Connections {
         F: Future<Output = Result<(Stream, bool), BoxError>> + Send + 'static,
     {
         loop {
-            // In the meantime, another connection may have been opened or have got room.
+            // Another connection may have opened or freed a slot in the meantime.
             if reuse == Reuse::Any
                 && let Some(slot) = self.slot(sharing)
             {
                 return Ok(Negotiated::Http2(slot));
             }
-            let alone =
-                reuse == Reuse::Alone || sharing == Sharing::Exclusive || self.0.lock().http1;
-            let opened = if alone {
-                // Boxed, so that requests which wait for any other connection need no room for it.
+            let dedicated =
+                reuse == Reuse::Dedicated || sharing == Sharing::Exclusive || self.0.lock().http1;
+            let opened = if dedicated {
+                // Boxed to keep this future small when the branch is not taken.
                 Box::pin(self.clone().establish(limit, connect())).await
             } else {
                 self.join(limit, stage, &connect).await
@@ -204,7 +202,7 @@ impl Connections {
                         return Ok(Negotiated::Http1(stream));
                     }
                 }
-                Opened::Declined => return Ok(Negotiated::Declined),
+                Opened::Http1Required => return Ok(Negotiated::Http1Required),
             }
         }
     }
@@ -227,7 +225,7 @@ impl Connections {
         self.0.lock().open.is_empty()
     }
 
-    /// Joins the connection that is being opened, if it will have room. Otherwise opens another one.
+    /// Waits for the connection that is being opened if it is expected to have a free slot, and otherwise opens another.
     fn join<F>(
         self: &Arc<Self>,
         limit: Option<Duration>,
@@ -270,7 +268,7 @@ impl Connections {
             }
             match Box::pin(Connection::new(stream, max_head)).await {
                 Ok(connection) => Ok(Opened::Http2(connection)),
-                Err(error) if requires_http1(&error) => Ok(Opened::Declined),
+                Err(error) if requires_http1(&error) => Ok(Opened::Http1Required),
                 Err(error) => Err(error),
             }
         };
@@ -300,7 +298,7 @@ fn requires_http1(error: &BoxError) -> bool {
     error.and_then(h2::Error::reason) == Some(Reason::HTTP_1_1_REQUIRED)
 }
 
-/// A copy of an error for another request.
+/// Copies a shared connection error for one of the waiting requests.
 fn copy_error(error: &Error) -> Error {
     let copy = Error::new(error.kind());
     match error.cause_text() {
@@ -309,31 +307,31 @@ fn copy_error(error: &Error) -> Error {
     }
 }
 
-/// A connection whose number of streams is known. Cloning costs two reference counts.
+/// A handle to a connection whose stream limit is known. Cloning increments two reference counts.
 #[derive(Clone)]
 struct Connection {
     send: SendRequest<Bytes>,
-    used: Arc<Usage>,
+    used: Arc<ConnectionUsage>,
     /// Maximum size of response headers.
     max_head: usize,
 }
 
 #[derive(Default)]
-struct Usage {
+struct ConnectionUsage {
     /// Number of slots taken.
     streams: AtomicUsize,
     /// Whether a request on this connection got a response.
-    answered: AtomicBool,
+    has_response: AtomicBool,
     /// Number of streams that ended before their response was complete.
     unfinished: AtomicUsize,
-    /// Whether the connection only finishes the requests that it has.
+    /// Whether the connection is draining and accepts no new requests.
     is_retired: AtomicBool,
-    /// Whether the log has said that a request has lost its trailers.
+    /// Whether the warning about dropped trailers has been logged.
     has_dropped_trailers: AtomicBool,
 }
 
-impl Usage {
-    /// Keeps further requests away from a request that is about to send trailers. Returns false if it has neighbours already.
+impl ConnectionUsage {
+    /// Reserves the connection for a request that is about to send trailers. Returns false if other streams are active.
     #[cold]
     fn reserve_for_trailers(&self) -> bool {
         match self.streams.load(Relaxed) {
@@ -355,13 +353,13 @@ impl Usage {
 }
 
 impl Connection {
-    /// Does the handshake and waits for the settings of the upstream.
+    /// Performs the handshake and waits for the upstream's `SETTINGS`.
     async fn new(stream: Stream, max_head: usize) -> Result<Self, BoxError> {
         let stream = TolerantStream::to_server(stream.prepare_for_sharing()?);
-        // Three settings keep h2's values. Frames of 16 KiB let streams take turns, and a header table of 4 KiB is what
+        // Three settings keep h2's defaults. Frames of 16 KiB interleave streams fairly, and a header table of 4 KiB is what
         // all servers expect. Small unread frames may take as much memory as half the connection's window.
         let (send, mut task) = Builder::new()
-            // Clients cannot get pushed responses.
+            // Pushed responses cannot be forwarded to clients.
             .enable_push(false)
             .initial_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
@@ -370,7 +368,7 @@ impl Connection {
             .reset_stream_duration(RESET_MEMORY)
             .max_concurrent_reset_streams(RESET_STREAMS)
             .max_local_error_reset_streams(Some(MAX_BROKEN_STREAMS))
-            // The first room shows that the settings have arrived.
+            // Start at 0 so that a nonzero limit signals that `SETTINGS` has arrived.
             .initial_max_send_streams(0)
             .handshake(stream)
             .await?;
@@ -428,7 +426,7 @@ impl Connection {
     }
 }
 
-/// Room for one request on a connection. It is free again when the value is dropped.
+/// A reservation for one stream on a connection, released on drop.
 pub(super) struct Slot {
     connection: Connection,
     sharing: Sharing,

@@ -1,7 +1,6 @@
-//! Keeps the start of a request body, so that a request which the upstream has not processed can be sent again.
+//! Buffers the start of a request body so that it can be resent if the upstream refuses the HTTP/2 stream.
 //!
-//! An upstream that refuses a stream never enlarges its window. So it gets at most its first window, which is 64 KiB for most
-//! servers and 1 MiB for some. The refusal crosses the request on the wire, so a large copy is needed only briefly.
+//! An upstream never extends the flow control window of a refused stream, so at most the initial window is sent: 64 KiB for most servers and 1 MiB for some. The refusal arrives within a round trip, so a large buffer is needed only briefly.
 
 use crate::body::{Body, size_with};
 use bytes::Bytes;
@@ -12,24 +11,24 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::{Sleep, sleep};
 
-/// The data is kept until the response if the upstream has had room for at most this many bytes.
+/// Up to this many sent bytes are buffered until the response arrives.
 const SMALL_WINDOW: usize = 64 * 1024;
-/// Up to this size, it is kept for [`LARGE_WINDOW_TIME`].
+/// Up to this many sent bytes are buffered for [`LARGE_WINDOW_TIME`].
 const LARGE_WINDOW: usize = 1024 * 1024;
 const LARGE_WINDOW_TIME: Duration = Duration::from_secs(1);
 
-/// The data that was taken from a request body.
+/// The chunks read from a request body so far.
 #[derive(Default)]
-pub(super) struct KeptData {
+pub(super) struct ReplayBuffer {
     chunks: Vec<Bytes>,
-    /// The size of all chunks but the last. The last one is kept whatever its size, because it may still wait for room.
+    /// The size of all chunks except the last, which is retained regardless of its size because it may still be waiting for send capacity.
     earlier_bytes: usize,
     is_discarded: bool,
-    /// Runs while more than [`SMALL_WINDOW`] is kept.
+    /// Runs while more than [`SMALL_WINDOW`] bytes are buffered.
     expiry: Option<Pin<Box<Sleep>>>,
 }
 
-impl KeptData {
+impl ReplayBuffer {
     pub(super) fn push(&mut self, data: &Bytes) {
         if !self.is_discarded {
             self.earlier_bytes += self.chunks.last().map_or(0, Bytes::len);
@@ -37,8 +36,8 @@ impl KeptData {
         }
     }
 
-    /// Records that the upstream has room for a part of the last chunk, and so for all earlier ones.
-    pub(super) fn note_room(&mut self, cx: &mut Context<'_>) {
+    /// Applies the size limits once the upstream has granted capacity for part of the last chunk, and thus for all earlier chunks.
+    pub(super) fn on_capacity_granted(&mut self, cx: &mut Context<'_>) {
         if self.earlier_bytes > LARGE_WINDOW {
             self.discard();
         } else if self.earlier_bytes > SMALL_WINDOW && self.expiry.is_none() {
@@ -47,7 +46,7 @@ impl KeptData {
         }
     }
 
-    /// Discards a large copy when its time is over.
+    /// Discards a large buffer when its timer expires.
     pub(super) fn poll_expiry(&mut self, cx: &mut Context<'_>) {
         if let Some(expiry) = &mut self.expiry
             && expiry.as_mut().poll(cx).is_ready()
@@ -63,7 +62,7 @@ impl KeptData {
         };
     }
 
-    /// The body from its start, if it was kept. `rest` is the part that was not read.
+    /// Rebuilds the full body from the buffer and the unread `rest`. Returns `None` if the buffer was discarded.
     pub(super) fn into_body(self, rest: Option<Body>) -> Option<Body> {
         if self.is_discarded {
             return None;
@@ -78,7 +77,7 @@ impl KeptData {
     }
 }
 
-/// A partly read body, from its start.
+/// A body that yields the buffered chunks and then the unread remainder.
 struct ReplayedBody {
     sent: VecDeque<Bytes>,
     rest: Option<Body>,

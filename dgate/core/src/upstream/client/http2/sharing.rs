@@ -1,22 +1,20 @@
 //! Decides whether a request may share an HTTP/2 connection with the requests of other clients.
 //!
-//! Some requests harm a whole connection. Servers close it for a head above their limits, and nginx also for any trailer. An
-//! upload that the application does not read uses up the window of the connection. Few servers announce their limits, so
-//! the values here are the lowest usual defaults.
+//! Some requests can break a whole connection. Servers close it when headers exceed their limits, and nginx also closes it on any trailer. An upload that the application does not read exhausts the connection's flow control window. Few servers announce their limits, so the thresholds here are the lowest common defaults.
 
 use crate::body::Body;
-use crate::upstream::client::outgoing::Outgoing;
+use crate::upstream::client::outgoing::OutgoingRequest;
 use http::HeaderMap;
 use http::header::TRAILER;
 use http_body::Body as _;
 
-/// The limit of nginx before 1.19.7 for a name or a value, as it is encoded.
+/// The limit on an encoded header name or value in nginx before 1.19.7.
 const MAX_FIELD_BYTES: usize = 4 * 1024;
-/// The limit of Jetty, Netty and Tomcat is 8 KiB. The difference leaves room for the pseudo-headers.
+/// Jetty, Netty and Tomcat allow 8 KiB, of which 256 bytes are reserved here for pseudo-headers.
 const MAX_HEAD_BYTES: usize = 8 * 1024 - 256;
-/// The limit of Tomcat and Envoy is 100, with the pseudo-headers.
+/// Tomcat and Envoy allow 100 fields, including pseudo-headers.
 const MAX_FIELDS: usize = 96;
-/// Half of the smallest window of a connection.
+/// Half of the smallest connection-level flow control window.
 const MAX_BODY_BYTES: u64 = 32 * 1024;
 /// The longest Huffman code of HPACK has 30 bits (RFC 7541, Appendix B).
 const LONGEST_CODE_BYTES: usize = 4;
@@ -31,11 +29,11 @@ pub(in crate::upstream::client) enum Sharing {
 
 impl Sharing {
     pub(in crate::upstream::client) fn for_request(
-        head: &Outgoing,
+        head: &OutgoingRequest,
         body: &Body,
         is_grpc: bool,
     ) -> Self {
-        if is_usual_head(head) && is_usual_body(head, body, is_grpc) {
+        if is_shareable_head(head) && is_shareable_body(head, body, is_grpc) {
             Self::Shared
         } else {
             Self::Exclusive
@@ -51,28 +49,27 @@ pub(super) fn header_list_size(headers: &HeaderMap) -> usize {
         .sum()
 }
 
-fn is_usual_head(head: &Outgoing) -> bool {
+fn is_shareable_head(head: &OutgoingRequest) -> bool {
     let method = head.method.as_str().as_bytes();
     let path = head.path.as_str().as_bytes();
     head.headers.len() <= MAX_FIELDS
         && method.len() + path.len() + header_list_size(&head.headers) <= MAX_HEAD_BYTES
-        && is_usual_text(method)
-        && is_usual_text(path)
-        && head
-            .headers
-            .iter()
-            .all(|(name, value)| is_usual_text(name.as_ref()) && is_usual_text(value.as_bytes()))
+        && is_shareable_field(method)
+        && is_shareable_field(path)
+        && head.headers.iter().all(|(name, value)| {
+            is_shareable_field(name.as_ref()) && is_shareable_field(value.as_bytes())
+        })
 }
 
-fn is_usual_text(text: &[u8]) -> bool {
-    // Spaces around a value are malformed (RFC 9113 §8.2.1), which some servers treat as an error of the connection.
+fn is_shareable_field(text: &[u8]) -> bool {
+    // Surrounding whitespace is malformed (RFC 9113 §8.2.1), which some servers treat as a connection error.
     if text.trim_ascii().len() != text.len() {
         return false;
     }
     text.len() <= MAX_FIELD_BYTES / LONGEST_CODE_BYTES || max_encoded_size(text) <= MAX_FIELD_BYTES
 }
 
-/// h2 always uses the Huffman code, which makes rare characters longer.
+/// Returns an upper bound for the HPACK size. h2 always uses Huffman coding, which expands rare characters.
 fn max_encoded_size(text: &[u8]) -> usize {
     text.iter()
         .map(|byte| match byte {
@@ -83,14 +80,14 @@ fn max_encoded_size(text: &[u8]) -> usize {
         .sum()
 }
 
-fn is_usual_body(head: &Outgoing, body: &Body, is_grpc: bool) -> bool {
+fn is_shareable_body(head: &OutgoingRequest, body: &Body, is_grpc: bool) -> bool {
     if body.is_end_stream() {
         return true;
     }
     if head.headers.contains_key(TRAILER) {
         return false;
     }
-    // No gRPC call has a length, and their servers expect many streams on few connections.
+    // gRPC requests never declare a length, and gRPC servers expect many streams on few connections.
     is_grpc
         || body
             .size_hint()

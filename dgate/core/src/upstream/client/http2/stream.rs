@@ -1,17 +1,20 @@
 //! Sends one request over an HTTP/2 connection and reads the response body.
 //!
-//! The task of the request sends the request body until the response head arrives. The rest, for example of a
+//! The request's own task sends the request body until the response head arrives. The rest, for example of a
 //! bidirectional stream, is sent by another task that ends with the response. A client that does not read the response
-//! therefore does not block its own upload. After a 2xx response, the task [finishes the upload](early).
+//! therefore does not block its own upload. After a 2xx response, the task [finishes the upload](early_response).
 
-use super::replay::KeptData;
+use super::replay::ReplayBuffer;
 use super::sharing::{Sharing, header_list_size};
-use super::{Slot, Usage};
+use super::{ConnectionUsage, Slot};
 use crate::body::{Body, BoxError, Request};
 use crate::error::{Error, ErrorKind};
-use crate::upstream::client::early::{self, HeldResponseEnd, ResponseEndGuard, Unsent};
+use crate::upstream::client::early_response::{
+    self, HeldResponseEnd, PendingUpload, ResponseEndGuard,
+};
 use crate::upstream::client::transfer::{
-    BodyError, Failure, HeadReceived, IdleTimer, Refusal, Transfer, UpstreamReply, from_body,
+    BodyError, Failure, HeadReceived, IdleTimer, Refusal, TransferContext, UpstreamReply,
+    request_body_error,
 };
 use bytes::Bytes;
 use h2::{Reason, RecvStream, SendStream};
@@ -34,19 +37,19 @@ pub(in crate::upstream::client) async fn send(
     mut slot: Slot,
     req: Request,
     is_grpc: bool,
-    transfer: Transfer<'_>,
+    transfer: TransferContext<'_>,
 ) -> Result<UpstreamReply, Failure> {
     let (head, body) = req.into_parts();
     let ended = body.is_end_stream();
-    // The response to a gRPC call ends the call, whatever its client still sends.
+    // A complete gRPC response ends the call, even if the client is still sending.
     let may_outlast_response = !ended && !is_grpc;
     let head = http::Request::from_parts(head, ());
-    let (mut answer, stream) = match slot.connection.send.send_request(head, ended) {
+    let (mut response_future, stream) = match slot.connection.send.send_request(head, ended) {
         Ok(opened) => opened,
         // The connection has ended since the slot was taken.
         Err(error) => {
-            let refusal = refusal(&error).unwrap_or(Refusal::Leaving);
-            return Err(Failure::Refused(refusal, Some(body), refused(error)));
+            let refusal = refusal(&error).unwrap_or(Refusal::GoAway);
+            return Err(Failure::Refused(refusal, Some(body), unsent_error(error)));
         }
     };
     slot.is_unfinished = true;
@@ -56,8 +59,8 @@ pub(in crate::upstream::client) async fn send(
         ended,
         stream,
         next: None,
-        room_with_head: MAX_BYTES_WITH_HEAD,
-        kept: KeptData::default(),
+        initial_send_budget: MAX_BYTES_WITH_HEAD,
+        replay: ReplayBuffer::default(),
         has_written: false,
         _shutdown_guard: None,
         namespace: None,
@@ -66,14 +69,14 @@ pub(in crate::upstream::client) async fn send(
     let interim_receiver = transfer
         .client
         .filter(|client| !is_grpc && client.accepts_interim());
-    let answered = poll_fn(|cx| {
+    let head_received = poll_fn(|cx| {
         if interim_receiver.is_some() {
-            while let Poll::Ready(Some(Ok(interim))) = answer.poll_informational(cx) {
+            while let Poll::Ready(Some(Ok(interim))) = response_future.poll_informational(cx) {
                 transfer.send_interim(interim);
             }
         }
-        if let Poll::Ready(answer) = Pin::new(&mut answer).poll(cx) {
-            return Poll::Ready(Ok(answer));
+        if let Poll::Ready(result) = Pin::new(&mut response_future).poll(cx) {
+            return Poll::Ready(Ok(result));
         }
         match upload.poll(cx) {
             Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
@@ -84,19 +87,19 @@ pub(in crate::upstream::client) async fn send(
             Poll::Pending => Poll::Pending,
         }
     });
-    let response = match answered.await {
+    let response = match head_received.await {
         Ok(Ok(response)) => response,
-        Ok(Err(error)) => return Err(without_response(error, slot, upload)),
+        Ok(Err(error)) => return Err(classify_stream_error(error, slot, upload)),
         // Dropping the stream resets it. Before the head is written, `send_reset` would wait behind the queued data.
         Err(error) => {
-            return Err(Failure::Failed(from_body(
+            return Err(Failure::Failed(request_body_error(
                 BodyError::classify(&error),
                 error,
             )));
         }
     };
     let now = Instant::now();
-    slot.connection.used.answered.store(true, Relaxed);
+    slot.connection.used.has_response.store(true, Relaxed);
     slot.is_unfinished = !response.body().is_end_stream();
     let max_head = slot.connection.max_head;
     if header_list_size(response.headers()) > max_head {
@@ -111,7 +114,7 @@ pub(in crate::upstream::client) async fn send(
         upload.namespace = transfer.namespace();
     }
     if response.body().is_end_stream() && !upload_continues {
-        return Ok(UpstreamReply::Answer(
+        return Ok(UpstreamReply::Response(
             response.map(|_| Body::empty()),
             HeadReceived::with_whole_body(now),
         ));
@@ -121,7 +124,7 @@ pub(in crate::upstream::client) async fn send(
     if upload_continues && (response.body().is_end_stream() || length == Some(0)) {
         let mut head = BackgroundUpload::start(upload, transfer.idle_timeout).finish(slot, None);
         poll_fn(|cx| head.poll(cx)).await;
-        return Ok(UpstreamReply::Answer(
+        return Ok(UpstreamReply::Response(
             response.map(|_| Body::empty()),
             HeadReceived::with_whole_body(now),
         ));
@@ -137,7 +140,7 @@ pub(in crate::upstream::client) async fn send(
             idle: transfer.idle_timer(),
         })
     });
-    Ok(UpstreamReply::Answer(
+    Ok(UpstreamReply::Response(
         response,
         HeadReceived::before_body(now),
     ))
@@ -145,16 +148,16 @@ pub(in crate::upstream::client) async fn send(
 
 /// Classifies the error of a stream that has no response.
 #[cold]
-fn without_response(mut error: h2::Error, mut slot: Slot, upload: Upload) -> Failure {
-    // A stream that a GOAWAY includes sees only the closed connection. The connection has the reason.
+fn classify_stream_error(mut error: h2::Error, mut slot: Slot, upload: Upload) -> Failure {
+    // A stream at or below a GOAWAY's last stream ID sees only an I/O error, so get the reason from the connection.
     let mut noop_cx = Context::from_waker(std::task::Waker::noop());
     let mut is_rejection = rejects_request(&error);
     if error.is_io()
-        && let Poll::Ready(Err(of_connection)) = slot.connection.send.poll_ready(&mut noop_cx)
+        && let Poll::Ready(Err(connection_error)) = slot.connection.send.poll_ready(&mut noop_cx)
     {
-        is_rejection = rejects_request(&of_connection);
-        if of_connection.reason() == Some(Reason::HTTP_1_1_REQUIRED) {
-            error = of_connection;
+        is_rejection = rejects_request(&connection_error);
+        if connection_error.reason() == Some(Reason::HTTP_1_1_REQUIRED) {
+            error = connection_error;
         }
     }
     if is_rejection && !error.is_reset() && slot.sharing == Sharing::Exclusive {
@@ -166,8 +169,8 @@ fn without_response(mut error: h2::Error, mut slot: Slot, upload: Upload) -> Fai
         return Failure::Failed(error.into_rejection().into_final());
     }
     match refusal(&error) {
-        Some(refusal) => Failure::Refused(refusal, upload.into_replay(), refused(error)),
-        None if !error.is_reset() && slot.connection.used.answered.load(Relaxed) => {
+        Some(refusal) => Failure::Refused(refusal, upload.into_replay(), unsent_error(error)),
+        None if !error.is_reset() && slot.connection.used.has_response.load(Relaxed) => {
             Failure::Ended(failure(error, is_rejection))
         }
         None => Failure::Failed(failure(error, is_rejection)),
@@ -179,20 +182,19 @@ fn without_response(mut error: h2::Error, mut slot: Slot, upload: Upload) -> Fai
 fn refusal(error: &h2::Error) -> Option<Refusal> {
     match error.reason() {
         _ if !error.is_remote() => None,
-        Some(Reason::HTTP_1_1_REQUIRED) => Some(Refusal::Http2),
+        Some(Reason::HTTP_1_1_REQUIRED) => Some(Refusal::Http1Required),
         // The request came after the last one that the upstream accepted.
-        _ if error.is_go_away() => Some(Refusal::Leaving),
-        Some(Reason::REFUSED_STREAM) => Some(Refusal::Request),
+        _ if error.is_go_away() => Some(Refusal::GoAway),
+        Some(Reason::REFUSED_STREAM) => Some(Refusal::StreamRefused),
         _ => None,
     }
 }
 
-fn refused(error: h2::Error) -> Error {
+fn unsent_error(error: h2::Error) -> Error {
     Error::new(ErrorKind::UpstreamConnect).with_cause(error)
 }
 
-/// Whether a healthy upstream may answer a request like this. gRPC servers reset every stream that is not a call, and nginx
-/// closes the connection if one request has a long header.
+/// Returns whether the error could be a healthy upstream's reaction to this particular request. gRPC servers reset every non-gRPC stream, and nginx closes the connection on an oversized header.
 fn rejects_request(error: &h2::Error) -> bool {
     match error.reason() {
         _ if !error.is_remote() => false,
@@ -220,26 +222,26 @@ fn failure(cause: h2::Error, is_rejection: bool) -> Error {
 
 /// A request body that is being sent.
 struct Upload {
-    connection: Arc<Usage>,
+    connection: Arc<ConnectionUsage>,
     body: Body,
     ended: bool,
     stream: SendStream<Bytes>,
-    /// Data from the body that waits for room in the upstream's windows. Capacity is reserved only after the data is
+    /// Body data that is waiting for flow control capacity. Capacity is reserved only after the data is
     /// available, because other streams need it too.
     next: Option<Bytes>,
     /// The amount of data that the first poll queues without waiting for capacity. h2 assigns capacity only when it
     /// writes the head, so a body that has already arrived would otherwise need a second send.
-    room_with_head: usize,
-    /// The data taken from the body, until the response has arrived.
-    kept: KeptData,
+    initial_send_budget: usize,
+    /// A copy of the body data for resending, retained until the response arrives.
+    replay: ReplayBuffer,
     has_written: bool,
-    /// Set if the upstream has accepted the request early. A shutdown waits for it.
+    /// Delays a graceful shutdown while the upload continues after a 2xx response.
     _shutdown_guard: Option<Box<dyn Send>>,
-    /// Set with that guard, for the log.
+    /// The namespace for logging a stalled upload. Set together with `_shutdown_guard`.
     namespace: Option<Arc<str>>,
 }
 
-impl Unsent for Upload {
+impl PendingUpload for Upload {
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if let Err(error) = ready!(self.poll(cx)) {
             // A normal end would make the body look complete.
@@ -249,7 +251,7 @@ impl Unsent for Upload {
         Poll::Ready(())
     }
 
-    fn has_moved(&mut self) -> bool {
+    fn take_progress(&mut self) -> bool {
         std::mem::take(&mut self.has_written)
     }
 
@@ -263,17 +265,17 @@ impl Unsent for Upload {
 }
 
 impl Upload {
-    /// Ready when everything is sent, or when the upstream wants no more. The response shows which.
+    /// Resolves when the body is fully sent or the upstream stops accepting it. The response future reports which.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), axum_core::Error>> {
-        self.kept.poll_expiry(cx);
-        let mut room_with_head = std::mem::take(&mut self.room_with_head);
+        self.replay.poll_expiry(cx);
+        let mut initial_send_budget = std::mem::take(&mut self.initial_send_budget);
         while !self.ended {
             if self.stream.poll_reset(cx).is_ready() {
                 return Poll::Ready(Ok(()));
             }
             if let Some(next) = self.next.take() {
-                let joins_head = next.len() <= room_with_head;
-                room_with_head = room_with_head.saturating_sub(next.len());
+                let joins_head = next.len() <= initial_send_budget;
+                initial_send_budget = initial_send_budget.saturating_sub(next.len());
                 while !joins_head && self.stream.capacity() == 0 {
                     match self.stream.poll_capacity(cx) {
                         Poll::Ready(Some(Ok(_))) => {}
@@ -284,7 +286,7 @@ impl Upload {
                         }
                     }
                 }
-                self.kept.note_room(cx);
+                self.replay.on_capacity_granted(cx);
                 self.ended = self.body.is_end_stream();
                 self.has_written = true;
                 // Errors of the stream are reported by the response.
@@ -292,7 +294,7 @@ impl Upload {
                 continue;
             }
             match ready!(Pin::new(&mut self.body).poll_frame(cx)).transpose() {
-                Ok(Some(frame)) => self.take(frame),
+                Ok(Some(frame)) => self.queue_frame(frame),
                 Ok(None) => {
                     self.ended = true;
                     let _ = self.stream.send_data(Bytes::new(), true);
@@ -306,22 +308,22 @@ impl Upload {
         Poll::Ready(Ok(()))
     }
 
-    fn take(&mut self, frame: Frame<Bytes>) {
+    fn queue_frame(&mut self, frame: Frame<Bytes>) {
         match frame.into_data() {
             Ok(data) if data.is_empty() => {}
             Ok(data) => {
-                self.kept.push(&data);
+                self.replay.push(&data);
                 self.stream.reserve_capacity(1);
                 self.next = Some(data);
             }
-            // Nothing has announced these trailers, and they could end the connection for all its requests.
+            // Drop undeclared trailers on a shared connection, because they could make the upstream close it.
             Err(_) if !self.connection.reserve_for_trailers() => {}
             Err(frame) => {
                 if let Ok(mut trailers) = frame.into_trailers() {
-                    // A hook may have made them. h2 would refuse them, and the upstream would wait for the end.
+                    // A hook may have added connection-specific fields. h2 would reject them, and the stream would never end.
                     crate::trailers::remove_connection_fields(&mut trailers);
                     self.ended = true;
-                    self.kept.discard();
+                    self.replay.discard();
                     self.stream.reserve_capacity(0);
                     let _ = self.stream.send_trailers(trailers);
                 }
@@ -329,19 +331,19 @@ impl Upload {
         }
     }
 
-    /// The body from its start, if it was kept.
+    /// Rebuilds the full body for resending, if it is still buffered.
     fn into_replay(self) -> Option<Body> {
         let rest = (!self.ended).then_some(self.body);
-        self.kept.into_body(rest)
+        self.replay.into_body(rest)
     }
 }
 
-/// An upload that continues beside its response. It ends when this value is dropped.
+/// An upload that runs concurrently with the response. Dropping this value cancels it.
 struct BackgroundUpload(oneshot::Sender<(ResponseEndGuard, Slot)>);
 
 impl BackgroundUpload {
     fn start(mut upload: Upload, idle: Option<Duration>) -> Self {
-        upload.kept.discard();
+        upload.replay.discard();
         let (sender, receiver) = oneshot::channel::<(ResponseEndGuard, Slot)>();
         tokio::spawn(async move {
             let finished = tokio::select! {
@@ -350,16 +352,16 @@ impl BackgroundUpload {
                 () = poll_fn(|cx| upload.poll_send(cx)) => return,
             };
             if let Ok((hold, _slot)) = finished {
-                early::finish(&mut upload, &mut Some(hold), idle).await;
+                early_response::finish(&mut upload, &mut Some(hold), idle).await;
             }
         });
         Self(sender)
     }
 
-    /// Lets the upload go on after the response, whose `last` frame waits for it.
+    /// Lets the upload outlive the response, and holds back the `last` response frame in the meantime.
     fn finish(self, slot: Slot, last: Option<Frame<Bytes>>) -> Box<HeldResponseEnd> {
         let (hold, held) = HeldResponseEnd::new(last);
-        // If the upload has ended, this drops the hold.
+        // If the upload has already ended, the send fails and drops `hold`, which releases the frame.
         let _ = self.0.send((hold, slot));
         held
     }
@@ -370,9 +372,9 @@ struct ResponseBody {
     stream: RecvStream,
     /// The rest of the upload and the slot on the connection, until the response has ended.
     held: Option<(Option<BackgroundUpload>, Slot)>,
-    /// Whether the upload goes on after the response.
+    /// Whether the upload may outlive the response.
     upload_continues: bool,
-    /// The last frame, while it waits for the end of the upload.
+    /// The last frame, held back until the upload ends.
     end: Option<Box<HeldResponseEnd>>,
     /// The remaining part of a declared length.
     length: Option<u64>,
@@ -382,7 +384,7 @@ struct ResponseBody {
 impl ResponseBody {
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
         while let Some(data) = ready!(self.stream.poll_data(cx)?) {
-            // The data goes to the client at once, so the upstream may send the same amount again.
+            // The data is forwarded immediately, so its flow control capacity can be released.
             let _ = self.stream.flow_control().release_capacity(data.len());
             if !data.is_empty() {
                 if let Some(remaining) = &mut self.length {

@@ -1,6 +1,6 @@
-//! Explains a TLS failure as `cause: remedy`. The messages of rustls are mostly names of its types, and know no settings.
+//! Turns TLS errors into actionable `cause: remedy` messages. rustls's own messages are mostly enum variant names and cannot refer to DGate's settings.
 //!
-//! A remedy names only settings that the client has: `fetch` in a module has no `skip_verify`.
+//! A remedy mentions only settings that are available to the caller. For example, `fetch` in a module has no `skip_verify`.
 
 use super::verify::InvalidHandshakeSignature;
 use crate::upstream::config::{TlsConfig, TlsFields};
@@ -9,30 +9,30 @@ use rustls::{AlertDescription, CertificateError, Error, InvalidMessage, PeerInco
 use std::io;
 use std::time::{Duration, UNIX_EPOCH};
 
-/// How many names of a certificate a message lists.
+/// The maximum number of a certificate's names to list in a message.
 const MAX_NAMES: usize = 5;
 /// The length of the longest host name.
 const MAX_NAME_LENGTH: usize = 253;
 /// The end of the year 9999, after which `httpdate` panics.
-const LAST_SECOND: u64 = 253_402_300_799;
+const MAX_TIMESTAMP: u64 = 253_402_300_799;
 
 const NEEDS_MODERN_TLS: &str =
     "it must offer TLS 1.2 with ECDHE and AES-GCM or ChaCha20, or TLS 1.3";
 
-/// What the messages need to know about the settings of a client.
+/// Builds error messages tailored to a client's TLS settings.
 #[derive(Clone, Copy)]
-pub(super) struct Explainer {
+pub(super) struct TlsErrorExplainer {
     fields: TlsFields,
     has_client_cert: bool,
     requires_tls13: bool,
 }
 
-/// The error of rustls in that of a connection.
+/// Returns the rustls error wrapped in an I/O error, if any.
 pub(super) fn tls_error(error: &io::Error) -> Option<&Error> {
     error.get_ref()?.downcast_ref()
 }
 
-impl Explainer {
+impl TlsErrorExplainer {
     pub(super) fn new(settings: &TlsConfig, fields: TlsFields) -> Self {
         Self {
             fields,
@@ -41,7 +41,7 @@ impl Explainer {
         }
     }
 
-    /// Explains the error of a handshake. Its kind stays, and so do errors that have nothing to do with TLS.
+    /// Rewrites a handshake error's message, preserving its kind. Errors unrelated to TLS are returned unchanged.
     #[cold]
     pub(super) fn in_handshake(self, error: io::Error) -> io::Error {
         use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
@@ -72,7 +72,7 @@ impl Explainer {
         }
     }
 
-    /// The same for an established connection.
+    /// Rewrites the message of an error on an established connection.
     #[cold]
     pub(super) fn after_handshake(self, error: io::Error) -> io::Error {
         let message = match tls_error(&error) {
@@ -119,13 +119,13 @@ impl Explainer {
                 | PeerIncompatible::ServerTlsVersionIsDisabledByOurConfig,
             ) => self.old_version(),
             Error::PeerIncompatible(_) => {
-                format!("the upstream lacks a feature of TLS that the gateway needs: {NEEDS_MODERN_TLS}")
+                format!("the upstream lacks a TLS feature that the gateway needs: {NEEDS_MODERN_TLS}")
             }
             Error::DecryptError => {
                 "data from the upstream cannot be decrypted: check the devices between it and the gateway".to_owned()
             }
             Error::FailedToGetCurrentTime | Error::FailedToGetRandomBytes => {
-                "TLS gets no time or no random numbers from the system: check the gateway's machine".to_owned()
+                "TLS cannot get the time or random numbers from the system: check the gateway's machine".to_owned()
             }
             _ => "the upstream sent an invalid or unexpected TLS message: check that this port speaks TLS, or update the upstream".to_owned(),
         }
@@ -135,11 +135,11 @@ impl Explainer {
         let problem = match error {
             CertificateError::UnknownIssuer => format!(
                 "is not trusted, because it is self-signed, its authority is unknown, or its chain is incomplete: {}",
-                self.trust()
+                self.trust_remedy()
             ),
             CertificateError::BadSignature => format!(
                 "is not trusted, because its authority has another key than the trusted one of that name, or an RSA key below 2048 bits: {}",
-                self.trust()
+                self.trust_remedy()
             ),
             CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {
                 "names no host in its subjectAltName, and the common name does not count: issue one with that extension".to_owned()
@@ -148,7 +148,7 @@ impl Explainer {
                 "is for {}, and not for `{}`: {}",
                 list_names(presented),
                 expected.to_str(),
-                self.rename()
+                self.name_remedy()
             ),
             CertificateError::ApplicationVerificationFailure => {
                 "has none of the names in `tls.subject_alt_names`: add one of its names there".to_owned()
@@ -167,7 +167,7 @@ impl Explainer {
             | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
                 "is signed with an unsupported algorithm, such as SHA-1: issue one with SHA-256".to_owned()
             }
-            // `skip_verify` does not help with the next two.
+            // The next two cases return early because `skip_verify` would not help.
             CertificateError::BadEncoding => {
                 return "the certificate of the upstream is damaged: issue a new one".to_owned();
             }
@@ -176,8 +176,8 @@ impl Explainer {
                         which must be RSA with at least 2048 bits, ECDSA or Ed25519"
                     .to_owned();
             }
-            CertificateError::Other(other) => self.broken_rule(other.0.downcast_ref()),
-            _ => self.broken_rule(None),
+            CertificateError::Other(other) => self.webpki_problem(other.0.downcast_ref()),
+            _ => self.webpki_problem(None),
         };
         let last_resort = match self.fields {
             TlsFields::Service => ", or accept every certificate with `tls.skip_verify`",
@@ -186,13 +186,13 @@ impl Explainer {
         format!("the certificate of the upstream {problem}{last_resort}")
     }
 
-    /// The problems of a certificate for which only webpki has a name.
-    fn broken_rule(self, error: Option<&webpki::Error>) -> String {
+    /// Describes certificate errors that webpki distinguishes but rustls does not.
+    fn webpki_problem(self, error: Option<&webpki::Error>) -> String {
         let problem = match error {
             Some(webpki::Error::CaUsedAsEndEntity) => {
                 return format!(
                     "is self-signed or a CA certificate, and is not trusted: {}",
-                    self.trust()
+                    self.trust_remedy()
                 );
             }
             Some(webpki::Error::UnsupportedCertVersion) => {
@@ -208,7 +208,7 @@ impl Explainer {
                 "has a name that its authority may not certify: issue one within the name constraints"
             }
             _ => {
-                "or its chain breaks a rule of X.509: find it with `openssl verify -x509_strict` and issue a new one"
+                "or its chain violates an X.509 rule: find it with `openssl verify -x509_strict` and issue a new one"
             }
         };
         problem.to_owned()
@@ -218,8 +218,8 @@ impl Explainer {
         use AlertDescription as Alert;
         match alert {
             Alert::CertificateExpired if self.has_client_cert => format!(
-                "the upstream says that the client certificate has expired: {}",
-                self.identify()
+                "the upstream reports that the client certificate has expired: {}",
+                self.client_cert_remedy()
             ),
             Alert::CertificateRequired
             | Alert::NoCertificate
@@ -234,7 +234,7 @@ impl Explainer {
             Alert::NoApplicationProtocol => self.no_http_version(),
             Alert::UnrecognisedName => format!(
                 "the upstream has no certificate for the requested name: {}",
-                self.rename()
+                self.name_remedy()
             ),
             _ => format!(
                 "the upstream refused the TLS connection with alert {}: {}",
@@ -250,7 +250,7 @@ impl Explainer {
         } else {
             "requires a client certificate"
         };
-        format!("the upstream {cause}: {}", self.identify())
+        format!("the upstream {cause}: {}", self.client_cert_remedy())
     }
 
     fn old_version(self) -> String {
@@ -273,7 +273,7 @@ impl Explainer {
         format!("the upstream does not offer the requested version of HTTP: {remedy}")
     }
 
-    /// The usual reasons of an upstream that ends a handshake without naming one.
+    /// Lists the likely fixes when an upstream aborts a handshake without a specific reason.
     fn handshake_remedies(self) -> String {
         let ciphers = if self.requires_tls13 {
             "it must offer TLS 1.3, because of `tls.min_version`"
@@ -291,9 +291,9 @@ impl Explainer {
         format!("{ciphers}, and it may need {others}")
     }
 
-    fn trust(self) -> String {
+    fn trust_remedy(self) -> String {
         match self.fields.ca_cert() {
-            // Not every driver passes its options on.
+            // Also suggest SSL_CERT_FILE, because some database drivers do not forward TLS options.
             Some(field) if matches!(self.fields, TlsFields::Socket) => format!(
                 "put it or its authority into the option `{field}`, or into the gateway's SSL_CERT_FILE"
             ),
@@ -302,15 +302,15 @@ impl Explainer {
         }
     }
 
-    fn rename(self) -> &'static str {
+    fn name_remedy(self) -> &'static str {
         match self.fields {
-            TlsFields::Service => "set `tls.server_name` to a name that it has",
-            TlsFields::Socket => "connect to a name that it has, or set `servername` to one",
-            _ => "use a name that it has in the URL",
+            TlsFields::Service => "set `tls.server_name` to a name in the certificate",
+            TlsFields::Socket => "connect to a name in the certificate, or set `servername` to one",
+            _ => "use one of the certificate's names in the URL",
         }
     }
 
-    fn identify(self) -> String {
+    fn client_cert_remedy(self) -> String {
         match self.fields.client_cert() {
             Some(field) => format!("set `{field}` and its key to one that the upstream trusts"),
             None => "this client cannot send one, so reach the upstream through a service with `tls.client_cert`".to_owned(),
@@ -318,7 +318,7 @@ impl Explainer {
     }
 }
 
-/// The first names of a certificate. webpki writes them as `DnsName("shop.test")` or `IpAddress(10.0.0.7)`.
+/// Formats up to `MAX_NAMES` of a certificate's names, which webpki reports as `DnsName("shop.test")` or `IpAddress(10.0.0.7)`.
 fn list_names(presented: &[String]) -> String {
     let mut names = Vec::new();
     for written in presented.iter().take(MAX_NAMES) {
@@ -338,6 +338,6 @@ fn list_names(presented: &[String]) -> String {
 }
 
 fn date(time: UnixTime) -> String {
-    let seconds = time.as_secs().min(LAST_SECOND);
+    let seconds = time.as_secs().min(MAX_TIMESTAMP);
     httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(seconds))
 }

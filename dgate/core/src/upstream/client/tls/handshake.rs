@@ -1,6 +1,6 @@
-//! Turns the TLS settings of a service into a configuration of rustls, and makes handshakes with it.
+//! Builds a rustls client configuration from a service's TLS settings and performs handshakes with it.
 
-use super::failure::Explainer;
+use super::failure::TlsErrorExplainer;
 use super::stream::SecureStream;
 use super::verify::{Verifier, public_key};
 use crate::body::BoxError;
@@ -16,8 +16,7 @@ use rustls::{ClientConfig, RootCertStore};
 use std::sync::Arc;
 use tokio::sync::OnceCell;
 
-/// The TLS configuration of a service. The default one is created at the first use, on another thread, because
-/// reading the certificates of the system takes milliseconds.
+/// A service's TLS connector. With default settings, the configuration is built lazily on a blocking thread, because loading the system trust store takes milliseconds.
 #[derive(Debug)]
 pub(crate) struct Tls {
     settings: TlsConfig,
@@ -28,7 +27,7 @@ pub(crate) struct Tls {
 type BuildResult = Result<Arc<ClientConfig>, String>;
 
 impl Tls {
-    /// Checks the settings. PEM texts are parsed now, so that errors are reported when the service is written.
+    /// Validates the settings. PEM data is parsed immediately so that errors are reported when the service is saved.
     pub(crate) fn new(settings: TlsConfig, fields: TlsFields) -> Result<Self, BoxError> {
         let client_config = if settings == TlsConfig::default() {
             OnceCell::new()
@@ -42,8 +41,8 @@ impl Tls {
         })
     }
 
-    /// Whether the settings are the same.
-    pub(crate) fn same(&self, other: &TlsConfig) -> bool {
+    /// Returns whether this connector was built from settings equal to `other`.
+    pub(crate) fn has_settings(&self, other: &TlsConfig) -> bool {
         self.settings == *other
     }
 
@@ -58,7 +57,7 @@ impl Tls {
         Ok(self.client_config.get_or_init(build).await.clone()?)
     }
 
-    /// Makes the handshake. Returns whether the connection uses HTTP/2.
+    /// Performs the handshake. Returns the stream and whether it uses HTTP/2.
     pub(crate) async fn connect(
         &self,
         target: &Target,
@@ -75,7 +74,7 @@ impl Tls {
             Arc::make_mut(&mut config).alpn_protocols =
                 protocols.iter().map(|p| p.to_vec()).collect();
         }
-        let explainer = Explainer::new(&self.settings, self.fields);
+        let explainer = TlsErrorExplainer::new(&self.settings, self.fields);
         let name = self.settings.server_name.as_deref();
         let name = name.unwrap_or(target.host());
         let name = ServerName::try_from(name).map_err(|_| explainer.invalid_name(name))?;
@@ -124,18 +123,18 @@ pub(super) fn build_with_verifier(
             return Err(format!("{cert} and {key} belong together: give both or none").into());
         }
     };
-    // Sessions for 32 host names. Each service has its own, so none is resumed with another one's certificate.
+    // Enough sessions for 32 host names. The cache is per service, so a session is never resumed with another service's certificate.
     config.resumption = rustls::client::Resumption::in_memory_sessions(256);
     // Early data can be replayed, and the gateway does not know which requests are harmless.
     config.enable_early_data = false;
-    // Shared hosts choose their certificate by the name. An IP address is never sent.
+    // Virtual hosts select their certificate by SNI. rustls never sends an IP address as the name.
     config.enable_sni = true;
-    // Older TLS 1.2 servers have no extended master secret, and curl and nginx accept them.
+    // Accept older TLS 1.2 servers without extended master secret support, as curl and nginx do.
     config.require_ems = false;
     Ok(config)
 }
 
-/// The client certificate with its key. rustls would reject X.509 version 1 here, which is for the upstream to decide.
+/// Loads the client certificate and key. rustls's own loader would reject X.509 version 1, but that decision belongs to the upstream.
 fn client_identity(
     cert: &str,
     key: &str,
@@ -166,7 +165,7 @@ pub(super) fn roots(settings: &TlsConfig, fields: TlsFields) -> Result<RootCertS
     let Some(text) = &settings.ca_cert else {
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         if roots.is_empty() {
-            return Err(Explainer::new(settings, fields).no_roots().into());
+            return Err(TlsErrorExplainer::new(settings, fields).no_roots().into());
         }
         return Ok(roots);
     };

@@ -1,5 +1,4 @@
-//! TLS to upstreams, with rustls. `handshake` opens connections, `verify` checks certificates, and `failure` explains
-//! what went wrong. `socket` uses them for the sockets of modules. A build without the feature `tls` has only a placeholder.
+//! TLS for upstream connections, based on rustls. `handshake` opens connections, `verify` checks certificates, and `failure` builds error messages. `socket` applies them to module sockets. Without the `tls` feature, only stubs are compiled.
 
 #[cfg(feature = "tls")]
 mod failure;
@@ -15,7 +14,7 @@ mod verify;
 #[cfg(feature = "tls")]
 pub(crate) use handshake::Tls;
 #[cfg(feature = "tls")]
-pub(super) use socket::SocketHandshakes;
+pub(super) use socket::SocketTlsConnector;
 #[cfg(feature = "tls")]
 pub(super) use stream::SecureStream;
 
@@ -32,24 +31,25 @@ impl Tls {
         Ok(Self)
     }
 
-    pub(crate) fn same(&self, _: &crate::upstream::config::TlsConfig) -> bool {
+    pub(crate) fn has_settings(&self, _: &crate::upstream::config::TlsConfig) -> bool {
         true
     }
 }
 
 #[cfg(not(feature = "tls"))]
 #[derive(Default)]
-pub(super) struct SocketHandshakes {}
+pub(super) struct SocketTlsConnector {}
 
 #[cfg(not(feature = "tls"))]
-impl SocketHandshakes {
+impl SocketTlsConnector {
     pub(super) async fn connect(
         &self,
         _: crate::wire::batch::BatchedStream,
-        _: super::dialed::SocketTls,
+        _: super::dial_types::SocketTls,
         _: crate::upstream::config::TlsFields,
-    ) -> Result<super::dialed::Secured, super::dialed::DialError> {
-        let reason = "TLS needs the feature `tls` of dgate-core, which this build leaves out";
-        Err(super::dialed::DialError::InvalidTls(reason.to_owned()))
+    ) -> Result<super::dial_types::Secured, super::dial_types::DialError> {
+        let reason =
+            "TLS requires the `tls` feature of dgate-core, which is disabled in this build";
+        Err(super::dial_types::DialError::InvalidTls(reason.to_owned()))
     }
 }

@@ -1,8 +1,9 @@
-//! Handshakes for the sockets of modules. Each has its own settings, and the caller learns what is wrong with a
-//! certificate even if it accepts all. No session is resumed, so each connection shows its certificate.
+//! TLS handshakes for module sockets, which have per-connection settings.
+//!
+//! Certificate errors are reported to the caller even with `skip_verify`. Session resumption is disabled so that the server presents its certificate on every connection.
 
-use super::super::dialed::{CertificateFault, DialError, Secured, SocketTls};
-use super::failure::Explainer;
+use super::super::dial_types::{CertificateFault, DialError, Secured, SocketTls};
+use super::failure::TlsErrorExplainer;
 use super::handshake::{build_with_verifier, roots};
 use super::stream::SecureStream;
 use super::verify::Verifier;
@@ -18,13 +19,13 @@ use rustls::{CertificateError, DigitallySignedStruct, ProtocolVersion, Signature
 use std::sync::Arc;
 use tokio::sync::OnceCell;
 
-/// Makes the handshakes, and keeps the certificates of the system from their first use.
+/// Performs handshakes and caches the system trust store after first use.
 #[derive(Default)]
-pub(crate) struct SocketHandshakes {
+pub(crate) struct SocketTlsConnector {
     system: OnceCell<Result<Arc<Verifier>, String>>,
 }
 
-impl SocketHandshakes {
+impl SocketTlsConnector {
     pub(crate) async fn connect(
         &self,
         tcp: BatchedStream,
@@ -32,7 +33,7 @@ impl SocketHandshakes {
         fields: TlsFields,
     ) -> Result<Secured, DialError> {
         let settings = &tls.config;
-        let explainer = Explainer::new(settings, fields);
+        let explainer = TlsErrorExplainer::new(settings, fields);
         let name = settings.server_name.as_deref().unwrap_or_default();
         let Ok(name) = ServerName::try_from(name.to_owned()) else {
             return Err(DialError::InvalidTls(explainer.invalid_name(name)));
@@ -41,27 +42,27 @@ impl SocketHandshakes {
         let mut fault = None;
         let verifier = match self.verifier(settings, fields).await {
             Ok(verifier) => verifier,
-            // The system has no certificates, and the caller needs none.
+            // An empty system trust store is acceptable when verification is disabled.
             Err(_) if settings.skip_verify && settings.ca_cert.is_none() => {
                 fault = Some(CertificateError::UnknownIssuer);
                 Arc::new(Verifier::accepting_all(&provider))
             }
             Err(reason) => return Err(DialError::InvalidTls(reason)),
         };
-        let verdict = Arc::new(Verdict {
+        let recorder = Arc::new(RecordingVerifier {
             verifier,
             checks_name: tls.checks_name,
             accepts_all: settings.skip_verify,
             fault: Mutex::new(fault),
         });
-        let config = build_with_verifier(settings, fields, &provider, verdict.clone());
+        let config = build_with_verifier(settings, fields, &provider, recorder.clone());
         let mut config = config.map_err(|error| DialError::InvalidTls(error.to_string()))?;
         config.resumption = Resumption::disabled();
         config.alpn_protocols = tls.protocols.clone();
 
         let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
         let handshake = connector.connect(name, tcp).await;
-        let fault = verdict.fault.lock().take().map(|error| CertificateFault {
+        let fault = recorder.fault.lock().take().map(|error| CertificateFault {
             code: openssl_code(&error),
             message: explainer.certificate(&error),
         });
@@ -105,7 +106,7 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::aws_lc_rs::default_provider())
 }
 
-/// Reads the trusted certificates on another thread, because a long list takes milliseconds.
+/// Builds a verifier on a blocking thread, because loading a large trust store takes milliseconds.
 async fn trusting(settings: TlsConfig, fields: TlsFields) -> Result<Arc<Verifier>, String> {
     let read = move || -> Result<Verifier, BoxError> {
         Verifier::trusting(roots(&settings, fields)?, &provider())
@@ -140,16 +141,16 @@ fn openssl_code(error: &CertificateError) -> &'static str {
     }
 }
 
-/// Checks the certificate of one handshake, and remembers its fault.
+/// Verifies the certificate for one handshake and records any verification error.
 #[derive(Debug)]
-struct Verdict {
+struct RecordingVerifier {
     verifier: Arc<Verifier>,
     checks_name: bool,
     accepts_all: bool,
     fault: Mutex<Option<CertificateError>>,
 }
 
-impl ServerCertVerifier for Verdict {
+impl ServerCertVerifier for RecordingVerifier {
     fn verify_server_cert(
         &self,
         cert: &CertificateDer<'_>,

@@ -1,7 +1,7 @@
-//! A TLS connection whose errors are explained. In TLS 1.3, an upstream rejects a client certificate only after the
+//! A TLS stream wrapper that gives errors actionable messages. In TLS 1.3, an upstream rejects a client certificate only after the
 //! handshake, so that error comes from a read or a write.
 
-use super::failure::{Explainer, tls_error};
+use super::failure::{TlsErrorExplainer, tls_error};
 use crate::wire::batch::BatchedStream;
 use std::io;
 use std::pin::Pin;
@@ -12,11 +12,11 @@ use tokio_rustls::client::TlsStream;
 
 pub(crate) struct SecureStream {
     stream: TlsStream<BatchedStream>,
-    explainer: Explainer,
+    explainer: TlsErrorExplainer,
 }
 
 impl SecureStream {
-    pub(super) fn new(stream: TlsStream<BatchedStream>, explainer: Explainer) -> Self {
+    pub(super) fn new(stream: TlsStream<BatchedStream>, explainer: TlsErrorExplainer) -> Self {
         Self { stream, explainer }
     }
 
@@ -28,7 +28,7 @@ impl SecureStream {
         self.stream.get_mut().0
     }
 
-    /// A write fails if the upstream has closed the connection. An alert that it sent before has the reason.
+    /// Explains a write error. If the upstream sent a TLS alert before closing the connection, the alert is reported instead.
     #[cold]
     fn write_error(&mut self, error: io::Error, cx: &mut Context<'_>) -> io::Error {
         let cause = match Pin::new(&mut self.stream).poll_fill_buf(cx) {

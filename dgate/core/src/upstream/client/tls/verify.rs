@@ -1,4 +1,4 @@
-//! Verifies the certificates of upstreams. The signature of the handshake is always checked, also with `skip_verify`.
+//! Verifies upstream certificates. The handshake signature is always checked, even with `skip_verify`.
 
 use crate::body::BoxError;
 use crate::pem;
@@ -18,19 +18,18 @@ use std::sync::Arc;
 pub(super) struct Verifier {
     algorithms: WebPkiSupportedAlgorithms,
     /// Absent with `skip_verify`.
-    trusted: Option<Trusted>,
+    trusted: Option<TrustPolicy>,
 }
 
-/// Trusts what the roots have signed, and the roots themselves. `openssl req -x509` marks its certificates as
-/// authorities, and webpki does not accept an authority as a server. OpenSSL does, and so do curl and nginx.
+/// Accepts certificates signed by the roots, and also the roots themselves. `openssl req -x509` creates CA certificates, which webpki rejects as server certificates although OpenSSL, curl and nginx accept them.
 #[derive(Debug)]
-struct Trusted {
+struct TrustPolicy {
     roots: RootCertStore,
-    /// If there are any, they replace the server name in the check.
+    /// If not empty, the certificate must match one of these names instead of the server name.
     alt_names: Vec<String>,
 }
 
-impl Trusted {
+impl TrustPolicy {
     fn check_name(
         &self,
         cert: &CertificateDer<'_>,
@@ -48,7 +47,7 @@ impl Trusted {
     }
 }
 
-/// A URI and a wildcard must be in the certificate as they are written.
+/// Returns whether the certificate matches `name`. A URI or wildcard must appear in it literally.
 fn has_name(cert: &webpki::EndEntityCert<'_>, name: &str) -> bool {
     if let Ok(host) = ServerName::try_from(name) {
         return cert.verify_is_valid_for_subject_name(&host).is_ok();
@@ -59,8 +58,7 @@ fn has_name(cert: &webpki::EndEntityCert<'_>, name: &str) -> bool {
             .any(|own| own.eq_ignore_ascii_case(name))
 }
 
-/// The upstream has not proved that it has the key of its certificate. rustls has one error for this and for a wrong
-/// signature in the chain, but other settings help with that.
+/// The upstream failed to prove possession of its certificate's private key. rustls uses the same error for a bad signature in the chain, but the two cases need different advice.
 #[derive(Debug, thiserror::Error)]
 #[error("invalid signature of the handshake")]
 pub(super) struct InvalidHandshakeSignature;
@@ -71,8 +69,7 @@ impl From<InvalidHandshakeSignature> for rustls::Error {
     }
 }
 
-/// The key of a certificate. It is read like that of a root, because webpki accepts X.509 version 1 and unknown critical
-/// extensions only there.
+/// Extracts a certificate's public key. The certificate is parsed as a trust anchor, because webpki otherwise rejects X.509 version 1 and unknown critical extensions.
 pub(super) fn public_key(cert: &CertificateDer<'_>) -> Option<SubjectPublicKeyInfoDer<'static>> {
     let anchor = webpki::anchor_from_trusted_cert(cert).ok()?;
     Some(webpki::spki_for_anchor(&anchor))
@@ -95,7 +92,7 @@ impl Verifier {
         }
         Ok(Self {
             algorithms: provider.signature_verification_algorithms,
-            trusted: Some(Trusted {
+            trusted: Some(TrustPolicy {
                 roots,
                 alt_names: Vec::new(),
             }),
@@ -143,7 +140,7 @@ impl ServerCertVerifier for Verifier {
             now,
             self.algorithms.all,
         ) {
-            // The dates of the certificate were checked before, and have other errors.
+            // Accept a trusted root as the server certificate. Its validity period is checked earlier and fails with different errors.
             Err(rustls::Error::InvalidCertificate(CertificateError::Other(_)))
                 if pem::is_root(cert, &trusted.roots) => {}
             verified => verified?,

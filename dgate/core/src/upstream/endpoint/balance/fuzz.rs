@@ -1,4 +1,4 @@
-//! The fuzz target for cookies. The first line of the input is a name, and the others are `Cookie` headers.
+//! Fuzz target for cookie joining and cookie hash keys. The first input line is a cookie name, and the remaining lines are `Cookie` headers.
 
 use super::HashKey;
 use crate::exchange::{Client, Exchange};
@@ -52,7 +52,7 @@ fn check(input: &[u8]) {
     assert_eq!(key.hash_of(&ctx, &joined, &uri), expected);
 }
 
-/// The model: all names with their values, read byte by byte.
+/// A reference parser that extracts all name-value pairs byte by byte.
 fn pairs(headers: &HeaderMap) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut all = Vec::new();
     for line in headers.values() {

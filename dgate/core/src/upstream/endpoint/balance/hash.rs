@@ -1,8 +1,7 @@
-//! Consistent hashing: a key keeps its endpoint when others are added or removed.
+//! Consistent hashing: a key maps to the same endpoint when other endpoints are added or removed.
 //!
 //! This is weighted rendezvous hashing (C. Schindelhauer, G. Schomaker, "Weighted distributed hash tables", 2005). Each
-//! endpoint gets a score from the key and its URL, and the highest one wins. It needs no ring, the second choice is the
-//! same for all requests with the key, and several gateways choose alike.
+//! endpoint is scored from the key and the endpoint's URL, and the highest score wins. No hash ring is needed, all requests with the same key have the same second choice, and separate gateways choose the same endpoint.
 
 use crate::authenticate::{shown, shown_target};
 use crate::exchange::Exchange;
@@ -13,14 +12,14 @@ use http::request::Parts;
 use http::{HeaderMap, Uri};
 use std::net::IpAddr;
 
-/// The hash key and the seeds of the endpoints.
+/// Maps requests to endpoints, using one seed per endpoint.
 #[derive(Debug)]
-pub(super) struct Ring {
+pub(super) struct RendezvousHasher {
     on: HashKey,
     seeds: Box<[u64]>,
 }
 
-impl Ring {
+impl RendezvousHasher {
     pub(super) fn new(on: Option<HashKey>, urls: &[String]) -> Self {
         Self {
             on: on.unwrap_or_default(),
@@ -32,15 +31,15 @@ impl Ring {
         matches!(self.on, HashKey::Header(_) | HashKey::Cookie(_))
     }
 
-    /// The hash of the request's value for the key, if it has one.
+    /// Hashes the request's key, or returns `None` if the request lacks it.
     pub(super) fn key(&self, ctx: &Exchange, parts: &Parts) -> Option<u64> {
         self.on.hash_of(ctx, &parts.headers, &parts.uri)
     }
 
-    /// The endpoint of `candidates` with the highest score.
+    /// Returns the candidate with the highest score.
     pub(super) fn pick(&self, key: u64, candidates: &[usize], weights: &[u32]) -> usize {
         let score = |at: usize| {
-            // Between 0 and 1, both excluded.
+            // Uniform in the open interval (0, 1).
             let draw = ((mix(key ^ self.seeds[at]) >> 11) as f64 + 0.5) / (1u64 << 53) as f64;
             -f64::from(weights[at]) / draw.ln()
         };
@@ -137,11 +136,11 @@ fn mix(mut x: u64) -> u64 {
 mod tests {
     use super::*;
 
-    fn ring(count: usize) -> Ring {
+    fn hasher(count: usize) -> RendezvousHasher {
         let urls: Vec<_> = (0..count)
             .map(|n| format!("http://10.0.0.{n}:80"))
             .collect();
-        Ring::new(None, &urls)
+        RendezvousHasher::new(None, &urls)
     }
 
     fn keys() -> impl Iterator<Item = u64> {
@@ -149,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn all_spellings_of_a_query_value_have_one_hash() {
+    fn equivalent_query_encodings_hash_equally() {
         let ctx = Exchange::new(Default::default());
         let key = HashKey::Query("user".to_owned());
         let hash_of =
@@ -162,9 +161,9 @@ mod tests {
 
     #[test]
     fn shares_follow_the_weights() {
-        let ring = ring(4);
+        let hasher = hasher(4);
         let mut counts = [0; 4];
-        keys().for_each(|key| counts[ring.pick(key, &[0, 1, 2, 3], &[1, 1, 2, 4])] += 1);
+        keys().for_each(|key| counts[hasher.pick(key, &[0, 1, 2, 3], &[1, 1, 2, 4])] += 1);
         for (count, share) in counts.iter().zip([1_250, 1_250, 2_500, 5_000]) {
             assert!((share - 200..share + 200).contains(count), "{counts:?}");
         }
@@ -172,10 +171,10 @@ mod tests {
 
     #[test]
     fn removing_an_endpoint_moves_only_its_own_keys() {
-        let ring = ring(5);
+        let hasher = hasher(5);
         for key in keys() {
-            let before = ring.pick(key, &[0, 1, 2, 3, 4], &[1; 5]);
-            let after = ring.pick(key, &[0, 1, 3, 4], &[1; 5]);
+            let before = hasher.pick(key, &[0, 1, 2, 3, 4], &[1; 5]);
+            let after = hasher.pick(key, &[0, 1, 3, 4], &[1; 5]);
             assert!(before == after || before == 2);
         }
     }
@@ -202,9 +201,9 @@ mod tests {
             ("client_ip", None),
         ] {
             let on: HashKey = on.parse().expect("a key");
-            let ring = Ring::new(Some(on.clone()), &[]);
+            let hasher = RendezvousHasher::new(Some(on.clone()), &[]);
             let hash = value.map(|v| hash(v.as_bytes()));
-            assert_eq!(ring.key(&ctx, &parts), hash, "{on}");
+            assert_eq!(hasher.key(&ctx, &parts), hash, "{on}");
             assert_eq!(on.to_string().parse::<HashKey>().expect("a key"), on);
         }
         for invalid in ["", "header", "header:", "cookie:", "ip", "header:a b"] {

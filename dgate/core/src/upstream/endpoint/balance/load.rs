@@ -1,4 +1,4 @@
-//! The load of endpoints, and the choice of the better one of two.
+//! Endpoint load tracking and "power of two choices" selection.
 //!
 //! Choosing the better one of two random endpoints is nearly as good as choosing the best of all. It also avoids
 //! sending all requests to the endpoint that looked best a moment ago (M. Mitzenmacher, "The power of two choices",
@@ -9,48 +9,49 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How fast a measured latency fades, in seconds.
+/// The time constant with which a measured latency decays.
 const DECAY_SECONDS: f64 = 10.0;
-/// The assumed latency of an unmeasured endpoint: high enough that it does not get all requests at once.
+/// The assumed latency of an unmeasured endpoint, in seconds. It is high enough to keep a new endpoint from being flooded.
 const DEFAULT_LATENCY: f32 = 0.03;
 /// The assumed latency of a failure, because a fast failure must not look like a fast endpoint.
 const FAILURE_LATENCY: f32 = 1.0;
-/// Microseconds per unit of the time stamp, as a shift. 32 bits cover 19 hours.
-const STAMP_SHIFT: u32 = 4;
+/// Timestamps count microseconds shifted right by this amount, so that 32 bits cover 19 hours.
+const TIMESTAMP_SHIFT: u32 = 4;
 
-/// The load of an endpoint.
+/// An endpoint's number of requests in flight and its peak EWMA latency.
 #[derive(Debug)]
 pub(crate) struct Load {
-    under_way: AtomicU32,
+    in_flight: AtomicU32,
     /// The latency in seconds as `f32` in the upper half, and the time of its measurement in the lower half.
     latency: AtomicU64,
-    begun: Instant,
+    epoch: Instant,
 }
 
 impl Load {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
-            under_way: AtomicU32::new(0),
+            in_flight: AtomicU32::new(0),
             latency: AtomicU64::new(u64::from(DEFAULT_LATENCY.to_bits()) << 32),
-            begun: Instant::now(),
+            epoch: Instant::now(),
         })
     }
 
     /// Counts one request until the guard is dropped.
     pub(crate) fn begin(self: &Arc<Self>) -> LoadGuard {
-        self.under_way.fetch_add(1, Relaxed);
+        self.in_flight.fetch_add(1, Relaxed);
         LoadGuard(self.clone())
     }
 
     /// Number of requests in flight.
     pub(crate) fn in_flight(&self) -> f64 {
-        f64::from(self.under_way.load(Relaxed))
+        f64::from(self.in_flight.load(Relaxed))
     }
 
-    /// Expected seconds for one more request.
+    /// Estimates how many seconds an additional request would take.
     pub(super) fn cost(&self) -> f64 {
-        let (latency, freshness) = self.faded(self.latency.load(Relaxed), self.stamp());
-        // Old measurements fade, so that an endpoint that was slow gets another chance.
+        let (latency, freshness) =
+            self.latency_with_decay(self.latency.load(Relaxed), self.timestamp());
+        // Old measurements decay so that an endpoint that was slow gets another chance.
         f64::from(latency) * freshness * (self.in_flight() + 1.0)
     }
 
@@ -61,9 +62,9 @@ impl Load {
         } else {
             measured.as_secs_f32()
         };
-        let now = self.stamp();
+        let now = self.timestamp();
         let _ = self.latency.fetch_update(Relaxed, Relaxed, |packed| {
-            let (latency, freshness) = self.faded(packed, now);
+            let (latency, freshness) = self.latency_with_decay(packed, now);
             let next = if measured >= latency {
                 measured
             } else {
@@ -73,33 +74,33 @@ impl Load {
         });
     }
 
-    /// A latency, and how much of it still counts.
-    fn faded(&self, packed: u64, now: u32) -> (f32, f64) {
+    /// Unpacks the latency and returns it with its decay factor, from 1 (fresh) to 0.
+    fn latency_with_decay(&self, packed: u64, now: u32) -> (f32, f64) {
         let age = now.wrapping_sub(packed as u32);
-        // Another thread measured it a moment after `now`.
+        // The age wraps around if another thread recorded a latency just after `now`.
         let age = if age > u32::MAX / 2 { 0 } else { age };
-        let seconds = (u64::from(age) << STAMP_SHIFT) as f64 / 1e6;
+        let seconds = (u64::from(age) << TIMESTAMP_SHIFT) as f64 / 1e6;
         let latency = f32::from_bits((packed >> 32) as u32);
         (latency, (-seconds / DECAY_SECONDS).exp())
     }
 
-    fn stamp(&self) -> u32 {
-        (self.begun.elapsed().as_micros() >> STAMP_SHIFT) as u32
+    fn timestamp(&self) -> u32 {
+        (self.epoch.elapsed().as_micros() >> TIMESTAMP_SHIFT) as u32
     }
 }
 
-/// A request in flight.
+/// Counts a request as in flight until dropped.
 #[derive(Debug)]
 pub(crate) struct LoadGuard(Arc<Load>);
 
 impl Drop for LoadGuard {
     fn drop(&mut self) {
-        self.0.under_way.fetch_sub(1, Relaxed);
+        self.0.in_flight.fetch_sub(1, Relaxed);
     }
 }
 
-/// A random endpoint of `candidates` by weight, other than `except`.
-pub(super) fn weighted(candidates: &[usize], weights: &[u32], except: Option<usize>) -> usize {
+/// Picks a random candidate other than `except`, in proportion to its weight.
+pub(super) fn pick_weighted(candidates: &[usize], weights: &[u32], except: Option<usize>) -> usize {
     let eligible = || {
         candidates
             .iter()
@@ -119,15 +120,14 @@ pub(super) fn weighted(candidates: &[usize], weights: &[u32], except: Option<usi
     last
 }
 
-/// The less loaded one of two random endpoints of `candidates`, which has at least two. If both are equal, the first one
-/// wins, so that idle endpoints get their share by weight.
+/// Picks two random candidates and returns the one with the lower cost. The first pick wins ties, so idle endpoints receive traffic in proportion to their weights. Requires at least two candidates.
 pub(super) fn better_of_two(
     candidates: &[usize],
     weights: &[u32],
     cost: impl Fn(usize) -> f64,
 ) -> usize {
-    let first = weighted(candidates, weights, None);
-    let second = weighted(candidates, weights, Some(first));
+    let first = pick_weighted(candidates, weights, None);
+    let second = pick_weighted(candidates, weights, Some(first));
     if cost(second) < cost(first) {
         second
     } else {
@@ -144,11 +144,11 @@ mod tests {
     fn draws_endpoints_by_weight() {
         let mut drawn = [0; 3];
         for _ in 0..10_000 {
-            drawn[weighted(&[0, 1, 2], &[6, 3, 1], None)] += 1;
+            drawn[pick_weighted(&[0, 1, 2], &[6, 3, 1], None)] += 1;
         }
         assert!((5_500..6_500).contains(&drawn[0]), "{drawn:?}");
         assert!((700..1_300).contains(&drawn[2]), "{drawn:?}");
-        assert!((0..100).all(|_| weighted(&[1, 2], &[6, 3, 1], Some(1)) == 2));
+        assert!((0..100).all(|_| pick_weighted(&[1, 2], &[6, 3, 1], Some(1)) == 2));
     }
 
     #[test]
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn latency_peaks_count_at_once_and_fade() {
+    async fn latency_peaks_apply_immediately_and_decay() {
         let load = Load::new();
         load.record_latency(Duration::from_secs(2), false);
         assert!((load.cost() - 2.0).abs() < 0.01);

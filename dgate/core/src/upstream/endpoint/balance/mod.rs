@@ -1,4 +1,4 @@
-//! Load balancing: chooses the endpoint of an attempt.
+//! Load balancing policies and their configuration.
 //!
 //! A policy chooses among the endpoints that are healthy, that this request has not tried yet, and whose circuit is not
 //! open. It uses atomics only. Endpoints record their load only for policies that need it.
@@ -17,7 +17,7 @@ pub use sticky_cookie::{StickyCookieConfig, StickySameSite};
 use super::Endpoint;
 use crate::exchange::Exchange;
 use crate::units::{Duration, Limit};
-use hash::Ring;
+use hash::RendezvousHasher;
 use http::request::Parts;
 use load::better_of_two;
 use round_robin::RoundRobin;
@@ -91,28 +91,28 @@ impl LoadBalancerConfig {
         self
     }
 
-    /// Checks the field `sticky_key`.
+    /// Validates `sticky_key`. Used by `dgate-snapshot`.
     ///
     /// # Errors
-    /// The message for the field.
+    /// Returns a message that describes the invalid setting.
     #[doc(hidden)]
     pub fn check_sticky_key(&self) -> Result<(), &'static str> {
         match self.sticky_key.as_deref() {
             Some(_) if self.sticky.is_none() => {
                 Err("`sticky_key` needs `sticky`: set the name of a cookie there")
             }
-            Some("") => Err("`sticky_key` is empty: write a random text, or remove it"),
+            Some("") => Err("`sticky_key` is empty: write a random string, or remove it"),
             Some(text) if text.contains("${secret:") => {
-                Err("`sticky_key` cannot refer to a secret: write the text itself")
+                Err("`sticky_key` cannot refer to a secret: write the value itself")
             }
             _ => Ok(()),
         }
     }
 
-    /// Checks the fields `sticky` and `sticky_cookie`.
+    /// Validates `sticky` and `sticky_cookie`. Used by `dgate-snapshot`.
     ///
     /// # Errors
-    /// The message for the field.
+    /// Returns a message that describes the invalid setting.
     #[doc(hidden)]
     pub fn check_sticky(&self) -> Result<(), &'static str> {
         let is_token = |b: u8| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&b);
@@ -132,7 +132,7 @@ impl LoadBalancerConfig {
                 .map_or(Ok(()), StickyCookieConfig::check),
         }
     }
-    /// The time of a slow start, if there is one.
+    /// Returns the slow start duration, or `None` if slow start does not apply. Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn slow_start_time(&self) -> Option<std::time::Duration> {
         let time = self.slow_start.get().map(Duration::get);
@@ -171,7 +171,7 @@ pub enum Balancing {
     Hash,
 }
 
-/// A policy for a list of endpoints.
+/// Applies a load balancing policy to a fixed list of endpoints.
 #[derive(Debug)]
 pub(super) struct Balancer {
     policy: Policy,
@@ -184,7 +184,7 @@ enum Policy {
     Random,
     LeastRequest,
     PeakEwma,
-    Hash(Ring),
+    Hash(RendezvousHasher),
 }
 
 impl Balancer {
@@ -196,7 +196,7 @@ impl Balancer {
             Balancing::Random => Policy::Random,
             Balancing::LeastRequest => Policy::LeastRequest,
             Balancing::PeakEwma => Policy::PeakEwma,
-            Balancing::Hash => Policy::Hash(Ring::new(config.on.clone(), urls)),
+            Balancing::Hash => Policy::Hash(RendezvousHasher::new(config.on.clone(), urls)),
         };
         let weights = if weights.iter().all(|w| *w == 0) {
             vec![1; weights.len()]
@@ -209,8 +209,8 @@ impl Balancer {
         }
     }
 
-    /// Whether an endpoint gets requests at all.
-    pub(super) fn serves(&self, index: usize) -> bool {
+    /// Returns whether the endpoint's effective weight is greater than 0.
+    pub(super) fn has_weight(&self, index: usize) -> bool {
         self.weights[index] > 0
     }
 
@@ -221,26 +221,27 @@ impl Balancer {
 
     /// Whether the policy reads the request headers for each attempt.
     pub(crate) fn reads_headers(&self) -> bool {
-        matches!(&self.policy, Policy::Hash(ring) if ring.reads_headers())
+        matches!(&self.policy, Policy::Hash(hasher) if hasher.reads_headers())
     }
 
-    /// Chooses among the endpoints for which `is_eligible` returns true. A retry (`is_extra`) does not advance the round robin.
-    /// Otherwise the failing endpoint would be the first choice of the next request too.
+    /// Chooses among the endpoints for which `is_eligible` returns true.
+    ///
+    /// Retries set `is_out_of_turn` so that they do not advance the round robin. Otherwise the failing endpoint would also be the next request's first choice.
     pub(super) fn pick(
         &self,
         ctx: &Exchange,
         parts: &Parts,
         endpoints: &[Arc<Endpoint>],
-        is_extra: bool,
+        is_out_of_turn: bool,
         is_eligible: impl Fn(usize) -> bool,
     ) -> Option<usize> {
         if let Policy::RoundRobin(round_robin) = &self.policy
-            && !is_extra
+            && !is_out_of_turn
         {
             return round_robin.pick(is_eligible);
         }
         let candidates: SmallVec<[usize; 16]> = (0..endpoints.len())
-            .filter(|index| self.serves(*index) && is_eligible(*index))
+            .filter(|index| self.has_weight(*index) && is_eligible(*index))
             .collect();
         if candidates.len() < 2 {
             return candidates.first().copied();
@@ -249,16 +250,18 @@ impl Balancer {
         let weight = |index: usize| f64::from(weights[index]);
         let load = |index: usize| endpoints[index].state.as_ref()?.load.as_deref();
         Some(match &self.policy {
-            Policy::RoundRobin(_) | Policy::Random => load::weighted(&candidates, weights, None),
+            Policy::RoundRobin(_) | Policy::Random => {
+                load::pick_weighted(&candidates, weights, None)
+            }
             Policy::LeastRequest => better_of_two(&candidates, weights, |index| {
                 load(index).map_or(0.0, Load::in_flight) / weight(index)
             }),
             Policy::PeakEwma => better_of_two(&candidates, weights, |index| {
                 load(index).map_or(0.0, Load::cost) / weight(index)
             }),
-            Policy::Hash(ring) => match ring.key(ctx, parts) {
-                Some(key) => ring.pick(key, &candidates, weights),
-                None => load::weighted(&candidates, weights, None),
+            Policy::Hash(hasher) => match hasher.key(ctx, parts) {
+                Some(key) => hasher.pick(key, &candidates, weights),
+                None => load::pick_weighted(&candidates, weights, None),
             },
         })
     }

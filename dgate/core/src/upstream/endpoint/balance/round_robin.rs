@@ -1,14 +1,14 @@
 //! Lock-free smooth weighted round robin.
 //!
 //! The order is computed once, with the algorithm of nginx's `ngx_http_upstream_round_robin`, and each request takes
-//! the next place in it. Weights are divided by their greatest common divisor. The order has at most 4,096 places;
+//! the next slot in it. Weights are divided by their greatest common divisor. The order is limited to 4,096 slots;
 //! larger weights are rounded to fit.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 const MAX_ORDER_LENGTH: u64 = 4096;
 
-/// The order of the endpoints.
+/// A precomputed sequence of endpoint indexes and a shared cursor into it.
 #[derive(Debug)]
 pub(super) struct RoundRobin {
     order: Vec<u16>,
@@ -16,14 +16,14 @@ pub(super) struct RoundRobin {
 }
 
 impl RoundRobin {
-    /// The order for endpoints with these weights. An endpoint with weight 0 has no place unless all weights are 0.
+    /// Computes the order for these weights. An endpoint with weight 0 gets no slot unless all weights are 0.
     pub(super) fn new(weights: &[u32]) -> Self {
         let order = if weights.len() < 2 {
             Vec::new()
         } else {
-            smooth(&reduce(weights))
+            smooth_order(&reduce_weights(weights))
         };
-        // Starts at a random place. Otherwise, processes that start together would all begin with the first endpoint.
+        // Start at a random slot so that processes that start together do not all choose the first endpoint.
         Self {
             next: AtomicUsize::new(fastrand::usize(..order.len().max(1))),
             order,
@@ -35,19 +35,19 @@ impl RoundRobin {
         if self.order.is_empty() {
             return is_eligible(0).then_some(0);
         }
-        let turns = (0..self.order.len()).map(|_| self.turn());
-        // Other requests take places at the same time, so this round may have missed an endpoint.
+        let rotation = (0..self.order.len()).map(|_| self.advance());
+        // Concurrent requests also advance the cursor and may make this one skip an endpoint, so fall back to a full scan.
         let all = self.order.iter().map(|index| usize::from(*index));
-        turns.chain(all).find(|index| is_eligible(*index))
+        rotation.chain(all).find(|index| is_eligible(*index))
     }
 
-    fn turn(&self) -> usize {
+    fn advance(&self) -> usize {
         usize::from(self.order[self.next.fetch_add(1, Relaxed) % self.order.len()])
     }
 }
 
-/// Smaller weights in the same proportions. They are rounded if their sum would exceed [`MAX_ORDER_LENGTH`].
-fn reduce(weights: &[u32]) -> Vec<u64> {
+/// Scales the weights down proportionally, rounding them if their sum would exceed [`MAX_ORDER_LENGTH`].
+fn reduce_weights(weights: &[u32]) -> Vec<u64> {
     let sum: u64 = weights.iter().map(|w| u64::from(*w)).sum();
     if sum == 0 {
         return vec![1; weights.len()];
@@ -64,9 +64,9 @@ fn gcd(a: u64, b: u64) -> u64 {
     if b == 0 { a } else { gcd(b, a % b) }
 }
 
-/// An order in which each endpoint appears as often as its weight says, spread evenly.
-fn smooth(weights: &[u64]) -> Vec<u16> {
-    // The same result without the quadratic time.
+/// Builds an evenly interleaved order in which an endpoint with weight n appears n times.
+fn smooth_order(weights: &[u64]) -> Vec<u16> {
+    // Fast path that avoids the quadratic loop below.
     if weights.iter().all(|weight| *weight <= 1) {
         let serving = (0..weights.len()).filter(|index| weights[*index] == 1);
         return serving.map(|index| index as u16).collect();
@@ -94,38 +94,41 @@ mod tests {
 
     #[test]
     fn spreads_requests_by_weight() {
-        assert_eq!(smooth(&[5, 1, 1]), [0, 0, 1, 0, 2, 0, 0]);
-        assert_eq!(smooth(&[1, 0, 1, 1]).repeat(2), smooth(&[2, 0, 2, 2]));
-        let turns = RoundRobin::new(&[300, 100]);
-        let picks: Vec<_> = (0..8).map(|_| turns.pick(|_| true)).collect();
+        assert_eq!(smooth_order(&[5, 1, 1]), [0, 0, 1, 0, 2, 0, 0]);
+        assert_eq!(
+            smooth_order(&[1, 0, 1, 1]).repeat(2),
+            smooth_order(&[2, 0, 2, 2])
+        );
+        let rotation = RoundRobin::new(&[300, 100]);
+        let picks: Vec<_> = (0..8).map(|_| rotation.pick(|_| true)).collect();
         assert_eq!(picks.iter().filter(|p| **p == Some(0)).count(), 6);
     }
 
     #[test]
     fn chooses_only_matching_endpoints() {
-        let turns = RoundRobin::new(&[1, 1, 1]);
-        assert!((0..20).all(|_| turns.pick(|index| index == 2) == Some(2)));
-        assert_eq!(turns.pick(|_| false), None);
+        let rotation = RoundRobin::new(&[1, 1, 1]);
+        assert!((0..20).all(|_| rotation.pick(|index| index == 2) == Some(2)));
+        assert_eq!(rotation.pick(|_| false), None);
     }
 
     #[test]
-    fn finds_a_match_while_others_take_places() {
-        let turns = RoundRobin::new(&[99, 1]);
+    fn finds_an_eligible_endpoint_despite_concurrent_picks() {
+        let rotation = RoundRobin::new(&[99, 1]);
         for _ in 0..2 {
-            // Another thread takes every second place, so this one sees only the others.
-            let light = turns.pick(|index| {
-                turns.turn();
+            // Simulate another thread that takes every second slot.
+            let light = rotation.pick(|index| {
+                rotation.advance();
                 index == 1
             });
             assert_eq!(light, Some(1));
-            turns.turn();
+            rotation.advance();
         }
     }
 
     #[test]
     fn rounds_large_weights_and_skips_zero() {
-        let turns = RoundRobin::new(&[1_000_000_000, 1, 0]);
-        assert!(turns.order.len() <= MAX_ORDER_LENGTH as usize + 2);
-        assert!(!turns.order.contains(&2) && turns.order.contains(&1));
+        let rotation = RoundRobin::new(&[1_000_000_000, 1, 0]);
+        assert!(rotation.order.len() <= MAX_ORDER_LENGTH as usize + 2);
+        assert!(!rotation.order.contains(&2) && rotation.order.contains(&1));
     }
 }

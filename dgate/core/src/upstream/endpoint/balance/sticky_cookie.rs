@@ -1,11 +1,11 @@
-//! The settings of the cookie that keeps a client on one endpoint, such as its lifetime.
+//! Configuration and validation of the sticky session cookie's attributes.
 
 use crate::units::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 const MAX_ATTRIBUTE_BYTES: usize = 1024;
-/// The remaining eight digits of a digest tell the endpoints apart.
+/// Leaves eight of a digest's 16 digits to distinguish the endpoints.
 const MAX_PREFIX_DIGITS: usize = 8;
 
 /// Attributes of the session cookie that `sticky` enables.
@@ -66,7 +66,7 @@ impl StickyCookieConfig {
         }
         if self.max_age.is_some_and(|age| age.get().as_secs() == 0) {
             return Err(
-                "`sticky_cookie.max_age` would delete the cookie at once: write at least `1s`, or remove it",
+                "`sticky_cookie.max_age` would delete the cookie immediately: write at least `1s`, or remove it",
             );
         }
         if self
@@ -81,7 +81,7 @@ impl StickyCookieConfig {
         Ok(())
     }
 
-    /// What follows the value in `Set-Cookie`.
+    /// Formats the attributes that follow the value in `Set-Cookie`.
     pub(crate) fn attributes(&self, is_https: bool) -> String {
         let path = self.path.as_deref().unwrap_or("/");
         let same_site = match self.same_site {
@@ -102,7 +102,7 @@ impl StickyCookieConfig {
         text
     }
 
-    /// Moves the digits of `value_prefix` in at the start of a digest.
+    /// Shifts the digest right and puts `value_prefix` in its leading hexadecimal digits.
     pub(crate) fn prefixed(&self, digest: u64) -> u64 {
         let prefix = self.value_prefix.as_deref().unwrap_or_default();
         let digits = prefix.chars().rev().filter_map(|digit| digit.to_digit(16));

@@ -1,5 +1,4 @@
-//! Reads `/etc/hosts` and `/etc/resolv.conf`, and reads them again after changes. Containers, VPNs and laptops change
-//! them while the gateway runs.
+//! Loads `/etc/hosts` and `/etc/resolv.conf`, and reloads them when they change, which is common with containers, VPNs and laptops.
 
 use super::servers::Server;
 use hickory_resolver::Hosts;
@@ -17,37 +16,37 @@ const PATHS: [&str; 2] = ["/etc/hosts", "/etc/resolv.conf"];
 /// Minimum time between two checks for changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Identifies a version of the files by their times and sizes.
-pub(super) type Stamp = [Option<(SystemTime, u64)>; 2];
+/// The modification time and size of each file, used to detect changes.
+pub(super) type FileStamp = [Option<(SystemTime, u64)>; 2];
 
-/// The content of the files when they were last read.
+/// A shared cache of the parsed files.
 #[derive(Clone, Default)]
-pub(super) struct Files(Arc<Mutex<FileCache>>);
+pub(super) struct SystemFiles(Arc<Mutex<FileCache>>);
 
 #[derive(Default)]
 struct FileCache {
-    /// If there are any, they replace `/etc/resolv.conf`.
+    /// Configured name servers. If not empty, they override `/etc/resolv.conf`.
     servers: Vec<SocketAddr>,
     last_check: Option<Instant>,
-    stamp: Stamp,
-    read: Option<(Stamp, Arc<SystemConfig>)>,
+    stamp: FileStamp,
+    read: Option<(FileStamp, Arc<SystemConfig>)>,
 }
 
-/// The configuration in the files.
+/// The system's name resolution settings.
 pub(super) struct SystemConfig {
     pub(super) hosts: Hosts,
-    pub(super) dns: Result<Dns, String>,
-    /// Whether the resolver of the system may have other sources.
+    pub(super) dns: Result<DnsConfig, String>,
+    /// Whether the system resolver may use sources besides the hosts file and DNS.
     pub(super) has_other_sources: bool,
 }
 
-pub(super) struct Dns {
+pub(super) struct DnsConfig {
     pub(super) servers: Vec<Server>,
     pub(super) search: Vec<Name>,
     pub(super) ndots: usize,
 }
 
-impl Files {
+impl SystemFiles {
     pub(super) fn with_servers(servers: &[SocketAddr]) -> Self {
         Self(Arc::new(Mutex::new(FileCache {
             servers: servers.to_vec(),
@@ -56,7 +55,7 @@ impl Files {
     }
 
     /// The current version of the files. Checked at most once a second, with two system calls.
-    pub(super) fn stamp(&self) -> Stamp {
+    pub(super) fn stamp(&self) -> FileStamp {
         let mut state = self.0.lock();
         if state
             .last_check
@@ -69,23 +68,23 @@ impl Files {
         state.stamp
     }
 
-    /// The configuration of this version.
-    pub(super) async fn load(&self, stamp: Stamp) -> Arc<SystemConfig> {
-        if let Some((loaded_stamp, machine)) = &self.0.lock().read
+    /// Returns the cached configuration, reloading it if `stamp` has changed.
+    pub(super) async fn load(&self, stamp: FileStamp) -> Arc<SystemConfig> {
+        if let Some((loaded_stamp, system_config)) = &self.0.lock().read
             && *loaded_stamp == stamp
         {
-            return machine.clone();
+            return system_config.clone();
         }
         let servers = self.0.lock().servers.clone();
-        // Hosts files that block advertisements have a hundred thousand lines.
+        // Parsing can be slow: ad-blocking hosts files contain a hundred thousand lines.
         let read = tokio::task::spawn_blocking(move || SystemConfig::read(&servers)).await;
-        let machine = Arc::new(read.unwrap_or_else(|error| SystemConfig {
+        let system_config = Arc::new(read.unwrap_or_else(|error| SystemConfig {
             hosts: Hosts::default(),
             dns: Err(error.to_string()),
             has_other_sources: true,
         }));
-        self.0.lock().read = Some((stamp, machine.clone()));
-        machine
+        self.0.lock().read = Some((stamp, system_config.clone()));
+        system_config
     }
 }
 
@@ -95,13 +94,13 @@ impl SystemConfig {
         if !servers.is_empty() {
             return Self {
                 hosts,
-                dns: Dns::with_servers(servers),
+                dns: DnsConfig::with_servers(servers),
                 has_other_sources: false,
             };
         }
         Self {
             hosts,
-            dns: Dns::read(),
+            dns: DnsConfig::read(),
             has_other_sources: match read_lossy("/etc/nsswitch.conf") {
                 Ok(text) => lists_other_sources(&text),
                 // Only macOS has a resolver configuration without that file.
@@ -111,7 +110,7 @@ impl SystemConfig {
     }
 }
 
-/// Reads a file of the system. Its comments may be in any encoding, and hickory would drop the whole file for that.
+/// Reads a file, replacing invalid UTF-8. Comments may use any encoding, which would make hickory reject the whole file.
 fn read_lossy(path: &str) -> std::io::Result<String> {
     Ok(String::from_utf8_lossy(&std::fs::read(path)?).into_owned())
 }
@@ -133,8 +132,8 @@ fn lists_other_sources(text: &str) -> bool {
     sources.any(|source| !matches!(source, "files" | "dns") && !source.contains(['[', ']', '=']))
 }
 
-impl Dns {
-    /// There are no search domains: those of the system belong to its servers, and others refuse them.
+impl DnsConfig {
+    /// Uses the given servers without search domains, because only the system's own servers accept queries for the system's search domains.
     fn with_servers(addresses: &[SocketAddr]) -> Result<Self, String> {
         let server = |address: &SocketAddr| {
             let mut config = NameServerConfig::udp_and_tcp(address.ip());
@@ -158,7 +157,7 @@ impl Dns {
             search.extend(config.domain.clone());
         }
         let servers = config.name_servers.into_iter();
-        let servers: Result<_, _> = servers.map(|one| Server::new(one, &system)).collect();
+        let servers: Result<_, _> = servers.map(|entry| Server::new(entry, &system)).collect();
         Ok(Self {
             servers: servers.map_err(|e| e.to_string())?,
             search,

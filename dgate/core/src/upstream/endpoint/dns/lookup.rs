@@ -1,7 +1,8 @@
-//! Looks up a name in the order of `getaddrinfo`: the hosts file decides for both families, then DNS with the search
-//! domains, then other sources of the system, such as mDNS.
+//! Performs address, TXT and SRV lookups.
+//!
+//! Addresses are looked up in the same order as `getaddrinfo`: the hosts file, then DNS with the search domains, then other system sources such as mDNS.
 
-use super::files::{Dns, SystemConfig};
+use super::files::{DnsConfig, SystemConfig};
 use super::{Family, RETRY_DELAY, Records, servers};
 use crate::body::BoxError;
 use crate::upstream::srv::SrvRecord;
@@ -16,29 +17,29 @@ use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Lifetime of results that have none of their own.
-const WITHOUT_TTL: Duration = Duration::from_secs(60);
-/// How long to wait for IPv6 after the IPv4 response that the name does not exist.
-const MISSING_DELAY: Duration = Duration::from_secs(1);
+/// The TTL for entries in the hosts file.
+const HOSTS_FILE_TTL: Duration = Duration::from_secs(60);
+/// How long to wait for the AAAA response after the A query returns NXDOMAIN.
+const NXDOMAIN_GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// Maximum number of CNAME records between an SRV name and its records.
 const MAX_ALIASES: usize = 8;
 
-/// Looks up a name and stores results in `name` as they arrive.
-pub(super) async fn look_up(machine: &SystemConfig, host: &str, name: &super::Name) {
+/// Resolves `host` and stores the results in the cache entry `name` as they arrive.
+pub(super) async fn look_up(system_config: &SystemConfig, host: &str, name: &super::CacheEntry) {
     let parsed = parse(host);
     if let Ok(parsed) = &parsed
-        && let Some(records) = in_hosts(machine, parsed)
+        && let Some(records) = look_up_in_hosts_file(system_config, parsed)
     {
         return name.complete_lookup(records);
     }
-    let mut last = [Records::Nothing, Records::Nothing];
-    match (&machine.dns, parsed) {
+    let mut last = [Records::Empty, Records::Empty];
+    match (&system_config.dns, parsed) {
         (Ok(dns), Ok(parsed)) => {
             for candidate in candidates(dns, &parsed) {
-                let records = ask(dns, &candidate, name).await;
+                let records = query_addresses(dns, &candidate, name).await;
                 let found = records.iter().any(|h| matches!(h, Records::Addresses(..)));
                 let failed = records.iter().any(|h| matches!(h, Records::Failed(_)));
-                // Earlier addresses are better than those of another search domain.
+                // Prefer stale addresses to addresses from a different search domain.
                 if found || name.keeps_addresses(&records) {
                     return name.complete_lookup(records);
                 }
@@ -47,22 +48,25 @@ pub(super) async fn look_up(machine: &SystemConfig, host: &str, name: &super::Na
                 }
             }
         }
-        (Err(reason), _) => last = [Records::Failed(reason.clone()), Records::Nothing],
-        (_, Err(error)) => last = [Records::Failed(error.to_string()), Records::Nothing],
+        (Err(reason), _) => last = [Records::Failed(reason.clone()), Records::Empty],
+        (_, Err(error)) => last = [Records::Failed(error.to_string()), Records::Empty],
     }
-    let others = if machine.has_other_sources || machine.dns.is_err() {
-        elsewhere(host).await
+    let others = if system_config.has_other_sources || system_config.dns.is_err() {
+        look_up_with_getaddrinfo(host).await
     } else {
         None
     };
     name.complete_lookup(others.unwrap_or(last));
 }
 
-/// Looks up the TXT records of a full name.
-pub(super) async fn txt(machine: &SystemConfig, host: &str) -> Result<Vec<Vec<String>>, BoxError> {
+/// Looks up the TXT records of a fully qualified name.
+pub(super) async fn txt(
+    system_config: &SystemConfig,
+    host: &str,
+) -> Result<Vec<Vec<String>>, BoxError> {
     let name = parse(host)?;
-    let dns = machine.dns.as_ref().map_err(String::clone)?;
-    let answer = match servers::ask(&dns.servers, &name, RecordType::TXT).await {
+    let dns = system_config.dns.as_ref().map_err(String::clone)?;
+    let answer = match servers::query_records(&dns.servers, &name, RecordType::TXT).await {
         Ok(answer) => answer,
         Err(NetError::Dns(DnsError::NoRecordsFound(_))) => return Ok(Vec::new()),
         Err(error) => return Err(reason(&error).into()),
@@ -81,16 +85,19 @@ pub(super) async fn txt(machine: &SystemConfig, host: &str) -> Result<Vec<Vec<St
     Ok(records)
 }
 
-/// Looks up the SRV records of a name, with the search domains. A name in the hosts file has none.
-pub(super) async fn srv(machine: &SystemConfig, host: &str) -> Result<Vec<SrvRecord>, BoxError> {
+/// Looks up a name's SRV records, applying the search domains. Returns no records for a name in the hosts file.
+pub(super) async fn srv(
+    system_config: &SystemConfig,
+    host: &str,
+) -> Result<Vec<SrvRecord>, BoxError> {
     let name = parse(host)?;
-    if in_hosts(machine, &name).is_some() {
+    if look_up_in_hosts_file(system_config, &name).is_some() {
         return Ok(Vec::new());
     }
-    let dns = machine.dns.as_ref().map_err(String::clone)?;
+    let dns = system_config.dns.as_ref().map_err(String::clone)?;
     let mut failure = None;
     for candidate in candidates(dns, &name) {
-        match srv_behind_aliases(dns, candidate).await {
+        match srv_following_cnames(dns, candidate).await {
             Ok(records) if records.is_empty() => {}
             Ok(records) => return Ok(records),
             Err(reason) => failure = Some(reason),
@@ -99,13 +106,12 @@ pub(super) async fn srv(machine: &SystemConfig, host: &str) -> Result<Vec<SrvRec
     failure.map_or(Ok(Vec::new()), |reason| Err(reason.into()))
 }
 
-/// The SRV records of a full name, which may be an alias (CNAME). A recursive server sends the aliases with the records.
-/// Others send only the alias, whose target then needs another query.
-async fn srv_behind_aliases(dns: &Dns, mut name: Name) -> Result<Vec<SrvRecord>, String> {
+/// Looks up the SRV records of a fully qualified name, following CNAMEs. A recursive server returns the CNAME chain together with the records. Other servers return only the CNAME, which requires another query.
+async fn srv_following_cnames(dns: &DnsConfig, mut name: Name) -> Result<Vec<SrvRecord>, String> {
     let mut aliases = 0;
     let mut max_ttl = u32::MAX;
     loop {
-        let answer = match servers::ask(&dns.servers, &name, RecordType::SRV).await {
+        let answer = match servers::query_records(&dns.servers, &name, RecordType::SRV).await {
             Ok(answer) => answer,
             Err(NetError::Dns(DnsError::NoRecordsFound(_))) => return Ok(Vec::new()),
             Err(error) => return Err(reason(&error)),
@@ -115,7 +121,7 @@ async fn srv_behind_aliases(dns: &Dns, mut name: Name) -> Result<Vec<SrvRecord>,
             aliases += 1;
             if aliases > MAX_ALIASES {
                 return Err(format!(
-                    "the name leads through more than {MAX_ALIASES} aliases: check its CNAME records for a loop"
+                    "the name resolves through more than {MAX_ALIASES} aliases: check its CNAME records for a loop"
                 ));
             }
             name = target.clone();
@@ -128,7 +134,7 @@ async fn srv_behind_aliases(dns: &Dns, mut name: Name) -> Result<Vec<SrvRecord>,
     }
 }
 
-/// The target and the lifetime of the CNAME record of a name.
+/// Returns the target and TTL of the name's CNAME record.
 fn alias_target<'a>(answer: &'a Lookup, name: &Name) -> Option<(&'a Name, u32)> {
     answer
         .answers()
@@ -139,7 +145,7 @@ fn alias_target<'a>(answer: &'a Lookup, name: &Name) -> Option<(&'a Name, u32)> 
         })
 }
 
-/// Why a query has failed. hickory's "no connections available" does not say to whom.
+/// Formats a query error, replacing hickory's vague "no connections available".
 fn reason(error: &NetError) -> String {
     match error {
         NetError::NoConnections => {
@@ -149,7 +155,7 @@ fn reason(error: &NetError) -> String {
     }
 }
 
-/// The SRV records of a name in a response, with the addresses among its additional records.
+/// Extracts a name's SRV records from a response, with any IP addresses from the additional section.
 fn srv_records(answer: &Lookup, name: &Name, max_ttl: u32) -> Vec<SrvRecord> {
     let mut extras: HashMap<&Name, Vec<&Record>> = HashMap::new();
     for extra in answer.additionals() {
@@ -179,7 +185,7 @@ fn srv_records(answer: &Lookup, name: &Name, max_ttl: u32) -> Vec<SrvRecord> {
     own.filter_map(read).collect()
 }
 
-/// Parses a host name. Names of containers may contain underscores.
+/// Parses a host name, allowing underscores because container names use them.
 fn parse(host: &str) -> Result<Name, ProtoError> {
     Name::from_str_relaxed(host)
 }
@@ -187,32 +193,32 @@ fn parse(host: &str) -> Result<Name, ProtoError> {
 impl Records {
     fn new(addresses: Vec<IpAddr>, ttl: Duration) -> Self {
         if addresses.is_empty() {
-            Self::Nothing
+            Self::Empty
         } else {
             Self::Addresses(addresses, ttl)
         }
     }
 }
 
-/// The addresses in the hosts file. If it has any, they apply to both families.
-fn in_hosts(machine: &SystemConfig, name: &Name) -> Option<[Records; 2]> {
+/// Looks up a name in the hosts file. An entry for either address family overrides DNS for both.
+fn look_up_in_hosts_file(system_config: &SystemConfig, name: &Name) -> Option<[Records; 2]> {
     let find = |kind| {
         let query = Query::query(name.clone(), kind);
-        let lines = machine.hosts.lookup_static_host(&query);
+        let lines = system_config.hosts.lookup_static_host(&query);
         let lines = lines.iter().flat_map(|lines| lines.answers());
         let addresses = lines.filter_map(|line| line.data.ip_addr());
-        Records::new(addresses.collect(), WITHOUT_TTL)
+        Records::new(addresses.collect(), HOSTS_FILE_TTL)
     };
     let records = [RecordType::A, RecordType::AAAA].map(find);
-    (records != [Records::Nothing, Records::Nothing]).then_some(records)
+    (records != [Records::Empty, Records::Empty]).then_some(records)
 }
 
-/// The full names to try for a name, in the order of resolv.conf(5).
-fn candidates(dns: &Dns, name: &Name) -> Vec<Name> {
-    let mut whole = name.clone();
-    whole.set_fqdn(true);
+/// Returns the fully qualified names to try, in the order specified by resolv.conf(5).
+fn candidates(dns: &DnsConfig, name: &Name) -> Vec<Name> {
+    let mut fqdn = name.clone();
+    fqdn.set_fqdn(true);
     if name.is_fqdn() {
-        return vec![whole];
+        return vec![fqdn];
     }
     let domains = dns.search.iter();
     let mut all: Vec<_> = domains
@@ -220,27 +226,31 @@ fn candidates(dns: &Dns, name: &Name) -> Vec<Name> {
         .collect();
     let dots = usize::from(name.num_labels()).saturating_sub(1);
     if dots >= dns.ndots || name.is_localhost() {
-        all.insert(0, whole);
+        all.insert(0, fqdn);
     } else {
-        all.push(whole);
+        all.push(fqdn);
     }
     all
 }
 
-/// Requests the addresses of both families for a full name.
-async fn ask(dns: &Dns, full: &Name, name: &super::Name) -> [Records; 2] {
+/// Queries the A and AAAA records of a fully qualified name concurrently.
+async fn query_addresses(dns: &DnsConfig, fqdn: &Name, name: &super::CacheEntry) -> [Records; 2] {
     let query = async |family: Family| {
         let kind = match family {
             Family::V4 => RecordType::A,
             Family::V6 => RecordType::AAAA,
         };
-        (family, servers::ask(&dns.servers, full, kind).await)
+        (
+            family,
+            servers::query_records(&dns.servers, fqdn, kind).await,
+        )
     };
-    let mut asked: FuturesUnordered<_> = [Family::V4, Family::V6].map(query).into_iter().collect();
-    let late = || Records::Failed("DNS did not respond in time".to_owned());
-    let mut records = [late(), late()];
+    let mut pending: FuturesUnordered<_> =
+        [Family::V4, Family::V6].map(query).into_iter().collect();
+    let timed_out = || Records::Failed("DNS did not respond in time".to_owned());
+    let mut records = [timed_out(), timed_out()];
     let mut end = Instant::now() + super::LOOKUP_TIMEOUT;
-    while let Ok(Some((family, answer))) = tokio::time::timeout_at(end, asked.next()).await {
+    while let Ok(Some((family, answer))) = tokio::time::timeout_at(end, pending.next()).await {
         records[family as usize] = match answer {
             Ok(answer) => {
                 let answers = answer.answers().iter();
@@ -255,9 +265,9 @@ async fn ask(dns: &Dns, full: &Name, name: &super::Name) -> [Records; 2] {
             Err(NetError::Dns(DnsError::NoRecordsFound(none))) => {
                 // Some servers return NXDOMAIN only for IPv6.
                 if none.response_code == ResponseCode::NXDomain && matches!(family, Family::V4) {
-                    end = end.min(Instant::now() + MISSING_DELAY);
+                    end = end.min(Instant::now() + NXDOMAIN_GRACE_PERIOD);
                 }
-                Records::Nothing
+                Records::Empty
             }
             Err(error) => Records::Failed(reason(&error)),
         };
@@ -265,15 +275,15 @@ async fn ask(dns: &Dns, full: &Name, name: &super::Name) -> [Records; 2] {
     records
 }
 
-/// Asks the resolver of the system, which may have sources other than the two files.
-async fn elsewhere(host: &str) -> Option<[Records; 2]> {
+/// Falls back to `getaddrinfo`, which may use sources besides the hosts file and DNS.
+async fn look_up_with_getaddrinfo(host: &str) -> Option<[Records; 2]> {
     let found = tokio::net::lookup_host((host, 0)).await.ok()?;
     let (v4, v6): (Vec<_>, Vec<_>) = found.map(|at| at.ip()).partition(IpAddr::is_ipv4);
     let records = |mut addresses: Vec<IpAddr>| {
         addresses.dedup();
         Records::new(addresses, 2 * RETRY_DELAY)
     };
-    Some([records(v4), records(v6)]).filter(|both| *both != [Records::Nothing, Records::Nothing])
+    Some([records(v4), records(v6)]).filter(|both| *both != [Records::Empty, Records::Empty])
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
-//! Resolves host names in the same way as this machine, with one cache for all upstreams and for `fetch` in modules.
+//! A DNS resolver that follows the system configuration, with one cache for all upstreams and for `fetch` in modules.
 //!
 //! IPv4 and IPv6 addresses are requested at the same time. If one family has arrived, the other gets only a short
 //! additional time ([RFC 8305 §3](https://www.rfc-editor.org/rfc/rfc8305#section-3)). If a family cannot be resolved,
-//! its last addresses stay. Concurrent requests for a name share one lookup.
+//! its previous addresses stay in use. Concurrent requests for a name share one lookup.
 
 mod files;
 mod lookup;
@@ -14,7 +14,8 @@ pub use resolvers::Resolvers;
 use crate::body::{BoxError, BoxFuture};
 use crate::upstream::client::{LOOKUP_TIMEOUT, Resolve, Resolved};
 use crate::upstream::srv::SrvRecord;
-use files::{Files, Stamp};
+use crate::values::backoff::ExponentialBackoff;
+use files::{FileStamp, SystemFiles};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -28,47 +29,46 @@ pub(super) const MIN_TTL: Duration = Duration::from_secs(1);
 /// Upper bound for the lifetime of a DNS response. Docker's DNS server returns 600 s for containers, although
 /// a recreated container may have a new address at any time.
 pub(super) const MAX_TTL: Duration = Duration::from_secs(60);
-/// The delay after a failure.
+/// The delay before a failed lookup is retried.
 pub(super) const RETRY_DELAY: Duration = Duration::from_secs(2);
-/// How long the addresses of one family wait for the other family (RFC 8305 §8).
+/// How long to wait for the second address family after the first has resolved (RFC 8305 §8).
 const RESOLUTION_DELAY: Duration = Duration::from_millis(50);
-/// How long a caller waits for new addresses if there are old ones.
+/// How long a caller waits for a refresh before it uses stale addresses.
 const STALE_AFTER: Duration = Duration::from_secs(2);
-/// The lifetime reported to callers. They ask again after it, which detects changes of the two files. Usually, the
-/// cache answers.
+/// The maximum TTL reported to callers. It is short so that changes to `/etc/hosts` and `/etc/resolv.conf` are detected. Most repeated lookups are cache hits.
 const MAX_REPORTED_TTL: Duration = Duration::from_secs(5);
-/// Upper limit for the time until a name without an address is looked up again. In a Kubernetes pod, each lookup takes
-/// ten queries.
-const MAX_MISSING_TTL: Duration = Duration::from_secs(5);
-/// Upper limit for the lifetime of private addresses. Two containers that restart can swap theirs, and no connection
-/// fails then.
+/// The maximum TTL of a negative result. Negative caching matters because each failed lookup takes ten queries in a Kubernetes pod.
+const MAX_NEGATIVE_TTL: Duration = Duration::from_secs(5);
+const NEGATIVE_TTL_BACKOFF: ExponentialBackoff =
+    ExponentialBackoff::new(RETRY_DELAY, MAX_NEGATIVE_TTL);
+/// The maximum TTL of private IP addresses. Two restarted containers can swap addresses without any connection failure that would trigger a lookup.
 pub(super) const PRIVATE_TTL: Duration = Duration::from_secs(5);
 /// Maximum number of names in the cache, because modules may request any name.
 const MAX_NAMES: usize = 1024;
 
-/// The resolver described at the top of this file.
+/// The default caching resolver.
 #[derive(Default)]
 pub(crate) struct SystemResolver {
-    names: Mutex<HashMap<Box<str>, Arc<Name>>>,
-    files: Files,
+    names: Mutex<HashMap<Box<str>, Arc<CacheEntry>>>,
+    files: SystemFiles,
 }
 
 impl SystemResolver {
-    /// The resolver of this process.
+    /// Returns the process-wide resolver.
     pub(crate) fn shared() -> Arc<dyn Resolve> {
         static SHARED: LazyLock<Arc<SystemResolver>> = LazyLock::new(Arc::default);
         SHARED.clone()
     }
 
-    /// A resolver with its own cache, which asks these servers instead of those in `/etc/resolv.conf`.
+    /// Creates a resolver with its own cache that queries `servers` and ignores `/etc/resolv.conf`.
     fn with_servers(servers: &[SocketAddr]) -> Self {
         Self {
             names: Mutex::default(),
-            files: Files::with_servers(servers),
+            files: SystemFiles::with_servers(servers),
         }
     }
 
-    fn name(&self, host: &str) -> Arc<Name> {
+    fn name(&self, host: &str) -> Arc<CacheEntry> {
         let mut names = self.names.lock();
         if let Some(known) = names.get(host) {
             return known.clone();
@@ -76,14 +76,14 @@ impl SystemResolver {
         if names.len() >= MAX_NAMES {
             let now = Instant::now();
             names.retain(|_, name| name.state.lock().is_needed(now));
-            // All entries are in use. Any of them can go, because it will simply be looked up again.
+            // All entries are in use, so evict an arbitrary one. It is looked up again when needed.
             if names.len() >= MAX_NAMES
                 && let Some(evicted) = names.keys().next().cloned()
             {
                 names.remove(&evicted);
             }
         }
-        let name = Arc::<Name>::default();
+        let name = Arc::<CacheEntry>::default();
         names.insert(host.into(), name.clone());
         name
     }
@@ -103,16 +103,16 @@ impl Resolve for SystemResolver {
             let host = host.to_owned();
             // The lookup runs in its own task, so that its result is kept even if the caller is dropped.
             tokio::spawn(async move {
-                let machine = files.load(stamp).await;
-                lookup::look_up(&machine, &host, &running.name).await;
+                let system_config = files.load(stamp).await;
+                lookup::look_up(&system_config, &host, &running.name).await;
             });
         }
         Box::pin(async move {
             loop {
                 let mut updated = std::pin::pin!(name.updated.notified());
                 updated.as_mut().enable();
-                let wait = match name.state.lock().answer() {
-                    Ok(answer) => return answer,
+                let wait = match name.state.lock().try_result() {
+                    Ok(result) => return result,
                     Err(until) => until,
                 };
                 tokio::select! {
@@ -143,8 +143,8 @@ impl Resolve for SystemResolver {
         let files = self.files.clone();
         let name = name.to_owned();
         Box::pin(async move {
-            let machine = files.load(files.stamp()).await;
-            lookup::txt(&machine, &name).await
+            let system_config = files.load(files.stamp()).await;
+            lookup::txt(&system_config, &name).await
         })
     }
 
@@ -153,8 +153,8 @@ impl Resolve for SystemResolver {
         let files = self.files.clone();
         let name = name.to_owned();
         Box::pin(async move {
-            let machine = files.load(files.stamp()).await;
-            lookup::srv(&machine, &name).await
+            let system_config = files.load(files.stamp()).await;
+            lookup::srv(&system_config, &name).await
         })
     }
 }
@@ -173,37 +173,37 @@ enum Family {
     V6,
 }
 
-/// The result for one family.
+/// The lookup result for one address family.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Records {
     /// Addresses and their lifetime.
     Addresses(Vec<IpAddr>, Duration),
     /// The name has no addresses of this family.
-    Nothing,
+    Empty,
     Failed(String),
 }
 
 /// The cache entry of a name.
 #[derive(Default)]
-struct Name {
+struct CacheEntry {
     state: Mutex<LookupState>,
     updated: Notify,
 }
 
 #[derive(Default)]
 struct LookupState {
-    /// The last addresses of both families.
+    /// The most recent IP addresses, indexed by `Family`.
     known: [Vec<IpAddr>; 2],
     /// The start of the current lookup, if there is one.
     running_since: Option<Instant>,
     /// The time at which this lookup found its first addresses.
     first_found: Option<Instant>,
     last_lookup: Option<FinishedLookup>,
-    stamp: Stamp,
+    stamp: FileStamp,
     error: Option<String>,
     /// Whether the last lookup has failed for a family that has earlier addresses.
     is_stale: bool,
-    /// Number of lookups in a row without an address.
+    /// The number of consecutive lookups that returned no address.
     misses: u32,
 }
 
@@ -213,7 +213,7 @@ struct FinishedLookup {
     valid_until: Instant,
 }
 
-impl Name {
+impl CacheEntry {
     /// Whether the lookup has failed for a family that has earlier addresses.
     fn keeps_addresses(&self, records: &[Records; 2]) -> bool {
         let state = self.state.lock();
@@ -249,7 +249,7 @@ impl Name {
                     *known = addresses;
                     ttl = ttl.min(lifetime);
                 }
-                Records::Nothing => known.clear(),
+                Records::Empty => known.clear(),
                 Records::Failed(reason) => {
                     ttl = ttl.min(RETRY_DELAY);
                     error = Some(reason);
@@ -259,7 +259,7 @@ impl Name {
         if has_addresses {
             state.misses = 0;
         } else {
-            ttl = (RETRY_DELAY * 2u32.pow(state.misses.min(4))).min(MAX_MISSING_TTL);
+            ttl = NEGATIVE_TTL_BACKOFF.delay(state.misses);
             state.misses += 1;
         }
         state.error = error;
@@ -273,8 +273,8 @@ impl Name {
 }
 
 impl LookupState {
-    /// Starts a lookup if one is due. The caller that gets a time has to do it.
-    fn begin_if_due(&mut self, stamp: Stamp) -> Option<Instant> {
+    /// Marks a lookup as running if one is due and returns its start time. The caller must then perform the lookup.
+    fn begin_if_due(&mut self, stamp: FileStamp) -> Option<Instant> {
         let now = Instant::now();
         let is_valid = self.is_fresh(now) && self.stamp == stamp;
         if is_valid || self.running_since.is_some() {
@@ -286,16 +286,16 @@ impl LookupState {
         Some(now)
     }
 
-    /// The known addresses, or the time until which the caller should wait for more.
-    fn answer(&self) -> Result<Result<Resolved, BoxError>, Instant> {
+    /// Returns the result if it is ready, or `Err` with the deadline until which the caller should wait for an update.
+    fn try_result(&self) -> Result<Result<Resolved, BoxError>, Instant> {
         let now = Instant::now();
-        // IPv6 first, as RFC 6724 orders them if both are routed. If one is not, the other is tried immediately.
+        // List IPv6 first, as RFC 6724 does when both families are routable. If one is not, the other is tried immediately.
         let addresses: Vec<IpAddr> = self.known.iter().rev().flatten().copied().collect();
         // Callers do not wait repeatedly for a name that was missing a moment ago.
         let missing = self.misses > 0
             && self
                 .last_lookup
-                .is_some_and(|last| now < last.valid_until + MAX_MISSING_TTL);
+                .is_some_and(|last| now < last.valid_until + MAX_NEGATIVE_TTL);
         let lifetime = match (self.running_since, self.last_lookup) {
             (Some(since), _) => {
                 let until = match self.first_found {
@@ -348,9 +348,9 @@ impl LookupState {
     }
 }
 
-/// A running lookup. If it ends without a result, because its runtime ended, the next caller starts another one.
+/// Clears the running state on drop, so that the next caller starts a new lookup if a runtime shutdown cancels this one.
 struct RunningLookup {
-    name: Arc<Name>,
+    name: Arc<CacheEntry>,
     since: Instant,
 }
 
@@ -375,16 +375,21 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3600);
 
     /// A name with a running lookup.
-    fn last_lookup() -> Name {
-        let name = Name::default();
-        assert!(name.state.lock().begin_if_due(Stamp::default()).is_some());
+    fn running_lookup() -> CacheEntry {
+        let name = CacheEntry::default();
+        assert!(
+            name.state
+                .lock()
+                .begin_if_due(FileStamp::default())
+                .is_some()
+        );
         name
     }
 
     /// The addresses that a caller gets now. `None` if it should wait.
-    fn given(name: &Name) -> Option<Vec<IpAddr>> {
-        let answer = name.state.lock().answer().ok()?;
-        Some(answer.map(|found| found.addresses).unwrap_or_default())
+    fn current_addresses(name: &CacheEntry) -> Option<Vec<IpAddr>> {
+        let result = name.state.lock().try_result().ok()?;
+        Some(result.map(|found| found.addresses).unwrap_or_default())
     }
 
     fn failed() -> Records {
@@ -393,109 +398,159 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn one_address_family_waits_briefly_for_the_other() {
-        let name = last_lookup();
-        assert_eq!(given(&name), None);
+        let name = running_lookup();
+        assert_eq!(current_addresses(&name), None);
         name.add(Family::V4, vec![V4]);
-        assert_eq!(given(&name), None);
+        assert_eq!(current_addresses(&name), None);
         advance(RESOLUTION_DELAY).await;
-        assert_eq!(given(&name), Some(vec![V4]));
+        assert_eq!(current_addresses(&name), Some(vec![V4]));
         name.add(Family::V6, vec![V6]);
-        assert_eq!(given(&name), Some(vec![V6, V4]));
+        assert_eq!(current_addresses(&name), Some(vec![V6, V4]));
     }
 
     #[tokio::test(start_paused = true)]
     async fn each_address_family_keeps_its_last_addresses_on_failure() {
-        let name = last_lookup();
+        let name = running_lookup();
         let found = |ip| Records::Addresses(vec![ip], HOUR);
         name.complete_lookup([found(V4), found(V6)]);
         advance(PRIVATE_TTL - Duration::from_secs(1)).await;
-        assert!(name.state.lock().begin_if_due(Stamp::default()).is_none());
+        assert!(
+            name.state
+                .lock()
+                .begin_if_due(FileStamp::default())
+                .is_none()
+        );
         advance(Duration::from_secs(1)).await;
-        assert!(name.state.lock().begin_if_due(Stamp::default()).is_some());
+        assert!(
+            name.state
+                .lock()
+                .begin_if_due(FileStamp::default())
+                .is_some()
+        );
         name.complete_lookup([failed(), found(V6)]);
-        assert_eq!(given(&name), Some(vec![V6, V4]));
+        assert_eq!(current_addresses(&name), Some(vec![V6, V4]));
         // The family that failed is requested again soon.
         advance(RETRY_DELAY).await;
-        assert!(name.state.lock().begin_if_due(Stamp::default()).is_some());
-        name.complete_lookup([found(V4), Records::Nothing]);
-        assert_eq!(given(&name), Some(vec![V4]));
+        assert!(
+            name.state
+                .lock()
+                .begin_if_due(FileStamp::default())
+                .is_some()
+        );
+        name.complete_lookup([found(V4), Records::Empty]);
+        assert_eq!(current_addresses(&name), Some(vec![V4]));
     }
 
     #[tokio::test(start_paused = true)]
     async fn keeps_public_addresses_for_a_minute_and_private_ones_for_seconds() {
         for (address, seconds) in [("203.0.113.7", 60), ("172.18.0.2", 5), ("fd00::2", 5)] {
-            let name = last_lookup();
+            let name = running_lookup();
             let addresses = address.parse().into_iter().collect();
-            name.complete_lookup([Records::Addresses(addresses, HOUR), Records::Nothing]);
+            name.complete_lookup([Records::Addresses(addresses, HOUR), Records::Empty]);
             advance(Duration::from_secs(seconds - 1)).await;
-            assert!(name.state.lock().begin_if_due(Stamp::default()).is_none());
+            assert!(
+                name.state
+                    .lock()
+                    .begin_if_due(FileStamp::default())
+                    .is_none()
+            );
             advance(Duration::from_secs(1)).await;
-            assert!(name.state.lock().begin_if_due(Stamp::default()).is_some());
+            assert!(
+                name.state
+                    .lock()
+                    .begin_if_due(FileStamp::default())
+                    .is_some()
+            );
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_failure_of_the_unused_family_does_not_end_the_search() {
-        let name = last_lookup();
+        let name = running_lookup();
         name.complete_lookup([Records::Addresses(vec![V4], HOUR), failed()]);
-        assert!(!name.keeps_addresses(&[Records::Nothing, failed()]));
-        assert!(name.keeps_addresses(&[failed(), Records::Nothing]));
+        assert!(!name.keeps_addresses(&[Records::Empty, failed()]));
+        assert!(name.keeps_addresses(&[failed(), Records::Empty]));
     }
 
     #[tokio::test(start_paused = true)]
     async fn uses_old_addresses_while_dns_does_not_respond() {
-        let name = last_lookup();
-        name.complete_lookup([Records::Addresses(vec![V4], HOUR), Records::Nothing]);
+        let name = running_lookup();
+        name.complete_lookup([Records::Addresses(vec![V4], HOUR), Records::Empty]);
         name.state.lock().expire();
         advance(MIN_TTL).await;
-        assert!(name.state.lock().begin_if_due(Stamp::default()).is_some());
-        assert_eq!(given(&name), None);
+        assert!(
+            name.state
+                .lock()
+                .begin_if_due(FileStamp::default())
+                .is_some()
+        );
+        assert_eq!(current_addresses(&name), None);
         advance(STALE_AFTER).await;
-        assert_eq!(given(&name), Some(vec![V4]));
+        assert_eq!(current_addresses(&name), Some(vec![V4]));
     }
 
     #[tokio::test(start_paused = true)]
     async fn limits_lookups_of_missing_names() {
-        let name = last_lookup();
-        name.complete_lookup([Records::Nothing, Records::Nothing]);
+        let name = running_lookup();
+        name.complete_lookup([Records::Empty, Records::Empty]);
         for _ in 0..10 {
             name.state.lock().expire();
-            assert_eq!(given(&name), Some(Vec::new()));
-            assert!(name.state.lock().begin_if_due(Stamp::default()).is_none());
+            assert_eq!(current_addresses(&name), Some(Vec::new()));
+            assert!(
+                name.state
+                    .lock()
+                    .begin_if_due(FileStamp::default())
+                    .is_none()
+            );
         }
         for wait in [
             RETRY_DELAY,
             2 * RETRY_DELAY,
-            MAX_MISSING_TTL,
-            MAX_MISSING_TTL,
+            MAX_NEGATIVE_TTL,
+            MAX_NEGATIVE_TTL,
         ] {
             advance(wait - Duration::from_millis(1)).await;
-            assert!(name.state.lock().begin_if_due(Stamp::default()).is_none());
+            assert!(
+                name.state
+                    .lock()
+                    .begin_if_due(FileStamp::default())
+                    .is_none()
+            );
             advance(Duration::from_millis(1)).await;
-            assert!(name.state.lock().begin_if_due(Stamp::default()).is_some());
-            // Callers do not wait for it.
-            assert_eq!(given(&name), Some(Vec::new()));
-            name.complete_lookup([Records::Nothing, Records::Nothing]);
+            assert!(
+                name.state
+                    .lock()
+                    .begin_if_due(FileStamp::default())
+                    .is_some()
+            );
+            // Callers get the cached negative result without waiting for the lookup.
+            assert_eq!(current_addresses(&name), Some(Vec::new()));
+            name.complete_lookup([Records::Empty, Records::Empty]);
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn changed_files_trigger_a_new_lookup() {
-        let name = last_lookup();
-        name.complete_lookup([Records::Addresses(vec![V4], HOUR), Records::Nothing]);
+        let name = running_lookup();
+        name.complete_lookup([Records::Addresses(vec![V4], HOUR), Records::Empty]);
         let other = [Some((std::time::SystemTime::UNIX_EPOCH, 7)), None];
         assert!(name.state.lock().begin_if_due(other).is_some());
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_aborted_lookup_lets_others_start_one() {
-        let name = Arc::<Name>::default();
-        let since = name.state.lock().begin_if_due(Stamp::default());
+        let name = Arc::<CacheEntry>::default();
+        let since = name.state.lock().begin_if_due(FileStamp::default());
         drop(RunningLookup {
             name: name.clone(),
             since: since.expect("no lookup is running"),
         });
-        assert!(name.state.lock().begin_if_due(Stamp::default()).is_some());
+        assert!(
+            name.state
+                .lock()
+                .begin_if_due(FileStamp::default())
+                .is_some()
+        );
     }
 
     #[tokio::test]

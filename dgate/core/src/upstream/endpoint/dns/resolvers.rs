@@ -1,5 +1,4 @@
-//! [`Resolvers`]: the DNS servers of one gateway. All its services share them, so a reload changes them without
-//! compiling a service again.
+//! A gateway's reconfigurable DNS resolver. All services share one [`Resolvers`], so a reload can change the name servers without rebuilding any service.
 
 use super::SystemResolver;
 use crate::body::{BoxError, BoxFuture};
@@ -9,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// Resolves names with the servers that were set last, or else as the system does.
+/// Resolves names with the configured DNS servers, or with the system's servers by default.
 pub struct Resolvers(watch::Sender<(Vec<SocketAddr>, Arc<dyn Resolve>)>);
 
 impl Default for Resolvers {

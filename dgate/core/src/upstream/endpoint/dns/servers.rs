@@ -1,8 +1,6 @@
-//! Asks the name servers in the order of resolv.conf(5), as the C library does: the next one is asked only if the one
-//! before it fails or is silent. "No such name" is an answer.
+//! Queries name servers in resolv.conf(5) order, as the C library does. The next server is queried only if the previous one fails or does not respond. NXDOMAIN is a final result.
 //!
-//! Each server has its own resolver. hickory's pool asks two servers at once and believes the faster one, although only
-//! the first may know internal names. It also gives up at a SERVFAIL, and has one timeout for all servers together.
+//! Each server has its own resolver because hickory's pool is unsuitable: it queries two servers concurrently and uses the faster response, although only the first server may know internal names. It also stops at a SERVFAIL and shares one timeout among all servers.
 
 use super::Family;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -20,59 +18,57 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// How long a server may be silent before the next one is asked too. The five seconds of the C library would use up the
-/// default of `timeouts.connect`.
-const SILENCE: Duration = Duration::from_secs(2);
-/// How long a silent server is asked last, so that it does not delay each search domain of a name.
-const LAST_FOR: Duration = Duration::from_secs(5);
-/// How long a server keeps its place after an answer. One slow name must not hand all others to a server that does not know
-/// them.
-const ALIVE_FOR: Duration = Duration::from_secs(15);
+/// How long to wait for a server before also querying the next one. The C library's five seconds would exhaust the default `timeouts.connect`.
+const NEXT_SERVER_DELAY: Duration = Duration::from_secs(2);
+/// How long an unresponsive server is queried last, so that it does not delay the query for every search domain.
+const DEMOTION_PERIOD: Duration = Duration::from_secs(5);
+/// How long a server is exempt from demotion after it responds. One slow name must not divert all other queries to a server that cannot resolve them.
+const DEMOTION_GRACE_PERIOD: Duration = Duration::from_secs(15);
 
 /// A name server.
 pub(super) struct Server<R = Transports> {
     resolver: R,
-    /// When it was last silent. Some servers ignore only the queries for IPv6.
-    silent: Mutex<[Option<Instant>; 2]>,
-    /// When it last answered.
-    answered: Mutex<[Option<Instant>; 2]>,
+    /// When the server last timed out, per address family, because some servers ignore only AAAA queries.
+    last_timeout: Mutex<[Option<Instant>; 2]>,
+    /// When the server last returned a final result, per address family.
+    last_response: Mutex<[Option<Instant>; 2]>,
 }
 
 impl Server {
-    /// `options` has `ndots`, `timeout`, `attempts` and `edns0` from resolv.conf.
+    /// `options` supplies `ndots`, `timeout`, `attempts` and `edns0` from resolv.conf.
     pub(super) fn new(server: NameServerConfig, options: &ResolverOpts) -> Result<Self, NetError> {
         let mut tcp = server.clone();
         tcp.connections
-            .retain(|one| matches!(one.protocol, ProtocolConfig::Tcp));
+            .retain(|entry| matches!(entry.protocol, ProtocolConfig::Tcp));
         Ok(Self::with(Transports {
-            usual: Transport::new(server, options)?,
+            primary: Transport::new(server, options)?,
             tcp: Transport::new(tcp, options)?,
         }))
     }
 }
 
-/// The ways to reach one name server.
+/// A name server's default transport and a TCP-only fallback.
 #[derive(Clone)]
 pub(super) struct Transports {
-    usual: Transport,
+    primary: Transport,
     tcp: Transport,
 }
 
 impl Transports {
     async fn lookup(self, name: Name, kind: RecordType) -> Result<Lookup, NetError> {
-        match self.usual.lookup(name.clone(), kind).await {
-            // Some servers truncate inside a record. hickory then fails before it reads the flag.
+        match self.primary.lookup(name.clone(), kind).await {
+            // Some servers truncate a response in the middle of a record, so hickory fails before it checks the truncation flag.
             Err(NetError::Proto(_)) => self.tcp.lookup(name, kind).await,
             result => result,
         }
     }
 }
 
-/// One way to reach a name server.
+/// The hickory clients for one name server and protocol configuration.
 #[derive(Clone)]
 struct Transport {
     resolver: TokioResolver,
-    /// For SRV queries. After an alias, the resolver takes the host of an SRV record for the next alias, and loses the records.
+    /// Used for SRV queries. After a CNAME, `resolver` mistakes an SRV target for the next alias and loses the records.
     direct: RetryDnsHandle<NameServerPool<TokioRuntimeProvider>>,
 }
 
@@ -86,7 +82,7 @@ impl Transport {
         Ok(Self { resolver, direct })
     }
 
-    /// For SRV, the result is the response as it is, and the caller follows its aliases.
+    /// Sends a query. SRV responses are returned unprocessed, so the caller must follow CNAMEs.
     async fn lookup(&self, name: Name, kind: RecordType) -> Result<Lookup, NetError> {
         if kind != RecordType::SRV {
             return self.resolver.lookup(name, kind).await;
@@ -110,20 +106,20 @@ impl Transport {
         let config = ResolverConfig::from_parts(None, Vec::new(), vec![server]);
         let mut builder =
             TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
-        let own = builder.options_mut();
-        *own = options.clone();
+        let resolver_options = builder.options_mut();
+        *resolver_options = options.clone();
         // resolv.conf counts the first attempt, and hickory does not.
-        own.attempts = options.attempts.saturating_sub(1);
+        resolver_options.attempts = options.attempts.saturating_sub(1);
         // The caller caches names, limits their lifetimes and reads the hosts file.
-        own.cache_size = 0;
-        own.use_hosts_file = ResolveHosts::Never;
-        // The names of all services are looked up at the start. hickory's own 32 would fail some of them over TCP.
-        own.max_active_requests = 1024;
-        // A truncated response is repeated over TCP. After an error, the next server is more promising.
-        own.try_tcp_on_error = false;
-        // Some home routers do not keep the case of a name. Random source ports remain against forged responses.
-        own.case_randomization = false;
-        own.os_port_selection = false;
+        resolver_options.cache_size = 0;
+        resolver_options.use_hosts_file = ResolveHosts::Never;
+        // All services resolve their names at startup, and hickory's default of 32 would fail some of these queries over TCP.
+        resolver_options.max_active_requests = 1024;
+        // Truncated responses are still retried over TCP. After an error, the next server is more likely to succeed.
+        resolver_options.try_tcp_on_error = false;
+        // Some home routers do not preserve the case of a name. Random source ports still protect against spoofed responses.
+        resolver_options.case_randomization = false;
+        resolver_options.os_port_selection = false;
         builder.build()
     }
 }
@@ -132,14 +128,14 @@ impl<R> Server<R> {
     fn with(resolver: R) -> Self {
         Self {
             resolver,
-            silent: Mutex::default(),
-            answered: Mutex::default(),
+            last_timeout: Mutex::default(),
+            last_response: Mutex::default(),
         }
     }
 }
 
-/// Requests the records of one type for a full name.
-pub(super) async fn ask(
+/// Queries the records of one type for a fully qualified name.
+pub(super) async fn query_records(
     servers: &[Server],
     name: &Name,
     kind: RecordType,
@@ -148,60 +144,62 @@ pub(super) async fn ask(
         RecordType::AAAA => Family::V6,
         _ => Family::V4,
     };
-    let decides = |result: &Result<Lookup, NetError>| {
+    let is_final = |result: &Result<Lookup, NetError>| {
         matches!(
             result,
             Ok(_) | Err(NetError::Dns(DnsError::NoRecordsFound(_)))
         )
     };
-    let result = in_order(
+    let result = query_in_order(
         servers,
         family,
         |transports: &Transports| transports.clone().lookup(name.clone(), kind),
-        decides,
+        is_final,
     )
     .await;
     result.unwrap_or(Err(NetError::NoConnections))
 }
 
-/// The first result that `decides`, or else the last one. `None` without servers.
-async fn in_order<R, F: Future>(
+/// Returns the first result that satisfies `is_final`, or else the last result. Returns `None` if `servers` is empty.
+async fn query_in_order<R, F: Future>(
     servers: &[Server<R>],
     family: Family,
     query: impl Fn(&R) -> F,
-    decides: impl Fn(&F::Output) -> bool,
+    is_final: impl Fn(&F::Output) -> bool,
 ) -> Option<F::Output> {
     let mut order = Vec::new();
     let mut later = Vec::new();
     for server in servers {
-        let answered = server.answered.lock()[family as usize];
-        match server.silent.lock()[family as usize] {
-            _ if answered.is_some_and(|at| at.elapsed() < ALIVE_FOR) => order.push(server),
-            Some(at) if at.elapsed() < LAST_FOR => later.push(server),
+        let last_response = server.last_response.lock()[family as usize];
+        match server.last_timeout.lock()[family as usize] {
+            _ if last_response.is_some_and(|at| at.elapsed() < DEMOTION_GRACE_PERIOD) => {
+                order.push(server)
+            }
+            Some(at) if at.elapsed() < DEMOTION_PERIOD => later.push(server),
             _ => order.push(server),
         }
     }
     order.append(&mut later);
-    let mut asked = FuturesUnordered::new();
+    let mut pending = FuturesUnordered::new();
     let mut last = None;
     for server in order {
-        let asking = query(&server.resolver);
-        let decides = &decides;
-        asked.push(async move {
-            let result = asking.await;
-            if decides(&result) {
-                server.answered.lock()[family as usize] = Some(Instant::now());
+        let response = query(&server.resolver);
+        let is_final = &is_final;
+        pending.push(async move {
+            let result = response.await;
+            if is_final(&result) {
+                server.last_response.lock()[family as usize] = Some(Instant::now());
             }
             result
         });
-        match timeout(SILENCE, asked.next()).await {
-            Ok(Some(result)) if decides(&result) => return Some(result),
+        match timeout(NEXT_SERVER_DELAY, pending.next()).await {
+            Ok(Some(result)) if is_final(&result) => return Some(result),
             Ok(failed) => last = failed,
-            Err(_) => server.silent.lock()[family as usize] = Some(Instant::now()),
+            Err(_) => server.last_timeout.lock()[family as usize] = Some(Instant::now()),
         }
     }
-    while let Some(result) = asked.next().await {
-        if decides(&result) {
+    while let Some(result) = pending.next().await {
+        if is_final(&result) {
             return Some(result);
         }
         last = Some(result);
@@ -223,12 +221,15 @@ mod tests {
             response
         };
         let begun = Instant::now();
-        let result = in_order(servers, Family::V4, query, |said| *said != "SERVFAIL").await;
+        let result = query_in_order(servers, Family::V4, query, |response| {
+            *response != "SERVFAIL"
+        })
+        .await;
         (result.expect("a server"), begun.elapsed().as_millis())
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_first_server_that_answers_decides() {
+    async fn uses_the_first_final_result_in_server_order() {
         for (scripts, expected) in [
             ([(10, "SERVFAIL"), (100, "found")], ("found", 110)),
             ([(100, "found"), (10, "SERVFAIL")], ("found", 100)),
@@ -242,7 +243,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_slow_name_does_not_cost_a_server_its_place() {
+    async fn one_slow_name_does_not_demote_a_server() {
         let mut servers = [(10, "found"), (10, "NXDOMAIN")].map(Server::with);
         for (delay, expected) in [(10, "found"), (60_000, "NXDOMAIN"), (10, "found")] {
             servers[0].resolver.0 = delay;
@@ -251,11 +252,11 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_silent_server_is_asked_last_for_a_while() {
+    async fn temporarily_demotes_an_unresponsive_server() {
         let servers = [(60_000, "late"), (10, "found")].map(Server::with);
         assert_eq!(records(&servers).await, ("found", 2010));
         assert_eq!(records(&servers).await, ("found", 10));
-        tokio::time::advance(LAST_FOR).await;
+        tokio::time::advance(DEMOTION_PERIOD).await;
         assert_eq!(records(&servers).await, ("found", 2010));
     }
 }

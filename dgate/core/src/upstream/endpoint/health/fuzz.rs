@@ -1,4 +1,4 @@
-//! The fuzz target for the responses to gRPC health checks. The input is a message without its frame.
+//! Fuzz target for the gRPC health check response parser. The input is a protobuf message without the gRPC length prefix.
 
 use super::grpc::serving_status;
 use crate::fuzz::FuzzTarget;
@@ -27,7 +27,7 @@ fn check(message: &[u8]) {
         return;
     };
     let with_field = |field: &[u8]| serving_status(&frame(&[message, field].concat()));
-    // An unknown field changes nothing, whatever it contains, and the last status counts.
+    // Unknown fields are ignored regardless of their content, and the last status wins.
     assert_eq!(with_field(b"\x12\x02\x08\x07"), Some(status));
     assert_eq!(with_field(b"\x08\x02"), Some(2));
 }

@@ -1,7 +1,7 @@
-//! The messages of a gRPC health check: the call `grpc.health.v1.Health/Check`, and what its response means.
+//! Encodes `grpc.health.v1.Health/Check` requests and interprets their responses.
 //!
 //! The protocol is described in `doc/health-checking.md` of <https://github.com/grpc/grpc>. Both messages have a single
-//! field, so they need no library for protobuf.
+//! field, so no protobuf library is needed.
 
 use crate::body::{Body, Response};
 use crate::error::Error;
@@ -10,12 +10,12 @@ use http::request::Builder;
 use http::{HeaderMap, Request, StatusCode, header};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 
-/// Maximum size of a response body. The usual one has 7 bytes.
+/// Maximum size of a response body. A typical body is 7 bytes.
 const MAX_RESPONSE: usize = 4 * 1024;
-/// Maximum number of characters of `grpc-message` in a reason.
+/// Maximum number of `grpc-message` characters included in a failure reason.
 const MAX_MESSAGE: usize = 200;
 
-/// The keys of field 1 in protobuf: `service` of the request, and `status` of the response.
+/// The protobuf keys of field 1: `service` in the request and `status` in the response.
 const SERVICE_KEY: u8 = 0x0a;
 const STATUS_KEY: u64 = 0x08;
 
@@ -30,7 +30,7 @@ const SERVING: u64 = 1;
 const NOT_SERVING: u64 = 2;
 const SERVICE_UNKNOWN: u64 = 3;
 
-/// Why a response does not say `SERVING`.
+/// Why a gRPC health check failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum GrpcFailure {
     #[error("the server reports NOT_SERVING")]
@@ -57,18 +57,18 @@ pub(super) enum GrpcFailure {
     NotGrpc(StatusCode),
     #[error("the response is not a valid message of `grpc.health.v1`")]
     Invalid,
-    #[error("the response broke off: {0}")]
+    #[error("the response was truncated: {0}")]
     Incomplete(String),
 }
 
-/// The head of the call.
+/// Builds the request head.
 pub(super) fn request() -> Builder {
     Request::post("/grpc.health.v1.Health/Check")
         .header(header::CONTENT_TYPE, "application/grpc")
         .header(header::TE, "trailers")
 }
 
-/// The body of the call. The empty name means the whole server.
+/// Encodes the request body. An empty `service` checks the whole server.
 pub(super) fn request_body(service: &str) -> Body {
     let mut message = Vec::new();
     if !service.is_empty() {
@@ -82,10 +82,10 @@ pub(super) fn request_body(service: &str) -> Body {
     Body::from(framed)
 }
 
-/// Reads the response to the call for `service`.
-pub(super) async fn judge(response: Response, service: &str) -> Result<(), GrpcFailure> {
+/// Reads the response and succeeds if it reports `SERVING`.
+pub(super) async fn check_response(response: Response, service: &str) -> Result<(), GrpcFailure> {
     let (head, body) = response.into_parts();
-    // A call that fails at once has its status in the head.
+    // A trailers-only response carries the status in its headers.
     if head.headers.contains_key(grpc::STATUS) {
         check_status(&head.headers, service)?;
     }
@@ -132,7 +132,7 @@ fn unknown(service: &str) -> GrpcFailure {
     }
 }
 
-/// The status with the start of its message.
+/// Formats the status code with a truncated `grpc-message`.
 fn describe_status(status: u32, fields: &HeaderMap) -> String {
     let Some(message) = fields.get(grpc::MESSAGE) else {
         return status.to_string();
@@ -143,7 +143,7 @@ fn describe_status(status: u32, fields: &HeaderMap) -> String {
     format!("{status}: {message}")
 }
 
-/// The `status` in a body with one uncompressed message. Later versions of the protocol may add other fields.
+/// Decodes `status` from a body with one uncompressed message. Unknown fields are skipped for forward compatibility.
 pub(super) fn serving_status(body: &[u8]) -> Option<u64> {
     let (length, mut message) = body.strip_prefix(&[0])?.split_first_chunk()?;
     if u32::from_be_bytes(*length) as usize != message.len() {
@@ -161,7 +161,7 @@ pub(super) fn serving_status(body: &[u8]) -> Option<u64> {
     Some(status)
 }
 
-/// Skips the value of a field. The last three bits of its key say how it is encoded.
+/// Skips a field's value. The low three bits of `key` are the wire type.
 fn skip_value(key: u64, message: &mut &[u8]) -> Option<()> {
     let length = match key & 0b111 {
         0 => return read_varint(message).map(drop),

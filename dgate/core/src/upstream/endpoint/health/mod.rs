@@ -25,31 +25,29 @@ use tokio::time::Instant;
 pub(super) struct Health {
     config: HealthConfig,
     names: Option<Names>,
-    begun: Instant,
+    epoch: Instant,
     /// Whether active checks have found the endpoint unhealthy.
     unhealthy: AtomicBool,
-    /// Whether only passed checks allow connections. The replica of a database accepts them too, and must not get those of
-    /// the primary, even if there is none.
+    /// Whether the endpoint receives connections only while it passes its checks. A database replica accepts connections too, but must not receive the primary's traffic even if no primary is healthy.
     must_pass: bool,
-    /// Set with `must_pass`, until the first check has decided.
+    /// Whether `must_pass` is set and the first check has not completed.
     awaits_first_check: AtomicBool,
-    /// The reason of the last failed active check.
+    /// The reason for the most recent active check failure.
     check_failure: Mutex<Option<String>>,
-    /// Its tier in the service. It is above 0 for later SRV priorities and for backups.
+    /// The endpoint's priority tier. Greater than 0 for backups and less preferred SRV priorities.
     tier: AtomicUsize,
-    /// Number of equal results of active checks in a row: positive for successes, negative for failures.
+    /// The number of consecutive active checks with the same result: positive for successes, negative for failures.
     streak: AtomicI64,
-    /// In milliseconds since `begun`. 0 if the endpoint is not ejected.
+    /// In milliseconds since `epoch`. 0 if the endpoint is not ejected.
     ejected_until: AtomicU64,
-    /// Recent failures, not more than are needed to eject the endpoint.
+    /// Recent failures, capped at the ejection threshold.
     failures: Mutex<VecDeque<FailedRequest>>,
-    /// Whether successful checks end an ejection. They do not if requests got error responses while the checks
-    /// succeeded.
-    lifted_by_checks: AtomicBool,
-    /// For [`Self::take_outage`].
+    /// Whether passing active checks end an ejection early. False if requests received error responses while the checks were passing.
+    checks_end_ejection: AtomicBool,
+    /// Set when the endpoint becomes unhealthy or is ejected, and cleared by [`Self::take_outage`].
     had_outage: AtomicBool,
     probe: Probe,
-    /// Active checks pause while this is 0.
+    /// The number of current service versions that list the endpoint. Active checks are suspended while it is 0.
     pub(super) listings: AtomicUsize,
     checking: AtomicBool,
     checks: Mutex<Option<CheckTask>>,
@@ -57,13 +55,13 @@ pub(super) struct Health {
 
 #[derive(Debug)]
 struct FailedRequest {
-    /// In milliseconds since [`Health::begun`].
+    /// In milliseconds since [`Health::epoch`].
     time: u64,
     /// Whether the endpoint sent a response.
-    answered: bool,
+    has_response: bool,
 }
 
-/// The task of the active checks. It ends with the [`Health`] that it belongs to.
+/// The task that runs active checks. It is aborted when its [`Health`] is dropped.
 #[derive(Debug)]
 struct CheckTask(JoinHandle<()>);
 
@@ -74,11 +72,9 @@ impl Drop for CheckTask {
 }
 
 impl Health {
-    /// Healthy until a check fails. `probe` describes how active checks connect. They start with the listing of the
-    /// endpoint inside a tokio runtime, otherwise with the first request.
+    /// Creates the state of an endpoint, which is healthy until a check fails. `probe` describes how active checks connect. They start when the endpoint is added to its service or, outside a tokio runtime, on the first request.
     ///
-    /// `older` has other settings. Its findings stay for the kinds of check that remain, so that a change of a setting
-    /// sends no requests to a broken endpoint.
+    /// `older` is the state from before a configuration change. Its results carry over for the kinds of check that remain enabled, so that the change does not send requests to a broken endpoint.
     pub(super) fn new(
         config: HealthConfig,
         names: Option<Names>,
@@ -95,7 +91,7 @@ impl Health {
             let remaining = older_until.saturating_sub(older.now());
             ejected_until = remaining.min(passive.eject_for.as_millis() as u64);
         }
-        // The old settings may have been the mistake, so one success with the new ones is enough.
+        // The old settings may have caused the failures, so one success with the new settings is enough.
         let streak = match &config.active {
             Some(active) if unhealthy => i64::from(active.healthy) - 1,
             _ => 0,
@@ -108,15 +104,15 @@ impl Health {
             awaits_first_check: AtomicBool::new(must_pass && !was_checked),
             config,
             names,
-            begun: Instant::now(),
+            epoch: Instant::now(),
             unhealthy: AtomicBool::new(unhealthy),
             check_failure: Mutex::new(older.and_then(|o| o.check_failure.lock().clone())),
             tier: AtomicUsize::new(0),
             streak: AtomicI64::new(streak),
             ejected_until: AtomicU64::new(ejected_until),
             failures: Mutex::default(),
-            lifted_by_checks: AtomicBool::new(
-                older.is_some_and(|o| o.lifted_by_checks.load(Relaxed)),
+            checks_end_ejection: AtomicBool::new(
+                older.is_some_and(|o| o.checks_end_ejection.load(Relaxed)),
             ),
             had_outage: AtomicBool::new(older.is_some_and(|o| o.had_outage.load(Relaxed))),
             probe,
@@ -130,12 +126,12 @@ impl Health {
         &self.config
     }
 
-    /// The tier of an endpoint can change, while it keeps its health.
+    /// Updates the tier, which can change without resetting the endpoint's health.
     pub(super) fn set_tier(&self, tier: usize) {
         self.tier.store(tier, Relaxed);
     }
 
-    /// Why active checks have found the endpoint unhealthy, if they have.
+    /// Returns the failure reason if active checks have marked the endpoint unhealthy.
     pub(super) fn unhealthy_reason(&self) -> Option<String> {
         if !self.unhealthy.load(Relaxed) {
             return None;
@@ -143,7 +139,7 @@ impl Health {
         self.check_failure.lock().clone()
     }
 
-    /// Starts the active checks unless they are running or turned off. Costs one atomic load.
+    /// Starts the active checks if they are enabled. Later calls cost one atomic load.
     pub(super) fn start_checks(self: &Arc<Self>) {
         if self.checking.load(Relaxed) {
             return;
@@ -160,7 +156,7 @@ impl Health {
         }
     }
 
-    /// Whether the endpoint gets requests. Reads the clock only if it was ejected.
+    /// Returns whether the endpoint is neither unhealthy nor ejected. Reads the clock only after an ejection.
     pub(super) fn is_healthy(&self) -> bool {
         !self.unhealthy.load(Relaxed) && !self.is_ejected()
     }
@@ -169,12 +165,12 @@ impl Health {
         self.awaits_first_check.load(Acquire)
     }
 
-    /// Whether the endpoint gets nothing, even if no other one is healthy.
-    pub(super) fn is_barred(&self) -> bool {
+    /// Returns whether the endpoint must not be used, even if no other endpoint is healthy.
+    pub(super) fn is_excluded(&self) -> bool {
         self.must_pass && (self.awaits_first_check() || self.unhealthy.load(Relaxed))
     }
 
-    /// Whether the endpoint has become unhealthy or was ejected since the last call. It may be back already.
+    /// Returns whether the endpoint became unhealthy or was ejected since the last call, even if it has recovered.
     pub(super) fn take_outage(&self) -> bool {
         self.had_outage.load(Relaxed) && self.had_outage.swap(false, Relaxed)
     }
@@ -197,7 +193,7 @@ impl Health {
         false
     }
 
-    /// The word for statistics: `healthy`, `unhealthy` (by active checks) or `ejected` (by passive checks).
+    /// Returns the label for statistics: `healthy`, `unhealthy` (by active checks) or `ejected` (by passive checks).
     pub(super) fn state_label(&self) -> &'static str {
         if self.unhealthy.load(Relaxed) {
             "unhealthy"
@@ -209,7 +205,7 @@ impl Health {
     }
 
     /// Records a failed request, with or without a response. Returns true if [`Self::eject`] should be called.
-    pub(super) fn note_failure(&self, answered: bool) -> bool {
+    pub(super) fn note_failure(&self, has_response: bool) -> bool {
         let Some(passive) = &self.config.passive else {
             return false;
         };
@@ -218,7 +214,7 @@ impl Health {
         let mut failures = self.failures.lock();
         failures.push_back(FailedRequest {
             time: now,
-            answered,
+            has_response,
         });
         while failures.len() > passive.failures as usize
             || failures
@@ -232,12 +228,12 @@ impl Health {
 
     /// Ejects the endpoint for a while, unless the maximum number of endpoints is ejected already.
     pub(super) fn eject<'a>(&self, siblings: impl Iterator<Item = &'a Self>) {
-        // Ejections are rare. Only a lock ensures that two of them do not exceed the maximum.
+        // The lock keeps concurrent ejections from exceeding the maximum. It can be global because ejections are rare.
         static EJECTING: Mutex<()> = Mutex::new(());
         let Some(passive) = &self.config.passive else {
             return;
         };
-        let _one_by_one = EJECTING.lock();
+        let _guard = EJECTING.lock();
         if self.is_ejected() || !self.may_be_ejected(passive, siblings) {
             return;
         }
@@ -246,8 +242,8 @@ impl Health {
         self.had_outage.store(true, Relaxed);
         let failures = std::mem::take(&mut *self.failures.lock());
         let down =
-            failures.iter().all(|failure| !failure.answered) || self.streak.load(Relaxed) < 0;
-        self.lifted_by_checks.store(down, Relaxed);
+            failures.iter().all(|failure| !failure.has_response) || self.streak.load(Relaxed) < 0;
+        self.checks_end_ejection.store(down, Relaxed);
         // Earlier successes do not end this ejection.
         let _ = self
             .streak
@@ -258,8 +254,7 @@ impl Health {
         );
     }
 
-    /// Whether `max_ejected` allows the ejection. It keeps endpoints for the requests, so it applies to each tier,
-    /// and only if no other tier can take them.
+    /// Returns whether `max_ejected` allows the ejection. The limit exists to preserve capacity, so it applies per tier, and only if no fallback tier has a healthy endpoint.
     fn may_be_ejected<'a>(
         &self,
         passive: &PassiveConfig,
@@ -269,8 +264,14 @@ impl Health {
             return false;
         }
         let own_tier = self.tier.load(Relaxed);
-        // A dead reserve would keep the requests from the ejected endpoints before it, which may still answer some.
-        if own_tier > 0 && self.failures.lock().iter().all(|failure| !failure.answered) {
+        // Always eject an unresponsive fallback endpoint. It would divert traffic from ejected endpoints in preferred tiers, which may still serve some requests.
+        if own_tier > 0
+            && self
+                .failures
+                .lock()
+                .iter()
+                .all(|failure| !failure.has_response)
+        {
             return true;
         }
         let mut all = 0;
@@ -289,7 +290,7 @@ impl Health {
     }
 
     /// Records the result of an active check.
-    fn checked(&self, active: &ActiveConfig, result: Result<(), String>) {
+    fn record_check(&self, active: &ActiveConfig, result: Result<(), String>) {
         let passed = result.is_ok();
         let step = |streak: i64| {
             if passed {
@@ -309,16 +310,16 @@ impl Health {
         };
         if let Err(reason) = &result {
             *self.check_failure.lock() = Some(reason.clone());
-            self.lifted_by_checks.store(true, Relaxed);
+            self.checks_end_ejection.store(true, Relaxed);
         }
-        let lifts = passed && reached_threshold && self.lifted_by_checks.load(Relaxed);
+        let lifts = passed && reached_threshold && self.checks_end_ejection.load(Relaxed);
         let lifted = lifts && self.ejected_until.swap(0, Relaxed) != 0;
         let changed = reached_threshold && self.unhealthy.swap(!passed, Relaxed) == passed;
         self.awaits_first_check.store(false, Release);
         if changed || lifted {
             self.had_outage.fetch_or(!passed, Relaxed);
-            let word = if passed { "back" } else { "unhealthy" };
-            self.log(word, result.err().as_deref());
+            let state = if passed { "back" } else { "unhealthy" };
+            self.log(state, result.err().as_deref());
         }
     }
 
@@ -342,11 +343,11 @@ impl Health {
     }
 
     fn now(&self) -> u64 {
-        self.begun.elapsed().as_millis() as u64
+        self.epoch.elapsed().as_millis() as u64
     }
 }
 
-/// The cause of an error for the log. Its message is for clients.
+/// Returns the error's cause for the log, because its own message is written for clients.
 fn cause_of(error: &Error) -> String {
     error
         .cause_text()

@@ -1,16 +1,18 @@
-//! The active checks of an endpoint. A task sends each of them on a new connection, so that it also checks whether the
-//! endpoint accepts connections. For a `tcp://` endpoint, that is the whole check, unless the settings describe a request.
+//! Runs an endpoint's active health checks.
 //!
-//! A server that speaks only gRPC refuses every `GET`. If a check without `grpc` is refused in that way, the health service
-//! of gRPC decides.
+//! Each check uses a new connection, so it also verifies that the endpoint accepts connections. A `tcp://` endpoint only has to accept the connection, unless HTTP check settings are configured.
+//!
+//! A gRPC-only server rejects every `GET`. If an HTTP check is rejected in that way, it falls back to the gRPC health service.
 
 use super::grpc::{self, GrpcFailure};
 use super::{ActiveConfig, Health, cause_of};
 use crate::body::{Body, RequestBody, Response};
 use crate::error::{Error, ErrorKind, chain};
 use crate::target::Target;
-use crate::upstream::client::{Client, Outgoing, Peer, Sender, StageCell, Transfer, UpstreamReply};
-use crate::upstream::config::{ConnectionsConfig, Limits, ProxyProtocol};
+use crate::upstream::client::{
+    Client, OutgoingRequest, Peer, Sender, StageCell, TransferContext, UpstreamReply,
+};
+use crate::upstream::config::{ConnectionLimits, ConnectionsConfig, ProxyProtocol};
 use http::request::Builder;
 use http::{HeaderValue, Request, StatusCode, Version, header};
 use std::sync::atomic::Ordering::Relaxed;
@@ -18,7 +20,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Where the checks go.
+/// The target and client for an endpoint's active checks.
 #[derive(Clone)]
 pub(crate) struct Probe {
     pub(crate) target: Target,
@@ -26,7 +28,7 @@ pub(crate) struct Probe {
 }
 
 impl Probe {
-    /// Whether the checks ask a `tcp://` endpoint over HTTP, as for the role of a database.
+    /// Returns whether a `tcp://` endpoint is checked over HTTP, for example to query a database's replication role.
     pub(super) fn is_http_for_tcp(&self, active: &ActiveConfig) -> bool {
         self.target.is_tcp() && active.describes_request()
     }
@@ -39,7 +41,7 @@ impl Probe {
         if self.is_http_for_tcp(active) {
             self.target = self.target.with_http();
             if active.port.is_some_and(|port| port != self.target.port()) {
-                // Another program answers there, which does not expect the PROXY header of the stream.
+                // A different server listens on that port and does not expect a PROXY protocol header.
                 self.client = Arc::new(Client {
                     proxy_protocol: ProxyProtocol::None,
                     tls: self.client.tls.clone(),
@@ -63,15 +65,15 @@ impl std::fmt::Debug for Probe {
 }
 
 /// Minimum time between two checks, whatever is configured.
-const SHORTEST: Duration = Duration::from_millis(10);
+const MIN_INTERVAL: Duration = Duration::from_millis(10);
 /// The first checks of all endpoints are spread over this time.
-const SPREAD: Duration = Duration::from_secs(1);
+const MAX_INITIAL_JITTER: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(health: Weak<Health>, active: ActiveConfig, probe: Probe) {
-    let interval = active.interval.get().max(SHORTEST);
-    // Connections wait for the first HTTP check of a `tcp://` endpoint.
+    let interval = active.interval.get().max(MIN_INTERVAL);
+    // Skip the jitter for HTTP checks of a `tcp://` endpoint, because connections wait for the first result.
     if !probe.is_http_for_tcp(&active) {
-        tokio::time::sleep(interval.min(SPREAD).mul_f64(fastrand::f64())).await;
+        tokio::time::sleep(interval.min(MAX_INITIAL_JITTER).mul_f64(fastrand::f64())).await;
     }
     let probe = probe.with_settings(&active);
     let mut ticks = tokio::time::interval(interval);
@@ -88,7 +90,7 @@ pub(super) async fn run(health: Weak<Health>, active: ActiveConfig, probe: Probe
         let result = match tokio::time::timeout(limit, check(&probe, &active)).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(CheckFailure::NoResponse(error))) if error.is_resource_shortage() => {
-                // The check says nothing about the endpoint.
+                // A local resource shortage is not the endpoint's fault.
                 continue;
             }
             Ok(Err(failure @ CheckFailure::Status(_))) => {
@@ -103,7 +105,7 @@ pub(super) async fn run(health: Weak<Health>, active: ActiveConfig, probe: Probe
         let Some(health) = health.upgrade() else {
             return;
         };
-        health.checked(&active, result);
+        health.record_check(&active, result);
     }
 }
 
@@ -128,27 +130,27 @@ async fn check(probe: &Probe, active: &ActiveConfig) -> Result<(), CheckFailure>
     }
     let request = Request::get(&active.path).header(header::ACCEPT, "*/*");
     let is_expected = |status| active.statuses.iter().any(|range| range.contains(status));
-    let refusal = match send(probe, active, request, Body::empty()).await {
+    let rejection = match send(probe, active, request, Body::empty()).await {
         Ok(response) if is_expected(response.status()) => return Ok(()),
-        Ok(response) if asks_for_grpc(&response) => CheckFailure::Status(response.status()),
+        Ok(response) if is_grpc_rejection(&response) => CheckFailure::Status(response.status()),
         Ok(response) => return Err(CheckFailure::Status(response.status())),
         Err(error) if is_reset_stream(&error) => error.into(),
         Err(error) => return Err(error.into()),
     };
-    // An HTTP server also resets the stream if the handler of the path crashes.
-    let may_be_crash = matches!(refusal, CheckFailure::NoResponse(_)) && active.path != "/";
+    // An HTTP server also resets the stream if the path's handler crashes.
+    let may_be_crash = matches!(rejection, CheckFailure::NoResponse(_)) && active.path != "/";
     match check_grpc(probe, active, "").await {
         Ok(()) => Ok(()),
-        // The server answers calls, and the settings do not say that it has a health service.
+        // The server responds to gRPC calls, and the configuration does not require a health service.
         Err(CheckFailure::Grpc(GrpcFailure::NoHealthService | GrpcFailure::UnknownServer)) => {
             if may_be_crash {
-                Err(refusal)
+                Err(rejection)
             } else {
                 Ok(())
             }
         }
-        Err(CheckFailure::Grpc(GrpcFailure::NotGrpc(_))) => Err(refusal),
-        Err(CheckFailure::NoResponse(error)) if !error.is_resource_shortage() => Err(refusal),
+        Err(CheckFailure::Grpc(GrpcFailure::NotGrpc(_))) => Err(rejection),
+        Err(CheckFailure::NoResponse(error)) if !error.is_resource_shortage() => Err(rejection),
         Err(failure) => Err(failure),
     }
 }
@@ -159,11 +161,11 @@ async fn check_grpc(
     service: &str,
 ) -> Result<(), CheckFailure> {
     let response = send(probe, active, grpc::request(), grpc::request_body(service)).await?;
-    Ok(grpc::judge(response, service).await?)
+    Ok(grpc::check_response(response, service).await?)
 }
 
-/// Whether this is how the gRPC servers of Go, Java and Node.js refuse a `GET`.
-fn asks_for_grpc(response: &Response) -> bool {
+/// Returns whether the response matches how Go, Java and Node.js gRPC servers reject a `GET`.
+fn is_grpc_rejection(response: &Response) -> bool {
     if response.version() != Version::HTTP_2 {
         return false;
     }
@@ -174,7 +176,7 @@ fn asks_for_grpc(response: &Response) -> bool {
     }
 }
 
-/// Whether the endpoint has reset the stream, as the gRPC servers of C++, Python and Ruby do with a `GET`.
+/// Returns whether the endpoint reset the stream, which is how C++, Python and Ruby gRPC servers reject a `GET`.
 fn is_reset_stream(error: &Error) -> bool {
     let overloaded = [h2::Reason::REFUSED_STREAM, h2::Reason::ENHANCE_YOUR_CALM];
     chain(std::error::Error::source(error))
@@ -184,15 +186,15 @@ fn is_reset_stream(error: &Error) -> bool {
         .any(|reason| !overloaded.contains(&reason))
 }
 
-/// Sends a request on a new connection, which closes with the response.
+/// Sends a request on a new connection that is not pooled.
 async fn send(
     probe: &Probe,
     active: &ActiveConfig,
     request: Builder,
     body: Body,
 ) -> Result<Response, Error> {
-    // A check outlives a change of the limits, so it accepts the largest head that they can allow.
-    let limits = Limits {
+    // The check task survives changes to the limits, so it accepts the largest configurable response head.
+    let limits = ConnectionLimits {
         max_idle: 0,
         max_head_bytes: ConnectionsConfig::LARGEST_HEAD.as_usize(),
         ..probe.client.limits
@@ -208,7 +210,7 @@ async fn send(
     let sender = Sender {
         client: &probe.client,
         peer: &Peer::new(probe.target.clone(), limits, || ()),
-        transfer: Transfer {
+        transfer: TransferContext {
             ctx: None,
             upload: None,
             client: None,
@@ -220,11 +222,11 @@ async fn send(
         begun: Instant::now(),
         stage: &StageCell::default(),
     };
-    let mut request = Outgoing::from_head(head, &host);
+    let mut request = OutgoingRequest::from_head(head, &host);
     match sender
         .send(&mut request, &mut RequestBody::new(body))
         .await?
     {
-        UpstreamReply::Answer(response, _) | UpstreamReply::Switched(response, _) => Ok(response),
+        UpstreamReply::Response(response, _) | UpstreamReply::Switched(response, _) => Ok(response),
     }
 }

@@ -1,4 +1,4 @@
-//! Classifies IP addresses. Code that may request any host must not reach special-purpose addresses.
+//! Classifies IP addresses to prevent server-side request forgery (SSRF): code that may request any host must not reach special-purpose addresses.
 
 use crate::target::Target;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -85,10 +85,10 @@ mod tests {
     use crate::target::Target;
 
     #[test]
-    fn elsewhere_excludes_addresses_of_this_machine() {
+    fn elsewhere_only_rejects_loopback_and_link_local_addresses() {
         let any: Target = "http://a.test".parse().unwrap();
         let elsewhere = any.clone().elsewhere_only();
-        for (ip, here) in [
+        for (ip, is_local_address) in [
             ("127.0.0.1", true),
             ("127.1.2.3", true),
             ("0.0.0.0", true),
@@ -103,7 +103,11 @@ mod tests {
             ("1.1.1.1", false),
         ] {
             let ip = ip.parse().unwrap();
-            assert_eq!(is_allowed_address(&elsewhere, ip), !here, "{ip}");
+            assert_eq!(
+                is_allowed_address(&elsewhere, ip),
+                !is_local_address,
+                "{ip}"
+            );
             assert!(is_allowed_address(&any, ip), "{ip}");
         }
         assert!(elsewhere.clone().public_only().is_public_only());

@@ -1,5 +1,4 @@
-//! What is known about the host names of a service: their addresses, or their SRV records. A lookup that fails or is
-//! empty leaves it as it is.
+//! Resolves a service's host names and stores their IP addresses and SRV records. A failed or empty lookup keeps the previous result.
 
 use super::dns::{MAX_TTL, PRIVATE_TTL, is_private};
 use crate::target::Target;
@@ -13,10 +12,10 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// Maximum number of addresses per name.
 pub(super) const MAX_ENDPOINTS: usize = 256;
-/// How many hosts of SRV records are looked up at once. Each takes two sockets.
+/// How many SRV targets are resolved concurrently. Each lookup uses two sockets.
 const MAX_CONCURRENT_LOOKUPS: usize = 32;
 
-/// The results of the lookups so far.
+/// The latest lookup results, by host name.
 #[derive(Clone, Default, PartialEq)]
 pub(super) struct LookupResults {
     addresses: BTreeMap<Box<str>, Vec<IpAddr>>,
@@ -24,7 +23,7 @@ pub(super) struct LookupResults {
     instances: BTreeMap<Box<str>, Option<Vec<SrvInstance>>>,
 }
 
-/// An SRV record with the addresses of its host. They sort by priority.
+/// An SRV record with its target's IP addresses. Instances sort by priority first.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SrvInstance {
     pub(super) priority: u16,
@@ -35,11 +34,11 @@ pub(super) struct SrvInstance {
 }
 
 /// The result of the lookup for one URL.
-pub(super) struct Outcome {
+pub(super) struct LookupOutcome {
     addresses: Option<Vec<IpAddr>>,
     instances: Option<Vec<SrvInstance>>,
     pub(super) ttl: Duration,
-    /// Why the result is missing, or old in part.
+    /// Why the result is missing or partly stale.
     pub(super) failure: Option<String>,
 }
 
@@ -56,24 +55,24 @@ impl LookupResults {
     }
 
     /// Whether a lookup for this URL has ever had a result.
-    pub(super) fn has(&self, url: &Target) -> bool {
+    pub(super) fn is_resolved(&self, url: &Target) -> bool {
         self.addresses(url).is_some() || self.instances(url).is_some()
     }
 
-    /// Whether the URL has an SRV name that was not looked up yet. Not even its port is known then.
-    pub(super) fn is_undecided(&self, url: &Target) -> bool {
+    /// Returns whether the URL is an SRV name that has not been looked up yet, so even its port is unknown.
+    pub(super) fn awaits_srv_lookup(&self, url: &Target) -> bool {
         url.is_srv() && !self.instances.contains_key(url.host())
     }
 
-    /// Forgets the names that none of these URLs has.
-    pub(super) fn keep_only<'a>(&mut self, urls: impl Iterator<Item = &'a Target>) {
+    /// Removes the results for host names that are not in `urls`.
+    pub(super) fn retain_hosts<'a>(&mut self, urls: impl Iterator<Item = &'a Target>) {
         let used: std::collections::HashSet<&str> = urls.map(Target::host).collect();
         self.addresses.retain(|host, _| used.contains(&**host));
         self.instances.retain(|host, _| used.contains(&**host));
     }
 
-    /// Takes the result of a lookup.
-    pub(super) fn update(&mut self, url: &Target, outcome: &mut Outcome) {
+    /// Moves a lookup's addresses or SRV instances out of `outcome` and stores them.
+    pub(super) fn update(&mut self, url: &Target, outcome: &mut LookupOutcome) {
         if let Some(addresses) = outcome.addresses.take() {
             self.addresses.insert(url.host().into(), addresses);
         }
@@ -85,9 +84,8 @@ impl LookupResults {
         }
     }
 
-    /// Looks up the name of a URL. An SRV name that has never had records is an ordinary one, if its scheme has a
-    /// default port.
-    pub(super) async fn look_up(&self, url: &Target, resolver: &dyn Resolve) -> Outcome {
+    /// Resolves the URL's host. An SRV name that has never returned records is resolved as an ordinary host name if the scheme has a default port.
+    pub(super) async fn look_up(&self, url: &Target, resolver: &dyn Resolve) -> LookupOutcome {
         if !url.is_srv() {
             return addresses(url.host(), resolver).await;
         }
@@ -101,7 +99,7 @@ impl LookupResults {
             Err(_) => format!("SRV: {}", timeout_message()),
         };
         if last.is_some() || url.is_tcp() {
-            return Outcome::failed(reason);
+            return LookupOutcome::failed(reason);
         }
         let mut outcome = addresses(url.host(), resolver).await;
         outcome.failure = outcome.failure.map(|other| format!("{reason}; {other}"));
@@ -109,7 +107,7 @@ impl LookupResults {
     }
 }
 
-impl Outcome {
+impl LookupOutcome {
     fn failed(reason: String) -> Self {
         Self {
             addresses: None,
@@ -125,32 +123,32 @@ fn timeout_message() -> String {
 }
 
 /// Looks up the addresses of a host.
-async fn addresses(host: &str, resolver: &dyn Resolve) -> Outcome {
+async fn addresses(host: &str, resolver: &dyn Resolve) -> LookupOutcome {
     match timeout(LOOKUP_TIMEOUT, resolver.resolve(host)).await {
-        Ok(Ok(answer)) if !answer.addresses.is_empty() => Outcome {
-            addresses: Some(ordered(answer.addresses)),
+        Ok(Ok(resolved)) if !resolved.addresses.is_empty() => LookupOutcome {
+            addresses: Some(normalize_addresses(resolved.addresses)),
             instances: None,
-            ttl: answer.ttl,
+            ttl: resolved.ttl,
             failure: resolver.lookup_failure(host),
         },
-        Ok(Ok(_)) => Outcome::failed("the name has no address".to_owned()),
-        Ok(Err(error)) => Outcome::failed(error.to_string()),
-        Err(_) => Outcome::failed(timeout_message()),
+        Ok(Ok(_)) => LookupOutcome::failed("the name has no address".to_owned()),
+        Ok(Err(error)) => LookupOutcome::failed(error.to_string()),
+        Err(_) => LookupOutcome::failed(timeout_message()),
     }
 }
 
-/// The addresses of the host of a record. They usually come with it.
+/// Returns the IP addresses of an SRV target, resolving it only if the SRV response did not include them.
 async fn record_addresses(
     record: &SrvRecord,
     resolver: &dyn Resolve,
     deadline: Instant,
-) -> Outcome {
+) -> LookupOutcome {
     if record.addresses.is_empty() {
         let outcome = timeout_at(deadline, addresses(&record.host, resolver)).await;
-        return outcome.unwrap_or_else(|_| Outcome::failed(timeout_message()));
+        return outcome.unwrap_or_else(|_| LookupOutcome::failed(timeout_message()));
     }
-    Outcome {
-        addresses: Some(ordered(record.addresses.clone())),
+    LookupOutcome {
+        addresses: Some(normalize_addresses(record.addresses.clone())),
         instances: None,
         ttl: if record.addresses.iter().any(is_private) {
             PRIVATE_TTL
@@ -161,22 +159,22 @@ async fn record_addresses(
     }
 }
 
-/// Adds the addresses to SRV records. A host that cannot be resolved keeps its `last` ones, and does not hold up the others.
+/// Resolves the targets of SRV records. A target that fails to resolve keeps its addresses from `last` and does not block the other targets.
 async fn instances(
     mut records: Vec<SrvRecord>,
     last: Option<&[SrvInstance]>,
     resolver: &dyn Resolve,
-) -> Outcome {
+) -> LookupOutcome {
     records.retain(|record| record.host != "." && record.port != 0);
     if records.is_empty() {
-        // Unlike an empty response, this is on purpose (RFC 2782).
-        let reason = "the SRV record says that the service is not available";
-        return Outcome {
+        // Unlike an empty response, a target of "." explicitly declares the service unavailable (RFC 2782).
+        let reason = "the SRV record indicates that the service is not available";
+        return LookupOutcome {
             instances: Some(Vec::new()),
-            ..Outcome::failed(reason.to_owned())
+            ..LookupOutcome::failed(reason.to_owned())
         };
     }
-    // Servers shuffle the records, and the limit must always leave the same ones.
+    // Servers shuffle the records, so sort them to make the truncation deterministic.
     records.sort_by(|a, b| (a.priority, &a.host, a.port).cmp(&(b.priority, &b.host, b.port)));
     records.truncate(MAX_ENDPOINTS);
     let mut all = Vec::new();
@@ -208,7 +206,7 @@ async fn instances(
         }
     }
     all.sort();
-    Outcome {
+    LookupOutcome {
         addresses: None,
         instances: (!all.is_empty() || last.is_none()).then_some(all),
         ttl,
@@ -216,8 +214,8 @@ async fn instances(
     }
 }
 
-/// Sorts addresses, because their order does not matter.
-fn ordered(mut addresses: Vec<IpAddr>) -> Vec<IpAddr> {
+/// Sorts, deduplicates and limits the addresses, so that a reordered response is not treated as a change.
+fn normalize_addresses(mut addresses: Vec<IpAddr>) -> Vec<IpAddr> {
     addresses.sort_unstable();
     addresses.dedup();
     addresses.truncate(MAX_ENDPOINTS);

@@ -1,6 +1,6 @@
-//! Divides the weight of each URL among its addresses or its SRV records.
+//! Expands a service's URLs into weighted targets by dividing each URL's weight among its IP addresses or SRV records.
 
-use super::found::{LookupResults, MAX_ENDPOINTS, SrvInstance};
+use super::lookup_results::{LookupResults, MAX_ENDPOINTS, SrvInstance};
 use crate::metrics::SrvSeen;
 use crate::target::Target;
 use std::collections::HashSet;
@@ -8,13 +8,13 @@ use std::net::IpAddr;
 
 /// All weights are multiplied by this number, so that they can be divided among addresses.
 const WEIGHT_SCALE: u32 = 720;
-/// The same for SRV records, whose own weights need more precision.
+/// The scale used with SRV records, which need more precision because they have weights of their own.
 const SRV_WEIGHT_SCALE: u32 = 720_720;
 
-/// The tier of backups. It follows all priorities that an SRV name can have.
+/// The first backup tier, which ranks after every possible SRV priority tier.
 pub(super) const BACKUP_TIER: usize = MAX_ENDPOINTS;
 
-/// A URL of a service with its settings.
+/// A configured service URL with its weight and backup flag.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(crate) struct EndpointUrl {
     pub(crate) target: Target,
@@ -28,9 +28,9 @@ impl EndpointUrl {
     }
 }
 
-/// The place of one endpoint in a service.
-pub(super) struct Share<'a> {
-    /// The URL that it comes from.
+/// One endpoint's target, load balancing weight and priority tier.
+pub(super) struct WeightedTarget<'a> {
+    /// The configured URL from which the target was resolved.
     pub(super) url: &'a Target,
     pub(super) target: Target,
     pub(super) weight: u32,
@@ -42,31 +42,40 @@ pub(super) struct Share<'a> {
     pub(super) record: Option<SrvSeen>,
 }
 
-impl Share<'_> {
+impl WeightedTarget<'_> {
     pub(super) fn is_backup(&self) -> bool {
         self.tier >= BACKUP_TIER
     }
 }
 
-/// One share per known address, or for the URL itself if none is known.
-pub(super) fn distribute<'a>(urls: &'a [EndpointUrl], found: &LookupResults) -> Vec<Share<'a>> {
+/// Returns one weighted target per resolved IP address, or one for the URL itself if it is unresolved.
+pub(super) fn distribute<'a>(
+    urls: &'a [EndpointUrl],
+    lookup_results: &LookupResults,
+) -> Vec<WeightedTarget<'a>> {
     let heaviest = urls.iter().map(|url| url.weight).fold(1, u32::max);
     let scale = if urls
         .iter()
-        .any(|url| found.instances(&url.target).is_some())
+        .any(|url| lookup_results.instances(&url.target).is_some())
     {
         SRV_WEIGHT_SCALE.min(u32::MAX / heaviest)
-    } else if urls.iter().any(|url| found.has(&url.target)) {
+    } else if urls
+        .iter()
+        .any(|url| lookup_results.is_resolved(&url.target))
+    {
         WEIGHT_SCALE
     } else {
         1
     };
     let mut shares = Vec::with_capacity(urls.len());
-    for entry in urls.iter().filter(|url| !found.is_undecided(&url.target)) {
+    for entry in urls
+        .iter()
+        .filter(|url| !lookup_results.awaits_srv_lookup(&url.target))
+    {
         let url = &entry.target;
         let weight = entry.weight.saturating_mul(scale);
         let tier = entry.first_tier();
-        let share = |target: Target, weight: u32| Share {
+        let share = |target: Target, weight: u32| WeightedTarget {
             url,
             target,
             weight,
@@ -74,11 +83,11 @@ pub(super) fn distribute<'a>(urls: &'a [EndpointUrl], found: &LookupResults) -> 
             declared_weight: entry.weight,
             record: None,
         };
-        match (found.instances(url), found.addresses(url)) {
+        match (lookup_results.instances(url), lookup_results.addresses(url)) {
             (Some(instances), _) => {
                 shares.extend(distribute_among_records(url, weight, tier, instances));
             }
-            // Without records, its port is unknown.
+            // A TCP URL has no default port, so it is unusable without SRV records.
             (None, _) if url.is_tcp() && url.is_srv() => {}
             (None, Some(ips)) => {
                 let each = fraction(weight, 1, ips.len() as u64);
@@ -90,14 +99,13 @@ pub(super) fn distribute<'a>(urls: &'a [EndpointUrl], found: &LookupResults) -> 
     shares
 }
 
-/// The records of each priority share the whole weight. One with weight 0 gets a very small part, unless all have it
-/// (RFC 2782).
+/// Divides the URL's full weight among the records of each priority. A record with weight 0 gets a minimal share unless all records of its priority have weight 0 (RFC 2782).
 fn distribute_among_records<'a>(
     url: &'a Target,
     weight: u32,
     first_tier: usize,
     instances: &[SrvInstance],
-) -> Vec<Share<'a>> {
+) -> Vec<WeightedTarget<'a>> {
     // Consul lists an instance twice if it is registered twice.
     let mut known = HashSet::new();
     let instances: Vec<&SrvInstance> = instances
@@ -116,7 +124,7 @@ fn distribute_among_records<'a>(
             let targets = pinned(&url.of_srv_record(instance.port), &instance.addresses);
             let weight = fraction(weight, numerator, sum * targets.len() as u64);
             let room = MAX_ENDPOINTS - shares.len();
-            shares.extend(targets.into_iter().take(room).map(|target| Share {
+            shares.extend(targets.into_iter().take(room).map(|target| WeightedTarget {
                 url,
                 target,
                 weight,
@@ -133,13 +141,13 @@ fn distribute_among_records<'a>(
     shares
 }
 
-/// A fraction of a weight. It is 0 only if the weight is.
+/// Scales a weight by a fraction, without rounding a nonzero weight down to 0.
 fn fraction(weight: u32, numerator: u64, denominator: u64) -> u32 {
     let fraction = u64::from(weight) * numerator / denominator.max(1);
     (fraction as u32).max(u32::from(weight > 0))
 }
 
-/// A target for each address. An address of the other family is its alternative.
+/// Creates one target per IP address, each with an address of the other family as its fallback.
 fn pinned(url: &Target, ips: &[IpAddr]) -> Vec<Target> {
     let target = |(at, ip): (usize, &IpAddr)| {
         let others: Vec<_> = ips

@@ -1,9 +1,6 @@
-//! The rest of an upload that the upstream has accepted with a complete 2xx response, over HTTP/1.1 or HTTP/2.
+//! Finishes an upload after the upstream has already sent a complete 2xx response, over HTTP/1.1 or HTTP/2.
 //!
-//! Many clients stop sending when they have the whole response, so its end is [held](HeldResponseEnd) while the upload moves. Other
-//! clients send nothing more until they have the response, so a short pause releases it. The upload goes on in both
-//! cases, in a task that ends with the client's body, with the upstream's connection, or after the idle timeout.
-//! A graceful shutdown waits for it.
+//! Many clients stop sending once they have the whole response, so the last response frame is [held back](HeldResponseEnd) while the upload makes progress. Other clients wait for the response before sending more, so the frame is released after a short stall. Either way, a background task continues the upload until the request body ends, the upstream connection closes or the idle timeout expires. A graceful shutdown waits for that task.
 
 use crate::log_limit::NamespaceRateLimit;
 use crate::metrics::{UPLOAD_STALLED, closed_connections_counter};
@@ -17,20 +14,19 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 /// How long the end of a response waits for an upload that makes no progress.
-const MAX_HOLD_PAUSE: Duration = Duration::from_secs(1);
-/// The longest pause of the upload if the service has no idle timeout. Nothing else might end the task.
+const HOLD_STALL_TIMEOUT: Duration = Duration::from_secs(1);
+/// The upload's idle timeout if the service sets none. Without it, the task might never end.
 const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The longest time for which the upstream may read nothing. Some never read a body that they do not need, and a client
-/// that sends everything before it reads gets the response only after this time.
+/// How long the upstream may go without reading. Some upstreams never read a body that they do not need, and a client that sends its whole request before reading receives the response only after this timeout.
 const MAX_UNREAD_TIME: Duration = Duration::from_secs(10);
 
 /// A request that is partly sent.
-pub(super) trait Unsent {
+pub(super) trait PendingUpload {
     /// Ready when everything is sent, or nothing more can be sent.
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<()>;
     /// Whether anything was sent since the last call.
-    fn has_moved(&mut self) -> bool;
-    /// Whether data waits for the upstream. Otherwise, a pause is the client's.
+    fn take_progress(&mut self) -> bool;
+    /// Returns whether the upload is waiting for the upstream rather than for the client.
     fn is_blocked(&self) -> bool;
     /// The namespace of the request, for the log.
     fn namespace(&self) -> Option<&str>;
@@ -39,26 +35,26 @@ pub(super) trait Unsent {
 /// Releases the end of a response when it is dropped.
 pub(super) type ResponseEndGuard = oneshot::Sender<()>;
 
-/// The end of a response that waits for the upload.
+/// The last response frame, held back until the upload finishes or stalls.
 pub(super) struct HeldResponseEnd {
     released: oneshot::Receiver<()>,
     last: Option<Frame<Bytes>>,
 }
 
 impl HeldResponseEnd {
-    /// Keeps the last frame of a response, if there is one.
+    /// Holds `last` until the returned guard is dropped.
     pub(super) fn new(last: Option<Frame<Bytes>>) -> (ResponseEndGuard, Box<Self>) {
         let (hold, released) = oneshot::channel();
         (hold, Box::new(Self { released, last }))
     }
 
-    /// Number of bytes of data that wait.
+    /// Returns the number of data bytes held back.
     pub(super) fn length(held: Option<&Self>) -> u64 {
         let data = held.and_then(|held| held.last.as_ref()?.data_ref());
         data.map_or(0, |data| data.len() as u64)
     }
 
-    /// Ready with the last frame when it is released. Must not be polled after that.
+    /// Resolves to the last frame once it is released. Must not be polled after that.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Frame<Bytes>>> {
         let _ = ready!(Pin::new(&mut self.released).poll(cx));
         Poll::Ready(self.last.take())
@@ -81,26 +77,26 @@ fn report_stalled(namespace: Option<&str>, pause: Duration, unread: bool) {
     }
 }
 
-/// Sends the rest. `hold` is dropped at the first pause. `idle` is the idle timeout of the service.
+/// Sends the rest of the upload, dropping `hold` at the first stall. `idle` is the service's idle timeout.
 pub(super) async fn finish(
-    rest: &mut impl Unsent,
+    rest: &mut impl PendingUpload,
     hold: &mut Option<ResponseEndGuard>,
     idle: Option<Duration>,
 ) {
     let idle = idle.unwrap_or(DEFAULT_IDLE_TIMEOUT);
-    let mut timer = pin!(sleep(MAX_HOLD_PAUSE));
+    let mut timer = pin!(sleep(HOLD_STALL_TIMEOUT));
     let mut last_progress = Instant::now();
     poll_fn(|cx| {
         if rest.poll_send(cx).is_ready() {
             return Poll::Ready(());
         }
-        if rest.has_moved() {
+        if rest.take_progress() {
             last_progress = Instant::now();
         }
         loop {
             ready!(timer.as_mut().poll(cx));
             let pause = last_progress.elapsed();
-            if pause >= MAX_HOLD_PAUSE {
+            if pause >= HOLD_STALL_TIMEOUT {
                 *hold = None;
             }
             let unread = rest.is_blocked();
@@ -113,7 +109,7 @@ pub(super) async fn finish(
             } else {
                 Instant::now()
             };
-            timer.as_mut().reset(next + MAX_HOLD_PAUSE);
+            timer.as_mut().reset(next + HOLD_STALL_TIMEOUT);
         }
     })
     .await;

@@ -1,5 +1,5 @@
 //! Happy Eyeballs ([RFC 8305](https://www.rfc-editor.org/rfc/rfc8305)): connects to several addresses in parallel, so
-//! that an unreachable address family costs a moment and not a whole connect timeout.
+//! that an unreachable address family causes a short delay rather than a connect timeout.
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::io;
@@ -7,10 +7,10 @@ use std::net::IpAddr;
 use std::time::Duration;
 use tokio::net::TcpStream;
 
-/// The head start of each address (RFC 8305 §5).
+/// The delay between the starts of connection attempts (RFC 8305 §5).
 const DELAY: Duration = Duration::from_millis(250);
 
-/// Alternates the address families, starting with that of the first address (RFC 8305 §4).
+/// Alternates IPv4 and IPv6 addresses, starting with the first address's family (RFC 8305 §4).
 pub(super) fn interleaved(addresses: impl Iterator<Item = IpAddr>) -> Vec<IpAddr> {
     let all: Vec<IpAddr> = addresses.collect();
     let Some(first) = all.first() else {
@@ -25,7 +25,7 @@ pub(super) fn interleaved(addresses: impl Iterator<Item = IpAddr>) -> Vec<IpAddr
     turns.flatten().copied().collect()
 }
 
-/// Returns the first successful connection. Each address starts when those before it have failed, or after a short
+/// Returns the first successful connection. Each attempt starts when an earlier one fails, or after a short
 /// delay.
 ///
 /// # Errors

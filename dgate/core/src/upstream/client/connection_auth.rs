@@ -1,7 +1,7 @@
-//! Upstream connections that belong to one client.
+//! Dedicates upstream connections to one client for connection-based authentication.
 //!
 //! NTLM and Negotiate authenticate a connection, not a request (RFC 4559): the upstream treats all later requests on it
-//! as requests of the same user. When such a login begins, the upstream connection therefore serves only one client
+//! as requests from the same user. Once such a handshake begins, the upstream connection therefore serves only one client
 //! connection, and closes with it. An HTTP/2 client connection may carry requests of several users. For such clients,
 //! the upstream connection is closed after the response.
 
@@ -23,33 +23,33 @@ pub(super) enum Owner {
 }
 
 impl Owner {
-    /// The client connection of a request, if there is one.
+    /// Returns `Client`, or `Nobody` if there is no client connection to bind to.
     pub(super) fn client(client: Option<&Connection>) -> Self {
         client.cloned().map_or(Self::Nobody, Self::Client)
     }
 }
 
-/// The pools that a connection is from.
+/// Identifies the pools to which a connection belongs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct PoolId {
     pub(super) endpoint: u64,
-    /// The client that it has named with the PROXY protocol. A trusted proxy sends several over one connection.
+    /// The client in the connection's PROXY protocol header. A trusted proxy can send several clients' requests over one downstream connection.
     pub(super) client: Option<Addresses>,
 }
 
 /// The idle upstream connections of one client connection, with the ids of their pools.
-struct Owned<C>(Mutex<Vec<(PoolId, Box<C>)>>);
+struct DedicatedConnections<C>(Mutex<Vec<(PoolId, Box<C>)>>);
 
-impl<C> Default for Owned<C> {
+impl<C> Default for DedicatedConnections<C> {
     fn default() -> Self {
         Self(Mutex::default())
     }
 }
 
-/// Keeps an idle connection for its owner.
+/// Stores an idle upstream connection in the client connection that owns it.
 #[cold]
 pub(super) fn keep<C: Send + 'static>(owner: &Connection, pool: &PoolId, connection: Box<C>) {
-    owner.with_state_or_default(|owned: &Owned<C>| {
+    owner.with_state_or_default(|owned: &DedicatedConnections<C>| {
         let mut owned = owned.0.lock();
         owned.retain(|(other, _)| other != pool);
         if owned.len() >= MAX_CONNECTIONS {
@@ -62,7 +62,7 @@ pub(super) fn keep<C: Send + 'static>(owner: &Connection, pool: &PoolId, connect
 /// Takes the client's idle connection to an endpoint.
 #[cold]
 pub(super) fn take<C: Send + 'static>(owner: &Connection, pool: &PoolId) -> Option<Box<C>> {
-    owner.with_existing_state(|owned: &Owned<C>| {
+    owner.with_existing_state(|owned: &DedicatedConnections<C>| {
         let mut owned = owned.0.lock();
         let at = owned.iter().position(|(other, _)| other == pool)?;
         Some(owned.remove(at).1)
@@ -72,24 +72,26 @@ pub(super) fn take<C: Send + 'static>(owner: &Connection, pool: &PoolId) -> Opti
 /// Whether the client has an idle connection to an endpoint.
 #[cold]
 pub(super) fn owns<C: Send + 'static>(owner: &Connection, endpoint: u64) -> bool {
-    let owns = |owned: &Owned<C>| owned.0.lock().iter().any(|(id, _)| id.endpoint == endpoint);
+    let owns = |owned: &DedicatedConnections<C>| {
+        owned.0.lock().iter().any(|(id, _)| id.endpoint == endpoint)
+    };
     owner.with_existing_state(owns).unwrap_or_default()
 }
 
 /// Whether credentials authenticate the connection.
-pub(crate) fn is_login(credentials: &HeaderValue) -> bool {
-    is_for_connection(credentials.as_bytes())
+pub(crate) fn is_connection_auth(credentials: &HeaderValue) -> bool {
+    uses_connection_scheme(credentials.as_bytes())
 }
 
-/// Whether a request has such credentials.
-pub(super) fn has_login(headers: &HeaderMap) -> bool {
+/// Returns whether the request carries connection-based credentials.
+pub(super) fn has_connection_auth(headers: &HeaderMap) -> bool {
     [header::AUTHORIZATION, header::PROXY_AUTHORIZATION]
         .iter()
-        .any(|name| headers.get_all(name).iter().any(is_login))
+        .any(|name| headers.get_all(name).iter().any(is_connection_auth))
 }
 
-/// Whether credentials or a challenge use such a scheme.
-fn is_for_connection(credentials: &[u8]) -> bool {
+/// Returns whether credentials or a challenge use a connection-based scheme.
+fn uses_connection_scheme(credentials: &[u8]) -> bool {
     let known: [&[u8]; 3] = [b"ntlm", b"negotiate", b"nego2"];
     let scheme = credentials
         .trim_ascii()
@@ -98,17 +100,17 @@ fn is_for_connection(credentials: &[u8]) -> bool {
     scheme.is_some_and(|scheme| known.iter().any(|k| scheme.eq_ignore_ascii_case(k)))
 }
 
-/// Whether a response asks for such a login.
+/// Returns whether the response is a challenge for connection-based authentication.
 #[inline]
-pub(super) fn asks_for_login(status: StatusCode, headers: &HeaderMap) -> bool {
-    let asks = |name: HeaderName| {
+pub(super) fn is_connection_auth_challenge(status: StatusCode, headers: &HeaderMap) -> bool {
+    let has_challenge = |name: HeaderName| {
         let lines = headers.get_all(name).into_iter();
         let mut challenges = lines.flat_map(|line| line.as_bytes().split(|b| *b == b','));
-        challenges.any(|challenge| is_for_connection(challenge.trim_ascii()))
+        challenges.any(|challenge| uses_connection_scheme(challenge.trim_ascii()))
     };
     match status {
-        StatusCode::UNAUTHORIZED => asks(header::WWW_AUTHENTICATE),
-        StatusCode::PROXY_AUTHENTICATION_REQUIRED => asks(header::PROXY_AUTHENTICATE),
+        StatusCode::UNAUTHORIZED => has_challenge(header::WWW_AUTHENTICATE),
+        StatusCode::PROXY_AUTHENTICATION_REQUIRED => has_challenge(header::PROXY_AUTHENTICATE),
         _ => false,
     }
 }
@@ -131,9 +133,16 @@ mod tests {
             let mut headers = HeaderMap::new();
             headers.append("www-authenticate", HeaderValue::from_static("Digest a=1"));
             headers.append("www-authenticate", HeaderValue::from_static(value));
-            let asks = |status| asks_for_login(status, &headers);
-            assert_eq!(asks(StatusCode::UNAUTHORIZED), expected, "{value:?}");
-            assert!(!asks(StatusCode::OK) && !asks(StatusCode::PROXY_AUTHENTICATION_REQUIRED));
+            let has_challenge = |status| is_connection_auth_challenge(status, &headers);
+            assert_eq!(
+                has_challenge(StatusCode::UNAUTHORIZED),
+                expected,
+                "{value:?}"
+            );
+            assert!(
+                !has_challenge(StatusCode::OK)
+                    && !has_challenge(StatusCode::PROXY_AUTHENTICATION_REQUIRED)
+            );
         }
     }
 }

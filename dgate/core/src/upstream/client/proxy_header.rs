@@ -1,15 +1,14 @@
-//! Tells an upstream the address of the client with the PROXY protocol, and whether it has used TLS.
+//! Builds the PROXY protocol header that passes the client's IP address and TLS version to an upstream.
 //!
-//! The header is sent once, at the start of a connection. Each client therefore has [its own pools](super::pool), and
-//! an attempt gets a [`Peer`](super::Peer) with only these.
+//! The header is sent once per connection, so connections cannot be shared between clients. Each client therefore has [its own pools](super::pool), which an attempt uses through a per-client [`Peer`](super::Peer).
 
 use crate::exchange::{Client, Connection};
 use crate::proxy_protocol::{Addresses, TlsVersion, write_v1, write_v2};
 use crate::upstream::config::ProxyProtocol;
 use std::net::{Ipv4Addr, SocketAddr};
 
-/// The addresses that a header has for this client. `None` for a request of the gateway itself.
-pub(super) fn addresses_of(client: &Client) -> Option<Addresses> {
+/// Returns the source and destination addresses for a client, or `None` for the gateway's own requests.
+pub(super) fn client_addresses(client: &Client) -> Option<Addresses> {
     let source = match (client.ip, client.peer) {
         (Some(ip), Some(peer)) if ip == peer.ip() => peer,
         // A trusted proxy reports no port.
@@ -24,7 +23,7 @@ pub(super) fn addresses_of(client: &Client) -> Option<Addresses> {
 }
 
 fn tls_version(client: &Client) -> TlsVersion {
-    // The session of a trusted proxy says nothing about that of its client.
+    // A trusted proxy's TLS session does not reveal which version the original client used.
     let is_reported = client.ip != client.peer.map(|peer| peer.ip());
     match (client.balancer_tls, &client.tls) {
         _ if is_reported => TlsVersion::Unknown,
@@ -34,14 +33,14 @@ fn tls_version(client: &Client) -> TlsVersion {
     }
 }
 
-/// What requests must have in common to share a connection. The client's port is left out, because a client that opens
+/// Returns the key under which connections are pooled. The client's port is omitted, because a client that opens
 /// a connection for each request would otherwise leave an idle upstream connection behind each time.
-pub(super) fn sharing_key(mut addresses: Addresses) -> Addresses {
+pub(super) fn pool_key(mut addresses: Addresses) -> Addresses {
     addresses.source.set_port(0);
     addresses
 }
 
-/// The first bytes of a connection.
+/// Encodes the header, which is empty if the PROXY protocol is disabled.
 pub(super) fn header(version: ProxyProtocol, addresses: Option<Addresses>) -> Vec<u8> {
     match version {
         ProxyProtocol::None => Vec::new(),

@@ -1,4 +1,4 @@
-//! The arguments, results and errors of opening a plain connection, such as the socket of a module.
+//! The options, results and errors of `Dialer`, which opens raw connections such as module sockets.
 
 use crate::upstream::config::{TimeoutsConfig, TlsConfig};
 use std::io;
@@ -7,32 +7,32 @@ use tokio::io::{AsyncRead, AsyncWrite};
 /// Why a connection could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum DialError {
-    /// The target may use none of the addresses of its host.
+    /// All of the host's IP addresses are forbidden for this target.
     #[error("{0}")]
     Forbidden(String),
-    /// The host has no address.
+    /// The host name could not be resolved.
     #[error("{0}")]
     Unresolved(String),
-    /// The connection or its handshake took too long.
+    /// Connecting or the TLS handshake timed out.
     #[error("no connection within {:?}", TimeoutsConfig::CONNECT)]
     Timeout,
-    /// A setting for TLS is invalid.
+    /// A TLS setting is invalid.
     #[error("{0}")]
     InvalidTls(String),
-    /// The certificate of the server is not accepted.
+    /// The server's certificate failed verification.
     #[error("{}", .0.message)]
     Certificate(CertificateFault),
-    /// The connection or its handshake has failed.
+    /// Connecting or the TLS handshake failed.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
 
-/// What is wrong with the certificate of a server.
+/// Why a server certificate failed verification.
 #[derive(Clone, Debug)]
 pub struct CertificateFault {
-    /// The name of the fault in OpenSSL, such as `CERT_HAS_EXPIRED`.
+    /// The equivalent OpenSSL error code, such as `CERT_HAS_EXPIRED`.
     pub code: &'static str,
-    /// The cause and its remedy.
+    /// A description of the problem and how to fix it.
     pub message: String,
 }
 
@@ -41,25 +41,25 @@ pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
-/// A connection after its handshake.
+/// An established TLS connection and its handshake results.
 pub struct Secured {
     /// The connection.
     pub stream: Box<dyn Duplex>,
-    /// The certificates that the server has sent, in DER, its own first.
+    /// The server's DER-encoded certificate chain, leaf first.
     pub chain: Vec<Vec<u8>>,
-    /// Why the certificate would not be accepted without `skip_verify`.
+    /// The verification error that `skip_verify` suppressed, if any.
     pub fault: Option<CertificateFault>,
-    /// Whether the version is 1.3, and not 1.2.
+    /// Whether TLS 1.3 rather than 1.2 was negotiated.
     pub is_tls13: bool,
-    /// The application protocol that the server has chosen.
+    /// The negotiated ALPN protocol.
     pub protocol: Option<Vec<u8>>,
 }
 
-/// The settings of one handshake.
+/// The TLS options for one connection.
 pub struct SocketTls {
-    /// The certificates and the version. `server_name` is required.
+    /// The certificates and minimum TLS version. `server_name` is required.
     pub config: TlsConfig,
-    /// Whether the certificate must have `server_name`. Without this check, its chain is still checked.
+    /// Whether the certificate must match `server_name`. Disabling this does not disable chain verification.
     pub checks_name: bool,
     /// The application protocols to offer (ALPN).
     pub protocols: Vec<Vec<u8>>,
