@@ -51,6 +51,7 @@ where
 }
 
 /// A pipeline that turns its errors and panics into responses.
+#[doc(alias = "InfalliblePipeline")]
 #[derive(Clone, Debug)]
 pub struct Carrying(Pipeline);
 
@@ -67,15 +68,16 @@ impl Service<Request> for Carrying {
         Exchange::enter_from_layer(&mut req);
         let ctx = Exchange::of(&req).cloned();
         let ctx = ctx.unwrap_or_else(|| Exchange::new(Client::default()));
-        let answer = catch_panic(|| self.0.answer(req));
+        let future = catch_panic(|| self.0.answer(req));
         Box::pin(async move {
-            let result = panic_to_error(async { answer?.await.map_err(Error::classify) }).await;
+            let result = panic_to_error(async { future?.await.map_err(Error::classify) }).await;
             Ok(respond(&ctx, result.map_err(BoxError::from)))
         })
     }
 }
 
 /// The service created by [`AxumLayer`].
+#[doc(alias = "AxumService")]
 #[derive(Clone, Debug)]
 pub struct Delivering<S>(S);
 
@@ -91,9 +93,9 @@ impl<S: Inner> Service<Request> for Delivering<S> {
     fn call(&mut self, mut req: Request) -> Self::Future {
         foreign::prepare(&mut req, Recipient::Middleware);
         let overflow = BodyOverflow::watch(&mut req);
-        let answer = self.0.call(req);
+        let future = self.0.call(req);
         Box::pin(async move {
-            let response = answer.await.map_err(Into::<BoxError>::into)?;
+            let response = future.await.map_err(Into::<BoxError>::into)?;
             overflow.check(response.into_response())
         })
     }

@@ -28,9 +28,9 @@ use tower_service::Service;
 pub struct BodyLimitLayer {
     /// `None` uses the gateway's limit, which can change without rebuilding the stack.
     bytes: Option<u64>,
-    /// The setting, for the error message.
+    /// The setting to name in the error message.
     field: Option<&'static str>,
-    /// Whether a declared length above the limit is rejected at once.
+    /// Whether a declared length above the limit is rejected immediately.
     checks_length: bool,
 }
 
@@ -71,7 +71,7 @@ impl BodyLimitLayer {
         }
     }
 
-    /// This layer with another limit, and the same setting in the error message.
+    /// Changes the limit, but keeps the setting named in the error message.
     #[must_use]
     pub fn raised_to(self, bytes: u64) -> Self {
         Self {
@@ -80,7 +80,7 @@ impl BodyLimitLayer {
         }
     }
 
-    /// This layer without the check of the declared length. The body still fails at the limit.
+    /// Disables the upfront `Content-Length` check. The body still fails when it exceeds the limit.
     #[must_use]
     pub fn without_length_check(self) -> Self {
         Self {

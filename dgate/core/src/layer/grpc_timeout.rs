@@ -1,4 +1,4 @@
-//! Ends gRPC calls that outlast their `grpc-timeout`, before or after the head of the response.
+//! Fails gRPC calls that exceed their `grpc-timeout`, either before the response head or during the body.
 //!
 //! The timeout runs from the request's arrival. Both the route's and the service's stacks contain
 //! this layer, with the same deadline. The inner layer fails first so that error handlers see the
@@ -29,7 +29,7 @@ impl<S: Answer> Layer<S> for GrpcTimeoutLayer {
     }
 }
 
-/// The service of [`GrpcTimeoutLayer`].
+/// The service created by [`GrpcTimeoutLayer`].
 #[derive(Clone, Debug)]
 pub struct GrpcTimeout<S>(S);
 
@@ -50,7 +50,7 @@ impl<S: Answer> Answer for GrpcTimeout<S> {
     }
 }
 
-/// The arrival of the request on the clock of the timers. It is computed once, so that all layers agree.
+/// The request's arrival time on tokio's clock. It is computed once so that all layers agree.
 #[derive(Clone, Copy)]
 struct RequestStart(Instant);
 
@@ -66,9 +66,9 @@ fn deadline_of(ctx: &Exchange, req: &Request) -> Option<Deadline> {
 
 async fn until_deadline(
     deadline: Deadline,
-    answer: BoxFuture<Result<Response, BoxError>>,
+    future: BoxFuture<Result<Response, BoxError>>,
 ) -> Result<Response, BoxError> {
-    let mut response = match timeout_at(deadline.at, answer).await {
+    let mut response = match timeout_at(deadline.at, future).await {
         Ok(result) => result.map_err(|error| late_reset_as_timeout(deadline, error))?,
         Err(_) => return Err(timeout_error(deadline)),
     };

@@ -1,6 +1,6 @@
 //! Translates gRPC-Web, which browsers can send, to gRPC and back.
 //!
-//! The messages are the same in both protocols. gRPC-Web has other media types, sends the trailers as the last frame of
+//! The messages are the same in both protocols. gRPC-Web uses different media types, sends the trailers as the last frame of
 //! the body, and encodes the body in base64 if its type ends in `-text`.
 
 use crate::body::{Body, BoxError, BoxFuture, Request, Response};
@@ -69,8 +69,8 @@ impl<S: Inner> Service<Request> for GrpcWeb<S> {
 
     fn call(&mut self, req: Request) -> Self::Future {
         translate(req, |req| {
-            let answer = self.inner.call(req);
-            Box::pin(async move { Ok(answer.await.map_err(Into::into)?.into_response()) })
+            let future = self.inner.call(req);
+            Box::pin(async move { Ok(future.await.map_err(Into::into)?.into_response()) })
         })
     }
 }
@@ -90,14 +90,14 @@ fn translate(
     inner: impl FnOnce(Request) -> BoxFuture<Result<Response, BoxError>>,
 ) -> BoxFuture<Result<Response, BoxError>> {
     let format = to_grpc(&mut req);
-    let answer = inner(req);
+    let future = inner(req);
     match format {
-        None => answer,
-        Some(format) => Box::pin(async move { Ok(format.response(answer.await?)?) }),
+        None => future,
+        Some(format) => Box::pin(async move { Ok(format.response(future.await?)?) }),
     }
 }
 
-/// The form in which a client wants its response.
+/// The gRPC-Web variant and media type that the client expects in the response.
 struct ResponseFormat {
     variant: Variant,
     media_type: HeaderValue,
@@ -112,7 +112,7 @@ fn to_grpc(req: &mut Request) -> Option<ResponseFormat> {
     let accepted = headers.remove(header::ACCEPT);
     let accepted = accepted.as_ref().and_then(Variant::of_type);
     let variant = accepted.filter(|variant| variant.is_web()).unwrap_or(sent);
-    // A compressed body could not be translated. gRPC has `grpc-accept-encoding`.
+    // An HTTP-compressed body cannot be translated. gRPC negotiates compression with `grpc-accept-encoding` instead.
     headers.remove(header::ACCEPT_ENCODING);
     // Both fail only if the map is full.
     let _ = headers.try_insert(header::CONTENT_TYPE, Variant::Native.media_type(suffix));
@@ -130,7 +130,7 @@ fn to_grpc(req: &mut Request) -> Option<ResponseFormat> {
 }
 
 impl ResponseFormat {
-    /// Translates a response. One that is not gRPC, such as the error page of a proxy, stays as it is.
+    /// Translates a gRPC response. Other responses, such as a proxy's error page, pass through unchanged.
     fn response(self, mut response: Response) -> Result<Response, Error> {
         let has_status = response.headers().contains_key(grpc::STATUS);
         let is_empty = response.body().is_end_stream();
@@ -145,7 +145,7 @@ impl ResponseFormat {
         // Fails only if the map is full.
         let _ = headers.try_insert(header::CONTENT_TYPE, self.media_type);
         if is_empty {
-            // The status stays in the head. An empty frame with trailers would hide it from some clients.
+            // Keep a trailers-only response as is, because an empty trailer frame would hide its status from some clients.
             if !has_status {
                 return Err(no_status());
             }
@@ -171,7 +171,7 @@ fn no_status() -> Error {
 
 type NextFrame = Option<Result<Frame<Bytes>, BoxError>>;
 
-/// A request body that arrives in base64.
+/// Decodes a base64 request body.
 struct DecodedBody {
     body: Body,
     decoder: Decoder,
@@ -192,7 +192,7 @@ impl http_body::Body for DecodedBody {
                 Some(frame) => frame.map_err(axum_core::Error::into_inner)?,
                 None => return Poll::Ready(this.decoder.is_incomplete().then(|| Err(invalid()))),
             };
-            // The requests of gRPC have no trailers.
+            // gRPC requests have no trailers.
             if let Some(text) = frame.data_ref() {
                 let data = this.decoder.push(text).ok_or_else(invalid)?;
                 if !data.is_empty() {
@@ -212,16 +212,16 @@ struct FramedBody {
     body: Body,
     messages: MessageFramer,
     encoder: Option<Encoder>,
-    /// Whether the head has a status, so that the trailers need none.
+    /// Whether the headers contain `grpc-status`, which makes it optional in the trailers.
     has_status: bool,
     /// Whether `body` has ended.
     has_ended: bool,
-    /// What follows the last data.
+    /// The trailers or error to yield after the last data frame.
     last: NextFrame,
 }
 
 impl FramedBody {
-    /// Encodes data and all that the encoder has kept.
+    /// Encodes `data` together with any bytes buffered in the base64 encoder.
     fn flush(&mut self, data: Bytes) -> Bytes {
         match &mut self.encoder {
             Some(encoder) => encoder.flush(&data),
@@ -229,7 +229,7 @@ impl FramedBody {
         }
     }
 
-    /// The last data, and what follows it.
+    /// Returns the encoded trailer frame, and the HTTP trailers or error to yield after it.
     fn end(&self, mut trailers: HeaderMap) -> (Bytes, NextFrame) {
         let fail = |error: Error| (Bytes::new(), Some(Err(error.into())));
         let has_failed = grpc::has_failed(&trailers);
@@ -245,7 +245,7 @@ impl FramedBody {
             };
         }
         let frame = grpc::trailer_frame(&trailers);
-        // The metrics and the rollout guard read a failure in the trailers of HTTP.
+        // Also emit HTTP trailers, from which the metrics and the rollout guard detect the failure.
         if has_failed && let Some(status) = trailers.remove(grpc::STATUS) {
             let failure = HeaderMap::from_iter([(grpc::STATUS, status)]);
             return (frame, Some(Ok(Frame::trailers(failure))));
@@ -266,7 +266,7 @@ impl http_body::Body for FramedBody {
         let send = |data| Poll::Ready(Some(Ok(Frame::data(data))));
         let (data, last) = loop {
             let Poll::Ready(next) = Pin::new(&mut this.body).poll_frame(cx) else {
-                // Without padding, the end of a message would wait for the next message.
+                // Flush with padding, or the last bytes of a message would be delayed until the next message.
                 let rest = this.flush(Bytes::new());
                 return if rest.is_empty() {
                     Poll::Pending

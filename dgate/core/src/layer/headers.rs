@@ -73,6 +73,7 @@ impl<S: Inner> Service<Request> for SetHeaders<S> {
 
 pin_project! {
     /// The response future for [`SetHeaders`].
+    #[doc(alias = "SetHeadersFuture")]
     pub struct Setting<F> {
         #[pin]
         inner: F,
@@ -101,7 +102,7 @@ where
     }
 }
 
-/// Existing values of these headers still apply, so new values are added.
+/// List-valued headers, to which new values are appended instead of replacing existing ones.
 const LIST_HEADERS: [HeaderName; 4] = [
     header::SET_COOKIE,
     header::VARY,

@@ -1,7 +1,6 @@
 //! Limits the number of concurrent requests. The limit, its queue, the queue timeout and load shedding are one layer.
 //!
-//! A request counts until the body of its response has ended or was dropped. After an upgrade (101), it no longer
-//! counts.
+//! A request holds its slot until the response body ends or is dropped. An upgrade (101) releases the slot.
 
 use crate::body::{BoxError, BoxFuture, Request, Response, hold};
 use crate::error::{Error, ErrorKind};
@@ -67,6 +66,7 @@ pub struct Inflight {
 }
 
 /// A slot in a concurrency limit, released when dropped.
+#[doc(alias = "Permit")]
 #[derive(Debug)]
 pub struct Place {
     _place: places::Place,
@@ -97,6 +97,7 @@ impl Inflight {
     }
 
     /// Number of requests in flight.
+    #[doc(alias = "in_flight")]
     pub fn under_way(&self) -> usize {
         self.places.taken()
     }
@@ -110,30 +111,32 @@ impl Inflight {
     ///
     /// # Errors
     /// Returns [`ErrorKind::Overloaded`] if the queue is full or the queue timeout expires.
+    #[doc(alias = "acquire")]
     pub async fn enter(&self) -> Result<Place, Error> {
-        self.enter_on(self.allowance.limits_for(|| false)).await
+        self.enter_with_limits(self.allowance.limits_for(|| false))
+            .await
     }
 
-    async fn enter_on(&self, terms: AdmissionLimits) -> Result<Place, Error> {
-        let place = self.places.enter(terms).await;
+    async fn enter_with_limits(&self, limits: AdmissionLimits) -> Result<Place, Error> {
+        let permit = self.places.enter(limits).await;
         Ok(Place {
-            _place: place.ok_or_else(overloaded)?,
+            _place: permit.ok_or_else(overloaded)?,
         })
     }
 
     /// Like [`Self::enter`], but also records the queue time. A shadow request takes no slot, and
     /// is discarded if none is free.
     pub(crate) async fn enter_for(&self, ctx: &Exchange) -> Result<Option<Place>, Error> {
-        let terms = self.allowance.limits_for(|| ctx.is_candidate());
+        let limits = self.allowance.limits_for(|| ctx.is_candidate());
         if ctx.is_shadow() {
-            if self.places.has_room(terms) {
+            if self.places.has_room(limits) {
                 return Ok(None);
             }
             ctx.discard_shadow();
             return Err(overloaded());
         }
         if self.config.queue == 0 {
-            return self.enter_on(terms).await.map(Some);
+            return self.enter_with_limits(limits).await.map(Some);
         }
 
         let _queued = QueueTime {
@@ -141,14 +144,14 @@ impl Inflight {
             since: Instant::now(),
         };
         let timing = ctx.start_span("queue", "max_inflight");
-        let place = self.enter_on(terms).await;
+        let permit = self.enter_with_limits(limits).await;
         if let Some(mut timing) = timing {
-            if let Err(error) = &place {
+            if let Err(error) = &permit {
                 timing.fail(error.kind(), error);
             }
             timing.end();
         }
-        place.map(Some)
+        permit.map(Some)
     }
 }
 
@@ -238,10 +241,10 @@ impl<S: Inner> Service<Request> for MaxInflight<S> {
 
 impl<X: Send, S: Step<X>> Step<X> for MaxInflight<S> {
     async fn run(&self, call: &mut Call, state: &mut X) -> Result<Response, BoxError> {
-        let place = self.limit.enter_for(&call.ctx).await?;
+        let permit = self.limit.enter_for(&call.ctx).await?;
         let mut response = self.inner.run(call, state).await?;
-        if let Some(place) = place {
-            hold(&mut response, place);
+        if let Some(permit) = permit {
+            hold(&mut response, permit);
         }
         Ok(response)
     }
@@ -261,7 +264,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn queues_requests_and_rejects_the_rest() {
         let limit = limit(1, 1);
-        let first = limit.enter().await.expect("a place");
+        let first = limit.enter().await.expect("a free slot");
         let waiting = tokio::spawn({
             let limit = limit.clone();
             async move { limit.enter().await.map(drop) }
@@ -273,14 +276,14 @@ mod tests {
         assert_eq!(error.kind(), ErrorKind::Overloaded);
         assert_eq!(error.headers().len(), 1);
         drop(first);
-        waiting.await.expect("no panic").expect("a place");
+        waiting.await.expect("no panic").expect("a free slot");
         assert_eq!((limit.under_way(), limit.waiting()), (0, 0));
     }
 
     #[tokio::test(start_paused = true)]
     async fn waiting_times_out_and_frees_the_queue() {
         let limit = limit(1, 5);
-        let held = limit.enter().await.expect("a place");
+        let held = limit.enter().await.expect("a free slot");
         let begun = tokio::time::Instant::now();
         assert!(limit.enter().await.is_err());
         assert_eq!(begun.elapsed(), Duration::from_millis(200));
@@ -293,19 +296,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn holds_a_place_until_the_body_has_ended() {
+    async fn holds_a_slot_until_the_body_ends() {
         use http_body_util::BodyExt;
         let limit = limit(1, 0);
-        let place = limit.enter().await.expect("a place");
+        let permit = limit.enter().await.expect("a free slot");
         let mut response = Response::new(Body::from("text"));
-        hold(&mut response, place);
+        hold(&mut response, permit);
         assert_eq!(limit.under_way(), 1);
         let mut body = response.into_body();
         body.frame().await.expect("a frame").expect("no error");
         assert_eq!(limit.under_way(), 0);
-        let place = limit.enter().await.expect("a place");
+        let permit = limit.enter().await.expect("a free slot");
         let mut response = Response::new(Body::from("text"));
-        hold(&mut response, place);
+        hold(&mut response, permit);
         drop(response);
         assert_eq!(limit.under_way(), 0);
     }

@@ -3,6 +3,7 @@
 pub mod adapter;
 pub mod body_limit;
 pub mod breaker;
+// Used by `dgate-snapshot`.
 #[doc(hidden)]
 pub mod grpc_timeout;
 pub mod grpc_web;

@@ -1,4 +1,4 @@
-//! `timeouts.ping`: sends comments in a silent event stream, so that load balancers on the way keep it open.
+//! Implements `timeouts.ping`, which sends comments on an idle server-sent event stream so that intermediate load balancers keep it open.
 //!
 //! A ping is one comment line. A blank line after it would make some client libraries report an empty event.
 //!
@@ -46,7 +46,7 @@ const MIN_INTERVAL: Duration = Duration::from_millis(10);
 #[derive(Clone, Debug)]
 pub struct PingLayer {
     intervals: Intervals,
-    /// Whether it asks the upstream not to compress what may be an event stream.
+    /// Whether to send `Accept-Encoding: identity` for requests that may return an event stream.
     asks_for_plain_streams: bool,
 }
 
@@ -66,7 +66,7 @@ impl PingLayer {
     }
 
     /// Creates a route's ping layer, which uses the interval of whichever service handles the
-    /// request.
+    /// request. Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn by_service(intervals: BTreeMap<Arc<str>, Duration>) -> Self {
         Self {
@@ -75,7 +75,7 @@ impl PingLayer {
         }
     }
 
-    /// The layer in the stack of an upstream, where logins have checked the signatures of a request.
+    /// Creates the layer for an upstream's stack. It can safely change `Accept-Encoding`, because authentication plugins have already verified any request signature.
     pub(crate) fn for_upstream(interval: Duration) -> Self {
         Self {
             asks_for_plain_streams: true,
@@ -112,7 +112,7 @@ struct Ping {
     inner: Pipeline,
 }
 
-/// In the variables of an exchange: a layer further out sends the pings, so that hooks do not get them.
+/// Marks an exchange whose pings are sent by an outer layer, so that hooks do not see them.
 #[derive(Clone)]
 struct HasOuterLayer;
 
@@ -122,21 +122,21 @@ impl Answer for Ping {
     }
 
     fn answer_in(&self, ctx: Exchange, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        if self.layer.asks_for_plain_streams && may_get_events(&req) && !is_signed(&req) {
+        if self.layer.asks_for_plain_streams && may_return_event_stream(&req) && !is_signed(&req) {
             let identity = HeaderValue::from_static("identity");
             req.headers_mut().insert(header::ACCEPT_ENCODING, identity);
         }
         if req.method() == Method::HEAD || ctx.locals().get::<HasOuterLayer>().is_some() {
             return self.inner.answer_in(ctx, req);
         }
-        // Nothing is inside the layer of an upstream, and a retry further out may pass it again.
+        // An upstream's layer sets no marker, because it is the innermost one and an outer retry may call it again.
         if !self.layer.asks_for_plain_streams {
             ctx.locals().insert(HasOuterLayer);
         }
-        let answer = self.inner.answer_in(ctx.clone(), req);
+        let future = self.inner.answer_in(ctx.clone(), req);
         let intervals = self.layer.intervals.clone();
         Box::pin(async move {
-            let response = answer.await?;
+            let response = future.await?;
             if is_plain_event_stream(&response)
                 && let Some(interval) = intervals.get(&ctx)
             {
@@ -147,14 +147,14 @@ impl Answer for Ping {
     }
 }
 
-/// The libraries for language models ask for a stream in the body of a `POST`, and not in `Accept`.
-fn may_get_events(req: &Request) -> bool {
+/// Returns whether the response may be an event stream. Any `POST` qualifies, because LLM clients request streaming in the body rather than in `Accept`.
+fn may_return_event_stream(req: &Request) -> bool {
     let lists = req.headers().get_all(header::ACCEPT).iter();
     let mut accepted = lists.flat_map(|list| list.as_bytes().split(|byte| *byte == b','));
-    req.method() == Method::POST || accepted.any(is_type_of_events)
+    req.method() == Method::POST || accepted.any(is_event_stream_type)
 }
 
-fn is_type_of_events(media_type: &[u8]) -> bool {
+fn is_event_stream_type(media_type: &[u8]) -> bool {
     let name = media_type
         .split(|byte| *byte == b';')
         .next()
@@ -166,7 +166,7 @@ fn is_plain_event_stream(response: &Response) -> bool {
     let headers = response.headers();
     let media_type = headers.get(header::CONTENT_TYPE);
     let mut encodings = headers.get_all(header::CONTENT_ENCODING).iter();
-    media_type.is_some_and(|value| is_type_of_events(value.as_bytes()))
+    media_type.is_some_and(|value| is_event_stream_type(value.as_bytes()))
         && encodings.all(|encoding| encoding == "identity")
         && response.status() != StatusCode::PARTIAL_CONTENT
         && !response.body().is_end_stream()
@@ -180,7 +180,7 @@ fn with_pings(mut response: Response, interval: Duration) -> Response {
             interval,
             timer: Box::pin(sleep(interval)),
             is_timer_running: false,
-            position: Position::default(),
+            position: EventStreamPosition::default(),
             began_with_ping: false,
         })
     })
@@ -192,13 +192,13 @@ struct BodyWithPings {
     timer: Pin<Box<Sleep>>,
     /// Whether the timer has started after the last frame.
     is_timer_running: bool,
-    position: Position,
+    position: EventStreamPosition,
     began_with_ping: bool,
 }
 
 impl BodyWithPings {
-    fn pass_on(&mut self, mut data: Bytes) -> Bytes {
-        // Clients skip the mark only at the very start.
+    fn forward_data(&mut self, mut data: Bytes) -> Bytes {
+        // Clients skip a byte order mark only at the start of the stream, so remove it if a ping came first.
         if self.position.last_byte.is_none() && data.starts_with(BYTE_ORDER_MARK) {
             if self.began_with_ping {
                 data.advance(BYTE_ORDER_MARK.len());
@@ -224,7 +224,7 @@ impl http_body::Body for BodyWithPings {
         match Pin::new(&mut this.body).poll_frame(cx) {
             Poll::Ready(Some(Ok(frame))) => {
                 this.is_timer_running = false;
-                return Poll::Ready(Some(Ok(frame.map_data(|data| this.pass_on(data)))));
+                return Poll::Ready(Some(Ok(frame.map_data(|data| this.forward_data(data)))));
             }
             Poll::Ready(Some(Err(error))) => return Poll::Ready(Some(Err(error.into_inner()))),
             Poll::Ready(None) => return Poll::Ready(None),
@@ -248,17 +248,17 @@ impl http_body::Body for BodyWithPings {
     }
 }
 
-/// The place in an event stream after the bytes so far.
+/// Tracks line and event boundaries in an event stream.
 #[derive(Default)]
-struct Position {
+struct EventStreamPosition {
     last_byte: Option<u8>,
     is_in_line: bool,
-    /// Whether a field has come since the last blank line.
+    /// Whether a field has been received since the last blank line.
     is_in_event: bool,
     has_crlf: bool,
 }
 
-impl Position {
+impl EventStreamPosition {
     fn advance(&mut self, data: &[u8]) {
         for &byte in data {
             match byte {

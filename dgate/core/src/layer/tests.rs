@@ -1,4 +1,4 @@
-//! Tests of the traffic layers of `dgate-core` in stacks, also together with layers of tower and tower-http.
+//! Tests that combine `dgate-core`'s traffic layers with each other and with tower and tower-http layers.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -125,8 +125,8 @@ async fn timeouts_apply_to_the_head_and_not_to_the_body() {
 async fn trace_keeps_valid_request_ids_or_creates_one() {
     let stack = TraceLayer::new().layer(mirror());
     let ids = async |req| {
-        let Ok(answer) = stack.clone().oneshot(empty(req)).await;
-        let text = String::from_utf8(bytes(answer).await.to_vec()).unwrap();
+        let Ok(response) = stack.clone().oneshot(empty(req)).await;
+        let text = String::from_utf8(bytes(response).await.to_vec()).unwrap();
         let ids = text
             .lines()
             .filter_map(|l| l.strip_prefix("x-request-id: "));
@@ -151,8 +151,8 @@ async fn trace_keeps_valid_traceparents_or_starts_a_trace() {
     let stack = TraceLayer::new().layer(mirror());
     let trace = async |sent: &str| {
         let req = get("/").header("traceparent", sent);
-        let Ok(answer) = stack.clone().oneshot(empty(req)).await;
-        let text = String::from_utf8(bytes(answer).await.to_vec()).unwrap();
+        let Ok(response) = stack.clone().oneshot(empty(req)).await;
+        let text = String::from_utf8(bytes(response).await.to_vec()).unwrap();
         let mut traces = text.lines().filter_map(|l| l.strip_prefix("traceparent: "));
         let trace = traces.next().unwrap().to_owned();
         assert_eq!(traces.next(), None);
@@ -187,14 +187,17 @@ async fn trace_keeps_valid_traceparents_or_starts_a_trace() {
 #[tokio::test]
 async fn errors_become_problem_documents_without_the_cause() {
     let req = || empty(get("/").header("x-request-id", "abc-1"));
-    let Ok(answer) = TraceLayer::new()
+    let Ok(response) = TraceLayer::new()
         .layer(failing(ErrorKind::UpstreamConnect))
         .oneshot(req())
         .await;
-    assert_eq!(answer.status(), 502);
-    assert_eq!(answer.headers()["content-type"], "application/problem+json");
-    assert_eq!(answer.headers()["x-request-id"], "abc-1");
-    let text = bytes(answer).await;
+    assert_eq!(response.status(), 502);
+    assert_eq!(
+        response.headers()["content-type"],
+        "application/problem+json"
+    );
+    assert_eq!(response.headers()["x-request-id"], "abc-1");
+    let text = bytes(response).await;
     let problem: serde_json::Value = serde_json::from_slice(&text).unwrap();
     assert_eq!(
         problem,
@@ -212,20 +215,20 @@ async fn errors_become_problem_documents_without_the_cause() {
 #[tokio::test]
 async fn reply_converts_all_errors_and_keeps_responses() {
     for kind in ErrorKind::ALL {
-        let Ok(answer) = ReplyLayer
+        let Ok(response) = ReplyLayer
             .layer(failing(*kind))
             .oneshot(empty(get("/")))
             .await;
-        assert_eq!(answer.status(), kind.status());
-        let problem: serde_json::Value = serde_json::from_slice(&bytes(answer).await).unwrap();
+        assert_eq!(response.status(), kind.status());
+        let problem: serde_json::Value = serde_json::from_slice(&bytes(response).await).unwrap();
         assert_eq!(problem["code"], kind.code());
         assert_eq!(problem["request_id"].as_str().map(str::len), Some(32));
     }
-    let Ok(answer) = ReplyLayer
+    let Ok(response) = ReplyLayer
         .layer(echo())
         .oneshot(http::Request::new(Body::from("x")))
         .await;
-    assert_eq!(bytes(answer).await, "x");
+    assert_eq!(bytes(response).await, "x");
 }
 
 #[tokio::test]
@@ -247,11 +250,11 @@ async fn set_headers_replaces_values_and_keeps_repeated_ones() {
     let stack = Pipeline::builder()
         .layer(SetHeadersLayer::on_responses(set))
         .service(inner);
-    let answer = stack.oneshot(empty(get("/"))).await.unwrap();
-    let edge: Vec<_> = answer.headers().get_all("x-edge").iter().collect();
+    let response = stack.oneshot(empty(get("/"))).await.unwrap();
+    let edge: Vec<_> = response.headers().get_all("x-edge").iter().collect();
     assert_eq!(edge, ["a", "b"]);
     assert_eq!(
-        (&answer.headers()["x-inner"], &answer.headers()["x-new"]),
+        (&response.headers()["x-inner"], &response.headers()["x-new"]),
         (
             &HeaderValue::from_static("kept"),
             &HeaderValue::from_static("c")
@@ -272,8 +275,8 @@ async fn strip_prefix_removes_segments_and_keeps_the_rest() {
         ("/api/v1//a%2Fb/", "//a%2Fb/"),
         ("http://h/api/v1/x", "http://h/x"),
     ] {
-        let answer = stack.clone().oneshot(empty(get(sent))).await.unwrap();
-        let text = String::from_utf8(bytes(answer).await.to_vec()).unwrap();
+        let response = stack.clone().oneshot(empty(get(sent))).await.unwrap();
+        let text = String::from_utf8(bytes(response).await.to_vec()).unwrap();
         assert_eq!(text.lines().next(), Some(seen), "{sent}");
     }
 }
@@ -290,12 +293,12 @@ async fn tower_http_layers_work_inside_and_outside() {
         .layer(CompressionLayer::new());
     for builder in [outside, inside] {
         let stack = builder.service(long());
-        let squeezed = stack
+        let compressed = stack
             .clone()
             .oneshot(empty(get("/").header("accept-encoding", "gzip")));
-        let squeezed = squeezed.await.unwrap();
-        assert_eq!(squeezed.headers()["content-encoding"], "gzip");
-        assert!(bytes(squeezed).await.len() < 1000);
+        let compressed = compressed.await.unwrap();
+        assert_eq!(compressed.headers()["content-encoding"], "gzip");
+        assert!(bytes(compressed).await.len() < 1000);
         let plain = stack.oneshot(empty(get("/"))).await.unwrap();
         assert_eq!(bytes(plain).await.len(), 11_000);
     }
@@ -339,11 +342,11 @@ async fn limit_and_load_shedding_work_as_one_layer() {
 #[tokio::test]
 async fn the_first_layer_is_the_outermost() {
     let tag = |tag: &'static str| {
-        tower::util::MapResponseLayer::new(move |mut answer: Response| {
-            answer
+        tower::util::MapResponseLayer::new(move |mut response: Response| {
+            response
                 .headers_mut()
                 .append("x-order", HeaderValue::from_static(tag));
-            answer
+            response
         })
     };
     let stack = Pipeline::builder()
@@ -351,7 +354,7 @@ async fn the_first_layer_is_the_outermost() {
         .layer(tag("2"))
         .layer(tag("3"))
         .service(echo());
-    let answer = stack.oneshot(empty(get("/"))).await.unwrap();
-    let order: Vec<_> = answer.headers().get_all("x-order").iter().collect();
+    let response = stack.oneshot(empty(get("/"))).await.unwrap();
+    let order: Vec<_> = response.headers().get_all("x-order").iter().collect();
     assert_eq!(order, ["3", "2", "1"]);
 }

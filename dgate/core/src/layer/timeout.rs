@@ -57,7 +57,7 @@ impl TimeoutLayer {
         }
     }
 
-    /// Like [`Self::after_upload`], and the error names a service's setting.
+    /// Like [`Self::after_upload`], but names the service's `setting` in the error.
     pub(crate) fn from_setting(setting: &'static str, limit: Duration) -> Self {
         Self {
             setting: Some(setting),

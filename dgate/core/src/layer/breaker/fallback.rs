@@ -1,4 +1,4 @@
-//! What answers while a circuit is open: a fixed response, or another service.
+//! Serves a fixed response, or forwards to another service, while a circuit is open.
 
 use super::config::FallbackConfig;
 use crate::body::{Body, BoxError, Lender, Request, RequestBody, Response};
@@ -22,7 +22,7 @@ pub(crate) enum FallbackLayer {
 }
 
 impl FallbackLayer {
-    /// The fixed response of a configuration. `None` if it names a service.
+    /// Builds the fixed response, or returns `None` if `config` names a fallback service.
     pub(crate) fn fixed(config: &FallbackConfig) -> Option<Self> {
         if config.service.is_some() {
             return None;
@@ -86,9 +86,9 @@ impl<X: Send, S: Step<X>> Step<X> for Fallback<S> {
             }
             FallbackLayer::Service(other) => {
                 call.ctx.count_fallback(|counts| counts.service += 1);
-                // This returns a body that nobody has read.
+                // Dropping the unread body returns it to `copy`.
                 call.body = RequestBody::Gone;
-                let answer = match copy.and_then(|copy| copy.into_request()) {
+                let future = match copy.and_then(|copy| copy.into_request()) {
                     Some(mut req) => {
                         let ctx = call.ctx.new_call(&mut req);
                         // The selection was made for the service whose circuit is open.
@@ -97,7 +97,7 @@ impl<X: Send, S: Step<X>> Step<X> for Fallback<S> {
                     }
                     None => return Err(error),
                 };
-                answer.await
+                future.await
             }
         }
     }
@@ -108,7 +108,7 @@ fn is_circuit_open(error: &BoxError) -> bool {
     error.is_some_and(|e| e.kind() == ErrorKind::CircuitOpen)
 }
 
-/// A copy of a request for the other service: its head, and its body unless it was read.
+/// A copy of the request head for the fallback service, with a handle to recover the body if it remains unread.
 struct RequestCopy {
     head: Parts,
     body: Option<Lender>,
@@ -127,7 +127,7 @@ impl RequestCopy {
         })
     }
 
-    /// `None` if the body was already read.
+    /// Rebuilds the request, or returns `None` if the body was already read.
     fn into_request(self) -> Option<Request> {
         let body = match &self.body {
             None => Body::empty(),

@@ -121,20 +121,20 @@ impl<X: Send, S: Step<X>> Step<X> for CircuitBreaker<S> {
     }
 }
 
-/// A call that waits for its response. If it is dropped, its client has abandoned it.
+/// A call that is waiting for its response. Dropping it records a cancellation.
 struct PendingCall {
     permit: Option<Permit>,
     judge: Judge,
     ctx: Exchange,
-    /// The time that the request had spent in queues before.
+    /// The time that the request spent in queues before it reached the breaker.
     earlier_queue_time: Duration,
 }
 
 impl PendingCall {
-    /// It is boxed, so that requests without a breaker have a smaller future.
+    /// Starts timing the call. The state is boxed to keep the future small for requests without a breaker.
     fn begin(permit: Permit, call: &mut Call) -> Box<Self> {
         if permit.is_probe() {
-            // Several attempts would be several probes of a service that may just be recovering.
+            // Disable retries, which would multiply the probes sent to a recovering service.
             call.head.extensions.insert(SingleAttempt);
         }
         Box::new(Self {
@@ -153,7 +153,7 @@ impl PendingCall {
             Ok(response) => response,
             Err(error) => return permit.record(&self.judge.error(call, error)),
         };
-        // An adapter has turned the error into a response, whose status does not say who caused it.
+        // If an adapter converted an error to a response, classify the error, because the status does not show who caused it.
         if let Some(mut error) = take_error(response) {
             permit.record(&self.judge.error(call, &mut error));
             return restore_error(response, error);
@@ -167,7 +167,7 @@ impl PendingCall {
             .follow(call, at_head, response, |outcome| permit.record(&outcome));
     }
 
-    /// Returns the permit, the first time. A wait in a queue of the gateway does not make the service slow.
+    /// Takes the permit and excludes time spent in gateway queues from the call's latency.
     fn stop_waiting(&mut self) -> Option<Permit> {
         let permit = self.permit.take()?;
         let queue_time = self

@@ -10,6 +10,7 @@ use crate::exchange::Exchange;
 use crate::metrics::{self, BreakerMetrics, Names, Seen, Watched};
 use crate::pipeline::outcome::{Blame, Ending, Outcome, is_unsupported_request};
 use crate::units::Statuses;
+use crate::values::backoff::ExponentialBackoff;
 use http::{HeaderValue, StatusCode, header};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
@@ -55,7 +56,7 @@ pub struct Breaker {
     recovery: Mutex<Recovery>,
 }
 
-/// A state and the number of changes before it. Calls that began in an earlier phase are ignored.
+/// A state in the low two bits and a transition counter in the rest. Calls that began in an earlier phase are ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Phase(u64);
 
@@ -72,33 +73,35 @@ impl Phase {
     }
 }
 
-/// How long the first probes keep further ones back, in milliseconds. A probe can be a long poll or an endless upload. The time
-/// doubles with each round, because all probes of a hanging service wait in vain.
-const FIRST_ROUND_MS: u64 = 1000;
-const MAX_ROUND_MS: u64 = 60_000;
+/// How long a round of unfinished probes blocks further probes. A limit is needed because a probe can be a long poll or an endless upload. It doubles each round, because every probe of a hung service is a lost request.
+const PROBE_ROUND_BACKOFF: ExponentialBackoff =
+    ExponentialBackoff::new(Duration::from_secs(1), Duration::from_secs(60));
+
+/// The maximum number of times that `open_for` is doubled.
+const MAX_DOUBLINGS: u32 = 20;
 
 /// The progress from an open circuit back to a closed one.
 #[derive(Debug, Default)]
 struct Recovery {
     /// How often the circuit has opened since it was last closed.
     opened: u32,
-    /// Number of probes in this round, without those that were dropped.
+    /// Number of probes in this round, excluding dropped ones.
     probes: u32,
     succeeded: u32,
-    /// Number of probes whose response has begun well, and has not ended.
+    /// Number of probes that received a successful response head and are still streaming the body.
     streaming: u32,
-    /// When this round started.
+    /// When this round started, in milliseconds since the breaker was created.
     since: u64,
     /// How long this round may last.
     round_ms: u64,
 }
 
-/// What a call adds to the statistics.
+/// How a call is counted in the sliding window.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum CallResult {
     Succeeded,
     Failed,
-    /// Its client has given up. It counts only if it was slow by then.
+    /// The client cancelled the call. It counts only if it was already slow.
     Abandoned,
 }
 
@@ -162,7 +165,7 @@ impl Breaker {
         self.phase().state()
     }
 
-    /// The state for statistics: an open circuit whose time is over is half-open, also without calls.
+    /// Returns the state for statistics. An open circuit whose open period has ended is reported as half-open, even before the next call.
     pub(crate) fn state_label(&self) -> &'static str {
         match self.state() {
             BreakerState::Open if self.admits() => BreakerState::HalfOpen.as_str(),
@@ -184,6 +187,7 @@ impl Breaker {
     ///
     /// # Errors
     /// The circuit is open, or all probes are in flight.
+    #[doc(alias = "try_acquire")]
     pub fn enter(self: &Arc<Self>) -> Result<Permit, Duration> {
         let mut phase = self.phase();
         if phase.state() != BreakerState::Closed {
@@ -197,8 +201,7 @@ impl Breaker {
         })
     }
 
-    /// Like [`Self::enter`]. A copy gets no permit, so it is neither counted nor a probe. It is discarded unless the
-    /// circuit is closed.
+    /// Like [`Self::enter`], but a shadow request gets no permit, so it is never counted or used as a probe. It is discarded unless the circuit is closed.
     pub(crate) fn enter_for(self: &Arc<Self>, ctx: &Exchange) -> Result<Option<Permit>, Duration> {
         if !ctx.is_shadow() {
             return self.enter().map(Some);
@@ -218,9 +221,10 @@ impl Breaker {
 
     /// Returns whether a result counts as a failure, or `None` if it does not reflect the service's
     /// health, as when the client disconnects.
+    #[doc(alias = "classify")]
     pub fn judge(&self, result: Result<StatusCode, &Error>) -> Option<bool> {
         match result {
-            Ok(status) if is_unsupported_request(status) => Some(self.names_alone(status)),
+            Ok(status) if is_unsupported_request(status) => Some(self.lists_exact_status(status)),
             Ok(status) => Some(self.is_failure_status(status)),
             Err(error) => error.blames_inside().then_some(true),
         }
@@ -231,14 +235,14 @@ impl Breaker {
         failures.iter().any(|set| set.contains(status))
     }
 
-    /// Whether `failure_statuses` has this status outside of a range.
-    fn names_alone(&self, status: StatusCode) -> bool {
-        let alone = Statuses::new(status.as_u16(), status.as_u16());
-        self.config.failure_statuses.contains(&alone)
+    /// Returns whether `failure_statuses` lists this status individually rather than as part of a range.
+    fn lists_exact_status(&self, status: StatusCode) -> bool {
+        let exact = Statuses::new(status.as_u16(), status.as_u16());
+        self.config.failure_statuses.contains(&exact)
     }
 
-    /// `None` if the outcome says nothing about the service.
-    fn result_of(&self, outcome: &Outcome) -> Option<CallResult> {
+    /// Classifies an outcome, or returns `None` if it does not reflect the service's health.
+    fn classify_outcome(&self, outcome: &Outcome) -> Option<CallResult> {
         match (outcome.ending, outcome.blame) {
             (Ending::Response(status), Blame::Nobody | Blame::Upstream) => {
                 if self.is_failure_status(status) {
@@ -247,11 +251,11 @@ impl Breaker {
                     Some(CallResult::Succeeded)
                 }
             }
-            (Ending::Response(status), Blame::Request) => {
-                self.names_alone(status).then_some(CallResult::Failed)
-            }
+            (Ending::Response(status), Blame::Request) => self
+                .lists_exact_status(status)
+                .then_some(CallResult::Failed),
             (Ending::NoResponse(kind), Blame::Request) => self
-                .names_alone(kind.status())
+                .lists_exact_status(kind.status())
                 .then_some(CallResult::Failed),
             (Ending::Abandoned, _) => self
                 .is_slow(outcome.waited)
@@ -267,7 +271,7 @@ impl Breaker {
             .is_some_and(|limit| waited >= limit.get())
     }
 
-    /// Admits a call as a probe, and returns its phase. An open circuit whose time is over becomes half-open.
+    /// Admits a call as a probe and returns its phase. An open circuit becomes half-open if its open period has ended.
     fn probe(&self) -> Result<Phase, Duration> {
         let mut recovery = self.recovery.lock();
         let phase = self.phase();
@@ -280,7 +284,7 @@ impl Breaker {
                 *recovery = Recovery {
                     opened: recovery.opened,
                     since: self.now_ms(),
-                    round_ms: FIRST_ROUND_MS,
+                    round_ms: PROBE_ROUND_BACKOFF.initial().as_millis() as u64,
                     ..Recovery::default()
                 };
                 self.change_state(phase, BreakerState::HalfOpen);
@@ -291,20 +295,21 @@ impl Breaker {
             return Err(Duration::from_secs(1));
         }
         if recovery.probes >= self.config.half_open_requests {
-            // A response that has been streaming until the end of its round is good enough.
+            // A probe that is still streaming at the end of its round counts as a success.
             if recovery.succeeded + recovery.streaming >= self.config.half_open_requests {
                 self.close(&mut recovery, self.phase());
                 return Ok(self.phase());
             }
             recovery.probes = 0;
             recovery.since = self.now_ms();
-            recovery.round_ms = (recovery.round_ms * 2).min(MAX_ROUND_MS);
+            let last_round = Duration::from_millis(recovery.round_ms);
+            recovery.round_ms = PROBE_ROUND_BACKOFF.after(last_round).as_millis() as u64;
         }
         recovery.probes += 1;
         Ok(self.phase())
     }
 
-    /// Whether another probe may start: this round has room, or it is over.
+    /// Returns whether the current round has a free probe slot or has expired.
     fn allows_probe(&self, recovery: &Recovery) -> bool {
         recovery.probes < self.config.half_open_requests
             || self.now_ms() - recovery.since >= recovery.round_ms
@@ -353,7 +358,7 @@ impl Breaker {
         false
     }
 
-    /// Whether too many calls of the window have failed or were slow.
+    /// Returns whether the window's ratio of failed or slow calls has reached its threshold.
     fn exceeds_ratio(&self, now_ms: u64) -> bool {
         let config = &self.config;
         let sum = self.window.sum(now_ms);
@@ -375,11 +380,9 @@ impl Breaker {
         if self.phase() != phase {
             return;
         }
-        let longest = self.config.max_open_for.get();
-        let time = self.config.open_for.get();
-        let time = time
-            .saturating_mul(1 << recovery.opened.min(20))
-            .min(longest);
+        let backoff =
+            ExponentialBackoff::new(self.config.open_for.get(), self.config.max_open_for.get());
+        let time = backoff.delay(recovery.opened.min(MAX_DOUBLINGS));
         recovery.opened += 1;
         let until = self.now_ms().saturating_add(time.as_millis() as u64);
         self.open_until.store(until, Relaxed);
@@ -427,7 +430,7 @@ impl Breaker {
 /// A permit for one call through a circuit breaker. If it is dropped without calling
 /// [`Permit::end`], the call is not recorded and any probe slot is released.
 #[derive(Debug)]
-#[must_use = "a permit that is dropped counts for nothing"]
+#[must_use = "the call is not recorded if the permit is dropped"]
 pub struct Permit {
     breaker: Option<Arc<Breaker>>,
     phase: Phase,
@@ -462,18 +465,18 @@ impl Permit {
     /// Records the outcome of the call.
     pub(crate) fn record(self, outcome: &Outcome) {
         let breaker = self.breaker.as_deref();
-        if let Some(result) = breaker.and_then(|breaker| breaker.result_of(outcome)) {
+        if let Some(result) = breaker.and_then(|breaker| breaker.classify_outcome(outcome)) {
             self.finish(result, outcome.waited);
         }
     }
 
-    /// Records the outcome at a response head, if a body follows. That may last for hours, and must not keep the circuit half-open.
+    /// Marks a probe as streaming once its response head succeeds. The body may last for hours and must not keep the circuit half-open.
     pub(crate) fn note_head(&mut self, outcome: &Outcome) {
         let Some(breaker) = self.breaker.as_deref() else {
             return;
         };
         if self.is_probe()
-            && breaker.result_of(outcome) == Some(CallResult::Succeeded)
+            && breaker.classify_outcome(outcome) == Some(CallResult::Succeeded)
             && !breaker.is_slow(outcome.waited)
         {
             self.is_streaming = true;
@@ -487,7 +490,7 @@ impl Permit {
         }
     }
 
-    /// Ends the call. `None` if it has ended before.
+    /// Detaches the permit from its breaker. Returns `None` if the call has already ended.
     fn take_breaker(&mut self) -> Option<Arc<Breaker>> {
         let breaker = self.breaker.take()?;
         if self.is_streaming {

@@ -1,4 +1,4 @@
-//! Tests of the breaker's states, with paused time.
+//! Tests for the circuit breaker's state transitions.
 
 use super::*;
 use std::time::Duration;
@@ -13,7 +13,7 @@ fn breaker(change: serde_json::Value) -> Arc<Breaker> {
     ))
 }
 
-/// Returns for each call whether it passed.
+/// Makes one call per entry in `failed`, and returns whether each call was admitted.
 fn calls(breaker: &Arc<Breaker>, failed: &[bool]) -> Vec<bool> {
     let call = |failed: &bool| match breaker.enter() {
         Ok(permit) => {
@@ -38,7 +38,7 @@ async fn opens_by_the_ratio_once_there_are_enough_calls() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failures_of_an_earlier_window_do_not_open_it() {
+async fn ignores_failures_from_an_earlier_window() {
     let circuit = breaker(serde_json::json!({"window": "10s"}));
     calls(&circuit, &[true, true, true]);
     advance(Duration::from_secs(11)).await;
@@ -78,18 +78,18 @@ async fn lets_a_few_probes_through_and_closes_when_all_succeed() {
     first.end(Some(false));
     assert!(
         circuit.enter().is_err(),
-        "the probes of one turn are counted"
+        "a completed probe still counts toward its round"
     );
-    // The client disconnected, so the place is free again.
+    // A client disconnect frees the probe slot.
     drop(second);
-    let third = circuit.enter().expect("a probe in its place");
+    let third = circuit.enter().expect("a replacement probe");
     assert_eq!(circuit.state(), BreakerState::HalfOpen);
     third.end(Some(false));
     assert_eq!(circuit.state(), BreakerState::Closed);
 }
 
 #[tokio::test(start_paused = true)]
-async fn replaces_hanging_probes_ever_more_rarely() {
+async fn replaces_hanging_probes_with_exponential_backoff() {
     let circuit = breaker(serde_json::json!({"open_for": "1s"}));
     calls(&circuit, &[true; 4]);
     advance(Duration::from_secs(1)).await;
@@ -105,7 +105,11 @@ async fn replaces_hanging_probes_ever_more_rarely() {
     for probe in endless {
         probe.end(Some(true));
     }
-    assert_eq!(circuit.state(), BreakerState::Closed, "they come too late");
+    assert_eq!(
+        circuit.state(),
+        BreakerState::Closed,
+        "late probe results are ignored"
+    );
 }
 
 #[tokio::test(start_paused = true)]

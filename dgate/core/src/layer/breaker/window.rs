@@ -1,6 +1,6 @@
-//! Counts the recent calls and failures of a circuit breaker, without a lock.
+//! A lock-free sliding window that counts a circuit breaker's recent calls and failures.
 //!
-//! The window has ten slots. A slot is one word with the turn of the ring that it belongs to and three counts. If a
+//! The window is a ring of ten time slots. Each slot packs a generation number and three counts into one atomic word. If a
 //! count would overflow, all three are halved, which keeps their ratios.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -9,7 +9,7 @@ const SLOTS: u64 = 10;
 const BITS: u32 = 16;
 const MASK: u64 = (1 << BITS) - 1;
 
-/// A ring of counts over time.
+/// A ring buffer of call counts per time slot.
 #[derive(Debug)]
 pub(super) struct Window {
     slots: [AtomicU64; SLOTS as usize],
@@ -17,7 +17,7 @@ pub(super) struct Window {
     slot_ms: u64,
 }
 
-/// The counts of a window.
+/// The totals across all slots in a window.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Sum {
     pub(super) calls: u32,
@@ -28,8 +28,8 @@ pub(super) struct Sum {
 /// One slot, unpacked.
 #[derive(Clone, Copy, Default)]
 struct Slot {
-    /// The lap around the ring in which the counts were made. Those of an earlier lap are outdated.
-    lap: u64,
+    /// The pass around the ring in which the counts were recorded. Counts from an earlier generation are stale.
+    generation: u64,
     calls: u64,
     failed: u64,
     slow: u64,
@@ -39,7 +39,7 @@ impl Slot {
     fn unpack(word: u64) -> Self {
         let part = |at: u32| (word >> (at * BITS)) & MASK;
         Self {
-            lap: part(3),
+            generation: part(3),
             calls: part(0),
             failed: part(1),
             slow: part(2),
@@ -47,7 +47,7 @@ impl Slot {
     }
 
     fn pack(self) -> u64 {
-        self.calls | self.failed << BITS | self.slow << (2 * BITS) | self.lap << (3 * BITS)
+        self.calls | self.failed << BITS | self.slow << (2 * BITS) | self.generation << (3 * BITS)
     }
 }
 
@@ -62,12 +62,12 @@ impl Window {
     /// Counts a call that ended at `now`, in milliseconds.
     pub(super) fn add(&self, now: u64, failed: bool, slow: bool) {
         let tick = now / self.slot_ms;
-        let lap = lap(tick);
+        let generation = generation(tick);
         let _ = self.slots[(tick % SLOTS) as usize].fetch_update(Relaxed, Relaxed, |word| {
             let mut slot = Slot::unpack(word);
-            if slot.lap != lap {
+            if slot.generation != generation {
                 slot = Slot {
-                    lap,
+                    generation,
                     ..Slot::default()
                 };
             }
@@ -89,7 +89,7 @@ impl Window {
         let mut sum = Sum::default();
         for at in tick.saturating_sub(SLOTS - 1)..=tick {
             let slot = Slot::unpack(self.slots[(at % SLOTS) as usize].load(Relaxed));
-            if slot.lap == lap(at) {
+            if slot.generation == generation(at) {
                 sum.calls += slot.calls as u32;
                 sum.failed += slot.failed as u32;
                 sum.slow += slot.slow as u32;
@@ -105,8 +105,8 @@ impl Window {
     }
 }
 
-/// Never 0, which marks an unused slot.
-fn lap(tick: u64) -> u64 {
+/// Returns a tick's generation. It is never 0, which marks an unused slot.
+fn generation(tick: u64) -> u64 {
     (tick / SLOTS) % MASK + 1
 }
 

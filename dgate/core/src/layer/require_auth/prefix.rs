@@ -1,5 +1,4 @@
-//! Decides whether any server may read a path as one below a prefix. Frameworks normalize paths in different ways, so a
-//! doubtful path counts as a match.
+//! Conservative path prefix matching for `require_auth`. Frameworks normalize paths differently, so a path matches if any server might interpret it as being under the prefix.
 
 use percent_encoding::percent_decode_str;
 use smallvec::SmallVec;
@@ -63,17 +62,17 @@ impl Prefix {
         let mut remaining = segments.iter();
         self.0.iter().all(|expected| {
             remaining
-                .find(|segment| **segment != FRONT_CONTROLLER || is_same(expected, segment))
-                .is_some_and(|segment| is_same(expected, segment))
+                .find(|segment| **segment != FRONT_CONTROLLER || segment_matches(expected, segment))
+                .is_some_and(|segment| segment_matches(expected, segment))
         })
     }
 
-    /// Whether its segments occur in this order, so that a server which drops the others arrives at the prefix.
+    /// Returns whether the prefix's segments occur in order, so that a server that drops the other segments would match the prefix.
     fn is_subsequence_of(&self, segments: &[&str]) -> bool {
         let mut remaining = segments.iter();
         self.0
             .iter()
-            .all(|expected| remaining.any(|segment| is_same(expected, segment)))
+            .all(|expected| remaining.any(|segment| segment_matches(expected, segment)))
     }
 }
 
@@ -94,7 +93,7 @@ pub(super) fn any_covers(prefixes: &[Prefix], path: &str) -> bool {
 
 /// Whether servers disagree about which segments of a path remain.
 fn is_ambiguous(path: &str, normalized: &str, has_parent: bool) -> bool {
-    // URL parsers take the first segment of `//x/admin` for a host.
+    // URL parsers treat the first segment of `//x/admin` as a host.
     if normalized.starts_with("//") || normalized.starts_with("/\\") {
         return true;
     }
@@ -106,7 +105,7 @@ fn is_ambiguous(path: &str, normalized: &str, has_parent: bool) -> bool {
     normalized.contains(';') && normalized.matches(['/', '\\']).count() > path.matches('/').count()
 }
 
-/// Decodes a path and folds its case. `None` if it has too many nested encodings.
+/// Percent-decodes and case-folds a path. Returns `None` if it has too many nested encodings.
 fn normalize(path: &str) -> Option<Cow<'_, str>> {
     let mut text = Cow::Borrowed(path);
     let mut decodings = 0;
@@ -118,7 +117,7 @@ fn normalize(path: &str) -> Option<Cow<'_, str>> {
         text = Cow::Owned(decoded);
     }
     if !text.is_ascii() {
-        // The detour through upper case makes `ı` equal to `i`, as in Java and .NET.
+        // Converting to uppercase first makes `ı` equal to `i`, as in Java and .NET.
         let upper = text.replace('İ', "I").to_uppercase();
         return Some(Cow::Owned(
             upper.chars().flat_map(char::to_lowercase).collect(),
@@ -130,7 +129,7 @@ fn normalize(path: &str) -> Option<Cow<'_, str>> {
     Some(text)
 }
 
-/// `None` if there is nothing to decode.
+/// Removes one level of percent-encoding, or returns `None` if there is none.
 fn decode_once(text: &str) -> Option<String> {
     match percent_decode_str(text).decode_utf8_lossy() {
         Cow::Owned(decoded) => Some(decoded),
@@ -138,7 +137,7 @@ fn decode_once(text: &str) -> Option<String> {
     }
 }
 
-/// The segments without parameters and padding. Empty segments and `.` are left out.
+/// Splits a path into segments without parameters or surrounding whitespace. Empty and `.` segments are omitted.
 fn split(normalized: &str) -> Segments<'_> {
     let mut segments = Segments::new();
     for segment in normalized.split(['/', '\\']) {
@@ -163,8 +162,8 @@ fn resolve<'a>(segments: &[&'a str]) -> Segments<'a> {
     resolved
 }
 
-/// Compares segments apart from a format suffix. Rails serves `admin.json` as `admin`, and Apache `login` as `login.php`.
-fn is_same(expected: &str, segment: &str) -> bool {
+/// Compares segments, ignoring a format suffix. Rails serves `admin.json` as `admin`, and Apache serves `login` as `login.php`.
+fn segment_matches(expected: &str, segment: &str) -> bool {
     if let Some(suffix) = segment.strip_prefix(expected) {
         return suffix.is_empty() || suffix.starts_with('.');
     }

@@ -96,7 +96,7 @@ impl<S: Inner> Service<Request> for Retry<S> {
         match self.policy.per_try_timeout() {
             Some(limit) => {
                 call.track_upload();
-                step::serve(layer.layer(PerTry(limit)), &mut self.inner, call)
+                step::serve(layer.layer(PerTryTimeout(limit)), &mut self.inner, call)
             }
             None => step::serve(layer.layer(TowerStep), &mut self.inner, call),
         }
@@ -105,9 +105,9 @@ impl<S: Inner> Service<Request> for Retry<S> {
 
 /// Applies `per_try_timeout` to a tower service. An upstream applies it inside the load balancer
 /// instead, so that it counts against the endpoint.
-struct PerTry(Duration);
+struct PerTryTimeout(Duration);
 
-impl<S: Inner> Step<S> for PerTry {
+impl<S: Inner> Step<S> for PerTryTimeout {
     fn run(
         &self,
         call: &mut Call,
@@ -125,14 +125,14 @@ impl<S: Inner> Step<S> for PerTry {
 impl<X: Send, S: Step<X>> Step<X> for Retry<S> {
     async fn run(&self, call: &mut Call, state: &mut X) -> Result<Response, BoxError> {
         let mut attempts =
-            Attempts::new(&self.policy, &call.ctx, &call.head.method, &mut call.body);
+            RetryState::new(&self.policy, &call.ctx, &call.head.method, &mut call.body);
         attempts.is_single = call.head.extensions.get::<SingleAttempt>().is_some();
         attempts.is_grpc = call.is_grpc;
         call.is_retried = true;
         loop {
             call.ctx.set_attempt(attempts.count);
             // The block keeps the result out of the state of this future.
-            let pause = {
+            let delay = {
                 let mut error_response = None;
                 let mut result = match self.inner.run(call, state).await {
                     Ok(response) => match take_error(&response) {
@@ -144,12 +144,12 @@ impl<X: Send, S: Step<X>> Step<X> for Retry<S> {
                     },
                     Err(error) => Err(Error::classify(error)),
                 };
-                match attempts.pause_after(&mut result, &call.ctx, &call.body) {
-                    Some(pause) => {
+                match attempts.retry_delay(&mut result, &call.ctx, &call.body) {
+                    Some(delay) => {
                         if result.is_err_and(|error| error.kind().is_unanswered()) {
                             call.ctx.note_lost_attempt();
                         }
-                        pause
+                        delay
                     }
                     None => {
                         return result.or_else(|error| {
@@ -164,15 +164,15 @@ impl<X: Send, S: Step<X>> Step<X> for Retry<S> {
                     }
                 }
             };
-            wait(pause, &call.ctx).await;
+            wait(delay, &call.ctx).await;
         }
     }
 }
 
-/// Marks a failure whose retry would go to another endpoint, if that changes the retry.
+/// Tells the retry layer that a retry would use a different endpoint, which affects backoff and the attempt limit.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AnotherEndpoint {
-    /// The endpoint accepts no connections or has asked for a pause, and another one is available.
+    /// The endpoint refused the connection or sent `Retry-After`, and another endpoint is available.
     Available,
     /// The retry would be the request's first attempt at a backup.
     Backup,
@@ -207,22 +207,22 @@ where
     Fut: Future<Output = Result<Response, Error>>,
 {
     let mut body = RequestBody::new(body);
-    let mut attempts = Attempts::new(policy, ctx, method, &mut body);
+    let mut attempts = RetryState::new(policy, ctx, method, &mut body);
     loop {
         ctx.set_attempt(attempts.count);
         let mut result = attempt(body.take()).await;
-        let Some(pause) = attempts.pause_after(&mut result, ctx, &body) else {
+        let Some(delay) = attempts.retry_delay(&mut result, ctx, &body) else {
             return result.map_err(|error| error.with_attempts_after(attempts.count));
         };
         drop(result);
-        wait(pause, ctx).await;
+        wait(delay, ctx).await;
     }
 }
 
-async fn wait(pause: Duration, ctx: &Exchange) {
-    if !pause.is_zero() {
+async fn wait(delay: Duration, ctx: &Exchange) {
+    if !delay.is_zero() {
         let timing = ctx.start_span("backoff", "");
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(delay).await;
         if let Some(timing) = timing {
             timing.end();
         }
@@ -230,7 +230,7 @@ async fn wait(pause: Duration, ctx: &Exchange) {
 }
 
 /// Counts a retry that is impossible because the body did not fit into its buffer.
-fn report_lost_body(ctx: &Exchange, body: &RequestBody) {
+fn report_unreplayable_body(ctx: &Exchange, body: &RequestBody) {
     if matches!(body, RequestBody::Replay(_))
         && let Some(metrics) = ctx.route_metrics()
     {
@@ -239,7 +239,7 @@ fn report_lost_body(ctx: &Exchange, body: &RequestBody) {
 }
 
 #[cold]
-fn report_no_budget(ctx: &Exchange) {
+fn report_exhausted_budget(ctx: &Exchange) {
     static RATE: NamespaceRateLimit<1> = NamespaceRateLimit::new();
     let Some(metrics) = ctx.route_metrics() else {
         return;
@@ -258,8 +258,8 @@ fn report_no_budget(ctx: &Exchange) {
     }
 }
 
-/// The attempts of one request.
-struct Attempts<'a> {
+/// The retry state of one request.
+struct RetryState<'a> {
     policy: &'a RetryPolicy,
     /// Whether the method allows sending the request twice.
     is_repeatable: bool,
@@ -274,7 +274,7 @@ struct Attempts<'a> {
     exempt: u32,
 }
 
-impl<'a> Attempts<'a> {
+impl<'a> RetryState<'a> {
     fn new(
         policy: &'a RetryPolicy,
         ctx: &Exchange,
@@ -314,7 +314,7 @@ impl<'a> Attempts<'a> {
 
     /// Counts an attempt and returns the backoff before the next one, or `None` if there is no
     /// retry.
-    fn pause_after(
+    fn retry_delay(
         &mut self,
         result: &mut Result<Response, Error>,
         ctx: &Exchange,
@@ -336,16 +336,16 @@ impl<'a> Attempts<'a> {
             return None;
         }
         if !body.is_whole() {
-            report_lost_body(ctx, body);
+            report_unreplayable_body(ctx, body);
             return None;
         }
         if !unsent && !is_backup_next && !policy.budget_for(ctx).withdraw() {
-            report_no_budget(ctx);
+            report_exhausted_budget(ctx);
             return None;
         }
-        let pause = match &*result {
+        let delay = match &*result {
             Err(_) if unsent && has_another_endpoint => Duration::ZERO,
-            // `Retry-After` of one endpoint does not apply to the others.
+            // One endpoint's `Retry-After` does not apply to other endpoints.
             Ok(response) if !has_another_endpoint => {
                 policy.delay_before(self.count, retry_after(response.headers()))?
             }
@@ -353,7 +353,7 @@ impl<'a> Attempts<'a> {
         };
         // The previous attempt may have read more of the body in the meantime, on another thread.
         if !body.rewind() {
-            report_lost_body(ctx, body);
+            report_unreplayable_body(ctx, body);
             return None;
         }
         if let Some(metrics) = ctx.route_metrics() {
@@ -367,6 +367,6 @@ impl<'a> Attempts<'a> {
             error.kind = result.as_ref().err().map(Error::code),
             "retrying"
         );
-        Some(pause)
+        Some(delay)
     }
 }

@@ -1,14 +1,18 @@
-//! When to retry, how long to wait, and the retry budget of a service.
+//! Retry configuration: retry conditions, backoff and the per-service retry budget.
 
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
 use crate::units::{Duration, Size};
+use crate::values::backoff::ExponentialBackoff;
 use http::{Method, StatusCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::{self, Instant};
+
+/// The maximum number of times that `backoff.base` is doubled.
+const MAX_DOUBLINGS: u32 = 16;
 
 /// The retry policy. Retries are enabled by default; `attempts: 0` disables them.
 #[non_exhaustive]
@@ -40,11 +44,11 @@ pub struct RetryConfig {
 
 type IsRetryable = dyn Fn(&(dyn std::error::Error + 'static)) -> bool + Send + Sync;
 
-/// The function of [`RetryConfig::retry_if`].
+/// The predicate passed to [`RetryConfig::retry_if`].
 #[derive(Clone)]
 struct RetryIf(Arc<IsRetryable>);
 
-// Programs may rely on these traits, which a boxed function would remove.
+// Applications may rely on these auto traits, which a boxed closure would otherwise remove.
 impl std::panic::UnwindSafe for RetryIf {}
 impl std::panic::RefUnwindSafe for RetryIf {}
 
@@ -240,7 +244,7 @@ pub struct RetryPolicy {
     config: RetryConfig,
     methods: Vec<Method>,
     budget: Budget,
-    /// Copies are retried like their originals, but never at their expense.
+    /// A separate budget, so that retries of shadow requests never consume the budget for real requests.
     shadow_budget: Budget,
 }
 
@@ -260,7 +264,7 @@ impl RetryPolicy {
             config,
         }
     }
-    /// This policy as the other version of `live`, with which it shares the tokens of the budget.
+    /// Makes this policy a rollout candidate that shares its retry budget with `live`.
     pub(crate) fn sharing_with(mut self, live: &Self) -> Self {
         self.budget.bucket = live.budget.bucket.clone();
         self
@@ -315,10 +319,10 @@ impl RetryPolicy {
             _ => false,
         }
     }
-    /// The waiting time before attempt `tries` (from 1). `None` if `Retry-After` asks for more than `backoff.max`.
+    /// Returns the delay before retry number `retry_number`, counting from 1, or `None` if `Retry-After` exceeds the configured backoff.
     pub(super) fn delay_before(
         &self,
-        tries: u32,
+        retry_number: u32,
         retry_after: Option<time::Duration>,
     ) -> Option<time::Duration> {
         let max: time::Duration = self.config.backoff.max.into();
@@ -331,7 +335,8 @@ impl RetryPolicy {
             return (retry_after <= max.max(min)).then_some(retry_after.max(min));
         }
         let base: time::Duration = self.config.backoff.base.into();
-        let ceiling = base.saturating_mul(1 << (tries - 1).min(16)).min(max);
+        let ceiling =
+            ExponentialBackoff::new(base, max).delay((retry_number - 1).min(MAX_DOUBLINGS));
         Some(min.saturating_add(ceiling.mul_f64(fastrand::f64())))
     }
 }
@@ -344,7 +349,7 @@ impl RetryPolicy {
 #[derive(Debug)]
 pub struct Budget {
     bucket: Arc<Bucket>,
-    /// What each request adds. Like the other amounts, it is in thousandths of a token.
+    /// The credit per request. All amounts are in thousandths of a token.
     deposit: i64,
     refill_per_ms: i64,
     capacity: i64,
@@ -417,12 +422,12 @@ mod tests {
     }
 
     #[test]
-    fn pauses_are_limited_and_follow_a_short_retry_after() {
+    fn delays_are_capped_and_honor_a_short_retry_after() {
         let policy = RetryPolicy::new(RetryConfig::default());
-        for tries in 1..20 {
+        for retry_number in 1..20 {
             assert!(
                 policy
-                    .delay_before(tries, None)
+                    .delay_before(retry_number, None)
                     .is_some_and(|p| p <= time::Duration::from_secs(1))
             );
         }

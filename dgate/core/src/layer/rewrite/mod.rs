@@ -49,12 +49,12 @@ impl<S> Layer<S> for StripPrefixLayer {
 }
 
 impl StripPrefixLayer<StripRule> {
-    /// `None` if there is nothing to remove.
-    pub(crate) fn from_rule(cut: &StripRule) -> Option<Self> {
-        if matches!(cut, StripRule::Segments(0)) {
+    /// Creates the layer, or returns `None` if the rule strips nothing.
+    pub(crate) fn from_rule(rule: &StripRule) -> Option<Self> {
+        if matches!(rule, StripRule::Segments(0)) {
             return None;
         }
-        Some(Self(cut.clone()))
+        Some(Self(rule.clone()))
     }
 }
 
@@ -115,15 +115,16 @@ impl<X: Send, S: Step<X>> Step<X> for StripPrefix<S> {
     }
 }
 
-/// What layers have removed from the path of a request.
+/// A request extension that records the path prefix removed by outer layers.
 #[derive(Clone)]
 struct StrippedPrefix(String);
 
-/// The target that [`UpstreamPathLayer`] has replaced.
+/// A request extension that records the URI before [`UpstreamPathLayer`] rewrote it.
 #[derive(Clone)]
 struct OriginalUri(Uri);
 
 /// Returns the path that the client requested, before any prefix stripping or rewriting.
+#[doc(alias = "original_path")]
 pub fn path_of_client(head: &http::request::Parts) -> Cow<'_, str> {
     let replaced = head.extensions.get::<OriginalUri>();
     let path = replaced.map_or(&head.uri, |replaced| &replaced.0).path();
@@ -153,7 +154,7 @@ pub fn trailing_slash_redirect(ctx: &Exchange, path: &str, query: Option<&str>) 
     let slash = if whole.ends_with('/') { "" } else { "/" };
     let separator = if query.is_some() { "?" } else { "" };
     let query = query.unwrap_or_default();
-    // With two slashes at the start, the first segment would be a host.
+    // Collapse leading slashes, because clients would interpret `//name` as a host.
     let target = ["/", whole.trim_matches('/'), slash, separator, query].concat();
     let location = utf8_percent_encode(&target, INVALID_IN_URL).to_string();
     let mut response = Response::new(Body::empty());
@@ -164,7 +165,7 @@ pub fn trailing_slash_redirect(ctx: &Exchange, path: &str, query: Option<&str>) 
     response
 }
 
-/// The rest after the first of these prefixes that matches whole leading segments, or else the whole path.
+/// Strips the first prefix that matches whole leading segments. Returns the whole path if none matches.
 fn without_prefix<'p>(prefixes: &[Box<str>], path: &'p str) -> &'p str {
     let mut rests = prefixes.iter().filter_map(|p| path.strip_prefix(&**p));
     rests
@@ -190,7 +191,7 @@ pub fn strip(path: &str, segments: usize) -> &str {
     }
 }
 
-/// The rest after the first `segments` segments: empty, or starts with a slash.
+/// Strips `segments` leading segments. The result is empty or starts with a slash.
 fn without_segments(path: &str, segments: usize) -> &str {
     let mut rest = path;
     for _ in 0..segments {
@@ -296,7 +297,7 @@ mod tests {
 
     #[test]
     fn removes_a_prefix_only_if_it_matches() {
-        let cut = StripRule::Prefix(["/shop".into(), "/a/b".into()].into());
+        let rule = StripRule::Prefix(["/shop".into(), "/a/b".into()].into());
         for (path, left) in [
             ("/shop", "/"),
             ("/shop/", "/"),
@@ -307,7 +308,7 @@ mod tests {
             ("/a", "/a"),
         ] {
             let uri = format!("http://h{path}?q").parse().unwrap();
-            let target = join_target(&uri, cut.remaining_path(path), "", "/", true).unwrap();
+            let target = join_target(&uri, rule.remaining_path(path), "", "/", true).unwrap();
             assert_eq!(target, format!("{left}?q").as_str(), "{path}");
         }
     }

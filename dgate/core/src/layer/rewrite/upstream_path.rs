@@ -50,7 +50,7 @@ impl UpstreamPathLayer {
         } else if has_text(|c| matches!(c, '?' | '#')) {
             "the path cannot contain a query: the request's query is appended, and `request-transform` adds parameters"
         } else if template.placeholders().any(has_query) {
-            "the query of the request follows the path anyway: write `{request.path}`"
+            "the request's query is always appended to the path: write `{request.path}`"
         } else if has_text(|c| matches!(c, '{' | '}' | '*')) || path.contains("{{") {
             "expected a placeholder such as `{id}` or `{*path}`; write `%7B`, `%7D` and `%2A` for the characters"
         } else if has_group_number(path) {
@@ -65,7 +65,7 @@ impl UpstreamPathLayer {
         Err(PlaceholderError(problem.to_owned()))
     }
 
-    /// The path with its placeholders.
+    /// Returns the parsed path template. Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn path_template(&self) -> &Template {
         &self.0
@@ -123,7 +123,7 @@ impl Answer for UpstreamPath {
     }
 }
 
-/// Whether any server may find a dot segment: some decode `%2F` first or twice, split at backslashes, or ignore `;` and what follows.
+/// Returns whether any server might see a `.` or `..` segment. Some decode before splitting, decode twice, split at backslashes, or ignore `;` parameters.
 fn has_dot_segment(path: &[u8]) -> bool {
     let once = Cow::from(percent_decode(path));
     let decoded = Cow::from(percent_decode(&once));
@@ -136,7 +136,7 @@ fn has_dot_segment(path: &[u8]) -> bool {
     })
 }
 
-/// Whether a path refers to a group as other gateways do: `$1`.
+/// Returns whether the path contains a numbered capture group such as `$1`, a syntax from other gateways.
 fn has_group_number(path: &str) -> bool {
     path.split('$')
         .skip(1)

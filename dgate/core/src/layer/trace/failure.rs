@@ -1,6 +1,6 @@
 //! Writes the log records `request failed` and `response body incomplete`.
 //!
-//! They name their request, because the access log may be off. Clients can cause them at will, so their rate is limited.
+//! The records include the request's details because the access log may be disabled. They are rate limited because clients can trigger them at will.
 
 use super::policy;
 use crate::error::{Error, ErrorKind, Origin};
@@ -13,10 +13,10 @@ use tracing::Level;
 
 /// Maximum number of records per second for one kind of error on one route.
 const PER_SECOND: u32 = 100;
-/// The number of limits. Routes and kinds share them by a hash, so that one flood does not hide other failures.
+/// The number of rate limiters. Each route and error kind hashes to one of them, so that one flood does not hide other failures.
 const LIMITS: usize = 64;
 
-/// The request that has failed.
+/// The details of a failed request to include in the log.
 pub(super) struct RequestFailure<'a> {
     pub(super) ctx: &'a Exchange,
     pub(super) method: Option<&'a str>,
@@ -24,7 +24,7 @@ pub(super) struct RequestFailure<'a> {
     pub(super) status: StatusCode,
 }
 
-/// Writes a record with the fields of the request, and further ones.
+/// Writes a record with the request's fields and any additional fields.
 macro_rules! record {
     ($failed:expr, $level:expr, $($rest:tt)*) => {
         if $failed.ctx.has_debug_token() {
@@ -34,7 +34,7 @@ macro_rules! record {
         }
     };
     (@ $target:expr, $failed:expr, $level:expr, $kind:expr, $error:expr, $message:literal $(, $($name:ident).+ = $value:expr)*) => {
-        // Not `tracing::enabled!` first: if no event follows it, a filter of a layer drops the next event of the thread.
+        // Do not check `tracing::enabled!` first. If no event follows that call, a per-layer filter drops the thread's next event.
         if let Some(suppressed) = $failed.admit($level, $kind) {
             let ctx = $failed.ctx;
             let chosen = ctx.service_choice().map(|choice| choice.name);
@@ -48,12 +48,12 @@ macro_rules! record {
                     service = chosen.as_deref().or_else(|| ctx.route()?.service.as_deref()),
                     error.kind = $kind.code(),
                     $($($name).+ = $value,)*
-                    error = %policy::text(&$error.to_string(), ctx.client_ip()),
+                    error = %policy::mask_ip_in_message(&$error.to_string(), ctx.client_ip()),
                     method = $failed.method,
                     path = $failed.path,
                     status = $failed.status.as_u16(),
-                    client = ctx.client_ip().and_then(policy::address).map(tracing::field::display),
-                    consumer = ctx.identity().map(|who| who.name.as_str()),
+                    client = ctx.client_ip().and_then(policy::mask_ip).map(tracing::field::display),
+                    consumer = ctx.identity().map(|identity| identity.name.as_str()),
                     revision = ctx.revision(),
                     trace_id = ctx.trace_id(),
                     suppressed = (suppressed > 0).then_some(suppressed)
@@ -65,8 +65,7 @@ macro_rules! record {
 }
 
 impl RequestFailure<'_> {
-    /// Logs the reason for an error response: errors of clients at debug, bugs of the gateway at error, all others at
-    /// warn.
+    /// Logs the reason for an error response. Client errors use the debug level, internal errors use error, and all others use warn.
     pub(super) fn log(&self, error: &Error) {
         macro_rules! log_at {
             ($level:expr) => {
@@ -83,7 +82,7 @@ impl RequestFailure<'_> {
             };
         }
         match (error.origin(), error.kind()) {
-            // Many clients do not show the response, which names the limit to raise.
+            // Log at info because many clients hide the response body, which names the limit to raise.
             (_, ErrorKind::BodyTooLarge) => log_at!(Level::INFO),
             (Origin::Client, _) => log_at!(Level::DEBUG),
             (_, ErrorKind::Internal) => log_at!(Level::ERROR),
@@ -91,7 +90,7 @@ impl RequestFailure<'_> {
         }
     }
 
-    /// Logs a response that breaks off after its head.
+    /// Logs a response whose body failed after the head was sent.
     pub(super) fn log_incomplete(&self, kind: ErrorKind, cause: &dyn Display) {
         let upstream = self.ctx.last_attempt().as_ref().map(|last| {
             let mut name = Vec::new();
@@ -108,7 +107,7 @@ impl RequestFailure<'_> {
         );
     }
 
-    /// See [`LogRateLimit::admit`]. Somebody who turns on `debug`, or sends a debug token, wants all records.
+    /// Applies the rate limit, as [`LogRateLimit::admit`] does. Debug-level records and requests with a debug token are exempt.
     fn admit(&self, level: Level, kind: ErrorKind) -> Option<u64> {
         static RATES: [LogRateLimit; LIMITS] = [const { LogRateLimit::new(PER_SECOND) }; LIMITS];
         if level == Level::DEBUG || self.ctx.has_debug_token() {

@@ -10,13 +10,13 @@ use http::{HeaderMap, StatusCode};
 use http_body::Body as _;
 
 impl Record {
-    /// Notes the result of a call, if these trailers have one.
+    /// Records the `grpc-status` in these trailers, if any.
     pub(super) fn note_trailers(&mut self, trailers: &HeaderMap) {
         self.grpc_code = Code::from_headers(trailers).or(self.grpc_code);
         self.awaits_grpc_status &= !trailers.contains_key(grpc::STATUS);
     }
 
-    /// The error of a call whose response has ended without a status. Its client reports UNKNOWN or INTERNAL.
+    /// Returns an error if a gRPC response ended without `grpc-status`, which clients report as UNKNOWN or INTERNAL.
     #[inline]
     pub(super) fn missing_grpc_status(&mut self) -> Option<ErrorKind> {
         if !self.awaits_grpc_status {
@@ -26,7 +26,7 @@ impl Record {
         Some(ErrorKind::UpstreamProtocol)
     }
 
-    /// The code with which a call has failed. `error` is that of the response or of its body.
+    /// Returns the gRPC code if the call failed. `error` comes from the response or its body.
     #[inline]
     pub(super) fn grpc_failure(
         &self,
@@ -40,9 +40,9 @@ impl Record {
         Some(Code::from_http_status(kind.status()))
     }
 
-    /// The status for the record of a call that has failed. That of the gateway's own error says more than its code.
+    /// Returns the HTTP status to log for a failed call. A gateway error's own status is preferred because it is more specific than the gRPC code.
     #[cold]
-    pub(super) fn status_of_call(
+    pub(super) fn grpc_log_status(
         &self,
         code: Code,
         status: StatusCode,
@@ -55,9 +55,9 @@ impl Record {
         }
     }
 
-    /// Like [`Record::recorded`], for a call.
+    /// Like [`Record::attach_to_body`], but for a gRPC call.
     #[inline(never)]
-    pub(super) fn recorded_call(
+    pub(super) fn attach_to_grpc_body(
         mut self,
         caller: Caller,
         mut response: Response,
@@ -66,12 +66,12 @@ impl Record {
         if is_own_error(&response) {
             *response.body_mut() = Body::empty();
             self.grpc_code = Some(Code::from_http_status(response.status()));
-            let mut response = self.recorded(response, error);
+            let mut response = self.attach_to_body(response, error);
             caller.refuse(&mut response, error);
             return response;
         }
         self.awaits_grpc_status = caller.reads_trailers() && grpc::needs_trailers(&response);
-        let response = self.recorded(response, error);
+        let response = self.attach_to_body(response, error);
         if response.body().is_end_stream() {
             return response;
         }

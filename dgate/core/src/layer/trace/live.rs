@@ -8,14 +8,14 @@ use crate::reply::write_responder;
 use crate::timeline::live::{Capture, RequestPrivacy, TraceRecord, Traces, millis};
 use crate::timeline::{Context, LiveRecording, Span, TRACEPARENT, Timeline};
 
-/// Captures a new exchange if it may match a running trace. `namespace` is that of its host.
+/// Starts capturing a new exchange if it may match a running trace. `namespace` is the namespace that serves the request's host. Used by `dgate-gateway`.
 pub fn begin_live(
     ctx: Exchange,
     req: &Request,
     traces: &Traces,
     namespace: Option<&str>,
 ) -> Exchange {
-    let client = ctx.client_ip().and_then(policy::address);
+    let client = ctx.client_ip().and_then(policy::mask_ip);
     let Some(audience) = traces.audience(req, namespace, client) else {
         return ctx;
     };
@@ -41,7 +41,7 @@ pub(super) fn end(ctx: &Exchange, outcome: &Outcome) {
         namespace: summary.namespace.as_deref(),
         consumer: summary.consumer.as_deref(),
         is_key: &|value| consumers.is_some_and(|all| all.by_key(value).is_some()),
-        mask_client: &|text| policy::text(text, ctx.client_ip()).into_owned(),
+        mask_client: &|text| policy::mask_ip_in_message(text, ctx.client_ip()).into_owned(),
     };
     live.audience
         .publish(&live.capture, &summary, outcome.latency, privacy);
@@ -71,7 +71,7 @@ fn summarize(ctx: &Exchange, outcome: &Outcome) -> TraceRecord {
         route: ctx.route().map(|route| route.name.to_string()),
         service: service.as_deref().map(str::to_owned),
         consumer: ctx.identity().map(|identity| identity.name.clone()),
-        client: ctx.client_ip().and_then(policy::address),
+        client: ctx.client_ip().and_then(policy::mask_ip),
         rollout: outcome.rollout,
         responded_by: String::from_utf8_lossy(&responder).into_owned(),
         error: outcome.error.map(|kind| kind.code().to_owned()),

@@ -1,10 +1,10 @@
-//! An access record that waits for the tokens of a language model, which can arrive after the client has left.
+//! Defers an access log record until LLM token usage is known. The usage can arrive after the client has disconnected.
 
 use super::access::{AccessRecord, Outcome};
 use crate::exchange::Exchange;
 use std::sync::Arc;
 
-/// Writes a record as soon as no meter holds it.
+/// Writes the record once all of the exchange's usage meters have finished.
 #[inline]
 pub(super) fn write_after_meters(access: Box<AccessRecord>, ctx: &Exchange, outcome: Outcome) {
     if ctx.usage_meters().is_empty() {
@@ -13,13 +13,13 @@ pub(super) fn write_after_meters(access: Box<AccessRecord>, ctx: &Exchange, outc
     drop(hold(access, ctx, outcome));
 }
 
-/// Writes a record as soon as neither a meter nor the caller holds it.
+/// Returns a guard that writes the record once all usage meters and the caller have dropped it.
 pub(super) fn hold(
     access: Box<AccessRecord>,
     ctx: &Exchange,
     outcome: Outcome,
-) -> Arc<WrittenOnDrop> {
-    let record = Arc::new(WrittenOnDrop {
+) -> Arc<DeferredRecord> {
+    let record = Arc::new(DeferredRecord {
         ctx: ctx.clone(),
         unwritten: Some((access, outcome)),
     });
@@ -29,12 +29,12 @@ pub(super) fn hold(
     record
 }
 
-pub(super) struct WrittenOnDrop {
+pub(super) struct DeferredRecord {
     ctx: Exchange,
     unwritten: Option<(Box<AccessRecord>, Outcome)>,
 }
 
-impl Drop for WrittenOnDrop {
+impl Drop for DeferredRecord {
     fn drop(&mut self) {
         if let Some((access, outcome)) = self.unwritten.take() {
             access.write(&self.ctx, outcome);

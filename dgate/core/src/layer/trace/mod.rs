@@ -106,15 +106,15 @@ impl<S: Inner> Service<Request> for Trace<S> {
     }
 
     fn call(&mut self, mut req: Request) -> Self::Future {
-        // A gateway or another trace layer further out already records the exchange.
+        // An existing exchange is already recorded by the gateway or an outer trace layer.
         let known = Exchange::of(&req).cloned();
-        let recorded = known.is_some();
+        let is_nested = known.is_some();
         let ctx = known.unwrap_or_else(|| {
             let ctx = begin(&mut req, Client::default());
             ctx.attach(&mut req);
             ctx
         });
-        let record = if recorded {
+        let record = if is_nested {
             Record::silent(ctx)
         } else {
             Record::new(ctx, &req).measure(&mut req)
@@ -150,18 +150,18 @@ where
             .record
             .take()
             .expect("a future is not polled after it has ended");
-        let answer = record.finish(result.map(IntoResponse::into_response).map_err(Into::into));
-        Poll::Ready(Ok(answer.map(Recorded::boxed)))
+        let response = record.finish(result.map(IntoResponse::into_response).map_err(Into::into));
+        Poll::Ready(Ok(response.map(Recorded::boxed)))
     }
 }
 
 /// Creates a request's exchange and sets the request ID and trace context headers. Valid incoming
 /// values are kept, and missing ones are generated.
 pub fn begin(req: &mut Request, client: Client) -> Exchange {
-    identify(req, client, trace_id_for, |_, _| {})
+    assign_ids(req, client, trace_id_for, |_, _| {})
 }
 
-/// Like [`begin`], and gives the exchange a timeline if it is sampled or has a valid debug token.
+/// Like [`begin`], but also records spans if the request is sampled or has a valid debug token. Used by `dgate-gateway`.
 #[doc(hidden)]
 pub fn begin_recorded(
     req: &mut Request,
@@ -172,7 +172,7 @@ pub fn begin_recorded(
     begin_trace(req, client, tracer, has_token, trace_id_for, None)
 }
 
-/// Like [`begin_recorded`], but removes the trace context of the request, and begins a new trace.
+/// Like [`begin_recorded`], but discards the incoming trace context and starts a new trace. Used by `dgate-gateway`.
 #[doc(hidden)]
 pub fn begin_without_context(
     req: &mut Request,
@@ -186,7 +186,7 @@ pub fn begin_without_context(
     let parent = parent.filter(|parent| valid_traceparent(parent.as_bytes()));
     let context = parent.as_ref().and_then(timeline::Context::new);
     let ignored = context.as_ref().map(timeline::Context::link);
-    // Not the request id, because the client chooses that too.
+    // Use a random trace ID, because the request ID is also client-controlled.
     begin_trace(
         req,
         client,
@@ -206,7 +206,7 @@ fn begin_trace(
     ignored: Option<Link>,
 ) -> Exchange {
     let mut arrival = None;
-    let ctx = identify(req, client, new_trace_id, |parent, is_inherited| {
+    let ctx = assign_ids(req, client, new_trace_id, |parent, is_inherited| {
         arrival = timeline::Context::new(parent).map(|context| Arrival {
             context,
             is_inherited,
@@ -219,10 +219,11 @@ fn begin_trace(
     }
 }
 
-/// `new_trace_id` gets the id of a request that has one, but no trace. `inspect` gets the valid `traceparent`, and
-/// whether it came with the request.
+/// Ensures valid `X-Request-Id` and `traceparent` headers and creates the exchange.
+///
+/// `new_trace_id` derives a trace ID for a request that has a request ID but no trace context. `inspect` receives the final `traceparent` and whether the client sent it.
 #[inline(always)]
-fn identify(
+fn assign_ids(
     req: &mut Request,
     client: Client,
     new_trace_id: impl FnOnce(&HeaderValue) -> u128,
@@ -230,7 +231,7 @@ fn identify(
 ) -> Exchange {
     let headers = req.headers_mut();
     let (id, trace) = match headers.entry(X_REQUEST_ID) {
-        // A copy, because a clone would keep the read buffer of the connection until the exchange ends.
+        // Copy the bytes, because a clone would keep the connection's read buffer alive until the exchange ends.
         Entry::Occupied(known) if valid_id(known.get().as_bytes()) => {
             let id = HeaderValue::from_bytes(known.get().as_bytes());
             (id.expect("it is a copy of a header value"), None)
@@ -266,7 +267,7 @@ fn identify(
     Exchange::with_trace(ExchangeId::new(id, is_from_client), client, trace_id)
 }
 
-/// The id of a new trace. A request id that is a valid trace id serves as both.
+/// Returns the ID for a new trace, reusing the request ID if it is a valid trace ID.
 fn trace_id_for(request_id: &HeaderValue) -> u128 {
     if let Ok(text) = request_id.to_str()
         && text.len() == 32
@@ -288,25 +289,25 @@ fn valid_id(id: &[u8]) -> bool {
 /// shutdown closed the connection, the shutdown is logged as the cause instead.
 pub struct Record {
     ctx: Exchange,
-    /// The record is already written.
+    /// Whether the record has been written.
     written: bool,
-    /// Responses to errors of modules include the cause.
-    exposed: bool,
-    /// The server drops the body of the response, because the method is HEAD.
-    bodiless: bool,
+    /// Whether responses to module errors include the cause.
+    exposes_errors: bool,
+    /// Whether the method is HEAD, so the server discards the response body.
+    is_head_request: bool,
     /// Set for a gRPC call.
     caller: Option<Caller>,
-    /// Set if the response says that its gRPC call has failed.
+    /// The status code of a failed gRPC call.
     grpc_code: Option<Code>,
-    /// Whether the `grpc-status` of the call is still to come.
+    /// Whether a `grpc-status` trailer is still expected.
     awaits_grpc_status: bool,
-    /// The error that a hook replaced. Metrics and rollouts judge the hook's response instead.
+    /// The error that a hook replaced. Metrics and rollouts evaluate the hook's response instead.
     replaced_error: Option<ErrorKind>,
-    /// The record only serves completion hooks.
+    /// Whether the record only triggers completion hooks, without logs or metrics.
     is_unlogged: bool,
     head: Head,
     access: Option<Box<AccessRecord>>,
-    /// The method and the path for the record of a failure, if there is no access record.
+    /// The method and path for error logs, set only if `access` is `None`.
     line: Option<Box<str>>,
 }
 
@@ -314,8 +315,8 @@ impl Record {
     /// Starts an access log record for a request. When access logging is disabled, only the method
     /// and path are captured.
     pub fn new(ctx: Exchange, req: &Request) -> Self {
-        let is_wanted = AccessRecord::is_wanted() || ctx.has_debug_token();
-        let access = is_wanted.then(|| AccessRecord::begin(req));
+        let is_enabled = AccessRecord::is_enabled() || ctx.has_debug_token();
+        let access = is_enabled.then(|| AccessRecord::begin(req));
         let line = || {
             let method = req.method().as_str();
             let path = req.uri().path();
@@ -327,8 +328,8 @@ impl Record {
         Self {
             ctx,
             written: false,
-            exposed: false,
-            bodiless: req.method() == Method::HEAD,
+            exposes_errors: false,
+            is_head_request: req.method() == Method::HEAD,
             caller: Caller::from_request(req),
             grpc_code: None,
             awaits_grpc_status: false,
@@ -340,7 +341,7 @@ impl Record {
         }
     }
 
-    /// Adds the size of the request body to the record.
+    /// Adds the request body size to the record. Used by `dgate-gateway`.
     #[doc(hidden)]
     #[inline]
     pub fn measure(mut self, req: &mut Request) -> Self {
@@ -350,8 +351,7 @@ impl Record {
         self
     }
 
-    /// Counts and logs a request whose head was rejected before it had an exchange. `head` is what has arrived of it, and
-    /// `bytes` is the size of the response body. `namespace_of` finds the namespace of a host.
+    /// Counts and logs a request whose head was rejected before an exchange was created. `head` contains the bytes received, and `bytes` is the response body size. `namespace_of` maps a host to its namespace. Used by `dgate-gateway`.
     #[doc(hidden)]
     pub fn rejected(
         client: Client,
@@ -361,24 +361,24 @@ impl Record {
         namespace_of: impl FnOnce(&str) -> Option<std::sync::Arc<str>>,
     ) {
         let mut record = Self::silent(Exchange::new(client));
-        if AccessRecord::is_wanted() {
+        if AccessRecord::is_enabled() {
             let head = rejected::read(head);
             if let Some(namespace) = str::from_utf8(head.host).ok().and_then(namespace_of) {
                 record.ctx.set_searched_namespace(namespace);
             }
             record.access = Some(AccessRecord::from_head(&head));
         }
-        record.explain(error);
+        record.record_error(error);
         record.write(error.status(), bytes, Some(error.kind()));
     }
 
-    /// A record that only turns errors into responses.
+    /// Creates a record that converts errors to responses but writes no access log.
     fn silent(ctx: Exchange) -> Self {
         Self {
             ctx,
             written: true,
-            exposed: false,
-            bodiless: false,
+            exposes_errors: false,
+            is_head_request: false,
             caller: None,
             grpc_code: None,
             awaits_grpc_status: false,
@@ -391,8 +391,8 @@ impl Record {
     }
 
     /// Sets whether error responses reveal the cause of a module error to the client.
-    pub fn expose_module_errors(mut self, exposed: bool) -> Self {
-        self.exposed = exposed;
+    pub fn expose_module_errors(mut self, exposes_errors: bool) -> Self {
+        self.exposes_errors = exposes_errors;
         self
     }
 
@@ -413,22 +413,22 @@ impl Record {
         }
         let mut response = result.unwrap_or_else(|cause| {
             let cause = Error::classify(cause);
-            self.failed(cause.status(), |failure| failure.log(&cause));
-            self.explain(&cause);
-            let answer = if self.exposed {
+            self.log_failure(cause.status(), |failure| failure.log(&cause));
+            self.record_error(&cause);
+            let to_response = if self.exposes_errors {
                 problem_exposed
             } else {
                 problem
             };
-            let response = answer(&cause, self.ctx.id());
+            let response = to_response(&cause, self.ctx.id());
             error = Some(cause.kind());
             response
         });
         self.ctx
             .notify_observers(|observer| observer.responded(&mut response, error));
         match self.caller {
-            None => self.recorded(response, error),
-            Some(caller) => self.recorded_call(caller, response, error),
+            None => self.attach_to_body(response, error),
+            Some(caller) => self.attach_to_grpc_body(caller, response, error),
         }
     }
 
@@ -452,19 +452,19 @@ impl Record {
             }
         };
         let status = response.map(Response::status);
-        self.failed(status.unwrap_or(cause.status()), |failure| {
+        self.log_failure(status.unwrap_or(cause.status()), |failure| {
             failure.log(&cause)
         });
         if is_superseded || status?.as_u16() < 400 {
             return None;
         }
-        self.explain(&cause);
+        self.record_error(&cause);
         Some(cause.kind())
     }
 
-    /// Gives the record to the body of the response.
+    /// Wraps the response body so that the record is written when the body ends.
     #[inline(always)]
-    fn recorded(
+    fn attach_to_body(
         mut self,
         response: Response,
         error: Option<ErrorKind>,
@@ -477,7 +477,7 @@ impl Record {
         let expected = exact.or_else(|| self.declared_length(&response));
         self.head = Head::from_response(&response, self.ctx.started());
         if !self.written && response.body().is_end_stream() {
-            // A gRPC call that fails at once has its trailers in the head.
+            // A trailers-only gRPC response carries its status in the headers.
             self.note_trailers(response.headers());
             self.write(status, 0, error);
         }
@@ -494,10 +494,10 @@ impl Record {
         })
     }
 
-    /// Calls `log` with what the record of a failure says about the request.
+    /// Calls `log` with the request details for an error log record.
     #[cold]
-    fn failed(&self, status: StatusCode, log: impl FnOnce(RequestFailure<'_>)) {
-        let text = |which| self.access.as_ref()?.text(which);
+    fn log_failure(&self, status: StatusCode, log: impl FnOnce(RequestFailure<'_>)) {
+        let text = |field| self.access.as_ref()?.text(field);
         let method = text(Text::Method);
         let path = text(Text::Path);
         let line = self.line.as_ref().and_then(|line| line.split_once(' '));
@@ -526,7 +526,7 @@ impl Record {
         metrics.export_duration(attributes, latency, || self.ctx.exemplar());
     }
 
-    /// Gives the span of the exchange the cause of a failure.
+    /// Records the cause of a failure in the exchange's span and live trace.
     fn trace_failure(&self, kind: ErrorKind, cause: &(dyn std::error::Error + 'static)) {
         if let Some(timeline) = self.ctx.timeline() {
             timeline.note_failure(kind, cause);
@@ -536,7 +536,7 @@ impl Record {
         }
     }
 
-    fn explain(&mut self, error: &Error) {
+    fn record_error(&mut self, error: &Error) {
         self.trace_failure(error.kind(), error);
         if let Some(access) = &mut self.access {
             access.set_error_detail(&self.ctx, error);
@@ -545,7 +545,7 @@ impl Record {
 
     /// The number of bytes after which the server drops a body of unknown size.
     fn declared_length(&self, response: &Response) -> Option<u64> {
-        if self.bodiless
+        if self.is_head_request
             || matches!(
                 response.status(),
                 StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED
@@ -557,8 +557,7 @@ impl Record {
         length.to_str().ok()?.parse().ok()
     }
 
-    /// Like dropping the record and then calling `cancel`, which drops the request's stack, except
-    /// that the log and live traces can say where the last attempt was.
+    /// Records a client disconnect and calls `cancel`, which must drop the request's future. Unlike dropping the record first, this lets the log and live traces show the phase of the last attempt. Used by `dgate-gateway`.
     #[doc(hidden)]
     #[cold]
     pub fn abandon(mut self, cancel: &mut dyn FnMut()) {
@@ -591,7 +590,7 @@ impl Record {
         }
         let ctx = &self.ctx;
         let closed = ErrorKind::ClientClosed;
-        if error == Some(closed) && (!self.bodiless || status == closed.status()) {
+        if error == Some(closed) && (!self.is_head_request || status == closed.status()) {
             ctx.set_client_left();
         }
         ctx.set_ended();
@@ -603,11 +602,11 @@ impl Record {
             candidate = observer.candidate();
         }
         let (rollout, candidate_metrics) = candidate.unzip();
-        // After the observer, because a shutdown is no fault of the version that served the request.
-        let (status, error) = shutdown::attribute(status, error);
+        // Do this after notifying the observers, so that a rollout does not blame a shutdown on the version that served the request.
+        let (status, error) = shutdown::reclassify_disconnect(status, error);
         let grpc_code = self.grpc_failure(status, error);
         let status = match grpc_code {
-            Some(code) => self.status_of_call(code, status, error),
+            Some(code) => self.grpc_log_status(code, status, error),
             None => status,
         };
         let route_metrics = route.map(|route| &route.metrics);
@@ -638,7 +637,7 @@ impl Record {
         }
         self.complete(status, bytes, error, latency);
         if let Some(cancel) = cancel {
-            // The stack owns the meters, so they must get the record before it is dropped.
+            // The request's future owns the usage meters, so hand them the record before cancelling it.
             let _held = self
                 .access
                 .take()
@@ -692,13 +691,14 @@ struct PendingRecord {
 }
 
 /// A response body that writes the access record when it ends, fails or is dropped.
+#[doc(alias = "RecordedBody")]
 pub struct Recorded {
     body: Body,
     pending: Option<PendingRecord>,
     bytes: u64,
-    /// The length according to the body.
+    /// The exact length from the body's size hint.
     exact: Option<u64>,
-    /// The length according to the body or to the head.
+    /// The expected length, from the size hint or else the response head.
     expected: Option<u64>,
 }
 
@@ -736,7 +736,7 @@ impl http_body::Body for Recorded {
                 if let Some(pending) = &self.pending {
                     pending
                         .record
-                        .failed(pending.status, |failure| failure.log(&panic));
+                        .log_failure(pending.status, |failure| failure.log(&panic));
                     pending.record.trace_failure(panic.kind(), &panic);
                 }
                 self.end(Some(panic.kind()));
@@ -758,7 +758,7 @@ impl http_body::Body for Recorded {
                 let kind = ErrorKind::of(cause).unwrap_or(ErrorKind::UpstreamReset);
                 if let Some(pending) = &self.pending {
                     let record = &pending.record;
-                    record.failed(pending.status, |failure| {
+                    record.log_failure(pending.status, |failure| {
                         failure.log_incomplete(kind, cause)
                     });
                     record.trace_failure(kind, cause);

@@ -1,22 +1,22 @@
-//! Which requests get an access record, and how much of a client's address the log shows.
+//! Access log sampling and client IP address masking.
 //!
-//! The log belongs to the process, so these settings do too. The binary sets them from `log.access` and `log.client`.
+//! These settings are process-wide, like the log itself. The binary sets them from `log.access` and `log.client`.
 //!
-//! This module is public for the package `dgate` only.
+//! This module is public only for DGate's own crates.
 
 use std::borrow::Cow;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::atomic::{AtomicU8, AtomicU32, Ordering::Relaxed};
 
-/// The target of the records that a debug token causes. The binary writes them at every level.
+/// The `tracing` target for records enabled by a debug token. The binary writes them regardless of the log level.
 pub const DEBUG_TARGET: &str = "dgate::debug";
 
 /// A sampling rate of 100%, in hundredths of a percent.
 pub const ALL: u32 = 10_000;
-/// The value of [`SHARE`] without an access log.
+/// The value of [`SAMPLE_RATE`] when the access log is disabled.
 const OFF: u32 = u32::MAX;
 
-static SHARE: AtomicU32 = AtomicU32::new(ALL);
+static SAMPLE_RATE: AtomicU32 = AtomicU32::new(ALL);
 static ADDRESSES: AtomicU8 = AtomicU8::new(Addresses::Full as u8);
 
 /// How much of a client's IP address is logged.
@@ -30,38 +30,42 @@ pub enum Addresses {
     Hidden,
 }
 
-/// Configures access logging. `share` is the sampling rate for successful requests, up to [`ALL`].
+/// Configures access logging. `sample_rate` is the sampling rate for successful requests, up to [`ALL`].
 /// `None` disables the access log, even for failed requests.
-pub fn set(share: Option<u32>, addresses: Addresses) {
-    SHARE.store(share.unwrap_or(OFF), Relaxed);
+pub fn set(sample_rate: Option<u32>, addresses: Addresses) {
+    SAMPLE_RATE.store(sample_rate.unwrap_or(OFF), Relaxed);
     ADDRESSES.store(addresses as u8, Relaxed);
 }
 
-/// Whether there is an access log.
+/// Returns whether the access log is enabled.
 #[inline]
 pub(crate) fn is_on() -> bool {
-    SHARE.load(Relaxed) != OFF
+    SAMPLE_RATE.load(Relaxed) != OFF
 }
 
-/// Whether a request that has ended gets a record.
+/// Makes the sampling decision for a finished request. Failed requests bypass sampling.
 #[inline]
 pub(crate) fn should_log(failed: impl FnOnce() -> bool) -> bool {
-    match SHARE.load(Relaxed) {
+    match SAMPLE_RATE.load(Relaxed) {
         ALL => true,
         OFF => false,
-        share => failed() || fastrand::u32(..ALL) < share,
+        sample_rate => failed() || fastrand::u32(..ALL) < sample_rate,
     }
 }
 
 #[inline]
-fn shows_all() -> bool {
+fn logs_full_addresses() -> bool {
     ADDRESSES.load(Relaxed) == Addresses::Full as u8
 }
 
-/// The address as the log may show it.
+/// Masks an IP address as configured. Returns `None` if it must be omitted.
 #[inline]
-pub(super) fn address(ip: IpAddr) -> Option<IpAddr> {
-    if shows_all() { Some(ip) } else { network(ip) }
+pub(super) fn mask_ip(ip: IpAddr) -> Option<IpAddr> {
+    if logs_full_addresses() {
+        Some(ip)
+    } else {
+        network(ip)
+    }
 }
 
 fn network(ip: IpAddr) -> Option<IpAddr> {
@@ -74,9 +78,9 @@ fn network(ip: IpAddr) -> Option<IpAddr> {
     })
 }
 
-/// A text about a request, without more of the client's address than the log may show.
-pub(super) fn text(text: &str, client: Option<IpAddr>) -> Cow<'_, str> {
-    if shows_all() {
+/// Masks every occurrence of the client's IP address in a message.
+pub(super) fn mask_ip_in_message(text: &str, client: Option<IpAddr>) -> Cow<'_, str> {
+    if logs_full_addresses() {
         return text.into();
     }
     let Some(ip) = client else {
@@ -86,7 +90,7 @@ pub(super) fn text(text: &str, client: Option<IpAddr>) -> Cow<'_, str> {
     let address = ip.to_string();
     let mut out = String::new();
     let mut copied = 0;
-    // `10.0.0.1` is also a part of `10.0.0.15` and of `110.0.0.1`.
+    // Match whole addresses only, because `10.0.0.1` is a substring of `10.0.0.15` and `110.0.0.1`.
     let is_digit = |c: char| c.is_digit(if ip.is_ipv4() { 10 } else { 16 });
     for (start, _) in text.match_indices(&address) {
         let end = start + address.len();
@@ -98,14 +102,16 @@ pub(super) fn text(text: &str, client: Option<IpAddr>) -> Cow<'_, str> {
     (out + &text[copied..]).into()
 }
 
-/// Whether a field of an event has to pass [`field`]. The peers of the cluster are nodes, and not clients.
+/// Returns whether a log field must be masked with [`field`]. Cluster events are exempt because their peers are nodes rather than clients.
+#[doc(alias = "needs_masking")]
 pub fn restricts(target: &str, name: &str) -> bool {
     matches!(name, "client" | "peer" | "ip")
-        && !shows_all()
+        && !logs_full_addresses()
         && !target.starts_with("dgate::cluster")
 }
 
-/// The value of a field with an address, which may have a port or a prefix length. `None`: leave the field out.
+/// Masks a field that contains an IP address with an optional port or prefix length. Returns `None` if the field must be omitted.
+#[doc(alias = "mask_field")]
 pub fn field(value: &str) -> Option<String> {
     let bare = value.split('/').next().unwrap_or(value);
     let ip = bare

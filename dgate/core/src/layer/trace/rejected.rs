@@ -1,9 +1,9 @@
-//! Reads what is readable in a request head that the HTTP parser has rejected, for its access record.
+//! Extracts access log fields, on a best-effort basis, from a request head that the HTTP parser rejected.
 
 use super::access::{Head, without_query};
 use http::{Method, Version};
 
-/// Finds the request line, `Host` and `User-Agent`. The head may be incomplete, or no HTTP at all.
+/// Extracts the request line, `Host` and `User-Agent`. The input may be incomplete or not HTTP at all.
 pub(super) fn read(bytes: &[u8]) -> Head<'_> {
     let mut head = Head::default();
     let mut lines = bytes.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
@@ -12,7 +12,7 @@ pub(super) fn read(bytes: &[u8]) -> Head<'_> {
     let Some(target) = words.next() else {
         return head;
     };
-    // Other forms of the target may contain credentials.
+    // Log only origin-form targets, because other forms may contain credentials.
     if Method::from_bytes(method).is_err() || !target.starts_with(b"/") {
         return head;
     }

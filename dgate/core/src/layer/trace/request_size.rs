@@ -15,7 +15,7 @@ pub(crate) struct RequestSize {
 }
 
 impl RequestSize {
-    /// Takes the declared length of the body, or starts to count its bytes.
+    /// Uses the body's declared length if it has one, and otherwise counts bytes as they arrive.
     #[inline]
     pub(crate) fn measure(req: &mut Request) -> Self {
         let mut size = Self::default();

@@ -1,7 +1,6 @@
-//! Lets the access log tell whether a shutdown has cut off a request, or its client has left.
+//! Lets the access log distinguish a request aborted by a shutdown from a client disconnect.
 //!
-//! In both cases, the server drops the request or its response. So each worker of a server registers a check, which is
-//! only asked about such requests.
+//! In both cases the server drops the request or its response. Each server worker therefore registers a shutdown check, which is called only for dropped requests. Used by `dgate-server`.
 
 use crate::error::ErrorKind;
 use http::StatusCode;
@@ -17,9 +16,9 @@ pub fn enter_worker(is_forced: impl Fn() -> bool + 'static) {
     IS_FORCED.with(|check| drop(check.set(Box::new(is_forced))));
 }
 
-/// The status and the error for the record of a request. A status that the client has received stays.
+/// Reclassifies a client disconnect as a shutdown if the server is forcibly closing connections. A status that was already sent to the client is preserved.
 #[inline]
-pub(super) fn attribute(
+pub(super) fn reclassify_disconnect(
     status: StatusCode,
     error: Option<ErrorKind>,
 ) -> (StatusCode, Option<ErrorKind>) {
@@ -35,7 +34,7 @@ pub(super) fn attribute(
 }
 
 fn is_forced() -> bool {
-    // A request may be dropped while its thread ends.
-    let asked = IS_FORCED.try_with(|check| check.get().is_some_and(|is_forced| is_forced()));
-    asked.unwrap_or(false)
+    // Use `try_with` because a request may be dropped during thread-local destruction.
+    let result = IS_FORCED.try_with(|check| check.get().is_some_and(|is_forced| is_forced()));
+    result.unwrap_or(false)
 }

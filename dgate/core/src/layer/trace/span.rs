@@ -1,4 +1,4 @@
-//! The span of an exchange: whether there is one, and what it says about the request and the response.
+//! Makes the trace sampling decision for an exchange and sets the attributes of its server span.
 
 use super::access::Outcome;
 use super::policy;
@@ -20,7 +20,7 @@ pub(super) fn begin(
 ) -> Exchange {
     match tracer {
         Some(_) if arrival.is_inherited => arrival.context.keep_state(req.headers()),
-        // It belongs to another trace.
+        // A new trace was started, so any `tracestate` belongs to a different trace.
         Some(_) => drop(req.headers_mut().remove(TRACESTATE)),
         None if !has_token => return ctx,
         None => {}
@@ -28,16 +28,16 @@ pub(super) fn begin(
     let sampler =
         tracer.filter(|tracer| has_token || tracer.samples(&arrival.context, arrival.is_inherited));
     let decision = if sampler.is_some() || has_token {
-        recorded(&ctx, req, &arrival, sampler, has_token)
+        sampled_decision(&ctx, req, &arrival, sampler, has_token)
     } else {
-        unrecorded(&arrival)
+        unsampled_decision(&arrival)
     };
     // A request with a debug token is traced on every route.
     let arrival = (!has_token).then_some(arrival);
     ctx.with_recording(Recording::new(decision, arrival))
 }
 
-/// Repeats the sampling decision with the route's own sampling ratio.
+/// Repeats the sampling decision with the route's own sampling ratio. Used by `dgate-gateway`.
 pub fn sample_by_route(ctx: &Exchange, req: &mut Request, tracer: &Tracer, ratio: f64) {
     let Some(recording) = ctx.recording() else {
         return;
@@ -50,29 +50,29 @@ pub fn sample_by_route(ctx: &Exchange, req: &mut Request, tracer: &Tracer, ratio
         return;
     }
     if is_sampled {
-        recording.revise(recorded(ctx, req, arrival, Some(tracer), false));
+        recording.revise(sampled_decision(ctx, req, arrival, Some(tracer), false));
     } else {
-        // The header names a span that will not be exported.
+        // Restore the original `traceparent`, because the current one refers to a span that will not be exported.
         arrival.context.update(req.headers_mut());
-        recording.revise(unrecorded(arrival));
+        recording.revise(unsampled_decision(arrival));
     }
 }
 
-/// Starts the timeline. Without a `sampler`, it is only for the debug token.
-fn recorded(
+/// Starts the timeline. Without a `sampler`, spans are recorded for the debug token but not exported.
+fn sampled_decision(
     ctx: &Exchange,
     req: &mut Request,
     arrival: &Arrival,
     sampler: Option<&Tracer>,
     has_token: bool,
 ) -> Decision {
-    let mut root = of_request(ctx, req);
+    let mut root = server_span(ctx, req);
     root.parent = arrival.is_inherited.then(|| arrival.context.span_id());
     root.link = arrival.ignored;
     let timeline = Timeline::new(root, &arrival.context, ctx.started(), sampler, has_token);
     let context = timeline.sampled().cloned();
     if let Some(context) = &context {
-        // For hooks that read the header, and for copies of the request.
+        // Update `traceparent` now so that hooks and shadow requests see the new span.
         context.update(req.headers_mut());
     }
     Decision {
@@ -81,15 +81,15 @@ fn recorded(
     }
 }
 
-fn unrecorded(arrival: &Arrival) -> Decision {
+fn unsampled_decision(arrival: &Arrival) -> Decision {
     Decision {
         timeline: None,
         context: Some(arrival.context.clone()),
     }
 }
 
-/// The query is left out, because it may contain credentials.
-fn of_request(ctx: &Exchange, req: &Request) -> Span {
+/// Creates the server span with the request's attributes. The query is omitted because it may contain credentials.
+fn server_span(ctx: &Exchange, req: &Request) -> Span {
     let mut span = Span {
         kind: Kind::Server,
         attributes: Vec::with_capacity(20),
@@ -107,7 +107,7 @@ fn of_request(ctx: &Exchange, req: &Request) -> Span {
         let default = if https { 443 } else { 80 };
         span.add_number("server.port", host.port_u16().unwrap_or(default));
     }
-    if let Some(ip) = ctx.client_ip().and_then(policy::address) {
+    if let Some(ip) = ctx.client_ip().and_then(policy::mask_ip) {
         span.add_text("client.address", &ip.to_string());
     }
     if let Some(agent) = req.headers().get(USER_AGENT) {
@@ -121,12 +121,12 @@ fn of_request(ctx: &Exchange, req: &Request) -> Span {
 #[cold]
 pub(super) fn end(timeline: &Timeline, ctx: &Exchange, outcome: &Outcome) {
     timeline.end(
-        |message: &str| policy::text(message, ctx.client_ip()).into_owned(),
+        |message: &str| policy::mask_ip_in_message(message, ctx.client_ip()).into_owned(),
         |span| {
             if let Some(kind) = outcome.error {
                 span.set_error(kind);
             }
-            // The status of a client that has left exists only in the log.
+            // Omit status 499, which marks a client disconnect in the log but is never sent.
             let closed = ErrorKind::ClientClosed;
             if (outcome.error, outcome.status) != (Some(closed), closed.status()) {
                 span.set_status(outcome.status);
@@ -150,8 +150,8 @@ pub(super) fn end(timeline: &Timeline, ctx: &Exchange, outcome: &Outcome) {
                     span.add_text("dgate.service", service);
                 }
             }
-            if let Some(who) = ctx.identity() {
-                span.add_text("dgate.consumer", &who.name);
+            if let Some(identity) = ctx.identity() {
+                span.add_text("dgate.consumer", &identity.name);
             }
             span.add_number("dgate.revision", ctx.revision());
             if let Some(rollout) = outcome.rollout {

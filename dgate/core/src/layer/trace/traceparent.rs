@@ -1,10 +1,10 @@
-//! Writes and checks the header `traceparent` (<https://www.w3.org/TR/trace-context/#traceparent-header>).
+//! Generates and validates the `traceparent` header (<https://www.w3.org/TR/trace-context/#traceparent-header>).
 
 use crate::exchange::write_hex;
 use bytes::Bytes;
 use http::HeaderValue;
 
-/// The header of a new trace that is not sampled. It has only hex digits and dashes.
+/// The header value for a new, unsampled trace. It contains only hex digits and dashes.
 pub(super) struct Traceparent(Bytes);
 
 impl Traceparent {
@@ -14,11 +14,11 @@ impl Traceparent {
         write_hex(&mut text[3..19], (trace_id >> 64) as u64);
         write_hex(&mut text[19..35], trace_id as u64);
         write_hex(&mut text[36..52], fastrand::u64(1..));
-        // One allocation for the two values that share it. A copied slice would need another one when it is cloned.
+        // The header and the request ID share this allocation. A copied slice would allocate again when cloned.
         Self(Bytes::from_owner(text))
     }
 
-    /// The trace id alone.
+    /// Returns the trace ID part of the header.
     #[inline]
     pub(super) fn trace_id(&self) -> HeaderValue {
         Self(self.0.slice(3..35)).into_value()

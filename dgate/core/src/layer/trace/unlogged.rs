@@ -1,4 +1,4 @@
-//! Follows a response for completion hooks in a stack that has neither a gateway nor a trace layer.
+//! Triggers completion hooks when a response ends, for stacks that run without a gateway or a trace layer.
 
 use super::{Record, Recorded};
 use crate::body::{BoxError, Request, Response};
@@ -13,7 +13,7 @@ impl Record {
         let mut record = Self::silent(ctx);
         record.written = false;
         record.is_unlogged = true;
-        record.bodiless = req.method() == Method::HEAD;
+        record.is_head_request = req.method() == Method::HEAD;
         record
     }
 
@@ -28,7 +28,7 @@ impl Record {
                     .extensions()
                     .get::<Ending>()
                     .and_then(|ending| ending.error);
-                return Ok(self.recorded(response, error).map(Recorded::boxed));
+                return Ok(self.attach_to_body(response, error).map(Recorded::boxed));
             }
             Err(error) => error,
         };

@@ -1,9 +1,8 @@
-//! The access record of a request, and where it goes.
+//! Builds and emits access log records.
 //!
-//! A record is a `tracing` event with the target `dgate::access`. The binary takes the records with [`divert`] instead,
-//! because a general subscriber needs almost as long for one as the gateway needs for the request.
+//! By default, a record is a `tracing` event with the target `dgate::access`. The binary receives records directly through [`divert`] instead, because a general-purpose subscriber takes almost as long to format a record as the gateway takes to serve the request.
 //!
-//! This module is public for the package `dgate` only.
+//! This module is public only for DGate's own crates.
 
 mod stream;
 
@@ -23,10 +22,10 @@ use std::net::IpAddr;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// Space for the method, the ids, the endpoint, and names of a usual length.
+/// Buffer space for the method, IDs, endpoint and resource names of typical length.
 const EXTRA_CAPACITY: usize = 136;
 
-/// A shorter wait for the request body is ordinary, and is not logged.
+/// The shortest wait for the request body that is logged. Shorter waits are normal.
 pub(crate) const MIN_UPLOAD_MICROS: u64 = 10_000;
 
 type Sink = Box<dyn Fn(Box<AccessRecord>) + Send + Sync>;
@@ -67,10 +66,9 @@ const TEXT_COUNT: usize = Text::Endpoint as usize + 1;
 /// One request's access log record.
 #[derive(Debug, Default)]
 pub struct AccessRecord {
-    /// Copies of all texts. A part of the request head would keep the whole read buffer of its connection in memory.
-    /// They are not checked for UTF-8, which would take longer than the copy.
+    /// All string fields, concatenated. They are copied because a slice of the request head would keep the connection's whole read buffer alive. UTF-8 validation is skipped because it costs more than the copy.
     texts: Vec<u8>,
-    /// The start and the end of each [`Text`]. An empty one is absent.
+    /// The byte range of each [`Text`] field. An empty range means that the field is absent.
     ranges: [(u32, u32); TEXT_COUNT],
     client: Option<IpAddr>,
     version: Option<Version>,
@@ -90,7 +88,7 @@ pub struct AccessRecord {
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
     pub(super) status: StatusCode,
-    /// The code of a gRPC call that has failed.
+    /// The status code of a failed gRPC call.
     pub(super) grpc_status: Option<u16>,
     pub(super) bytes: u64,
     pub(super) latency: Duration,
@@ -98,7 +96,7 @@ pub(super) struct Outcome {
     pub(super) error: Option<ErrorKind>,
 }
 
-/// The parts of a request head that the log names. An empty one is unknown.
+/// The logged fields of a request head. Unknown fields are empty.
 #[derive(Default)]
 pub(super) struct Head<'a> {
     pub(super) method: &'a [u8],
@@ -125,7 +123,7 @@ pub enum Value<'a> {
 /// Receives a log record's fields. Unlike a closure, it can be inlined for each field with a
 /// constant name.
 pub trait Visitor {
-    /// Takes a field that has a value.
+    /// Receives one field. Absent fields are skipped.
     fn field(&mut self, name: &'static str, value: Value<'_>);
 }
 
@@ -141,7 +139,7 @@ impl AccessRecord {
 
     /// Whether access records are logged.
     #[inline]
-    pub(super) fn is_wanted() -> bool {
+    pub(super) fn is_enabled() -> bool {
         match SINK.get() {
             Some(_) => policy::is_on(),
             None => tracing::enabled!(target: "dgate::access", tracing::Level::INFO),
@@ -154,7 +152,7 @@ impl AccessRecord {
         let host = headers.get(header::HOST).map(HeaderValue::as_bytes);
         let user_agent = headers.get(header::USER_AGENT).map(HeaderValue::as_bytes);
         let referer = headers.get(header::REFERER);
-        let referer = referer.map(|url| without_user(without_query(url.as_bytes())));
+        let referer = referer.map(|url| without_userinfo(without_query(url.as_bytes())));
         Self::from_head(&Head {
             method: req.method().as_str().as_bytes(),
             host: host.unwrap_or_else(|| req.uri().host().unwrap_or_default().as_bytes()),
@@ -181,15 +179,15 @@ impl AccessRecord {
         record
     }
 
-    /// Keeps the text that the client reads about an error.
+    /// Records the error's client-facing message.
     #[cold]
     pub(super) fn set_error_detail(&mut self, ctx: &Exchange, error: &Error) {
-        let detail = policy::text(error.public_detail(), ctx.client_ip());
+        let detail = policy::mask_ip_in_message(error.public_detail(), ctx.client_ip());
         self.set_text(Text::Detail, detail.as_bytes());
     }
 
     #[cold]
-    fn add_refusal(&mut self, refusal: &str) {
+    fn add_rejection_reason(&mut self, refusal: &str) {
         let detail = match self.text(Text::Detail) {
             Some(error) => format!("{error}; {refusal}"),
             None => refusal.to_owned(),
@@ -235,9 +233,9 @@ impl AccessRecord {
         self.upload_micros = (upload_micros >= MIN_UPLOAD_MICROS).then_some(upload_micros);
     }
 
-    /// These names are not reserved, because existing modules may log fields with them.
+    /// Omits built-in fields that a custom field overrides. These names are not reserved, because existing modules may use them.
     #[inline]
-    fn yield_to_added_fields(&mut self) {
+    fn omit_overridden_fields(&mut self) {
         for (name, _) in &self.added {
             match &**name {
                 "responded_by" => self.ranges[Text::Responder as usize] = (0, 0),
@@ -258,7 +256,7 @@ impl AccessRecord {
             return;
         }
         if let Some(refusal) = refusal {
-            self.add_refusal(&refusal);
+            self.add_rejection_reason(&refusal);
         }
         self.set_text(Text::Id, ctx.id_value().as_bytes());
         if let Some(trace) = ctx.trace_id_bytes() {
@@ -292,13 +290,13 @@ impl AccessRecord {
         write_responder(ctx, has_upstream_response, &mut self.texts);
         self.set_range(Text::Responder, start);
         self.request_bytes = self.request_size.bytes();
-        self.client = ctx.client_ip().and_then(policy::address);
+        self.client = ctx.client_ip().and_then(policy::mask_ip);
         self.attempt = ctx.attempt();
         self.revision = ctx.revision();
         self.cache = ctx.cache_result();
         self.outcome = outcome;
         self.added = ctx.log_fields();
-        self.yield_to_added_fields();
+        self.omit_overridden_fields();
         self.send();
     }
 
@@ -311,7 +309,7 @@ impl AccessRecord {
         self.emit();
     }
 
-    /// Removes the [secrets] of plugins. The receiver of [`divert`] has to call this, which it can do on another thread.
+    /// Redacts plugin [secrets]. The sink passed to [`divert`] must call this, and may do so on another thread.
     pub fn hide_secrets(&mut self) {
         const FREE_TEXTS: [Text; 6] = [
             Text::Path,
@@ -326,10 +324,10 @@ impl AccessRecord {
         }
         let namespace = self.text(Text::Namespace).map(Cow::into_owned);
         let scope = Scope::from(namespace.as_deref()).without_global_plugins();
-        for which in FREE_TEXTS {
-            let text = self.text(which).unwrap_or_default();
+        for field in FREE_TEXTS {
+            let text = self.text(field).unwrap_or_default();
             if let Cow::Owned(hidden) = secrets::hide(&text, scope) {
-                self.set_text(which, hidden.as_bytes());
+                self.set_text(field, hidden.as_bytes());
             }
         }
         for (_, value) in self.added.iter_mut() {
@@ -339,9 +337,9 @@ impl AccessRecord {
         }
     }
 
-    /// Has the same fields as [`Self::fields`]. A test compares the two.
+    /// Emits the record as a `tracing` event. A test checks that it has the same fields as [`Self::fields`].
     fn emit(&self) {
-        let text = |which| self.text(which);
+        let text = |field| self.text(field);
         tracing::info!(
             target: "dgate::access",
             client = self.client.map(tracing::field::display),
@@ -382,7 +380,7 @@ impl AccessRecord {
         );
     }
 
-    /// The added fields as one object, because the names of the fields of an event are constants.
+    /// Serializes the custom fields as one JSON object, because `tracing` field names must be constants.
     fn added_as_json(&self) -> Option<String> {
         if self.added.is_empty() {
             return None;
@@ -398,7 +396,7 @@ impl AccessRecord {
         self.added.iter().map(|(name, value)| (&**name, value))
     }
 
-    /// Passes every field of the gateway that has a value to `visitor`.
+    /// Passes every built-in field that is present to `visitor`.
     #[inline]
     pub fn fields(&self, visitor: &mut impl Visitor) {
         macro_rules! fields {
@@ -447,8 +445,8 @@ impl AccessRecord {
 
     /// Returns a string field as raw bytes.
     #[inline(always)]
-    pub fn raw(&self, which: Text) -> Option<&[u8]> {
-        let (start, end) = self.ranges[which as usize];
+    pub fn raw(&self, field: Text) -> Option<&[u8]> {
+        let (start, end) = self.ranges[field as usize];
         if start == end {
             return None;
         }
@@ -456,8 +454,8 @@ impl AccessRecord {
     }
 
     /// Returns a string field, replacing invalid UTF-8 with U+FFFD.
-    pub fn text(&self, which: Text) -> Option<Cow<'_, str>> {
-        self.raw(which).map(String::from_utf8_lossy)
+    pub fn text(&self, field: Text) -> Option<Cow<'_, str>> {
+        self.raw(field).map(String::from_utf8_lossy)
     }
 
     /// Returns all externally supplied strings as one slice, so that they can be checked in a
@@ -478,7 +476,7 @@ impl AccessRecord {
     }
 
     /// Returns whether the gateway or the upstream failed, which a broken body or a gRPC status can
-    /// show despite status 200.
+    /// show despite status 200. Used by `dgate-telemetry`.
     #[doc(hidden)]
     pub fn is_server_failure(&self) -> bool {
         // UNKNOWN, DEADLINE_EXCEEDED, UNIMPLEMENTED, INTERNAL, UNAVAILABLE and DATA_LOSS.
@@ -509,7 +507,7 @@ impl AccessRecord {
         self.cache.map(CacheResult::as_str)
     }
 
-    /// The version of HTTP, as nginx and Apache write it.
+    /// Returns the HTTP version in the format that nginx and Apache log.
     #[inline]
     pub fn protocol(&self) -> Option<&'static str> {
         Some(match self.version? {
@@ -521,7 +519,7 @@ impl AccessRecord {
         })
     }
 
-    /// The memory of the record in bytes.
+    /// Returns the record's approximate memory usage in bytes.
     pub fn memory_size(&self) -> usize {
         let field_size = |(name, value): (&str, &serde_json::Value)| {
             size_of::<(Box<str>, serde_json::Value)>()
@@ -533,29 +531,29 @@ impl AccessRecord {
     }
 
     #[inline(always)]
-    fn set_text(&mut self, which: Text, text: &[u8]) {
+    fn set_text(&mut self, field: Text, text: &[u8]) {
         if !text.is_empty() {
             let start = self.texts.len();
             self.texts.extend_from_slice(text);
-            self.set_range(which, start);
+            self.set_range(field, start);
         }
     }
 
-    /// The limits of request heads are far below 4 GiB. Beyond that, a text would be wrong, but nothing would panic.
+    /// Assigns the bytes from `start` onward to a field. `u32` offsets suffice because request heads are limited to far less than 4 GiB. An overflow would garble the field but not panic.
     #[inline(always)]
-    fn set_range(&mut self, which: Text, start: usize) {
-        self.ranges[which as usize] = (start as u32, self.texts.len() as u32);
+    fn set_range(&mut self, field: Text, start: usize) {
+        self.ranges[field as usize] = (start as u32, self.texts.len() as u32);
     }
 }
 
-/// A URL without its query and fragment, which may contain tokens.
+/// Strips a URL's query and fragment, which may contain tokens.
 pub(super) fn without_query(url: &[u8]) -> &[u8] {
     let end = url.iter().position(|byte| matches!(byte, b'?' | b'#'));
     &url[..end.unwrap_or(url.len())]
 }
 
-/// A URL without its user name and password. Browsers remove them, but other clients do not.
-fn without_user(url: &[u8]) -> Cow<'_, [u8]> {
+/// Strips a URL's user name and password. Browsers remove them, but other clients do not.
+fn without_userinfo(url: &[u8]) -> Cow<'_, [u8]> {
     let slashes = url.windows(2).position(|two| two == b"//");
     let (scheme, rest) = url.split_at(slashes.map_or(0, |at| at + 2));
     let authority = rest.split(|byte| *byte == b'/').next().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The access record of a TCP connection that a stream has forwarded or refused.
+//! The access log record for a TCP connection that a stream forwarded or rejected.
 
 use super::{AccessRecord, Head, Outcome, Text, policy};
 use http::StatusCode;
@@ -27,9 +27,9 @@ pub struct StreamRecord<'a> {
 }
 
 impl StreamRecord<'_> {
-    /// Logs the record, if the settings of the log ask for it.
+    /// Logs the record, subject to the access log's settings and sampling.
     pub fn write(self) {
-        if !AccessRecord::is_wanted() || !policy::should_log(|| !self.status.is_success()) {
+        if !AccessRecord::is_enabled() || !policy::should_log(|| !self.status.is_success()) {
             return;
         }
         let mut record = AccessRecord::from_head(&Head {
@@ -43,10 +43,10 @@ impl StreamRecord<'_> {
         if let Some(detail) = self.detail {
             record.set_text(
                 Text::Detail,
-                policy::text(detail, Some(self.client)).as_bytes(),
+                policy::mask_ip_in_message(detail, Some(self.client)).as_bytes(),
             );
         }
-        record.client = policy::address(self.client);
+        record.client = policy::mask_ip(self.client);
         record.revision = self.revision;
         record.request_bytes = self.received;
         record.outcome = Outcome {
