@@ -1,5 +1,4 @@
-//! A hash table whose clones share their unchanged buckets. A snapshot gets a changed copy of a large table for one
-//! reference count per bucket, and a lookup reads one bucket.
+//! A copy-on-write hash table whose clones share unchanged buckets. Cloning a large table for a new configuration snapshot costs one reference count per bucket, and a lookup reads a single bucket.
 //!
 //! The caller computes the hashes and compares the values, so a value can contain its key.
 
@@ -13,7 +12,7 @@ type Bucket<T> = Arc<[(u64, T)]>;
 /// A collection of values, indexed by precomputed hash.
 #[derive(Clone, Debug)]
 pub struct Buckets<T> {
-    /// Their number is 0 or a power of two.
+    /// The length is 0 or a power of two.
     buckets: Box<[Bucket<T>]>,
     len: usize,
 }
@@ -27,20 +26,20 @@ impl<T> Default for Buckets<T> {
     }
 }
 
-/// The bucket of a hash. The low bits of a simple hash depend on only a part of the input.
+/// Maps a hash to a bucket. The high bits are mixed in because a simple hash's low bits depend on only part of the input.
 #[inline]
 fn bucket_index(hash: u64, buckets: usize) -> usize {
     (hash ^ (hash >> 32)) as usize & buckets.wrapping_sub(1)
 }
 
 impl<T> Buckets<T> {
-    /// Whether it has no values.
+    /// Returns whether the table is empty.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// The value with this hash for which `is_match` holds.
+    /// Returns the value with this hash that satisfies `is_match`.
     #[inline]
     pub fn find(&self, hash: u64, is_match: impl Fn(&T) -> bool) -> Option<&T> {
         let bucket = self.buckets.get(bucket_index(hash, self.buckets.len()))?;
@@ -50,7 +49,7 @@ impl<T> Buckets<T> {
         found.map(|(_, value)| value)
     }
 
-    /// All values, in any order.
+    /// Iterates over all values in arbitrary order.
     pub fn values(&self) -> impl Iterator<Item = &T> {
         let all = self.buckets.iter().flat_map(|bucket| bucket.iter());
         all.map(|(_, value)| value)

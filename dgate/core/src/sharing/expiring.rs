@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 /// The share of the capacity for entries that are read often.
 const HOT_SHARE: f64 = 0.25;
-/// Expired entries are removed this often while inserts add up to the capacity. Each removal visits all entries.
+/// The number of expiry sweeps per capacity's worth of insertions. Each sweep visits all entries.
 const SWEEPS_PER_CAPACITY: u64 = 8;
 /// Each shard has its own lock, and an equal part of the capacity.
 const MAX_SHARDS: u64 = 16;
@@ -68,7 +68,7 @@ impl<K, V> Weighter<K, Entry<V>> for ByWeight {
 /// A thread-safe, bounded cache with per-entry expiry.
 pub struct ExpiringCache<K, V> {
     entries: Cache<K, Entry<V>, ByWeight>,
-    /// The weight of the expiring entries that were inserted since the last removal.
+    /// The total weight of expiring entries inserted since the last sweep.
     unswept: AtomicU64,
 }
 
@@ -81,7 +81,7 @@ impl<K: Eq + Hash + Clone, V: Clone> ExpiringCache<K, V> {
     /// Creates a cache whose total weight is limited to `capacity`. Entries heavier than
     /// `max_weight` might not be stored.
     pub fn with_weight(capacity: u64, max_weight: u64) -> Self {
-        // quick_cache refuses an entry that is heavier than the frequent part of its shard.
+        // quick_cache rejects an entry that is heavier than its shard's hot allocation.
         let possible_shards = (capacity as f64 * HOT_SHARE) as u64 / max_weight.max(1);
         let shards = 1 << possible_shards.clamp(1, MAX_SHARDS).ilog2();
         let options = OptionsBuilder::new()
@@ -128,7 +128,7 @@ impl<K: Eq + Hash + Clone, V: Clone> ExpiringCache<K, V> {
     }
 
     /// Atomically changes a value, or inserts `initial` if there is none. A changed entry keeps its weight and expiry.
-    /// `update` runs under a lock, so it must be quick.
+    /// `update` runs under a lock, so it must be quick. Used by `dgate-js`.
     #[doc(hidden)]
     pub fn update_or_insert(&self, key: &K, initial: Entry<V>, update: impl FnOnce(&mut V)) {
         let found = self.entries.entry(key, None, |_, entry| {
@@ -139,9 +139,9 @@ impl<K: Eq + Hash + Clone, V: Clone> ExpiringCache<K, V> {
             }
             EntryAction::Retain(())
         });
-        if let EntryResult::Vacant(place) = found {
+        if let EntryResult::Vacant(vacant) = found {
             // This fails only if a concurrent write has replaced the entry.
-            let _ = place.insert(initial.clone());
+            let _ = vacant.insert(initial.clone());
             self.count(&initial);
         }
     }
@@ -152,14 +152,14 @@ impl<K: Eq + Hash + Clone, V: Clone> ExpiringCache<K, V> {
         removed.is_some_and(|(_, entry)| !entry.has_expired())
     }
 
-    /// Counts a new entry, and removes the expired ones if that is due.
+    /// Accounts for an inserted entry and sweeps expired entries when due.
     fn count(&self, entry: &Entry<V>) {
         if entry.expires.is_none() {
             return;
         }
         let sweep_threshold = self.entries.capacity() / SWEEPS_PER_CAPACITY;
         let unswept = self.unswept.fetch_add(entry.weight, Relaxed) + entry.weight;
-        // Of several threads that find it due, the swap chooses one.
+        // The swap ensures that only one of several concurrent threads sweeps.
         if unswept >= sweep_threshold && self.unswept.swap(0, Relaxed) >= sweep_threshold {
             let now = Instant::now();
             self.entries
@@ -200,15 +200,15 @@ mod tests {
     #[test]
     fn expired_entries_do_not_displace_the_others() {
         let cache = ExpiringCache::with_count(16_000);
-        let lasting = 50_000..53_000;
+        let long_lived = 50_000..53_000;
         for key in 0..100_000 {
             let mut entry = Entry::new(());
-            if !lasting.contains(&key) {
+            if !long_lived.contains(&key) {
                 entry = entry.with_ttl(Duration::ZERO);
             }
             cache.insert(key, entry);
         }
-        assert!(lasting.into_iter().all(|key| cache.get(&key).is_some()));
+        assert!(long_lived.into_iter().all(|key| cache.get(&key).is_some()));
     }
 
     #[test]

@@ -16,20 +16,20 @@ use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, OnceLock, Weak};
 
 /// Weak, so that a plugin does not keep its earlier versions alive.
-type Offered = Arc<AssertUnwindSafe<OnceLock<Weak<dyn Any + Send + Sync>>>>;
+type SharedStateSlot = Arc<AssertUnwindSafe<OnceLock<Weak<dyn Any + Send + Sync>>>>;
 
 /// Gives a plugin's candidate instance access to the live instance's state during a rollout.
 #[derive(Clone, Default)]
 pub struct Handover {
-    own: Offered,
-    live: Option<Offered>,
+    own: SharedStateSlot,
+    live: Option<SharedStateSlot>,
 }
 
 impl Handover {
     /// Creates the handover for a rollout candidate, linked to the live plugin instance's handover.
     pub fn for_candidate(live: &Self) -> Self {
         Self {
-            own: Offered::default(),
+            own: SharedStateSlot::default(),
             live: Some(live.own.clone()),
         }
     }

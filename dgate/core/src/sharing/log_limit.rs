@@ -17,12 +17,12 @@ use std::time::Instant;
 #[derive(Debug)]
 pub struct LogRateLimit {
     per_second: u32,
-    /// The current second in the upper half, and its number of admitted records in the lower half.
+    /// The current second in the high 32 bits, and the number of records admitted during it in the low 32 bits.
     window: AtomicU64,
     suppressed: AtomicU64,
 }
 
-/// The number of limits that the namespaces share by a hash.
+/// The number of rate limiters. Each namespace hashes to one of them.
 const NAMESPACE_LIMITS: usize = 256;
 
 /// A [`LogRateLimit`] per namespace, so that a noisy namespace does not suppress another

@@ -1,4 +1,4 @@
-//! State that many requests share.
+//! State shared between requests: caches, concurrency limits, quotas, log rate limits and the gateway clock.
 
 pub mod buckets;
 pub mod clock;

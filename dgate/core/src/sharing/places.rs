@@ -12,18 +12,19 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// The concurrency and queue limits for one version of the configuration.
+#[doc(alias = "ConcurrencyLimit")]
 #[derive(Clone, Debug)]
 pub struct Allowance {
     limits: AdmissionLimits,
-    /// Ends with this version.
+    /// Dropped with this version, so that a candidate can detect when the version is gone.
     life: Arc<()>,
     candidate: Option<Candidate>,
 }
 
-/// What applies to the candidate of a rollout while the live version exists.
+/// The reduced limit for a rollout candidate, which applies while the live version exists.
 #[derive(Clone, Debug)]
 struct Candidate {
-    /// The `life` of the live version.
+    /// A weak reference to the live version's `life`.
     live: Weak<()>,
     /// Replaces [`AdmissionLimits::max_in_flight`].
     usable: u32,
@@ -33,11 +34,11 @@ struct Candidate {
 #[derive(Clone, Copy, Debug)]
 pub struct AdmissionLimits {
     limit: u32,
-    /// `limit` without the places that are reserved for the live version.
+    /// `limit` minus the slots reserved for the live version.
     usable: u32,
     queue: u32,
     timeout: Duration,
-    /// 0 or 1. The two versions of a limit have different sides.
+    /// 0 or 1. The live and candidate versions use different indexes.
     side: usize,
 }
 
@@ -62,14 +63,17 @@ impl Allowance {
     /// for the candidate.
     #[must_use]
     pub fn sharing_with(mut self, live: &Self) -> Self {
-        let own = self.limits.limit;
-        let other = live.limits.limit;
-        let all = own.max(other);
-        let reserved = all.div_ceil(4).min(other).min(all.saturating_sub(1));
+        let own_limit = self.limits.limit;
+        let live_limit = live.limits.limit;
+        let total = own_limit.max(live_limit);
+        let reserved = total
+            .div_ceil(4)
+            .min(live_limit)
+            .min(total.saturating_sub(1));
         self.limits.side = 1 - live.limits.side;
         self.candidate = Some(Candidate {
             live: Arc::downgrade(&live.life),
-            usable: own.min(all - reserved),
+            usable: own_limit.min(total - reserved),
         });
         self
     }
@@ -97,10 +101,11 @@ impl AdmissionLimits {
 }
 
 /// A pool of concurrency slots, shared by all versions of a limit.
+#[doc(alias = "ConcurrencyLimiter")]
 #[derive(Debug, Default)]
 pub struct Places(Mutex<Occupancy>);
 
-// Programs may rely on these traits for the limits that contain it.
+// Applications may rely on these auto traits for the public types that contain a `Places`.
 impl std::panic::UnwindSafe for Places {}
 impl std::panic::RefUnwindSafe for Places {}
 
@@ -110,34 +115,36 @@ struct Occupancy {
     next_ticket: u64,
 }
 
-/// The requests of one version of a limit.
+/// The in-flight and queued requests of one version.
 #[derive(Debug, Default)]
 struct Side {
     taken: u32,
-    /// The limit of the last request that took a place.
+    /// The limit that applied to the most recently admitted request.
     limit: u32,
-    /// By ticket, which is the order of arrival.
+    /// Keyed by ticket number, and thus in arrival order.
     waiting: BTreeMap<u64, Waiter>,
 }
 
 #[derive(Debug)]
 struct Waiter {
     limits: AdmissionLimits,
-    /// Tells the request that it has a place.
+    /// Notifies the request that it has been granted a slot.
     sender: oneshot::Sender<()>,
 }
 
 /// A concurrency slot, released when dropped.
+#[doc(alias = "Permit")]
 #[derive(Debug)]
 pub struct Place {
     places: Arc<Places>,
     side: usize,
-    /// Set while the request is in the queue, or has not noticed that it has left it.
+    /// Set from when the request is queued until it receives the notification of its slot.
     ticket: Option<u64>,
 }
 
 impl Places {
     /// Number of requests in flight.
+    #[doc(alias = "in_flight")]
     pub fn taken(&self) -> usize {
         self.0.lock().taken() as usize
     }
@@ -149,38 +156,39 @@ impl Places {
 
     /// Returns whether a request could acquire a slot without waiting.
     pub fn has_room(&self, limits: AdmissionLimits) -> bool {
-        self.0.lock().fits(limits)
+        self.0.lock().can_admit(limits)
     }
 
     /// Waits for a free slot, in arrival order. Returns `None` if the queue is full or the wait
     /// times out.
+    #[doc(alias = "acquire")]
     pub async fn enter(self: &Arc<Self>, limits: AdmissionLimits) -> Option<Place> {
         let side = limits.side;
-        let place = |ticket| Place {
+        let permit = |ticket| Place {
             places: self.clone(),
             side,
             ticket,
         };
-        let (mut place, turn) = {
+        let (mut permit, granted) = {
             let mut state = self.0.lock();
-            if state.fits(limits) {
+            if state.can_admit(limits) {
                 state.take(limits);
-                return Some(place(None));
+                return Some(permit(None));
             }
             if state.sides[side].waiting.len() >= limits.queue as usize {
                 return None;
             }
-            let (sender, turn) = oneshot::channel();
+            let (sender, granted) = oneshot::channel();
             let ticket = state.next_ticket;
             state.next_ticket += 1;
             let waiting = &mut state.sides[side].waiting;
             waiting.insert(ticket, Waiter { limits, sender });
-            (place(Some(ticket)), turn)
+            (permit(Some(ticket)), granted)
         };
-        let turn = tokio::time::timeout(limits.timeout, turn).await;
-        turn.ok()?.ok()?;
-        place.ticket = None;
-        Some(place)
+        let granted = tokio::time::timeout(limits.timeout, granted).await;
+        granted.ok()?.ok()?;
+        permit.ticket = None;
+        Some(permit)
     }
 }
 
@@ -193,7 +201,7 @@ impl Occupancy {
         self.sides.iter().map(|side| side.waiting.len()).sum()
     }
 
-    fn fits(&self, limits: AdmissionLimits) -> bool {
+    fn can_admit(&self, limits: AdmissionLimits) -> bool {
         let highest = limits.limit.max(self.sides[1 - limits.side].limit);
         self.sides[limits.side].taken < limits.usable && self.taken() < u64::from(highest)
     }
@@ -204,13 +212,13 @@ impl Occupancy {
         side.limit = limits.limit;
     }
 
-    /// Removes the first waiting request for which there is a place, and takes the place.
+    /// Dequeues the oldest request that can be admitted and reserves its slot.
     fn admit(&mut self) -> Option<oneshot::Sender<()>> {
         let (_, side) = self
             .sides
             .iter()
             .filter_map(|side| side.waiting.first_key_value())
-            .filter(|(_, waiter)| self.fits(waiter.limits))
+            .filter(|(_, waiter)| self.can_admit(waiter.limits))
             .map(|(ticket, waiter)| (*ticket, waiter.limits.side))
             .min()?;
         let (_, waiter) = self.sides[side].waiting.pop_first()?;
@@ -228,7 +236,7 @@ impl Drop for Place {
             side.taken -= 1;
         }
         while let Some(sender) = state.admit() {
-            // A request that no longer listens frees the place when its `Place` is dropped.
+            // If the request was cancelled, dropping its `Place` releases the slot.
             let _ = sender.send(());
         }
     }

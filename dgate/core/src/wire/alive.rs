@@ -22,6 +22,7 @@
 //! # std::io::Result::Ok(()) }).unwrap();
 //! ```
 
+use crate::values::backoff::ExponentialBackoff;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -29,30 +30,32 @@ use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tokio::time::Sleep;
 
-/// How often [`Watch::poll_gone`] looks within its limit.
+/// The number of checks that [`Watch::poll_gone`] makes per timeout period.
 const CHECKS_PER_LIMIT: u32 = 4;
-/// How long the bytes before a reset wait for a receiver that takes none of them.
+/// How long to wait for a stalled receiver to accept pending data before the connection is reset.
 pub(crate) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(10);
-/// The longest time between two looks of [`delivered`].
-const MAX_DELIVERY_PAUSE: Duration = Duration::from_millis(100);
+/// The polling interval of [`delivered`].
+const DELIVERY_BACKOFF: ExponentialBackoff =
+    ExponentialBackoff::new(Duration::from_millis(1), Duration::from_millis(100));
 
 /// Detects a dead TCP peer by measuring how long sent data goes unacknowledged.
+#[doc(alias = "DeadPeerDetector")]
 #[derive(Debug)]
 pub struct Watch {
     limit: Duration,
-    /// The last acknowledgement, or when data was first seen to wait for one, whichever is later.
+    /// The later of the last acknowledgement and the time when unacknowledged data was first observed.
     silent_since: Option<Instant>,
-    /// Bytes acknowledged at the last look.
+    /// Total bytes acknowledged at the previous check.
     acknowledged: u64,
-    /// [`TcpInfo::receive_counter`] at the last look.
+    /// [`TcpInfo::receive_counter`] at the previous check.
     receive_counter: u64,
     timer: Option<Pin<Box<Sleep>>>,
 }
 
-/// What the kernel knows.
+/// The relevant fields of the kernel's `TCP_INFO`.
 #[derive(Clone, Copy, Debug)]
 struct TcpInfo {
-    /// Data, or a probe of a closed window, waits for an acknowledgement.
+    /// Whether data or a zero-window probe is unacknowledged.
     awaits_ack: bool,
     /// Time since the last acknowledgement of any kind.
     last_ack_age: Duration,
@@ -82,6 +85,7 @@ impl Watch {
     ///
     /// # Errors
     /// Returns `TimedOut` if the peer is considered dead.
+    #[doc(alias = "check")]
     pub fn look(&mut self, socket: &TcpStream) -> io::Result<bool> {
         let Some(info) = read_tcp_info(socket) else {
             return Ok(false);
@@ -92,14 +96,14 @@ impl Watch {
     /// Calls [`Self::look`] periodically, and becomes ready when the peer is considered dead.
     /// Registers the waker for the next check.
     pub fn poll_gone(&mut self, socket: &TcpStream, cx: &mut Context<'_>) -> Poll<io::Error> {
-        let pause = self.limit / CHECKS_PER_LIMIT;
+        let interval = self.limit / CHECKS_PER_LIMIT;
         loop {
             let timer = self
                 .timer
-                .get_or_insert_with(|| Box::pin(tokio::time::sleep(pause)));
+                .get_or_insert_with(|| Box::pin(tokio::time::sleep(interval)));
             ready!(timer.as_mut().poll(cx));
-            if let Err(gone) = self.look(socket) {
-                return Poll::Ready(gone);
+            if let Err(error) = self.look(socket) {
+                return Poll::Ready(error);
             }
             self.timer = None;
         }
@@ -130,16 +134,15 @@ impl Watch {
     }
 }
 
-/// Waits until the other side has received all that was written, because a reset discards the rest. It gives up if the
-/// other side takes nothing for ten seconds. Systems other than Linux do not wait.
+/// Waits until the peer has acknowledged all written data, which a reset would otherwise discard. Gives up after ten seconds without progress. Returns immediately on systems other than Linux.
 pub async fn delivered(socket: &TcpStream) {
-    // The kernel has no event for it.
-    let mut pause = Duration::from_millis(1);
+    // Poll, because the kernel provides no readiness event for this.
+    let mut interval = DELIVERY_BACKOFF.initial();
     let mut last_progress = Instant::now();
     let mut watch = Watch::new(DELIVERY_TIMEOUT);
     while has_undelivered_bytes(socket) && last_progress.elapsed() < DELIVERY_TIMEOUT {
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(MAX_DELIVERY_PAUSE);
+        tokio::time::sleep(interval).await;
+        interval = DELIVERY_BACKOFF.after(interval);
         if watch.look(socket).unwrap_or(false) {
             last_progress = Instant::now();
         }
@@ -149,7 +152,7 @@ pub async fn delivered(socket: &TcpStream) {
 #[cfg(target_os = "linux")]
 fn has_undelivered_bytes(socket: &TcpStream) -> bool {
     const TCP_CLOSE: u8 = 7;
-    ask_kernel(socket).is_some_and(|info| {
+    getsockopt_tcp_info(socket).is_some_and(|info| {
         info.tcpi_state != TCP_CLOSE && (info.tcpi_unacked > 0 || info.tcpi_notsent_bytes > 0)
     })
 }
@@ -161,7 +164,7 @@ fn has_undelivered_bytes(_: &TcpStream) -> bool {
 
 #[cfg(target_os = "linux")]
 #[allow(unsafe_code)]
-fn ask_kernel(socket: &TcpStream) -> Option<libc::tcp_info> {
+fn getsockopt_tcp_info(socket: &TcpStream) -> Option<libc::tcp_info> {
     use std::mem::{MaybeUninit, size_of};
     use std::os::fd::AsRawFd;
 
@@ -180,13 +183,13 @@ fn ask_kernel(socket: &TcpStream) -> Option<libc::tcp_info> {
     if result != 0 {
         return None;
     }
-    // SAFETY: it consists of whole numbers, for which zeros are valid too.
+    // SAFETY: `tcp_info` contains only integers, so any fields that the kernel left zeroed are valid.
     Some(unsafe { info.assume_init() })
 }
 
 #[cfg(target_os = "linux")]
 fn read_tcp_info(socket: &TcpStream) -> Option<TcpInfo> {
-    let info = ask_kernel(socket)?;
+    let info = getsockopt_tcp_info(socket)?;
     let without_data = info.tcpi_segs_in.wrapping_sub(info.tcpi_data_segs_in);
     Some(TcpInfo {
         awaits_ack: info.tcpi_unacked > 0 || info.tcpi_probes > 0,
@@ -220,7 +223,7 @@ mod tests {
     fn only_silence_after_data_was_sent_counts() {
         let begin = Instant::now() + 1000 * SECOND;
         let mut watch = Watch::new(10 * SECOND);
-        // Sent a moment ago, after a pause of 100 s.
+        // Data was just sent after 100 s of inactivity.
         assert!(!watch.update(begin, sent(true, 100, 0)).unwrap());
         assert!(
             !watch
@@ -228,11 +231,11 @@ mod tests {
                 .unwrap()
         );
         // Acknowledged 1 s ago, and more was sent since.
-        let seen = watch.update(begin + 12 * SECOND, sent(true, 1, 5));
-        assert!(seen.unwrap());
+        let result = watch.update(begin + 12 * SECOND, sent(true, 1, 5));
+        assert!(result.unwrap());
         assert!(!watch.update(begin + 20 * SECOND, sent(true, 9, 5)).unwrap());
-        let gone = watch.update(begin + 21 * SECOND, sent(true, 10, 5));
-        assert_eq!(gone.unwrap_err().kind(), io::ErrorKind::TimedOut);
+        let error = watch.update(begin + 21 * SECOND, sent(true, 10, 5));
+        assert_eq!(error.unwrap_err().kind(), io::ErrorKind::TimedOut);
     }
 
     #[test]
@@ -254,8 +257,8 @@ mod tests {
         let begin = Instant::now() + 1000 * SECOND;
         let mut watch = Watch::new(10 * SECOND);
         for second in [0, 5, 50, 500] {
-            let seen = watch.update(begin + second * SECOND, sent(false, second, 0));
-            assert!(!seen.unwrap());
+            let result = watch.update(begin + second * SECOND, sent(false, second, 0));
+            assert!(!result.unwrap());
         }
     }
 
@@ -268,20 +271,20 @@ mod tests {
             .await
             .expect("a free port");
         let at = listener.local_addr().expect("just bound");
-        let mut near = TcpStream::connect(at).await.expect("a connection");
-        let _far = listener.accept().await.expect("a connection");
-        // Until neither side has room for more.
-        let much = vec![0; 64 * 1024 * 1024];
-        let full = tokio::time::timeout(300 * SECOND / 1000, near.write_all(&much)).await;
+        let mut client = TcpStream::connect(at).await.expect("a connection");
+        let _server = listener.accept().await.expect("a connection");
+        // Write until both socket buffers are full.
+        let payload = vec![0; 64 * 1024 * 1024];
+        let full = tokio::time::timeout(300 * SECOND / 1000, client.write_all(&payload)).await;
         assert!(full.is_err());
         // The last data, or a probe of the closed window, may not be acknowledged yet.
         let begun = Instant::now();
         loop {
-            let seen = read_tcp_info(&near).expect("Linux knows");
-            if seen.acknowledged > 0 && !seen.awaits_ack {
+            let result = read_tcp_info(&client).expect("Linux supports TCP_INFO");
+            if result.acknowledged > 0 && !result.awaits_ack {
                 break;
             }
-            assert!(begun.elapsed() < 50 * SECOND, "{seen:?}");
+            assert!(begun.elapsed() < 50 * SECOND, "{result:?}");
             tokio::time::sleep(SECOND / 200).await;
         }
     }

@@ -1,7 +1,6 @@
-//! Reads and writes the bytes of HTTP/1.1 connections, on both sides of the gateway.
+//! Read buffer pooling and header serialization for HTTP/1.1, shared by the listeners and the upstream client.
 //!
-//! Reads go into buffers of the thread. A connection has no buffer of its own, so a silent one takes little memory, and
-//! the few buffers in use stay in the processor's cache.
+//! Reads use thread-local buffers. Connections own no buffers, so idle ones use little memory, and the few buffers in use stay in the CPU cache.
 
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
@@ -19,14 +18,14 @@ thread_local! {
     static FREE: RefCell<[Vec<Box<[u8]>>; 2]> = const { RefCell::new([Vec::new(), Vec::new()]) };
     /// The limit that [`with_read_limit`] has set.
     static READ_LIMIT: Cell<usize> = const { Cell::new(usize::MAX) };
-    /// Each [`LentBuffer`] of this thread holds a reference, because another thread may drop the buffer.
+    /// Counts this thread's outstanding [`LentBuffer`]s. It is an `Arc` because another thread may drop a buffer.
     static LOANS: Arc<()> = Arc::default();
 }
 
 /// The maximum size of one read.
 #[derive(Clone, Copy, Debug)]
 pub enum ReadSize {
-    /// For the start of a request, which is rarely more than the first flight of TCP.
+    /// For the start of a request, which rarely exceeds TCP's initial congestion window.
     Small,
     /// For bodies and responses.
     Large,
@@ -121,7 +120,7 @@ pub fn parse_length(digits: &[u8]) -> Option<u64> {
     Some(length)
 }
 
-/// A buffer that a message holds.
+/// A pooled buffer that backs a `Bytes` value.
 struct LentBuffer {
     buffer: PooledBuffer,
     _loan: Arc<()>,
@@ -133,7 +132,7 @@ impl AsRef<[u8]> for LentBuffer {
     }
 }
 
-/// A buffer that returns to [`FREE`].
+/// A buffer that returns to [`FREE`] when dropped.
 struct PooledBuffer {
     bytes: Box<[u8]>,
     size: ReadSize,
@@ -150,7 +149,7 @@ impl Drop for PooledBuffer {
     #[inline]
     fn drop(&mut self) {
         let bytes = std::mem::take(&mut self.bytes);
-        // The thread-local storage of an ending thread is already gone.
+        // Use `try_with` because the pool may already be destroyed during thread exit.
         let _ = FREE.try_with(|free| {
             let free = &mut free.borrow_mut()[self.size as usize];
             if free.len() < MAX_FREE_BUFFERS {

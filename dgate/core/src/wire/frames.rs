@@ -1,8 +1,6 @@
-//! Hides harmless empty DATA frames from h2, on both sides of the gateway.
+//! Works around the h2 crate's limit on empty DATA frames, for both client and upstream connections.
 //!
-//! RFC 9113 allows such frames, and some programs send one with each message. h2 closes a connection at the 101st in
-//! its whole life, with the requests of all users, and has no setting for that. [`TolerantStream`] gives them an unknown
-//! frame type, which h2 ignores. It does so only for a share of the traffic, so h2 still sees a flood and ends it.
+//! RFC 9113 allows such frames, and some peers send one with each message. h2 closes a connection at its 101st empty frame, failing all requests on it, and the limit is not configurable. [`TolerantStream`] rewrites these frames to an unknown type, which h2 ignores. The rewriting is rate limited, so h2 still detects and stops a flood.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -11,10 +9,9 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
-/// How long h2 ignores the frames of a stream that the gateway has reset. They were sent before the reset arrived, and
-/// later ones count as errors of the connection. h2's own second is too short for a slow line with full buffers.
+/// How long h2 ignores in-flight frames for a stream that the gateway has reset. Later frames count as connection errors. h2's default of one second is too short for a slow link with full buffers.
 pub const RESET_MEMORY: Duration = Duration::from_secs(10);
-/// The number of such streams, at some hundred bytes each. h2's own 50 are fewer than one client can cancel at once.
+/// The number of reset streams that h2 remembers, at a few hundred bytes each. One client can cancel more than h2's default of 50 simultaneously.
 pub const RESET_STREAMS: usize = 4096;
 
 /// The length of the preface that a client sends before its first frame.
@@ -23,17 +20,17 @@ const PREFACE_LENGTH: usize = 24;
 const HEADER_LENGTH: usize = 9;
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
-/// A frame type that nobody has registered.
+/// An unassigned frame type.
 const UNKNOWN: u8 = 0xff;
 const END_STREAM: u8 = 1;
-/// Number of empty frames that each head and each frame with data allows.
+/// The number of empty frames allowed per non-empty HEADERS or DATA frame.
 const CREDIT_PER_FRAME: u16 = 2;
 /// Number of empty frames that are allowed each second without other traffic, for heartbeats.
 const CREDIT_PER_SECOND: u16 = 100;
-/// Maximum number of empty frames that a peer can save up.
+/// The maximum credit that a peer can accumulate.
 const MAX_CREDIT: u16 = 1000;
 
-/// The stream below an HTTP/2 connection.
+/// An HTTP/2 transport that hides a limited number of empty DATA frames from h2.
 #[derive(Debug)]
 pub struct TolerantStream<S> {
     stream: S,
@@ -41,21 +38,21 @@ pub struct TolerantStream<S> {
 }
 
 impl<S> TolerantStream<S> {
-    /// A stream from a client, before its preface.
+    /// Wraps a connection from a client. The connection preface must not have been read yet.
     pub fn from_client(stream: S) -> Self {
         let mut tolerant = Self::to_server(stream);
         tolerant.frames.skip = PREFACE_LENGTH;
         tolerant
     }
 
-    /// A new stream to a server.
+    /// Wraps a new connection to a server.
     pub fn to_server(stream: S) -> Self {
         let frames = FrameScanner::default();
         Self { stream, frames }
     }
 }
 
-/// The position within the received frames.
+/// Tracks frame boundaries in the received bytes.
 #[derive(Debug, Default)]
 struct FrameScanner {
     header: [u8; HEADER_LENGTH],
@@ -85,7 +82,7 @@ impl FrameScanner {
             self.filled += taken;
             let [high, middle, low, kind, flags, ..] = self.header;
             let length = u32::from_be_bytes([0, high, middle, low]) as usize;
-            // If a read ends between the type and the flags, h2 gets the frame. That is rare enough for its limit.
+            // A frame split between its type and flags is not rewritten. That is rare enough to stay within h2's limit.
             let has_type_and_flags = filled_before <= 3 && self.filled > 4;
             if has_type_and_flags
                 && length == 0
@@ -106,7 +103,7 @@ impl FrameScanner {
         }
     }
 
-    /// Whether one more empty frame is harmless.
+    /// Consumes the credit for one empty frame. Returns false if none is left.
     fn take_credit(&mut self) -> bool {
         if self.credit == 0 {
             let now = Instant::now();

@@ -1,4 +1,4 @@
-//! Turns the header lines that `httparse` has found into names and values, on both sides of the gateway.
+//! Converts `httparse` headers to `http` names and values, for both the listeners and the upstream client.
 //!
 //! The values are not validated a second time. A value can outlive its message, for example in the HPACK table of an idle
 //! HTTP/2 connection, and a slice keeps its whole allocation alive. Values therefore share only small allocations.
@@ -11,18 +11,18 @@ use std::borrow::Cow;
 /// The largest allocation that header values share. An HPACK table can contain values from about 100 messages.
 const MAX_SHARED_BYTES: usize = 512;
 
-/// The text of a head that `httparse` has accepted.
+/// The raw bytes of a message head that `httparse` has validated.
 pub struct HeadText<'a> {
-    /// What `httparse` has read. Its results point into this.
+    /// The parser's input, into which its results point.
     parsed: &'a [u8],
-    /// Begins with the same bytes. `None` for a large head, whose parts are copied individually.
+    /// A shareable buffer that starts with `parsed`. `None` for a large head, whose parts are copied individually.
     shared: Option<Cow<'a, Bytes>>,
     /// Whether the values are known to be valid ASCII.
     has_plain_values: bool,
 }
 
 impl<'a> HeadText<'a> {
-    /// The head in the first `length` bytes of `input`.
+    /// Wraps the head in the first `length` bytes of `input`.
     #[inline]
     pub fn new(input: &'a Bytes, length: usize) -> Self {
         let parsed = &input[..length];
@@ -59,10 +59,10 @@ impl<'a> HeadText<'a> {
         shared.slice(start..start + part.len())
     }
 
-    /// The value of one of its lines.
+    /// Converts the value of a header line in this head.
     ///
     /// # Errors
-    /// The line is folded.
+    /// Fails if the value uses obsolete line folding.
     #[inline]
     #[allow(unsafe_code)]
     pub fn value(&self, line: &httparse::Header<'_>) -> Result<HeaderValue, InvalidHeaderValue> {
@@ -75,7 +75,7 @@ impl<'a> HeadText<'a> {
     }
 }
 
-/// Like `<[u8]>::is_ascii`, which checks the last bytes one by one, and so takes five times as long for a usual head.
+/// A faster `<[u8]>::is_ascii`. The standard version checks trailing bytes one by one, which takes five times as long for a typical head.
 #[inline]
 fn is_ascii(text: &[u8]) -> bool {
     let Some(last) = text.last_chunk::<16>() else {
@@ -88,8 +88,7 @@ fn is_ascii(text: &[u8]) -> bool {
     seen & u128::from_ne_bytes([0x80; 16]) == 0
 }
 
-/// The name of a line. `http` would convert it to lower case and look it up byte by byte, so the usual spellings of
-/// frequent names are compared first.
+/// Parses a header name. Common names take a fast path that avoids `http`'s bytewise lowercasing and lookup.
 ///
 /// # Errors
 /// The name has an invalid character, or is empty or too long.
@@ -160,14 +159,14 @@ mod tests {
     }
 
     #[test]
-    fn a_byte_outside_ascii_is_found_at_any_place() {
+    fn detects_a_non_ascii_byte_at_any_index() {
         for length in 0..70 {
             let plain = vec![0x7f; length];
             assert!(is_ascii(&plain));
-            for place in 0..length {
+            for index in 0..length {
                 let mut text = plain.clone();
-                text[place] = 0x80;
-                assert!(!is_ascii(&text), "{place} of {length}");
+                text[index] = 0x80;
+                assert!(!is_ascii(&text), "{index} of {length}");
             }
         }
     }
@@ -176,9 +175,9 @@ mod tests {
     fn frequent_names_are_what_http_parses() {
         let names = "Accept Accept-Encoding Accept-Language Authorization Cache-Control Connection Content-Length \
                      Content-Type Cookie Date ETag Host Last-Modified Referer Server User-Agent Vary X-Other";
-        for usual in names.split(' ') {
-            let lower = usual.to_lowercase();
-            for spelling in [usual, &lower, &usual.to_uppercase()] {
+        for canonical in names.split(' ') {
+            let lower = canonical.to_lowercase();
+            for spelling in [canonical, &lower, &canonical.to_uppercase()] {
                 assert_eq!(name(spelling).unwrap().as_str(), lower);
             }
         }

@@ -138,7 +138,7 @@ struct Block {
 
 impl Block {
     fn read<T: PemObject>(&self, label: &str) -> Result<T, PemError> {
-        // On one line, because line breaks and indentation have no meaning.
+        // Remove all whitespace, because line breaks and indentation are insignificant.
         let body: String = self.body.split_ascii_whitespace().collect();
         let text = format!("-----BEGIN {label}-----\n{body}\n-----END {label}-----\n");
         T::from_pem_slice(text.as_bytes()).map_err(|_| PemError::Damaged(self.label.clone()))
@@ -158,7 +158,7 @@ fn blocks(text: &[u8]) -> Result<Vec<Block>, PemError> {
                     .iter()
                     .all(|b| matches!(b, b' ' | b'A'..=b'Z' | b'0'..=b'9'))
         };
-        // Other text may be part of a key, so the message does not repeat it.
+        // An invalid label could contain key material, so the error omits it.
         let Some((label, after)) = after_begin.split_once(DASHES).filter(has_valid_label) else {
             return Err(PemError::NoEnd("…".to_owned()));
         };
@@ -175,7 +175,7 @@ fn blocks(text: &[u8]) -> Result<Vec<Block>, PemError> {
     Ok(blocks)
 }
 
-/// The text of a file. Windows PowerShell writes UTF-16.
+/// Decodes UTF-8, or UTF-16 with a byte order mark, which Windows PowerShell writes.
 fn decoded(text: &[u8]) -> String {
     let unit: fn([u8; 2]) -> u16 = match text {
         [0xff, 0xfe, ..] => u16::from_le_bytes,

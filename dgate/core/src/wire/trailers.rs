@@ -1,7 +1,6 @@
-//! Removes the fields of a connection from trailers (RFC 9110 §7.6.1).
+//! Removes hop-by-hop fields from trailers (RFC 9110 §7.6.1).
 //!
-//! They make a message of HTTP/2 or HTTP/3 malformed. The listeners clean the trailers of every response when they send
-//! it. The gateway cleans the trailers of a request when they arrive.
+//! Such fields make an HTTP/2 or HTTP/3 message malformed. Request trailers are cleaned on arrival, and response trailers when a listener sends them.
 
 use http::header::{CONNECTION, CONTENT_LENGTH, TE, TRANSFER_ENCODING, UPGRADE};
 use http::{HeaderMap, HeaderName};
@@ -19,7 +18,7 @@ pub static CONNECTION_FIELDS: [HeaderName; 6] = [
     TE,
 ];
 
-/// The names in the `Connection` lines of headers or trailers, except those of [`CONNECTION_FIELDS`] and `close`.
+/// Returns the field names listed in `Connection`, excluding [`CONNECTION_FIELDS`] and `close`.
 pub fn listed_in_connection(fields: &HeaderMap) -> Vec<HeaderName> {
     let lines = fields.get_all(CONNECTION).iter();
     let options = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
@@ -54,7 +53,7 @@ pub struct CleanTrailers<B> {
 }
 
 impl<B> CleanTrailers<B> {
-    /// `listed` has the names in `Connection` of the head.
+    /// Wraps `body`. `listed` contains the field names from the message's `Connection` header.
     pub fn new(body: B, listed: Vec<HeaderName>) -> Self {
         Self {
             body,

@@ -1,6 +1,6 @@
-//! A clock that follows a jump of the system clock only after a while, and that a cluster can correct.
+//! A wall clock that ignores system clock jumps until they have persisted for `SETTLE_TIME`, and that a cluster can correct.
 //!
-//! All numbers in this file are nanoseconds.
+//! Integer times in this file are in nanoseconds.
 
 use parking_lot::Mutex;
 use rustix::time::{ClockId, clock_gettime};
@@ -15,16 +15,15 @@ pub const SETTLE_TIME: Duration = Duration::from_secs(10 * 60);
 
 const SECOND: i64 = 1_000_000_000;
 
-/// A smaller step of the system clock, such as a leap second, is followed at once.
+/// The smallest step that counts as a jump. Smaller steps, such as leap seconds, are adopted immediately.
 const MIN_JUMP: u64 = 2 * SECOND as u64;
 
-/// Smaller differences come from reading two clocks one after the other.
+/// Differences up to this size are noise from reading the two clocks sequentially.
 const MAX_NOISE: u64 = SECOND as u64 / 10;
 
 static CLOCK: LazyLock<SteadyClock> = LazyLock::new(|| SteadyClock::new(Reading::now()));
 
-/// The boot time of this machine according to the majority. A difference to [`CLOCK`] would be outdated when that follows
-/// a jump.
+/// This machine's boot time according to the cluster majority. An offset from [`CLOCK`] would become stale when that clock adopts a jump.
 static CLUSTER_BOOT_TIME: AtomicI64 = AtomicI64::new(NO_CLUSTER);
 
 const NO_CLUSTER: i64 = i64::MIN;
@@ -35,7 +34,7 @@ pub fn now() -> SystemTime {
     to_system_time(corrected(Reading::now()))
 }
 
-/// The time without the correction, which a node reports to the others.
+/// Returns the time without the cluster's correction. Nodes report this value to each other.
 pub fn uncorrected() -> SystemTime {
     to_system_time(CLOCK.time_at(Reading::now()))
 }
@@ -50,7 +49,7 @@ pub fn correct(millis_ahead: impl FnOnce(SystemTime) -> i64) {
     CLUSTER_BOOT_TIME.store(majority - reading.uptime, Relaxed);
 }
 
-/// Returns to the uncorrected time, when the process has left its cluster.
+/// Removes the correction. Called when the process leaves its cluster.
 pub fn end_correction() {
     CLUSTER_BOOT_TIME.store(NO_CLUSTER, Relaxed);
 }
@@ -81,18 +80,18 @@ fn to_system_time(time: i64) -> SystemTime {
     UNIX_EPOCH + Duration::from_nanos(u64::try_from(time).unwrap_or(0))
 }
 
-/// Both clocks of the machine at one moment.
+/// A sample of the system clock and the monotonic clock.
 #[derive(Clone, Copy)]
 struct Reading {
-    /// Since 1970.
+    /// The time since the Unix epoch.
     system: i64,
-    /// Since the machine has started. Nobody can set it.
+    /// The monotonic time since boot.
     uptime: i64,
 }
 
 impl Reading {
     fn now() -> Self {
-        // Unlike `Instant`, these clocks count the time in which a machine sleeps, so waking up does not look like a jump.
+        // Unlike `Instant`, these clocks advance during suspend, so resuming does not look like a jump.
         #[cfg(target_os = "linux")]
         let uptime = clock_gettime(ClockId::Boottime);
         #[cfg(not(target_os = "linux"))]
@@ -106,7 +105,7 @@ impl Reading {
         }
     }
 
-    /// When the machine has started, according to the system clock. It changes only if that clock is set.
+    /// Returns the boot time according to the system clock. It changes only when that clock is set.
     fn boot_time(self) -> i64 {
         self.system - self.uptime
     }
@@ -116,14 +115,14 @@ impl Reading {
     }
 }
 
-/// The system clock without its brief jumps.
+/// The system clock with transient jumps filtered out.
 struct SteadyClock {
     start: Reading,
     /// The boot time that the gateway trusts.
     boot_time: AtomicI64,
     /// The first reading after a jump that is not trusted yet.
     jump: Mutex<Option<Reading>>,
-    /// The uptime at which the system clock last had the trusted time, give or take a second.
+    /// The uptime at which the system clock last matched the trusted time, accurate to about a second.
     agreed_at: AtomicI64,
 }
 
@@ -140,7 +139,7 @@ impl SteadyClock {
     fn time_at(&self, reading: Reading) -> i64 {
         let trusted = self.boot_time.load(Relaxed);
         let step = reading.boot_time().abs_diff(trusted);
-        if step >= MIN_JUMP && !self.may_correct_start(reading) && !self.has_settled(reading) {
+        if step >= MIN_JUMP && !self.is_startup_correction(reading) && !self.has_settled(reading) {
             return trusted.saturating_add(reading.uptime);
         }
         // Writes are rare, so that the workers do not compete for a cache line.
@@ -153,13 +152,13 @@ impl SteadyClock {
         reading.system
     }
 
-    /// The time at the start may have been the wrong one. An earlier time expires nothing, so it is followed at once.
-    fn may_correct_start(&self, reading: Reading) -> bool {
+    /// Returns whether this is a backward correction shortly after startup. The startup time may have been wrong, and an earlier time expires nothing, so such a jump is adopted immediately.
+    fn is_startup_correction(&self, reading: Reading) -> bool {
         let latest = self.start.boot_time().saturating_add_unsigned(MIN_JUMP);
         !reading.has_settled_since(self.start) && reading.boot_time() < latest
     }
 
-    /// Notes a jump, and returns whether the system clock has kept its new time for long enough.
+    /// Records a jump and returns whether it has persisted for `SETTLE_TIME`.
     fn has_settled(&self, reading: Reading) -> bool {
         let Some(mut jump) = self.jump.try_lock() else {
             return false;
@@ -187,7 +186,7 @@ mod tests {
 
     const HOUR: i64 = 3600;
 
-    /// Each step has the seconds since the start, the shift of the system clock, and that of the gateway's time.
+    /// Each step is `[seconds since startup, system clock offset, expected gateway clock offset]`.
     #[track_caller]
     fn check(name: &str, steps: &[[i64; 3]]) {
         let true_time = |seconds: i64| (1_800_000_000 + seconds) * SECOND;
@@ -216,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn the_clock_follows_small_steps_and_lasting_jumps() {
+    fn adopts_small_steps_and_persistent_jumps() {
         check("a leap second", &[[700, -1, -1], [701, -1, -1]]);
         check("drift", &[[700, 1, 1], [800, 2, 2], [900, 3, 3]]);
         check(
@@ -228,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn the_clock_goes_back_at_once_after_the_start() {
+    fn adopts_backward_jumps_immediately_after_startup() {
         check("a wrong start", &[[30, -HOUR, -HOUR], [700, -HOUR, -HOUR]]);
         check("a right start", &[[30, -HOUR, -HOUR], [60, 0, 0]]);
     }

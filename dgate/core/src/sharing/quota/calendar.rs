@@ -1,4 +1,4 @@
-//! The calendar periods of quotas, in UTC. Times are in seconds since 1970.
+//! UTC calendar periods for quotas. Times are Unix timestamps in seconds.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -88,7 +88,7 @@ impl CalendarPeriod {
         (period.name() == name).then_some(period)
     }
 
-    /// The month or the day, as in [`Self::from_name`].
+    /// Formats the month or day in the form that [`Self::from_name`] parses.
     pub fn name(self) -> String {
         let (year, month, day) = date(self.start).to_calendar_date();
         let month = u8::from(month);
@@ -104,7 +104,7 @@ impl CalendarPeriod {
         self.unit >= Period::Day
     }
 
-    /// Whether nothing can be charged to this period any more.
+    /// Returns whether the period and its grace time have ended, so that it accepts no more charges.
     pub fn is_closed(self, now: u64) -> bool {
         now >= self.end.saturating_add(GRACE)
     }
@@ -126,7 +126,7 @@ fn date(time: u64) -> Date {
     time.unwrap_or(OffsetDateTime::UNIX_EPOCH).date()
 }
 
-/// The gateway's clock, as the time since 1970.
+/// Returns the gateway clock's time since the Unix epoch.
 pub(super) fn clock() -> Duration {
     crate::clock::now()
         .duration_since(UNIX_EPOCH)
@@ -138,12 +138,12 @@ pub(super) fn clock() -> Duration {
 pub struct Calendar(AtomicU64);
 
 impl Calendar {
-    /// The latest time that the gateway's clock has shown.
+    /// Returns the latest time observed so far.
     pub fn now(&self) -> u64 {
         self.advance(clock().as_secs())
     }
 
-    /// Continues in a stored period after a restart with an earlier clock. A period that is more than a day ahead was
+    /// Advances to a stored period if the clock has moved backward across a restart. A period that is more than a day ahead was
     /// written with a wrong clock, and following it would keep quotas from resetting.
     pub fn resume(&self, stored: CalendarPeriod) {
         if stored.start <= clock().as_secs() + DAY {

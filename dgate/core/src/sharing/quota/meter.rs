@@ -1,4 +1,4 @@
-//! [`Meter`]: the counters behind calendar quotas. They are in the gateway's table, or in Redis.
+//! [`Meter`], which counts usage for calendar quotas in the gateway's own table or in Redis.
 
 use super::calendar::{Calendar, CalendarPeriod, Period, clock};
 use super::table::AccountTable;
@@ -14,7 +14,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 thread_local! {
-    /// Each request needs its period three times, and finding the bounds of a month takes about 100 instructions.
+    /// Caches the current period, because each request needs it three times and computing a month's bounds takes about 100 instructions.
     static LAST_PERIOD: Cell<Option<CalendarPeriod>> = const { Cell::new(None) };
 }
 
@@ -142,7 +142,7 @@ impl fmt::Debug for Meter {
 
 /// The accounts in Redis.
 pub trait RemoteAccounts: Accounts {
-    /// See [`Meter::refresh`]. `earlier` contains what was used before the gateway had `counters`.
+    /// See [`Meter::refresh`]. `earlier` contains the usage recorded locally before `counters` was configured.
     fn refresh(
         &self,
         period: CalendarPeriod,
@@ -157,11 +157,11 @@ pub trait RemoteAccounts: Accounts {
         partition: usize,
         stored: &[UsageRow],
     ) -> BoxFuture<Result<Vec<UsageRow>, BoxError>>;
-    /// Why the server counts usage but does not record it for the report.
+    /// Returns the error, if any, that keeps Redis from recording usage for the report although it still counts it.
     fn report_failure(&self) -> Option<String>;
     /// The server's `maxmemory-policy`, if it evicts keys.
     fn eviction_policy(&self) -> Option<String>;
-    /// What is known about data loss on the server.
+    /// Returns any indications that the Redis server has lost data.
     fn durability(&self) -> Durability;
 }
 
@@ -183,7 +183,7 @@ pub struct Metering {
     pub calendar: Calendar,
     /// The accounts that are not in Redis.
     pub table: AccountTable,
-    /// Set if the gateway has `counters`.
+    /// The Redis backend, if `counters` is configured.
     pub remote: OnceLock<Box<dyn RemoteAccounts>>,
     /// The id of this node, in a cluster.
     pub node: OnceLock<u64>,

@@ -2,7 +2,7 @@
 //! tokens from it in batches. A [`Meter`] counts usage per calendar period.
 //!
 //! ```
-//! // Without a cluster, the plugin counts by itself.
+//! // Without a cluster, the plugin counts locally.
 //! assert!(dgate_core::quota::Quota::default().source().is_none());
 //! ```
 
@@ -164,7 +164,7 @@ impl Quota {
         }
     }
 
-    /// Sets the store for all clones, before the first plugin is created.
+    /// Sets the store for all clones. Must be called before the first plugin is created. Used by `dgate-program`.
     #[doc(hidden)]
     pub fn set_store(&self, store: impl Store) {
         let _ = self.0.store.set(Box::new(store));
@@ -184,7 +184,7 @@ impl Quota {
         Meter::new(self.metering().clone(), period, is_shared)
     }
 
-    /// The state behind all meters.
+    /// Returns the state shared by all meters. Used by `dgate-admin`, `dgate-control` and `dgate-program`.
     #[doc(hidden)]
     pub fn metering(&self) -> &Arc<Metering> {
         self.0.metering.get_or_init(Arc::default)

@@ -1,4 +1,4 @@
-//! The accounts of the current calendar periods, in memory.
+//! The in-memory table of quota accounts for the current calendar periods.
 //!
 //! An account is a grow-only counter with one total per writer, which is a gateway with its
 //! storage. Merging keeps the higher total of each writer, so stored rows can arrive twice, late or
@@ -14,9 +14,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 const MAX_CLIENTS: usize = 114_688 / PARTITIONS;
 
 struct Account {
-    /// What other processes have stored, including earlier processes of this writer.
+    /// The totals persisted by other processes, including this writer's earlier processes.
     stored: Vec<WriterTotal>,
-    /// What this process has charged.
+    /// The usage charged by this process.
     own: f64,
     limit: f64,
     at: u64,
@@ -55,14 +55,14 @@ impl Account {
 struct PeriodAccounts {
     accounts: HashMap<u128, Account>,
     clients: usize,
-    /// How much this period adds to [`AccountTable::pinned`].
+    /// This period's contribution to [`AccountTable::pinned`], the number of accounts that cannot be evicted.
     pinned: usize,
     /// The keys of the accounts with `is_changed`.
     changed: Vec<u128>,
 }
 
 impl PeriodAccounts {
-    fn open(
+    fn get_or_create(
         &mut self,
         key: u128,
         owner: &dyn Fn() -> AccountOwner,
@@ -133,28 +133,28 @@ impl Accounts for AccountTable {
         let partition = self.partitions[key_partition(key)].lock();
         let account = partition
             .get(&period)
-            .and_then(|all| all.accounts.get(&key));
+            .and_then(|period_accounts| period_accounts.accounts.get(&key));
         account.map_or(0.0, Account::used)
     }
 
     fn add(&self, period: CalendarPeriod, charge: UsageCharge<'_>) {
         let mut partition = self.partitions[key_partition(charge.key)].lock();
         if !self.has_writer.load(SeqCst) {
-            partition.retain(|period, all| {
+            partition.retain(|period, period_accounts| {
                 let is_closed = period.is_closed(charge.at / 1000);
                 if is_closed {
-                    self.pinned.fetch_sub(all.pinned, SeqCst);
+                    self.pinned.fetch_sub(period_accounts.pinned, SeqCst);
                 }
                 !is_closed
             });
         }
-        let all = partition.entry(period).or_default();
-        let account = all.open(charge.key, charge.owner, &self.pinned);
+        let period_accounts = partition.entry(period).or_default();
+        let account = period_accounts.get_or_create(charge.key, charge.owner, &self.pinned);
         account.own += charge.amount;
         account.limit = charge.limit;
         account.at = account.at.max(charge.at);
         if !std::mem::replace(&mut account.is_changed, true) {
-            all.changed.push(charge.key);
+            period_accounts.changed.push(charge.key);
         }
     }
 
@@ -172,20 +172,23 @@ impl AccountTable {
     ) -> bool {
         self.partitions.iter().any(|partition| {
             let partition = partition.lock();
-            partition
-                .get(&period)
-                .is_some_and(|all| all.accounts.values().any(|account| matches(&account.owner)))
+            partition.get(&period).is_some_and(|period_accounts| {
+                period_accounts
+                    .accounts
+                    .values()
+                    .any(|account| matches(&account.owner))
+            })
         })
     }
 }
 
-/// For the thread that stores the table.
+/// Methods for the background thread that persists the table.
 impl AccountTable {
     /// Merges a row that another process of `writer` has stored.
     pub fn merge(&self, period: CalendarPeriod, row: &UsageRow, writer: u64, own_writer: u64) {
         let mut partition = self.partitions[key_partition(row.key)].lock();
-        let all = partition.entry(period).or_default();
-        let account = all.open(row.key, &|| row.owner.clone(), &self.pinned);
+        let period_accounts = partition.entry(period).or_default();
+        let account = period_accounts.get_or_create(row.key, &|| row.owner.clone(), &self.pinned);
         if row.at > account.at {
             account.at = row.at;
             account.limit = row.limit;
@@ -202,7 +205,7 @@ impl AccountTable {
         // A cluster can deliver the last rows of an earlier process after this process has saved.
         if writer == own_writer && account.own > 0.0 && !account.is_changed {
             account.is_changed = true;
-            all.changed.push(row.key);
+            period_accounts.changed.push(row.key);
         }
     }
 
@@ -215,10 +218,10 @@ impl AccountTable {
     ) -> Vec<(CalendarPeriod, Vec<UsageRow>)> {
         let mut partition = self.partitions[partition].lock();
         let mut changes = Vec::new();
-        for (period, all) in partition.iter_mut() {
+        for (period, period_accounts) in partition.iter_mut() {
             let mut rows = Vec::new();
-            for key in std::mem::take(&mut all.changed) {
-                if let Some(account) = all.accounts.get_mut(&key) {
+            for key in std::mem::take(&mut period_accounts.changed) {
+                if let Some(account) = period_accounts.accounts.get_mut(&key) {
                     account.is_changed = false;
                     rows.push(account.row(key, own_writer));
                 }
@@ -239,7 +242,11 @@ impl AccountTable {
     /// Whether a shutdown should wait for the writer.
     pub fn has_unsaved_changes(&self) -> bool {
         for partition in &self.partitions {
-            if partition.lock().values().any(|all| !all.changed.is_empty()) {
+            if partition
+                .lock()
+                .values()
+                .any(|period_accounts| !period_accounts.changed.is_empty())
+            {
                 return true;
             }
         }
@@ -249,7 +256,9 @@ impl AccountTable {
     /// The number of accounts in one partition of a period.
     pub fn size(&self, period: CalendarPeriod, partition: usize) -> usize {
         let partition = self.partitions[partition].lock();
-        partition.get(&period).map_or(0, |all| all.accounts.len())
+        partition
+            .get(&period)
+            .map_or(0, |period_accounts| period_accounts.accounts.len())
     }
 
     /// All of this writer's totals in one partition of a period.
@@ -263,23 +272,23 @@ impl AccountTable {
         let accounts = partition
             .get(&period)
             .into_iter()
-            .flat_map(|all| &all.accounts);
+            .flat_map(|period_accounts| &period_accounts.accounts);
         let rows = accounts.map(|(key, account)| account.row(*key, own_writer));
         rows.filter(|row| row.used > 0.0).collect()
     }
 
-    /// Drops closed periods. Totals that the usage report still lacks stay until they expire, but no longer count towards
+    /// Drops closed periods. Totals not yet saved for the usage report stay until they expire, but no longer count towards
     /// the account limit.
     pub fn drop_closed(&self, now: u64) {
         self.has_writer.store(true, SeqCst);
         for partition in &self.partitions {
-            partition.lock().retain(|period, all| {
+            partition.lock().retain(|period, period_accounts| {
                 if !period.is_closed(now) {
                     return true;
                 }
                 self.pinned
-                    .fetch_sub(std::mem::take(&mut all.pinned), SeqCst);
-                period.is_reported() && !all.changed.is_empty() && now < period.expiry()
+                    .fetch_sub(std::mem::take(&mut period_accounts.pinned), SeqCst);
+                period.is_reported() && !period_accounts.changed.is_empty() && now < period.expiry()
             });
         }
     }

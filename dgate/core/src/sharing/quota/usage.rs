@@ -1,4 +1,4 @@
-//! The data that all stores of calendar quotas have in common.
+//! Usage records, account keys and partitioning, shared by all calendar quota backends.
 
 use super::calendar::CalendarPeriod;
 use serde::{Deserialize, Serialize};
@@ -8,7 +8,7 @@ use std::sync::Arc;
 /// Maximum number of accounts that are never evicted, in the current periods of all quotas.
 pub const MAX_ACCOUNTS: usize = 500_000;
 
-/// Accounts are locked, stored and listed in this many parts. The number is part of the stored format.
+/// The number of partitions in which accounts are locked, stored and listed. It is part of the stored format.
 /// Each write needs one record per changed partition, so more partitions mean more disk traffic.
 pub const PARTITIONS: usize = 16;
 
@@ -103,19 +103,19 @@ fn stable_hash(name: &str) -> u64 {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(try_from = "CompactRow", into = "CompactRow")]
 pub struct UsageRow {
-    /// The account.
+    /// The account's key.
     pub key: u128,
-    /// The total.
+    /// The total usage in the period.
     pub used: f64,
     /// The limit at the last charge.
     pub limit: f64,
     /// The time of the last charge, in milliseconds since 1970.
     pub at: u64,
-    /// Whose usage this is.
+    /// The account's owner.
     pub owner: AccountOwner,
 }
 
-/// A [`UsageRow`] without field names. The key is hexadecimal, because JSON numbers have too few digits.
+/// A [`UsageRow`] without field names. The key is a hex string because JSON numbers lack the precision for a `u128`.
 type CompactRow = (String, f64, f64, u64, AccountOwner);
 
 impl From<UsageRow> for CompactRow {
@@ -148,23 +148,23 @@ impl TryFrom<CompactRow> for UsageRow {
 /// An amount to add to an account.
 #[derive(Clone, Copy)]
 pub struct UsageCharge<'a> {
-    /// The account.
+    /// The account's key.
     pub key: u128,
-    /// The amount.
+    /// The usage to add.
     pub amount: f64,
     /// The account's current limit.
     pub limit: f64,
     /// The time, in milliseconds since 1970.
     pub at: u64,
-    /// Called only for a new account.
+    /// Returns the account's owner. Called only when the account is created.
     pub owner: &'a dyn Fn() -> AccountOwner,
 }
 
 /// The accounts of the current periods, in memory. No method waits for I/O.
 pub trait Accounts: Send + Sync {
-    /// The total of all gateways, as far as this gateway knows it.
+    /// Returns the account's last known total across all gateways.
     fn used(&self, period: CalendarPeriod, key: u128) -> f64;
-    /// Adds to an account.
+    /// Applies a charge, creating the account if necessary.
     fn add(&self, period: CalendarPeriod, charge: UsageCharge<'_>);
     /// The number of accounts that count towards [`MAX_ACCOUNTS`].
     fn pinned(&self) -> usize;

@@ -44,10 +44,10 @@ thread_local! {
     static STRICT: Cell<bool> = const { Cell::new(false) };
 }
 
-/// The waiting sends of one thread.
+/// One thread's pending writes.
 struct Batch {
     sends: Vec<Arc<SharedWriter>>,
-    /// Buffers of earlier sends, kept here so that idle connections need none.
+    /// Recycled write buffers, pooled here so that idle connections hold none.
     spare: Vec<Vec<u8>>,
     /// Wakes the task that sends after all other ready tasks have run.
     task: Option<Waker>,
@@ -99,6 +99,7 @@ pub fn flush() {
 
 /// Runs `flush` with batching bypassed, so that it completes only when all earlier writes have
 /// reached the kernel.
+#[doc(alias = "without_batching")]
 pub fn strictly<T>(flush: impl FnOnce() -> T) -> T {
     STRICT.set(true);
     let result = flush();
@@ -106,7 +107,7 @@ pub fn strictly<T>(flush: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Turns off batching when the task that sends is dropped.
+/// Flushes the batch and disables batching when the flush task is dropped.
 struct BatchingGuard;
 
 impl Drop for BatchingGuard {
@@ -130,12 +131,12 @@ fn enqueue(writer: &Arc<SharedWriter>) -> Option<bool> {
     })
 }
 
-/// A used buffer, if one is left.
+/// Takes a recycled buffer, if one is available.
 fn spare() -> Option<Vec<u8>> {
     BATCH.with_borrow_mut(|batch| batch.as_mut()?.spare.pop())
 }
 
-fn keep_spare(mut bytes: Vec<u8>) {
+fn recycle_buffer(mut bytes: Vec<u8>) {
     bytes.clear();
     BATCH.with_borrow_mut(|batch| {
         if let Some(batch) = batch

@@ -1,9 +1,9 @@
-//! The fuzz target for headers of the PROXY protocol. The input is the start of a connection.
+//! Fuzz target for the PROXY protocol parser. The input is the first bytes of a connection.
 
 use super::{Addresses, MAX_HEADER, Parsed, V1, V2, parse, write_v1, write_v2};
 use crate::fuzz::{FuzzTarget, cuts};
 
-/// The target `proxy_protocol`.
+/// The `proxy_protocol` fuzz target.
 pub const TARGET: FuzzTarget = FuzzTarget {
     name: "proxy_protocol",
     check,
@@ -24,15 +24,18 @@ pub const TARGET: FuzzTarget = FuzzTarget {
 
 fn check(input: &[u8]) {
     let whole = parse(input);
-    let is_open = |parsed| matches!(parsed, Ok(Parsed::Undecided | Parsed::Partial));
-    assert!(input.len() < MAX_HEADER || !is_open(whole));
+    let needs_more_input = |parsed| matches!(parsed, Ok(Parsed::Undecided | Parsed::Partial));
+    assert!(input.len() < MAX_HEADER || !needs_more_input(whole));
     for reads in cuts(input) {
         let mut seen = 0;
         for read in reads {
             seen += read.len();
             let early = parse(&input[..seen]);
-            assert!(is_open(early) || early == whole, "reads do not matter");
-            // The reader takes these bytes from the connection.
+            assert!(
+                needs_more_input(early) || early == whole,
+                "the result depends on read boundaries"
+            );
+            // The listener consumes the bytes after a `Partial` result, so they must all belong to the header.
             if early == Ok(Parsed::Partial) {
                 assert!(!matches!(whole, Ok(Parsed::Absent | Parsed::Undecided)));
                 assert!(!matches!(whole, Ok(Parsed::Header(_, length)) if length <= seen));
@@ -41,20 +44,20 @@ fn check(input: &[u8]) {
     }
     if let Ok(Parsed::Header(addresses, length)) = whole {
         assert_eq!(parse(&input[..length]), whole);
-        survives_writing(addresses);
+        assert_round_trip(addresses);
     }
 }
 
-fn survives_writing(addresses: Option<Addresses>) {
-    let sent = addresses.map(Addresses::in_one_family);
+fn assert_round_trip(addresses: Option<Addresses>) {
+    let sent = addresses.map(Addresses::with_matching_families);
     let expected = sent.map(|sent| Addresses::new(sent.source, sent.destination));
     assert_eq!(
-        expected.map(|one| one.source),
-        addresses.map(|one| one.source)
+        expected.map(|entry| entry.source),
+        addresses.map(|entry| entry.source)
     );
-    let tls = addresses.and_then(|one| one.tls);
+    let tls = addresses.and_then(|entry| entry.tls);
     for (header, tls) in [(write_v1(addresses), None), (write_v2(addresses), tls)] {
-        let expected = expected.map(|one| Addresses { tls, ..one });
+        let expected = expected.map(|entry| Addresses { tls, ..entry });
         assert_eq!(parse(&header), Ok(Parsed::Header(expected, header.len())));
     }
 }
@@ -65,7 +68,7 @@ fn properties_hold_for_mutations() {
 }
 
 #[test]
-fn random_addresses_survive_writing() {
+fn random_addresses_round_trip() {
     let mut rng = fastrand::Rng::with_seed(1);
     let mut address = || {
         if rng.bool() {
@@ -75,6 +78,6 @@ fn random_addresses_survive_writing() {
         }
     };
     for _ in 0..2_000 {
-        survives_writing(Some(Addresses::new(address(), address())));
+        assert_round_trip(Some(Addresses::new(address(), address())));
     }
 }

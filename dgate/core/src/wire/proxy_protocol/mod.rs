@@ -1,5 +1,5 @@
 //! Reads and writes the header of the [PROXY protocol](https://www.haproxy.org/download/3.0/doc/proxy-protocol.txt),
-//! with which a proxy names its client at the start of a connection. Version 1 is a line of text, and version 2 is binary.
+//! which a proxy sends at the start of a connection to pass on the client's address. Version 1 is a line of text, and version 2 is binary.
 //!
 //! ```
 //! use dgate_core::internal::proxy_protocol::{Parsed, parse, write_v1};
@@ -16,27 +16,26 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 /// The maximum PROXY protocol header size, as in nginx. Cloud load balancers send about 100 bytes.
 pub const MAX_HEADER: usize = 4096;
-/// The first bytes of version 1.
+/// The version 1 signature.
 pub const V1: &[u8] = b"PROXY ";
-/// The first bytes of version 2.
+/// The version 2 signature.
 pub const V2: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
 
-/// Maximum size of a line with its end.
+/// Maximum length of a version 1 header, including CRLF.
 const V1_LINE: usize = 107;
-/// The signature, the command, the family, and the length of the rest.
+/// The size of the fixed version 2 prefix: signature, command, address family and length.
 const V2_FIXED: usize = 16;
-/// The commands of version 2, with the version in their upper half.
+/// The version 2 commands, with the version in the high nibble.
 const LOCAL: u8 = 0x20;
 const PROXY: u8 = 0x21;
-/// The type of the field with the checksum.
+/// The TLV type for the checksum.
 const CRC32C: u8 = 0x03;
-/// The type of the field about the client's TLS session. It has flags, four bytes about the client's certificate, and
-/// fields of its own.
+/// The TLV type for the client's TLS session. Its value contains flags, a four-byte certificate verification result, and nested TLVs.
 const SSL: u8 = 0x20;
 const SSL_FIXED: usize = 5;
-/// The flag of a client that has connected with TLS. HAProxy sends the field for other clients too.
+/// The flag set if the client connected over TLS. HAProxy sends the TLV for plaintext clients too.
 const CLIENT_SSL: u8 = 0x01;
-/// The type of the inner field with the version.
+/// The nested TLV type for the TLS version.
 const SSL_VERSION: u8 = 0x21;
 
 /// The TLS version of a client session that the load balancer terminated.
@@ -51,7 +50,7 @@ pub enum TlsVersion {
 }
 
 impl TlsVersion {
-    /// The version with this name, as OpenSSL writes it.
+    /// Parses an OpenSSL version name, such as `TLSv1.3`.
     pub fn from_name(name: &[u8]) -> Self {
         let known = [Self::V1_0, Self::V1_1, Self::V1_2, Self::V1_3];
         known
@@ -74,11 +73,11 @@ impl TlsVersion {
 /// The source and destination addresses of the client's connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Addresses {
-    /// The client.
+    /// The client's address.
     pub source: SocketAddr,
     /// The address to which the client has connected.
     pub destination: SocketAddr,
-    /// Set if the client has connected with TLS. Only version 2 can say so.
+    /// Set if the client connected over TLS. Only version 2 carries this information.
     pub tls: Option<TlsVersion>,
 }
 
@@ -93,8 +92,8 @@ impl Addresses {
         }
     }
 
-    /// A header has one family. It is that of the client, because some servers reject a mapped source.
-    fn in_one_family(mut self) -> Self {
+    /// Converts the destination to the source's address family, since a header allows only one. The source is unchanged because some servers reject an IPv4-mapped source.
+    fn with_matching_families(mut self) -> Self {
         match (self.source.ip(), self.destination.ip()) {
             (IpAddr::V4(_), IpAddr::V6(_)) => self.destination.set_ip(Ipv4Addr::UNSPECIFIED.into()),
             (IpAddr::V6(_), IpAddr::V4(ip)) => self.destination.set_ip(ip.to_ipv6_mapped().into()),
@@ -136,7 +135,7 @@ pub enum InvalidHeader {
 /// Parses the first bytes of a connection. [`MAX_HEADER`] bytes are always enough.
 ///
 /// # Errors
-/// They begin like a header, but are not a valid one.
+/// Fails if the bytes start with a PROXY signature but are not a valid header.
 pub fn parse(bytes: &[u8]) -> Result<Parsed, InvalidHeader> {
     if bytes.starts_with(V1) {
         parse_v1(bytes)
@@ -162,7 +161,7 @@ fn parse_v1(bytes: &[u8]) -> Result<Parsed, InvalidHeader> {
     let mut words = line.ok_or(InvalidHeader::Line)?.split(' ');
     let addresses = match words.next() {
         Some("UNKNOWN") => None,
-        // The family is not checked, because nginx writes lines with one address of each.
+        // The family is not checked, because nginx can mix IPv4 and IPv6 addresses in one line.
         Some("TCP4" | "TCP6") => Some(addresses_v1(words).ok_or(InvalidHeader::Line)?),
         _ => return Err(InvalidHeader::Line),
     };
@@ -193,9 +192,9 @@ fn parse_v2(bytes: &[u8]) -> Result<Parsed, InvalidHeader> {
     let Some(header) = bytes.get(..length) else {
         return Ok(Parsed::Partial);
     };
-    // The upper half is the address family. The lower one is unspecified, a stream or datagrams.
+    // The high nibble is the address family. The low nibble is the transport: unspecified, stream or datagram.
     let (mut addresses, fields) = match (family >> 4, family & 0xf) {
-        // AWS names a family in health checks, but no addresses.
+        // AWS health checks specify a family but no addresses.
         _ if command == LOCAL => return Ok(Parsed::Header(None, length)),
         (4.., _) | (_, 3..) => return Err(InvalidHeader::Unknown),
         (1, 1..) => addresses_v2::<4>(&header[V2_FIXED..]).ok_or(InvalidHeader::Short)?,
@@ -207,7 +206,7 @@ fn parse_v2(bytes: &[u8]) -> Result<Parsed, InvalidHeader> {
     Ok(Parsed::Header(Some(addresses), length))
 }
 
-/// Reads two addresses of `N` bytes and their ports. Returns the rest too.
+/// Parses two `N`-byte addresses and their ports, and returns them with the remaining bytes.
 fn addresses_v2<const N: usize>(bytes: &[u8]) -> Option<(Addresses, &[u8])>
 where
     IpAddr: From<[u8; N]>,
@@ -222,8 +221,7 @@ where
     Some((addresses, rest))
 }
 
-/// Checks the lengths of the fields (TLVs) at the end of a header, and its checksum if it has one. Returns what they say
-/// about TLS.
+/// Validates the lengths of the trailing TLV fields and the checksum, if present. Returns the client's TLS version.
 fn read_fields(header: &[u8], mut fields: &[u8]) -> Result<Option<TlsVersion>, InvalidHeader> {
     let mut tls = None;
     while !fields.is_empty() {
@@ -265,7 +263,7 @@ fn read_ssl(value: &[u8]) -> Option<TlsVersion> {
 
 /// The [`SSL`] field for a client with TLS.
 fn write_ssl(version: TlsVersion) -> Vec<u8> {
-    // Four zeros would say that the client has shown a valid certificate.
+    // The verification result is nonzero, because zero would claim a verified client certificate.
     let mut value = vec![CLIENT_SSL, 0, 0, 0, 1];
     if let Some(name) = version.name() {
         value.extend([SSL_VERSION, 0, name.len() as u8]);
@@ -282,9 +280,9 @@ fn crc32c(parts: [&[u8]; 3]) -> u32 {
     })
 }
 
-/// The header of version 1. Without addresses, it is `UNKNOWN`.
+/// Encodes a version 1 header, using `UNKNOWN` if there are no addresses.
 pub fn write_v1(addresses: Option<Addresses>) -> Vec<u8> {
-    let Some(addresses) = addresses.map(Addresses::in_one_family) else {
+    let Some(addresses) = addresses.map(Addresses::with_matching_families) else {
         return b"PROXY UNKNOWN\r\n".to_vec();
     };
     let from = addresses.source;
@@ -297,9 +295,9 @@ pub fn write_v1(addresses: Option<Addresses>) -> Vec<u8> {
     format!("PROXY {family} {from} {to} {from_port} {to_port}\r\n").into_bytes()
 }
 
-/// The header of version 2. Without addresses, it is `LOCAL`.
+/// Encodes a version 2 header, using `LOCAL` if there are no addresses.
 pub fn write_v2(addresses: Option<Addresses>) -> Vec<u8> {
-    let Some(addresses) = addresses.map(Addresses::in_one_family) else {
+    let Some(addresses) = addresses.map(Addresses::with_matching_families) else {
         return [V2, &[LOCAL, 0, 0, 0]].concat();
     };
     let both = [addresses.source, addresses.destination];

@@ -1,7 +1,6 @@
-//! A TCP stream that holds back small writes, so that they leave together with those of the other connections of its
-//! thread.
+//! A TCP stream that buffers small writes and sends them in one batch with the writes of other connections on the same thread.
 
-use super::{STRICT, enqueue, flush, keep_spare, spare};
+use super::{STRICT, enqueue, flush, recycle_buffer, spare};
 use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
 use socket2::SockRef;
@@ -16,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
-/// Larger writes are sent at once, without a copy.
+/// The buffer limit. Larger writes are sent immediately without copying.
 const MAX_BYTES: usize = 16 * 1024;
 /// Replaces [`MAX_BYTES`] for HTTP/2. It is the size of the largest segment that the kernel processes in one step.
 const MAX_COALESCED_BYTES: usize = 64 * 1024;
@@ -29,17 +28,17 @@ const MAX_SLICES: usize = 64;
 pub struct BatchedStream {
     read: OwnedReadHalf,
     writer: Arc<SharedWriter>,
-    /// The maximum number of bytes that wait for the batch.
+    /// The maximum number of bytes to buffer.
     max_bytes: usize,
 }
 
-/// The writing side of a stream. The batch shares it with the owner, which is the task of the connection.
+/// A stream's write half, shared between the batch and the connection's task (the owner).
 #[derive(Debug)]
 pub(super) struct SharedWriter {
     /// `None` only while the stream is dropped.
     half: Option<OwnedWriteHalf>,
     waiting: Mutex<Waiting>,
-    /// The kernel buffer is full, so the owner has to send the rest, or an error waits for the owner. Written under the
+    /// Whether the owner must finish a write that blocked, or collect an error. Written under the
     /// lock, read without it.
     stuck: AtomicBool,
 }
@@ -47,11 +46,11 @@ pub(super) struct SharedWriter {
 #[derive(Debug, Default)]
 struct Waiting {
     bytes: Vec<u8>,
-    /// Number of these bytes that are sent.
+    /// The number of leading bytes already sent.
     sent: usize,
     /// Whether the connection is in a batch.
     queued: bool,
-    /// Reported to the owner's next write or flush. Nothing else waits then.
+    /// An error to return from the owner's next write or flush. While it is set, `bytes` is empty.
     error: Option<io::Error>,
     owner: Option<Waker>,
 }
@@ -78,8 +77,7 @@ pub fn coalesce_frames(stream: &mut BatchedStream) {
     stream.max_bytes = MAX_COALESCED_BYTES;
 }
 
-/// Gives a non-blocking unix socket the type of a TCP stream. Reads, writes and shutdowns are the same system calls, so
-/// all code for connections serves both, without a branch. Only TCP options and addresses return errors.
+/// Wraps a non-blocking Unix socket in a `TcpStream`. Reads, writes and shutdowns use the same system calls, so connection code handles both without branching. Only TCP options and address queries return errors.
 pub fn as_tcp(stream: std::os::unix::net::UnixStream) -> io::Result<TcpStream> {
     TcpStream::from_std(std::os::fd::OwnedFd::from(stream).into())
 }
@@ -95,7 +93,7 @@ impl SharedWriter {
         self.half.as_ref().map(AsRef::as_ref)
     }
 
-    /// Writes the waiting bytes and `more` once, if the kernel has room.
+    /// Attempts one non-blocking write of the buffered bytes followed by `more`.
     fn try_write(&self, waiting: &Waiting, more: &[IoSlice<'_>]) -> io::Result<usize> {
         let Some(tcp) = self.tcp() else {
             return Err(io::ErrorKind::NotConnected.into());
@@ -114,7 +112,7 @@ impl SharedWriter {
         }
     }
 
-    /// Sends the waiting bytes when the batch is flushed.
+    /// Sends the buffered bytes. Called when the batch is flushed.
     pub(super) fn send(&self) {
         let mut waiting = self.waiting.lock();
         waiting.queued = false;
@@ -138,7 +136,7 @@ impl SharedWriter {
         }
     }
 
-    /// Passes the waiting bytes to the kernel, which holds the last packet back so that it can carry the FIN too.
+    /// Sends the buffered bytes with `MSG_MORE`, so that the last packet can also carry the FIN.
     #[cfg(target_os = "linux")]
     fn send_before_shutdown(&self, waiting: &mut Waiting) -> io::Result<()> {
         let rest = &waiting.bytes[waiting.sent..];
@@ -153,7 +151,7 @@ impl SharedWriter {
         Ok(())
     }
 
-    /// Sends all waiting bytes.
+    /// Sends all buffered bytes.
     fn poll_send(&self, waiting: &mut Waiting, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while waiting.sent < waiting.bytes.len() {
             let sent = ready!(self.poll_write(waiting, &[], cx))?;
@@ -163,8 +161,12 @@ impl SharedWriter {
         Poll::Ready(Ok(()))
     }
 
-    /// Reports why the owner cannot go on, if so: an error, or a full kernel buffer.
-    fn poll_stuck(&self, waiting: &mut Waiting, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    /// Returns a deferred error or resumes a blocked write, if there is one.
+    fn poll_deferred_write(
+        &self,
+        waiting: &mut Waiting,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
         if !self.stuck.load(Relaxed) {
             return Poll::Ready(Ok(()));
         }
@@ -175,14 +177,14 @@ impl SharedWriter {
         self.poll_send(waiting, cx)
     }
 
-    /// Discards the waiting bytes after they were sent, or after an error.
+    /// Resets the buffer after it was sent or after an error.
     fn clear(&self, waiting: &mut Waiting) {
         self.stuck.store(false, Relaxed);
         waiting.sent = 0;
         let bytes = take(&mut waiting.bytes);
-        // A large buffer is freed, because any slow connection could take it next and hold it.
+        // Do not recycle large buffers, because a slow connection could take one and hold it for a long time.
         if (1..MAX_COALESCED_BYTES).contains(&bytes.capacity()) {
-            keep_spare(bytes);
+            recycle_buffer(bytes);
         }
     }
 
@@ -192,7 +194,7 @@ impl SharedWriter {
         self.stuck.store(true, Relaxed);
     }
 
-    /// Like [`Self::try_write`], but waits for room.
+    /// Like [`Self::try_write`], but waits until the socket is writable.
     fn poll_write(
         &self,
         waiting: &Waiting,
@@ -211,7 +213,7 @@ impl SharedWriter {
         }
     }
 
-    /// Copies the bytes and waits for the batch. Without a batch, sends them.
+    /// Buffers the bytes and adds the connection to the batch. Sends them immediately if batching is disabled.
     fn queue(
         self: &Arc<Self>,
         mut waiting: MutexGuard<'_, Waiting>,
@@ -270,10 +272,10 @@ impl AsyncRead for BatchedStream {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        // An idle connection is polled for reads only.
+        // Resume blocked writes here too, because an idle connection is polled only for reads.
         if self.writer.stuck.load(Relaxed) {
             let mut waiting = self.writer.waiting.lock();
-            if let Poll::Ready(Err(error)) = self.writer.poll_stuck(&mut waiting, cx) {
+            if let Poll::Ready(Err(error)) = self.writer.poll_deferred_write(&mut waiting, cx) {
                 self.writer.fail(&mut waiting, error);
             }
         }
@@ -298,7 +300,7 @@ impl AsyncWrite for BatchedStream {
         let total = bufs.iter().map(|b| b.len()).sum();
         let writer = &self.writer;
         let mut waiting = writer.waiting.lock();
-        ready!(writer.poll_stuck(&mut waiting, cx))?;
+        ready!(writer.poll_deferred_write(&mut waiting, cx))?;
         if total == 0 {
             return Poll::Ready(Ok(0));
         }
@@ -335,7 +337,7 @@ impl AsyncWrite for BatchedStream {
             return Poll::Ready(Ok(()));
         }
         let mut waiting = self.writer.waiting.lock();
-        ready!(self.writer.poll_stuck(&mut waiting, cx))?;
+        ready!(self.writer.poll_deferred_write(&mut waiting, cx))?;
         if strict {
             return self.writer.poll_send(&mut waiting, cx);
         }
@@ -344,7 +346,7 @@ impl AsyncWrite for BatchedStream {
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut waiting = self.writer.waiting.lock();
-        ready!(self.writer.poll_stuck(&mut waiting, cx))?;
+        ready!(self.writer.poll_deferred_write(&mut waiting, cx))?;
         #[cfg(target_os = "linux")]
         self.writer.send_before_shutdown(&mut waiting)?;
         ready!(self.writer.poll_send(&mut waiting, cx))?;
